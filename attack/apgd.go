@@ -20,7 +20,8 @@ type apgd struct {
 	eot        int
 	goal       Goal
 	loss       Loss
-	numTargets int // number of wrong classes to try as targets; 0 maximises the untargeted loss
+	customLoss Function // replaces loss; may be nil
+	numTargets int      // number of wrong classes to try as targets; 0 maximises the untargeted loss
 	earlyStop  bool
 }
 
@@ -156,12 +157,15 @@ func wrongClassAtRank(logits [][]float64, labels []int64, rank int) []int64 {
 	return out
 }
 
-// selectLoss returns the loss to maximise for the samples of bs.
-func (a apgd) selectLoss(s *ops.Scope, bs *batchState) lossFunc {
-	if bs.guideClasses != nil {
-		return targetedDLR(classTensor(s, bs.labels), classTensor(s, bs.guideClasses))
+// selectObjective returns what to maximise for the samples of bs.
+func (a apgd) selectObjective(s *ops.Scope, bs *batchState) imageObjective {
+	switch {
+	case a.customLoss != nil:
+		return bs.customObjective(a.customLoss, a.ball.eps)
+	case bs.guideClasses != nil:
+		return bs.ofLogits(targetedDLR(classTensor(s, bs.labels), classTensor(s, bs.guideClasses)))
 	}
-	return bs.objective(s, a.loss, false)
+	return bs.ofLogits(bs.objective(s, a.loss, false))
 }
 
 // runRestart runs one restart on all samples of bs. It returns their images, whether each is fooled,
@@ -254,7 +258,7 @@ func (st *apgdState) initialize(c *ops.Scope, restart int) {
 // evaluate updates the gradient at x and returns the losses of the active samples. With earlyStop
 // it first removes fooled samples from the active set.
 func (st *apgdState) evaluate(d *ops.Scope) []float64 {
-	eval := st.active.lossAndGradEOT(d, st.x.tensor, st.selectLoss(d, st.active), st.eot)
+	eval := st.active.lossAndGradEOT(d, st.x.tensor, st.selectObjective(d, st.active), st.eot)
 	st.grad.set(d, eval.grad)
 	loss := ops.Values[float64](d, eval.loss)
 	logits := st.active.readLogits(d, eval.logits)

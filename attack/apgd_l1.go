@@ -148,7 +148,7 @@ func (st *apgdL1State) sparseStep(d *ops.Scope, topK []int, step []float64) torc
 // evaluate updates the gradient at x and returns the losses. In the last stage it also records
 // which samples are fooled.
 func (st *apgdL1State) evaluate(d *ops.Scope, isLastStage bool) []float64 {
-	eval := st.batch.lossAndGradEOT(d, st.x.tensor, st.selectLoss(d, st.batch), st.eot)
+	eval := st.batch.lossAndGradEOT(d, st.x.tensor, st.selectObjective(d, st.batch), st.eot)
 	st.grad.set(d, eval.grad)
 	loss := ops.Values[float64](d, eval.loss)
 	logits := st.batch.readLogits(d, eval.logits)

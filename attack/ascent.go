@@ -19,6 +19,8 @@ type ascent struct {
 	loss      Loss
 	plainLoss bool // use the unmodified cross-entropy or KL divergence, whose gradient vanishes at high confidence
 
+	customLoss Function // replaces loss; may be nil
+
 	// start returns the initial iterate of a restart. If it is nil, the attack starts at the clean images.
 	start func(s *ops.Scope, x0 torch.Tensor, draws startDraws) torch.Tensor
 
@@ -115,15 +117,29 @@ func (a ascent) scoreCandidates(s *ops.Scope, bs *batchState, x torch.Tensor) []
 	}
 	c := s.Child()
 	defer c.Close()
+	var losses, logits torch.Tensor
+	if a.customLoss != nil { // which may compute gradients itself
+		losses, logits = a.selectObjective(c, bs)(c, c.Leaf(x))
+	} else {
+		c.NoGrad(func() {
+			logits = bs.query(c, x)
+			losses = a.selectLoss(c, bs)(c, logits)
+		})
+	}
 	var out []candidateScore
-	c.NoGrad(func() {
-		logits := bs.query(c, x)
-		scores := ops.Values[float64](c, a.selectLoss(c, bs)(c, logits))
-		for i, row := range bs.readLogits(c, logits) {
-			out = append(out, candidateScore{bs.isFooled(i, row), scores[i]})
-		}
-	})
+	scores := ops.Values[float64](c, losses)
+	for i, row := range bs.readLogits(c, logits) {
+		out = append(out, candidateScore{bs.isFooled(i, row), scores[i]})
+	}
 	return out
+}
+
+// selectObjective returns what to maximise for the samples of bs.
+func (a ascent) selectObjective(s *ops.Scope, bs *batchState) imageObjective {
+	if a.customLoss != nil {
+		return bs.customObjective(a.customLoss, a.ball.eps)
+	}
+	return bs.ofLogits(a.selectLoss(s, bs))
 }
 
 // selectLoss returns the loss to maximise for the samples of bs. The KL loss costs one forward pass
@@ -159,7 +175,7 @@ func (a ascent) runRestart(s *ops.Scope, bs *batchState, restart int) torch.Tens
 	} else {
 		st.x.set(c, a.start(c, bs.x, bs.drawStart(c, restart)))
 	}
-	st.lossFn = a.selectLoss(c, bs)
+	st.objective = a.selectObjective(c, bs)
 	for step := 0; step < a.steps && len(st.activeRows) > 0 && c.Err() == nil; step++ {
 		st.takeStep(c, step)
 	}
@@ -174,7 +190,7 @@ type ascentState struct {
 	active     *batchState // the samples that are still being attacked
 	activeRows []int       // row of each active sample in full
 	restart    int
-	lossFn     lossFunc
+	objective  imageObjective
 	x          ownedTensor  // current iterate of the active samples
 	gradSum    ownedTensor  // their accumulated gradient, with momentum
 	result     resultBuffer // images of finished samples
@@ -264,7 +280,7 @@ func (st *ascentState) keepOnly(c, d *ops.Scope, rows []int) {
 	if before != st.full {
 		before.free()
 	}
-	st.lossFn = st.selectLoss(c, st.active)
+	st.objective = st.selectObjective(c, st.active)
 	st.x.keepRows(d, rows)
 	st.gradSum.keepRows(d, rows)
 }
@@ -276,7 +292,7 @@ func (st *ascentState) computeGradient(s *ops.Scope, step int) (grad, logits tor
 		st.active.victim = st.diversity.wrap(v, deriveKeys(st.active.keys, streamDiversity, st.restart, step))
 		defer func() { st.active.victim = v }()
 	}
-	eval := st.active.lossAndGradEOT(s, st.x.tensor, st.lossFn, st.eot)
+	eval := st.active.lossAndGradEOT(s, st.x.tensor, st.objective, st.eot)
 	return eval.grad, eval.logits
 }
 

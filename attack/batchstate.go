@@ -25,6 +25,9 @@ type batchState struct {
 	parent       *batchState // nil for the full batch
 	ownedX       ownedTensor // subset only: owns x
 	gradPeak     ownedTensor // full batch only: each sample's largest absolute input gradient so far
+
+	cleanOutputs  map[int]ownedTensor // see FunctionInput.QueryClean
+	functionCalls []uint64            // full batch only: see countCall
 }
 
 // newBatchState validates b and selects the target classes for the goal g.
@@ -95,6 +98,10 @@ func (bs *batchState) subset(s *ops.Scope, rows []int) *batchState {
 func (bs *batchState) free() {
 	bs.ownedX.free()
 	bs.gradPeak.free()
+	for _, output := range bs.cleanOutputs {
+		output.free()
+	}
+	clear(bs.cleanOutputs)
 }
 
 // sanitizeGradient records each sample's largest absolute value of an input gradient [N C H W], and
@@ -243,27 +250,42 @@ type evaluation struct {
 	loss   torch.Tensor // [N]
 }
 
+// imageObjective maps images to the losses [N] that an attack maximises, and to the victim's logits [N K].
+type imageObjective func(s *ops.Scope, x torch.Tensor) (losses, logits torch.Tensor)
+
+// ofLogits returns the objective of a loss that depends only on the logits.
+func (bs *batchState) ofLogits(lossFn lossFunc) imageObjective {
+	return func(s *ops.Scope, x torch.Tensor) (losses, logits torch.Tensor) {
+		logits = bs.query(s, x)
+		return lossFn(s, logits), logits
+	}
+}
+
 // lossAndGrad evaluates the loss at x and its gradient with respect to x only.
 func (bs *batchState) lossAndGrad(s *ops.Scope, x torch.Tensor, lossFn lossFunc) evaluation {
+	return bs.differentiate(s, x, bs.ofLogits(lossFn))
+}
+
+// differentiate is lossAndGrad for any objective.
+func (bs *batchState) differentiate(s *ops.Scope, x torch.Tensor, f imageObjective) evaluation {
 	if bs.checkErr(s) != nil {
 		return evaluation{}
 	}
 	c := s.Child()
 	defer c.Close()
 	leaf := c.Leaf(x)
-	logits := bs.query(c, leaf)
-	losses := lossFn(c, logits)
+	losses, logits := f(c, leaf)
 	grad := bs.sanitizeGradient(c, c.Grad(c.Sum(losses), leaf)[0])
 	return evaluation{moveToParent(s, c, grad), moveToParent(s, c, logits), moveToParent(s, c, losses)}
 }
 
-// lossAndGradEOT is lossAndGrad with the gradient summed over several passes (expectation over
+// lossAndGradEOT is differentiate with the gradient summed over several passes (expectation over
 // transformation), for randomised networks. The logits and losses are those of the last pass.
-func (bs *batchState) lossAndGradEOT(s *ops.Scope, x torch.Tensor, lossFn lossFunc, passes int) evaluation {
-	eval := bs.lossAndGrad(s, x, lossFn)
+func (bs *batchState) lossAndGradEOT(s *ops.Scope, x torch.Tensor, f imageObjective, passes int) evaluation {
+	eval := bs.differentiate(s, x, f)
 	for range passes - 1 {
 		sum := eval.grad
-		eval = bs.lossAndGrad(s, x, lossFn)
+		eval = bs.differentiate(s, x, f)
 		eval.grad = s.Call("nan_to_num", s.Add(sum, eval.grad)) // the sum may overflow
 	}
 	return eval

@@ -35,6 +35,9 @@ func (a course) Perturb(ctx context.Context, s *ops.Scope, v Victim, b Batch) (R
 		return Result{}, fmt.Errorf("attack: course needs a network whose normalisation is known, not %T: %w", v, ErrConfig)
 	}
 	backbone := victimFunc(net.forwardNormalised)
+	if net.Resize != nil {
+		backbone = func(s *ops.Scope, z torch.Tensor) torch.Tensor { return net.Logits(s, net.Denormalise(s, z)) }
+	}
 	return runOnBatch(ctx, s, backbone, b, Untargeted, func(c *ops.Scope, bs *batchState) torch.Tensor {
 		start := net.Normalise(c, bs.x)
 		var z ownedTensor

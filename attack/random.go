@@ -13,6 +13,7 @@ const (
 	streamTarget
 	streamPatchPosition
 	streamNoise
+	streamFunction
 )
 
 // Keys returns the random keys of the samples with the given IDs at a step. They depend only on the

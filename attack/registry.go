@@ -130,7 +130,7 @@ func traitsOf(name string) traits {
 		return traits{whiteBox: true}
 	case "course", "fgsm-rs", "nfgsm", "bim", "pgd", "mifgsm", "difgsm", "tifgsm", "eotpgd":
 		return traits{fixedStep: true, whiteBox: true}
-	case "cw", "deepfool", "fab-t":
+	case "cw", "deepfool", "fab-t", Custom:
 		return traits{whiteBox: true, cleanAlways: true}
 	case "apgd-ce", "apgd-dlr", "apgd-t", "autoattack":
 		return traits{whiteBox: true, cleanOnEarlyStop: true}
@@ -148,7 +148,7 @@ func StopsAtBoundary(name string) bool { return IsMinimumNorm(name) || name == "
 
 // SupportsEOT reports whether the named attack uses Options.EOT.
 func SupportsEOT(name string) bool {
-	return !StopsAtBoundary(name) && name != "course" && name != "square"
+	return !StopsAtBoundary(name) && name != "course" && name != "square" && name != Custom
 }
 
 // SupportsLoss reports whether the named attack maximises the given Options.Loss.
@@ -178,6 +178,10 @@ func Descriptions() []string {
 }
 
 func lookup(name string) (definition, error) {
+	if name == Custom {
+		goals := []Goal{Untargeted, LeastLikely, Targeted, RandomTarget}
+		return definition{name: name, defaults: Options{Eps: defaultEps, Steps: 1}, norms: []Norm{Linf, L2, L1}, goals: goals, build: newCustom}, nil
+	}
 	i := slices.IndexFunc(table(), func(def definition) bool { return def.name == name })
 	if i < 0 {
 		return definition{}, fmt.Errorf("%w: unknown attack %q: choose one of %s", ErrConfig, name, strings.Join(Names(), ", "))

@@ -55,7 +55,7 @@ type Staged struct {
 // needs the host between its steps.
 func NewStaged(general Attack, w *Workspace, samples int) *Staged {
 	a, ok := general.(ascent)
-	if !ok || a.diversity != nil {
+	if !ok || a.diversity != nil || a.customLoss != nil {
 		return nil
 	}
 	staged := &Staged{ascent: a, workspace: w, samples: samples}
@@ -235,7 +235,7 @@ func (a *Staged) takeStep(parent *ops.Scope, host *batchState) {
 	if a.ascent.loss == KL {
 		loss = a.ascent.divergenceFrom(w.Get(stagedKLTarget))
 	}
-	eval := bs.lossAndGradEOT(s, x, loss, a.ascent.eot)
+	eval := bs.lossAndGradEOT(s, x, bs.ofLogits(loss), a.ascent.eot)
 	var gradSum ownedTensor
 	defer gradSum.free()
 	if a.ascent.momentum {

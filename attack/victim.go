@@ -20,10 +20,15 @@ type Net struct {
 	DType ops.DType
 	// Scaling is the loss scaling of the input gradient in float16.
 	Scaling ops.Scaling
+	// Resize maps the attacked images to those of the network, both in [0, 1]. It may be nil.
+	Resize func(s *ops.Scope, x torch.Tensor) torch.Tensor
 }
 
 // Logits implements Victim.
 func (n *Net) Logits(s *ops.Scope, x torch.Tensor) torch.Tensor {
+	if n.Resize != nil {
+		x = n.Resize(s, x)
+	}
 	return n.forwardNormalised(s, n.Normalise(s, x))
 }
 

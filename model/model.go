@@ -55,6 +55,7 @@ type Mode struct {
 	Probe *Probe       // forward hooks; may be nil
 
 	DoubleBackward bool // use only layers whose backward pass can be differentiated; see ops.Scope.WithDoubleBackward
+	AppendFeatures bool // return [N K+D]: the logits, then the D features of Model.Features; one tensor has one loss scale in float16
 
 	onInput    func(s *ops.Scope, layer string, x torch.Tensor) // called with the input of each linear layer and convolution
 	onFeatures func(s *ops.Scope, x torch.Tensor, axis int64)   // called with the features of each HeadLayer of a Structure
@@ -219,6 +220,9 @@ func (m *Model) Forward(s *ops.Scope, x torch.Tensor, mode Mode) torch.Tensor {
 	if shape := x.Shape(); len(shape) != 4 || shape[1] != m.Channels() {
 		s.Fail(fmt.Errorf("%s: images of shape %v, want [N %d H W]", m.Arch, shape, m.Channels()))
 		return torch.Tensor{}
+	}
+	if mode.AppendFeatures {
+		return m.forwardWithFeatures(s, x, mode)
 	}
 	forward := func(c *ops.Scope) torch.Tensor {
 		if m.packed.isFrozen && !mode.Train && c.WeightCache() == nil {

@@ -1,7 +1,6 @@
 package model
 
 import (
-	"fmt"
 	"slices"
 
 	torch "github.com/wangkuiyi/gotorch"
@@ -83,66 +82,4 @@ func (m Mode) hookAttention(s *ops.Scope, name string, qkv torch.Tensor) {
 	defer c.Close()
 	parts := c.Unbind(qkv, 2)
 	m.Probe.Attention(c, name, c.AttentionWeights(parts[0], parts[1]))
-}
-
-// Features runs images x in evaluation mode. It returns the input of the head [N D], averaged over
-// any spatial positions and over several heads, and the logits [N K].
-func (m *Model) Features(s *ops.Scope, x torch.Tensor) (features, logits torch.Tensor) {
-	if m.options.Graph.HasStructure() {
-		features, logits = m.poolRecordedFeatures(s, x)
-	} else {
-		features, logits = m.poolHeadInputs(s, x)
-	}
-	if !ops.Defined(features) {
-		s.Fail(fmt.Errorf("%s does not end with a linear layer or convolution, so it has no features before a head: %w",
-			m.Arch, ErrConfig))
-	}
-	return features, logits
-}
-
-// poolRecordedFeatures is Features for a graph with a Structure.
-func (m *Model) poolRecordedFeatures(s *ops.Scope, x torch.Tensor) (features, logits torch.Tensor) {
-	logits = m.Forward(s, x, Mode{onFeatures: func(c *ops.Scope, y torch.Tensor, axis int64) {
-		if y = c.Call("transpose.int", c.To(y, ops.Float32), int64(1), axis); c.Err() == nil && len(y.Shape()) > 2 {
-			shape := y.Shape()
-			y = c.Reshape(c.GlobalAvgPool(c.Reshape(y, shape[0], shape[1], shape[2], -1)), shape[0], -1)
-		}
-		if ops.Defined(features) {
-			y = c.Add(features, y)
-		}
-		if c.Err() == nil {
-			features = s.Share(y)
-		}
-	}})
-	if count := len(m.options.Graph.featureAxes); count > 1 {
-		features = s.Scale(features, 1/float64(count))
-	}
-	return features, logits
-}
-
-// poolHeadInputs is Features for the other networks, whose heads are known by name.
-func (m *Model) poolHeadInputs(s *ops.Scope, x torch.Tensor) (features, logits torch.Tensor) {
-	inputs := map[string]torch.Tensor{}
-	logits = m.Forward(s, x, Mode{onInput: func(c *ops.Scope, layer string, y torch.Tensor) {
-		if !slices.Contains(m.heads, layer) {
-			return
-		}
-		if y = c.To(y, ops.Float32); c.Err() == nil && len(y.Shape()) == 4 {
-			y = c.GlobalAvgPool(y)
-		}
-		if c.Err() == nil {
-			inputs[layer] = s.Share(c.Reshape(y, x.Shape()[0], -1))
-		}
-	}})
-	if features = inputs[m.Head()]; len(inputs) == 2 {
-		features = s.Scale(s.Add(features, inputs[m.heads[1]]), 0.5)
-	}
-	return features, logits
-}
-
-// hookInput passes a layer's input to Model.Features.
-func (m Mode) hookInput(s *ops.Scope, layer string, x torch.Tensor) {
-	if m.onInput != nil {
-		m.onInput(s, layer, x)
-	}
 }

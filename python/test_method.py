@@ -65,7 +65,8 @@ class Export(unittest.TestCase):
             ("does not support", lambda s: ce(torch.lgamma(s.net(s.x)), s.y)),
             ("mode 'test'", lambda s: ce(s.net(s.x, "test"), s.y)),  # type: ignore[arg-type]
             ("never written", lambda s: plain(s) * s.table("weight", 1.0)[s.y]),
-            ("with s.rows first", lambda s: s.store("delta", s.x)),
+            ("s.features(s.net(x))", lambda s: s.features(s.x)),
+            ("only in `mp attack`", lambda s: plain(s) * s.eps),
             ("one number per sample", lambda s: s.log("logits", s.net(s.x))),
             ("does not depend on the leaf", lambda s: ce(s.net(s.grad(plain(s), s.leaf(s.x))), s.y)),
             ("the shard's size or a multiple", lambda s: plain(s) * s.uniform(torch.zeros(3)).sum()),
@@ -230,6 +231,18 @@ class Export(unittest.TestCase):
         self.assertEqual(export(per_sample)[1], [])
         self.assertIn("--shards", export(per_shard)[1][0])
 
+    def test_state_that_does_not_reach_the_loss_is_declared_before_it_is_written(self) -> None:
+        def method(s: Shard) -> Tensor:
+            loss = plain(s)
+            s.table("unused"), s.rows("unused", loss), s.table("unwritten")
+            s.mean_by_class("unused", loss)
+            s.store("unused", loss)
+            s.store("unread", loss)
+            return loss
+
+        state = [f"{op} {args[1]}" for op, *args in export(method)[0]["values"] if op in ("mp.table", "mp.rows", "mp.mean_by_class", "mp.store")]
+        self.assertEqual(state, ["mp.table unused", "mp.rows unused", "mp.mean_by_class unused", "mp.store unused", "mp.rows unread", "mp.store unread"])
+
     def test_a_python_counter_gives_a_warning(self) -> None:
         calls = 0
 
@@ -271,7 +284,7 @@ class Eager(unittest.TestCase):
     def test_pgd_raises_the_loss_within_each_samples_ball(self) -> None:
         s, eps = Shard(self.net, self.x, self.y), torch.linspace(0.02, 0.1, 6, dtype=torch.float64)
         for norm, order in (("linf", float("inf")), ("l2", 2)):
-            adv = pgd(s, lambda a: ce(s.net(a, "eval"), s.y), eps, norm=norm)  # type: ignore[arg-type]
+            adv = pgd(s, lambda a: ce(s.net(a, "eval"), s.y), eps, norm=norm)
             torch.testing.assert_close((adv - s.x).flatten(1).norm(order, 1), eps, rtol=0.02, atol=0)
             self.assertTrue(adv.min() >= 0 and adv.max() <= 1)
             self.assertTrue((ce(s.net(adv, "eval"), s.y) > ce(s.net(s.x, "eval"), s.y)).all())

@@ -7,13 +7,13 @@ import (
 	"slices"
 	"testing"
 
+	"mp/attack/method"
 	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/model"
 	"mp/model/network"
 	"mp/test/testjob"
 	"mp/worker/train"
-	"mp/worker/train/method"
 )
 
 // everythingJob returns a job whose training method has a teacher, views, a table, rows and a scalar. Its network has

@@ -32,6 +32,7 @@ func dtype(precision string) ops.DType {
 // Networks holds the models of an attack.
 type Networks struct {
 	Models        []*model.Model // built with ModelOptions: the evaluated model, then an optional surrogate that is attacked instead
+	Teacher       *model.Model   // for Config.Function; may be nil
 	Precision     string
 	BeforeForward func()  // called on the device's thread before each forward pass; may be nil
 	Graphs        *Graphs // nil: no CUDA graphs
@@ -43,20 +44,26 @@ func (n Networks) Free() {
 	for _, m := range n.Models {
 		m.Free()
 	}
+	if n.Teacher != nil {
+		n.Teacher.Free()
+	}
 }
 
 // Attack attacks a batch and evaluates the result. The result is bit-identical for the same
 // processor type and thread count, with or without graphs. It blocks until it finishes or ctx is
 // cancelled, which it checks between steps. See also RetryIfOutOfMemory.
 func (n Networks) Attack(ctx context.Context, s *ops.Scope, o Config, b Batch, want ImageSelection) (out Result, err error) {
-	attacker, err := o.newAttack()
+	n.setTF32(s)
+	run := &batchRun{Networks: n, config: o, batch: b, workspace: &attack.Workspace{}}
+	defer func() { run.release(err) }()
+	if err := run.compileFunction(s); err != nil {
+		return Result{}, err
+	}
+	attacker, err := run.newAttack(o.Options)
 	if err != nil {
 		return Result{}, err
 	}
-	n.setTF32(s)
-	run := &batchRun{Networks: n, config: o, batch: b}
 	attacker = run.prepare(s, attacker)
-	defer func() { run.release(err) }()
 	in, err := run.classifyClean(s)
 	if err != nil {
 		return Result{}, err
@@ -99,20 +106,12 @@ func synchronize(s *ops.Scope) {
 	s.Fail(err)
 }
 
-// newAttack returns the attack that o specifies.
-func (o Config) newAttack() (attack.Attack, error) {
-	switch {
-	case o.Universal != nil:
-		return o.Universal, nil
-	case o.IsClean():
-		return attack.Identity{Goal: o.Options.Goal}, nil
-	}
-	return attack.New(o.Attack, o.Options)
-}
+// attacked returns the model whose gradients an attack follows.
+func (n Networks) attacked() *model.Model { return n.Models[len(n.Models)-1] }
 
 // newVictims returns the classifier to attack and the one to evaluate. beforeForward may be nil.
 func (n Networks) newVictims(o Config, beforeForward func()) (attacked, evaluated attack.Victim) {
-	attacked, evaluated = n.net(len(n.Models)-1, o, beforeForward), n.net(0, o, beforeForward)
+	attacked, evaluated = n.net(n.attacked(), model.Mode{}, o, beforeForward), n.net(n.Models[0], model.Mode{}, o, beforeForward)
 	if o.Smoothing == nil {
 		return attacked, evaluated
 	}
@@ -124,11 +123,17 @@ func (n Networks) isRandomised() bool {
 	return slices.ContainsFunc(n.Models, func(m *model.Model) bool { return m.Graph().IsRandomised() })
 }
 
-// net returns model i as a victim that takes images in the evaluated model's input format.
-// beforeForward may be nil.
-func (n Networks) net(i int, o Config, beforeForward func()) *attack.Net {
-	net := Net(n.Models[i], o.Inputs[i], o.Inputs[0].Channels, n.Precision)
-	if forward := net.Forward; !o.LibraryGPULayers {
+// net returns one of the models, or the teacher, as a victim for Config.Images. beforeForward may be nil.
+func (n Networks) net(m *model.Model, mode model.Mode, o Config, beforeForward func()) *attack.Net {
+	in := o.TeacherInput
+	if i := slices.Index(n.Models, m); i >= 0 {
+		in = o.Inputs[i]
+	}
+	net := netInMode(m, mode, in, o.Inputs[0].Channels, n.Precision)
+	if o.OriginalSize > 0 {
+		net.Resize = func(s *ops.Scope, x torch.Tensor) torch.Tensor { return ResizeOriginals(s, x, in) }
+	}
+	if forward := net.Forward; !o.LibraryGPULayers && !mode.DoubleBackward {
 		net.Forward = func(s *ops.Scope, z torch.Tensor) torch.Tensor {
 			withLayers := s.WithTunedGPULayers
 			if o.UntunedGPULayers {

@@ -8,6 +8,7 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/attack"
+	"mp/attack/method"
 	"mp/internal/job"
 	"mp/ops"
 )
@@ -34,6 +35,7 @@ type batchRun struct {
 	batch             Batch
 	victim, evaluated attack.Victim
 	workspace         *attack.Workspace
+	function          *method.Runner // of Config.Function, or nil
 	isStaged          bool
 	clean             []float64     // logits [N K]
 	paused            time.Duration // in BeforeForward
@@ -43,7 +45,6 @@ type batchRun struct {
 // graphs, so that they do not change the results.
 func (r *batchRun) prepare(s *ops.Scope, general attack.Attack) attack.Attack {
 	images := len(r.batch.IDs)
-	r.workspace = &attack.Workspace{}
 	rescalesOnHost := r.Precision == job.FP16
 	r.isStaged = !s.Device().IsCPU() && !rescalesOnHost && attack.NewStaged(general, nil, images) != nil
 	if r.isStaged {
@@ -62,8 +63,11 @@ func (r *batchRun) prepare(s *ops.Scope, general attack.Attack) attack.Attack {
 	return general
 }
 
-// release frees the workspace unless it holds graphs. After an error it frees all graphs, whose memory may be needed.
+// release frees the function, and the workspace unless it holds graphs. After an error it frees all graphs, whose memory may be needed.
 func (r *batchRun) release(err error) {
+	if r.function != nil {
+		r.function.Free()
+	}
 	if !r.workspace.Capture {
 		r.workspace.Free()
 	}
@@ -104,7 +108,7 @@ func (r *batchRun) classifyClean(s *ops.Scope) (attack.Batch, error) {
 	in := attack.Batch{Keys: attack.Keys(o.Seed, 0, b.IDs), Randomised: o.Smoothing != nil || r.isRandomised()}
 	w.Upload(s, batchBytes, slices.Concat(ops.BytesOf(in.Keys), ops.BytesOf(b.Labels), SelectChannels(b.Pixels, o.Inputs[0].Channels)))
 	w.Run(s, "clean", func(c *ops.Scope) {
-		x := scalePixels(c, r.uploaded(c, rowPixels), o.Inputs[0], dtype(r.Precision))
+		x := scalePixels(c, r.uploaded(c, rowPixels), o.Images(), dtype(r.Precision))
 		w.Set(c, attack.CleanImages, x)
 		w.Set(c, cleanLogits, r.classify(c, x, r.uploaded(c, rowKeys)))
 	})

@@ -5,6 +5,7 @@
 package measure
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -21,7 +22,14 @@ type Config struct {
 	Options attack.Options
 	Target  int          // target class, for the goal attack.Targeted
 	Seed    uint64       // of all random numbers
-	Inputs  []input.Spec // one per model; images and eps refer to the first, the evaluated model
+	Inputs  []input.Spec // one per model; the first is that of the evaluated model
+
+	// OriginalSize, if not 0, is the size of the attacked images, which each model then resizes; see ResizeOriginals.
+	OriginalSize int `json:",omitempty"`
+	// Function is the file of the user's loss, or of the attack for attack.Custom; see package method. It may be empty.
+	Function string `json:",omitempty"`
+	// TeacherInput is the input of Networks.Teacher.
+	TeacherInput input.Spec `json:",omitzero"`
 
 	// Inspect also runs the diagnostics that need extra passes, and classifies the images after 8-bit quantisation.
 	Inspect bool
@@ -35,6 +43,11 @@ type Config struct {
 	LibraryGPULayers bool `json:",omitempty"`
 	// UntunedGPULayers uses the kernels of --gpu-layers fused instead of tuned.
 	UntunedGPULayers bool `json:",omitempty"`
+}
+
+// Images returns the size and channels of the attacked images, to which eps refers.
+func (o Config) Images() input.Spec {
+	return input.Spec{Size: cmp.Or(o.OriginalSize, o.Inputs[0].Size), Channels: o.Inputs[0].Channels}
 }
 
 // SetGPULayers selects the kernels of a value of --gpu-layers. An empty one means tuned.
@@ -70,7 +83,7 @@ type ImageSelection struct {
 type Batch struct {
 	IDs    []int32
 	Labels []int64 // NoLabel means the evaluated model's prediction for the clean image
-	Pixels []byte  // preprocessed for the evaluated model: RGB, [N S S 3]
+	Pixels []byte  // RGB [N S S 3], at the size of Config.Images
 }
 
 // Part is the unit of work of an attack job: one attack on one batch.

@@ -45,7 +45,7 @@ func (r *batchRun) searchMinimalEps(ctx context.Context, s *ops.Scope, in attack
 	tryRadius := func(radius float64, samples []int) ([]bool, error) {
 		options := o.Options.WithEps(o.Attack, radius)
 		options.EarlyStop = len(r.Models) == 1 && o.Options.EOT <= 1 && !in.Randomised // valid only if one pass decides
-		attacker, err := attack.New(o.Attack, options)
+		attacker, err := r.newAttack(options)
 		if err != nil {
 			return nil, err
 		}

@@ -43,6 +43,10 @@ func scalePixels(s *ops.Scope, pixels torch.Tensor, in input.Spec, d ops.DType) 
 // converts them differentiably to the model's input format. precision is FP64 or one of package
 // job's.
 func Net(m *model.Model, in input.Spec, channels int, precision string) *attack.Net {
+	return netInMode(m, model.Mode{}, in, channels, precision)
+}
+
+func netInMode(m *model.Model, mode model.Mode, in input.Spec, channels int, precision string) *attack.Net {
 	n := &attack.Net{Mean: in.Mean, Std: in.Std}
 	if precision == job.BF16 {
 		n.DType = ops.BFloat16
@@ -65,29 +69,12 @@ func Net(m *model.Model, in input.Spec, channels int, precision string) *attack.
 			z = s.Div(s.Sub(s.Offset(s.Scale(z, in.Std[0]), in.Mean[0]), perChannel(in.Mean...)), perChannel(in.Std...))
 		}
 		if size != in.Size && s.Err() == nil {
-			w := s.To(ops.Constant(s, resizeWeights(size, in.Size), int64(in.Size), int64(size)), z.Dtype())
+			w := s.To(ops.Constant(s, resizeWeights(size, in.Size, input.Bilinear), int64(in.Size), int64(size)), z.Dtype())
 			z = s.ChannelsLast(s.MatMul(s.MatMul(w, z), s.Permute(w, 1, 0)))
 		}
-		return m.Forward(s, z, model.Mode{})
+		return m.Forward(s, z, mode)
 	}
 	return n
-}
-
-// resizeWeights returns the matrix [to from] of antialiased bilinear resizing along one axis, as Pillow defines it.
-func resizeWeights(from, to int) []float64 {
-	scale := float64(from) / float64(to)
-	weights := make([]float64, to*from)
-	for i := range to {
-		row, sum := weights[i*from:(i+1)*from], 0.
-		for j := range row {
-			row[j] = max(0, 1-math.Abs(float64(j)+.5-(float64(i)+.5)*scale)/max(scale, 1))
-			sum += row[j]
-		}
-		for j := range row {
-			row[j] /= sum
-		}
-	}
-	return weights
 }
 
 // Quantise rounds an adversarial image [C S S] to the 256 levels of an image file. clean is the

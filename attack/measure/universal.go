@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"mp/attack"
+	"mp/model"
 	"mp/ops"
 )
 
@@ -14,11 +15,11 @@ func (n Networks) TrainUniversal(ctx context.Context, s *ops.Scope, o Config, b 
 		return attack.UniversalPerturbation{}, err
 	}
 	n.setTF32(s)
-	x := ImageTensor(s, b.Pixels, o.Inputs[0], dtype(n.Precision))
+	x := ImageTensor(s, b.Pixels, o.Images(), dtype(n.Precision))
 	in := attack.Batch{X: x, Labels: b.Labels, Keys: attack.Keys(o.Seed, uint64(step), b.IDs)}
 	l := attack.TrainConfig{Eps: o.Options.Eps, StepSize: o.Options.StepSize, Target: -1}
 	if o.Options.Goal == attack.Targeted {
 		l.Target = int64(o.Target)
 	}
-	return o.Universal.TrainStep(s, n.net(len(n.Models)-1, o, nil), in, l)
+	return o.Universal.TrainStep(s, n.net(n.attacked(), model.Mode{}, o, nil), in, l)
 }

@@ -38,12 +38,13 @@ var ErrRefused = badinput.New("rejected by the cluster")
 // it.
 var ErrNoWorkers = errors.New("no worker is left")
 
-// Cluster runs attacks as jobs of a cluster. All fields are required.
+// Cluster runs attacks as jobs of a cluster. All fields but Teacher are required.
 type Cluster struct {
 	Client *client.Client // connects to the coordinators
 
 	Version   string            // of mp; the workers must have the same
 	Networks  []network.Network // the evaluated network, then an optional surrogate
+	Teacher   *network.Network
 	Precision string
 	Threads   int // intra-op threads on the CPU
 
@@ -206,9 +207,10 @@ func (r *submission) upload(ctx context.Context, n uint64) error {
 	if n == 0 {
 		s := setup{Version: r.Version, Precision: r.Precision, Threads: r.Threads}
 		for _, n := range r.Networks {
-			if s.Networks = append(s.Networks, weights{Arch: n.Arch, Arrays: n.Arrays}); n.Graph != nil {
-				s.Networks[len(s.Networks)-1].Graph = n.Graph.Text
-			}
+			s.Networks = append(s.Networks, weightsOf(n))
+		}
+		if r.Teacher != nil {
+			s.Teacher = new(weightsOf(*r.Teacher))
 		}
 		return r.files.put(ctx, mppb.AttackFile{}, s)
 	}

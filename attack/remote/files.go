@@ -11,9 +11,11 @@ import (
 	"google.golang.org/grpc"
 
 	"mp/attack/measure"
+	"mp/data/input"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
 	"mp/model"
+	"mp/model/network"
 )
 
 // The files of an attack job are one setup, the parts and their results. They are encoded with gob,
@@ -24,6 +26,7 @@ type (
 		Version, Precision string
 		Threads            int
 		Networks           []weights
+		Teacher            *weights // may be nil
 	}
 	// weights is a network: its architecture's name or its graph as text, and its tensors by name.
 	weights struct {
@@ -36,6 +39,14 @@ type (
 		Invalid string // why no worker can compute the part; empty on success
 	}
 )
+
+func weightsOf(n network.Network) weights {
+	w := weights{Arch: n.Arch, Arrays: n.Arrays}
+	if n.Graph != nil {
+		w.Graph = n.Graph.Text
+	}
+	return w
+}
 
 // jobFiles accesses the files of one attack job on the leader.
 type jobFiles struct {
@@ -80,7 +91,10 @@ func checkPart(p measure.Part, networks int) error {
 			return err
 		}
 	}
-	if n, size := len(p.IDs), p.Config.Inputs[0].Size; n == 0 || len(p.Labels) != n || len(p.Pixels) != 3*n*size*size {
+	if size := p.Config.OriginalSize; size < 0 || size > input.MaxSize {
+		return fmt.Errorf("original images of %d px", size)
+	}
+	if n, size := len(p.IDs), p.Config.Images().Size; n == 0 || len(p.Labels) != n || len(p.Pixels) != 3*n*size*size {
 		return fmt.Errorf("a batch of %d images of %d px has %d labels and %d bytes", n, size, len(p.Labels), len(p.Pixels))
 	}
 	return nil
@@ -91,5 +105,5 @@ func checkResult(f measure.Result, p measure.Part) error {
 	if len(p.Config.Inputs) == 0 {
 		return errors.New("the part was not sent")
 	}
-	return f.CheckShapes(len(p.IDs), p.Config.Inputs[0])
+	return f.CheckShapes(len(p.IDs), p.Config.Images())
 }

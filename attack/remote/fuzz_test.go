@@ -28,7 +28,7 @@ func FuzzAttackFiles(f *testing.F) {
 		if gob.NewDecoder(bytes.NewReader(partFile)).Decode(&p) != nil || checkPart(p, 1) != nil {
 			return
 		}
-		if size := p.Config.Inputs[0].Size; size <= 0 || len(p.Pixels)/len(p.IDs) != 3*size*size {
+		if size := p.Config.Images().Size; size <= 0 || len(p.Pixels)/len(p.IDs) != 3*size*size {
 			t.Errorf("accepted %d bytes for %d images of %d px", len(p.Pixels), len(p.IDs), size)
 		}
 		var r result

@@ -200,7 +200,10 @@ func (r *Runner) compute(ctx context.Context, t *runnerJob, part uint64) (res me
 	if err := r.retry(ctx, func(ctx context.Context) error { return t.files.get(ctx, mppb.AttackFile{Part: part}, &p) }); err != nil {
 		return res, err
 	}
-	if err := checkPart(p, len(t.networks.Models)); err != nil {
+	if err = checkPart(p, len(t.networks.Models)); err == nil && t.networks.Teacher != nil {
+		err = p.Config.TeacherInput.Validate()
+	}
+	if err != nil {
 		return res, fmt.Errorf("%w: %w", job.ErrConfig, err)
 	}
 	paths := r.c.Device.FastPaths()
@@ -237,7 +240,7 @@ func (r *Runner) loadNetworks(ctx context.Context, t *runnerJob) error {
 	return r.onDevice(ctx, c.Threads, func(s *ops.Scope, _ func()) error {
 		t.networks.Free() // left over from a failed attempt
 		t.networks = measure.Networks{Precision: c.Precision, Graphs: &measure.Graphs{OnProgress: r.c.OnProgress}}
-		if err := buildModels(s, &t.networks, c.Networks); err != nil {
+		if err := buildModels(s, &t.networks, c); err != nil {
 			return err
 		}
 		t.threads = c.Threads
@@ -259,23 +262,32 @@ func (r *Runner) onDevice(ctx context.Context, threads int, f func(*ops.Scope, f
 	}
 }
 
-// buildModels builds each network and appends it to n.Models.
-func buildModels(s *ops.Scope, n *measure.Networks, all []weights) error {
-	for _, w := range all {
-		var m *model.Model
-		var err error
-		source := network.Network{Arch: w.Arch, Arrays: w.Arrays}
-		if w.Graph != "" {
-			source.Graph, err = model.ReadGraph(w.Graph)
-		}
-		if err = cmp.Or(err, measure.CheckPrecision(n.Precision)); err == nil {
-			m, err = source.Build(s, measure.ModelOptions(n.Precision))
-		}
+// buildModels builds the networks of c and adds them to n.
+func buildModels(s *ops.Scope, n *measure.Networks, c setup) (err error) {
+	for _, w := range c.Networks {
+		m, err := buildModel(s, w, n.Precision)
 		if err != nil {
-			return fmt.Errorf("build the network: %w", err)
+			return err
 		}
-		m.FreezeWeights()
 		n.Models = append(n.Models, m)
 	}
-	return nil
+	if c.Teacher != nil {
+		n.Teacher, err = buildModel(s, *c.Teacher, n.Precision)
+	}
+	return err
+}
+
+func buildModel(s *ops.Scope, w weights, precision string) (m *model.Model, err error) {
+	source := network.Network{Arch: w.Arch, Arrays: w.Arrays}
+	if w.Graph != "" {
+		source.Graph, err = model.ReadGraph(w.Graph)
+	}
+	if err = cmp.Or(err, measure.CheckPrecision(precision)); err == nil {
+		m, err = source.Build(s, measure.ModelOptions(precision))
+	}
+	if err != nil {
+		return nil, fmt.Errorf("build the network: %w", err)
+	}
+	m.FreezeWeights()
+	return m, nil
 }

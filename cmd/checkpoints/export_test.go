@@ -17,6 +17,10 @@ func TestPythonInterface(t *testing.T) {
 	runWithMP(t, python, "../../python/test_api.py")
 }
 
+func TestOwnAttacksMatchPyTorch(t *testing.T) {
+	runWithMP(t, testenv.PeersPython(t), "../../python/test_attack.py")
+}
+
 func TestWrappedModulesMatchPyTorch(t *testing.T) {
 	runWithMP(t, testenv.PeersPython(t), "../../python/test_structure.py")
 }

@@ -23,6 +23,7 @@ import (
 	"mp/internal/job"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/trust"
+	"mp/model/hub"
 )
 
 // attackFlags are the flags of `mp attack`.
@@ -53,7 +54,7 @@ func NewAttackCommand(e *cli.Env) *cobra.Command {
 		Short: "Measure a model's accuracy under adversarial attacks",
 		Long: "Generate adversarial examples and measure a model's accuracy on them. DATA is a folder or archive of images, a pack, or a single image.\n\n" +
 			"Attacks use pixel values in [0, 1], before normalization; only course uses normalized units. Available attacks:\n" + strings.Join(lines, "\n") +
-			"\n\nFor an unlabeled image, the model's own prediction is used as the label. " +
+			"\n\n`mp help adaptive-attacks` shows how to write your own attack or loss. For an unlabeled image, the model's own prediction is used as the label. " +
 			"Unset options use each attack's defaults; norm and eps default to those of training for a run with a published recipe or --adv-norm, and otherwise to 8/255 in linf. " +
 			"With --coordinator, the attack is a job of the cluster, whose workers share the batches; the results equal those of one device of the same type with the same --threads.",
 		Example: "  mp attack photo.jpg --checkpoint RUN --attack pgd --eps 1/255 --out attacked\n" +
@@ -70,6 +71,13 @@ func NewAttackCommand(e *cli.Env) *cobra.Command {
 		host, err := o.session.prepare(c.Context(), e, &o.Checkpoints)
 		if err != nil {
 			return err
+		}
+		if hub.IsModel(o.Teacher) {
+			teacher, err := e.FetchPretrained(c.Context(), o.Teacher, 0)
+			if err != nil {
+				return fmt.Errorf("--teacher: %w", err)
+			}
+			o.Teacher = teacher.Path
 		}
 		o.session.Data = args
 		if err := o.complete(e, c.Flags()); err != nil {
@@ -94,13 +102,18 @@ func (o *attackFlags) addFlags(f *pflag.FlagSet) {
 	o.session.addModelFlags(f)
 	o.session.addDatasetFlags(f)
 	o.session.addSubsetFlags(f)
-	f.StringSliceVar(&o.attacks, "attack", nil, "comma-separated attacks, such as pgd or autoattack; --help lists all; default: course, and pgd at the same eps")
+	f.StringSliceVar(&o.attacks, "attack", nil, "comma-separated attacks, such as pgd or autoattack; --help lists all; FILE.py:NAME is your own attack, and apgd+FILE.py:NAME is apgd with your own loss; default: course, and pgd at the same eps")
 	f.StringVar(&o.Eps, "eps", "", "perturbation budget, such as 8/255; measured in --norm; default: as in the run's training, or the attack's own")
 	f.IntVar(&o.steps, "steps", 0, "number of gradient steps, or queries for square; 0 stands for the attack's default")
 	f.StringVar(&o.StepSize, "step-size", "", "step size, such as 2/255; the learning rate for cw; default: 2.5 eps / steps")
 	f.StringVar(&o.Norm, "norm", "", "linf, l2 or l1; l1 is supported by apgd, fab-t, square and autoattack; default: as in the run's training, or the attack's own")
 	f.IntVar(&o.restarts, "restarts", 0, "number of random restarts; for cw, binary search steps for its constant")
-	f.StringVar(&o.Loss, "loss", "", "loss maximized by bim, pgd and similar attacks: ce, dlr, kl or cw, the margin between logits; default: the attack's own")
+	f.StringVar(&o.Loss, "loss", "", "loss maximized by bim, pgd and similar attacks: ce, dlr, kl or cw, the margin between logits, or your own as FILE.py:NAME; default: the attack's own")
+	f.StringVar(&o.Hyperparameters, "hyperparameters", "", "arguments of your own attacks and losses, such as kappa=5,decay=0.9; default: those in their definitions")
+	f.StringVar(&o.Teacher, "teacher", "", "run, checkpoint or Hugging Face model that your own attack or loss calls as s.teacher; default: none")
+	f.BoolVar(&o.OnlySizes, "print-sizes", false, "print the sizes for which mp_trainer traces a function, instead of attacking")
+	f.Lookup("print-sizes").Hidden = true
+	f.BoolVar(&o.OriginalPixels, "original-pixels", false, "perturb the images before they are resized for the model; they must be squares of one size")
 	f.IntVar(&o.eot, "eot", 0, "passes to average for each gradient of a randomized model, such as 20; with --smoothing, noisy copies for each step; 0 stands for the default: 1, or 8 with --smoothing")
 	f.Float64Var(&o.Smoothing, "smoothing", 0, "attack the smoothed classifier with this noise level (sigma); a standard deviation for pixel values in [0, 1], such as 0.25; 0 disables it")
 	f.IntVar(&o.Votes, "smoothing-n0", smoothing.DefaultConfig().SelectionSamples, "noise samples per image for selecting the class, with --smoothing")
@@ -114,7 +127,7 @@ func (o *attackFlags) addFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.Universal, "shared", "", "train one perturbation for all images: "+attack.Universal+" or "+attack.Patch+"; it is trained on --steps batches of training images and saved in --out; pass the saved file to apply it to other images; a patch covers the "+
 		"fraction --eps of an image; default: perturb each image separately")
 	f.IntVar(&o.Images, "images", 500, "number of images, or 0 for all; takes the first, or some of each class if the dataset is sorted by class")
-	f.StringVar(&o.Out, "out", "", "output directory for images, curves and attack.json; created if missing; default: write no files")
+	f.StringVar(&o.Out, "out", "", "output directory for images, curves and attack.json; created if missing; default: only record the results in the run")
 	f.StringVar(&o.Save, "save", "", "save the adversarial images to a .safetensors file or new folder; the file is for mp evaluate --on, the folder gets PNG files by class; default: do not save")
 	f.StringVar(&o.Curve, "curve", "", "also plot accuracy against eps or steps in --out; default: no curve")
 	f.StringVar(&o.Points, "points", "", "comma-separated values for --curve; 0 gives the clean accuracy; default: fractions and multiples of eps, or 1 to 100 steps")
@@ -137,6 +150,9 @@ func (o *attackFlags) addFlags(f *pflag.FlagSet) {
 func (o *attackFlags) complete(e *cli.Env, f *pflag.FlagSet) error {
 	o.Options, o.WantTop5 = o.session.Options, e.JSON
 	o.Images = o.session.resolveImageCount(f, o.Images)
+	o.RunPython = func(ctx context.Context, packages []string, module string, args ...string) error {
+		return e.RunPython(ctx, "", packages, module, args...)
+	}
 	o.Steps = explicitValue(f, "steps", o.steps)
 	o.Restarts = explicitValue(f, "restarts", o.restarts)
 	if o.eot != 0 {

@@ -17,7 +17,7 @@ import (
 // printAttack prints the lowest robust accuracy, the table of results with their settings and
 // warnings, the worst classes, and the accuracy curve, if there is one.
 func printAttack(e *cli.Env, result *adversarial.Result, o adversarial.Config) error {
-	if e.JSON {
+	if e.JSON || o.OnlySizes {
 		return e.PrintJSON(result)
 	}
 	byModel := slices.Collect(slices.Chunk(result.Rows, len(result.Rows)/len(o.Checkpoints)))
@@ -33,6 +33,11 @@ func printAttack(e *cli.Env, result *adversarial.Result, o adversarial.Config) e
 	for i, path := range o.Checkpoints {
 		r := byModel[i][0]
 		fmt.Fprintf(e.Stdout, "measured %s: %s\n", path, r.Settings.Text(r.Images))
+		if text := r.Settings.Describe(); r.Settings.OriginalSize > 0 && !r.Settings.OriginalPixels {
+			fmt.Fprintln(e.Stdout, text+"; --original-pixels perturbs the originals")
+		} else if text != "" {
+			fmt.Fprintln(e.Stdout, text)
+		}
 	}
 	settings := result.Rows[0].Settings
 	if s := settings.SurrogateInfo; s != nil {
@@ -71,14 +76,14 @@ func formatRobustAccuracy(strongest adversarial.Row, worstCases []adversarial.Wo
 		}
 	}
 	return fmt.Sprintf("Robust top-1%s: %.1f %% under %s (%s, eps %s), %s. Clean: %.1f %%.",
-		formatModel(strongest), top1, attacks, strongest.NormText(), adversarial.EpsText(strongest.Eps), method, strongest.Clean1)
+		formatModel(strongest), top1, attacks, strongest.NormText(), adversarial.EpsText(strongest.Eps)+strongest.Settings.Suffix(), method, strongest.Clean1)
 }
 
-// findStrongest returns the row of lowest robust accuracy; of equal ones, the last.
+// findStrongest returns the row of lowest robust accuracy within eps; of equal ones, the last.
 func findStrongest(rows []adversarial.Row) adversarial.Row {
 	strongest := rows[0]
 	for _, r := range rows {
-		if r.Top1 <= strongest.Top1 {
+		if strongest.ExceedsEps() || r.Top1 <= strongest.Top1 && !r.ExceedsEps() {
 			strongest = r
 		}
 	}

@@ -33,7 +33,7 @@ func NewEvaluateCommand(e *cli.Env) *cobra.Command {
 			"Images are preprocessed as in the run's validation unless flags override that, and classes are matched by name. If DATA has no validation split " +
 			"and the model was not trained on it, all of its images are used.\n\n" +
 			"--corruptions measures top-1 under the ImageNet-C corruptions, or those of CIFAR-10-C at 32 pixels, at severities 1 to 5. It accepts all, or any of:\n" + corruptions.String() +
-			"\n--smoothing certifies L2 radii within which no attack can change the smoothed model's prediction.",
+			"\n--smoothing certifies L2 radii within which no attack can change the smoothed model's prediction. With --out, repeating an interrupted certification resumes it.",
 		Example: "  mp evaluate runs/*-first\n  mp evaluate photos --checkpoint RUN --mirror\n" +
 			"  mp evaluate photos --checkpoint RUN --corruptions all --out corrupted\n" +
 			"  mp evaluate photos --checkpoint RUN --smoothing 0.25 --images 100\n  mp evaluate photos --checkpoint model.pth --val-size 224 --scale 256",

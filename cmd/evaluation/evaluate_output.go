@@ -29,6 +29,9 @@ func printEvaluation(e *cli.Env, r *eval.Result) error {
 	if len(r.Networks) == 0 {
 		fmt.Fprintf(e.Stdout, "input   %s\nweights %s\n", r.Spec, r.WeightsText())
 	}
+	if where := r.Where(); where != "" {
+		fmt.Fprintln(e.Stdout, "eps     applies", where)
+	}
 	fmt.Fprintf(e.Stdout, "\nbalanced accuracy  %6.2f %%\nmacro F1           %6.2f %%\nAUC, one-vs-rest   %6s\ncalibration error  %6.2f %%\n",
 		r.BalancedAccuracy, r.MacroF1, formatAUC(r.AUC), r.CalibrationError)
 	for _, printSection := range []func(*cli.Env, *eval.Result) error{printWorstClasses, printMembers, printCorruptions, printCertified} {
@@ -132,6 +135,9 @@ func printCertified(e *cli.Env, r *eval.Result) error {
 	fmt.Fprintln(e.Stdout)
 	if err := cli.WriteTable(e.Stdout, []string{">L2 radius", ">certified top-1"}, c.Table()); err != nil {
 		return err
+	}
+	if where := c.Where(); where != "" {
+		fmt.Fprintf(e.Stdout, "Sigma and the radii apply %s.\n", where)
 	}
 	fmt.Fprintf(e.Human(), "Randomized smoothing with sigma %g and %d + %d samples per image: abstained on %.1f %% of the images; each radius is wrong with probability at most %g.\n",
 		c.Sigma, c.SelectionSamples, c.EstimationSamples, c.Abstained, c.Alpha)

@@ -9,10 +9,10 @@ import (
 	"os/exec"
 	"path/filepath"
 
+	"mp/attack/method"
 	"mp/internal/job"
 	"mp/python"
 	"mp/worker/train"
-	"mp/worker/train/method"
 )
 
 // tradesScript defines TRADES as a training method, and traces it or times it in PyTorch.

@@ -12,10 +12,11 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
+	"mp/attack/measure"
 	"mp/data"
-	"mp/data/input"
 	"mp/internal/checkpoint"
 	"mp/internal/job"
+	"mp/internal/result"
 	"mp/ops"
 )
 
@@ -39,6 +40,7 @@ type AdversarialSetMeta struct {
 	Seed    uint64   `json:"seed"`
 	Split   string   `json:"split,omitempty"`
 	Classes []string `json:"classes,omitempty"` // names by label
+	result.Resolution
 }
 
 // Write writes the .safetensors file.
@@ -108,13 +110,13 @@ func (s *Session) readAdversarialSet(path string) (*AdversarialSet, error) {
 	return v, nil
 }
 
-// isImageBatchShape reports whether shape is [N C S S] for a non-empty batch of grey or RGB images of a supported size.
+// isImageBatchShape reports whether shape is [N C S S] for a non-empty batch of grey or RGB images that are square.
 func isImageBatchShape(shape []int64) bool {
 	if len(shape) != 4 || shape[0] == 0 {
 		return false
 	}
 	validChannels := shape[1] == 1 || shape[1] == 3
-	return validChannels && shape[2] == shape[3] && shape[2] >= input.MinSize
+	return validChannels && shape[2] == shape[3] && shape[2] > 0
 }
 
 // evaluateAdversarialSet evaluates saved adversarial images. The dataset only supplies class names.
@@ -131,6 +133,9 @@ func evaluateAdversarialSet(ctx context.Context, host Host, c Config) (*Result, 
 	}
 	s.Split, s.Total = cmp.Or(saved.Meta.Split, s.Split), len(saved.Labels)
 	for i := range s.Networks {
+		if saved.Meta.OriginalPixels { // They get each network's own resize and crop.
+			break
+		}
 		in := &s.Networks[i].Transform.Input
 		if in.Resize = 0; in.Size != saved.Size {
 			s.warn("the images in %s are %d px and are resized to the %d px input of %s, which weakens their perturbations",
@@ -151,6 +156,9 @@ func evaluateAdversarialSet(ctx context.Context, host Host, c Config) (*Result, 
 		to := min(from+c.Batch, s.Total)
 		logits, err := e.computeLogits(ctx, func(scope *ops.Scope, i int) torch.Tensor {
 			x := ops.From(scope, saved.Images[from*values:to*values], int64(to-from), int64(saved.Channels), size, size)
+			if saved.Meta.OriginalPixels {
+				x = measure.ResizeOriginals(scope, x, s.Networks[i].Transform.Input)
+			}
 			return e.networkLogits(scope, i, scope.ChannelsLast(x), saved.Channels)
 		})
 		if err == nil {
@@ -161,9 +169,10 @@ func evaluateAdversarialSet(ctx context.Context, host Host, c Config) (*Result, 
 		}
 		bar.Add(int64(to - from))
 	}
-	result := totals.result()
+	r := totals.result()
+	r.Resolution = saved.Meta.Resolution
 	if c.Out != "" {
-		err = result.write(ctx, s, c)
+		err = r.write(ctx, s, c)
 	}
-	return result, err
+	return r, err
 }

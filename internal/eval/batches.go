@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"image"
 	"path/filepath"
 	"slices"
 
@@ -16,6 +17,7 @@ import (
 	"mp/data/augment"
 	"mp/data/pack"
 	"mp/internal/job"
+	"mp/ops/pixel"
 )
 
 // Batch is a batch of preprocessed images.
@@ -44,7 +46,12 @@ func (s *Session) Read(ctx context.Context, images []Image) (Batch, []error, err
 		transforms = append(transforms, n.Transform)
 	}
 	pixels, errs := make([][][]byte, len(images)), make([]error, len(images))
-	if err := data.Parallel(ctx, len(images), func(i int) { pixels[i], errs[i] = images[i].Read(transforms...) }); err != nil {
+	err := data.Parallel(ctx, len(images), func(i int) {
+		if pixels[i], errs[i] = images[i].Read(transforms...); errs[i] == nil && s.OriginalSize > 0 {
+			pixels[i][0], errs[i] = s.readOriginal(images[i])
+		}
+	})
+	if err != nil {
 		return Batch{}, nil, err
 	}
 	b := Batch{Pixels: make([][]byte, len(transforms))}
@@ -120,7 +127,12 @@ func (s *Session) Batches(ctx context.Context, size int, visit func(Batch) error
 // the unreadable images.
 func (s *Session) Hash(ctx context.Context) error {
 	digests := make([][]byte, len(s.Images))
-	if err := data.Parallel(ctx, len(digests), func(i int) { digests[i] = s.Images[i].digest() }); err != nil {
+	s.imageSizes = make([]image.Point, len(s.Images))
+	err := data.Parallel(ctx, len(digests), func(i int) {
+		original, _ := s.Images[i].decode(pixel.Conversion{}) // Read reports errors
+		digests[i], s.imageSizes[i] = hashPixels(original), image.Pt(original.W, original.H)
+	})
+	if err != nil {
 		return err
 	}
 	h := sha256.New()

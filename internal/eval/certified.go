@@ -1,13 +1,16 @@
 package eval
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"path/filepath"
 
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/attack/measure"
 	"mp/internal/eval/corruption"
+	"mp/internal/eval/journal"
 	"mp/internal/eval/smoothing"
 	"mp/internal/result"
 	"mp/ops"
@@ -22,12 +25,69 @@ type networkFunc func(s *ops.Scope, x torch.Tensor) torch.Tensor
 // Logits implements smoothing.Network.
 func (f networkFunc) Logits(s *ops.Scope, x torch.Tensor) torch.Tensor { return f(s, x) }
 
-// certifyImages computes a certified radius for each image, in the first network's input space.
-func certifyImages(ctx context.Context, s *Session, e *Ensemble, c Config) (*result.Certified, error) {
+// CertificateJournalFile is the name of an unfinished certification's journal in Config.Out.
+const CertificateJournalFile = "unfinished-certification.jsonl"
+
+// newCertificateJournal returns the journal of a certification, which stores nothing without Config.Out.
+func newCertificateJournal(e *Ensemble, c Config) *journal.Journal[result.CertifiedImage] {
+	s, smooth := e.session, c.Smoothing
+	var networks, inputs, precisions []any
+	for i, n := range s.Networks {
+		networks, precisions = append(networks, n.SHA256), append(precisions, e.precision(i))
+		inputs = append(inputs, n.Transform)
+	}
+	j := &journal.Journal[result.CertifiedImage]{Task: "certification"}
+	if c.Out != "" {
+		j.Path = filepath.Join(c.Out, CertificateJournalFile)
+	}
+	j.Require("the network", networks)
+	j.Require("the preprocessing", inputs)
+	j.Require("the images", s.SHA256)
+	j.Require("--logits", cmp.Or(c.Logits, AllLogits))
+	j.Require("--smoothing", smooth.Sigma)
+	j.Require("--smoothing-n0", smooth.SelectionSamples)
+	j.Require("--smoothing-n", smooth.EstimationSamples)
+	j.Require("--smoothing-alpha", smooth.Alpha)
+	j.Require("--seed", c.noiseSeed())
+	j.Require("--batch-size", c.Batch)
+	j.Require("--precision", precisions)
+	j.Require("--conv", c.Conv)
+	j.Require("the version of mp", s.Version)
+	return j
+}
+
+// resumeCertificates returns the certificates of the session's first images that an interrupted certification stored.
+func resumeCertificates(s *Session, j *journal.Journal[result.CertifiedImage]) (done []result.CertifiedImage, err error) {
+	err = j.Read(func(c result.CertifiedImage) bool {
+		if len(done) == len(s.Images) {
+			return false
+		}
+		m := s.Images[len(done)]
+		isNext := c.Image == string([]rune(m.Name)) && c.Label == m.Label // JSON replaces invalid UTF-8 in the same way
+		if isNext {
+			done = append(done, c)
+		}
+		return isNext
+	})
+	if len(done) > 0 {
+		s.Note(fmt.Sprintf("resuming an interrupted certification after %d of %d images, from %s", len(done), len(s.Images), j.Path))
+	}
+	return done, err
+}
+
+// certifyImages computes a certified radius for each image that j lacks, in the first network's input space.
+func certifyImages(ctx context.Context, e *Ensemble, c Config, j *journal.Journal[result.CertifiedImage]) (*result.Certified, error) {
+	defer j.Close()
+	done, err := resumeCertificates(e.session, j)
+	if err != nil {
+		return nil, err
+	}
+	s := *e.session
+	s.Images = s.Images[len(done):]
 	smooth, in := c.Smoothing, s.Networks[0].Transform.Input
 	out := &result.Certified{
 		Sigma: smooth.Sigma, SelectionSamples: smooth.SelectionSamples, EstimationSamples: smooth.EstimationSamples, Alpha: smooth.Alpha, Seed: c.noiseSeed(),
-		Data: s.SHA256,
+		Data: s.SHA256, Resolution: s.Resolution(), Images: done,
 	}
 	bar := s.Progress("certify", int64(len(s.Images))*int64(smooth.SelectionSamples+smooth.EstimationSamples))
 	defer bar.Finish()
@@ -42,13 +102,14 @@ func certifyImages(ctx context.Context, s *Session, e *Ensemble, c Config) (*res
 		logits, _ := e.combineLogits(scope, func(scope *ops.Scope, i int) torch.Tensor { return e.networkLogits(scope, i, x, in.Channels) })
 		return logits
 	})
-	err := s.Batches(ctx, 1, func(b Batch) error {
+	err = s.Batches(ctx, 1, func(b Batch) error {
 		m := b.Images[0]
 		var cert smoothing.Certificate
 		err := e.Device.Do(ctx, func(scope *ops.Scope) (err error) {
+			key := corruption.Key(out.Seed, m.Name)
+			scope.KeyNoise(scope.Keys([]uint64{^key})) // A randomised network must not depend on the earlier images.
 			scope.NoGrad(func() {
-				cert, err = smooth.Certify(scope, net, measure.ImageTensor(scope, b.Pixels[0], in, ops.Float32),
-					corruption.Key(out.Seed, m.Name))
+				cert, err = smooth.Certify(scope, net, measure.ImageTensor(scope, b.Pixels[0], in, ops.Float32), key)
 			})
 			return err
 		})
@@ -56,7 +117,7 @@ func certifyImages(ctx context.Context, s *Session, e *Ensemble, c Config) (*res
 			return fmt.Errorf("certify %s: %w", m.Name, err)
 		}
 		out.Images = append(out.Images, result.CertifiedImage{Image: m.Name, Label: m.Label, Class: cert.Class, Radius: cert.Radius})
-		return nil
+		return j.Append(out.Images[len(out.Images)-1])
 	})
 	fillCertifiedCurve(out, smooth.MaxRadius())
 	return out, err

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"mp/internal/eval/corruption"
+	"mp/internal/eval/journal"
 	"mp/internal/eval/smoothing"
 	"mp/internal/job"
 	"mp/internal/metrics/classification"
@@ -43,6 +44,7 @@ type Result struct {
 	Score
 	classification.Summary
 	Measurement
+	result.Resolution // of the eps of saved adversarial images
 
 	Networks    []NetworkScore    `json:"networks,omitempty"` // of an ensemble
 	Corruptions *result.Corrupted `json:"corruptions,omitempty"`
@@ -132,14 +134,19 @@ func Evaluate(ctx context.Context, host Host, c Config) (*Result, error) {
 		return nil, err
 	}
 	r := totals.result()
+	certificates := &journal.Journal[result.CertifiedImage]{}
 	switch {
 	case c.Corruptions != nil:
 		r.Corruptions, err = evaluateCorruptions(ctx, s, e, c)
 	case c.Smoothing.Sigma != 0:
-		r.Smoothing, err = certifyImages(ctx, s, e, c)
+		certificates = newCertificateJournal(e, c)
+		r.Smoothing, err = certifyImages(ctx, e, c, certificates)
 	}
 	if err == nil && c.Out != "" {
 		err = r.write(ctx, s, c)
+	}
+	if err == nil {
+		certificates.Remove()
 	}
 	return r, err
 }

@@ -72,17 +72,24 @@ func (m Image) Read(transforms ...augment.EvalTransform) ([][]byte, error) {
 	return out, nil
 }
 
-// digest returns the SHA-256 of the image's size and pixels before preprocessing, so it depends on
-// neither the file format nor the network.
-func (m Image) digest() []byte {
-	var original pixel.Image
+// decode returns the image before preprocessing. The caller must not modify its pixels.
+func (m Image) decode(c pixel.Conversion) (pixel.Image, error) {
 	if m.pack != nil && m.pack.HasWholeImages() {
-		original, _ = pixel.DecodeFile(m.pack.ImageFile(m.record).Bytes) // Read reports errors
-	} else if m.pack != nil {
-		original = pixel.Image{Pix: m.pack.Record(m.record), W: m.pack.ImageSize(), H: m.pack.ImageSize()}
-	} else if file, err := m.Source.Read(); err == nil { // Read reports errors
-		original, _ = pixel.DecodeFile(file)
+		return c.Decode(m.pack.ImageFile(m.record).Bytes)
 	}
+	if m.pack != nil {
+		return pixel.Image{Pix: m.pack.Record(m.record), W: m.pack.ImageSize(), H: m.pack.ImageSize()}, nil
+	}
+	file, err := m.Source.Read()
+	if err != nil {
+		return pixel.Image{}, err
+	}
+	return c.Decode(file)
+}
+
+// hashPixels returns the SHA-256 of a decoded image's size and pixels, which depends on
+// neither the file format nor the network.
+func hashPixels(original pixel.Image) []byte {
 	h := sha256.New()
 	fmt.Fprintf(h, "%dx%d\n", original.W, original.H)
 	h.Write(original.Pix)

@@ -3,6 +3,7 @@ package eval
 import (
 	"context"
 	"fmt"
+	"image"
 	"slices"
 	"strings"
 
@@ -74,6 +75,10 @@ type Session struct {
 	Unreadable []error // one for each image that Batches dropped
 	SHA256     string  // of the images' names, labels and pixels; set by Hash
 
+	// OriginalSize, if not 0, is the size of all images, which Read then leaves unresized for the first network.
+	OriginalSize int
+
+	imageSizes    []image.Point // before preprocessing; set by Hash
 	dataset       *sourceDataset
 	fastPaths     *fastpath.Journal // of the device that LoadModels opened, or nil
 	keepsSigmoid  bool              // as in Options

@@ -41,6 +41,7 @@ type (
 		HeldOut       int              `json:"held_out"`     // training images that are attacked after each epoch
 		ValImages     int              `json:"val_images"`
 		Classes       int              `json:"classes"`
+		Features      int              `json:"features"` // inputs of the head
 		StepsPerEpoch int              `json:"steps_per_epoch"`
 		Layers        []LayerInfo      `json:"layers"`
 		Parameters    int64            `json:"parameters"`

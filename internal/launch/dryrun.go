@@ -14,7 +14,7 @@ import (
 // with tiny batches.
 func (p Plan) DryRunInfo(ctx context.Context) (job.DryRunInfo, error) {
 	s, images := p.Spec, p.trainImages()
-	f := job.DryRunInfo{ValImages: p.countValImages(), HeldOut: s.AdvWatchImages}
+	f := job.DryRunInfo{ValImages: p.countValImages(), HeldOut: s.AdvWatchImages, Features: countFeatures(s)}
 	sampler, err := newSampler(s, images)
 	if err != nil {
 		return f, err

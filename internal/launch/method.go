@@ -1,25 +1,21 @@
 package launch
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"maps"
-	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
-	"mp/internal/bounded"
+	"mp/attack/method"
 	"mp/internal/checkpoint"
 	"mp/internal/fspath"
 	"mp/internal/job"
 	"mp/internal/plain"
+	"mp/model"
 	"mp/model/hub"
 	"mp/model/network"
 	"mp/worker/train"
-	"mp/worker/train/method"
 )
 
 // locateMethodFiles makes the paths of the training method and the teacher absolute, and fails early if a file that will
@@ -69,22 +65,35 @@ func (b *builder) resolveMethod(ctx context.Context) error {
 	if b.hasDataset() {
 		classes, sized = b.trainImages().Classes(), s.ForData(b.trainImages().DatasetInfo())
 	}
+	imageSizes, _ := job.ParseSizes(sized.ImageSize) // nil for auto
+	sizes := method.Sizes{Classes: len(classes), Channels: sized.Channels, ImageSize: imageSizes.Only(), Features: countFeatures(sized)}
+	var teacher network.Network
+	if s.Teacher != "" {
+		var err error
+		if teacher, err = network.Read(network.File{Path: s.Teacher}); err != nil {
+			return fmt.Errorf("--teacher: %w", err)
+		}
+		sizes.TeacherFeatures = model.FeatureCount(teacher.Arch, teacher.Graph)
+	}
 	if s.MethodSource != s.MethodRequest() {
-		if err := b.embedMethod(ctx, sized, len(classes)); err != nil {
+		if err := b.embedMethod(ctx, sizes); err != nil {
 			return err
 		}
 		sized.MethodOptions = s.MethodOptions
 	}
 	sized.DropDefaults("label-smoothing", "mixup", "cutmix") // only explicit values conflict with a method
 	m, err := train.ReadMethod(sized, len(classes))
+	if err == nil {
+		err = m.CheckSizes(sizes)
+	}
 	if err != nil {
 		return err
 	}
 	b.fitRecipeToMethod(m)
 	if len(m.Hyperparameters) > 0 {
-		b.addNote(plain.Escape(fmt.Sprintf("hyperparameters of %s: %s", m.Name, formatHyperparameters(m.Hyperparameters))))
+		b.addNote(plain.Escape(fmt.Sprintf("hyperparameters of %s: %s", m.Name, m.FormatHyperparameters())))
 	}
-	if err := b.identifyTeacher(classes); err != nil {
+	if err := b.identifyTeacher(teacher, m, classes); err != nil {
 		return err
 	}
 	return b.checkAutoResumedMethod()
@@ -115,36 +124,23 @@ func (b *builder) fitRecipeToMethod(m *method.Method) {
 	}
 }
 
-// embedMethod traces or reads the training method and stores it in b.Spec. sized is that job with the dataset's image size.
-func (b *builder) embedMethod(ctx context.Context, sized job.Spec, classes int) error {
+// embedMethod traces or reads the training method and stores it in b.Spec.
+func (b *builder) embedMethod(ctx context.Context, sizes method.Sizes) error {
 	s := &b.Spec
 	path, function := s.MethodFile()
-	if function != "" {
-		set := b.Request.Flags.Set
-		if isRequested := set["training-method"] || set["hyperparameters"] || len(b.Request.JobFiles) > 0; !isRequested {
-			// Resuming or verifying someone else's run must not execute the code that it names.
-			return fmt.Errorf("%w: the run's job does not match its stored training method: to trace %s again, pass it as --training-method", job.ErrConfig, s.TrainingMethod)
-		}
-		dir, err := os.MkdirTemp("", "mp-method-")
-		if err != nil {
-			return err
-		}
-		defer os.RemoveAll(dir)
-		if path, err = b.traceMethod(ctx, sized, classes, dir); err != nil {
-			return fmt.Errorf("--training-method: %w", err)
-		}
+	set := b.Request.Flags.Set
+	if isRequested := set["training-method"] || set["hyperparameters"] || len(b.Request.JobFiles) > 0; function != "" && !isRequested {
+		// Resuming or verifying someone else's run must not execute the code that it names.
+		return fmt.Errorf("%w: the run's job does not match its stored training method: to trace %s again, pass it as --training-method", job.ErrConfig, s.TrainingMethod)
 	}
-	text, err := bounded.ReadFile(path, method.MaxFileBytes)
+	hyperparameters, _ := job.ParseHyperparameters(s.Hyperparameters) // The job has been validated.
+	m, err := method.Source{Path: path, Function: function, Hyperparameters: hyperparameters, Sizes: sizes}.Load(ctx, b.host.RunPython)
 	if err != nil {
-		return fmt.Errorf("%w: --training-method: %w; expected FILE.py:NAME, or a file written by mp_trainer.export_method", job.ErrConfig, err)
-	}
-	m, err := method.Read(string(text))
-	if err != nil {
-		return fmt.Errorf("--training-method %s: %w", s.TrainingMethod, err)
+		return fmt.Errorf("--training-method: %w", err)
 	}
 	if function == "" && s.Hyperparameters != "" {
 		return fmt.Errorf("%w: --hyperparameters: those of %s were fixed when it was exported (%s): "+
-			"pass --training-method FILE.py:NAME, or export it with other values", job.ErrConfig, path, plain.Escape(formatHyperparameters(m.Hyperparameters)))
+			"pass --training-method FILE.py:NAME, or export it with other values", job.ErrConfig, path, plain.Escape(cmp.Or(m.FormatHyperparameters(), "none")))
 	}
 	for _, text := range m.Warnings {
 		b.host.warn(plain.Escape(text))
@@ -152,44 +148,20 @@ func (b *builder) embedMethod(ctx context.Context, sized job.Spec, classes int) 
 	return train.EmbedMethod(s, m)
 }
 
-// traceMethod runs mp_trainer.methodexport on the job's Python function, and returns the method file that it wrote in dir.
-// Sizes that are unknown or vary are passed as 0, for which the method must not depend on them.
-func (b *builder) traceMethod(ctx context.Context, s job.Spec, classes int, dir string) (string, error) {
-	source, function := s.MethodFile()
-	hyperparameters, _ := job.ParseHyperparameters(s.Hyperparameters) // The job has been validated.
-	sizes, _ := job.ParseSizes(s.ImageSize)                           // nil for auto
-	output, err1 := filepath.Abs(filepath.Join(dir, "method.json"))
-	directory, err2 := os.Getwd()
-	request, err3 := json.Marshal(map[string]any{
-		"source": source, "name": function, "hyperparameters": hyperparameters, "output": output, "directory": directory,
-		"sizes": map[string]int{"classes": classes, "channels": s.Channels, "image_size": sizes.Only()},
-	})
-	if err := errors.Join(err1, err2, err3); err != nil {
-		return "", err
+// countFeatures returns the number of inputs of the head of a job's network, or 0 if it has no head.
+func countFeatures(s job.Spec) int {
+	var graph *model.Graph
+	if s.Graph != "" {
+		graph, _ = model.ReadGraph(s.Graph) // Resolving the job has read it.
 	}
-	return output, b.host.RunPython(ctx, []string{"torch", "numpy", "safetensors"}, "methodexport", string(request))
+	return model.FeatureCount(s.Model, graph)
 }
 
-func formatHyperparameters(values map[string]string) string {
-	pairs := []string{}
-	for _, name := range slices.Sorted(maps.Keys(values)) {
-		pairs = append(pairs, name+"="+values[name])
-	}
-	if len(pairs) == 0 {
-		return "none"
-	}
-	return strings.Join(pairs, ", ")
-}
-
-// identifyTeacher checks the job's teacher, if it has one, and records its hash.
-func (b *builder) identifyTeacher(classes []string) error {
+// identifyTeacher checks n, the job's teacher if it has one, and records its hash.
+func (b *builder) identifyTeacher(n network.Network, m *method.Method, classes []string) error {
 	s := &b.Spec
 	if s.Teacher == "" {
 		return nil
-	}
-	n, err := network.Read(network.File{Path: s.Teacher})
-	if err != nil {
-		return fmt.Errorf("--teacher: %w", err)
 	}
 	digest := train.TeacherDigest(n)
 	if s.TeacherSHA256 != "" && s.TeacherSHA256 != digest {
@@ -203,12 +175,17 @@ func (b *builder) identifyTeacher(classes []string) error {
 		}
 	}
 	s.TeacherSHA256 = digest
-	b.host.warn(b.formatOrderWarning(n))
-	warnings, err := train.CheckTeacher(n, *s, classes)
-	for _, text := range warnings {
+	if m.UsesTeacherLogits() {
+		b.host.warn(b.formatOrderWarning(n))
+	}
+	n, err := train.AdaptTeacher(n, train.TeacherUseOf(m, *s, classes))
+	if err != nil {
+		return err
+	}
+	for _, text := range n.Warnings {
 		b.host.warn("--teacher: " + text)
 	}
-	return err
+	return nil
 }
 
 // checkAutoResumedMethod fails if --resume auto has found a run by the names of its method and teacher, but their content differs.

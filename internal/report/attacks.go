@@ -133,7 +133,7 @@ func (b *builder) addAttackCurves(r *Run) {
 		scales := map[string][]attackRow{}
 		for _, p := range a.Curve {
 			label := scaledEps
-			if unit := strings.TrimPrefix(p.formatEps(), formatEps(p.Eps)); unit != "" {
+			if unit := strings.TrimPrefix(p.formatEpsUnit(), formatEps(p.Eps)); unit != "" {
 				label = "eps" + unit
 			}
 			scales[label] = append(scales[label], p)
@@ -162,7 +162,7 @@ func (b *builder) addAttackCurve(r *Run, points []attackRow, label string, xOf f
 		l := &c.Curves[len(c.Curves)-1]
 		l.Points = append(l.Points, [2]float64{xOf(p), p.Top1})
 	}
-	b.addPlot("Accuracy under attack by "+strings.TrimSuffix(label, " × 255")+b.ofRun(r)+".", c)
+	b.addPlot("Accuracy under attack by "+strings.TrimSuffix(label, " × 255")+points[0].resolution().Suffix()+b.ofRun(r)+".", c)
 }
 
 // addAttackImages adds the example images of each attack.
@@ -269,7 +269,7 @@ func (b *builder) addRobustnessTradeoffs(baselines, adversarial []*Run) {
 		for _, c := range baselines {
 			for _, x := range r.comparedAttackRows() {
 				for _, y := range c.comparedAttackRows() {
-					if x.Attack != y.Attack || x.formatEps() != y.formatEps() {
+					if x.Attack != y.Attack || x.formatEpsUnit() != y.formatEpsUnit() {
 						continue
 					}
 					if other := x.differingSettings(y); len(other) > 0 {

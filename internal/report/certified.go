@@ -27,7 +27,7 @@ func (b *builder) addCertifiedSection() {
 				"the images, and each certificate is wrong with probability at most %g.",
 				c.EstimationSamples, c.Sigma, result.FormatFloat(c.Abstained, 1), c.Alpha),
 				Table{Caption: fmt.Sprintf("Certified top-1%s, in %% of %s.", b.ofRun(r), formatCount(m.Images, "image")),
-					Columns: []Column{{"L2 radius", true}, {"top-1", true}}, Rows: c.Table()})
+					Columns: []Column{{"L2 radius" + c.Suffix(), true}, {"top-1", true}}, Rows: c.Table()})
 			b.addPlot("Certified top-1 by radius"+b.ofRun(r)+".", c.Chart())
 		}
 	}

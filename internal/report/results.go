@@ -31,7 +31,8 @@ type attackRow struct {
 }
 
 // modelSettings are the settings that may differ between comparable results of two models.
-var modelSettings = []string{"checkpoint_sha256", "weights", "averaged", "epoch", "mean", "std", "resize", "interpolation", "warnings"}
+var modelSettings = []string{"checkpoint_sha256", "weights", "averaged", "epoch", "mean", "std", "resize", "interpolation", "warnings",
+	"eps_size", "original_size", "enlarged_images"} // These three follow from size, original_pixels and the images.
 
 // differingSettings returns the names of the settings that make two results of the same attack
 // incomparable.
@@ -106,8 +107,17 @@ func (a attackRow) formatSettings() string {
 	return strings.Join(out, ", ")
 }
 
-// formatEps formats eps with its unit.
-func (a attackRow) formatEps() string {
+// formatEps formats eps with its unit and, if the images were enlarged, its resolution.
+func (a attackRow) formatEps() string { return a.formatEpsUnit() + a.resolution().Suffix() }
+
+func (a attackRow) resolution() result.Resolution {
+	size, _ := a.Settings["eps_size"].(float64)
+	enlarged, _ := a.Settings["enlarged_images"].(float64)
+	return result.Resolution{EpsSize: int(size), EnlargedImages: int(enlarged), OriginalPixels: a.Settings["original_pixels"] == true}
+}
+
+// formatEpsUnit formats eps with its unit.
+func (a attackRow) formatEpsUnit() string {
 	text := formatEps(a.Eps)
 	switch {
 	case a.Unit == "area": // eps is a fraction of the image's area

@@ -24,7 +24,7 @@ func (r *Run) worstCaseRows() (rows []attackRow) {
 func (a attackResult) findCombinedRows(w result.WorstCase) (rows []attackRow) {
 	for _, row := range a.Rows {
 		sameThreatModel := row.Norm == w.Norm && row.Unit == w.Unit && row.Eps == w.Eps
-		if sameThreatModel && row.Checkpoint == w.Checkpoint {
+		if sameThreatModel && row.Checkpoint == w.Checkpoint && slices.Contains(w.Attacks, row.Attack) {
 			rows = append(rows, row)
 		}
 	}

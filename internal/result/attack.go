@@ -28,6 +28,9 @@ type AttackRow struct {
 	Checkpoint string `json:"checkpoint,omitempty"` // if there are several
 }
 
+// ExceedsEps reports whether the attack may leave its threat model, so that no WorstCase includes it.
+func (r AttackRow) ExceedsEps() bool { return r.Attack == "nfgsm" }
+
 // WorstCase is the accuracy of one network under several attacks with the same threat model.
 // As in AutoAttack, an image counts only if it is classified correctly before and after each attack.
 type WorstCase struct {
@@ -39,6 +42,7 @@ type WorstCase struct {
 	Top1          float64  `json:"top1"`                 // per cent
 	StandardError float64  `json:"standard_error"`       // of Top1, binomial
 	Checkpoint    string   `json:"checkpoint,omitempty"` // if there are several
+	Resolution
 }
 
 // StandardError returns the binomial standard error of an accuracy, in percentage points.

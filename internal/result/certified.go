@@ -17,6 +17,7 @@ type Certified struct {
 	Abstained         float64             `json:"abstained"`     // per cent of the images
 	Curve             []CertifiedAccuracy `json:"curve"`
 	Images            []CertifiedImage    `json:"images"`
+	Resolution                            // of sigma and the radii
 }
 
 // CertifiedAccuracy is the accuracy that is certified under every perturbation within a radius.
@@ -47,6 +48,6 @@ func (c Certified) Chart() chart.Lines {
 	for _, p := range c.Curve {
 		l.Points = append(l.Points, [2]float64{p.Radius, p.Top1})
 	}
-	return chart.Lines{XLabel: "radius (L2 norm of the perturbation)", YLabel: "certified top-1 (%)",
+	return chart.Lines{XLabel: "radius (L2 norm of the perturbation" + c.Suffix() + ")", YLabel: "certified top-1 (%)",
 		FromZero: true, Height: 360, Curves: []chart.Curve{l}}
 }

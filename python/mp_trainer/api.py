@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, TypedDict
 
 from .inputs import ImageArguments, write_class_weights
 from .launch import program
-from .methodoptions import method_flags
+from .methodoptions import attack_flags, method_flags
 
 if TYPE_CHECKING:
     from PIL import Image
@@ -55,6 +55,7 @@ class Run(_AdversarialRun):
 
 
 Model = Run | Path
+Function = Path | Callable[..., Any]  # a built-in name, a value such as FILE.py:NAME, or the function itself
 Option = Model | int | float | bool | Iterable[Model | float] | None
 
 
@@ -81,6 +82,12 @@ class Attack(TypedDict):
     success: float
     worst_class: ClassAccuracy
     per_class: list[ClassAccuracy]
+
+
+class Attacks(list[Attack]):
+    """The rows of the attacks. worst_cases has the accuracy, as top1, under all attacks that share a threat model."""
+
+    worst_cases: list[dict[str, Any]]
 
 
 class Predictions(list[Prediction]):
@@ -165,13 +172,31 @@ def mistakes(model: Model | Sequence[Model], data: Path | None = None, **options
     return [image | {"split": split["split"]} for split in result["splits"] for image in split["contradicted"]]
 
 
-def attack(model: Model | Sequence[Model], data: Path | None = None, attack: str | Sequence[str] | None = None, **options: Option) -> list[Attack]:
+def attack(
+    model: Model | Sequence[Model],
+    data: Path | None = None,
+    attack: Function | Sequence[Function | tuple[str, Function]] | None = None,
+    *,
+    loss: Function | None = None,
+    hyperparameters: Mapping[str, Any] | str | None = None,
+    teacher: Model | nn.Module | None = None,
+    **options: Option,
+) -> Attacks:
     """Measures robust accuracy, and returns a row for each attack and eps. By default, the course's weak attack is followed by PGD.
 
     Without data, a run is attacked on its own dataset. Pass eps as a string such as "8/255" for pixel values: with
     the default attacks, a number is in the course's normalized units.
+
+    An attack or the loss can be your own function of a Shard. In a list of attacks, ("apgd", function) is APGD with that loss.
     """
-    return list(_run("attack", [] if data is None else [data], _naming(model) | {"attack": attack, **options})["rows"])
+    options["teacher"] = teacher if teacher is None or isinstance(teacher, (str, os.PathLike, Mapping)) else _exported(teacher, options)
+    arguments = [] if data is None else [data]
+    given = {**_naming(model), "attack": attack, "loss": loss, "hyperparameters": hyperparameters, **options}
+    with tempfile.TemporaryDirectory() as folder:
+        result = _run("attack", arguments, attack_flags(given, folder, lambda flags: _run("attack", arguments, flags)))
+    rows = Attacks(result["rows"])
+    rows.worst_cases = result.get("worst_cases", [])
+    return rows
 
 
 def load(model: Model, **options: Option) -> Exported:

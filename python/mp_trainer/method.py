@@ -10,7 +10,8 @@
 
     mp train DATA --training-method my_methods.py:trades --hyperparameters beta=3
 
-docs/training-methods.md is the guide. In shapes, N is the number of samples, K of classes and C of channels, and S is the image size.
+docs/training-methods.md is the guide, and docs/adaptive-attacks.md that to attacks and their losses, which have the same interface.
+In shapes, N is the number of samples, K of classes, D of features and C of channels, and S is the image size.
 """
 
 from __future__ import annotations
@@ -24,11 +25,12 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
-from .methodruntime import MethodState, Runtime
+from .methodruntime import MethodState, Runtime, Threat
 
 __all__ = ["MethodState", "Perturbation", "Shard", "ce", "kl", "pgd"]
 
 MAX_VIEWS = 8
+_DEFAULT_EPS = 8 / 255
 
 
 @dataclass(frozen=True)
@@ -50,6 +52,8 @@ class Shard:
     views of x. keys, int64 [N], seed the samples' random numbers and default to new random ones. A method with tables or rows
     needs one state for all steps, ids [N] that identify the samples, and a call of commit after each step. classes defaults to the
     number of net's outputs, and targets to the one-hot labels.
+
+    With eps, it is the shard of an attack or of its loss, which can also have a norm and a target_class.
     """
 
     x: Tensor
@@ -74,14 +78,19 @@ class Shard:
         keys: Tensor | None = None,
         state: MethodState | None = None,
         ids: Tensor | None = None,
+        eps: float | None = None,
+        norm: str = "linf",
+        target_class: Tensor | None = None,
     ) -> None:
         networks = {"net": net, "teacher": teacher, "ema": ema}
         position = {"progress": progress, "step": step, "epoch": epoch}
         self._runtime = Runtime(networks, [x, *views], y, targets=targets, classes=classes, position=position, keys=keys, state=state, ids=ids)
-        self._begin(x, y)
+        self._runtime.threat = Threat(eps or 0.0, target_class)
+        self._begin(x, y, None if eps is None else norm)
 
-    def _begin(self, x: Tensor, y: Tensor) -> None:
+    def _begin(self, x: Tensor, y: Tensor, norm: str | None) -> None:
         self.x, self.y = x, y
+        self._norm = norm  # None in training
         self._draws = 0
         self._shapes: dict[tuple[str, str], list[int]] = {}  # of a row, by the reading operation and the name
         self._written: set[tuple[str, str]] = set()
@@ -125,14 +134,42 @@ class Shard:
             raise ValueError(f"s.views({count}): a method can have 1 to {MAX_VIEWS} views")
         return (self.x, *(self._run("images", i, shape=lambda: self.x.shape) for i in range(1, count)))
 
+    # The threat model, in attacks and their losses
+
+    @property
+    def eps(self) -> Tensor:
+        """The value of --eps, as a float scalar."""
+        self._require_attack("eps")
+        return self._run("eps")
+
+    @property
+    def norm(self) -> str:
+        """The value of --norm: "linf", "l2" or "l1"."""
+        self._require_attack("norm")
+        return str(self._norm)
+
+    @property
+    def target_class(self) -> Tensor:
+        """The classes of --targeted, int64 [N]."""
+        self._require_attack("target_class")
+        return self._run("target_class", shape=lambda: self.y.shape)
+
+    def _require_attack(self, member: str) -> None:
+        if self._norm is None:
+            raise ValueError(f"s.{member} exists only in `mp attack` and in a Shard with eps=: give a training method a hyperparameter instead")
+
     # Networks
 
-    def net(self, x: Tensor, mode: Literal["train", "batch", "eval"] = "train", at: Perturbation | None = None) -> Tensor:
+    def net(self, x: Tensor, mode: Literal["train", "batch", "eval"] | None = None, at: Perturbation | None = None) -> Tensor:
         """Returns the logits [M K] of the network in training for pixels x [M C H W], where M is a multiple of N.
 
         Batch norm uses the running statistics in mode "eval", and those of x in "batch" and "train". Only "train" updates the running
         statistics. Dropout is active except in "eval", with new masks in each call. With `at`, the weights are perturbed.
+        The default is "train" in a training method. An attack has only "eval".
         """
+        mode = mode or ("eval" if self._norm else "train")
+        if self._norm and mode != "eval":
+            raise ValueError(f's.net: an attack has only the mode "eval", not {mode!r}')
         if mode not in ("train", "batch", "eval"):
             raise ValueError(f's.net: mode {mode!r} must be "train", "batch" or "eval"')
         if at is not None and not isinstance(at, Perturbation):
@@ -147,6 +184,10 @@ class Shard:
     def ema(self, x: Tensor) -> Tensor:
         """Returns the logits of the --ema of the network in evaluation mode. They are differentiable in x only."""
         return self._network("ema", x)
+
+    def features(self, logits: Tensor) -> Tensor:
+        """Returns the head's input [M D] in the call of net, teacher or ema that returned these logits. It needs no further pass."""
+        return self._run("features", logits)
 
     def _network(self, op: str, x: Tensor, *args: Any) -> Tensor:
         if x.dim() != 4 or x.shape[1] != self.x.shape[1] or not x.is_floating_point():
@@ -231,8 +272,11 @@ class Shard:
 
     def _write(self, op: str, reader: str, name: str, values: Tensor) -> None:
         self._check_per_sample(op, values)
-        if (reader, name) not in self._shapes:
-            raise ValueError(f"s.{op}: read {name!r} with s.{reader} first")
+        if (reader, name) not in self._shapes:  # Only a read declares the state to the engine.
+            if reader == "table":
+                self.table(name, shape=values.shape[1:])
+            else:
+                self.rows(name, values)
         if list(values.shape[1:]) != self._shapes[reader, name]:
             raise ValueError(f"s.{op}: {name!r} has rows of shape {self._shapes[reader, name]}, but the values are {_describe(values)}")
         self._write_once(op, name, values)
@@ -248,7 +292,7 @@ class Shard:
             raise ValueError(f"s.{op} takes one row per sample, not {_describe(values)}")
 
     def _tensor(self, value: float | Tensor) -> Tensor:
-        return value if isinstance(value, Tensor) else self.progress * 0 + value  # unlike a constant, it has the engine's precision
+        return value if isinstance(value, Tensor) else (self.eps if self._norm else self.progress) * 0 + value  # unlike a constant, in the engine's precision
 
     # Metrics
 
@@ -315,11 +359,11 @@ def _has_same_classes(a: Tensor, b: Tensor) -> bool:
 def pgd(
     s: Shard,
     loss: Callable[[Tensor], Tensor],
-    eps: float | Tensor = 8 / 255,
+    eps: float | Tensor | None = None,
     *,
     steps: int = 10,
     step_size: float | Tensor | None = None,
-    norm: Literal["linf", "l2"] = "linf",
+    norm: str | None = None,
     start: Literal["uniform", "normal", "clean"] = "uniform",
     x: Tensor | None = None,
 ) -> Tensor:
@@ -327,7 +371,11 @@ def pgd(
 
     eps and step_size are numbers, scalars or one value per sample. step_size defaults to 2.5 eps / steps. The start "uniform" is a random
     point of the ball (for l2, at a uniform distance), "normal" adds noise of deviation 0.001 as TRADES does, and "clean" is x.
+    eps and norm default to 8/255 and "linf" in a training method, and to s.eps and s.norm in an attack.
     """
+    if eps is None:
+        eps = s.eps if s._norm else _DEFAULT_EPS
+    norm = norm or (s.norm if s._norm else "linf")
     if norm not in ("linf", "l2") or start not in ("uniform", "normal", "clean") or steps < 0:
         raise ValueError(f'pgd: norm {norm!r}, start {start!r}, {steps} steps: use "linf" or "l2", "uniform", "normal" or "clean", and 0 or more')
     for name, value in (("eps", eps), ("step_size", step_size)):

@@ -1,14 +1,16 @@
-"""Turns the arguments of train that concern a training method into flags. Functions and modules become files."""
+"""Turns the arguments of train and attack that concern the user's functions into flags. Functions and modules become files."""
 
 from __future__ import annotations
 
+import functools
 import hashlib
 import json
 import os
 import pathlib
 import re
-from collections.abc import Callable, Mapping
-from typing import Any
+import tempfile
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Literal
 
 _METHOD_OPTIONS = ("training_method", "hyperparameters", "teacher", "adv_watch_images", "adv_eps", "adv_norm")
 
@@ -17,8 +19,7 @@ def method_flags(options: Mapping[str, Any], dry_run: Callable[[Mapping[str, Any
     """Returns options with the training method and its hyperparameters as text. dry_run returns the result of --dry-run for options."""
     method, hyperparameters = options.get("training_method"), options.get("hyperparameters") or {}
     if not callable(method):
-        pairs = [f"{name}={value}" for name, value in hyperparameters.items()] if isinstance(hyperparameters, Mapping) else hyperparameters
-        return {**options, "hyperparameters": pairs or None}
+        return {**options, "hyperparameters": _format_pairs(hyperparameters)}
     from .methodexport import SizeError, describe, warn_of
 
     if not isinstance(hyperparameters, Mapping):
@@ -31,7 +32,8 @@ def method_flags(options: Mapping[str, Any], dry_run: Callable[[Mapping[str, Any
             raise TypeError('in a grid, a method that depends on sizes must be given as "FILE.py:NAME"') from None
         sizes = {point["size"] for point in plan["facts"]["rates"]}
         size = sizes.pop() if len(sizes) == 1 else None
-        described = describe(method, hyperparameters, {"classes": plan["facts"]["classes"], "channels": plan["job"]["channels"], "image_size": size})
+        known = {key: plan["facts"][key] for key in ("classes", "features")}
+        described = describe(method, hyperparameters, known | {"channels": plan["job"]["channels"], "image_size": size})
     warn_of(described)
     text = json.dumps(described | {"warnings": []})
     folder = pathlib.Path(options.get("runs") or os.environ.get("MP_RUNS") or "runs", ".methods", hashlib.sha256(text.encode()).hexdigest()[:16])
@@ -39,3 +41,58 @@ def method_flags(options: Mapping[str, Any], dry_run: Callable[[Mapping[str, Any
     path = folder / (re.sub(r"\W", "", described["name"]) + ".json")
     path.write_text(text, encoding="utf-8")
     return {**options, "training_method": path, "hyperparameters": None}
+
+
+def _format_pairs(hyperparameters: Any) -> Any:
+    return ([f"{name}={value}" for name, value in hyperparameters.items()] if isinstance(hyperparameters, Mapping) else hyperparameters) or None
+
+
+def attack_flags(options: Mapping[str, Any], folder: str, run: Callable[[Mapping[str, Any]], Any]) -> dict[str, Any]:
+    """Returns options with the functions of attack and loss traced into files in folder. run returns the result of mp attack for options."""
+    attack, loss, hyperparameters = options["attack"], options["loss"], options["hyperparameters"] or {}
+    attacks = list(attack) if isinstance(attack, Iterable) and not isinstance(attack, str) else [attack]
+    parts = [loss, *(item[1] if isinstance(item, tuple) else item for item in attacks)]
+    tracer = _AttackTracer(options, folder, run)
+
+    def format_attack(item: Any) -> Any:
+        return f"{item[0]}+{tracer.export(item[1], 'loss')}" if isinstance(item, tuple) else tracer.export(item, "attack")
+
+    if any(map(callable, parts)) and not isinstance(hyperparameters, Mapping):
+        raise TypeError("the hyperparameters of a function must be a dict")
+    flags = {"attack": None if attack is None else [format_attack(item) for item in attacks], "loss": tracer.export(loss, "loss")}
+    if tracer.used and any(isinstance(part, str) and ".py:" in part for part in parts):
+        raise TypeError("functions and values such as FILE.py:NAME cannot share hyperparameters: pass all as functions")
+    if tracer.used:  # mp rejects the others
+        hyperparameters = {name: value for name, value in hyperparameters.items() if name not in tracer.used}
+    return {**options, **flags, "hyperparameters": _format_pairs(hyperparameters)}
+
+
+class _AttackTracer:
+    """Traces functions for the models and options of one call of attack."""
+
+    def __init__(self, options: Mapping[str, Any], folder: str, run: Callable[[Mapping[str, Any]], Any]) -> None:
+        self._options, self._folder, self._run = options, folder, run
+        self.used: set[str] = set()
+        """The hyperparameters that a function has taken."""
+
+    @functools.cached_property
+    def _sizes(self) -> dict[str, Any]:
+        """The sizes that all models share."""
+        placeholders = {"attack": "apgd-ce", "loss": None, "hyperparameters": None, "print_sizes": True, "quiet": True}
+        first, *others = self._run({**self._options, **placeholders})["sizes"]
+        return {key: size for key, size in first.items() if all(other.get(key) == size for other in others)}
+
+    def export(self, function: Any, kind: Literal["attack", "loss"]) -> Any:
+        """Returns the file of a function, and any other value unchanged."""
+        if not callable(function):
+            return function
+        from .methodexport import describe, select_arguments, warn_of
+
+        given = select_arguments(function, self._options["hyperparameters"] or {})
+        self.used |= set(given)
+        loop = {name: self._options[name] for name in ("steps", "step_size") if kind == "attack" and self._options.get(name)}
+        described = describe(function, select_arguments(function, loop) | given, self._sizes, kind)
+        warn_of(described)
+        path = pathlib.Path(tempfile.mkdtemp(dir=self._folder), re.sub(r"\W", "", described["name"]) + ".json")
+        path.write_text(json.dumps(described), encoding="utf-8")
+        return path

@@ -1,12 +1,15 @@
-"""The operations of mp's engine in PyTorch, for running a training method eagerly. Package worker/train/method implements the same in Go."""
+"""The operations of mp's engine in PyTorch, for running a training method eagerly. Package attack/method implements the same in Go."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 
 import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
+
+from .methodfeatures import FeatureRecorder
 
 _GAMMA = 0x9E3779B97F4A7C15
 _NORM_EPS = 1e-20
@@ -30,6 +33,13 @@ class MethodState:
         self._added = {}
 
 
+class Threat(NamedTuple):
+    """The further inputs of an attack or its loss."""
+
+    eps: float
+    target_class: Tensor | None
+
+
 class Runtime:
     """One shard's inputs. Each operation of the method file is the method of the same name."""
 
@@ -49,6 +59,8 @@ class Runtime:
         self._networks, self._views, self._x, self._y = networks, views, views[0], y
         self._targets, self._classes, self._position, self._state, self._ids = targets, classes, position, state, ids
         self._keys = (torch.randint(1 << 62, y.shape) if keys is None else keys).to(self._x.device)
+        self._features = FeatureRecorder()
+        self.threat = Threat(0.0, None)
         self.logged: dict[str, Tensor] = {}
         self.added: dict[str, Tensor] = {}
         self.stored: dict[str, Tensor] = {}
@@ -80,9 +92,21 @@ class Runtime:
     def epoch(self) -> Tensor:
         return self._x.new_full((), self._position["epoch"])
 
+    def eps(self) -> Tensor:
+        return self._x.new_full((), self.threat.eps)
+
+    def target_class(self) -> Tensor:
+        if self.threat.target_class is None:
+            raise ValueError("the function reads s.target_class: pass the classes to Shard as target_class=")
+        return self.threat.target_class
+
+    def features(self, logits: Tensor) -> Tensor:
+        return self._features.find(logits)
+
     def net(self, x: Tensor, mode: str, at: Mapping[str, Tensor] | None) -> Tensor:
         net = self._network("net")
-        return _forward(net, x, mode, {name: p + at[name] for name, p in net.named_parameters() if at is not None and name in at})
+        moved = {name: p + at[name] for name, p in net.named_parameters() if at is not None and name in at}
+        return self._features.record(lambda: _forward(net, x, mode, moved))
 
     def teacher(self, x: Tensor) -> Tensor:
         return self._frozen("teacher", x)
@@ -92,7 +116,7 @@ class Runtime:
 
     def _frozen(self, name: str, x: Tensor) -> Tensor:
         net = self._network(name)
-        return _forward(net, x, "eval", {name: p.detach() for name, p in net.named_parameters()})
+        return self._features.record(lambda: _forward(net, x, "eval", {name: p.detach() for name, p in net.named_parameters()}))
 
     def _network(self, name: str) -> nn.Module:
         net = self._networks[name]

@@ -11,21 +11,21 @@ import torch
 from torch.fx import Node
 
 from .methodmistakes import own_line, tensors_in
-from .methodtrace import engine_call
+from .methodtrace import Kind, engine_call
 
 _NETWORKS = ("mp.net", "mp.teacher", "mp.ema")
 
 
-def list_likely_mistakes(nodes: Sequence[Node]) -> list[str]:
-    """Returns a warning for each line with a loss that would train something else than it appears to."""
+def list_likely_mistakes(nodes: Sequence[Node], kind: Kind) -> list[str]:
+    """Returns a warning for each line with a loss that would optimize something else than it appears to."""
     loss, results = {nodes[-1].args[0][0]}, set(nodes[-1].args[0])
     warnings = []
     for node in nodes:
         op, inputs = _op(node), [_source_op(a) for a in node.all_input_nodes]
-        if op == "mp.grad" and not engine_call(node)[-1] and _reaches(node, loss, _keeps_gradient):
+        if op == "mp.grad" and kind != "attack" and not engine_call(node)[-1] and _reaches(node, loss, _keeps_gradient):
             advice = "the loss uses this gradient, which is a constant: pass differentiable=True to train on it, or detach it"
         elif op in ("mp.grad", "mp.ascend") and not _reaches(node, results, lambda _: True):
-            advice = "the result of this attack or gradient is never used, so training ignores it"
+            advice = "the result of this attack or gradient is never used, so it has no effect"
         elif op in ("log_softmax", "cross_entropy_loss") and inputs[:1] == ["softmax"]:
             advice = "probabilities are used as logits: kl takes logits for both arguments, and ce for its first"
         elif op == "mul" and "log_softmax" in inputs and set(inputs) & set(_NETWORKS):
@@ -34,7 +34,7 @@ def list_likely_mistakes(nodes: Sequence[Node]) -> list[str]:
             continue
         warnings.append(own_line(node) + advice)
     calls = [node for node in nodes if _op(node) == "mp.net"]
-    if not any("train" in engine_call(node) for node in calls):
+    if kind == "training" and not any("train" in engine_call(node) for node in calls):
         warnings.append(own_line(calls[-1]) + 'no call of s.net has the mode "train", so batch norm\'s running statistics are never updated')
     return list(dict.fromkeys(warnings))
 

@@ -63,7 +63,7 @@ func prohibitions() []prohibition {
 		{"attack/measure", cluster, "it attacks one batch on any device, local or remote, so it must not depend on the cluster"},
 		{"attack/remote", "worker/... coordinator/...", "remote attacks depend on neither the worker's training loop nor the coordinator's implementation"},
 		{"worker/train/...", "attack/remote worker " + cluster, "it trains one replica on one device, independently of other workers and the coordinator"},
-		{"worker/train/method", "internal/job data/...", "a training method is a function of tensors, which knows nothing of jobs and datasets"},
+		{"attack/method", "internal/job data/...", "a training method is a function of tensors, which knows nothing of jobs and datasets"},
 
 		// The cluster.
 		{"worker/... -worker/service", "coordinator/...", "a worker talks to the coordinator only through mppb"},

@@ -17,11 +17,14 @@ func TestAttackAndExplainMatchCPU(t *testing.T) {
 	t.Parallel()
 	data := generateDataset(t)
 	net := train(t, data, nil, "--gpus", "0").Checkpoint
+	const own = "../../cmd/evaluation/testdata/"
 	for _, c := range []struct {
 		file string // the flag that names the output file
 		args []string
 	}{
 		{"--save", []string{"attack", data, "--attack", "tifgsm", "--steps", "2", "--every-step", "--images", "2"}},
+		{"--save", []string{"attack", data, "--loss", own + "drift.json", "--teacher", net, "--steps", "2", "--images", "2"}},
+		{"--save", []string{"attack", data, "--attack", own + "noisy.json", "--teacher", net, "--original-pixels", "--images", "2"}},
 		{"--maps", []string{"explain", data, "--method", "saliency,gradcam", "--images", "1"}},
 	} {
 		results := map[string]map[string][]float32{}

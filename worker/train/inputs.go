@@ -5,9 +5,9 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
+	"mp/attack/method"
 	"mp/data/loader"
 	"mp/ops"
-	"mp/worker/train/method"
 )
 
 // shardInputs are a shard's inputs on the device. Everything that differs between shards of the same kind is a tensor,

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"mp/attack"
+	"mp/attack/method"
 	"mp/attack/training"
 	"mp/data"
 	"mp/data/input"
@@ -12,7 +13,6 @@ import (
 	"mp/internal/job"
 	"mp/internal/sharding"
 	"mp/model/optim"
-	"mp/worker/train/method"
 )
 
 // Job is a job.Spec resolved against its datasets. It is immutable except for SetShardChanges, has no tensors and is the same on all workers.

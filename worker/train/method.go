@@ -9,13 +9,13 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/attack"
+	"mp/attack/method"
 	"mp/data/loader"
 	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/internal/metrics"
 	"mp/model"
 	"mp/ops"
-	"mp/worker/train/method"
 )
 
 // This file connects a --training-method, which package method runs, to the job, the shards and the state.

@@ -8,15 +8,14 @@ import (
 	"slices"
 	"testing"
 
+	"mp/attack/method"
 	"mp/test/testenv"
 	"mp/worker/train"
-	"mp/worker/train/method"
 )
 
 // Each file of examples/methods, traced and trained in float64, matches its loop in testdata/example_loops.py over ten
-// updates. The long test has the papers' ten attack steps instead of two.
+// updates. The short test has only FARE, for the features, with two attack steps instead of the papers' ten.
 func TestExampleMethodsMatchPyTorchLoops(t *testing.T) {
-	testenv.Long(t)
 	python := testenv.Python(t)
 	check := func(err error) {
 		t.Helper()
@@ -24,18 +23,18 @@ func TestExampleMethodsMatchPyTorchLoops(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	attackSteps := "2"
+	attackSteps, pattern, examples := "2", "fare", 1
 	if testenv.IsLong() {
-		attackSteps = "10"
+		attackSteps, pattern, examples = "10", "*", 11
 	}
-	script := exec.CommandContext(t.Context(), python, "testdata/examples.py", attackSteps)
+	script := exec.CommandContext(t.Context(), python, "testdata/examples.py", attackSteps, pattern)
 	script.Stderr = os.Stderr
 	requests, answers := must(script.StdinPipe()), json.NewDecoder(must(script.StdoutPipe()))
 	check(script.Start())
 	var traces map[string]string
 	check(answers.Decode(&traces))
-	if len(traces) < 10 {
-		t.Fatalf("%d examples, want at least 10", len(traces))
+	if len(traces) < examples {
+		t.Fatalf("%d examples, want at least %d", len(traces), examples)
 	}
 
 	p, runs := tenClassPacks(t), map[string]recipeRun{}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"mp/attack/method"
 	"mp/data/pack"
 	"mp/internal/checkpoint"
 	"mp/internal/job"
@@ -17,7 +18,6 @@ import (
 	"mp/test/testenv"
 	"mp/test/testjob"
 	"mp/worker/train"
-	"mp/worker/train/method"
 )
 
 func must[T any](value T, err error) T {
@@ -147,7 +147,7 @@ func TestInvalidMethodFilesAreRejected(t *testing.T) {
 	}
 	for _, c := range []struct{ old, new, want string }{
 		{`{"version":1`, `{"x":1`, "not a method file"},
-		{`"version":1`, `"version":2`, "upgrade mp"},
+		{`"version":1`, `"version":3`, "upgrade mp"},
 		{`"name"`, `"code":"x","name"`, "unknown field"},
 		{`["neg","%0"]`, `["from_file","x"]`, "unsupported operation"},
 		{`["neg","%0"]`, `["parameter","w",[1]]`, "only for networks"},

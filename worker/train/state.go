@@ -8,13 +8,13 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/attack"
+	"mp/attack/method"
 	"mp/internal/job"
 	"mp/internal/metrics"
 	"mp/model"
 	"mp/model/network"
 	"mp/model/optim"
 	"mp/ops"
-	"mp/worker/train/method"
 )
 
 // State is the training state of one worker's copy of the model: everything that a checkpoint

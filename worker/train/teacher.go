@@ -6,20 +6,17 @@ import (
 	"crypto/sha256"
 	"fmt"
 
+	"mp/attack/method"
 	"mp/data/input"
 	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/model"
 	"mp/model/network"
 	"mp/ops"
-	"mp/worker/train/method"
 )
 
-// teacher is the frozen network of --teacher, with its outputs in the order of the dataset's classes.
-type teacher struct {
-	network.Network
-	input input.Spec
-}
+// teacher is the frozen network of --teacher, after AdaptTeacher.
+type teacher struct{ network.Network }
 
 // TeacherDigest returns the SHA-256 of everything that determines a teacher's logits.
 func TeacherDigest(n network.Network) string {
@@ -31,60 +28,71 @@ func TeacherDigest(n network.Network) string {
 	return fmt.Sprintf("%x", sha256.Sum256(text))
 }
 
-// CheckTeacher fails if a network cannot teach a job on a dataset with these classes. nil means that they are unknown.
-// It returns warnings about what it had to assume.
-func CheckTeacher(n network.Network, spec job.Spec, classes []string) (warnings []string, err error) {
-	t, err := adaptTeacher(n, spec, classes)
+// TeacherUse is what a training method or an attack needs of its teacher.
+type TeacherUse struct {
+	Classes  []string // of the dataset; nil if they are unknown
+	Channels int
+	Size     int  // for a teacher whose file records none
+	Logits   bool // false: only the features are read, so the classes do not matter
+}
+
+// TeacherUseOf returns what the method m of a job needs of its teacher.
+func TeacherUseOf(m *method.Method, spec job.Spec, classes []string) TeacherUse {
+	return TeacherUse{Classes: classes, Channels: spec.Channels, Size: spec.TeacherSize, Logits: m.UsesTeacherLogits()}
+}
+
+// AdaptTeacher returns n with its outputs in the order of the classes, defaults in its Input, and Warnings about what it
+// had to assume. It fails if n does not suit the use.
+func AdaptTeacher(n network.Network, use TeacherUse) (t network.Network, err error) {
+	switch t = n; {
+	case network.CheckNormalisation(n.Path, n.Arch, n.Input) != nil:
+		err = fmt.Errorf("%w: it records no normalization: add the authors' with `mp export FILE teacher.safetensors --mean M --std S`", job.ErrConfig)
+	case n.Graph.Channels() != use.Channels:
+		err = fmt.Errorf("%w: it takes %d channels, and the job has %d", job.ErrConfig, n.Graph.Channels(), use.Channels)
+	case use.Logits:
+		t, err = matchTeacherClasses(n, use.Classes)
+	}
 	if err != nil {
-		return nil, err
+		return t, fmt.Errorf("--teacher %s: %w", n.Path, err)
 	}
 	if n.LacksNormalisation() {
 		t.Warnings = append(t.Warnings, n.DescribeDefaultNormalisation())
 	}
-	if !n.HasClasses() {
+	if !n.HasClasses() && use.Logits {
 		t.Warnings = append(t.Warnings, n.DescribeMissingClasses())
 	}
 	if t.Outputs() < n.Outputs() {
 		t.Warnings = append(t.Warnings, fmt.Sprintf("using only the %d of its %d logits that belong to the dataset's classes", t.Outputs(), n.Outputs()))
 	}
-	return t.Warnings, nil
+	t.Input.Channels, t.Input.Size = use.Channels, cmp.Or(t.Input.Size, use.Size)
+	t.Input = t.Input.WithDefaults(input.Default(0))
+	return t, nil
 }
 
-func adaptTeacher(n network.Network, spec job.Spec, classes []string) (*teacher, error) {
-	fail := func(format string, args ...any) (*teacher, error) {
-		return nil, fmt.Errorf("%w: --teacher %s: %s", job.ErrConfig, spec.Teacher, fmt.Sprintf(format, args...))
-	}
+// matchTeacherClasses returns n with one output for each of the classes, in their order.
+func matchTeacherClasses(n network.Network, classes []string) (network.Network, error) {
 	n, err := n.ForSoftmax(classes)
 	if err != nil {
-		return nil, fmt.Errorf("--teacher: %w", err)
+		return n, err
 	}
 	n, classes = n.MatchClasses(classes)
 	hasMoreClasses := classes != nil && len(n.Classes) > len(classes)
 	switch {
 	case n.Output == checkpoint.OutputFeatures:
-		return fail("%s: fine-tune it on this dataset", n.DescribeMissingClasses())
-	case network.CheckNormalisation(n.Path, n.Arch, n.Input) != nil:
-		return fail("it records no normalization: add the authors' with `mp export FILE teacher.safetensors --mean M --std S`")
-	case n.Graph.Channels() != spec.Channels:
-		return fail("it takes %d channels, and the job has %d", n.Graph.Channels(), spec.Channels)
+		return n, fmt.Errorf("%w: %s: fine-tune it on this dataset, or read only its s.features", job.ErrConfig, n.DescribeMissingClasses())
 	case classes != nil && n.Outputs() != len(classes) && !hasMoreClasses:
-		return fail("it has %d classes, and the dataset has %d: train or fine-tune it on this dataset", n.Outputs(), len(classes))
+		return n, fmt.Errorf("%w: it has %d classes, and the dataset has %d: train or fine-tune it on this dataset", job.ErrConfig, n.Outputs(), len(classes))
 	}
-	reordered, err := n.Reorder(classes, nil)
-	if err == nil && hasMoreClasses {
-		reordered, err = reordered.KeepOutputs(len(classes))
+	if n, err = n.Reorder(classes, nil); err == nil && hasMoreClasses {
+		return n.KeepOutputs(len(classes))
 	}
-	if err != nil {
-		return nil, fmt.Errorf("--teacher %s: %w", spec.Teacher, err)
-	}
-	n.Input.Channels, n.Input.Size = spec.Channels, cmp.Or(n.Input.Size, spec.TeacherSize)
-	return &teacher{reordered, n.Input.WithDefaults(input.Default(0))}, nil
+	return n, err
 }
 
 // readTeacher reads the job's teacher and checks its hash. It returns nil if the job has none.
 func readTeacher(ctx context.Context, env *Env, j *Job) (_ *teacher, err error) {
 	path := j.Spec.Teacher
-	if path == "" {
+	if path == "" || j.method == nil {
 		return nil, nil
 	}
 	if env.LocalPath != nil {
@@ -100,7 +108,8 @@ func readTeacher(ctx context.Context, env *Env, j *Job) (_ *teacher, err error) 
 		return nil, fmt.Errorf("%w: --teacher %s has SHA-256 %.12s, but the job was started with %.12s: restore that file",
 			job.ErrConfig, j.Spec.Teacher, digest, j.Spec.TeacherSHA256)
 	}
-	return adaptTeacher(n, j.Spec, j.Data.Train.Classes())
+	n, err = AdaptTeacher(n, TeacherUseOf(j.method, j.Spec, j.Data.Train.Classes()))
+	return &teacher{n}, err
 }
 
 // build creates the teacher's model, which the caller must free. A teacher for the job's image size gets the training
@@ -116,9 +125,9 @@ func (t *teacher) build(s *ops.Scope, st *State) (method.Network, error) {
 		return method.Network{}, fmt.Errorf("--teacher %s: %w", j.Spec.Teacher, err)
 	}
 	m.FreezeWeights()
-	net := method.Network{Model: m, Mean: t.input.Mean, Std: t.input.Std, Size: t.FixedSize()}
-	if net.Size == 0 && t.input.Size != j.Input.Size {
-		net.Size = t.input.Size
+	net := method.Network{Model: m, Mean: t.Input.Mean, Std: t.Input.Std, Size: t.FixedSize()}
+	if net.Size == 0 && t.Input.Size != j.Input.Size {
+		net.Size = t.Input.Size
 	}
 	return net, nil
 }

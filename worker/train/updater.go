@@ -3,9 +3,9 @@ package train
 import (
 	torch "github.com/wangkuiyi/gotorch"
 
+	"mp/attack/method"
 	"mp/model/optim"
 	"mp/ops"
-	"mp/worker/train/method"
 )
 
 // updater enqueues the device's work of an update, from the sum of the shards' vectors.

@@ -36,7 +36,22 @@ func (ev *evaluation) loadModels(ctx context.Context) (*localModels, error) {
 	if ev.Precision == job.TF32 && models.Device.IsCPU() {
 		ev.session.Note("a CPU computes --precision tf32 in fp32")
 	}
-	return &localModels{models, measure.Networks{Models: models.All, Precision: ev.Precision, Graphs: &measure.Graphs{}}}, nil
+	l := &localModels{models, measure.Networks{Models: models.All, Precision: ev.Precision, Graphs: &measure.Graphs{}}}
+	if ev.teacher == nil {
+		return l, nil
+	}
+	err = models.Device.Do(ctx, func(s *ops.Scope) (err error) {
+		if l.networks.Teacher, err = ev.teacher.Build(s, measure.ModelOptions(ev.Precision)); err == nil {
+			l.networks.Teacher.FreezeWeights()
+			models.All = append(models.All, l.networks.Teacher)
+		}
+		return err
+	})
+	if err != nil {
+		l.Close()
+		return nil, fmt.Errorf("--teacher %s: %w", ev.Teacher, err)
+	}
+	return l, nil
 }
 
 // Close frees the graphs, the models and the device.
@@ -102,9 +117,12 @@ func (ev *evaluation) attackOnCluster(ctx context.Context) error {
 	for _, n := range ev.session.Networks {
 		c.Networks = append(c.Networks, n.Network)
 	}
+	if ev.teacher != nil {
+		c.Teacher = &ev.teacher.Network
+	}
 	var names []string
 	for _, p := range ev.plans {
-		names = append(names, p.name)
+		names = append(names, p.label())
 	}
 	spec, _ := json.Marshal(map[string]any{ // cannot fail for strings and a number
 		"name": "attack", "model": c.Networks[0].Arch, "data": ev.Data[0], "batch-size": ev.Batch,

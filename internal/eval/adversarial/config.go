@@ -13,6 +13,7 @@ import (
 
 	"mp/attack"
 	"mp/attack/measure"
+	"mp/attack/method"
 	"mp/attack/remote"
 	"mp/internal/eval"
 )
@@ -49,6 +50,14 @@ type Config struct {
 	EveryStep       *bool   // continue with images that are already misclassified
 	WantTop5        bool    // makes EveryStep the default
 	SmallestEps     bool    // also search for each image's minimal eps
+
+	OriginalPixels bool // perturb the images before the networks' resize and crop
+
+	// For the user's own functions in Attacks and Loss; see parseAttack.
+	Hyperparameters string // NAME=VALUE pairs
+	Teacher         string // a run or checkpoint; empty: none
+	RunPython       method.RunPython
+	OnlySizes       bool // return Result.Sizes instead of attacking
 
 	Smoothing float64 // sigma of the smoothed classifier to attack; 0: the network itself
 	Votes     int     // noisy copies in a prediction of the smoothed classifier

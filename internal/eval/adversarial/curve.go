@@ -44,6 +44,9 @@ func curveChart(points []Row, curve string) chart.Lines {
 		Title: "Accuracy under attack", Subtitle: fmt.Sprintf("top-1 of %d images", points[0].Images), XLabel: "steps", YLabel: "top-1 (%)",
 		LogX: curve == CurveSteps && !slices.ContainsFunc(points, func(p Row) bool { return p.Steps == 0 }), FromZero: true, Height: 360,
 	}
+	if suffix := points[0].Settings.Suffix(); suffix != "" {
+		c.Subtitle += ", eps" + suffix
+	}
 	scale := 1.
 	if curve != CurveSteps {
 		switch {

@@ -34,7 +34,7 @@ func pixelsPerUnit(in input.Spec) float64 {
 
 // selectDefaultAttacks sets c.Attacks for a command that names none.
 func (c *planner) selectDefaultAttacks() {
-	if c.Smoothing != 0 {
+	if c.Smoothing != 0 || namesFile(c.Loss) {
 		c.Attacks = []string{pgd}
 		return
 	}

@@ -18,10 +18,11 @@ func FuzzJournal(f *testing.F) {
 	path := filepath.Join(f.TempDir(), JournalFile)
 	next := measure.Result{Clean: [][]int{{2}}, Attacked: [][]int{{3}}, Linf: []float64{1}, L2: []float64{2}, L1: []float64{3}}
 	f.Fuzz(func(t *testing.T, lines string) {
-		open := func() *journal {
-			j := &journal{path: path}
+		open := func() *partJournal {
+			j := &partJournal{}
+			j.Path = path
 			fitsPart := func(_ int, r measure.Result) bool { return r.CheckShapes(1, input.Spec{Size: 1, Channels: 1}) == nil }
-			if err := j.read(nil, fitsPart); err != nil {
+			if err := j.read(fitsPart); err != nil {
 				t.Fatal(err)
 			}
 			return j
@@ -30,7 +31,7 @@ func FuzzJournal(f *testing.F) {
 			t.Fatal(err)
 		}
 		j := open()
-		defer j.close()
+		defer j.Close()
 		for _, r := range j.results {
 			if len(r.Clean) != 1 || len(r.Attacked) != 1 || len(r.Images) != len(r.Kept) {
 				t.Errorf("resumed %+v for one image", r)

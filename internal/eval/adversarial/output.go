@@ -63,9 +63,9 @@ func (ev *evaluation) writeOutputs(r *Result) error {
 // contactSheet shows the first images that the outcome o has kept: clean, adversarial after 8-bit
 // quantisation, and the amplified perturbation.
 func (ev *evaluation) contactSheet(row Row, p plan, o *outcome) preview.Sheet {
-	s, size := ev.session, row.Settings.Size
+	s, size := ev.session, row.Settings.EpsSize
 	sheet := preview.Sheet{
-		Title: row.Attack + ", " + row.NormText() + " eps " + EpsText(row.Eps), Columns: 6,
+		Title: row.Attack + ", " + row.NormText() + " eps " + EpsText(row.Eps) + row.Settings.Suffix(), Columns: 6,
 		Subtitle: fmt.Sprintf("%d images: top-1 %.1f %% clean, %.1f %% attacked, %s %% after rounding to 8 bits. Each triple: clean image, adversarial image, amplified perturbation",
 			row.Images, row.Clean1, row.Top1, PercentText(row.Rounded)),
 	}
@@ -103,6 +103,7 @@ type Details struct {
 	Classes     []string      `json:"classes"` // of the outputs
 	Transitions []Transition  `json:"leads"`   // the most frequent first
 	Images      []ImageResult `json:"images"`
+	result.Resolution
 }
 
 // Transition counts the images of a class by their prediction after the attack.
@@ -132,11 +133,11 @@ func (ev *evaluation) writeDetails(rows []Row) error {
 	var all []Details
 	lines := [][]string{{
 		"attack", "norm", "unit", "eps", "image", "class", "before", "after", "after_8bit", "target", "linf", "l2", "l1",
-		"smallest_eps",
+		"smallest_eps", "eps_size",
 	}}
 	number := func(v float64) string { return strconv.FormatFloat(v, 'g', 7, 64) }
 	for k, row := range rows {
-		o, d := ev.outcomes[k], Details{Attack: row.Attack, Norm: row.Norm, Unit: row.Unit, Eps: row.Eps, Classes: classes}
+		o, d := ev.outcomes[k], Details{Attack: row.Attack, Norm: row.Norm, Unit: row.Unit, Eps: row.Eps, Classes: classes, Resolution: row.Settings.Resolution}
 		var pairs [][2]int
 		for i, image := range ev.session.Images {
 			m := ImageResult{
@@ -154,7 +155,7 @@ func (ev *evaluation) writeDetails(rows []Row) error {
 			d.Images, pairs = append(d.Images, m), append(pairs, [2]int{int(o.labels[i]), o.Attacked[i][0]})
 			lines = append(lines, []string{
 				d.Attack, d.Norm, d.Unit, number(d.Eps), m.Image, m.Class, m.Before, m.After, m.Rounded, m.Target,
-				number(m.Linf), number(m.L2), number(m.L1), smallest,
+				number(m.Linf), number(m.L2), number(m.L1), smallest, strconv.Itoa(d.EpsSize),
 			})
 		}
 		cells := result.CountCells(pairs)

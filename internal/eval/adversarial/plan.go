@@ -1,6 +1,7 @@
 package adversarial
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -15,6 +16,7 @@ import (
 type plan struct {
 	name         string
 	options      attack.Options
+	function     *function                     // the user's attack or loss; may be nil
 	isCurvePoint bool                          // only its accuracy is used
 	universal    *attack.UniversalPerturbation // for Config.Universal; nil until it is trained
 	fromFile     bool                          // universal was loaded from a file
@@ -27,6 +29,7 @@ type planner struct {
 	pixelsPerUnit      float64       // the pixel change that one normalised unit of the attacked network allows
 	comparesWithCourse bool          // the attacks are the default ones
 	isRandomised       bool          // the attacked network draws random numbers in each pass
+	usesOwnLoss        bool          // an attack maximises the function of Config.Loss
 	notes              []string      // messages for the user on how ambiguous values were interpreted
 }
 
@@ -35,19 +38,19 @@ type planner struct {
 func (c *planner) plans() ([]plan, error) {
 	if c.Universal != "" {
 		p, err := c.universalPlan()
-		return []plan{p}, err
+		return []plan{p}, cmp.Or(err, c.checkFunctions(nil))
 	}
 	if c.Attacks == nil {
 		c.selectDefaultAttacks()
 	}
 	var plans, points []plan
-	for _, name := range c.Attacks {
-		options, err := c.options(name)
+	for _, item := range c.Attacks {
+		p, err := c.planAttack(item)
 		if err != nil {
 			return nil, err
 		}
-		p, curve := plan{name: name, options: options}, []plan(nil)
-		if _, err = attack.New(name, options); err == nil && c.Curve == CurveEps {
+		var curve []plan
+		if _, err = attack.New(p.name, p.options); err == nil && c.Curve == CurveEps {
 			curve, err = c.epsCurvePlans(p)
 		} else if err == nil && c.Curve == CurveSteps {
 			curve, err = c.stepsCurvePlans(p)
@@ -63,10 +66,10 @@ func (c *planner) plans() ([]plan, error) {
 			return nil, err
 		}
 	}
-	return append(plans, points...), nil
+	return append(plans, points...), c.checkFunctions(plans)
 }
 
-// options returns an attack's defaults with the Config's overrides.
+// options returns an attack's defaults with the Config's overrides, except Loss.
 func (c *planner) options(name string) (attack.Options, error) {
 	a, err := attack.Defaults(name)
 	if err != nil {
@@ -113,16 +116,6 @@ func (c *planner) options(name string) (attack.Options, error) {
 			return a, eval.Invalid("--restarts %d: must be at least 1", a.Restarts)
 		}
 	}
-	if c.Loss != "" {
-		if a.Loss, err = attack.ParseLoss(c.Loss); err != nil {
-			return a, err
-		}
-		if !attack.SupportsLoss(name, a.Loss) && name != "autoattack" { // whose model card has the deviation
-			c.addNote("%s ignores --loss %s", name, c.Loss)
-			defaults, _ := attack.Defaults(name) // the name has been validated
-			a.Loss = defaults.Loss
-		}
-	}
 	if err := c.applyRandomness(name, &a); err != nil {
 		return a, err
 	}
@@ -150,6 +143,10 @@ func (c *planner) applyRandomness(name string, a *attack.Options) error {
 	switch {
 	case c.Smoothing == 0 && (c.EOT == nil || c.comparesWithCourse && name == course):
 		return nil
+	case name == attack.Custom:
+		if c.Smoothing == 0 {
+			c.addNote("--eot does not apply to your own attack: average several calls of s.net in it")
+		}
 	case !attack.SupportsEOT(name) || c.Smoothing > 0 && name == "autoattack":
 		flag := "--eot"
 		if c.Smoothing > 0 {
@@ -234,7 +231,7 @@ func (c *planner) epsCurvePlans(p plan) ([]plan, error) {
 	}
 	var out []plan
 	for _, eps := range radii {
-		q := plan{name: p.name, options: p.options.WithEps(p.name, eps), isCurvePoint: true}
+		q := plan{name: p.name, function: p.function, options: p.options.WithEps(p.name, eps), isCurvePoint: true}
 		if c.StepSize != "" {
 			q.options.StepSize = p.options.StepSize
 		}

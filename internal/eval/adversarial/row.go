@@ -39,6 +39,9 @@ const (
 	unitArea       = "area"       // the fraction of an image that a patch covers
 )
 
+// ownSetting is the value of a setting that the user's function determines.
+const ownSetting = "own"
+
 // Settings records the other inputs that a Row depends on.
 type Settings struct {
 	Goal          string  `json:"goal"` // untargeted, least-likely, random, or the class
@@ -58,6 +61,8 @@ type Settings struct {
 	Universal     string  `json:"shared_sha256,omitempty"` // of a perturbation from a file
 	Version       string  `json:"version"`
 	eval.Measurement
+	result.Resolution
+	FunctionSettings
 
 	SurrogateInfo *eval.NetworkInfo  `json:"surrogate,omitempty"`
 	Smoothing     *measure.Smoothing `json:"smoothing,omitempty"`
@@ -78,7 +83,13 @@ func (ev *evaluation) rowSettings(p plan) Settings {
 		Loss: o.Loss.String(), Start: o.Start.String(), EOT: max(o.EOT, 1), TargetClasses: o.Classes,
 		EveryStep: !o.EarlyStop, Seed: ev.AttackSeed, Precision: ev.Precision, Batch: ev.Batch,
 		Network: session.Networks[0].SHA256, Surrogate: ev.surrogateSHA256(), Version: session.Version, Measurement: session.Measurement(),
-		Smoothing: ev.smoothing(),
+		Smoothing: ev.smoothing(), Resolution: session.Resolution(),
+	}
+	if p.function != nil {
+		s.FunctionSettings, s.Loss = ev.functionSettings(p.function), ownSetting
+	}
+	if p.name == attack.Custom {
+		s.Start, s.StepSize = ownSetting, 0
 	}
 	if o.Goal == attack.Targeted {
 		s.Goal = session.ClassName(ev.target)
@@ -107,6 +118,9 @@ func (ev *evaluation) buildRow(p plan, o *outcome) Row {
 		row.Checkpoint = ev.session.Networks[0].Path
 	}
 	ev.addDiagnostics(&row, p, o.Diagnostics)
+	if p.function != nil {
+		row.Warnings = append(row.Warnings, listFunctionWarnings(p, o)...)
+	}
 	if row.Images == 1 {
 		row.Before, row.After = ev.session.ClassName(o.Clean[0][0]), ev.session.ClassName(o.Attacked[0][0])
 	}
@@ -118,7 +132,7 @@ func (o *outcome) summary(p plan) Row {
 	n := len(o.labels)
 	row := Row{
 		AttackRow: result.AttackRow{
-			Attack: p.name, Norm: p.options.Norm.String(), Unit: unitPixel, Eps: p.options.Eps, Steps: p.options.Steps, Images: n,
+			Attack: p.label(), Norm: p.options.Norm.String(), Unit: unitPixel, Eps: p.options.Eps, Steps: p.options.Steps, Images: n,
 			Seconds: o.Seconds,
 		},
 		Queries: float64(o.Queries) / float64(n), Median: medianEps(o.MinimalEps),

@@ -7,6 +7,7 @@ import (
 
 	"mp/attack"
 	"mp/attack/measure"
+	"mp/attack/method"
 	"mp/internal/eval"
 	"mp/model/network"
 )
@@ -18,6 +19,8 @@ type Result struct {
 	Cards []ModelCard `json:"model_cards,omitempty"` // of AutoAttack's rows
 
 	WorstCases []WorstCase `json:"worst_cases,omitempty"`
+
+	Sizes []method.Sizes `json:"sizes,omitempty"` // by network, for Config.OnlySizes
 }
 
 // Run attacks each network and writes the outputs that c specifies. If c.Out or c.Save is set, an
@@ -38,8 +41,9 @@ func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
 	s.Limit(c.Images)
 	var runs []*evaluation
 	var notes []string
+	loaded := map[string]*method.Method{}
 	for i := range c.Checkpoints {
-		ev := &evaluation{Config: c, target: -1, run: findAttackedRun(s.Networks[i])}
+		ev := &evaluation{Config: c, target: -1, run: findAttackedRun(s.Networks[i]), loaded: loaded}
 		ev.Out = eval.OutFolder(c.Out, c.Checkpoints, i)
 		group := []int{i}
 		if c.Surrogate != "" {
@@ -62,6 +66,9 @@ func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
 		}
 		runs = append(runs, ev)
 	}
+	if c.OnlySizes {
+		return listTracingSizes(ctx, runs)
+	}
 	for _, note := range notes {
 		host.Note(note)
 	}
@@ -75,7 +82,7 @@ func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
 		all.Cards, all.WorstCases = append(all.Cards, result.Cards...), append(all.WorstCases, result.WorstCases...)
 	}
 	for _, ev := range runs { // only now, so that a resumed attack skips the finished networks
-		ev.journal.remove()
+		ev.journal.Remove()
 	}
 	return all, nil
 }
@@ -87,11 +94,14 @@ type evaluation struct {
 	session  *eval.Session // the evaluated network, then an optional surrogate
 	run      attackedRun
 	plans    []plan
-	outcomes []*outcome // of each plan
-	target   int        // class of a targeted attack; -1: none
-	journal  *journal   // results of finished parts on disk, for resuming
+	outcomes []*outcome   // of each plan
+	target   int          // class of a targeted attack; -1: none
+	journal  *partJournal // results of finished parts on disk, for resuming
 	progress func(images int64)
 	batch    measure.Batch // cache of the most recently read batch
+
+	teacher *teacher                  // may be nil
+	loaded  map[string]*method.Method // the functions of all evaluations, by their source
 
 	comparesWithCourse bool // the first two plans are the default attacks
 }
@@ -113,6 +123,9 @@ func (ev *evaluation) execute(ctx context.Context) (*Result, error) {
 	if err := ev.scan(ctx); err != nil {
 		return nil, err
 	}
+	if err := ev.loadFunctions(ctx); err != nil {
+		return nil, err
+	}
 	var models *localModels
 	var err error
 	if ev.Connect == nil {
@@ -129,9 +142,9 @@ func (ev *evaluation) execute(ctx context.Context) (*Result, error) {
 	if ev.journal, err = ev.openJournal(); err != nil {
 		return nil, err
 	}
-	defer ev.journal.close()
+	defer ev.journal.Close()
 	if len(ev.journal.results) > 0 {
-		s.Note(fmt.Sprintf("resuming an interrupted attack from the partial results in %s", ev.journal.path))
+		s.Note(fmt.Sprintf("resuming an interrupted attack from the partial results in %s", ev.journal.Path))
 	}
 	for range ev.plans {
 		ev.outcomes = append(ev.outcomes, &outcome{})
@@ -173,6 +186,9 @@ func (ev *evaluation) scan(ctx context.Context) error {
 	}
 	for _, err := range s.Unreadable {
 		s.Warn(fmt.Sprintf("skipped: %v", err))
+	}
+	if ev.OriginalPixels {
+		return s.UseOriginalPixels()
 	}
 	return nil
 }
@@ -226,7 +242,13 @@ func batchOf(b eval.Batch) measure.Batch {
 func (ev *evaluation) measureConfig(p plan) measure.Config {
 	o := measure.Config{
 		Attack: p.name, Options: p.options, Target: ev.target, Seed: ev.AttackSeed, Inspect: !p.isCurvePoint,
-		MinimalEps: ev.SmallestEps && !p.isCurvePoint, Universal: p.universal, Smoothing: ev.smoothing(),
+		MinimalEps: ev.SmallestEps && !p.isCurvePoint, Universal: p.universal, Smoothing: ev.smoothing(), OriginalSize: ev.session.OriginalSize,
+	}
+	if p.function != nil {
+		o.Function = p.function.Text
+	}
+	if ev.teacher != nil {
+		o.TeacherInput = ev.teacher.Input
 	}
 	o.SetGPULayers(ev.GPULayers)
 	for _, n := range ev.session.Networks {
@@ -274,7 +296,7 @@ func (ev *evaluation) mergePart(ctx context.Context, part int, f measure.Result)
 // wrapPartError adds the attack and the images of a part to an error.
 func (ev *evaluation) wrapPartError(part int, err error) error {
 	images := ev.partImages(part)
-	return fmt.Errorf("%s: images %s to %s: %w", ev.plans[part%len(ev.plans)].name, images[0].Name, images[len(images)-1].Name, err)
+	return fmt.Errorf("%s: images %s to %s: %w", ev.plans[part%len(ev.plans)].label(), images[0].Name, images[len(images)-1].Name, err)
 }
 
 // buildResult summarises each plan's outcome as a row or a curve point, and adds AutoAttack's model

@@ -21,11 +21,11 @@ import (
 // saveTensors writes the adversarial images without quantisation. They are those of the first attack.
 func (ev *evaluation) saveTensors() error {
 	s, p, o := ev.session, ev.plans[0], ev.outcomes[0]
-	in := s.Networks[0].Transform.Input
+	in := ev.measureConfig(p).Images()
 	saved := eval.AdversarialSet{
 		Meta: eval.AdversarialSetMeta{
-			Attack: p.name, Norm: p.options.Norm.String(), Eps: p.options.Eps, Steps: p.options.Steps, Seed: ev.AttackSeed,
-			Split: s.Split, Classes: s.Classes,
+			Attack: p.label(), Norm: p.options.Norm.String(), Eps: p.options.Eps, Steps: p.options.Steps, Seed: ev.AttackSeed,
+			Split: s.Split, Classes: s.Classes, Resolution: s.Resolution(),
 		},
 		Size: in.Size, Channels: in.Channels, Images: o.Images, Clean: measure.SelectChannels(o.clean, in.Channels), Labels: o.labels,
 	}
@@ -69,7 +69,7 @@ func (ev *evaluation) savePNGs() (err error) {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(tmp) }() // no-op after the rename
-	o, in := ev.outcomes[0], ev.session.Networks[0].Transform.Input
+	o, in := ev.outcomes[0], ev.measureConfig(ev.plans[0]).Images()
 	classes := ev.session.ClassNames()
 	for i, m := range ev.session.Images {
 		file, err := encodePNG(ev.quantisedImage(ev.plans[0], o, i), in.Size, in.Channels)

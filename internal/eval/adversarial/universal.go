@@ -95,7 +95,7 @@ func maxAbs(values []float32) (magnitude float64) {
 // patch, it sets the plan's eps to the fraction of the image that the patch covers.
 func (ev *evaluation) prepareUniversal(ctx context.Context, l *localModels) error {
 	s, p := ev.session, &ev.plans[0]
-	in := s.Networks[0].Transform.Input
+	in := ev.measureConfig(*p).Images()
 	if p.fromFile {
 		if p.universal.Patch {
 			p.options.Eps = math.Pow(float64(p.universal.Size)/float64(in.Size), 2)

@@ -65,6 +65,7 @@ func (ev *evaluation) deviations(row Row) []string {
 	standard, _ := attack.Defaults(row.Attack) // the name has been validated
 	add(row.Steps != standard.Steps, "%d steps instead of AutoAttack's %d", row.Steps, standard.Steps)
 	add(row.Images < s.Total, "%d of %d images", row.Images, s.Total)
+	add(row.Settings.Where() != "", "%s", row.Settings.Describe())
 	add(ev.ImageList != "", "images from %s", ev.ImageList)
 	add(row.Settings.ClassSubset != nil, "%s", row.Settings.ClassSubset)
 	add(s.Split == string(data.Train), "measured on the training split")

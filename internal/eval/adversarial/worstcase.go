@@ -11,7 +11,7 @@ type WorstCase result.WorstCase
 
 // Includes reports whether r has the network and the threat model of w.
 func (w WorstCase) Includes(r Row) bool {
-	return r.Checkpoint == w.Checkpoint && r.Norm == w.Norm && r.Unit == w.Unit && r.Eps == w.Eps
+	return !r.ExceedsEps() && r.Checkpoint == w.Checkpoint && r.Norm == w.Norm && r.Unit == w.Unit && r.Eps == w.Eps
 }
 
 // combineAttacks returns a WorstCase for each threat model that several rows share.
@@ -22,8 +22,8 @@ func combineAttacks(rows []Row, outcomes []*outcome) (all []WorstCase) {
 		return nil
 	}
 	for i, first := range rows {
-		w := WorstCase{Norm: first.Norm, Unit: first.Unit, Eps: first.Eps, Images: first.Images, Checkpoint: first.Checkpoint}
-		if slices.ContainsFunc(rows[:i], w.Includes) {
+		w := WorstCase{Norm: first.Norm, Unit: first.Unit, Eps: first.Eps, Images: first.Images, Checkpoint: first.Checkpoint, Resolution: first.Settings.Resolution}
+		if first.ExceedsEps() || slices.ContainsFunc(rows[:i], w.Includes) {
 			continue
 		}
 		var combined []*outcome

@@ -54,7 +54,7 @@ func (s *imageSource) describeAttack() string {
 	if !s.spec.IsAdversarial() {
 		return ""
 	}
-	return fmt.Sprintf("PGD-%d, %s, eps %s", attackSteps, s.spec.AttackNorm(), s.spec.AdvEps)
+	return fmt.Sprintf("PGD-%d, %s, eps %s%s", attackSteps, s.spec.AttackNorm(), s.spec.AdvEps, s.session.SampleResolution().Suffix())
 }
 
 // attackConfig returns PGD with the norm and eps of training.

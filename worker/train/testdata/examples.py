@@ -1,6 +1,6 @@
 """Serves method_examples_test.go in one process: prints the traces of examples/methods, reads mp's runs, and prints the results of example_loops.py.
 
-The argument is the number of steps of the ten-step attacks.
+The arguments are the number of steps of the ten-step attacks, and a pattern of the examples' names.
 """
 
 import inspect
@@ -31,7 +31,7 @@ def trace(source: pathlib.Path, attack_steps: int) -> str:
 if __name__ == "__main__":
     torch.set_num_threads(1)
     attack_steps = int(sys.argv[1])
-    print(json.dumps({source.stem: trace(source, attack_steps) for source in ROOT.glob("examples/methods/*.py")}), flush=True)
+    print(json.dumps({source.stem: trace(source, attack_steps) for source in ROOT.glob(f"examples/methods/{sys.argv[2]}.py")}), flush=True)
     torch.set_default_dtype(torch.float64)
     request = json.load(sys.stdin)
     json.dump({name: example_loops.train(name, case, request["teacher"], attack_steps) for name, case in request["runs"].items()}, sys.stdout)

@@ -51,6 +51,10 @@ class Net:
 
     def __call__(self, x: Tensor, batch_norm: str = "update") -> Tensor:
         """batch_norm is eval, train (batch statistics alone) or update (nn.Module.train)."""
+        head = "logits" if "logits.weight" in self.state else "fc"
+        return F.linear(self.features(x, batch_norm), self.state[f"{head}.weight"], self.state[f"{head}.bias"])
+
+    def features(self, x: Tensor, batch_norm: str) -> Tensor:
         s, dm = self.state, "logits.weight" in self.state
 
         def activate(x: Tensor, name: str) -> Tensor:
@@ -70,8 +74,7 @@ class Net:
                 norm1, conv1, norm2, conv2, skip = (f"block{i + 1}.layer.0.{n}" for n in ["bn1", "conv1", "bn2", "conv2", "convShortcut"])
             h = activate(x, norm1)
             x = conv(activate(conv(h, conv1, stride), norm2), conv2) + (x if stride == 1 else F.conv2d(h, s[f"{skip}.weight"], stride=stride))
-        head = "logits" if dm else "fc"
-        return F.linear(activate(x, "batchnorm" if dm else "bn1").mean((2, 3)), s[f"{head}.weight"], s[f"{head}.bias"])
+        return activate(x, "batchnorm" if dm else "bn1").mean((2, 3))
 
 
 # Attacks. An objective maps images to one loss each.

@@ -13,19 +13,23 @@ import (
 type gradientUse uint8
 
 const (
-	forInputs  gradientUse = 1 << iota // that of an opGrad
+	forInputs  gradientUse = 1 << iota // that of an opGrad, or of the attack that maximizes a Loss
 	forWeights                         // that of the update or of an opAscend
 	forUpdate                          // that of the update
 	twice                              // one whose result is differentiated again
 )
 
 // gradientUses follows the backward passes from their losses, and returns the use of each node.
-func gradientUses(nodes []model.ProgramNode) []gradientUse {
+func gradientUses(nodes []model.ProgramNode, kind Kind) []gradientUse {
 	uses := make([]gradientUse, len(nodes))
 	for i, n := range slices.Backward(nodes) {
 		switch n.Op {
 		case opResult:
 			uses[n.Inputs[0]] |= forWeights | forUpdate
+		case opOutput:
+			if kind == Loss {
+				uses[n.Inputs[0]] |= forInputs
+			}
 		case opAscend:
 			uses[n.Inputs[0]] |= forWeights
 		case opGrad:
@@ -45,10 +49,10 @@ func gradientUses(nodes []model.ProgramNode) []gradientUse {
 	return uses
 }
 
-// trainsWeights reports whether the update's backward pass reaches a call of the network.
-func (m *Method) trainsWeights() bool {
+// isDifferentiated reports whether a backward pass of this use reaches an operation.
+func (m *Method) isDifferentiated(op string, use gradientUse) bool {
 	for i, n := range m.program.Nodes {
-		if n.Op == opNet && m.uses[i]&forUpdate != 0 {
+		if n.Op == op && m.uses[i]&use != 0 {
 			return true
 		}
 	}

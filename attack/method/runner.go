@@ -7,6 +7,7 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
+	"mp/attack"
 	"mp/internal/splitmix"
 	"mp/model"
 	"mp/model/optim"
@@ -31,11 +32,16 @@ type Runner struct {
 	method  *Method
 	state   *State
 	program *model.CompiledProgram
+
+	featureCounts map[*model.Model]int                         // see checkFeatures
+	wrapVictim    func(*model.Model, model.Mode) attack.Victim // Victims.Wrap; nil in training
 }
 
 // NewRunner prepares the method of state for s's device. The caller must call Free, also if s has failed.
 func NewRunner(s *ops.Scope, state *State, c Config) *Runner {
-	return &Runner{Config: c, method: state.method, state: state, program: state.method.program.Compile(s)}
+	r := &Runner{Config: c, method: state.method, state: state, program: state.method.program.Compile(s)}
+	s.Fail(r.checkFeatures())
+	return r
 }
 
 // Free releases the method's constants.
@@ -99,9 +105,10 @@ func (r *Runner) DryRun(s *ops.Scope, shape ...int64) {
 		Labels: c.Zeros(ops.Int64, n), Position: c.Zeros(ops.Float64, 3),
 		Keys: c.Zeros(ops.Int64, n*int64(r.method.Streams())), Rows: c.Zeros(ops.Float32, n*int64(r.method.RowWidth())),
 	}
-	r.start(c, &run{in: in, sums: c.Zeros(ops.Float32, int64(r.state.SumsLen())), isDryRun: true})
+	threat := attack.FunctionInput{Clean: in.Views[0], Adversarial: c.Leaf(in.Views[0]), Targets: in.Labels}
+	r.start(c, &run{in: in, attack: threat, sums: c.Zeros(ops.Float32, int64(r.state.SumsLen())), isDryRun: true})
 	if err := c.Err(); err != nil { // Not wrapped: running out of memory here is the method's fault.
-		s.Fail(fmt.Errorf("%w: %s fails on images of shape %v: %v", ErrInvalid, r.method.Name, shape, err))
+		s.Fail(fmt.Errorf("%w: %s fails on images of shape %v: %v", r.method.errInvalid(), r.method.Name, shape, err))
 	}
 }
 
@@ -117,6 +124,10 @@ type run struct {
 	dtype    ops.DType // of the method's own operations
 	isDryRun bool
 
+	attack attack.FunctionInput // the further inputs of an attack or a loss
+	output torch.Tensor         // its result
+
+	features      map[int]torch.Tensor            // by network call, until its opFeatures
 	perturbations map[int][]torch.Tensor          // the results of opAscend, by node
 	views         map[torch.Tensor][]torch.Tensor // see viewsOf
 	stored        []torch.Tensor                  // by field of Method.rows: [N width]
@@ -130,6 +141,7 @@ func (r *Runner) start(s *ops.Scope, current *run) Outputs {
 	current.Runner, current.scope, current.samples, current.dtype = r, s, images.Shape()[0], images.Dtype()
 	current.perturbations, current.views = map[int][]torch.Tensor{}, map[torch.Tensor][]torch.Tensor{}
 	current.stored, current.out.Statistics = make([]torch.Tensor, len(r.method.rows)), r.Net.Model.Buffers.Buffer()
+	current.features = map[int]torch.Tensor{}
 	r.program.Run(s, images, current)
 	if len(current.stored) > 0 {
 		current.out.Rows = s.Concat(1, current.stored...)
@@ -140,7 +152,7 @@ func (r *Runner) start(s *ops.Scope, current *run) Outputs {
 // NeedsGrad implements model.ProgramHost.
 func (r *run) NeedsGrad(i int) bool {
 	op := r.method.program.Nodes[i].Op
-	return r.method.uses[i] != 0 || op == opGrad || op == opAscend || op == opResult
+	return r.method.uses[i] != 0 || op == opGrad || op == opAscend || op == r.method.lastOp()
 }
 
 // Call implements model.ProgramHost. Read has checked the types of the arguments.
@@ -151,7 +163,7 @@ func (r *run) Call(s *ops.Scope, i int, value func(int) torch.Tensor) torch.Tens
 		x = value(n.Inputs[0])
 	}
 	if len(n.Inputs) > 0 && !ops.Defined(x) {
-		s.Fail(fmt.Errorf("%w: %s: its argument has no value", ErrInvalid, n.Op))
+		s.Fail(fmt.Errorf("%w: %s: its argument has no value", r.method.errInvalid(), n.Op))
 		return x
 	}
 	switch n.Op {
@@ -166,11 +178,26 @@ func (r *run) Call(s *ops.Scope, i int, value func(int) torch.Tensor) torch.Tens
 		return s.To(s.Call("select.int", r.in.Position, 0, index), r.dtype)
 	case opNet, opTeacher, opEMA:
 		return r.callNetwork(s, i, x)
+	case opFeatures:
+		defer r.scope.Drop(r.features[n.Inputs[0]]) // They would keep the autograd graph of each step of an attack.
+		return s.Share(r.features[n.Inputs[0]])
+	case opAdversarial:
+		return r.attack.Adversarial
+	case opEps:
+		return s.Offset(s.Zeros(r.dtype), r.attack.Eps)
+	case opTargetClass:
+		return r.attack.Targets
+	case opOutput:
+		r.finishAttack(s, x)
 	case opLeaf:
 		return s.Leaf(x)
 	case opGrad:
 		differentiable := n.Args[2] == true && r.method.uses[i] != 0
-		return r.gradients(s, x, []torch.Tensor{value(n.Inputs[1])}, differentiable)[0]
+		grad := r.gradients(s, x, []torch.Tensor{value(n.Inputs[1])}, differentiable)[0]
+		if r.method.Kind == Attack && !r.isDryRun {
+			r.attack.RecordGradient(s, grad)
+		}
+		return grad
 	case opAscend:
 		if !r.isDryRun {
 			r.perturbations[i] = r.ascend(s, x, value(n.Inputs[1]), n.Args[2] == true)
@@ -235,7 +262,7 @@ func (r *run) draw(s *ops.Scope, i int, like torch.Tensor) torch.Tensor {
 	}
 	switch {
 	case len(shape) == 0 || shape[0]%r.samples != 0:
-		s.Fail(fmt.Errorf("%w: random numbers of shape %v for %d samples", ErrInvalid, shape, r.samples))
+		s.Fail(fmt.Errorf("%w: random numbers of shape %v for %d samples", r.method.errInvalid(), shape, r.samples))
 		return torch.Tensor{}
 	case shape[0] == r.samples:
 		return sample(s.To(like, r.dtype), r.keysOf(s, i))

@@ -1,5 +1,5 @@
-// Package method runs training methods that users have written in Python: functions of a shard that return one loss
-// per sample. mp_trainer traces one into a list of tensor operations, which package model executes, and of calls of
+// Package method runs the training methods, attacks and attack losses that users have written as Python functions of
+// a shard. mp_trainer traces one into a list of tensor operations, which package model executes, and of calls of
 // this package's operations: networks, gradients, random numbers and state. docs/training-methods.md is the guide.
 //
 // It knows nothing of jobs, datasets and workers. Start reading at Read, then at Runner.Run.
@@ -27,7 +27,7 @@ var ErrInvalid = badinput.New("invalid training method")
 const (
 	MaxFileBytes = 4 << 20
 
-	formatVersion    = 1
+	formatVersion    = 2
 	maxValues        = 20_000
 	maxViews         = 8
 	maxNames         = 32      // of scalars, of tables and of rows
@@ -58,6 +58,13 @@ const (
 	opStore       = "mp.store"
 	opLog         = "mp.log"
 	opResult      = "mp.result"
+
+	// Since format version 2.
+	opFeatures    = "mp.features"
+	opAdversarial = "mp.adversarial"
+	opEps         = "mp.eps"
+	opTargetClass = "mp.target_class"
+	opOutput      = "mp.output"
 )
 
 // signatures returns the operations' argument types, in the codes of package model.
@@ -72,7 +79,10 @@ func signatures() map[string]string {
 		opUniform: "T i", opNormal: "T i", // a tensor of the result's shape, the stream
 		opTable: "T x I", opRows: "T x I", // initial value, name, shape of a row
 		opMeanByClass: "T x", opStore: "T x", opLog: "T x", // values, name
-		opResult: "T T L", // losses, logits of the training accuracy, nodes that matter for their effects only
+		opResult:      "T T L", // losses, logits of the training accuracy, nodes that matter for their effects only
+		opFeatures:    "T",     // a call of a network
+		opAdversarial: "", opEps: "", opTargetClass: "",
+		opOutput: "T", // the losses of a Loss, or the images of an Attack
 	}
 }
 
@@ -85,13 +95,14 @@ const (
 
 // Method is a validated method file. It is immutable.
 type Method struct {
-	Name            string
-	Hyperparameters map[string]string
-	Warnings        []string // of the export
-	Text            string   // the file without its warnings, which name local paths
+	Kind
+	Name             string
+	Hyperparameters  map[string]string
+	Warnings         []string // of the export
+	Text             string   // the file without its warnings, which name local paths
+	OperationsSHA256 string   // identifies the computation, whatever the function's name and Sizes
 
-	// The sizes for which it was traced; 0 if it holds for any.
-	Classes, Channels, ImageSize int
+	Sizes // for which it was traced
 
 	Views int // of each image, at least 1
 
@@ -99,6 +110,8 @@ type Method struct {
 	uses    []gradientUse // by node
 	streams []uint64      // of random numbers, one per node that draws any
 	keyRows map[int]int   // node -> index in streams
+
+	hasFeatures map[int]bool // the network calls whose features are read
 
 	scalars, tables, rows []field
 }
@@ -119,24 +132,26 @@ type file struct {
 	Version         int               `json:"version"`
 	Name            string            `json:"name"`
 	Hyperparameters map[string]string `json:"hyperparameters"`
-	Classes         int               `json:"classes,omitempty"`
-	Channels        int               `json:"channels,omitempty"`
-	ImageSize       int               `json:"image_size,omitempty"`
-	Constants       []model.Constant  `json:"constants"`
-	Values          [][]any           `json:"values"`
-	Warnings        []string          `json:"warnings,omitempty"`
+	Kind            Kind              `json:"kind,omitempty"`
+	Sizes
+	Constants []model.Constant `json:"constants"`
+	Values    [][]any          `json:"values"`
+	Warnings  []string         `json:"warnings,omitempty"`
 }
 
-// Read parses and validates a method file. Its errors wrap ErrInvalid.
-func Read(text string) (*Method, error) {
-	m, err := read(text)
+// Read parses and validates the file of a training method. Its errors wrap ErrInvalid.
+func Read(text string) (*Method, error) { return Training.Read(text) }
+
+// Read parses and validates the file of a function of this kind.
+func (k Kind) Read(text string) (*Method, error) {
+	m, err := read(text, k)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
+		return nil, fmt.Errorf("%w: %w", k.errInvalid(), err)
 	}
 	return m, nil
 }
 
-func read(text string) (*Method, error) {
+func read(text string, kind Kind) (*Method, error) {
 	if len(text) > MaxFileBytes {
 		return nil, fmt.Errorf("%d bytes exceed the limit of %d", len(text), MaxFileBytes)
 	}
@@ -154,19 +169,23 @@ func read(text string) (*Method, error) {
 	if err := d.Decode(&f); err != nil {
 		return nil, err
 	}
+	if f.Kind != kind {
+		return nil, fmt.Errorf("the file has %s, not %s", f.Kind.describe(), kind.describe())
+	}
 	if len(f.Values) > maxValues {
 		return nil, fmt.Errorf("%d operations exceed the limit of %d: loops are unrolled, so use fewer iterations", len(f.Values), maxValues)
 	}
 	m := &Method{
 		Name: f.Name, Hyperparameters: f.Hyperparameters, Warnings: f.Warnings,
-		Classes: f.Classes, Channels: f.Channels, ImageSize: f.ImageSize, Views: 1, keyRows: map[int]int{},
+		Kind: f.Kind, Sizes: f.Sizes, Views: 1, keyRows: map[int]int{}, hasFeatures: map[int]bool{},
 	}
 	f.Warnings = nil
 	canonical, err := json.Marshal(f)
 	if err != nil {
 		return nil, err
 	}
-	m.Text = string(canonical)
+	operations, _ := json.Marshal([]any{f.Constants, f.Values}) // they are part of f
+	m.Text, m.OperationsSHA256 = string(canonical), Digest(string(operations))
 	if m.program, err = model.ReadProgram(f.Constants, f.Values, signatures()); err != nil {
 		return nil, err
 	}
@@ -183,8 +202,11 @@ func read(text string) (*Method, error) {
 			}
 		}
 	}
-	if m.uses = gradientUses(m.program.Nodes); !m.trainsWeights() {
+	if m.uses = gradientUses(m.program.Nodes, kind); kind == Training && !m.isDifferentiated(opNet, forUpdate) {
 		return nil, errors.New("its loss does not depend on the network")
+	}
+	if kind == Loss && !m.isDifferentiated(opAdversarial, forInputs) {
+		return nil, errors.New("its loss does not depend on the adversarial images")
 	}
 	return m, nil
 }
@@ -200,8 +222,12 @@ const dropoutStreams = 1 << 32
 func (m *Method) addNode(i int, written map[[2]string]bool) error {
 	nodes := m.program.Nodes
 	n := nodes[i]
-	if isLast := i == len(nodes)-1; isLast != (n.Op == opResult) {
-		return fmt.Errorf("the last value, and no other, must be %s", opResult)
+	if isLast := i == len(nodes)-1; isLast != (n.Op == m.lastOp()) {
+		return fmt.Errorf("the last value, and no other, must be %s", m.lastOp())
+	}
+	needsTraining := n.Op == opNet && n.Args[1] != modeEval || n.Op == opImages && n.Args[0] != int64(0)
+	if !m.allows(n.Op) || needsTraining && m.Kind != Training {
+		return fmt.Errorf("not available in %s", m.describe())
 	}
 	for k, input := range n.Inputs {
 		wantsPerturbation := n.Op == opNet && k == 1
@@ -224,8 +250,13 @@ func (m *Method) addNode(i int, written map[[2]string]bool) error {
 		default:
 			return fmt.Errorf("unknown mode %q", n.Args[1])
 		}
+	case opFeatures:
+		if !slices.Contains([]string{opNet, opTeacher, opEMA}, m.inputOp(i)) || m.hasFeatures[n.Inputs[0]] {
+			return errors.New("its argument must be a network call whose features no other value reads")
+		}
+		m.hasFeatures[n.Inputs[0]] = true
 	case opGrad:
-		if nodes[n.Inputs[1]].Op != opLeaf {
+		if op := nodes[n.Inputs[1]].Op; op != opLeaf && op != opAdversarial {
 			return fmt.Errorf("its second argument is not a result of %s", opLeaf)
 		}
 	case opUniform, opNormal:
@@ -282,19 +313,6 @@ func declareField(fields *[]field, name string, shape []any) error {
 	}
 	return nil
 }
-
-func (m *Method) calls(op string) bool {
-	return slices.ContainsFunc(m.program.Nodes, func(n model.ProgramNode) bool { return n.Op == op })
-}
-
-// UsesTeacher reports whether the method calls the teacher.
-func (m *Method) UsesTeacher() bool { return m.calls(opTeacher) }
-
-// UsesEMA reports whether the method calls the EMA network.
-func (m *Method) UsesEMA() bool { return m.calls(opEMA) }
-
-// UsesTargets reports whether the method reads the soft targets.
-func (m *Method) UsesTargets() bool { return m.calls(opTargets) }
 
 // RowWidth returns the number of float32 values that the method stores per sample. m may be nil.
 func (m *Method) RowWidth() (width int) {

@@ -22,21 +22,60 @@ type Network struct {
 type weights struct{ params, buffers []torch.Tensor }
 
 // callNetwork computes node i, a call of a network on pixels x [M C H W]. It returns the logits [M K] in x's dtype.
+func (r *run) callNetwork(s *ops.Scope, i int, x torch.Tensor) (y torch.Tensor) {
+	op, m := r.method.program.Nodes[i].Op, r.modelOf(i)
+	if shape := x.Shape(); len(shape) != 4 || shape[0] == 0 || shape[0]%r.samples != 0 {
+		s.Fail(fmt.Errorf("%w: %s of shape %v: want images, a multiple of the shard's %d", r.method.errInvalid(), op, shape, r.samples))
+		return torch.Tensor{}
+	}
+	mode := model.Mode{DoubleBackward: r.method.uses[i]&twice != 0, AppendFeatures: r.method.hasFeatures[i]}
+	switch {
+	case r.isDryRun && mode.AppendFeatures:
+		y = s.Zeros(r.dtype, x.Shape()[0], int64(m.Classes()+r.featureCounts[m]))
+	case r.isDryRun:
+		y = s.Zeros(r.dtype, x.Shape()[0], int64(m.Classes()))
+	case r.method.Kind == Training:
+		y = r.callInTraining(s, i, x, mode)
+	default:
+		y = s.To(r.queryVictim(s, i, x, mode), r.dtype)
+	}
+	if mode.AppendFeatures {
+		r.features[i] = r.scope.Share(s.Contiguous(s.Call("slice.Tensor", y, 1, m.Classes())))
+		y = s.Contiguous(s.Narrow(y, 1, 0, int64(m.Classes())))
+	}
+	if op == opNet && r.method.inputOp(i) == opAdversarial {
+		r.out.Logits = r.scope.Share(y)
+	}
+	return y
+}
+
+// modelOf returns the model of network call i.
+func (r *Runner) modelOf(i int) *model.Model {
+	if r.method.program.Nodes[i].Op == opTeacher {
+		return r.Teacher.Model
+	}
+	return r.Net.Model
+}
+
+// checkFeatures counts the features of the networks whose features the method reads, and fails if they do not suit it.
+func (r *Runner) checkFeatures() error {
+	r.featureCounts = map[*model.Model]int{}
+	for call := range r.method.hasFeatures {
+		if m := r.modelOf(call); m != nil && r.featureCounts[m] == 0 {
+			r.featureCounts[m] = model.FeatureCount(m.Arch, m.Graph())
+		}
+	}
+	return r.method.CheckSizes(Sizes{Features: r.featureCounts[r.Net.Model], TeacherFeatures: r.featureCounts[r.Teacher.Model]})
+}
+
+// callInTraining returns the output of network call i of a training method.
 //
 // No call modifies a tensor that an earlier one has used, because that call's backward pass may still need it: one
 // with batch statistics works on a copy of the running statistics, which mode "train" passes on to later calls.
-func (r *run) callNetwork(s *ops.Scope, i int, x torch.Tensor) torch.Tensor {
+func (r *run) callInTraining(s *ops.Scope, i int, x torch.Tensor, mode model.Mode) torch.Tensor {
 	n, use := r.method.program.Nodes[i], r.method.uses[i]
-	if shape := x.Shape(); len(shape) != 4 || shape[0] == 0 || shape[0]%r.samples != 0 {
-		s.Fail(fmt.Errorf("%w: %s of shape %v: want images, a multiple of the shard's %d", ErrInvalid, n.Op, shape, r.samples))
-		return torch.Tensor{}
-	}
-	if r.isDryRun {
-		return s.Zeros(r.dtype, x.Shape()[0], int64(r.state.classes))
-	}
 	s.Fail(r.ctx.Err())
 	r.OnProgress()
-	mode := model.Mode{DoubleBackward: use&twice != 0}
 	net, w := r.Net, weights{}
 	switch n.Op {
 	case opTeacher:

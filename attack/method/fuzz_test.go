@@ -9,7 +9,7 @@ import (
 
 // A job stores a method's Text, so a worker must read the same method from it as the submitter did from the file.
 func FuzzMethod(f *testing.F) {
-	everything, err := os.ReadFile("../testdata/everything.json")
+	everything, err := os.ReadFile("../../worker/train/testdata/everything.json")
 	if err != nil {
 		f.Fatal(err)
 	}

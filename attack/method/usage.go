@@ -1,0 +1,56 @@
+package method
+
+import (
+	"slices"
+
+	"mp/model"
+)
+
+func (m *Method) calls(op string) bool {
+	return slices.ContainsFunc(m.program.Nodes, func(n model.ProgramNode) bool { return n.Op == op })
+}
+
+// UsesTeacher reports whether the method calls the teacher.
+func (m *Method) UsesTeacher() bool { return m.calls(opTeacher) }
+
+// UsesEMA reports whether the method calls the EMA network.
+func (m *Method) UsesEMA() bool { return m.calls(opEMA) }
+
+// UsesTargets reports whether the method reads the soft targets.
+func (m *Method) UsesTargets() bool { return m.calls(opTargets) }
+
+// UsesTargetClass reports whether an attack or a loss reads the target classes.
+func (m *Method) UsesTargetClass() bool { return m.calls(opTargetClass) }
+
+// UsesTeacherLogits reports whether the method needs more of the teacher than its features.
+func (m *Method) UsesTeacherLogits() bool {
+	isTeacher := func(i int) bool { return m.program.Nodes[i].Op == opTeacher }
+	return slices.ContainsFunc(m.program.Nodes, func(n model.ProgramNode) bool {
+		return n.Op != opFeatures && slices.ContainsFunc(n.Inputs, isTeacher)
+	})
+}
+
+// UsesNetFeatures reports whether the method reads the features of s.net.
+func (m *Method) UsesNetFeatures() bool { return m.readsFeaturesOf(opNet) }
+
+// CountGradients returns the number of gradients that the method computes.
+func (m *Method) CountGradients() (count int) {
+	for _, n := range m.program.Nodes {
+		if n.Op == opGrad {
+			count++
+		}
+	}
+	return count
+}
+
+func (m *Method) readsFeaturesOf(networks ...string) bool {
+	for call := range m.hasFeatures {
+		if slices.Contains(networks, m.program.Nodes[call].Op) {
+			return true
+		}
+	}
+	return false
+}
+
+// inputOp returns the operation of node i's first input.
+func (m *Method) inputOp(i int) string { return m.program.Nodes[m.program.Nodes[i].Inputs[0]].Op }

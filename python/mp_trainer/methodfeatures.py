@@ -1,0 +1,50 @@
+"""Finds the input of a module's head, for s.features in a function that runs eagerly."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from torch import Tensor
+from torch.overrides import TorchFunctionMode
+from torch.utils.weak import WeakIdKeyDictionary
+
+NOT_LOGITS = "s.features takes the unchanged result of s.net, s.teacher or s.ema, as in s.features(s.net(x))"
+
+_FEATURE_AXES = {"linear": -1, "conv2d": 1}
+
+
+class _LastLayer(TorchFunctionMode):
+    """Keeps the input of the last linear layer or convolution. Unlike a hook, it also sees those of a loaded network."""
+
+    features: Tensor | None = None  # with the features in dimension 1
+
+    def __torch_function__(self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: dict[str, Any] | None = None) -> Any:
+        axis = _FEATURE_AXES.get(getattr(func, "__name__", "").partition(".")[0])
+        if axis and args and args[0].dim() > 1:
+            self.features = args[0].movedim(axis, 1)
+        return func(*args, **(kwargs or {}))
+
+
+class FeatureRecorder:
+    """Keeps the features of each network call for as long as its logits exist."""
+
+    def __init__(self) -> None:
+        self._by_logits = WeakIdKeyDictionary()
+
+    def record(self, forward: Callable[[], Tensor]) -> Tensor:
+        """Returns the logits of forward."""
+        layer = _LastLayer()
+        with layer:
+            logits = forward()
+        self._by_logits[logits] = layer.features
+        return logits
+
+    def find(self, logits: Tensor) -> Tensor:
+        """Returns the features [M D] of a result of record, averaged over any positions."""
+        if not isinstance(logits, Tensor) or logits not in self._by_logits:
+            raise ValueError(NOT_LOGITS)
+        features = self._by_logits[logits]
+        if features is None:
+            raise ValueError("s.features: the network has no linear layer or convolution as its head")
+        return features.unsqueeze(-1).flatten(2).mean(2).to(logits.dtype)
