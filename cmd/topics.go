@@ -38,6 +38,7 @@ func manualParts() []manualPart {
 			{"exporting", "ONNX, PyTorch and Hugging Face formats"},
 			{"python", "Use mp from Python"},
 			{"attacks", "Measure accuracy under attack"},
+			{"adaptive-attacks", "Attack with your own loss or algorithm"},
 			{"adversarial-training", "Train a robust model"},
 			{"training-methods", "Train with your own loss and attack"},
 			{"experiments", "Grids of seeds and options, and their tables"},

@@ -1,7 +1,6 @@
 """Compares the user's own attacks, and those on the original pixels, with plain PyTorch and Pillow. Needs mp on PATH."""
 
 import csv
-import json
 import os
 import pathlib
 import sys
@@ -110,7 +109,9 @@ class OwnAttacks(unittest.TestCase):
 
     def test_own_attacks_count_towards_the_worst_case(self) -> None:
         def even(s: Shard) -> Tensor:
-            return pgd(s, lambda a: ce(s.net(a), s.y) * (1 - s.y % 2), steps=1, start="clean")
+            x = s.leaf(s.x)
+            direction = s.grad(ce(s.net(x), s.y) * (1 - s.y % 2), x).sign()
+            return s.x.add(direction.renorm(float("inf"), 0, s.eps) / s.eps, alpha=s.eps).clamp(0, 1)
 
         def odd(s: Shard, adv: Tensor) -> Tensor:
             return ce(s.net(adv), s.y) * (s.y % 2)
@@ -150,11 +151,11 @@ class OwnAttacks(unittest.TestCase):
             return x[:, :, 8:41, 8:41]
 
         preprocessing: dict[str, Any] = {"val_size": 33, "scale": 48, "interpolation": name}
-        x, y, got = self.perturb("fgsm", original_pixels=True, out=name, **preprocessing)
+        x, y, got = self.perturb("fgsm", original_pixels=True, **preprocessing)
         image = Image.fromarray((255 * x[0]).round().byte().permute(1, 2, 0).numpy()).resize((48, 48), Image.Resampling[name.upper()])
         torch.testing.assert_close(255 * resize(x)[0].permute(1, 2, 0), torch.tensor(np.array(image))[8:41, 8:41].double(), rtol=0, atol=1.2)
         self.check(got, ascend(lambda a: F.cross_entropy(self.net(resize(a)), y), x, 1))
-        self.assertEqual(json.loads(pathlib.Path(name, "images.json").read_text())["attacks"][0]["eps_size"], 16)
+        self.assertEqual(self.row["settings"]["eps_size"], 16)
         evaluated = mp_trainer.evaluate("net.safetensors", "data", on="saved.safetensors", quiet=True, **preprocessing)
         self.assertAlmostEqual(evaluated["loss"], F.cross_entropy(self.net(resize(got)), y).item(), places=5)
 

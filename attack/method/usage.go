@@ -33,6 +33,11 @@ func (m *Method) UsesTeacherLogits() bool {
 // UsesNetFeatures reports whether the method reads the features of s.net.
 func (m *Method) UsesNetFeatures() bool { return m.readsFeaturesOf(opNet) }
 
+// UsesDoubleBackward reports whether the method differentiates the gradient of s.net or s.teacher.
+func (m *Method) UsesDoubleBackward() bool {
+	return m.isDifferentiated(opNet, twice) || m.isDifferentiated(opTeacher, twice)
+}
+
 // CountGradients returns the number of gradients that the method computes.
 func (m *Method) CountGradients() (count int) {
 	for _, n := range m.program.Nodes {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"mp/cmd/cli"
+	"mp/internal/checkpoint"
 	"mp/internal/exitcode"
 	"mp/test/cmdtest"
 	"mp/test/testcluster"
@@ -20,7 +21,15 @@ import (
 // network, and returns all its output. It fails the test for another exit code. NET in the flags is that network.
 func newTinyCommand(t *testing.T, command string) func(t *testing.T, code int, flags string) (stdout, stderr string) {
 	data, net := cmdtest.NoiseFolder(t, t.TempDir(), 0, 6, png.NoCompression), cmdtest.UntrainedNetwork(t, t.TempDir(), "resnet8", 2)
-	common := []string{command, data, "--checkpoint", net, "--threads", "1", "--mean", "0.5", "--std", "0.25", "--val-size", "32", "-b", "4"}
+	state, err := checkpoint.Read(net)
+	if err == nil {
+		state.Meta.Images.Mean, state.Meta.Images.Std = []float64{.5, .5, .5}, []float64{.25, .25, .25}
+		err = checkpoint.Export(net, state)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	common := []string{command, data, "--checkpoint", net, "--threads", "1", "--val-size", "32", "-b", "4"}
 	return func(t *testing.T, code int, flags string) (stdout, stderr string) {
 		t.Helper()
 		got, stdout, stderr := cmdtest.Run(slices.Concat(common, strings.Fields(strings.ReplaceAll(flags, "NET", net)))...)

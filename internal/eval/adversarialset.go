@@ -131,6 +131,9 @@ func evaluateAdversarialSet(ctx context.Context, host Host, c Config) (*Result, 
 	if err != nil {
 		return nil, err
 	}
+	if rescales := c.Scale != "" && c.Scale != job.ScaleNone; rescales && !saved.Meta.OriginalPixels {
+		return nil, Invalid("--on evaluates the saved images unchanged: remove --scale")
+	}
 	s.Split, s.Total = cmp.Or(saved.Meta.Split, s.Split), len(saved.Labels)
 	for i := range s.Networks {
 		if saved.Meta.OriginalPixels { // They get each network's own resize and crop.

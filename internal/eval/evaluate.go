@@ -9,7 +9,6 @@ import (
 	"mp/internal/eval/corruption"
 	"mp/internal/eval/journal"
 	"mp/internal/eval/smoothing"
-	"mp/internal/job"
 	"mp/internal/metrics/classification"
 	"mp/internal/result"
 )
@@ -61,14 +60,13 @@ type NetworkScore struct {
 // validate rejects invalid or conflicting options.
 func (c Config) validate() error {
 	smooth := c.Smoothing.Sigma != 0
-	rescales := c.Scale != "" && c.Scale != job.ScaleNone
 	switch {
 	case c.Images < 0:
 		return Invalid("--images %d: must be positive, or 0 for all", c.Images)
 	case c.AdversarialFile != "" && (c.Corruptions != nil || smooth):
 		return Invalid("--on cannot be used with --corruptions or --smoothing")
-	case c.AdversarialFile != "" && (c.Mirror || rescales):
-		return Invalid("--on evaluates the saved images unchanged: remove --mirror and --scale")
+	case c.AdversarialFile != "" && c.Mirror:
+		return Invalid("--on evaluates the saved images unchanged: remove --mirror")
 	case c.AdversarialFile != "" && c.ImageList != "":
 		return Invalid("--on evaluates all saved images: remove --image-list")
 	case c.Corruptions != nil && smooth:

@@ -173,6 +173,14 @@ def _arange(start: Any, end: Any, *, dtype: torch.dtype | None = None, device: A
     return torch.arange(end - start, dtype=dtype, device=device) + start if isinstance(end, torch.SymInt) else NotImplemented
 
 
+def _renorm(input: Tensor, p: float, dim: int, maxnorm: Any) -> Any:
+    """For a tensor such as s.eps as the limit."""
+    if not isinstance(maxnorm, Tensor):
+        return NotImplemented
+    norms = torch.linalg.vector_norm(input, p, [d for d in range(input.dim()) if d != dim % input.dim()], keepdim=True)
+    return input * torch.where(norms > maxnorm, maxnorm / (norms + 1e-7), 1)
+
+
 def _logit(input: Tensor, eps: float | None = None) -> Tensor:
     p = input if eps is None else input.clamp(eps, 1 - eps)
     return p.log() - (-p).log1p()
@@ -213,6 +221,9 @@ _FUNCTIONS: dict[str, Callable[..., Any]] = {
     "full_like": lambda input, fill_value: torch.zeros_like(input) + fill_value.to(input.dtype) if isinstance(fill_value, Tensor) else NotImplemented,
     "count_nonzero": lambda input, dim=None: (input != 0).sum(dim),
     "isin": lambda elements, test_elements: (elements[..., None] == test_elements.flatten()).any(-1),
+    "add": lambda input, other, *, alpha: input + alpha * other if isinstance(alpha, Tensor) else NotImplemented,
+    "sub": lambda input, other, *, alpha: input - alpha * other if isinstance(alpha, Tensor) else NotImplemented,
+    "renorm": _renorm,
     "addcmul": lambda input, tensor1, tensor2, value=1: input + value * tensor1 * tensor2,
     "addcdiv": lambda input, tensor1, tensor2, value=1: input + value * tensor1 / tensor2,
     "logaddexp": lambda input, other: torch.stack(torch.broadcast_tensors(input, other), -1).logsumexp(-1),

@@ -33,7 +33,7 @@ _LIBRARIES = tuple(os.path.abspath(folder) + os.sep for folder in (*_PACKAGES, s
 _SHARD_SIZES = (2, 3, 4, 5, 8, 63, 64, 4096, 65536)  # for which a trace's assumptions must hold
 _SHARD_SIZE = re.compile(r"\(s\d+\)")  # as PyTorch's errors print it
 
-_BRANCH = "Python cannot see the values of a traced tensor, not even of s.progress: use torch.where, or multiply by a mask"
+_BRANCH = "Python cannot see the values of a traced tensor, not even of s.progress or s.eps: use torch.where, or multiply by a mask"
 _DEVICE = "mp selects the device: remove this, or use s.x.device"
 _GRADIENT = "mp computes the gradients: for that of an input, use a = s.leaf(a) and s.grad(loss, a)"
 _MASK = "the size of the result depends on the data: multiply by the mask, or use torch.where"

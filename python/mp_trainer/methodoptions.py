@@ -94,5 +94,5 @@ class _AttackTracer:
         described = describe(function, select_arguments(function, loop) | given, self._sizes, kind)
         warn_of(described)
         path = pathlib.Path(tempfile.mkdtemp(dir=self._folder), re.sub(r"\W", "", described["name"]) + ".json")
-        path.write_text(json.dumps(described), encoding="utf-8")
+        path.write_text(json.dumps(described | {"warnings": []}), encoding="utf-8")
         return path

@@ -20,11 +20,15 @@ def list_likely_mistakes(nodes: Sequence[Node], kind: Kind) -> list[str]:
     """Returns a warning for each line with a loss that would optimize something else than it appears to."""
     loss, results = {nodes[-1].args[0][0]}, set(nodes[-1].args[0])
     warnings = []
+    used_lines = set()  # A loop that keeps its best iterate does not use its last gradient.
     for node in nodes:
         op, inputs = _op(node), [_source_op(a) for a in node.all_input_nodes]
         if op == "mp.grad" and kind != "attack" and not engine_call(node)[-1] and _reaches(node, loss, _keeps_gradient):
             advice = "the loss uses this gradient, which is a constant: pass differentiable=True to train on it, or detach it"
-        elif op in ("mp.grad", "mp.ascend") and not _reaches(node, results, lambda _: True):
+        elif op in ("mp.grad", "mp.ascend") and own_line(node) not in used_lines:
+            if _reaches(node, results, lambda _: True):
+                used_lines.add(own_line(node))
+                continue
             advice = "the result of this attack or gradient is never used, so it has no effect"
         elif op in ("log_softmax", "cross_entropy_loss") and inputs[:1] == ["softmax"]:
             advice = "probabilities are used as logits: kl takes logits for both arguments, and ce for its first"

@@ -20,7 +20,7 @@ func TestImageNetTeacherKeepsTheDatasetsLogits(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			arrays := map[string]model.Array{"fc.bias": {Shape: []int64{imagenet.Classes}, Data: ops.BytesOf(bias)}}
 			n := network.Network{Arch: job.ModelResNet18, Classes: classes, Arrays: arrays}
-			adapted, err := adaptTeacher(n, job.Spec{Channels: 3}, []string{"n02123045", "n01443537"})
+			adapted, err := AdaptTeacher(n, TeacherUse{Classes: []string{"n02123045", "n01443537"}, Channels: 3, Logits: true})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -50,13 +50,13 @@ func TestTeacherAndInitMatchClassesAsEvaluationDoes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			arrays := map[string]model.Array{"fc.bias": {Shape: []int64{int64(len(c.bias))}, Data: ops.BytesOf(c.bias)}}
 			n := network.Network{Arch: job.ModelResNet18, Classes: c.classes, Arrays: arrays, Output: c.output}
-			asTeacher, teacherErr := adaptTeacher(n, job.Spec{Channels: 3}, c.dataset)
+			asTeacher, teacherErr := AdaptTeacher(n, TeacherUse{Classes: c.dataset, Channels: 3, Logits: true})
 			matched, classes := MatchInit(n, job.Spec{ClassIndices: true}, c.dataset)
 			asInit, initErr := matched.Reorder(classes, nil)
 			if err := errors.Join(teacherErr, initErr); err != nil {
 				t.Fatal(err)
 			}
-			for option, got := range map[string]network.Network{"--teacher": asTeacher.Network, "--init": asInit} {
+			for option, got := range map[string]network.Network{"--teacher": asTeacher, "--init": asInit} {
 				if bias := got.Arrays["fc.bias"].Data; !slices.Equal(bias, ops.BytesOf(c.want)) {
 					t.Errorf("%s: got the bias %x, want %v", option, bias, c.want)
 				}

@@ -124,6 +124,9 @@ func (ev *evaluation) loadFunction(ctx context.Context, p plan) (err error) {
 		if f.Method, err = f.source.Load(ctx, ev.RunPython); err != nil {
 			return err
 		}
+		for _, text := range f.Warnings {
+			s.Warn(text)
+		}
 		if ev.loaded[key] = f.Method; len(f.Hyperparameters) > 0 {
 			s.Note(fmt.Sprintf("hyperparameters of %s: %s", f.name(), f.FormatHyperparameters()))
 		}
@@ -142,6 +145,8 @@ func (ev *evaluation) loadFunction(ctx context.Context, p plan) (err error) {
 		return eval.Invalid("%s reads s.target_class: add --targeted, or use a loss as --attack apgd-t+FILE.py:NAME", f.name())
 	case f.UsesTeacher() && ev.teacher == nil:
 		return eval.Invalid("%s calls s.teacher: add --teacher RUN", f.name())
+	case f.UsesDoubleBackward() && ev.Precision == job.FP16:
+		return eval.Invalid("%s differentiates a gradient, which --precision fp16 cannot: use bf16 or fp32", f.name())
 	case f.UsesNetFeatures() && ev.Smoothing > 0:
 		return eval.Invalid("%s reads features, which a smoothed classifier lacks: remove --smoothing", f.name())
 	}
@@ -194,14 +199,10 @@ func (ev *evaluation) adaptTeacher(all []*function) (err error) {
 // minBudgetFraction is the fraction of eps that the largest perturbation of the user's attack should reach.
 const minBudgetFraction = .9
 
-// listFunctionWarnings returns the warnings of tracing, and one if the user's attack appears to have a smaller eps.
-func listFunctionWarnings(p plan, o *outcome) []string {
-	warnings := slices.Clone(p.function.Warnings)
-	norms := map[attack.Norm][]float64{attack.Linf: o.Linf, attack.L2: o.L2, attack.L1: o.L1}[p.options.Norm]
-	hasRobustImages := countRobustImages([]*outcome{o}) > 0
-	if largest := slices.Max(norms); p.name == attack.Custom && hasRobustImages && largest < minBudgetFraction*p.options.Eps {
-		warnings = append(warnings, fmt.Sprintf("eps out of reach: the largest perturbation is only %.3g %% of eps; "+
-			"use s.eps, and enough steps", 100*largest/p.options.Eps))
+// warnIfFarWithinEps warns in the row of the user's attack if that appears to have a smaller eps.
+func (r *Row) warnIfFarWithinEps(norm attack.Norm, o *outcome) {
+	largest := slices.Max(map[attack.Norm][]float64{attack.Linf: o.Linf, attack.L2: o.L2, attack.L1: o.L1}[norm])
+	if r.Top1 > 0 && largest < minBudgetFraction*r.Eps {
+		r.Warnings = append(r.Warnings, fmt.Sprintf("eps out of reach: the largest perturbation is only %.3g %% of eps; use s.eps, and enough steps", 100*largest/r.Eps))
 	}
-	return warnings
 }

@@ -118,8 +118,8 @@ func (ev *evaluation) buildRow(p plan, o *outcome) Row {
 		row.Checkpoint = ev.session.Networks[0].Path
 	}
 	ev.addDiagnostics(&row, p, o.Diagnostics)
-	if p.function != nil {
-		row.Warnings = append(row.Warnings, listFunctionWarnings(p, o)...)
+	if p.name == attack.Custom {
+		row.warnIfFarWithinEps(p.options.Norm, o)
 	}
 	if row.Images == 1 {
 		row.Before, row.After = ev.session.ClassName(o.Clean[0][0]), ev.session.ClassName(o.Attacked[0][0])
