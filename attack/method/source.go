@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"mp/internal/bounded"
+	"mp/internal/fspath"
 )
 
 // RunPython runs a module of mp_trainer in an interpreter that has the given packages.
@@ -25,6 +26,7 @@ type Source struct {
 	// For tracing. An attack or a loss skips the hyperparameters that it lacks, since a command can have several functions.
 	Hyperparameters map[string]string
 	Sizes           Sizes
+	IsTrial         bool // the sizes are not known yet: Load returns nil if the function may need them
 }
 
 // Load traces the function, which executes its file, or reads the exported file.
@@ -39,6 +41,9 @@ func (src Source) Load(ctx context.Context, python RunPython) (*Method, error) {
 		path = filepath.Join(dir, "method.json")
 		if err := src.trace(ctx, python, path); err != nil {
 			return nil, err
+		}
+		if src.IsTrial && !fspath.Exists(path) {
+			return nil, nil
 		}
 	}
 	text, err := bounded.ReadFile(path, MaxFileBytes)
@@ -59,7 +64,7 @@ func (src Source) trace(ctx context.Context, python RunPython, output string) er
 	directory, err3 := os.Getwd()
 	request, err4 := json.Marshal(map[string]any{
 		"source": source, "name": src.Function, "kind": src.Kind, "hyperparameters": src.Hyperparameters, "sizes": src.Sizes,
-		"output": output, "directory": directory,
+		"output": output, "directory": directory, "trial": src.IsTrial,
 	})
 	if err := errors.Join(err1, err2, err3, err4); err != nil {
 		return err

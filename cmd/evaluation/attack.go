@@ -84,7 +84,7 @@ func NewAttackCommand(e *cli.Env) *cobra.Command {
 			return err
 		}
 		if o.checkOnly {
-			return adversarial.Check(o.Config)
+			return adversarial.Check(c.Context(), o.Config)
 		}
 		result, err := adversarial.Run(c.Context(), host, o.Config)
 		if err != nil {

@@ -21,7 +21,7 @@ from torch import Tensor
 from .exportgraph import ExportError
 from .method import Shard
 from .methodcheck import compare_trace, list_non_finite_warnings, list_shard_warnings
-from .methodmistakes import explain, may_depend_on_dataset
+from .methodmistakes import SHARD_SIZE_ADVICE, explain, may_depend_on_dataset
 from .methodtrace import Kind, Method, MethodGraph, Sizes, trace
 from .methodwarnings import list_likely_mistakes, read_variables
 
@@ -217,7 +217,13 @@ def _main(request: Mapping[str, Any]) -> None:
     os.chdir(request["directory"])
     torch.set_num_threads(1)
     function, kind, values = _load(request["source"], request["name"]), request["kind"] or "training", request["hyperparameters"]
-    _write(request["output"], describe(function, values if kind == "training" else select_arguments(function, values), request["sizes"], kind))
+    try:
+        _write(request["output"], describe(function, values if kind == "training" else select_arguments(function, values), request["sizes"], kind))
+    except ExportError as error:
+        # A trial has made-up sizes, which a valid function may reject in many ways.
+        may_need_sizes = isinstance(error, SizeError) or isinstance(error.__cause__, (AssertionError, LookupError, RuntimeError))
+        if not (request["trial"] and (may_need_sizes or str(error).endswith(SHARD_SIZE_ADVICE))):
+            raise
 
 
 if __name__ == "__main__":

@@ -38,7 +38,9 @@ _DEVICE = "mp selects the device: remove this, or use s.x.device"
 _GRADIENT = "mp computes the gradients: for that of an input, use a = s.leaf(a) and s.grad(loss, a)"
 _MASK = "the size of the result depends on the data: multiply by the mask, or use torch.where"
 _RANDOM = "these random numbers would differ between workers: use s.uniform or s.normal"
-_SIZE = "this works for some shard sizes only: use operations on whole tensors instead of a size as a Python number, and a mask for a part of the shard"
+SHARD_SIZE_ADVICE = (
+    "this works for some shard sizes only: use operations on whole tensors instead of a size as a Python number, and a mask for a part of the shard"
+)
 _ADVICE = {
     name: advice
     for advice, names in {
@@ -60,7 +62,7 @@ def explain(error: Exception, name: str) -> ExportError:
     place = f'File "{frames[-1].filename}", line {frames[-1].lineno}, in {frames[-1].name}: {frames[-1].line}' if frames else name
     text = _SHARD_SIZE.sub("(N)", _first_line(error))
     if "Constraints violated" in text:
-        text = _SIZE
+        text = SHARD_SIZE_ADVICE
     elif isinstance(error, AttributeError) and any(error.obj is network for network in (Shard.net, Shard.teacher, Shard.ema)):
         text = 'the networks are functions, not modules: select a mode as in s.net(x, "eval"); only s.ascend reaches the weights'
     elif isinstance(error, AttributeError) and isinstance(error.obj, Shard):
@@ -142,7 +144,7 @@ class _Guards(list[Any]):
     def append(self, guard: Any) -> None:
         super().append(guard)
         if not self.violation and not all(guard.expr.subs(dict.fromkeys(guard.expr.free_symbols, n)) for n in _SHARD_SIZES):
-            self.violation = current_line() + _SIZE
+            self.violation = current_line() + SHARD_SIZE_ADVICE
 
 
 class MistakeDetector(TorchFunctionMode):

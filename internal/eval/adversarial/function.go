@@ -102,23 +102,29 @@ func (ev *evaluation) loadFunctions(ctx context.Context) error {
 }
 
 // loopArguments returns the values of --steps and --step-size for the arguments of the user's attack.
-func (ev *evaluation) loopArguments(p plan) map[string]string {
+func (c *Config) loopArguments(p plan) map[string]string {
 	values := map[string]string{}
-	if p.name == attack.Custom && ev.Steps != nil {
-		values["steps"] = fmt.Sprint(*ev.Steps)
+	if p.name == attack.Custom && c.Steps != nil {
+		values["steps"] = fmt.Sprint(*c.Steps)
 	}
-	if p.name == attack.Custom && ev.StepSize != "" {
-		values["step_size"] = ev.StepSize
+	if p.name == attack.Custom && c.StepSize != "" {
+		values["step_size"] = c.StepSize
 	}
+	return values
+}
+
+// tracingArguments returns the loopArguments, overridden by Config.Hyperparameters.
+func (c *Config) tracingArguments(p plan) map[string]string {
+	values := c.loopArguments(p)
+	given, _ := job.ParseHyperparameters(c.Hyperparameters) // The planner has checked them.
+	maps.Copy(values, given)
 	return values
 }
 
 // loadFunction sets the Method of p's function, and checks it against the options.
 func (ev *evaluation) loadFunction(ctx context.Context, p plan) (err error) {
 	f, s := p.function, ev.session
-	given, _ := job.ParseHyperparameters(ev.Hyperparameters) // The planner has checked them.
-	f.source.Sizes, f.source.Hyperparameters = ev.tracingSizes(p), ev.loopArguments(p)
-	maps.Copy(f.source.Hyperparameters, given)
+	f.source.Sizes, f.source.Hyperparameters = ev.tracingSizes(p), ev.tracingArguments(p)
 	key := fmt.Sprint(f.source)
 	if f.Method = ev.loaded[key]; f.Method == nil {
 		if f.Method, err = f.source.Load(ctx, ev.RunPython); err != nil {
@@ -138,24 +144,30 @@ func (ev *evaluation) loadFunction(ctx context.Context, p plan) (err error) {
 			s.Note(fmt.Sprintf("%s does not use %s=%s: it has no such argument, or its value is fixed", f.name(), name, loop[name]))
 		}
 	}
+	return cmp.Or(ev.checkFunctionOptions(p), f.CheckSizes(f.source.Sizes))
+}
+
+// checkFunctionOptions fails if the loaded function of p does not suit the options.
+func (c *Config) checkFunctionOptions(p plan) error {
+	f := p.function
 	switch hasTargets := p.options.Goal != attack.Untargeted || p.name == "apgd-t"; {
 	case hasTargets && !f.UsesTargetClass():
 		return eval.Invalid("%s is targeted, but %s never reads s.target_class", p.label(), f.name())
 	case !hasTargets && f.UsesTargetClass():
 		return eval.Invalid("%s reads s.target_class: add --targeted, or use a loss as --attack apgd-t+FILE.py:NAME", f.name())
-	case f.UsesTeacher() && ev.teacher == nil:
+	case f.UsesTeacher() && c.Teacher == "":
 		return eval.Invalid("%s calls s.teacher: add --teacher RUN", f.name())
-	case f.UsesDoubleBackward() && ev.Precision == job.FP16:
+	case f.UsesDoubleBackward() && c.Precision == job.FP16:
 		return eval.Invalid("%s differentiates a gradient, which --precision fp16 cannot: use bf16 or fp32", f.name())
-	case f.UsesNetFeatures() && ev.Smoothing > 0:
+	case f.UsesNetFeatures() && c.Smoothing > 0:
 		return eval.Invalid("%s reads features, which a smoothed classifier lacks: remove --smoothing", f.name())
 	}
-	return f.CheckSizes(f.source.Sizes)
+	return nil
 }
 
 // checkHyperparameters rejects a hyperparameter that reaches none of the functions.
-func (ev *evaluation) checkHyperparameters(all []*function) error {
-	given, _ := job.ParseHyperparameters(ev.Hyperparameters)
+func (c *Config) checkHyperparameters(all []*function) error {
+	given, _ := job.ParseHyperparameters(c.Hyperparameters)
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		isUsed := false
 		for _, f := range all {
