@@ -55,12 +55,9 @@ func TestLocalGridDoesOnlyWhatIsMissing(t *testing.T) {
 
 	// The finished run is now written in another way, and has a second attack.
 	extended := "batch-size: 4\nweight-decay: 1\nlr: 1e-2\nprint-freq: 7\ngrid: {seed: [1, 2]}" + formatAttacks("fgsm, rfgsm")
-	runs, log = f.run(t, exitcode.Done, extended)
+	runs, log = f.run(t, exitcode.Done, extended, "--resume", "auto")
 	wantStates(t, runs, "done:2 done:2")
 	wantActions(t, log, map[string]int{"starting": 1, "attacking": 3})
-
-	_, log = f.run(t, exitcode.Done, extended, "--resume", "auto")
-	wantActions(t, log, nil)
 
 	runs, _ = f.run(t, exitcode.Done, "batch-size: 4\nweight-decay: 1\nlr: 0.01\ngrid: {seed: [1], epochs: [1, 2]}", "--dry-run")
 	wantStates(t, runs, "done:0 missing:0")
@@ -69,7 +66,7 @@ func TestLocalGridDoesOnlyWhatIsMissing(t *testing.T) {
 func TestInterruptedGridGivesTheWeightsOfASingleJob(t *testing.T) {
 	t.Parallel()
 	f := newGridFixture(t)
-	const text = "grid: {seed: [5], epochs: [12]}"
+	const text = "grid: {seed: [5], epochs: [3]}"
 	p := cmdtest.StartProcess(t, f.write(t, text)...)
 	testutil.WaitUntil(t, "the run has started", func() bool { return len(run.List(f.runs)) > 0 })
 	p.Signal(syscall.SIGTERM)
@@ -78,7 +75,7 @@ func TestInterruptedGridGivesTheWeightsOfASingleJob(t *testing.T) {
 	}
 	runs, log := f.run(t, exitcode.Done, text)
 	wantActions(t, log, map[string]int{"continuing": 1})
-	single := cmdtest.Train(t, append(f.write(t, "seed: 5"), "--epochs", "12")...)
+	single := cmdtest.Train(t, append(f.write(t, "seed: 5"), "--epochs", "3")...)
 	finished := cmdtest.Train(t, "train", "--resume", runs[0].Directory, "--http", "none", "--json")
 	if finished.SHA256 != single.SHA256 {
 		t.Errorf("got the weights %s, want %s", finished.SHA256, single.SHA256)

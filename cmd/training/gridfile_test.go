@@ -107,7 +107,7 @@ func TestInvalidGridStartsNoRun(t *testing.T) {
 		{"grid: {seed: [0, 1]}", "--seed=2", "both the grid and --seed"},
 		{"grid: {seed: [0, 1]}", "--resume=earlier", "cannot be used with --resume"},
 		{"grid: {seed: [0, 1]}", "--name=a--b", "single dashes"},
-		{"attacks: [{epsilon: 8/255}]", "", "--epsilon"},
+		{"attacks: [{attack: pgd, data: nowhere}]", "", "data nowhere"},
 		{"attacks: [{attack: pgd, eps: 8}]", "", "8/255"},
 		{"attacks: [{attack: pgd, checkpoint: other}]", "", "remove checkpoint"},
 	} {

@@ -11,6 +11,7 @@ import (
 
 	"mp/coordinator/server"
 	"mp/internal/exitcode"
+	"mp/internal/experiment"
 	"mp/internal/job"
 	"mp/internal/launch"
 	"mp/internal/localcluster"
@@ -119,7 +120,9 @@ func (g *Grid) findLocalRuns(runs string) {
 				continue
 			}
 			c.setName(r.Name)
-			if c.status.State, c.status.Directory = StateUnfinished, r.Dir; launch.IsFinished(r.Dir, stored) {
+			c.status.State, c.status.Directory = StateUnfinished, r.Dir
+			// A run that was stopped after its last checkpoint is resumed too, or tables would omit it.
+			if experiment.ReadRun(experiment.Source{Dir: r.Dir}).IsDone() {
 				g.findMissingAttacks(trainedRun{cell: c, dir: r.Dir})
 			}
 		}

@@ -52,15 +52,15 @@ func (r resolver) findUnfinishedRun(ctx context.Context, runs string) (string, e
 			continue
 		}
 		matches := isSameJob(stored, wanted, explicit) || isSameJob(stored, legacy, explicit)
-		if matches && !IsFinished(dir, stored) {
+		if matches && !isFinished(dir, stored) {
 			newest, newestTime = dir, info.ModTime()
 		}
 	}
 	return newest, nil
 }
 
-// IsFinished reports whether the run in dir has completed all epochs of s or stopped early.
-func IsFinished(dir string, s job.Spec) bool {
+// isFinished reports whether the run in dir has completed all epochs of s or stopped early.
+func isFinished(dir string, s job.Spec) bool {
 	last, err := checkpoint.LatestMeta(dir)
 	if err != nil {
 		return false
