@@ -60,6 +60,9 @@ func (b *builder) resolveOptions(ctx context.Context) (err error) {
 	if b.Spec, err = r.resolve(ctx); err != nil {
 		return err
 	}
+	if b.previous != nil && isSameHubModel(b.previous.spec.Graph, b.Spec.Graph) {
+		b.Spec.Graph = b.previous.spec.Graph // a newer conversion may round differently, or freeze other layers
+	}
 	b.resolveShardChanges()
 	b.LegacySpec = r.resolveLegacy(ctx, b.Spec)
 	if b.previous == nil && !r.forbidFastRecipe {

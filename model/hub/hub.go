@@ -157,12 +157,17 @@ func (c Client) get(ctx context.Context, name string, size int) (m Model, err er
 // ensureConverted writes the conversion of s to path, unless it is there.
 func (c Client) ensureConverted(ctx context.Context, s source, path, sourceHash string) error {
 	if isValidConversion(ctx, path, sourceHash) {
-		return nil
+		return c.addStructure(ctx, s, path, sourceHash)
 	}
 	state, err := c.convert(ctx, &s)
 	if err != nil {
 		return err
 	}
+	return s.writeConversion(ctx, state, path, sourceHash)
+}
+
+// writeConversion stores the converted model state at path, with its warnings and checksums.
+func (s source) writeConversion(ctx context.Context, state *checkpoint.State, path, sourceHash string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
 		return fmt.Errorf("%w: set XDG_CACHE_HOME to a writable folder", err)
 	}
