@@ -335,7 +335,7 @@ func TestExporterHasTheSameOperations(t *testing.T) {
 		t.Fatal(err)
 	}
 	var python []string
-	for _, list := range regexp.MustCompile(`(?s)_SINCE_VERSION_\d+ = frozenset\(\s*"""(.*?)"""`).FindAllStringSubmatch(string(source), -1) {
+	for _, list := range regexp.MustCompile(`(?s)OPERATIONS = frozenset\(\s*"""(.*?)"""`).FindAllStringSubmatch(string(source), -1) {
 		python = append(python, strings.Fields(list[1])...)
 	}
 	ours := model.Operations()

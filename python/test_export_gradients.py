@@ -188,6 +188,10 @@ class Noise(unittest.TestCase):
         self.assertFalse(net.is_randomised)
         self.assertEqual([v[0] for v in net.described["values"] if v[0] in ("drop_path", "random")], ["drop_path", "drop_path", "random", "random"])
 
+    def test_dropout_of_a_tensor_whose_rows_are_no_samples(self):
+        net = convert(Net(lambda net, x: F.dropout(x.T, 0.25, net.training).T + F.dropout(net.body.bias, 0.5, net.training)))
+        self.assertEqual([v[2:] for v in net.described["values"] if v[0] == "random"], [["bernoulli", False]] * 2)
+
 
 if __name__ == "__main__":
     unittest.main()

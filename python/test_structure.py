@@ -124,7 +124,7 @@ class Tensors(Case):
     def test_shared_tensors_are_returned_under_every_name(self) -> None:
         base = body(nn.Linear(8, 10))
         net = Net(lambda m, x: m.fc(m.features(x)), base=base, features=base[:-1], fc=nn.Linear(8, CLASSES), device_marker=nn.Parameter(torch.empty(0)))
-        net.classifier = net.fc
+        net.classifier, net.steps = net.fc, nn.Parameter(torch.tensor(7), requires_grad=False)
         net(IMAGES)  # so that the batch counter does not start at 0
         base[0].weight.requires_grad_(False)
         self.export(net)
@@ -212,6 +212,7 @@ class Heads(Case):
             ("offset per class", lambda m, x: m.a(x) + torch.arange(3), ([], None)),
             ("temperature", lambda m, x: m.a(x) / 2, (["1.a.weight"], None)),
             ("mean of two", lambda m, x: torch.stack([m.a(x), m.b(x)]).mean(0), (["1.a.weight", "1.b.weight"], True)),
+            ("only element", lambda m, x: m.a(x[:, None])[:, 0], (["1.a.weight"], True)),
             ("optional activation", lambda m, x: m.act(m.a(x)), (["1.a.weight"], True)),
         ):
             with self.subTest(name):

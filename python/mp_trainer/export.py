@@ -128,18 +128,19 @@ def describe(
         if net.add_head(images, expected.shape[1]):
             expected = _logits(net, name, images)
         frozen = net.find_frozen()
-        net.requires_grad_()  # --freeze can be overridden, so frozen weights need the right gradients too
+        for p in net.parameters():  # --freeze can be overridden, so frozen weights need the right gradients too
+            p.requires_grad_(p.is_floating_point())
         with without_zero_weights(net):
             graph, reference = _graph(net, name, images, module, branches)
             structure = _describe_tensors(graph, net, frozen, branches)
-            described = {"version": 1, "name": name, "torch": torch.__version__, "classes": expected.shape[1], "side": size, **graph.describe()}
+            described = {"version": FORMAT, "name": name, "torch": torch.__version__, "classes": expected.shape[1], "side": size, **graph.describe()}
             described |= {"gray": True} if images.shape[1] == 1 else {}
             reference.compare(Exported(described, graph.tensors()))
             described = generalise(net, described, graph.tensors(), lambda side: example_images(images.shape[1], side, *normalisation))
             if described["any_side"] and size < _MIN_MAP_SIZE:
                 images = example_images(images.shape[1], size + 96, *normalisation)  # generalise has checked this size
             structure |= describe_data_flow(Exported(described, graph.tensors()), images, graph.layers)
-    described |= {"version": FORMAT, "structure": {key: value for key, value in structure.items() if value}}
+    described["structure"] = {key: value for key, value in structure.items() if value}
     if net.has_auxiliary_outputs:
         warnings.warn(f"{name} has auxiliary outputs in training: mp computes the loss of the first only, and leaves their layers unchanged", stacklevel=3)
     _warn_of_probabilities(described, expected)

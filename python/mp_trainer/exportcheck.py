@@ -169,7 +169,7 @@ class Reference:
 def _run(net: nn.Module, images: Tensor, training: bool, noise: FixedNoise) -> Results:
     """One forward and backward pass, which leaves the buffers as they were. Weights get gradients only in training mode."""
     buffers = {name: b.clone() for name, b in net.named_buffers()}
-    leaves = {"": images.clone().requires_grad_()} | (dict(net.named_parameters()) if training else {})
+    leaves = {"": images.clone().requires_grad_()} | {name: p for name, p in net.named_parameters() if training and p.requires_grad}
     try:
         with noise:
             logits = net.train(training)(leaves[""].clone())

@@ -27,7 +27,7 @@ METADATA = "mp.network"  # where a .safetensors file has it
 MOST_CONSTANTS = 64 << 20  # bytes
 
 # The operations that mp knows, by ATen's names without "default": package model has the same list, with their arguments.
-_SINCE_VERSION_1 = frozenset(
+OPERATIONS = frozenset(
     """
     add.Scalar add.Tensor sub.Scalar sub.Tensor rsub.Scalar mul.Scalar mul.Tensor div.Scalar div.Tensor neg abs exp log log1p sqrt rsqrt square
     reciprocal pow.Tensor_Scalar clamp clamp_min clamp_max maximum minimum sin cos erf sign where.self masked_fill.Scalar
@@ -43,10 +43,6 @@ _SINCE_VERSION_1 = frozenset(
     slice.Tensor select.int narrow cat stack roll flip pad constant_pad_nd slice_scatter select_scatter
     split.Tensor split_with_sizes chunk unbind.int
     detach dropout feature_dropout drop_path
-    """.split()  # noqa: SIM905
-)
-_SINCE_VERSION_3 = frozenset(
-    """
     eq.Scalar ne.Scalar lt.Scalar le.Scalar gt.Scalar ge.Scalar eq.Tensor ne.Tensor lt.Tensor le.Tensor gt.Tensor ge.Tensor isnan isinf isfinite
     logical_not logical_and logical_or logical_xor bitwise_not bitwise_and.Tensor bitwise_or.Tensor bitwise_xor.Tensor any all any.dim all.dim
     round round.decimals floor ceil trunc remainder.Scalar remainder.Tensor fmod.Tensor div.Tensor_mode
@@ -55,7 +51,6 @@ _SINCE_VERSION_3 = frozenset(
     cast scalar arange with_gradient random pad_same
     """.split()  # noqa: SIM905
 )
-OPERATIONS = _SINCE_VERSION_1 | _SINCE_VERSION_3
 
 # How many arguments mp takes, for operations whose schema has more.
 _MOST_ARGUMENTS = {"scaled_dot_product_attention": 7, "gather": 3, "linalg_svdvals": 1}
@@ -135,14 +130,7 @@ class Graph:
         self._prune()
 
     def describe(self) -> dict[str, Any]:
-        is_new = any(v[0] in _SINCE_VERSION_3 for v in self.values) or any(c["type"] == "float64" for c in self.constants)
-        return {
-            "version": 3 if is_new else 1,
-            "kept": self.kept,
-            "constants": self.constants,
-            "result": self.result,
-            "values": self.values,
-        }
+        return {"kept": self.kept, "constants": self.constants, "result": self.result, "values": self.values}
 
     def tensors(self) -> dict[str, torch.Tensor]:
         """The weights and other tensors of the state_dict, as a file of weights has them."""
@@ -421,8 +409,6 @@ class Graph:
         x, p, training = args[:3]
         if p == 0 or not training:
             return self._where[x]
-        if not x.meta["val"].dim() or not isinstance(x.meta["val"].shape[0], torch.SymInt):
-            raise self._refuse(node, "applies dropout to a tensor whose first dimension is not the batch")
         return self._put(op, self._given(x, node), float(p))
 
     # What never changes

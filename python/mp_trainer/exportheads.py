@@ -30,7 +30,7 @@ def find_heads(graph: Exported, values: Sequence[Any], images: Tensor, from_imag
     """
     nodes = graph.described["values"]
     layers, tail = _walk_back(graph, from_images)
-    operations = {nodes[i][0].split(".")[0] for i in tail}
+    operations = {nodes[i][0].split(".")[0] for i in tail if not _is_squeeze(nodes[i], values)}
     if not layers or not _are_heads(graph, layers, operations):
         return {}
     logits = values[find_result(graph.described)]
@@ -70,6 +70,11 @@ def find_heads(graph: Exported, values: Sequence[Any], images: Tensor, from_imag
             head |= {"features": features, "axis": _CLASS_AXES[op] % x.dim()}
         heads.append(head)
     return {"heads": heads, "linear_head": is_linear and all("features" in head for head in heads)}
+
+
+def _is_squeeze(node: list[Any], values: Sequence[Any]) -> bool:
+    """Whether a call selects the only element of a dimension, as BiT's logits[..., 0, 0] does."""
+    return node[0] == "select.int" and values[references(node[1])[0]].shape[node[2]] == 1
 
 
 def _walk_back(graph: Exported, from_images: set[int]) -> tuple[list[int], list[int]]:

@@ -55,13 +55,12 @@ class Draws:
     def rewrite(self, c: Call, name: str, args: list[Any]) -> str | None:
         """Returns the value of a call that draws random numbers or applies drop path, and None for any other."""
         always = _site(c.node) in self._in_evaluation
-        if name in _DROPOUTS and always:
-            return _dropout(c, name, *args[:2])
+        if name in _DROPOUTS and (always or _is_draw(c.node) and not _is_batch_first(c.result)):
+            return _dropout(c, name, args[0], args[1], always)
         if name not in _LAWS:
             return self._follow_mask(c, name, args)
         given = dict(zip((a.name for a in c.node.target._schema.arguments), args, strict=True))
-        shape = c.result.shape
-        is_one_per_sample = bool(shape) and isinstance(shape[0], torch.SymInt) and all(str(s) == "1" for s in shape[1:])
+        is_one_per_sample = _is_batch_first(c.result) and all(str(s) == "1" for s in c.result.shape[1:])
         if is_one_per_sample and not always and name in ("rand", "rand_like"):
             self._masks[c.node] = _Mask("uniform")
         elif is_one_per_sample and not always and isinstance(given.get("p"), float) and given["p"] > 0:
@@ -83,6 +82,10 @@ class Draws:
             dropped = c.put("drop_path", other, 1 - mask.keep)
             return dropped if mask.stage == "scaled" else c.put("mul.Scalar", dropped, mask.keep)
         return None
+
+
+def _is_batch_first(t: torch.Tensor) -> bool:
+    return t.dim() > 0 and isinstance(t.shape[0], torch.SymInt)
 
 
 def _has_rows_of(x: Any, mask: Node) -> bool:
@@ -119,11 +122,11 @@ def _draw(c: Call, name: str, given: dict[str, Any], always: bool) -> str:
     return numbers
 
 
-def _dropout(c: Call, name: str, x: Node, p: float) -> str:
-    """Dropout that stays on in evaluation mode, as in Monte Carlo dropout."""
+def _dropout(c: Call, name: str, x: Node, p: float, always: bool) -> str:
+    """Dropout that mp's own cannot do: Monte Carlo dropout, which is always on, or that of a tensor such as a position bias, whose rows are no samples."""
     keep = c.tensor(1.0 - p, torch.float32)
     if name == "dropout":
         keep = c.put("expand_as", keep, x)
     else:
         keep = c.put("expand", keep, [c.size(s) for s in c.result.shape[:2]] + [1] * (c.result.dim() - 2))
-    return c.put("mul.Tensor", x, c.put("div.Scalar", c.put("random", keep, "bernoulli", True), 1.0 - p or 1.0))
+    return c.put("mul.Tensor", x, c.put("div.Scalar", c.put("random", keep, "bernoulli", always), 1.0 - p or 1.0))

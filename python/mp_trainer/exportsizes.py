@@ -60,7 +60,7 @@ def generalise(net: nn.Module, described: Described, tensors: Mapping[str, Tenso
     wrong = [side for side in sides if compare(graph, side) is False]
     if any((side - size) % _STEP == 0 for side in wrong):
         return described | {"any_side": False}
-    return resizable | {"any_side": True} | ({"side_step": _STEP, "version": 3} if wrong else {})
+    return resizable | {"any_side": True} | ({"side_step": _STEP} if wrong else {})
 
 
 def _run(net: nn.Module, images: Tensor) -> _Pass | None:
@@ -109,7 +109,7 @@ def _by_patches(described: Described) -> Described:
     resizing = [v for v in values if v[0].startswith("upsample_") and v[2] == grid]
     if not resizing:
         return described
-    return described | {"version": max(described["version"], 2), "values": [[*v[:2], [{"patch": patch}] * 2, *v[3:]] if v in resizing else v for v in values]}
+    return described | {"values": [[*v[:2], [{"patch": patch}] * 2, *v[3:]] if v in resizing else v for v in values]}
 
 
 def _with_same_padding(described: Described) -> Described:
@@ -122,7 +122,7 @@ def _with_same_padding(described: Described) -> Described:
         op, *args = values[at]
         if op == "pad" and args[2:3] in ([], ["constant"]):
             values[at] = ["pad_same", args[0], *window, args[3] if len(args) > 3 else 0.0]
-    return described if values == described["values"] else described | {"version": 3, "values": values}
+    return described | {"values": values}
 
 
 def _strided_window(value: list[Any], values: list[list[Any]]) -> tuple[int, int] | None:
