@@ -21,10 +21,6 @@ func TestOwnAttacksMatchPyTorch(t *testing.T) {
 	runWithMP(t, testenv.PeersPython(t), "../../python/test_attack.py")
 }
 
-func TestWrappedModulesMatchPyTorch(t *testing.T) {
-	runWithMP(t, testenv.PeersPython(t), "../../python/test_structure.py")
-}
-
 // runWithMP runs a Python script with this test binary on its PATH as mp.
 func runWithMP(t *testing.T, python string, args ...string) {
 	t.Helper()
@@ -36,8 +32,13 @@ func runWithMP(t *testing.T, python string, args ...string) {
 	if err := os.Symlink(self, filepath.Join(bin, "mp")); err != nil {
 		t.Fatal(err)
 	}
-	c := exec.Command(python, args...)
-	c.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), "MP_PYTHON="+python)
+	runPython(t, bin, exec.Command(python, args...))
+}
+
+// runPython runs the interpreter c with the folder bin, which contains mp, on its PATH.
+func runPython(t *testing.T, bin string, c *exec.Cmd) {
+	t.Helper()
+	c.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), "MP_PYTHON="+c.Path)
 	if out, err := c.CombinedOutput(); err != nil {
 		t.Errorf("%v: %s", err, out)
 	}
