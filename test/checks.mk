@@ -54,7 +54,7 @@ differential: all venv ## 300 random cases against PyTorch, 40 minutes (CASES=, 
 pretrained-check: all venv ## Hugging Face models and exports against timm, transformers and onnxruntime; the examples
 	scripts/interop/pretrainedcheck.sh
 
-sweep: all peers $(BUILD)/robustbench/installed ## a model of every family in timm, torchvision and RobustBench against PyTorch, 25 minutes (ONLY=REGEXP, SEED=, TABLE=1)
+sweep: all peers $(BUILD)/robustbench/installed ## a model of every family in timm, torchvision and RobustBench against PyTorch, 30 minutes (ONLY=REGEXP, SEED=, TABLE=1)
 	PATH="$(CURDIR):$$PATH" $(BUILD)/pretrained/bin/python test/sweep/sweep.py --robustbench $(BUILD)/robustbench --seed $(SEED) --only '$(ONLY)' \
 		$(if $(TABLE),--table docs/model-families.md)
 

@@ -23,6 +23,8 @@ from wrappers import select_logits, wrap_randomly
 
 # Of the relative L2 error. Gradients need more, because rounding moves a few inputs of a ReLU or max pooling across its kink.
 TOLERANCES = {"logits": 1e-4, "input gradient": 1e-2, "update": 1e-2, "statistics": 1e-3}
+# One such input in a small map, or one at MeanSparse's threshold, can cause this much. Unlike a wrong formula, it does not recur with other images.
+_MAX_KINK_ERROR = 0.1
 
 _FILE = "net.safetensors"
 _LR = 0.01
@@ -47,6 +49,7 @@ class Result:
     wrappers: list[str] = field(default_factory=list)
     errors: dict[str, float] = field(default_factory=dict)  # by the keys of TOLERANCES
     gradcam_size: int = 0
+    is_repeated: bool = False  # the errors are those of a second set of images
 
 
 def check_family(family: Family, seed: str, result: Result) -> None:
@@ -64,11 +67,23 @@ def check_family(family: Family, seed: str, result: Result) -> None:
     except ExportError as error:
         result.status, result.reason = "refused", str(error)
         return
-    _check_inference(copy.deepcopy(net).eval(), images, result)
-    _check_update(net, images, result)
-    if wrong := [name for name, error in result.errors.items() if not error <= TOLERANCES[name]]:
+    wrong = _compare(net, images, result)
+    if wrong and all(result.errors[name] < _MAX_KINK_ERROR for name in wrong):
+        result.is_repeated = True
+        os.mkdir("again")
+        os.rename(_FILE, f"again/{_FILE}")
+        os.chdir("again")
+        wrong = _compare(net, _write_images(family.size), result)
+    if wrong:
         raise Mismatch(f"differs from PyTorch in: {', '.join(wrong)}")
     result.status = "passed"
+
+
+def _compare(net: nn.Module, images: Tensor, result: Result) -> list[str]:
+    """Returns the keys of the tolerances that are exceeded."""
+    _check_inference(copy.deepcopy(net).eval(), images, result)
+    _check_update(copy.deepcopy(net), images, result)
+    return [name for name, error in result.errors.items() if not error <= TOLERANCES[name]]
 
 
 def _write_images(size: int) -> Tensor:
@@ -138,6 +153,9 @@ def _check_update(net: nn.Module, images: Tensor, result: Result) -> None:
 
     got, want, parameters = trained.state_dict(), net.state_dict(), dict(net.named_parameters(remove_duplicate=False))
     updated = [name for name, p in parameters.items() if p.grad is not None]
+    # mp does not run the layers of an auxiliary output, so their statistics stay as they were.
+    auxiliary = {name.rpartition(".")[0] for name, p in parameters.items() if p.requires_grad and p.grad is None}
+    want |= {name: t for name, t in before.items() if name not in parameters and name.rpartition(".")[0] in auxiliary}
     statistics = [name for name, t in want.items() if name not in parameters and t.is_floating_point() and not torch.equal(t, before[name])]
     for name in sorted(want.keys() - {*updated, *statistics}):
         if not torch.equal(got[name], want[name]) and not name.endswith("num_batches_tracked"):

@@ -13,6 +13,7 @@ from unittest import mock
 
 import timm
 import torchvision
+from reduction import build_narrow
 from torch import nn
 
 CLASSES = 4
@@ -30,15 +31,15 @@ _SWIN = {"embed_dim": 16, "depths": (2, 1), "num_heads": (1, 2), "window_size": 
 
 _TIMM_UNCHANGED = """
     caformer_s18 convmixer_768_32 cpubone_nano cs3darknet_focus_s csatv2 cspnext_tiny dla46x_c eca_botnext26ts_256 edgenext_xx_small
-    efficientformerv2_s0 efficientvim_m1 efficientvit_b0 efficientvit_m0 emo_1m ese_vovnet19b_slim_dw fasternet_t0 fastvit_t8 focalnet_tiny_srf
+    efficientformerv2_s0 efficientvit_b0 efficientvit_m0 emo_1m ese_vovnet19b_slim_dw fasternet_t0 fastvit_t8 focalnet_tiny_srf
     ghostnetv2_100 gmlp_ti16_224 hardcorenas_a hgnetv2_b0 hrnet_w18_small iformer_t inception_next_atto lcnetv2_small legacy_seresnet18
-    legacy_xception levit_128s lowformer_b0 mobilenetv3_small_050 mobilevit_xxs mvitv2_tiny nasnetalarge nest_tiny nextvit_small pit_ti_224
-    pnasnet5large pvt_v2_b0 regnety_002 repghostnet_050 repvit_m0_9 selecsls42b shvit_s1 starnet_s050 swiftformer_xs test_byobnet test_convnext
+    legacy_xception levit_128s lowformer_b0 mobilenetv3_small_050 mobilevit_xxs mvitv2_tiny nest_tiny nextvit_small pit_ti_224
+    pnasnet5large pvt_v2_b0 regnety_002 repghostnet_050 repvit_m0_9 shvit_s1 starnet_s050 swiftformer_xs test_byobnet test_convnext
     test_efficientnet test_mambaout test_maxvit test_nfnet test_resnet test_vit test_vit_relpos tiny_vit_5m_224 tinynext_t visformer_tiny
     vitamin_small_224 volo_d1_224 xception41 xcit_nano_12_p16_224
 """
 
-# Arguments of timm.create_model, and the image size if it is not 64.
+# Arguments of timm.create_model, the image size if it is not 64, and whether to use build_narrow.
 _TIMM: dict[str, dict[str, Any]] = {name: {} for name in _TIMM_UNCHANGED.split()} | {
     "beit_base_patch16_224": _VIT,
     "cait_xxs24_224": _VIT,
@@ -51,16 +52,18 @@ _TIMM: dict[str, dict[str, Any]] = {name: {} for name in _TIMM_UNCHANGED.split()
     "densenet121": {"growth_rate": 8, "block_config": (2, 2)},
     "dpn48b": {"k_sec": (2, 1, 1, 1)},
     "efficientformer_l1": {"size": 224, "embed_dims": _WIDTHS},
+    "efficientvim_m1": {"size": 128, "embed_dim": (32, 48, 64), "state_dim": (4, 2, 2)},
     "eva02_tiny_patch14_224": _VIT | {"size": 56},
     "gcvit_xxtiny": {"size": 128, "embed_dim": 16},
     "gemma4_vit_167m": {"size": 96, "depth": 1, "embed_dim": 48, "num_heads": 2, "intermediate_size": 64},
     "hiera_tiny_224": {"embed_dim": 16},
     "hieradet_small": {"embed_dim": 16},
-    "inception_resnet_v2": {"size": 107},
-    "inception_v3": {"size": 107},
-    "inception_v4": {"size": 107},
+    "inception_resnet_v2": {"size": 107, "narrow": True},
+    "inception_v3": {"size": 107, "narrow": True},
+    "inception_v4": {"size": 107, "narrow": True},
     "mobilenetv5_base": {"channel_multiplier": 0.125},
     "naflexvit_base_patch16_map": _VIT,
+    "nasnetalarge": {"stem_size": 16, "num_features": 384},
     "qwen3_vit_88m": _VIT,
     "rdnet_tiny": {
         "growth_rates": [16] * 3,
@@ -72,6 +75,7 @@ _TIMM: dict[str, dict[str, Any]] = {name: {} for name in _TIMM_UNCHANGED.split()
     "resnest14d": {"channels": _WIDTHS},
     "resnetv2_50x1_bit": {"channels": (32, 128), "bottle_ratio": 1.0},
     "rexnet_100": {"depth_mult": 0.2},
+    "selecsls42b": {"size": 128, "narrow": True},
     "sequencer2d_s": {"size": 28},
     "skresnet18": {"channels": _WIDTHS},
     "swin_tiny_patch4_window7_224": _SWIN,
@@ -98,8 +102,9 @@ def _list_timm() -> dict[str, Family]:
         names = timm.list_models(module=module)
         name = next((name for name in names if name in _TIMM), names[0])  # a family that is new in timm runs without arguments
         options = dict(_TIMM.get(name, {}))
-        size = options.pop("size", 64)
-        families[module] = Family(name, size, functools.partial(_build_timm, name, size, options))
+        size, is_narrow = options.pop("size", 64), options.pop("narrow", False)
+        build = functools.partial(_build_timm, name, size, options)
+        families[module] = Family(name, size, functools.partial(build_narrow, build) if is_narrow else build)
     return families
 
 
@@ -123,7 +128,7 @@ def _list_torchvision() -> dict[str, Family]:
         "alexnet": Family("alexnet", 96, lambda: _narrow_classifier(models.alexnet(num_classes=CLASSES))),
         "convnext": define("ConvNeXt", [stage(16, 32, 1), stage(32, None, 1)], 0.1),
         "densenet": define("DenseNet", 8, (2, 2), 16),
-        "googlenet": define("googlenet", init_weights=False, transform_input=True),
+        "googlenet": Family("googlenet", 64, lambda: build_narrow(lambda: models.GoogLeNet(CLASSES, transform_input=True, init_weights=False))),
         "inception": define("inception_v3", size=107, init_weights=False, aux_logits=False),  # the auxiliary head needs 299 px
         "maxvit": define("MaxVit", (64, 64), 16, 4, [32], [1], 16, 0.1),
         "mobilenetv3": define("mobilenet_v3_small"),

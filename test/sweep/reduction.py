@@ -36,6 +36,18 @@ def build_reduced(build: Callable[[], nn.Module], size: int) -> nn.Module:
     return net.train()
 
 
+def build_narrow(build: Callable[[], nn.Module]) -> nn.Module:
+    """Divides the widths by 8, for a model that has no argument for them."""
+
+    def narrow(init: Callable[..., None], widths: int) -> Callable[..., None]:
+        return lambda self, *args, **kwargs: init(self, *(n if n % 8 else n // 8 for n in args[:widths]), *args[widths:], **kwargs)
+
+    with contextlib.ExitStack() as stack:
+        for layer, widths in (nn.Conv2d, 2), (nn.Linear, 2), (nn.BatchNorm2d, 1):
+            stack.enter_context(mock.patch.object(layer, "__init__", narrow(layer.__init__, widths)))
+        return build()
+
+
 def _remove_repeated_blocks(net: nn.Module, size: int) -> None:
     """Removes the blocks that keep their input's shape and differ from an earlier one only in their sizes."""
     keeps_shape: dict[nn.Module, bool] = {}
@@ -51,6 +63,8 @@ def _remove_repeated_blocks(net: nn.Module, size: int) -> None:
 
     def visit(parent: nn.Module) -> None:
         for name, block in parent.named_children():
+            if name == "serial_blocks4":  # only these blocks connect CoaT's last class token to the image
+                continue
             is_numbered = re.search(r"\d[a-z]?$", name)
             if is_numbered and keeps_shape.get(block) and sum(p.dim() > 1 for p in block.parameters()) > 1:
                 kind = _describe_kind(block)

@@ -19,7 +19,10 @@ import tempfile
 import traceback
 import warnings
 from dataclasses import asdict
+from multiprocessing.connection import wait
+from multiprocessing.process import BaseProcess
 from pathlib import Path
+from typing import Any
 
 import torch
 from comparison import Mismatch, Result, check_family
@@ -52,21 +55,33 @@ def _count_cpu_seconds() -> float:
     return sum(os.times()[:4])
 
 
-def _run_families(families: dict[str, Family], seed: int, folder: Path, cpu_minutes: float) -> dict[str, Result]:
+def _run_families(families: dict[str, Family], folder: Path, options: argparse.Namespace) -> dict[str, Result]:
     """Runs the families that have no result in the folder, in random order, and then those that did not pass."""
+    seed = options.seed
     paths = {name: folder.resolve() / f"{name.replace('/', '-')}-{seed}.json" for name in families}
     results = {name: _read_result(family, paths[name]) for name, family in families.items()}
     pending = [name for name in random.Random(seed).sample(list(families), len(families)) if results[name].status != "passed"]
-    for name in sorted(pending, key=lambda name: paths[name].exists()):
-        if (start := _count_cpu_seconds()) > 60 * cpu_minutes:
-            break
-        # A forked process isolates the family without importing torch again.
-        process = multiprocessing.get_context("fork").Process(target=_check_and_store, args=(families[name], f"{seed}/{name}", paths[name]))
-        process.start()
+    running: dict[Any, BaseProcess] = {}  # by sentinel
+
+    def collect_next() -> None:
+        process = running.pop(wait(running)[0])
         process.join()
+        name = process.name
         r = results[name] = Result(families[name].model, reason="Python crashed") if process.exitcode else _read_result(families[name], paths[name])
         errors = " ".join(f"{error:.0e}" for error in r.errors.values())
-        print(f"{name} ({', '.join(r.wrappers)}): {r.status} in {_count_cpu_seconds() - start:.0f} CPU s {errors} {r.reason}", flush=True)
+        print(f"[{_count_cpu_seconds():.0f} CPU s] {name} ({', '.join(r.wrappers)}): {r.status} {errors} {r.reason}", flush=True)
+
+    for name in sorted(pending, key=lambda name: paths[name].exists()):
+        if _count_cpu_seconds() > 60 * options.minutes:
+            break
+        # A forked process isolates the family without importing torch again.
+        process = multiprocessing.get_context("fork").Process(target=_check_and_store, name=name, args=(families[name], f"{seed}/{name}", paths[name]))
+        process.start()
+        running[process.sentinel] = process
+        if len(running) >= options.jobs:
+            collect_next()
+    while running:
+        collect_next()
     return results
 
 
@@ -76,6 +91,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=0, help="selects the wrappers, weights and images")
     parser.add_argument("--results", type=Path, help="folder that keeps the results; a family that has passed there does not run again")
     parser.add_argument("--minutes", type=float, default=float("inf"), help="CPU time after which no further family starts")
+    parser.add_argument("--jobs", type=int, default=1, help="number of families that run concurrently")
     parser.add_argument("--robustbench", help="folder in which that package is installed")
     parser.add_argument("--table", type=Path, help="Markdown file whose section Results is rewritten")
     options = parser.parse_args()
@@ -91,7 +107,7 @@ def main() -> int:
     with tempfile.TemporaryDirectory() as scratch:
         folder = options.results or Path(scratch)
         folder.mkdir(parents=True, exist_ok=True)
-        results = _run_families(families, options.seed, folder, options.minutes)
+        results = _run_families(families, folder, options)
     if options.table:
         write_table(options.table, results, options.seed)
     passed, refused, failed = (sum(r.status == status for r in results.values()) for status in ("passed", "refused", "failed"))

@@ -19,6 +19,8 @@ def write_table(path: Path, results: Mapping[str, Result], seed: int) -> None:
     lines = [f"With PyTorch {version('torch')} and seed {seed}, {len(ran)} of the {len(results)} families were run, and {len(passed)} of them pass."]
     if missing := [name for name in results if name not in ran]:
         lines += ["", f"These {len(missing)} have not been run: {', '.join(missing)}."]
+    if repeated := [name for name, r in passed.items() if r.is_repeated]:
+        lines += ["", f"These needed the second set of images: {', '.join(repeated)}."]
     if others := [_format_row(name, r.status, _shorten(r.reason)) for name, r in ran.items() if name not in passed]:
         lines += ["", *_format_header("family", "result", "message"), *others]
     for library in dict.fromkeys(name.partition("/")[0] for name in passed):
