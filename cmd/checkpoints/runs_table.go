@@ -3,14 +3,17 @@ package checkpoints
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
 	"mp/internal/admin/fetch"
+	"mp/internal/badinput"
 	"mp/internal/experiment"
 	"mp/internal/plain"
+	"mp/internal/rundir"
 )
 
 func newTableCommand(e *cli.Env) *cobra.Command {
@@ -32,10 +35,15 @@ func newTableCommand(e *cli.Env) *cobra.Command {
 				return err
 			}
 			var runs []*experiment.Run
-			if cluster.Coordinator != "" {
-				runs, err = fetch.ReadRuns(c.Context(), cluster.Target, args)
-			} else {
+			hasRunsFlag := c.Flags().Changed("runs") && e.AppliedEnvVar("runs") == ""
+			namesLocalRuns := hasRunsFlag || slices.ContainsFunc(args, rundir.Is)
+			switch {
+			case cluster.Coordinator == "", namesLocalRuns && e.AppliedEnvVar("coordinator") != "":
 				runs, config.Outputs, err = experiment.ReadLocal(parent, args)
+			case hasRunsFlag:
+				err = badinput.New("--runs cannot be used with --coordinator: for one table of both, download the jobs with `mp jobs fetch`")
+			default:
+				runs, err = fetch.ReadRuns(c.Context(), cluster.Target, args)
 			}
 			if err != nil {
 				return err

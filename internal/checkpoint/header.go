@@ -13,10 +13,9 @@ import (
 
 // Header is what a manifest records about its checkpoint. Reading it does not need the tensors.
 type Header struct {
-	Name   string // of the checkpoint's directory
-	Meta   Meta
-	Digest string // of the model's tensors
-	ID     string // changes with any tensor, including the EMA in the optimizer state
+	Name string // of the checkpoint's directory
+	Meta Meta
+	ID   string // changes with any tensor, including the EMA in the optimizer state
 }
 
 // ReadHeader returns the Header of a run's WeightsBest or WeightsLast.
@@ -42,5 +41,5 @@ func ReadHeader(run fs.FS, weights string) (Header, error) {
 		return Header{}, err
 	}
 	id := sha256.Sum256([]byte(m.Digest + m.Files[optimizerName].SHA256))
-	return Header{Name: name, Meta: m.Meta, Digest: m.Digest, ID: fmt.Sprintf("%x", id)}, nil
+	return Header{Name: name, Meta: m.Meta, ID: fmt.Sprintf("%x", id)}, nil
 }

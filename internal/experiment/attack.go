@@ -6,14 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"math"
 	"path"
 	"slices"
 	"strconv"
 	"strings"
 
 	"mp/internal/result"
-	"mp/internal/rundir"
 )
 
 // Attack is the result of one attack on one network.
@@ -119,10 +117,7 @@ func describeImages(n int, split string) string { return fmt.Sprintf("%d of %s",
 
 // describeThreat returns text such as "linf 8/255 at 32 px". It does not round eps, because it is also compared.
 func describeThreat(row result.AttackRow, settings values) string {
-	eps := strconv.FormatFloat(row.Eps, 'g', 12, 64)
-	if levels := math.Round(row.Eps*255*16) / 16; len(eps) > 8 && math.Abs(levels/255-row.Eps) < 1e-14 {
-		eps = fmt.Sprintf("%g/255", levels)
-	}
+	eps := shortenFraction(strconv.FormatFloat(row.Eps, 'g', 15, 64))
 	text := fmt.Sprintf("%s %s at %s px", row.Norm, eps, cmp.Or(settings["eps_size"], settings["size"]))
 	if row.Unit != "pixel" {
 		text += ", unit " + cmp.Or(row.Unit, "unknown")
@@ -151,13 +146,10 @@ func (a Attack) isOn(r *Run) bool {
 // readAttacks reads the run's records, and the results that --out wrote to folders within it.
 func (r *Run) readAttacks(files fs.FS) {
 	records, problems := readRecords(files)
-	for _, folders := range []string{".", "*", rundir.ReportFolder + "/*", rundir.AttacksFolder + "/*"} {
-		found, _ := fs.Glob(files, path.Join(folders, result.AttackFile)) // the patterns are valid
-		for _, name := range found {
-			attacks, err := readAttackOutput(files, path.Dir(name))
-			if r.attacks = append(r.attacks, attacks...); err != nil {
-				problems = append(problems, fmt.Errorf("%s: %w", name, err))
-			}
+	for _, folder := range listOutputFolders(files) {
+		attacks, err := readAttackOutput(files, folder)
+		if r.attacks = append(r.attacks, attacks...); err != nil {
+			problems = append(problems, fmt.Errorf("%s: %w", path.Join(folder, result.AttackFile), err))
 		}
 	}
 	for _, record := range records {

@@ -13,7 +13,23 @@ import (
 	"mp/internal/bounded"
 	"mp/internal/checkpoint"
 	"mp/internal/result"
+	"mp/internal/rundir"
 )
+
+// listOutputFolders returns the folders of a run that have the output of an attack.
+func listOutputFolders(files fs.FS) []string {
+	folders := []string{"."}
+	for _, parent := range []string{".", rundir.ReportFolder, rundir.AttacksFolder} {
+		entries, _ := fs.ReadDir(files, parent) // most runs lack some of them
+		for _, entry := range entries {
+			folders = append(folders, path.Join(parent, entry.Name()))
+		}
+	}
+	return slices.DeleteFunc(folders, func(folder string) bool {
+		_, err := fs.Stat(files, path.Join(folder, result.AttackFile))
+		return err != nil
+	})
+}
 
 // readAttackOutput reads a folder that `mp attack --out` wrote. Earlier versions left no other record.
 func readAttackOutput(files fs.FS, folder string) (attacks []Attack, err error) {

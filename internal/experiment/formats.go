@@ -81,7 +81,7 @@ func (t *Table) Layout() table.Layout {
 	}
 	l.Notes = []string{caption + "."}
 	if len(t.Implied) > 0 {
-		l.Notes = append(l.Notes, "Defaults that differ with these options: "+strings.Join(t.Implied, ", ")+".")
+		l.Notes = append(l.Notes, "Options that follow from these columns: "+strings.Join(t.Implied, ", ")+". CSV and JSON have their values.")
 	}
 	l.Notes = append(l.Notes, t.ListWarnings()...)
 	return l

@@ -68,7 +68,7 @@ func unifyPaths(all []values) {
 	}
 }
 
-// selectColumns divides the options that differ into those that tell the groups apart, and the defaults that
+// selectColumns divides the options that differ into those that tell the groups apart, and the defaults and constants that
 // follow from these. It omits a hash that only repeats what the name of its input shows.
 func selectColumns(groups []group) (shown, implied []string) {
 	all := collect(groups, func(g group) values { return g.options })
@@ -85,6 +85,8 @@ func selectColumns(groups []group) (shown, implied []string) {
 	for _, name := range differing {
 		switch by, isHash := causes[name]; {
 		case isHash && isDetermined(all, name, by):
+		case isConstantOfMethod(all, name):
+			defaults = append(defaults, name)
 		case isHash || slices.ContainsFunc(groups, func(g group) bool { return !g.runs[0].isDefault(name) }):
 			shown = append(shown, name)
 		default:
@@ -100,6 +102,13 @@ func selectColumns(groups []group) (shown, implied []string) {
 	}
 	slices.SortStableFunc(shown, compareOptionNames)
 	return shown, implied
+}
+
+// isConstantOfMethod reports whether an option belongs to some training methods, and has one value in all their runs.
+func isConstantOfMethod(all []values, name string) bool {
+	belongsToMethod := strings.HasPrefix(name, "adv-") || strings.HasPrefix(name, hyperparameterPrefix)
+	set := slices.DeleteFunc(slices.Clone(all), func(v values) bool { return v[name] == "" })
+	return belongsToMethod && isDetermined(set, name, nil) && isDetermined(all, name, []string{"adversarial", "training-method"})
 }
 
 // compareOptionNames orders options as in printed configurations, followed by the table's own.

@@ -3,6 +3,7 @@ package experiment
 import (
 	"cmp"
 	"fmt"
+	"math/bits"
 	"slices"
 	"strings"
 
@@ -91,10 +92,12 @@ func (b *builder) selectAttacks(r *Run) (selected []Attack) {
 // percentInAll returns the percentage of n images that are in every set.
 func percentInAll(n int, sets ...ImageSet) float64 {
 	count := 0
-	for i := range n {
-		if !slices.ContainsFunc(sets, func(s ImageSet) bool { return s[i/8]&(0x80>>(i%8)) == 0 }) {
-			count++
+	for first := 0; first < n; first += 8 {
+		common := byte(0xff) << max(first+8-n, 0) // without the padding of the last byte
+		for _, s := range sets {
+			common &= s[first/8]
 		}
+		count += bits.OnesCount8(common)
 	}
 	return 100 * float64(count) / float64(n)
 }

@@ -104,7 +104,7 @@ func listOptions(spec job.Spec) values {
 		method := readMethodHeader(spec)
 		v["training-method"] = method.Name
 		for name, value := range method.Hyperparameters {
-			v[hyperparameterPrefix+name] = value
+			v[hyperparameterPrefix+name] = shortenFraction(value)
 		}
 	}
 	return v.without(ignoredOptions()...)
@@ -163,6 +163,9 @@ func listPhases(starts []*metrics.Start) (phases []phase) {
 		}
 		isContinuation := len(phases) > 0 && len(listChanges(phases[len(phases)-1], p)) == 0
 		if isContinuation {
+			if len(phases) == 1 { // the start of a killed worker may be logged after its successor's
+				phases[0].from = min(phases[0].from, p.from)
+			}
 			continue
 		}
 		if p.from == 0 { // training starts over
@@ -200,7 +203,7 @@ func hashInitialWeights(s Source, spec job.Spec) string {
 	if err != nil || rundir.KindOf(name) != rundir.Input {
 		return ""
 	}
-	file, err := openRegular(s.Files, name)
+	file, err := run.OpenFile(s.Files, name)
 	if err != nil {
 		return ""
 	}

@@ -1,18 +1,14 @@
 package experiment
 
 import (
-	"bytes"
 	"errors"
-	"fmt"
 	"io/fs"
-	"iter"
 	"os"
 	"path/filepath"
 	"slices"
 	"sync"
 	"time"
 
-	"mp/internal/bounded"
 	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/internal/metrics"
@@ -80,7 +76,10 @@ func ReadRun(s Source) *Run {
 	r := &Run{name: s.Name, checkpoints: map[string]savedWeights{}}
 	starts := r.readLogs(s.Files)
 	r.resolveState(s)
-	spec, err := readSpec(s)
+	spec, err := run.SpecIn(s.Files)
+	if err != nil && s.Spec != nil {
+		spec, err = *s.Spec, nil
+	}
 	if err == nil {
 		r.setOptions(s, spec, starts)
 	}
@@ -101,22 +100,12 @@ func ReadRun(s Source) *Run {
 	return r
 }
 
-func readSpec(s Source) (job.Spec, error) {
-	text, err := bounded.ReadFS(s.Files, rundir.JobFile, bounded.MaxYAMLBytes)
-	switch {
-	case err != nil && s.Spec != nil:
-		return *s.Spec, nil
-	case err != nil:
-		return job.Spec{}, err
-	}
-	return job.Resolve(job.RunFile(rundir.JobFile, text))
-}
-
 // readLogs sets the run's metrics and logged state, and returns its starts.
 func (r *Run) readLogs(files fs.FS) (starts []*metrics.Start) {
 	var history metrics.History
 	headline := ""
-	for e := range metrics.Interleave(r.readLog(files, rundir.EventsFile), r.readLog(files, rundir.MetricsFile)) {
+	events, damage := run.Outline(files)
+	for e := range events {
 		history.Add(e)
 		if r.started.IsZero() {
 			r.started = e.Time
@@ -130,41 +119,16 @@ func (r *Run) readLogs(files fs.FS) (starts []*metrics.Start) {
 			r.state, r.reason = e.Message.EnteredState(), e.Message.Text
 		}
 	}
+	for _, d := range damage {
+		if d.Invalid > 0 || d.Err != nil {
+			r.notes = append(r.notes, d.File+" could not be read completely")
+		}
+	}
 	if headline != "" {
 		r.notes = append(r.notes, headline)
 	}
 	r.epochs, r.validations = history.Epochs(), history.Validations()
 	return starts
-}
-
-// readLog returns the events of a log's outline, which is much faster to decode than all steps.
-func (r *Run) readLog(files fs.FS, name string) iter.Seq[metrics.Event] {
-	var events []metrics.Event
-	outline, err := readOutline(files, name)
-	damage, _ := metrics.Salvage(bytes.NewReader(outline), func(e metrics.Event) bool { // reading memory cannot fail
-		events = append(events, e)
-		return true
-	})
-	if damage.Invalid > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
-		r.notes = append(r.notes, name+" could not be read completely")
-	}
-	return slices.Values(events)
-}
-
-func readOutline(files fs.FS, name string) ([]byte, error) {
-	file, err := openRegular(files, name)
-	if err != nil {
-		return nil, err
-	}
-	defer file.Close()
-	return metrics.Outline(file)
-}
-
-func openRegular(files fs.FS, name string) (fs.File, error) {
-	if info, err := fs.Stat(files, name); err == nil && !info.Mode().IsRegular() {
-		return nil, fmt.Errorf("%s is not a regular file", name)
-	}
-	return files.Open(name)
 }
 
 func (r *Run) resolveState(s Source) {

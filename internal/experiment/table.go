@@ -14,7 +14,7 @@ import (
 // Table has a row for each group of runs that differ only in their seed and were measured alike.
 type Table struct {
 	Options  []string      `json:"options"`         // that tell the groups apart
-	Implied  []string      `json:"implied_options"` // defaults that differ, and that Options determine
+	Implied  []string      `json:"implied_options"` // others that differ, and that Options determine
 	Rows     []Row         `json:"rows"`
 	Excluded []ExcludedRun `json:"excluded"`
 	Notes    []Note        `json:"notes"`

@@ -59,11 +59,14 @@ func TestOnlyComparableResultsAreAveraged(t *testing.T) {
 		{"not attacked", func(*testRun) {}, "[1 1]", "72.00"},
 		{"resumed after the attack", then(func(r *testRun) { r.save("later") }), "[1 1]", "repeat the attack"},
 		{"damaged record", func(r *testRun) { r.write(rundir.AttackRecordPath(hashText("")), "{}") }, "[1 1]", "is corrupt"},
+		{"incomplete output", func(r *testRun) { r.write("report/x/attack.json", "{}") }, "[1 1]", "not used: report/x/attack.json"},
+		{"damaged log", then(func(r *testRun) { r.write(rundir.MetricsFile, "x\n") }), "[2]", "metrics.jsonl could not be read"},
 		{"newer record", func(r *testRun) { r.write(rundir.AttackRecordPath(hashText("")), `{"version":2}`) }, "[1 1]", "upgrade mp"},
 
 		{"option", train("seed: 2, lr: 0.123"), "[1 1]", "0.123"},
 		{"changed dataset", then(func(r *testRun) { r.data = "changed"; r.train(0, "seed: 2") }), "[1 1]", dataHash},
 		{"extended", then(func(r *testRun) { r.train(0, "seed: 2, lr: 3"); r.train(5, "seed: 2") }), "[1 1]", "lr 3 until update 5"},
+		{"continues another run", then(func(r *testRun) { r.write(rundir.EventsFile, ""); r.train(5, "seed: 2, resume: x") }), "[1 1]", "another run until update 5"},
 		{"same seed", train("seed: 1"), "[1]", "1 duplicate"},
 		{"failed", then(func(r *testRun) { r.enter(stateFailed) }), "[1]", "(failed): it is failed"},
 		{"unfinished", then(func(r *testRun) { r.enter("running") }), "[1]", "1 running"},
@@ -120,6 +123,8 @@ func TestColumnsAreTheOptionsThatDiffer(t *testing.T) {
 		{"adversarial: trades, adv-beta: 10", "adversarial: trades, adv-beta: 6", "[adv-beta] [6 10]"},
 		{"epochs: 2", "epochs: 3", "[epochs] [2 3]"}, // the warm-up follows
 		{method + "a, hyperparameters: beta=1", method + "b, hyperparameters: beta=2", "[method.beta] [1 2]"},
+		{"adversarial: trades, adv-steps: 3", method + "a, hyperparameters: steps=3", "[adversarial training-method] [none trades]"},
+		{method + "a, hyperparameters: eps=0.00784313725490196", method + "b, hyperparameters: eps=0.1", "[method.eps] [2/255 0.1]"},
 		{method + "a", method + "b", "[method-sha256] [a b]"},
 		{"init: inputs/w.pth", "init: inputs/w.pth", "[init-sha256] [3e23e8160039 ca978112ca1b]"},
 	} {

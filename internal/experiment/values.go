@@ -2,7 +2,9 @@ package experiment
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -81,6 +83,17 @@ func isDetermined(all []values, name string, by []string) bool {
 		seen[key] = v[name]
 	}
 	return true
+}
+
+// shortenFraction writes a long decimal such as 0.03137254901960784 as 8/255, and leaves other text unchanged.
+func shortenFraction(text string) string {
+	number, _ := strconv.ParseFloat(text, 64) // 0 for other text
+	levels := math.Round(number*255*16) / 16
+	isLongFraction := len(text) > 12 && levels > 0 && number < 1
+	if isLongFraction && math.Abs(levels/255-number) < 1e-14 {
+		return fmt.Sprintf("%g/255", levels)
+	}
+	return text
 }
 
 // compareValues orders numbers and fractions by value, after all other text.

@@ -22,6 +22,15 @@ func Spec(dir string) (job.Spec, error) {
 	return job.Resolve(job.RunFile(path, content))
 }
 
+// SpecIn is Spec for the files of a run.
+func SpecIn(dir fs.FS) (job.Spec, error) {
+	content, err := readJobFile(dir)
+	if err != nil {
+		return job.Spec{}, err
+	}
+	return job.Resolve(job.RunFile(rundir.JobFile, content))
+}
+
 // JobYAML returns a run's job file for display, migrated as by Spec. It returns a partial or invalid file unchanged,
 // since defaults would stand in for unknown values. Pass the FS of an os.Root to keep links from leaving the run.
 func JobYAML(dir fs.FS) ([]byte, error) {

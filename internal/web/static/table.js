@@ -35,7 +35,7 @@ function showCurves() {
     const measured = shown.filter(g => g.metrics[metric]);
     const tables = measured.map(g => [g.metrics[metric].map(p => p.epoch), g.metrics[metric].map(p => p.mean)]);
     chart.set(tables.length > 0 ? join(tables) : [[]], measured.map(g => ({
-      label: `${g.label}:`, colour: `run-${shown.indexOf(g) + 1}`, dash: dashes[shown.indexOf(g)], points: g.metrics[metric].length === 1,
+      label: `group ${groups.indexOf(g) + 1}`, colour: `run-${shown.indexOf(g) + 1}`, dash: dashes[shown.indexOf(g)], points: g.metrics[metric].length === 1,
       band: g.metrics[metric].filter(p => p.std != null).map(p => ({ x: p.epoch, low: p.mean - p.std, high: p.mean + p.std })),
     })));
   }
@@ -49,7 +49,7 @@ async function refresh() {
     if (JSON.stringify(curves) !== JSON.stringify(groups)) {
       groups = curves;
       $('curves').hidden = groups.length === 0;
-      put($('groups'), groups.map(g => el('label', {}, el('input', { type: 'checkbox', value: g.label }), ` ${g.label} (n = ${g.count})`)));
+      put($('groups'), groups.map((g, i) => el('label', {}, el('input', { type: 'checkbox', value: g.label }), ` Group ${i + 1}: ${g.label} (n = ${g.count})`)));
       showCurves();
     }
   } catch (error) {
