@@ -56,7 +56,7 @@ type Settings struct {
 	Seed          uint64  `json:"seed"`
 	Precision     string  `json:"precision"`
 	Batch         int     `json:"batch_size"`
-	Network       string  `json:"checkpoint_sha256,omitempty"` // of the evaluated weights, as `mp checkpoint show` prints it
+	Network       string  `json:"checkpoint_sha256,omitempty"` // of the evaluated weights: with the EMA, and without counters
 	Surrogate     string  `json:"surrogate_sha256,omitempty"`
 	Universal     string  `json:"shared_sha256,omitempty"` // of a perturbation from a file
 	Version       string  `json:"version"`
