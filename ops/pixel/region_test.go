@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// checkRegions compares regions of a JPEG, which mp's Huffman decoder reads, with libjpeg's decoding of the whole file.
+// checkRegions compares regions and windows of a JPEG, which mp's Huffman decoder reads, with libjpeg's decoding of the whole file.
 func checkRegions(t *testing.T, file []byte) {
 	t.Helper()
 	source, err := Conversion{}.Open(file)
@@ -15,6 +15,15 @@ func checkRegions(t *testing.T, file []byte) {
 		return
 	}
 	whole, wholeErr := Conversion{}.Decode(file)
+	for _, w := range []Window{{Resize: 30, Size: 9, Crop: 9, Interpolation: Bicubic}, {Resize: 17, Size: 16, Crop: 16, Aspect: Pad}} {
+		got := make([]byte, 3*w.Size*w.Size)
+		if errs := w.Decode([][]byte{file}, got); (errs == nil) != (wholeErr == nil) {
+			t.Fatalf("%+v: got errors %v, want %v", w, errs, wholeErr)
+		}
+		if want, _ := w.Apply(whole); wholeErr == nil && !bytes.Equal(got, want.Pix) {
+			t.Fatalf("%+v differs from the window of the whole image", w)
+		}
+	}
 	inner := image.Rect(source.W/2, source.H/2, source.W*3/4+1, source.H*3/4+1)
 	for _, box := range []image.Rectangle{source.Bounds(), inner} {
 		got := Image{Pix: make([]byte, 3*box.Dx()*box.Dy()), W: box.Dx(), H: box.Dy()}

@@ -128,6 +128,15 @@ Fit::Fit(int width, int height, Lie lie, mpp_window across, mpp_window down, uin
 Fit::Fit(mpp_region r, Lie lie, uint8_t *rgb)
     : Fit(r.width, r.height, lie, squash(r.new_width, r.interpolation), squash(r.new_height, r.interpolation), rgb) {}
 
+std::pair<int, int> Fit::find_used_columns() const {
+  int first = width_, end = 0;
+  for (const Span &span : across_.spans) {
+    first = std::min(first, span.first);
+    end = std::max(end, span.first + span.count);
+  }
+  return {first, end};
+}
+
 void Fit::resize_row(const uint8_t *row, uint8_t *to) {
   if (vector_across_) {
     vector_across_->resize(row, to);

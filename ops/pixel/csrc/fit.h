@@ -3,6 +3,7 @@
 
 #include <cstdint>
 #include <optional>
+#include <utility>
 #include <vector>
 
 #include "fitavx2.h"
@@ -42,6 +43,9 @@ class Fit {
 
   // Takes the next row. May it read one byte beyond it? The last pixel of a picture has none.
   void take(const uint8_t *row, bool beyond);
+
+  // Returns the first column that affects the result, and the one after the last.
+  std::pair<int, int> find_used_columns() const;
 
  private:
   Fit(int width, int height, Lie lie, mpp_window across, mpp_window down, uint8_t *rgb);

@@ -1,4 +1,4 @@
-// A faster replacement for libjpeg's Huffman decoder, for regions of regular baseline JPEGs (ITU T.81, annex F.2.2).
+// A faster replacement for libjpeg's Huffman decoder, for regions and windows of regular baseline JPEGs (ITU T.81, annex F.2.2).
 #pragma once
 
 #include <array>

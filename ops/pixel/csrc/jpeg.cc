@@ -24,6 +24,9 @@ constexpr int kMaxScans = 500;
 // The largest picture that is decoded a row at a time and never in memory as a whole: 1000 megapixels. Phones make photographs of 200.
 constexpr int kMaxStream = 1000 << 20;
 
+// Pixels that are decoded around a region, because chroma upsampling reads the neighbours of a pixel.
+constexpr int kMargin = 8;
+
 // Whether a warning of libjpeg leaves every pixel what it was when the file was written. Cameras and old programs write such files; with all
 // other warnings libjpeg makes pixels up.
 bool harmless(int warning) {
@@ -55,7 +58,7 @@ void ink_to_light(uint8_t *row, JDIMENSION n) {
 // A decompressor for one image: what libjpeg keeps of one, its tables among it, would serve a damaged one after it.
 class Decompressor {
  public:
-  // huffman, which may be null, decodes the scan of a region.
+  // huffman, which may be null, decodes the scan of a region or a window.
   explicit Decompressor(HuffmanDecoder *huffman = nullptr) : huffman_(huffman) {
     std::memset(&cinfo_, 0, sizeof cinfo_);
     cinfo_.err = jpeg_std_error(&errors_.base);
@@ -197,6 +200,15 @@ class Decompressor {
     return !jpeg_has_multiple_scans(&cinfo_) && c->v_samp_factor <= c->h_samp_factor && c->h_samp_factor <= most;
   }
 
+  // Limits decoding to the columns from first to end, and returns the column at which the rows then start. It requires can_skip.
+  JDIMENSION crop_columns(int first, int end) {
+    JDIMENSION left = std::max(first - kMargin, 0);
+    JDIMENSION columns = std::min<JDIMENSION>(end + kMargin, cinfo_.image_width) - left;
+    jpeg_crop_scanline(&cinfo_, &left, &columns);
+    if (huffman_ != nullptr) huffman_->install(&cinfo_, left);
+    return left;
+  }
+
   int read_region(Lie lie, mpp_region r, uint8_t *rgb, char *error) {
     const auto w = static_cast<int32_t>(cinfo_.image_width), h = static_cast<int32_t>(cinfo_.image_height);
     if (lie.sideways) r = {r.y, r.x, r.height, r.width, r.new_height, r.new_width, r.interpolation};
@@ -210,11 +222,7 @@ class Decompressor {
     jpeg_start_decompress(&cinfo_);
     JDIMENSION left = 0;
     if (can_skip()) {
-      constexpr int kMargin = 8;  // chroma upsampling reads the neighbours of a pixel
-      left = std::max(r.x - kMargin, 0);
-      JDIMENSION columns = std::min(r.x + r.width + kMargin, w) - left;
-      jpeg_crop_scanline(&cinfo_, &left, &columns);
-      if (huffman_ != nullptr) huffman_->install(&cinfo_, left);
+      left = crop_columns(r.x, r.x + r.width);
       if (r.y > kMargin) jpeg_skip_scanlines(&cinfo_, r.y - kMargin);
     }
     JSAMPARRAY row = cinfo_.mem->alloc_sarray(reinterpret_cast<j_common_ptr>(&cinfo_), JPOOL_IMAGE, cinfo_.output_width * 4, 1);
@@ -244,9 +252,15 @@ class Decompressor {
     }
     const auto common = reinterpret_cast<j_common_ptr>(&cinfo_);
     JSAMPARRAY row = cinfo_.mem->alloc_sarray(common, JPOOL_IMAGE, width * 4, 1);
+    JSAMPROW decoded = row[0];
+    if (huffman_ != nullptr && !inks && can_skip()) {
+      const auto [first, end] = fit_->find_used_columns();
+      std::memset(decoded, 0, stride);
+      decoded += 3 * static_cast<size_t>(crop_columns(first, end));
+    }
     while (cinfo_.output_scanline < cinfo_.output_height) {
       const size_t line = cinfo_.output_scanline;
-      jpeg_read_scanlines(&cinfo_, row, 1);
+      jpeg_read_scanlines(&cinfo_, &decoded, 1);
       if (inks) ink_to_light(row[0], width);
       if (fit_) {
         fit_->take(row[0], true);
@@ -301,6 +315,8 @@ int mpp_jpeg_region(const uint8_t *jpeg, int64_t size, int32_t orientation, mpp_
 
 int mpp_jpeg_cut(const uint8_t *jpeg, int64_t size, int32_t orientation, mpp_window window, uint8_t *rgb, char *error) {
   try {
+    const auto huffman = std::make_unique<mpp::HuffmanDecoder>();
+    if (mpp::Decompressor(huffman.get()).decode(jpeg, size, window.side, window.side, orientation, rgb, error, window) == MPP_OK) return MPP_OK;
     return mpp::Decompressor().decode(jpeg, size, window.side, window.side, orientation, rgb, error, window);
   } catch (const std::bad_alloc &) {
     mpp::say(error, "out of memory decoding the image");
