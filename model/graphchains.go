@@ -76,8 +76,13 @@ func (c *chain) isWorthTraining() bool {
 	if g.Groups > 1 {
 		return shape[0] == g.Groups && shape[1] == 1 // depthwise
 	}
-	suitsWinograd := shape[2] == 3 && g.Stride == 1 && g.Padding == 1 && min(shape[0], shape[1]) >= 16
-	return !suitsWinograd
+	return !c.suitsWinograd()
+}
+
+// suitsWinograd reports whether c, a convolution, may use Winograd's algorithm.
+func (c *chain) suitsWinograd() bool {
+	g, shape := c.geometry, c.weight.Shape
+	return shape[2] == 3 && g.Stride == 1 && g.Padding == 1 && min(shape[0], shape[1]) >= 16
 }
 
 // startChain returns a chain of only node i, or nil if none can start there.

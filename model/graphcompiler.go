@@ -53,6 +53,8 @@ func (m *graphCompiler) compile() {
 	}
 	if m.packing == nil {
 		m.fuseForGPU()
+	} else if m.packing.allFrozen && m.options.Kernels.FreeRounding {
+		m.fuseChains()
 	}
 	for r, needsOnlyClassToken := range m.classTokenOnlyValues() {
 		if needsOnlyClassToken && m.net.steps[r] != nil {

@@ -98,21 +98,32 @@ func (k *packing) applyChain(s *ops.Scope, c *chain, x, residual torch.Tensor) t
 		}
 		residual = s.Permute(residual, 0, 2, 3, 1)
 	}
-	l, isPacked := k.layers[c]
-	if !c.frozen {
+	var l *ops.PackedLayer
+	if c.frozen {
+		l = k.packOnce(s, c)
+	} else {
 		l = c.pack(s)
 		defer l.Free()
-	} else if !isPacked {
-		s.NoGrad(func() { l = c.pack(s) })
-		if s.Err() == nil {
-			k.layers[c] = l
-		}
 	}
 	y, ok := s.ApplyPacked(l, x, residual, c.activation)
 	if ok && c.permuted {
 		return s.Permute(y, 0, 3, 1, 2)
 	}
 	return y
+}
+
+// packOnce returns the layer of a frozen chain, or nil if there is no kernel for it.
+func (k *packing) packOnce(s *ops.Scope, c *chain) *ops.PackedLayer {
+	l, isPacked := k.layers[c]
+	if isPacked {
+		return l
+	}
+	s = s.Child()
+	defer s.Close()
+	if s.NoGrad(func() { l = c.pack(s) }); s.Err() == nil {
+		k.layers[c] = l
+	}
+	return l
 }
 
 // pack folds the norm and the layer scale into the weights, differentiably, and packs them.
@@ -193,20 +204,29 @@ func (m *graphCompiler) spatialMeanStep(i ref, keepDims bool) step {
 	}
 }
 
-// poolStep returns the step of a pooling with a square window, or nil.
-func (m *graphCompiler) poolStep(i ref) step {
-	v, unfused := m.net.graph.nodes[i], m.atenStep(i)
+// parsePooling returns the arguments of a max_pool2d or avg_pool2d. ok is false unless its window is a plain square.
+func (m *graphCompiler) parsePooling(v node) (pooling ops.Pooling, ok bool) {
 	window := m.maxPoolLayer(node{op: v.op, args: v.args[:min(len(v.args), 4)]})
 	dilation, isIsotropic := isotropicSize(v, 4, 1)
 	if hasDivisor := hasArgument(v, 6); window == nil || !isIsotropic || dilation != 1 || hasDivisor {
-		return nil
+		return pooling, false
 	}
-	pooling := ops.Pooling{Kernel: window.kernel, Stride: window.stride, Padding: window.padding, Averages: v.op == "avg_pool2d"}
+	pooling = ops.Pooling{Kernel: window.kernel, Stride: window.stride, Padding: window.padding, Averages: v.op == "avg_pool2d"}
 	if pooling.Averages {
 		pooling.CeilMode, _ = argument[bool](v, 4)
 		pooling.CountsPadding = !hasArgument(v, 5) || v.args[5] == any(true)
 	} else {
 		pooling.CeilMode, _ = argument[bool](v, 5)
+	}
+	return pooling, true
+}
+
+// poolStep returns the step of a pooling with a square window, or nil.
+func (m *graphCompiler) poolStep(i ref) step {
+	v, unfused := m.net.graph.nodes[i], m.atenStep(i)
+	pooling, ok := m.parsePooling(v)
+	if !ok {
+		return nil
 	}
 	return func(p *graphPass) torch.Tensor {
 		if y, ok := p.PackedPool(p.tensor(v.args[0].(ref)), pooling); ok {

@@ -30,6 +30,24 @@ type packedNet struct {
 	*packing
 	writes    uint64 // Model.countWrites when the weights were packed
 	chunkSize int64  // images per pass; 0: the entire batch
+	perThread ChunkRange
+}
+
+// ChunkRange is the number of images that one thread should get in a pass. It is zero if a batch must not be split.
+type ChunkRange struct {
+	Min int // enough to pay for reading the weights
+	Max int // so that their activations stay in the cache
+}
+
+// PrepareChunks packs the frozen weights for float32 images of a size. If the result is not zero, several CPU devices may then
+// call Forward at once for such images, with the zero Mode and without autograd.
+func (m *Model) PrepareChunks(s *ops.Scope, size int64) ChunkRange {
+	if x := s.Zeros(ops.Float32, 0, m.Channels(), size, size); s.Err() == nil {
+		if n, ok := m.chooseNet(s, x, Mode{}).(*packedNet); ok {
+			return n.perThread
+		}
+	}
+	return ChunkRange{}
 }
 
 // FreezeWeights declares that no parameter or buffer changes until thaw is called, and that none needs a gradient in
@@ -104,8 +122,11 @@ func (m *Model) countAllWrites() uint64 {
 	return m.Params.Writes() + m.Buffers.Writes() + m.Fixed.Writes()
 }
 
-// frozenWeightCache returns the cache for passes with frozen weights.
+// frozenWeightCache returns the cache for passes with frozen weights, or nil on a CPU.
 func (m *Model) frozenWeightCache(d *ops.Device) *ops.WeightCache {
+	if d.IsCPU() {
+		return nil
+	}
 	if p, writes := &m.packed, m.countAllWrites(); p.gpuCache == nil || p.gpuWrites != writes {
 		p.gpuCache.Free()
 		p.gpuCache, p.gpuWrites = m.NewWeightCache(d), writes
@@ -126,7 +147,8 @@ func (m *Model) frozenNet(s *ops.Scope, size [2]int64) *packedNet {
 	if g != nil {
 		n = m.compilePacked(g, true)
 		n.writes = m.countWrites(n)
-		n.chunkSize = m.chooseChunkSize(s, n, size)
+		n.perThread = m.chooseChunks(s, n, size)
+		n.chunkSize = int64(n.perThread.Max * s.Device().Threads())
 	}
 	if s.Err() != nil {
 		if n != nil {
@@ -162,12 +184,11 @@ func (m *Model) compilePacked(g *Graph, allFrozen bool) *packedNet {
 	return n
 }
 
-// chooseChunkSize returns the number of images whose activations stay in the cache, but enough of them to pay for reading the
-// weights. It returns 0 if the logits of an image depend on the rest of its batch.
-func (m *Model) chooseChunkSize(s *ops.Scope, n *packedNet, size [2]int64) int64 {
+// chooseChunks returns the zero range if the logits of an image depend on the rest of its batch.
+func (m *Model) chooseChunks(s *ops.Scope, n *packedNet, size [2]int64) ChunkRange {
 	const cachedElements, weightsPerElement, minChunk = 3 << 20, 6, 2 // per thread
 	if n.graph.IsRandomised() {
-		return 0
+		return ChunkRange{}
 	}
 	var largest int64
 	isIndependent := false
@@ -175,10 +196,10 @@ func (m *Model) chooseChunkSize(s *ops.Scope, n *packedNet, size [2]int64) int64
 		c.NoGrad(func() { largest, isIndependent = n.inspect(c, m.Channels(), size) })
 	})
 	if !ok || !isIndependent || largest == 0 {
-		return 0
+		return ChunkRange{}
 	}
-	elements := max(cachedElements, (m.Params.Len()+m.Fixed.Len())/weightsPerElement)
-	return max(elements/largest, minChunk) * int64(s.Device().Threads())
+	least := max((m.Params.Len()+m.Fixed.Len())/weightsPerElement/largest, 1)
+	return ChunkRange{Min: int(least), Max: int(max(cachedElements/largest, least, minChunk))}
 }
 
 // inspect runs two test images. It returns the number of elements per image in the largest input of a layer, and whether

@@ -329,8 +329,8 @@ func TestPackedNetworksMatchPlainOnes(t *testing.T) {
 			e := readExported(t, strings.TrimSuffix(file, ".json"))
 			for _, train := range []bool{false, true} {
 				var passes []pass
-				for _, isPacked := range []bool{false, true} {
-					m, err := e.newModel(s, model.Options{ChannelsLast: true, Kernels: ops.Kernels{PackedLayers: isPacked}})
+				for _, kernels := range []ops.Kernels{{}, {PackedLayers: true}, {PackedLayers: true, FreeRounding: true}} {
+					m, err := e.newModel(s, model.Options{ChannelsLast: true, Kernels: kernels})
 					if err != nil {
 						s.Fail(err)
 						return
@@ -339,6 +339,7 @@ func TestPackedNetworksMatchPlainOnes(t *testing.T) {
 					m.Free()
 				}
 				passes[1].compare(t, fmt.Sprintf("%s, training %t", file, train), passes[0], 1e-3)
+				passes[2].compare(t, fmt.Sprintf("%s with free rounding, training %t", file, train), passes[0], 1e-3)
 			}
 		}
 		for _, arch := range []string{"scenenet", "smallnet", "resnet20", "dm-wrn-10-1-silu"} {

@@ -32,12 +32,12 @@ TORCHLINK  := -L$(LIBTORCH)/lib -ltorch_cpu -lc10 -Wl,-rpath,$(LIBTORCH)/lib -Wl
 
 OPS_SRC    := $(wildcard ops/csrc/*.cc)
 ALONE      := $(addprefix ops/csrc/,winograd_cpu.cc ownconv_cpu.cc fixed.cc product.cc tokenrows.cc)
-# layers.cc comes first, because ownconv.cc makes another Geometry global.
-TOGETHER   := ops/csrc/packed/layers.cc $(filter-out $(ALONE),$(OPS_SRC))
+# packed/ comes first, because ownconv.cc makes another Geometry global.
+TOGETHER   := ops/csrc/packed/layers.cc ops/csrc/packed/fusion.cc $(filter-out $(ALONE),$(OPS_SRC))
 PIXEL_SRC  := $(wildcard ops/pixel/csrc/*.cc)
 CUDA_SRC   := $(wildcard ops/csrc/*.cu ops/pixel/csrc/*.cu)
 CUDA_OBJ   := $(patsubst ops/csrc/%.cu,$(GPUOBJ)/ops/%.o,$(patsubst ops/pixel/csrc/%.cu,$(GPUOBJ)/pixel/%.o,$(CUDA_SRC))) $(addprefix $(GPUOBJ)/ops/,graph.o collectives.o)
-PACKED_OBJ := $(addprefix $(OBJ)/ops/packed/,convolution.o kernels-avx2.o kernels-avx512f.o)
+PACKED_OBJ := $(addprefix $(OBJ)/ops/packed/,convolution.o bands.o kernels-avx2.o kernels-avx512f.o)
 NORM_OBJ   := $(addprefix $(OBJ)/ops/norm/kernels-,sse2.o avx2.o avx512f.o)
 OPS_OBJ    := $(OBJ)/ops/together.o $(PACKED_OBJ) $(NORM_OBJ) $(ALONE:ops/csrc/%.cc=$(OBJ)/ops/%.o)
 PIXEL_OBJ  := $(PIXEL_SRC:ops/pixel/csrc/%.cc=$(OBJ)/pixel/%.o)
@@ -130,6 +130,8 @@ $(OBJ)/ops/%.o: ops/csrc/%.cc $(TORCH)
 $(OBJ)/ops/together.o: CXXFLAGS += -fno-math-errno -fno-trapping-math -ffp-contract=off
 # It is mostly calls of libtorch, so only its few loops need the passes of -O3. Without -fexpensive-optimizations, g++ omits vzeroupper.
 $(OBJ)/ops/together.o: CXXFLAGS += -O1 -fexpensive-optimizations -fstrict-aliasing -funswitch-loops -ftree-vectorize -fvect-cost-model=dynamic
+# g++ 16 wrongly warns of its constexpr function pointers.
+$(OBJ)/ops/winograd_cpu.o: CXXFLAGS += -Wno-invalid-constexpr
 $(OBJ)/ops/fixed.o: CXXFLAGS += -fno-math-errno -fno-trapping-math
 $(GPUOBJ)/ops/update.o $(GPUOBJ)/ops/random.o $(GPUOBJ)/ops/fusednorm.o: NVFLAGS += -fmad=false
 

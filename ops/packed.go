@@ -103,17 +103,20 @@ type Pooling struct {
 	CountsPadding           bool // its count_include_pad
 }
 
+func (p Pooling) toC() C.mp_pooling {
+	return C.mp_pooling{
+		kernel: C.int64_t(p.Kernel), stride: C.int64_t(p.Stride), padding: C.int64_t(p.Padding), ceil_mode: C.int32_t(boolToInt(p.CeilMode)),
+		averages: C.int32_t(boolToInt(p.Averages)), counts_padding: C.int32_t(boolToInt(p.CountsPadding)),
+	}
+}
+
 // PackedPool pools x [N C H W] with libtorch's bits in both passes. ok is false if there is no kernel.
 func (s *Scope) PackedPool(x torch.Tensor, p Pooling) (y torch.Tensor, ok bool) {
 	if !s.CanUsePackedLayers(x) {
 		return torch.Tensor{}, false
 	}
-	pooling := C.mp_pooling{
-		kernel: C.int64_t(p.Kernel), stride: C.int64_t(p.Stride), padding: C.int64_t(p.Padding), ceil_mode: C.int32_t(boolToInt(p.CeilMode)),
-		averages: C.int32_t(boolToInt(p.Averages)), counts_padding: C.int32_t(boolToInt(p.CountsPadding)),
-	}
 	return s.tryCustomOp("pool", []torch.Tensor{x}, func(y *C.mp_tensor, message *C.char) C.int {
-		return C.mp_pool(handle(x), pooling, y, message)
+		return C.mp_pool(handle(x), p.toC(), y, message)
 	})
 }
 

@@ -173,6 +173,15 @@ func packedCases() []packedCase {
 	for seed := range uint64(210) {
 		cases = append(cases, drawPackedCase(seed))
 	}
+	// Widths that are multiples of 7 have their own depthwise kernels.
+	for _, k := range []struct{ kernel, groups int64 }{{3, 24}, {5, 24}, {7, 24}, {3, 3}} {
+		for _, stride := range []int64{1, 2} {
+			cases = append(cases, packedCase{
+				images: 2, height: 5, width: 21 * stride, in: 24, out: 24, kernel: k.kernel, activation: ActivateReLU, hasBias: true, hasResidual: true,
+				geometry: ConvGeometry{Stride: stride, Padding: k.kernel / 2, Groups: k.groups, FreeRounding: true},
+			})
+		}
+	}
 	return cases
 }
 

@@ -65,23 +65,27 @@ inline V exponential(V x) {
 
 // softmax with the same bits, for AVX-512. The masked intrinsics avoid false warnings of g++ 12.
 void wide_softmax(float *x, int64_t n, float scale) {
-  const auto lanes = [=](int64_t i) { return static_cast<__mmask16>(i + 16 <= n ? 0xffff : (1U << (n - i)) - 1); };
+  const auto for_each_vector = [n](auto f) __attribute__((always_inline)) {
+    int64_t i = 0;
+    for (; i + 16 <= n; i += 16) f(i, 0xffff);
+    if (i < n) f(i, (1U << (n - i)) - 1);
+  };
   __m512 maxima = _mm512_set1_ps(x[0]);
-  for (int64_t i = 0; i < n; i += 16) maxima = _mm512_mask_max_ps(maxima, lanes(i), maxima, _mm512_maskz_loadu_ps(lanes(i), x + i));
+  for_each_vector([&](int64_t i, __mmask16 lanes) { maxima = _mm512_mask_max_ps(maxima, lanes, maxima, _mm512_maskz_loadu_ps(lanes, x + i)); });
   const float most = largest(_mm256_max_ps(_mm512_extractf32x8_ps(maxima, 0), _mm512_extractf32x8_ps(maxima, 1)))[0];
   V sum = {};
-  for (int64_t i = 0; i < n; i += 16) {
-    const __m512 v = (_mm512_maskz_loadu_ps(lanes(i), x + i) - most) * scale;
+  for_each_vector([&](int64_t i, __mmask16 lanes) __attribute__((always_inline)) {
+    const __m512 v = (_mm512_maskz_loadu_ps(lanes, x + i) - most) * scale;
     const __m512 power = _mm512_maskz_roundscale_ps(0xffff, v * 1.44269504f, _MM_FROUND_TO_NEAREST_INT | _MM_FROUND_NO_EXC);
     const __m512 r = v - power * 0.693359375f + power * 2.12194440e-4f, r2 = r * r;
     const __m512 high = (r * (1.f / 5040) + 1.f / 720) * r2 + (r * (1.f / 120) + 1.f / 24);
     const __m512 series = (high * r2 + (r * (1.f / 6) + .5f)) * r2 + r + 1.f;
-    const __m512 e = _mm512_maskz_scalef_ps(_mm512_mask_cmp_ps_mask(lanes(i), v, _mm512_set1_ps(-60), _CMP_NLT_UQ), series, power);
-    _mm512_mask_storeu_ps(x + i, lanes(i), e);
+    const __m512 e = _mm512_maskz_scalef_ps(_mm512_mask_cmp_ps_mask(lanes, v, _mm512_set1_ps(-60), _CMP_NLT_UQ), series, power);
+    _mm512_mask_storeu_ps(x + i, lanes, e);
     sum = sum + _mm512_extractf32x8_ps(e, 0) + _mm512_extractf32x8_ps(e, 1);
-  }
+  });
   const float inverse = 1.f / total(sum)[0];
-  for (int64_t i = 0; i < n; i += 16) _mm512_mask_storeu_ps(x + i, lanes(i), _mm512_maskz_loadu_ps(lanes(i), x + i) * inverse);
+  for_each_vector([&](int64_t i, __mmask16 lanes) { _mm512_mask_storeu_ps(x + i, lanes, _mm512_maskz_loadu_ps(lanes, x + i) * inverse); });
 }
 
 #pragma GCC pop_options
@@ -134,17 +138,27 @@ void softmax_backward(const float *p, int64_t n, float scale, float *g) {
   each(n, [&](auto i) { i.store(g, (i.load(g) - mean) * i.load(p) * scale); });
 }
 
-Moments normalise(const float *x, const float *weight, const float *bias, int64_t n, float eps, float *y) {
-  V mean = {}, squares = {};
-  each(n, [&](auto i) { mean += i.load(x); });
-  mean = total(mean) / static_cast<float>(n);
-  each(n, [&](auto i) {
-    const V d = i.inside(i.load(x) - mean, V{});
-    squares += d * d;
-  });
-  const V invstd = 1.f / _mm256_sqrt_ps(total(squares) / static_cast<float>(n) + eps);
-  each(n, [&](auto i) { i.store(y, (i.load(x) - mean) * invstd * i.load(weight) + i.load(bias)); });
-  return {mean[0], invstd[0]};
+// A loop for each step, because the steps of one row wait for one another, and those of several rows overlap.
+void normalise(const float *x, const float *weight, const float *bias, int64_t rows, int64_t n, float eps, float *y, Moments *moments) {
+  for (int64_t r = 0; r < rows; r++) {
+    V sum = {};
+    each(n, [&](auto i) { sum += i.load(x + r * n); });
+    moments[r].mean = total(sum)[0] / static_cast<float>(n);
+  }
+  for (int64_t r = 0; r < rows; r++) {
+    const V mean = all(moments[r].mean);
+    V squares = {};
+    each(n, [&](auto i) {
+      const V d = i.inside(i.load(x + r * n) - mean, V{});
+      squares += d * d;
+      __builtin_prefetch(x + (rows + r) * n + i.at, 0, 2), __builtin_prefetch(y + (rows + r) * n + i.at, 0, 2);
+    });
+    moments[r].invstd = (1.f / _mm256_sqrt_ps(total(squares) / static_cast<float>(n) + eps))[0];
+  }
+  for (int64_t r = 0; r < rows; r++) {
+    const V mean = all(moments[r].mean), invstd = all(moments[r].invstd);
+    each(n, [&](auto i) { i.store(y + r * n, (i.load(x + r * n) - mean) * invstd * i.load(weight) + i.load(bias)); });
+  }
 }
 
 // With u the normalised x and g = dy weight: dx = invstd (g - mean of g - u mean of g u).

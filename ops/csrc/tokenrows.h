@@ -24,8 +24,8 @@ struct Moments {
   float mean, invstd;
 };
 
-// y = (x - mean) invstd weight + bias.
-Moments normalise(const float *x, const float *weight, const float *bias, int64_t n, float eps, float *y);
+// y = (x - mean) invstd weight + bias, for several consecutive rows.
+void normalise(const float *x, const float *weight, const float *bias, int64_t rows, int64_t n, float eps, float *y, Moments *moments);
 
 // Writes dx, and adds to dweight and dbias unless they are null.
 void normalise_backward(const float *x, const float *dy, const float *weight, Moments of, int64_t n, float *dx, float *dweight, float *dbias);

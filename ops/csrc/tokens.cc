@@ -9,11 +9,11 @@
 
 #include <algorithm>
 #include <cmath>
-#include <vector>
 
 #include "cpu.h"
 #include "gemm.h"
 #include "guard.h"
+#include "packed/convolution.h"
 #include "tokenrows.h"
 
 namespace mp::tokens {
@@ -96,6 +96,8 @@ struct Linear : torch::autograd::Function<Linear> {
 
 // The sum goes on beside the norm, so the backward pass adds their gradients while it has a row at hand.
 struct LayerNorm : torch::autograd::Function<LayerNorm> {
+  static constexpr int64_t kBandElements = 1 << 10;  // of the rows that are normalised together
+
   static variable_list forward(AutogradContext *ctx, const at::Tensor &x, const at::Tensor &w, const at::Tensor &b,
                                const std::optional<at::Tensor> &residual, double eps) {
     RECORD_FUNCTION("mp::layer_norm", c10::ArrayRef<const c10::IValue>{});
@@ -105,9 +107,11 @@ struct LayerNorm : torch::autograd::Function<LayerNorm> {
     const float *const weight = floats(w), *const bias = floats(b);
     auto *const of = static_cast<rows::Moments *>(moments.data_ptr());
     at::parallel_for(0, m, 64, [&](int64_t begin, int64_t end) {
-      for (int64_t r = begin; r < end; r++) {
-        if (beside) std::copy_n(in + r * d, d, both + r * d), rows::add(beside + r * d, d, both + r * d);
-        of[r] = rows::normalise(both + r * d, weight, bias, d, static_cast<float>(eps), out + r * d);
+      const int64_t band = at::divup(kBandElements, d);
+      for (int64_t r = begin; r < end; r += band) {
+        const int64_t count = std::min(band, end - r);
+        if (beside) std::copy_n(in + r * d, count * d, both + r * d), rows::add(beside + r * d, count * d, both + r * d);
+        rows::normalise(both + r * d, weight, bias, count, d, static_cast<float>(eps), out + r * d, of + r);
       }
     });
     ctx->save_for_backward({sum, w, moments});
@@ -143,30 +147,33 @@ struct Heads {
 // Whether the matrices of the last two dimensions lie row by row.
 bool by_rows(const at::Tensor &t) { return t.stride(-1) == 1 && t.stride(-2) >= t.size(-1); }
 
-// A head's weights [T T] are saved if they are no larger than its keys and values. Otherwise the backward pass computes them again, so that
+// A head's weights [T T] are saved if they are at most twice the size of its keys and values. Otherwise the backward pass computes them again, so that
 // memory grows with T and not with its square.
 struct Attention : torch::autograd::Function<Attention> {
   static constexpr int64_t kMostTokens = 320;  // beyond, the weights of a head leave the cache, and the library's blocks do not
 
   static float scale(int64_t d) { return 1 / std::sqrt(static_cast<float>(d)); }
 
+  // The distance between the rows of a head's weights, which start at cache lines.
+  static int64_t pad_row(int64_t t) { return at::divup(t, product::kTileColumns) * product::kTileColumns; }
+
   static void weigh(Factor q, Factor k, int64_t t, int64_t d, float *weights) {
-    product::multiply(q, k.t(), d, weights, t, {0, t, 0, t});
-    for (int64_t r = 0; r < t; r++) rows::softmax(weights + r * t, t, scale(d));
+    product::multiply(q, k.t(), d, weights, pad_row(t), {0, t, 0, t});
+    for (int64_t r = 0; r < t; r++) rows::softmax(weights + r * pad_row(t), t, scale(d));
   }
 
   static at::Tensor forward(AutogradContext *ctx, const at::Tensor &qkv) {
     RECORD_FUNCTION("mp::attention", c10::ArrayRef<const c10::IValue>{});
-    const int64_t b = qkv.size(1), a = qkv.size(2), t = qkv.size(3), d = qkv.size(4);
+    const int64_t b = qkv.size(1), a = qkv.size(2), t = qkv.size(3), d = qkv.size(4), ld = pad_row(t);
     const at::Tensor y = at::empty_strided({b, a, t, d}, {t * a * d, d, a * d, 1}, qkv.options());
-    const at::Tensor saved = qkv.requires_grad() && t <= 2 * d ? at::empty({b * a, t, t}, qkv.options()) : at::Tensor();
+    const at::Tensor saved = qkv.requires_grad() && t <= 4 * d ? at::empty({b * a, t, ld}, qkv.options()) : at::Tensor();
     const Heads q(qkv[0]), k(qkv[1]), v(qkv[2]), out(y);
     at::parallel_for(0, b * a, 1, [&](int64_t begin, int64_t end) {
-      std::vector<float> scratch(t * t);
+      const packed::Buffer scratch(t * ld);
       for (int64_t i = begin; i < end; i++) {
-        float *const weights = saved.defined() ? floats(saved) + i * t * t : scratch.data();
+        float *const weights = saved.defined() ? floats(saved) + i * t * ld : scratch.data();
         weigh(q[i], k[i], t, d, weights);
-        product::multiply({weights, t}, v[i], t, out.at(i), out.ld, {0, t, 0, d});
+        product::multiply({weights, ld}, v[i], t, out.at(i), out.ld, {0, t, 0, d});
       }
     });
     ctx->save_for_backward({qkv, saved});
@@ -179,17 +186,17 @@ struct Attention : torch::autograd::Function<Attention> {
     const at::Tensor qkv = ctx->get_saved_variables()[0], dqkv = at::empty_strided(qkv.sizes(), qkv.strides(), qkv.options());
     const at::Tensor dy = by_rows(dys[0]) ? dys[0] : dys[0].clone(at::MemoryFormat::Contiguous);
     const at::Tensor saved = ctx->get_saved_variables()[1];
-    const int64_t t = qkv.size(3), d = qkv.size(4);
+    const int64_t t = qkv.size(3), d = qkv.size(4), ld = pad_row(t);
     const Heads q(qkv[0]), k(qkv[1]), v(qkv[2]), dq(dqkv[0]), dk(dqkv[1]), dv(dqkv[2]), back(dy);
     at::parallel_for(0, qkv.size(1) * qkv.size(2), 1, [&](int64_t begin, int64_t end) {
-      std::vector<float> scratch(t * t), slopes(t * t);
+      const packed::Buffer scratch(t * ld), slopes(t * ld);
       for (int64_t i = begin; i < end; i++) {
-        float *const weights = saved.defined() ? floats(saved) + i * t * t : scratch.data();
-        const Factor p{weights, t}, g{slopes.data(), t};
+        float *const weights = saved.defined() ? floats(saved) + i * t * ld : scratch.data();
+        const Factor p{weights, ld}, g{slopes.data(), ld};
         if (!saved.defined()) weigh(q[i], k[i], t, d, weights);
         product::multiply(p.t(), back[i], t, dv.at(i), dv.ld, {0, t, 0, d});
-        product::multiply(back[i], v[i].t(), d, slopes.data(), t, {0, t, 0, t});
-        for (int64_t r = 0; r < t; r++) rows::softmax_backward(&weights[r * t], t, scale(d), &slopes[r * t]);
+        product::multiply(back[i], v[i].t(), d, slopes.data(), ld, {0, t, 0, t});
+        for (int64_t r = 0; r < t; r++) rows::softmax_backward(weights + r * ld, t, scale(d), slopes.data() + r * ld);
         product::multiply(g, k[i], t, dq.at(i), dq.ld, {0, t, 0, d});
         product::multiply(g.t(), q[i], t, dk.at(i), dk.ld, {0, t, 0, d});
       }

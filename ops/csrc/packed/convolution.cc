@@ -4,50 +4,20 @@
 #include <c10/core/CPUAllocator.h>
 
 #include <algorithm>
-#include <atomic>
-#include <vector>
 
 #include "../dispatch.h"
 #include "../product.h"
+#include "threads.h"
 
 namespace mp::packed {
 namespace {
 
-constexpr int64_t kWorthAThread = 1 << 17;  // multiplications
-constexpr int64_t kWorthAPiece = 1 << 19;   // multiplications
-constexpr int64_t kMinRows = 96;            // of a product, which hide the time to read its weights
+constexpr int64_t kMinRows = 96;  // of a product, which hide the time to read its weights
 
 const Kernels &kernels() { return *find_kernels(); }
 
-// at::parallel_for is a plain loop inside another.
-int64_t count_available_threads() { return at::in_parallel_region() ? 1 : at::get_num_threads(); }
-
 // The matrices of Winograd's points are an odd number of cache lines apart, or they would evict one another.
 int64_t pad_to_odd_lines(int64_t size) { return pad_to_panel(size) | kPanel; }
-
-// Calls f(Range) on several threads, for count items that each cost so many multiplications.
-void divide(int64_t count, int64_t cost, c10::function_ref<void(Range)> f) {
-  at::parallel_for(0, count, at::divup(kWorthAThread, std::max<int64_t>(cost, 1)), [&](int64_t first, int64_t last) { f(Range{first, last}); });
-}
-
-// Like divide, but a thread that has finished its share takes over pieces of the others', since cores that are shared differ in speed.
-// A piece has at least min_piece items.
-void balance(int64_t count, int64_t cost, int64_t min_piece, c10::function_ref<void(Range)> f) {
-  constexpr int64_t kMaxPiecesPerThread = 8;
-  const int64_t threads = count_available_threads();
-  const int64_t each = std::min(count / (threads * std::max(min_piece, at::divup(kWorthAPiece, cost))), kMaxPiecesPerThread), pieces = each * threads;
-  if (threads == 1 || each < 2) return divide(count, cost, f);
-  std::vector<std::atomic_flag> taken(pieces);
-  const auto try_piece = [&](int64_t i) {
-    if (taken[i].test_and_set(std::memory_order_relaxed)) return false;
-    f(Range{i * count / pieces, (i + 1) * count / pieces});
-    return true;
-  };
-  at::parallel_for(0, threads, 1, [&](int64_t first, int64_t last) {
-    for (int64_t i = first * each; i < last * each; i++) try_piece(i);
-    for (int64_t i = pieces; i > 0; i--) try_piece((last * each + i - 1) % pieces);
-  });
-}
 
 // The number of groups to merge so that their channels fill panels, or 0.
 int64_t count_merged_groups(const Geometry &g) {
@@ -60,8 +30,7 @@ int64_t count_merged_groups(const Geometry &g) {
 }
 
 // Multiplies on all threads. They divide the larger factor, and each reads all of the other.
-void multiply_all(const Product &p, int64_t rows, const Output &out) {
-  const int64_t columns = out.channels;
+void multiply_all(const Product &p, int64_t rows, int64_t columns, const Output &out) {
   if (rows >= columns) {
     return balance(at::divup(rows, kStrip), kStrip * columns * p.k, kMinRows / kStrip, [&](Range strips) {
       const int64_t first = strips.first * kStrip;
@@ -152,25 +121,50 @@ void Convolution::forward(const Shape &s, const float *x, const Output &out) {
   }
   if (suits_winograd(s)) return run_winograd(s, x, packed(kWinogradForward), bias, out);
   const float *const panels = packed(kForward);
-  if (geometry_.is_pointwise()) return multiply_all({x, s.in, s.in, panels, bias}, s.out_pixels(), out);
+  if (geometry_.is_pointwise()) return multiply_all({x, s.in, s.in, panels, bias}, s.out_pixels(), s.out, out);
+  balance(s.out_pixels(), s.kernel * s.kernel * group_in_ * s.out, 2 * kMinRows, [&](Range pixels) { multiply_patches(s, x, panels, pixels, out); });
+}
+
+void Convolution::multiply_patches(const Shape &s, const float *x, const float *panels, Range pixels, const Output &out) const {
   const int64_t patch = s.kernel * s.kernel * group_in_;
-  balance(s.out_pixels(), patch * s.out, 2 * kMinRows, [&](Range pixels) {
-    for_each_band(pixels, patch, [&](Range band, float *patches) {
-      for (int64_t group = 0; group < groups_; group++) {
-        const int64_t column = group * group_out_;
-        kernels().gather_patches(s, x, band, {group * group_in_, (group + 1) * group_in_}, patches);
-        kernels().multiply({patches, patch, patch, panels + column * patch, bias ? bias + column : nullptr}, out,
-                           {band.first, band.last - band.first, column, group_out_});
-      }
-    });
+  const float *const bias = bias_.data();
+  for_each_band(pixels, patch, [&](Range band, float *patches) {
+    for (int64_t group = 0; group < groups_; group++) {
+      const int64_t column = group * group_out_;
+      kernels().gather_patches(s, x, band, {group * group_in_, (group + 1) * group_in_}, patches);
+      kernels().multiply({patches, patch, patch, panels + column * patch, bias ? bias + column : nullptr}, out,
+                         {band.first, band.last - band.first, column, group_out_});
+    }
   });
+}
+
+RowFunction Convolution::prepare_forward(const Shape &s, int64_t pixel_step, const Output &output) {
+  const float *const weights = packed(geometry_.uses_depthwise_kernels() ? kTaps : kForward);
+  return [=, this](const float *x, Range rows, float *y) {
+    Output out = output;
+    out.y = y;
+    if (geometry_.uses_depthwise_kernels()) return kernels().depthwise(s, x, weights, bias_.data(), rows, out);
+    const int64_t first = rows.first * s.out_width, last = rows.last * s.out_width;
+    if (!geometry_.is_pointwise()) return multiply_patches(s, x, weights, {first, last}, out);
+    kernels().multiply({x + first * pixel_step, pixel_step, s.in, weights, bias_.data()}, out, {first, last - first, 0, s.out});
+  };
+}
+
+RowFunction Convolution::prepare_input_gradient(const Shape &s) {
+  if (geometry_.uses_depthwise_kernels()) {
+    const float *const taps = packed(geometry_.is_depthwise() ? kTaps : kBackwardTaps);
+    return [=](const float *dy, Range rows, float *dx) { kernels().depthwise_input_gradient(s, dy, taps, rows, dx); };
+  }
+  return [s, panels = packed(kBackward)](const float *dy, Range rows, float *dx) {
+    const int64_t first = rows.first * s.width;
+    kernels().multiply({dy + first * s.out, s.out, s.out, panels, nullptr}, {dx, s.in}, {first, rows.last * s.width - first, 0, s.in});
+  };
 }
 
 void Convolution::input_gradient(const Shape &s, const float *dy, float *dx) {
   if (geometry_.uses_depthwise_kernels()) {
-    const float *const taps = packed(geometry_.is_depthwise() ? kTaps : kBackwardTaps);
-    return balance(s.images * s.height, 8 * s.width * s.in * s.group_width, 1,
-                   [&](Range rows) { kernels().depthwise_input_gradient(s, dy, taps, rows, dx); });
+    const RowFunction compute = prepare_input_gradient(s);
+    return balance(s.images * s.height, 8 * s.width * s.in * s.group_width, 1, [&](Range rows) { compute(dy, rows, dx); });
   }
   if (suits_winograd(s)) {
     Shape reversed = s;
@@ -178,7 +172,7 @@ void Convolution::input_gradient(const Shape &s, const float *dy, float *dx) {
     return run_winograd(reversed, dy, packed(kWinogradBackward), nullptr, {dx, s.in});
   }
   const float *const panels = packed(kBackward);
-  if (geometry_.is_pointwise()) return multiply_all({dy, s.out, s.out, panels, nullptr}, s.out_pixels(), {dx, s.in});
+  if (geometry_.is_pointwise()) return multiply_all({dy, s.out, s.out, panels, nullptr}, s.out_pixels(), s.in, {dx, s.in});
   const int64_t patch = s.kernel * s.kernel * group_in_, out_pixels = s.out_height * s.out_width, image_size = s.height * s.width * s.in;
   // Patches overlap, so each image belongs to one thread.
   balance(s.images, out_pixels * patch * s.out, at::divup(2 * kMinRows, out_pixels), [&](Range images) {
@@ -284,6 +278,7 @@ void Convolution::run_winograd(const Shape &s, const float *x, const float *weig
 }
 
 const float *Convolution::packed(Layout layout) {
+  const std::scoped_lock lock(packing_);
   Buffer &buffer = packed_[layout];
   if (buffer.data()) return buffer.data();
   const bool is_winograd = layout == kWinogradForward || layout == kWinogradBackward;
@@ -358,7 +353,7 @@ Buffer Convolution::pack_taps(bool backward) const {
   for (int64_t channel = 0; channel < geometry_.in; channel++) {
     for (int64_t member = 0; member < group_in_; member++) {
       const int64_t source = channel ^ member, output = backward ? source : channel, input = (backward ? channel : source) & (group_in_ - 1);
-      for (int64_t tap = 0; tap < taps; tap++) buffer.data()[(member * taps + tap) * padded + channel] = weights_[(output * taps + tap) * group_in_ + input];
+      for (int64_t tap = 0; tap < taps; tap++) buffer.data()[(member * taps + tap) * padded + source] = weights_[(output * taps + tap) * group_in_ + input];
     }
   }
   return buffer;

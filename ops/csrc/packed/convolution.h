@@ -6,7 +6,9 @@
 #include <c10/util/FunctionRef.h>
 
 #include <array>
+#include <mutex>
 
+#include "bands.h"
 #include "kernels.h"
 
 namespace mp::packed {
@@ -32,6 +34,8 @@ struct Geometry {
   bool has_narrow_groups() const { return free_rounding && groups > 1 && in == out && has_narrow_group_kernel(kernel, stride, in / groups); }
   bool uses_depthwise_kernels() const { return is_depthwise() || has_narrow_groups(); }
   bool is_pointwise() const { return kernel == 1 && stride == 1 && padding == 0 && groups == 1; }
+  // Whether each row of the input gradient can be computed on its own.
+  bool has_gradient_by_rows() const { return is_pointwise() || uses_depthwise_kernels(); }
 };
 
 class Convolution {
@@ -49,6 +53,12 @@ class Convolution {
   // dw has the layout of the weights.
   void weight_gradient(const Shape &, const float *x, const float *dy, float *dw) const;
 
+  // The passes for run_in_bands, which never use Winograd's algorithm. The pixels of x are pixel_step elements apart, which only a
+  // pointwise convolution allows to differ from its channels. Output::y is ignored.
+  RowFunction prepare_forward(const Shape &, int64_t pixel_step, const Output &);
+  // It requires Geometry::has_gradient_by_rows.
+  RowFunction prepare_input_gradient(const Shape &);
+
   // Frees the packed weights. The next pass packs them again.
   void free_packed() { packed_ = {}; }
 
@@ -61,6 +71,8 @@ class Convolution {
   Buffer pack_taps(bool backward) const;
   void pack_tap(int64_t group, int64_t tap, bool backward, int64_t column, float *to) const;
 
+  void multiply_patches(const Shape &, const float *x, const float *panels, Range pixels, const Output &) const;
+
   int64_t winograd_tile() const;
   bool suits_winograd(const Shape &) const;
   void run_winograd(const Shape &, const float *x, const float *points, const float *bias, const Output &) const;
@@ -70,6 +82,7 @@ class Convolution {
   int64_t groups_, group_in_, group_out_;
   const float *weights_;
   Buffer bias_;
+  std::mutex packing_;  // passes with frozen weights may run on several threads
   std::array<Buffer, kLayouts> packed_;
 };
 

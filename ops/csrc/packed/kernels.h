@@ -26,7 +26,7 @@ constexpr bool has_binary_slope(Activation a) { return a == Activation::relu || 
 // An output y [M N], and what is applied to each part of it while that is in the cache: y = activation(y + residual).
 struct Output {
   float *y = nullptr;
-  int64_t channels = 0;
+  int64_t channels = 0;             // N; a layer may write only the first of them
   const float *residual = nullptr;  // [M N] or null
   Activation activation = Activation::none;
   void *slopes = nullptr;  // receives the activation's derivative unless null: bits [M pad_to_panel(N)], or floats [M N]
@@ -50,6 +50,7 @@ struct Shape {
   int64_t out_height, out_width, out;
   int64_t kernel, stride, padding;
   int64_t group_width = 1;  // for the depthwise kernels; see has_narrow_group_kernel
+  bool is_cached = false;   // what a depthwise kernel reads needs no prefetching
 
   int64_t out_pixels() const { return images * out_height * out_width; }
 };
@@ -84,7 +85,7 @@ struct Kernels {
   void (*transform_gradient)(int64_t tile, const Shape &, const float *dy, const float *zeros, Range tiles, Points to);
   void (*transform_output)(int64_t tile, const Shape &, Points from, const float *bias, Range tiles, const Output &);
 
-  // Depthwise convolutions, with taps [group_width kernel*kernel pad_to_panel(channels)]. With taps[m], channel c reads channel
+  // Depthwise convolutions, with taps [group_width kernel*kernel pad_to_panel(channels)]. With taps[m], channel c adds to channel
   // c XOR m. rows counts the rows of all images that are written.
   void (*depthwise)(const Shape &, const float *x, const float *taps, const float *bias, Range rows, const Output &);
   void (*depthwise_input_gradient)(const Shape &, const float *dy, const float *taps, Range rows, float *dx);

@@ -1,60 +1,11 @@
 // The packed layers as autograd functions: which arguments they accept, and what they save for the backward pass.
 #include "layers.h"
 
-#include <ATen/Parallel.h>
-#include <ATen/ops/empty.h>
-
-#include "../backwardnode.h"
-#include "../cpu.h"
 #include "../guard.h"
-#include "convolution.h"
-
-struct mp_packed_layer : c10::intrusive_ptr_target {
-  mp_packed_layer(const mp::packed::Geometry &g, at::Tensor dense_weight, const at::Tensor &dense_bias)
-      : geometry(g),
-        dense_weight(std::move(dense_weight)),
-        convolution(g, this->dense_weight.const_data_ptr<float>(), dense_bias.defined() ? dense_bias.const_data_ptr<float>() : nullptr) {}
-
-  bool is_linear() const { return dense_weight.dim() == 2; }
-
-  mp::packed::Geometry geometry;
-  at::Tensor dense_weight;  // detached, in the layout that the convolution reads
-  mp::packed::Convolution convolution;
-  at::Tensor weight, bias;  // undefined unless they get a gradient
-};
+#include "arguments.h"
 
 namespace mp::packed {
 namespace {
-
-using Tensors = BackwardNode::Tensors;
-using Layer = c10::intrusive_ptr<mp_packed_layer>;
-
-constexpr int64_t kElementsPerThread = 16 << 10;
-constexpr auto kChannelsLast = at::MemoryFormat::ChannelsLast;
-
-// The format in which channels are the last dimension in memory.
-at::MemoryFormat format_for(bool linear) { return linear ? at::MemoryFormat::Contiguous : at::MemoryFormat::ChannelsLast; }
-
-const float *floats(const at::Tensor &t) { return t.defined() ? t.const_data_ptr<float>() : nullptr; }
-
-// A linear layer sees its rows as the pixels of one image.
-Shape shape_of(const mp_packed_layer &layer, at::IntArrayRef x) {
-  if (layer.is_linear()) return layer.convolution.shape_for(1, c10::multiply_integers(x) / x.back(), 1);
-  return layer.convolution.shape_for(x[0], x[2], x[3]);
-}
-
-std::vector<int64_t> output_sizes(const mp_packed_layer &layer, at::IntArrayRef x) {
-  const Shape s = shape_of(layer, x);
-  if (!layer.is_linear()) return {s.images, s.out, s.out_height, s.out_width};
-  auto sizes = x.vec();
-  sizes.back() = s.out;
-  return sizes;
-}
-
-// Calls f(Range) on several threads, for count rows of a size in elements.
-void divide_rows(int64_t count, int64_t size, c10::function_ref<void(Range)> f) {
-  at::parallel_for(0, count, at::divup(kElementsPerThread, size), [&](int64_t first, int64_t last) { f({first, last}); });
-}
 
 struct LayerBackward {
   enum Input { kX, kResidual, kWeight, kBias };
@@ -99,12 +50,9 @@ at::Tensor apply_layer(const Layer &layer, const at::Tensor &x, const at::Tensor
   const at::MemoryFormat format = format_for(layer->is_linear());
   const Shape s = shape_of(*layer, x.sizes());
   const Tensors inputs{x, residual, layer->weight, layer->bias};
-  at::Tensor y = at::empty(output_sizes(*layer, x.sizes()), x.options(), format), slopes;
-  if (activation != Activation::none && std::ranges::any_of(inputs, gets_gradient)) {
-    const int64_t row_bytes = has_binary_slope(activation) ? pad_to_panel(s.out) / 8 : s.out * 4;
-    slopes = at::empty({s.out_pixels(), row_bytes}, at::kByte);
-  }
-  layer->convolution.forward(s, floats(x), {y.data_ptr<float>(), s.out, floats(residual), activation, slopes.defined() ? slopes.data_ptr() : nullptr});
+  at::Tensor y = at::empty(output_sizes(*layer, x.sizes()), x.options(), format);
+  const at::Tensor slopes = std::ranges::any_of(inputs, gets_gradient) ? allocate_slopes(s, activation) : at::Tensor();
+  layer->convolution.forward(s, floats(x), {y.data_ptr<float>(), s.out, floats(residual), activation, bytes(slopes)});
   if (is_trained) layer->convolution.free_packed();  // trained weights serve one pass, and the graph would keep the copy
   const char *const name = is_depthwise ? "mp::packed_depthwise_backward" : "mp::packed_layer_backward";
   BackwardNode::attach(y, {name, format, inputs, {is_trained ? x : at::Tensor(), slopes}}, LayerBackward{layer, activation, x.sizes().vec()});
@@ -115,9 +63,9 @@ at::Tensor apply_layer(const Layer &layer, const at::Tensor &x, const at::Tensor
 at::Tensor max_pool(const at::Tensor &x, const Shape &s) {
   RECORD_FUNCTION("mp::max_pool", c10::ArrayRef<const c10::IValue>{});
   at::Tensor y = at::empty({s.images, s.out, s.out_height, s.out_width}, x.options(), kChannelsLast);
-  const at::Tensor taps = gets_gradient(x) ? at::empty({s.out_pixels(), pad_to_panel(s.out)}, at::kByte) : at::Tensor();
+  const at::Tensor taps = gets_gradient(x) ? allocate_taps(s) : at::Tensor();
   divide_rows(s.images * s.out_height, s.width * s.in, [&](Range rows) {
-    find_kernels()->max_pool(s, floats(x), rows, y.data_ptr<float>(), taps.defined() ? taps.data_ptr<uint8_t>() : nullptr);
+    find_kernels()->max_pool(s, floats(x), rows, y.data_ptr<float>(), bytes(taps));
   });
   BackwardNode::attach(y, {"mp::max_pool_backward", kChannelsLast, {x}, {taps}}, [s](BackwardNode &node, const at::Tensor &dy) -> Tensors {
     const at::Tensor dx = at::empty({s.images, s.in, s.height, s.width}, dy.options(), kChannelsLast), saved_taps = node.saved(0);
@@ -145,12 +93,6 @@ at::Tensor average_pool(const at::Tensor &x, const Shape &s, bool counts_padding
     return {dx};
   });
   return y;
-}
-
-// Whether x [N C H W] is some consecutive channels of channels-last maps. A dimension of size 1 would leave the format ambiguous.
-bool is_channel_slice(const at::Tensor &x) {
-  if (!plain(x) || x.dim() != 4 || x.numel() == 0 || std::ranges::min(x.sizes().slice(1)) == 1) return false;
-  return x.stride(1) == 1 && x.stride(2) == x.size(3) * x.stride(3) && x.stride(0) == x.size(2) * x.stride(2);
 }
 
 Tensors interleave_channels_backward(BackwardNode &, const at::Tensor &dy) {
@@ -222,13 +164,6 @@ at::Tensor channel_gate(const at::Tensor &x, const at::Tensor &gate, bool may_ov
   return y;
 }
 
-bool accepts(const mp_packed_layer &layer, const at::Tensor &x) {
-  const Geometry &g = layer.geometry;
-  if (!plain(x) || x.numel() == 0) return false;
-  if (layer.is_linear()) return x.dim() > 0 && x.size(-1) == g.in;
-  return x.dim() == 4 && x.size(1) == g.in && std::min(x.size(2), x.size(3)) + 2 * g.padding >= g.kernel;
-}
-
 }  // namespace
 }  // namespace mp::packed
 
@@ -261,7 +196,7 @@ int mp_packed_layer_apply(mp_packed_layer *layer, mp_tensor x, mp_tensor residua
   return mp::guard(err, [&] {
     const at::Tensor input = mp::tensor(x), addend = residual ? mp::tensor(residual) : at::Tensor();
     *y = nullptr;
-    if (!accepts(*layer, input)) return;
+    if (!mp::plain(input) || !accepts(*layer, input.sizes())) return;
     if (addend.defined() && !(mp::plain(addend) && addend.sizes() == output_sizes(*layer, input.sizes()))) return;
     const at::MemoryFormat format = format_for(layer->is_linear());
     const at::Tensor dense_addend = addend.defined() ? addend.contiguous(format) : addend;
@@ -275,17 +210,8 @@ int mp_pool(mp_tensor x, mp_pooling pooling, mp_tensor *y, char *err) {
     const at::Tensor &input = mp::tensor(x);
     *y = nullptr;
     if (!find_kernels() || !mp::plain_images(input) || input.suggest_memory_format() != kChannelsLast) return;
-    constexpr int64_t kMaxWindow = 16;  // so that a byte holds a position
-    const int64_t channels = input.size(1), height = input.size(2), width = input.size(3);
-    const int64_t kernel = pooling.kernel, stride = pooling.stride, padding = pooling.padding;
-    const bool has_window = kernel >= 1 && kernel <= kMaxWindow && stride >= 1 && stride <= kMaxWindow && padding >= 0 && padding <= kernel / 2;
-    if (!has_window || std::min(height, width) + 2 * padding < kernel) return;
-    const auto out_size = [&](int64_t size) {
-      const int64_t last = (size + 2 * padding - kernel + (pooling.ceil_mode ? stride - 1 : 0)) / stride;
-      return last * stride < size + padding ? last + 1 : last;  // no window starts beyond the image
-    };
-    const Shape s{input.size(0), height, width, channels, out_size(height), out_size(width), channels, kernel, stride, padding};
-    *y = mp::handle(pooling.averages ? average_pool(input, s, pooling.counts_padding != 0) : max_pool(input, s));
+    const std::optional<Shape> s = find_pool_shape(pooling, input.sizes());
+    if (s) *y = mp::handle(pooling.averages ? average_pool(input, *s, pooling.counts_padding != 0) : max_pool(input, *s));
   });
 }
 

@@ -30,6 +30,18 @@ typedef struct {
 // y (new) = max_pool2d or avg_pool2d of x [N C H W], with the same bits as libtorch's in both passes.
 int mp_pool(mp_tensor x, mp_pooling pooling, mp_tensor *y, char *err);
 
+// See ops.PackedStage.
+typedef struct {
+  mp_packed_layer *layer;
+  int32_t activation;
+  mp_pooling pooling;
+} mp_packed_stage;
+
+// See ops.Scope.ApplyPipeline. gate and residual may be null, and y is new.
+int mp_packed_pipeline(const mp_packed_stage *stages, int count, mp_tensor x, mp_tensor gate, mp_tensor residual, mp_tensor *y, char *err);
+// See ops.Scope.ConcatenatePacked. There are count inputs, and y is new.
+int mp_packed_concatenate(const mp_packed_stage *stages, int count, const mp_tensor *inputs, mp_tensor *y, char *err);
+
 // y (new) [N 2C H W] has the channels of a and b [N C H W] in turn.
 int mp_interleave_channels(mp_tensor a, mp_tensor b, mp_tensor *y, char *err);
 

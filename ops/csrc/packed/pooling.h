@@ -26,6 +26,20 @@ MP_ALWAYS_INLINE inline void for_each_window(const Shape &shape, const float *x,
     for (int64_t column = 0; column < s.out_width; column++) {
       const int64_t left = column * s.stride - s.padding;
       const Range down = taps_inside(s, top, s.height), across = taps_inside(s, left, s.width);
+      if (s.kernel == 3 && down.last - down.first == 3 && across.last - across.first == 3) {  // the usual window, unrolled
+        const float *const corner = top_row + left * channels;
+        for_each_vector(channels, [&](auto lanes) MP_ALWAYS_INLINE {
+          f(lanes, row * s.out_width + column, 0, [&](auto g) MP_ALWAYS_INLINE {
+            MP_UNROLL_ALL
+            for (int tap = 0; tap < 9; tap++) {
+              const float *const pixel = corner + tap / 3 * row_size + tap % 3 * channels;
+              if (tap / 3 > 0 && tap % 3 > 0) prefetch(pixel + s.stride * row_size + lanes.at);
+              g(lanes.load(pixel), tap);
+            }
+          });
+        });
+        continue;
+      }
       for_each_vector(channels, [&](auto lanes) MP_ALWAYS_INLINE {
         f(lanes, row * s.out_width + column, down.first * s.kernel + across.first, [&](auto g) MP_ALWAYS_INLINE {
           for (int64_t i = down.first; i < down.last; i++) {

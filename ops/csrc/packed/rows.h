@@ -2,6 +2,7 @@
 #pragma once
 
 #include <algorithm>
+#include <array>
 
 #include "kernels.h"
 #include "simd.h"
@@ -60,7 +61,7 @@ MP_ALWAYS_INLINE inline void for_each_part(int64_t n, F f) {
   if (i < n) f(ShortVector<float>{i});
 }
 
-inline void gather_patches(const Shape &s, const float *x, Range pixels, Range channels, float *rows) {
+inline void gather_any_patches(const Shape &s, const float *x, Range pixels, Range channels, float *rows) {
   const float *const below = x + s.stride * s.width * s.in;
   for_each_patch_run(s, pixels, channels, [&](int64_t from, int64_t to, int64_t length) MP_ALWAYS_INLINE {
     if (from < 0) return for_each_part(length, [&](auto lanes) MP_ALWAYS_INLINE { lanes.store(rows + to, decltype(lanes.load(x)){}); });
@@ -69,6 +70,43 @@ inline void gather_patches(const Shape &s, const float *x, Range pixels, Range c
       lanes.store(rows + to, lanes.load(x + from));
     });
   });
+}
+
+// Copies consecutive patches that lie inside an image, and whose rows take kVectors vectors. The last vector is stored in full, so up to
+// kLanes elements after the last patch are overwritten.
+template <int kVectors>
+void gather_narrow_patches(const Shape &shape, const float *from, int64_t count, float *to) {
+  const Shape s = shape;
+  const int64_t length = s.kernel * s.in, row_size = s.width * s.in;
+  constexpr int64_t kLast = (kVectors - 1) * kLanes;
+  for (; count > 0; count--, from += s.stride * s.in) {
+    prefetch(from + s.kernel * row_size), prefetch(from + (s.kernel + 1) * row_size);
+    for (const float *row = from; row < from + s.kernel * row_size; row += row_size, to += length) {
+      MP_UNROLL_ALL
+      for (int64_t i = 0; i < kLast; i += kLanes) store(to + i, load(row + i));
+      store(to + kLast, load_first(row + kLast, length - kLast));
+    }
+  }
+}
+
+inline void gather_patches(const Shape &s, const float *x, Range pixels, Range channels, float *rows) {
+  static constexpr std::array kByVectors{gather_narrow_patches<1>, gather_narrow_patches<2>, gather_narrow_patches<3>};
+  const int64_t patch = s.kernel * s.kernel * s.in, vectors = (s.kernel * s.in + kLanes - 1) / kLanes;
+  const bool is_narrow = channels.last - channels.first == s.in && vectors <= std::ssize(kByVectors) && patch >= kLanes;
+  if (!is_narrow) return gather_any_patches(s, x, pixels, channels, rows);
+  const Range inner_columns{(s.padding + s.stride - 1) / s.stride, (s.width + s.padding - s.kernel + s.stride) / s.stride};
+  int64_t done = pixels.first;
+  for (int64_t row = pixels.first / s.out_width; row * s.out_width < pixels.last; row++) {
+    const int64_t start = row * s.out_width, top = row % s.out_height * s.stride - s.padding;
+    // The last patch is left out, since nothing after it may be overwritten.
+    const Range inner{std::max(start + inner_columns.first, done), std::min(start + inner_columns.last, pixels.last - 1)};
+    if (top < 0 || top + s.kernel > s.height || inner.first >= inner.last) continue;
+    gather_any_patches(s, x, {done, inner.first}, channels, rows + (done - pixels.first) * patch);
+    const int64_t corner = (row / s.out_height * s.height + top) * s.width + (inner.first - start) * s.stride - s.padding;
+    kByVectors[vectors - 1](s, x + corner * s.in, inner.last - inner.first, rows + (inner.first - pixels.first) * patch);
+    done = inner.last;
+  }
+  gather_any_patches(s, x, {done, pixels.last}, channels, rows + (done - pixels.first) * patch);
 }
 
 inline void scatter_patches(const Shape &s, const float *rows, Range pixels, Range channels, float *dx) {
@@ -81,6 +119,7 @@ inline void scatter_patches(const Shape &s, const float *rows, Range pixels, Ran
 inline void interleave(const float *a, const float *b, int64_t count, float *y) {
   int64_t i = 0;
   for (; i + 4 <= count; i += 4) {
+    if (i % 8 == 0) prefetch(a + i + kStreamAhead), prefetch(b + i + kStreamAhead), prefetch(y + 2 * i + kStreamAhead);
     const __m128 even = _mm_loadu_ps(a + i), odd = _mm_loadu_ps(b + i);
     _mm_storeu_ps(y + 2 * i, _mm_unpacklo_ps(even, odd)), _mm_storeu_ps(y + 2 * i + 4, _mm_unpackhi_ps(even, odd));
   }

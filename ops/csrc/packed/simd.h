@@ -95,7 +95,7 @@ MP_ALWAYS_INLINE inline void add_product(Vector &sum, Vector a, Vector b) {
 // Into the second cache. The address need not be valid.
 MP_ALWAYS_INLINE inline void prefetch(const float *address) { __builtin_prefetch(address, 0, 2); }
 
-// Prefetches an even number of vectors, and advances the address.
+// Prefetches some vectors, and advances the address.
 template <int kVectors>
 MP_ALWAYS_INLINE inline void prefetch_vectors(const float *&address) {
   constexpr int64_t kLine = 64 / sizeof(float);

@@ -98,7 +98,7 @@ void transform_output_as(const Shape &s, Points from, const float *bias, Range t
   for (int64_t index = tiles.first; index < tiles.last; index++, from.data += s.out, advance_corner(s, T::kTile, corner)) {
     const int64_t rows = std::min<int64_t>(T::kTile, s.height - corner.row), columns = std::min<int64_t>(T::kTile, s.width - corner.column);
     const int64_t pixel = (corner.image * s.height + corner.row) * s.width + corner.column;
-    float *const y = out.y + pixel * s.out;
+    float *const y = out.y + pixel * out.channels;
     for_each_vector(s.out, [&](auto lanes) MP_ALWAYS_INLINE {
       const Vector offset = bias ? lanes.load(bias) : broadcast(0);
       const auto read = [&](int i, int j) MP_ALWAYS_INLINE {
@@ -108,7 +108,7 @@ void transform_output_as(const Shape &s, Points from, const float *bias, Range t
       };
       transform_square<T::kSide, T::kTile>(read, [](const Vector *v, Vector *result) MP_ALWAYS_INLINE { T::output(v, result); },
                                            [&](int i, int j, Vector v) MP_ALWAYS_INLINE {
-                                             if (i < rows && j < columns) lanes.store(y + (i * s.width + j) * s.out, v + offset);
+                                             if (i < rows && j < columns) lanes.store(y + (i * s.width + j) * out.channels, v + offset);
                                            });
     });
     for (int64_t i = 0; i < rows; i++) finish(out, {pixel + i * s.width, columns, 0, s.out});
