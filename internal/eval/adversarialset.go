@@ -157,7 +157,7 @@ func evaluateAdversarialSet(ctx context.Context, host Host, c Config) (*Result, 
 	values, size := len(saved.Images)/s.Total, int64(saved.Size)
 	for from := 0; from < s.Total; from += c.Batch {
 		to := min(from+c.Batch, s.Total)
-		logits, err := e.computeLogits(ctx, func(scope *ops.Scope, i int) torch.Tensor {
+		logits, err := e.computeLogits(ctx, e.Device, func(scope *ops.Scope, i int) torch.Tensor {
 			x := ops.From(scope, saved.Images[from*values:to*values], int64(to-from), int64(saved.Channels), size, size)
 			if saved.Meta.OriginalPixels {
 				x = measure.ResizeOriginals(scope, x, s.Networks[i].Transform.Input)

@@ -94,6 +94,9 @@ type Ensemble struct {
 	networks  []Network
 	inference Inference
 
+	chunks  model.ChunkRange // zero unless Logits may split a batch; see chunks.go
+	threads []*ops.Device    // one for each thread of Device; opened on first use
+
 	keepFeatures bool      // Logits also sets features
 	features     []float32 // [N D]: the last batch's inputs to the classifier head
 }
@@ -109,7 +112,23 @@ func (s *Session) LoadEnsemble(ctx context.Context, c Inference) (*Ensemble, err
 		spec.Conv = c.Conv
 		return model.Options{ChannelsLast: true, Kernels: network.SelectKernels(spec, purpose)}
 	})
-	return &Ensemble{Models: models, networks: s.Networks, inference: c}, err
+	if err != nil {
+		return nil, err
+	}
+	e := &Ensemble{Models: models, networks: s.Networks, inference: c}
+	if err := e.prepareChunks(ctx); err != nil {
+		e.Close()
+		return nil, err
+	}
+	return e, nil
+}
+
+// Close frees the models and the devices.
+func (e *Ensemble) Close() {
+	for _, d := range e.threads {
+		d.Close()
+	}
+	e.Models.Close()
 }
 
 // precision returns the precision in which a network runs: the configured one, else that of its
@@ -120,7 +139,15 @@ func (e *Ensemble) precision(network int) string {
 
 // Logits returns the ensemble's logits or log-probabilities [N K], followed by each network's logits if there are several.
 func (e *Ensemble) Logits(ctx context.Context, b Batch) ([][]float32, error) {
-	return e.computeLogits(ctx, func(s *ops.Scope, i int) torch.Tensor {
+	if chunks := e.splitBatch(b); len(chunks) > 1 {
+		return e.classifyChunks(ctx, chunks)
+	}
+	return e.classify(ctx, e.Device, b)
+}
+
+// classify is Logits on one device.
+func (e *Ensemble) classify(ctx context.Context, d *ops.Device, b Batch) ([][]float32, error) {
+	return e.computeLogits(ctx, d, func(s *ops.Scope, i int) torch.Tensor {
 		x := normalisedInput(s, b.Pixels[i], e.networks[i].Transform.Input)
 		x = s.To(x, network.DType(e.precision(i)))
 		var logits torch.Tensor
@@ -144,9 +171,9 @@ func (e *Ensemble) networkLogits(s *ops.Scope, i int, x torch.Tensor, channels i
 	return s.To(measure.Net(e.All[i], e.networks[i].Transform.Input, channels, e.precision(i)).Logits(s, x), ops.Float32)
 }
 
-// computeLogits is Logits with a custom forward pass.
-func (e *Ensemble) computeLogits(ctx context.Context, forward func(s *ops.Scope, network int) torch.Tensor) (out [][]float32, err error) {
-	err = e.Device.DoWithOOMRetry(ctx, func(s *ops.Scope) error {
+// computeLogits is classify with a custom forward pass.
+func (e *Ensemble) computeLogits(ctx context.Context, d *ops.Device, forward func(s *ops.Scope, network int) torch.Tensor) (out [][]float32, err error) {
+	err = d.DoWithOOMRetry(ctx, func(s *ops.Scope) error {
 		out = nil
 		s.NoGrad(func() {
 			combined, perNetwork := e.combineLogits(s, forward)

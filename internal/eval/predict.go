@@ -63,6 +63,7 @@ func Predict(ctx context.Context, host Host, c PredictConfig) (*Predictions, err
 		return nil, Invalid("--top %d: must be positive, or 0 for all", c.Top)
 	}
 	c.Labels, c.AllowHeadless, c.keepsSigmoid = Unlabelled, c.Embeddings != "" || c.KeepRaw, true
+	c.skipsDigest = true
 	if c.Embeddings != "" {
 		if len(c.Checkpoints) > 1 || c.Mirror {
 			return nil, Invalid("--embeddings takes one model, and no --mirror")
@@ -99,7 +100,7 @@ func Predict(ctx context.Context, host Host, c PredictConfig) (*Predictions, err
 	predictions, top := []Prediction{}, cmp.Or(c.Top, s.Outputs())
 	bar := s.Progress("predict", int64(len(s.Images)))
 	defer bar.Finish()
-	err = s.Batches(ctx, c.Batch, func(b Batch) error {
+	err = s.Batches(ctx, e.limitBatch(c.Batch), func(b Batch) error {
 		logits, err := e.Logits(ctx, b)
 		if err != nil {
 			return err

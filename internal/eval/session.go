@@ -31,6 +31,7 @@ type Options struct {
 
 	AllowHeadless bool // accept feature extractors and regression models
 	keepsSigmoid  bool // the caller scores one-logit and multi-label networks itself
+	skipsDigest   bool // the caller does not read Network.SHA256, which takes as long as classifying several images
 
 	Size          int    // of the networks' input in pixels; the crop ratio is kept
 	Scale         string // short side before the centre crop in pixels, or job.ScaleNone
@@ -120,7 +121,11 @@ func (s *Session) readNetworks(o Options, files []network.File) error {
 		for _, text := range n.Warnings {
 			s.warn("%s", text)
 		}
-		s.Networks = append(s.Networks, Network{Network: n, SHA256: n.Digest()})
+		read := Network{Network: n}
+		if !o.skipsDigest {
+			read.SHA256 = n.Digest()
+		}
+		s.Networks = append(s.Networks, read)
 	}
 	return s.applyNormalisation(o.Mean, o.Std)
 }
