@@ -6,7 +6,6 @@ It runs the measuring processes of `mp bench` and the same peers. PyTorch gets t
 import argparse
 import contextlib
 import json
-import os
 import pathlib
 import resource
 import runpy
@@ -22,11 +21,11 @@ from typing import Any
 import numpy as np
 import ratioinputs as inputs
 import torch
-import torch._inductor.config
 
 HERE = pathlib.Path(__file__).resolve().parent
 PEERS = HERE.parents[1] / "internal/bench"
 TOLERANCE = 1e-3  # of the logits, relative to their norm
+CLEARLY_SLOWER = 1.4  # a peer that takes this many times as long as the fastest is not measured again
 
 Timer = Callable[[], float]  # returns the seconds of one batch
 Result = dict[str, Any]
@@ -89,9 +88,19 @@ class Family:
     def build_command(self, benchmark: str) -> list[str]:
         return [self.options.mp, "bench", benchmark, "--measure"]
 
-    def compare(self, ours: Timer, theirs: Timer, peer: str, images: int) -> Result:
-        pairs = [(ours(), theirs()) for _ in range(self.options.repetitions)]
-        return {"ratio": statistics.median(b / a for a, b in pairs), "peer": peer, "images": images, "seconds": pairs}
+    def compare(self, ours: Timer, peers: dict[str, Timer], images: int) -> Result:
+        """Measures mp and the peers in turn, and returns the lowest of the peers' median ratios."""
+        pairs: dict[str, list[tuple[float, float]]] = {name: [] for name in peers}
+        deadline = time.perf_counter() + self.options.task_seconds
+        for _ in range(self.options.repetitions):
+            our_seconds = ours()
+            for name, theirs in peers.items():
+                pairs[name].append((our_seconds, theirs()))
+            ratios = {name: statistics.median(b / a for a, b in pairs[name]) for name in peers}
+            peers = {name: peers[name] for name in peers if ratios[name] < CLEARLY_SLOWER * min(ratios.values())}
+            if time.perf_counter() > deadline:
+                break
+        return {"ratio": min(ratios.values()), "peer": min(ratios, key=ratios.__getitem__), "images": images, "seconds": pairs}
 
     def create_step(self, **changes: bool) -> Callable[[], object]:
         peer = self.load_peer("step.py")
@@ -101,10 +110,11 @@ class Family:
         steps = {"eager NHWC": self.create_step(), "eager NCHW": self.create_step(other_format=True)}
         if "training" in self.options.compile:
             steps["torch.compile"] = self.create_step(compile=True)
-        fastest = self.find_fastest(steps)
+        for step in steps.values():  # compiles and warms up
+            step()
         packs = inputs.cached(self.cache / "packs", partial(inputs.write_packs, mp=self.options.mp))
         with tempfile.TemporaryDirectory() as folder, self.start_resident(self.build_command("step"), data=str(packs), dir=folder) as (ours, _):
-            return self.compare(ours, partial(self.time_calls, steps[fastest]), fastest, self.options.batch_size)
+            return self.compare(ours, {name: partial(self.time_calls, step) for name, step in steps.items()}, self.options.batch_size)
 
     def measure_forward(self) -> Result:
         count = self.options.batch_size
@@ -120,7 +130,7 @@ class Family:
                 error = ((torch.tensor(output["logits"]).view_as(want) - want).norm(dim=1) / want.norm(dim=1)).max()
                 if not error <= TOLERANCE:
                     sys.exit(f"the logits of {name} differ from PyTorch's by {error:.2g} of their norm")
-            return self.compare(ours, theirs, their_output["name"], count)
+            return self.compare(ours, {their_output["name"]: theirs}, count)
 
     def measure_files(self) -> Result:
         count, threads = self.options.files, str(self.options.threads)
@@ -135,7 +145,7 @@ class Family:
             classes.append(subprocess.check_output(command, text=True).split()[1::2])
 
         ours, theirs = (partial(self.time_calls, partial(predict, command)) for command in commands)
-        result = self.compare(ours, theirs, "onnxruntime and Pillow", count)
+        result = self.compare(ours, {"onnxruntime and Pillow": theirs}, count)
         agreeing = sum(a == b for a, b in zip(classes[0], classes[-1], strict=True))
         if agreeing < 0.95 * count:  # random weights give some near ties
             sys.exit(f"mp and onnxruntime agree on only {agreeing} of {count} files")
@@ -152,20 +162,16 @@ class Family:
         attacks = {name: partial(peer["run_attack"], "pgd", v.eval(), x.contiguous(memory_format=v.form), labels) for name, v in victims.items()}
         fastest = self.find_fastest({name: partial(attack, 1) for name, attack in attacks.items()})
         with self.start_resident(self.build_command("attack"), "pgd", steps=steps) as (ours, _):
-            return self.compare(ours, partial(self.time_calls, partial(attacks[fastest], steps)), fastest, count)
-
-
-def configure_torch(threads: int) -> None:
-    torch.set_num_threads(threads)
-    torch._inductor.config.cpp.threads = len(os.sched_getaffinity(0))  # so that --cpu-time finds the same code in the cache
+            return self.compare(ours, {fastest: partial(self.time_calls, partial(attacks[fastest], steps))}, count)
 
 
 def main(options: argparse.Namespace) -> None:
-    configure_torch(options.threads)
+    torch.set_num_threads(options.threads)
     family = Family(options)
     measures = {"training": family.measure_training, "forward": family.measure_forward, "files": family.measure_files, "attack": family.measure_attack}
     for task in options.tasks:
-        print(json.dumps({"task": task} | measures[task]()), flush=True)
+        is_eager_only = task in ("training", "attack") and task not in options.compile
+        print(json.dumps({"task": task, "eager_only": is_eager_only} | measures[task]()), flush=True)
 
 
 if __name__ == "__main__":

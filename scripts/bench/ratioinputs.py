@@ -1,5 +1,6 @@
 """Writes the networks and images that ratios.py measures with, unless its cache has them. Downloads nothing."""
 
+import fcntl
 import json
 import pathlib
 import runpy
@@ -20,13 +21,15 @@ MEAN, STD = [0.485, 0.456, 0.406], [0.229, 0.224, 0.225]
 
 def cached(folder: pathlib.Path, write: Callable[[pathlib.Path], None]) -> pathlib.Path:
     """Returns a folder that write has filled. An interrupted call leaves none."""
-    if not folder.exists():
-        folder.parent.mkdir(parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(dir=folder.parent) as temporary:
-            partial = pathlib.Path(temporary) / folder.name
-            partial.mkdir()
-            write(partial)
-            partial.rename(folder)
+    folder.parent.mkdir(parents=True, exist_ok=True)
+    with folder.with_name(folder.name + ".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # for --jobs
+        if not folder.exists():
+            with tempfile.TemporaryDirectory(dir=folder.parent) as temporary:
+                partial = pathlib.Path(temporary) / folder.name
+                partial.mkdir()
+                write(partial)
+                partial.rename(folder)
     return folder
 
 

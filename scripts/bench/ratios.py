@@ -11,6 +11,8 @@ import pathlib
 import statistics
 import subprocess
 import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from benchmarks import ROOT, busy_cores, cpu
@@ -32,7 +34,7 @@ TARGETS = {"training": 1.5, "forward": 1.2, "files": 1.2, "attack": 2.0}  # of t
 LOWEST = 1.0  # the target for every network
 ONNX_TASKS = ("forward", "files")
 AVX2_LIMITS = {"ATEN_CPU_CAPABILITY": "avx2", "ONEDNN_MAX_CPU_ISA": "AVX2", "MKL_ENABLE_INSTRUCTIONS": "AVX2"}
-SETTINGS = ("batch_size", "files", "steps", "threads", "cpu_time", "compile")  # results are comparable only if these agree
+SETTINGS = ("batch_size", "files", "steps", "threads", "cpu_time")  # results are comparable only if these agree
 
 Results = dict[str, dict[str, Any]]  # by network and task
 
@@ -57,33 +59,43 @@ def measure(args: argparse.Namespace, instructions: str) -> tuple[Results, bool]
     if stored["settings"] != settings:
         sys.exit(f"{path} was measured with {stored['settings']}: use these settings, or leave --resume out")
     env = {name: value for name, value in os.environ.items() if name not in AVX2_LIMITS}
-    env |= {"TORCHINDUCTOR_CACHE_DIR": str(args.cache / f"inductor-{instructions}"), "TORCHINDUCTOR_COMPILE_THREADS": "1"}
+    env |= {"TORCHINDUCTOR_CACHE_DIR": str(args.cache / f"inductor-{instructions}"), "TORCHINDUCTOR_COMPILE_THREADS": str(args.threads)}
     env.setdefault("TORCHATTACKS", str(ROOT / "build/torchattacks"))
-    tasks, preload, has_failed = args.tasks, "", False
+    tasks, preload, storing = args.tasks, "", threading.Lock()
     if instructions != list_instruction_sets()[0]:
         env |= AVX2_LIMITS
         if not (preload := build_avx512_filter(args.cache)):
             print("skipping inference with AVX2: this machine cannot hide AVX-512 from onnxruntime", file=sys.stderr)
             tasks = [task for task in tasks if task not in ONNX_TASKS]
-    for network in args.networks:
-        results = stored["results"].setdefault(network, {})
-        if not (missing := [task for task in tasks if task not in results]):
-            continue
+    results: Results = {network: stored["results"].setdefault(network, {}) for network in args.networks}
+
+    def measure_network(network: str) -> int:
+        done = [task for task, result in results[network].items() if not (result.get("eager_only") and task in args.compile)]
+        if not (missing := [task for task in tasks if task not in done]):
+            return 0
         options = json.dumps(vars(args) | {"network": network, "tasks": missing, "preload": preload}, default=str)
         with subprocess.Popen([args.python, HERE / "family.py", options], stdout=subprocess.PIPE, env=env) as process:
             for result in map(json.loads, process.stdout or ()):
-                results[result["task"]] = result
-                path.with_suffix(".tmp").write_text(json.dumps(stored))
-                path.with_suffix(".tmp").replace(path)
-                print(f"{instructions} {network} {result['task']}: {result['ratio']:.2f} times {result['peer']}", file=sys.stderr)
-        has_failed |= process.returncode != 0
-    return {network: stored["results"][network] for network in args.networks}, has_failed
+                with storing:
+                    results[network][result["task"]] = result
+                    path.with_suffix(".tmp").write_text(json.dumps(stored))
+                    path.with_suffix(".tmp").replace(path)
+                    print(f"{instructions} {network} {result['task']}: {result['ratio']:.2f} times {result['peer']}", file=sys.stderr)
+        return process.returncode
+
+    with ThreadPoolExecutor(args.jobs) as pool:
+        statuses = list(pool.map(measure_network, results))
+    return results, any(statuses)
+
+
+def format_ratio(result: dict[str, Any]) -> str:
+    return f"{result['ratio']:.2f}" + (" (eager)" if result.get("eager_only") else "")
 
 
 def format_column(results: Results, task: str) -> list[str]:
     """Returns a task's title, its ratios, their geometric mean and minimum, and the verdict."""
     ratios = [tasks[task]["ratio"] for tasks in results.values() if task in tasks]
-    cells = [f"{tasks[task]['ratio']:.2f}" if task in tasks else "" for tasks in results.values()]
+    cells = [format_ratio(tasks[task]) if task in tasks else "" for tasks in results.values()]
     if len(ratios) < len(results):
         return [task, *cells, "", "", "incomplete"]
     mean, lowest = statistics.geometric_mean(ratios), min(ratios)
@@ -109,19 +121,23 @@ def parse_arguments() -> argparse.Namespace:
     add("--networks", nargs="+", default=NETWORKS, help="names in timm or torchvision")
     add("--tasks", nargs="+", choices=list(TARGETS), default=list(TARGETS), help="columns of the table")
     add("--instructions", nargs="+", choices=available, default=available, help="instruction sets, to which every library is limited")
-    add("--compile", nargs="*", choices=compilable, default=compilable, help="tasks that also try torch.compile, for minutes per network")
+    add("--compile", nargs="*", choices=compilable, default=["training"], help="tasks that also try torch.compile, for minutes per network")
     add("--batch-size", type=parse_count, default=8, help="images per batch")
-    add("--files", type=parse_count, default=500, help="JPEG files to classify")
-    add("--steps", type=parse_count, default=10, help="steps of PGD")
-    add("--repetitions", type=parse_count, default=5, help="pairs of measurements")
-    add("--seconds", type=float, default=1, help="minimum duration of a measurement")
+    add("--files", type=parse_count, default=200, help="JPEG files to classify")
+    add("--steps", type=parse_count, default=5, help="steps of PGD")
+    add("--repetitions", type=parse_count, default=7, help="maximum pairs of measurements")
+    add("--task-seconds", type=float, default=15, help="time after which a task starts no further pair")
+    add("--seconds", type=float, default=0.3, help="minimum duration of a measurement")
     add("--cpu-time", action="store_true", help="compare the CPU time of one thread, which other load affects less")
+    add("--jobs", type=parse_count, default=1, help="networks to measure at once, with --cpu-time")
     add("--cache", type=lambda path: pathlib.Path(path).resolve(), default=ROOT / "build/ratios", help="folder for networks, compiled code and results")
     add("--resume", action="store_true", help="keep the results in the cache, and measure only the missing ones")
     add("--check", action="store_true", help="fail if a target is missed")
     add("--mp", type=os.path.abspath, default=ROOT / "mp", help="program to measure")
     add("--python", default=ROOT / "build/pretrained/bin/python", help="interpreter with the peers")
     args = parser.parse_args()
+    if args.jobs > 1 and not args.cpu_time:
+        parser.error("--jobs requires --cpu-time")
     args.threads = 1 if args.cpu_time else len(os.sched_getaffinity(0))
     return args
 

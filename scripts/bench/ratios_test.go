@@ -14,7 +14,8 @@ func TestRatiosAreSummarizedCheckedAndResumed(t *testing.T) {
 	// The stub of family.py reports a network's name as its ratio.
 	const stub = `#!/bin/sh
 ratio=$(echo "$2" | sed 's/.*"network": "\([^"]*\)".*/\1/')
-[ "$ratio" != broken ] && echo '{"task": "training", "peer": "stub", "ratio": '"$ratio}"`
+case $2 in *'"compile": []'*) eager=true ;; *) eager=false ;; esac
+[ "$ratio" != broken ] && echo '{"task": "training", "eager_only": '$eager', "peer": "stub", "ratio": '"$ratio}"`
 	if err := os.WriteFile(python, []byte(stub), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -22,11 +23,13 @@ ratio=$(echo "$2" | sed 's/.*"network": "\([^"]*\)".*/\1/')
 		name, args, want string
 		fails            bool
 	}{
-		{"met", "1 4 --check", "| **geometric mean** | 2.00 |\n| **minimum** | 1.00 |\n| target | 1.5, met |", false},
+		{"met", "1 4 --check --jobs 2", "| **geometric mean** | 2.00 |\n| **minimum** | 1.00 |\n| target | 1.5, met |", false},
 		{"low mean", "1 2", "1.5, missed", false},
 		{"low minimum", "0.9 9 --check", "1.5, missed", true},
 		{"failure", "broken 3", "| 3 | 3.00 |\n| **geometric mean** |  |", true},
 		{"resumed", "3 --resume --python false", "| 3 | 3.00 |", false},
+		{"eager only", "5 --resume --compile", "| 5 | 5.00 (eager) |", false},
+		{"compiled later", "5 --resume", "| 5 | 5.00 |", false},
 		{"other settings", "3 --resume --batch-size 2", "leave --resume out", true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
