@@ -44,7 +44,7 @@ func TestFusedChainsMatchSeparateLayers(t *testing.T) {
 		}},
 		"linear layers": {pipeline, func(w writer, x string) string {
 			x = w.op("gelu", w.op("linear", w.op("permute", x, []int{0, 2, 3, 1}), w.param(wide, graphWidth)))
-			return w.op("permute", w.op("linear", x, w.param(graphWidth, wide)), []int{0, 3, 1, 2})
+			return w.op("permute", w.op("tanh", w.op("linear", x, w.param(graphWidth, wide))), []int{0, 3, 1, 2})
 		}},
 		"gate": {pipeline, func(w writer, x string) string {
 			x = w.conv(x, 1, 1)

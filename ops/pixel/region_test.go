@@ -15,7 +15,7 @@ func checkRegions(t *testing.T, file []byte) {
 		return
 	}
 	whole, wholeErr := Conversion{}.Decode(file)
-	for _, w := range []Window{{Resize: 30, Size: 9, Crop: 9, Interpolation: Bicubic}, {Resize: 17, Size: 16, Crop: 16, Aspect: Pad}} {
+	for _, w := range []Window{{Resize: 3 * MinSize, Size: MinSize, Crop: MinSize, Interpolation: Bicubic}, {Resize: MinSize + 1, Size: MinSize, Crop: MinSize, Aspect: Pad}} {
 		got := make([]byte, 3*w.Size*w.Size)
 		if errs := w.Decode([][]byte{file}, got); (errs == nil) != (wholeErr == nil) {
 			t.Fatalf("%+v: got errors %v, want %v", w, errs, wholeErr)
