@@ -103,7 +103,7 @@ func TestEveryCommandTakesARunByPathOrName(t *testing.T) {
 			{text: "moved", runs: "elsewhere", want: "elsewhere/renamed", note: "elsewhere/renamed"},
 		} {
 			env := map[string]string{"MP_RUNS": c.runs}
-			if p.flag == "surrogate" || p.flag == "against" {
+			if p.flag == "surrogate" || p.flag == "against" || p.flag == "teacher" {
 				env["MP_CHECKPOINT"] = olderFirst
 			}
 			line := p.commandLine(c.text)

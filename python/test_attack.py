@@ -17,10 +17,12 @@ import torch.nn.functional as F
 from mp_trainer import Shard, ce, export_method, pgd
 from mp_trainer.export import ExportError
 from PIL import Image
-from safetensors.torch import load_file
+from safetensors import safe_open
+from safetensors.torch import load_file, save_file
 from torch import Tensor, nn
 
 torch.set_num_threads(1)
+VARIANTS = None if os.environ.get("MPTEST_LONG") else 1  # of norms and interpolations
 SOURCE = pathlib.Path(__file__).resolve()
 EPS, IMAGES = 4 / 255, 13  # In batches of six, the last has one image.
 
@@ -63,9 +65,10 @@ class OwnAttacks(unittest.TestCase):
         for i, label in enumerate(cls.net(x).argmax(1).tolist()):
             os.makedirs(f"data/{label}", exist_ok=True)
             Image.fromarray(pixels[i].numpy()).save(f"data/{label}/{i}.png")
-        for name, net in (("net", cls.net), ("teacher", cls.teacher)):
-            mp_trainer.export(net, f"{name}.safetensors", 16, mean=[0, 0, 0], std=[1, 1, 1])
-            net.double()
+        mp_trainer.export(cls.net, "net.safetensors", 16, mean=[0, 0, 0], std=[1, 1, 1])
+        with safe_open("net.safetensors", "pt") as file:  # The teacher has the same graph, and an export takes seconds.
+            save_file(cls.teacher.state_dict(), "teacher.safetensors", file.metadata())
+        cls.net, cls.teacher = cls.net.double(), cls.teacher.double()
 
     def attack(self, attack: Any, **options: Any) -> Any:
         defaults: dict[str, Any] = {"eps": "4/255", "precision": "fp64", "threads": 1, "batch_size": 6, "quiet": True}
@@ -102,7 +105,7 @@ class OwnAttacks(unittest.TestCase):
 
     def test_apgd_with_a_loss_equals_the_built_in_one(self) -> None:
         export_method(lambda s, adv: ce(s.net(adv.flip(3).flip(3)), s.y), "ce.json", kind="loss")
-        for norm, eps, every_step in (("linf", "1/255", False), ("l2", 0.1, True), ("l1", 1, True)):
+        for norm, eps, every_step in (("linf", "1/255", False), ("l2", 0.1, True), ("l1", 1, True))[:VARIANTS]:
             with self.subTest(norm):
                 options = {"norm": norm, "eps": eps, "steps": 8, "restarts": 2, "every_step": every_step}
                 self.check(self.perturb("apgd+ce.json", **options)[2], self.perturb("apgd-ce", **options)[2])
@@ -139,7 +142,7 @@ class OwnAttacks(unittest.TestCase):
                 export_method(function, "mistake.json", kind=kind, classes=4, channels=3, image_size=8)
 
     def test_original_pixels_are_resized_like_pillow(self) -> None:
-        for name in ("bilinear", "bicubic", "nearest"):
+        for name in ("bicubic", "bilinear", "nearest")[:VARIANTS]:
             with self.subTest(name):
                 self.check_original_pixels(name)
 

@@ -17,11 +17,11 @@ from mp_trainer.export import ExportError
 from torch import Tensor, nn
 
 torch.set_num_threads(1)
-SIZES = {"classes": 4, "channels": 3, "image_size": 8}
+SIZES: dict[str, Any] = {"classes": 4, "channels": 3, "image_size": 8}
 IS_OLDEST_TORCH = torch.__version__.startswith("2.6.")
 
 
-def export(method: Callable[..., Tensor], hyperparameters: dict[str, Any] | None = None, **sizes: int) -> tuple[dict[str, Any], list[str]]:
+def export(method: Callable[..., Tensor], hyperparameters: dict[str, Any] | None = None, **sizes: Any) -> tuple[dict[str, Any], list[str]]:
     with tempfile.TemporaryDirectory() as folder, warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         path = pathlib.Path(folder, "method.json")

@@ -216,7 +216,8 @@ def _load(path: str, name: str) -> Callable[..., Tensor]:
 def _main(request: Mapping[str, Any]) -> None:
     os.chdir(request["directory"])
     torch.set_num_threads(1)
-    function, kind, values = _load(request["source"], request["name"]), request["kind"] or "training", request["hyperparameters"]
+    kind: Kind = request["kind"] or "training"
+    function, values = _load(request["source"], request["name"]), request["hyperparameters"]
     try:
         _write(request["output"], describe(function, values if kind == "training" else select_arguments(function, values), request["sizes"], kind))
     except ExportError as error:
