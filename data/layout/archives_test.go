@@ -187,6 +187,7 @@ func TestArchiveInReadOnlyFolderUsesCache(t *testing.T) {
 	if err := os.Chmod(dir, 0o555); err != nil {
 		t.Fatal(err)
 	}
+	defer os.Chmod(dir, 0o755) // so that it can be removed
 	if r := layouttest.MustOpen(t, dir, ""); !strings.HasPrefix(r.Dir(), cache) {
 		t.Errorf("unpacked in %s, want it in %s", r.Dir(), cache)
 	}
