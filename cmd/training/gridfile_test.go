@@ -66,6 +66,7 @@ func TestGridExpandsToNamedRuns(t *testing.T) {
 		{"null", "grid: {seed: [3], ema: [null, 0.5]}", "seed3 seed3_ema0.5"},
 		{"explicit zero", "grid: {seed: [3], channels-last: [null, false]}", "seed3 seed3_channels-last-false"},
 		{"list values", "grid: {std: [[1, 1, 1], [1, 0.5, 1]]}", "std1-1-1 std1-0.5-1"},
+		{"pair without braces", "grid: {size: [batch-size: 8]}", "batch-size8"},
 		{"alias", "grid: [{lr: 0.1, seed: &s [1, 2]}, {lr: 0.2, seed: *s}]", "lr0.1_seed1 lr0.1_seed2 lr0.2_seed1 lr0.2_seed2"},
 		{"long", "grid: {label-smoothing: [0.125], weight-decay: [0.0005], batch-size: [16], seed: [7]}", "label-sng0.125_weight-y0.0005_batch-size16_seed7"},
 	} {
@@ -156,4 +157,12 @@ func FuzzGridFile(f *testing.F) {
 			t.Error("it is also read as a single job")
 		}
 	})
+}
+
+func TestGridKeepsColonsInListItems(t *testing.T) {
+	t.Parallel()
+	_, log := newGridFixture(t).run(t, exitcode.BadInput, "grid: {optimizer: [sgd, own.py:step]}", "--dry-run")
+	if want := `"own.py:step"`; !strings.Contains(log, want) {
+		t.Errorf("got %q, want an error about the optimizer %s", log, want)
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/goccy/go-yaml/ast"
+	"github.com/goccy/go-yaml/token"
 
 	"mp/internal/job"
 )
@@ -65,6 +66,11 @@ func convertNode(value ast.Node, file string, anchors map[string]*node) (*node, 
 		n.kind, n.text = scalarNode, strings.TrimSpace(v.GetToken().Value)
 	case *ast.SequenceNode:
 		n.kind, children = listNode, v.Values
+		if v.IsFlowStyle {
+			for i, child := range children {
+				children[i] = rejoinScalar(child)
+			}
+		}
 	case *ast.MappingNode:
 		n.kind = mappingNode
 		for _, entry := range v.Values {
@@ -81,6 +87,22 @@ func convertNode(value ast.Node, file string, anchors map[string]*node) (*node, 
 		n.items = append(n.items, item)
 	}
 	return n, nil
+}
+
+// rejoinScalar corrects a list item such as that of {attack: [file.py:name]}, which the parser reads as a key and a value.
+// In YAML, only a colon before a space separates these.
+func rejoinScalar(item ast.Node) ast.Node {
+	pair, ok := item.(*ast.MappingNode)
+	if !ok || pair.IsFlowStyle || len(pair.Values) != 1 {
+		return item
+	}
+	key, value := pair.Values[0].Key.GetToken(), pair.Values[0].Value.GetToken()
+	_, isScalar := pair.Values[0].Value.(ast.ScalarNode)
+	if followsColon := strings.HasPrefix(value.Origin, value.Value); !isScalar || !followsColon {
+		return item
+	}
+	text := key.Value + ":" + value.Value
+	return ast.String(token.String(text, text, key.Position))
 }
 
 // find returns the value of a mapping's key, or nil.
