@@ -74,7 +74,8 @@ func TestEveryOperationHasACase(t *testing.T) {
 		"CopyToDevice Keys GatherOnDevice GatherResident Replay Capture ViewAs WithFusedGPULayers Fork Try " +
 		"CaptureTimed WithTunedGPULayers UsesTunedGPULayers SetWeightCache WeightCache")
 	// These run only on a CPU.
-	other = append(other, "CanUsePackedLayers", "PackLayer", "ApplyPacked", "SpatialMean", "ChannelGate", "PackedPool", "PackedBatchNorm", "InterleaveChannels")
+	other = append(other, "CanUsePackedLayers", "PackLayer", "ApplyPacked", "SpatialMean", "ChannelGate", "PackedPool", "PackedBatchNorm", "InterleaveChannels",
+		"ApplyPipeline", "ConcatenatePacked")
 	all := reflect.TypeFor[*ops.Scope]()
 	for i := range all.NumMethod() {
 		name := all.Method(i).Name
