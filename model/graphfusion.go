@@ -47,7 +47,7 @@ func (m *graphCompiler) fuseChains() {
 	}
 }
 
-// isHidden reports whether only one step reads value r, and no caller asks for it as the features.
+// isHidden reports whether only one step reads value r, and no caller requests it as the features.
 func (m *graphCompiler) isHidden(r ref) bool {
 	_, isFeatures := m.net.graph.featureAxes[r]
 	return m.isPrivate(r) && !isFeatures

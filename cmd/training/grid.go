@@ -76,7 +76,7 @@ func newGridHost(e *cli.Env) grid.Host {
 	return grid.Host{Host: e.LaunchHost(), Progress: e.Progress, AttackEnv: []string{cli.EnvVarName("python") + "=" + python}}
 }
 
-// printGrid prints the state of each run, if r is not nil. source tells `mp runs table` where the runs are.
+// printGrid prints the state of each run, if r is not nil. source locates the runs for `mp runs table`.
 func printGrid(e *cli.Env, r *grid.Result, source shell.Flags) error {
 	if r == nil {
 		return nil

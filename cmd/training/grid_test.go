@@ -32,7 +32,7 @@ func wantStates(t *testing.T, runs []grid.RunStatus, want string) {
 	}
 }
 
-// wantActions compares how often a grid's log reports each verb.
+// wantActions compares how often a grid's log reports each action.
 func wantActions(t *testing.T, log string, want map[string]int) {
 	t.Helper()
 	for _, verb := range []string{"starting", "continuing", "submitted", "attacking"} {

@@ -92,7 +92,7 @@ const GridKeyPrefix = "grid/"
 // emptyQueue is a period in which all jobs have ended.
 type emptyQueue struct {
 	since    time.Duration
-	jobCount uint64 // State.JobCount, which tells it from earlier periods
+	jobCount uint64 // State.JobCount, which distinguishes it from earlier periods
 }
 
 // awaitsGridAttack reports whether shared workers stay for a grid. Its client submits attacks one at a time after the

@@ -68,7 +68,7 @@ func unifyPaths(all []values) {
 	}
 }
 
-// selectColumns divides the options that differ into those that tell the groups apart, and the defaults and constants that
+// selectColumns divides the options that differ into those that distinguish the groups, and the defaults and constants that
 // follow from these. It omits a hash that only repeats what the name of its input shows.
 func selectColumns(groups []group) (shown, implied []string) {
 	all := collect(groups, func(g group) values { return g.options })

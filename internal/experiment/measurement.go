@@ -102,7 +102,7 @@ func percentInAll(n int, sets ...ImageSet) float64 {
 	return 100 * float64(count) / float64(n)
 }
 
-// describer words the conditions of a table's measurements, with as much detail as tells them apart.
+// describer formats the conditions of a table's measurements, with enough detail to distinguish them.
 type describer struct {
 	showsImagesHash bool
 	conditions      []string            // the other conditions that differ

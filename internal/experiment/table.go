@@ -13,7 +13,7 @@ import (
 
 // Table has a row for each group of runs that differ only in their seed and were measured alike.
 type Table struct {
-	Options  []string      `json:"options"`         // that tell the groups apart
+	Options  []string      `json:"options"`         // that distinguish the groups
 	Implied  []string      `json:"implied_options"` // others that differ, and that Options determine
 	Rows     []Row         `json:"rows"`
 	Excluded []ExcludedRun `json:"excluded"`
