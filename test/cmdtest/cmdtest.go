@@ -41,9 +41,9 @@ var program struct {
 // tests it removes AWS credentials from the environment, sets AsMP, and doubles the default
 // parallelism.
 func Main(m *testing.M, p Program) {
-	debug.SetGCPercent(400) // the heaps of these tests and their children are tiny, so collections would be frequent
 	isTestRun := len(os.Args) > 1 && strings.HasPrefix(os.Args[1], "-test.")
 	if os.Getenv(AsMP) != "" && !isTestRun {
+		debug.SetGCPercent(400) // the heap of such a child is tiny, so collections would be frequent
 		os.Exit(p.Main(os.Args[1:], os.Stdout, os.Stderr))
 	}
 	program.Program, program.moduleRoot = p, findModuleRoot()
