@@ -35,9 +35,9 @@ func wantStates(t *testing.T, runs []grid.RunStatus, want string) {
 // wantActions compares how often a grid's log reports each action.
 func wantActions(t *testing.T, log string, want map[string]int) {
 	t.Helper()
-	for _, verb := range []string{"starting", "continuing", "submitted", "attacking"} {
-		if got := strings.Count(log, "] "+verb+" "); got != want[verb] {
-			t.Errorf("got %q %d times, want %d:\n%s", verb, got, want[verb], log)
+	for _, action := range []string{"starting", "continuing", "submitted", "attacking"} {
+		if got := strings.Count(log, "] "+action+" "); got != want[action] {
+			t.Errorf("got %q %d times, want %d:\n%s", action, got, want[action], log)
 		}
 	}
 }

@@ -166,20 +166,20 @@ func (s slot) complete(ctx context.Context, c *cell, out io.Writer) error {
 
 // train starts or resumes the run of c.
 func (s slot) train(ctx context.Context, c *cell, out io.Writer) (err error) {
-	plan, verb := c.plan, "starting"
+	plan, action := c.plan, "starting"
 	if c.status.State == StateUnfinished {
 		if plan, err = s.planResume(ctx, c, out); err != nil {
 			return err
 		}
 		defer plan.Data.Close()
-		verb = "continuing"
+		action = "continuing"
 	}
 	services := s.Services
 	services.Out, services.Console = out, metrics.NewConsole(metrics.ConsoleConfig{Out: out, Level: s.Level})
 	defer services.Monitor.Reset()
 	_, err = plan.TrainLocally(ctx, services, func(dir string) {
 		c.status.State, c.status.Directory = StateUnfinished, dir
-		fmt.Fprintf(out, "%s %s on device %s\n", verb, dir, strings.Join(plan.Devices.Workers, ","))
+		fmt.Fprintf(out, "%s %s on device %s\n", action, dir, strings.Join(plan.Devices.Workers, ","))
 	})
 	if !run.Exists(c.status.Directory) { // a run that did not start is removed
 		c.status.State, c.status.Directory = StateMissing, ""
