@@ -80,6 +80,8 @@ $(OBJ)/modules: go.mod go.sum
 system:
 	@scripts/setup/system.sh
 
-# Scripts may run eval "$(make env)".
-env:
-	@echo ": go needs no variables"
+# gotorch passes -Wl,-rpath and its folder as two arguments, which Go 1.26.12 rejects unless they are allowed.
+export CGO_LDFLAGS_ALLOW := -Wl,-rpath /.*/$(GOTORCH)@[^/]*/cgotorch(/libtorch/lib)?
+
+env: ## print the variables that the Go commands need, for eval "$(make env)"
+	@echo "export CGO_LDFLAGS_ALLOW='$(CGO_LDFLAGS_ALLOW)'"

@@ -2,6 +2,7 @@ package scripts
 
 import (
 	"os/exec"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -29,5 +30,31 @@ func TestMakeRebuildsWhatChanged(t *testing.T) {
 				t.Errorf("the plan lacks %q:\n%s", c.want, plan)
 			}
 		})
+	}
+}
+
+// The Go of go.mod accepts these flags anyway, so a successful build does not test this.
+func TestMakeAllowsOnlyTheRunPathsOfGotorch(t *testing.T) {
+	run := func(script string) string {
+		command := exec.CommandContext(t.Context(), "bash", "-ec", script)
+		command.Dir = testenv.Root(t)
+		out, err := command.Output()
+		if err != nil {
+			t.Fatalf("%s: %v", script, err)
+		}
+		return string(out)
+	}
+	allowed := regexp.MustCompile(run(`unset CGO_LDFLAGS_ALLOW; eval "$(make --no-print-directory env)"; printf %s "$CGO_LDFLAGS_ALLOW"`))
+	flags := regexp.MustCompile(`-Wl,-rpath \S+`).FindAllString(run(`go list -f '{{join .CgoLDFLAGS " "}}' github.com/wangkuiyi/gotorch`), -1)
+	if len(flags) == 0 {
+		t.Error("gotorch has no such flag: remove CGO_LDFLAGS_ALLOW from the Makefile")
+	}
+	for _, flag := range flags {
+		if allowed.FindString(flag) != flag {
+			t.Errorf("%q does not allow %q", allowed, flag)
+		}
+	}
+	if allowed.MatchString("-Wl,-rpath /go/pkg/mod/example.com/other@v1.0.0/cgotorch") {
+		t.Errorf("%q allows the flag of another module", allowed)
 	}
 }

@@ -4,7 +4,7 @@
 #
 #   scripts/ci/installcheck.sh oldest    Debian 12, with the oldest versions of docs/install.md from conda-forge
 #   scripts/ci/installcheck.sh debian    Debian unstable, with its own packages
-#   scripts/ci/installcheck.sh conda     Debian 12, with the newest versions of conda-forge, which need a newer C++ runtime than the system's
+#   scripts/ci/installcheck.sh conda     Debian 12, with the newest Go and the newest versions of conda-forge, which need a newer C++ runtime than the system's
 set -euo pipefail
 
 certificates=/etc/ssl/certs/ca-certificates.crt
@@ -61,6 +61,8 @@ main() {
 		install_conda "${conda[@]}"
 		activate=(micromamba run --name mp)
 	fi
+	# conda-forge's Go can be older than that of go.mod, and even a patch release can tighten the rules of cgo.
+	if [ "$1" = conda ]; then activate+=(env "GOTOOLCHAIN=go$(go list -m -f '{{.Version}}' go@latest)"); fi
 	git bundle create --quiet "$root/mp.bundle" HEAD --tags
 	run_as user git -c advice.detachedHead=false clone --quiet /mp.bundle /home/user/mp
 	run_as user "${activate[@]}" /home/user/mp/scripts/ci/userinstall.sh

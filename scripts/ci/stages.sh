@@ -15,6 +15,10 @@ gotestsum=gotest.tools/gotestsum@v1.13.0
 # Several processes compute at once, so idle threads must not spin.
 export OMP_WAIT_POLICY=passive
 make=(make --no-print-directory)
+eval "$("${make[@]}" env)"
+# `go run TOOL@VERSION` ignores go.mod, so an older Go would download a second toolchain, and the tool would compile mp again with it.
+GOROOT=$(go env GOROOT) || exit
+export GOROOT PATH=$GOROOT/bin:$PATH
 
 # run_tests NAME ARGUMENT... runs go test, and keeps its events in build/checks/NAME.json.
 run_tests() {
