@@ -112,6 +112,9 @@ func lookupConstructor(name string, g *Graph) (func(b *builder) layer, bool) {
 	if a, ok := arch.Parse(name); ok {
 		return func(b *builder) layer { return b.buildResNet(a) }, true
 	}
+	if name == arch.SmallNetSiLU {
+		return buildSmallNetSiLU, true
+	}
 	build, ok := architectures()[name]
 	return build, ok
 }

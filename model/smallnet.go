@@ -36,6 +36,12 @@ func (Architectures) SmallNet(b *builder) layer {
 	return n
 }
 
+// buildSmallNetSiLU builds SmallNet with SiLU in place of ReLU.
+func buildSmallNetSiLU(b *builder) layer {
+	b.silu = true
+	return Architectures{}.SmallNet(b)
+}
+
 // forward maps images [N 3 H W] of any size to logits [N K].
 func (n *smallNet) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tensor {
 	return n.fc.forward(s, s.GlobalAvgPool(n.layers.forward(s, x, m)), m)

@@ -68,6 +68,23 @@ func Parse(text string) (Net, bool) {
 	return n, ok && validSuffixes
 }
 
+// SmallNetSiLU is mp's own smallnet with SiLU. It is no residual network, so Parse rejects it.
+const SmallNetSiLU = "smallnet-silu"
+
+// SwapActivation returns the name of the network that has the same tensors as the named one, but SiLU for ReLU or
+// ReLU for SiLU. ok is false if there is none.
+func SwapActivation(name string) (other string, ok bool) {
+	withReLU, hasSiLU := strings.CutSuffix(name, "-silu")
+	withSiLU := withReLU + "-silu"
+	if _, isResNet := Parse(name); !isResNet && withSiLU != SmallNetSiLU {
+		return "", false
+	}
+	if hasSiLU {
+		return withReLU, true
+	}
+	return withSiLU, true
+}
+
 // HasCIFARStem reports whether text names a network with a CIFAR-style stem, which does not downsample.
 func HasCIFARStem(text string) bool {
 	n, ok := Parse(text)

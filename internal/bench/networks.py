@@ -117,11 +117,11 @@ def scenenet():
     return nn.Sequential(*layers, nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Linear(cin, CLASSES))
 
 
-def smallnet() -> nn.Module:
-    layers, cin = [nn.Conv2d(3, 24, 3, padding=1, bias=False).requires_grad_(False), nn.BatchNorm2d(24), nn.ReLU(True)], 24
+def smallnet(activation: type[nn.ReLU | nn.SiLU] = nn.ReLU) -> nn.Module:
+    layers, cin = [nn.Conv2d(3, 24, 3, padding=1, bias=False).requires_grad_(False), nn.BatchNorm2d(24), activation(True)], 24
     for cout in (64, 256, 256):
-        layers += [nn.Conv2d(cin, cout, 3, padding=1, bias=False), nn.MaxPool2d(2), nn.BatchNorm2d(cout), nn.ReLU(True)]
-        layers += [nn.Conv2d(cout, cout, 3, padding=1, bias=False), nn.BatchNorm2d(cout), nn.ReLU(True)]
+        layers += [nn.Conv2d(cin, cout, 3, padding=1, bias=False), nn.MaxPool2d(2), nn.BatchNorm2d(cout), activation(True)]
+        layers += [nn.Conv2d(cout, cout, 3, padding=1, bias=False), nn.BatchNorm2d(cout), activation(True)]
         cin = cout
     return nn.Sequential(*layers, nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Linear(cin, CLASSES))
 
@@ -144,6 +144,8 @@ def network(name: str) -> nn.Module:
     """One of NETWORKS, or a common CIFAR network by its name."""
     if name in NETWORKS:
         return NETWORKS[name]()
+    if name == "smallnet-silu":
+        return smallnet(nn.SiLU)
     match = re.fullmatch(r"(dm-)?wrn-(\d+)-(\d+)(?:-silu)?|preactresnet18(?:-silu)?|cifar-resnet18|resnet(8|20|32|44|56|110)", name)
     if not match:
         raise SystemExit(f"{name} has no PyTorch definition to compare with: write it to a .safetensors file with mp export, and measure that")

@@ -107,6 +107,11 @@ func FindModel(name string) Model {
 		}
 		return Model{Name: name, Origin: OriginPublished, course: m.course, best: m.best}
 	}
+	if name == arch.SmallNetSiLU {
+		m := FindModel(ModelSmallNet)
+		m.Name = name
+		return m
+	}
 	if IsExported(name) || IsHubModel(name) {
 		m := FindModel(ModelResNet18)
 		return Model{Name: name, Origin: OriginOwn, course: m.course, best: m.best}
@@ -127,8 +132,10 @@ func ModelNames() []string {
 	return names
 }
 
-// ModelChoices returns ModelNames and an example of each model family in package arch.
-func ModelChoices() []string { return append(ModelNames(), arch.Examples()...) }
+// ModelChoices returns ModelNames, their variants, and an example of each model family in package arch.
+func ModelChoices() []string {
+	return slices.Concat(ModelNames(), []string{arch.SmallNetSiLU}, arch.Examples())
+}
 
 // IsBuiltIn reports whether name is a model that needs no file.
 func IsBuiltIn(name string) bool {

@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"mp/data/input"
+	"mp/internal/arch"
 )
 
 // This file defines the recipe robust32: the recipe fast with N-FGSM, for images of about 32 pixels and a threat
@@ -57,7 +58,8 @@ func setRobust32Schedule(d *Spec, s Spec) {
 // trains at half of it for half of the epochs.
 func (s Spec) robust32ImageSize(size int) string {
 	smallEpochs := s.Epochs / 2
-	if s.Model != ModelSmallNet || s.Init != "" || smallEpochs == 0 || size/2 < input.MinSize {
+	isSmallNet := s.Model == ModelSmallNet || s.Model == arch.SmallNetSiLU
+	if !isSmallNet || s.Init != "" || smallEpochs == 0 || size/2 < input.MinSize {
 		return strconv.Itoa(size)
 	}
 	return fmt.Sprintf("%d:0-%d,%d:%d-", size/2, smallEpochs-1, size, smallEpochs)

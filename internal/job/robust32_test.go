@@ -32,6 +32,7 @@ func TestRobust32RecipeAdaptsToOptions(t *testing.T) {
 		"adversarial=pgd adv-norm=l2": "adv-eps=128/255",
 		"init=weights.pth":            "image-size=32 adv-start=0",
 		"model=wrn-16-4":              "image-size=32 lr=0.02",
+		"model=smallnet-silu":         "image-size=16:0-3,32:4- lr=0.1 aux-lr-factor=20",
 		"augment=best":                "pad-crop=0 pad-mode=",
 		"pad-crop=0":                  "pad-crop=0 pad-mode=",
 		"pad-crop=4":                  "pad-crop=4 pad-mode=reflect",

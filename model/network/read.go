@@ -66,7 +66,7 @@ func Read(f File) (Network, error) {
 			n.Warnings = append(n.Warnings, choice+"; --weights selects another")
 		}
 	}
-	_, published := arch.Parse(f.Arch)
+	_, hasVariants := arch.SwapActivation(f.Arch)
 	trainedAsBuiltIn := state.Meta.Job != nil && job.IsBuiltIn(state.Meta.Arch)
 	switch {
 	case job.IsExported(f.Arch):
@@ -85,7 +85,7 @@ func Read(f File) (Network, error) {
 		if text := FormatActivationWarning(f.Path, n.Arch, state.Meta); text != "" && n.Graph == nil {
 			n.Warnings = append(n.Warnings, text)
 		}
-	case published && trainedAsBuiltIn && f.Arch != state.Meta.Arch: // loading would not fail: variants have the same tensors
+	case hasVariants && trainedAsBuiltIn && f.Arch != state.Meta.Arch: // loading would not fail: variants have the same tensors
 		err = fmt.Errorf("it was trained as %s: remove --model %s: %w", state.Meta.Arch, f.Arch, job.ErrConfig)
 	}
 	if err != nil {
@@ -135,13 +135,9 @@ func (n *Network) describeOutputs() {
 // FormatActivationWarning returns a warning if the activation of guessed, the result of GuessArch for a
 // file, is an assumption, and otherwise "".
 func FormatActivationWarning(path, guessed string, meta checkpoint.Meta) string {
-	a, ok := arch.Parse(guessed)
+	other, ok := arch.SwapActivation(guessed)
 	if !ok || guessed == meta.Arch {
 		return ""
-	}
-	other := guessed + "-silu"
-	if a.SiLU {
-		other = strings.TrimSuffix(guessed, "-silu")
 	}
 	return fmt.Sprintf("the tensors of %s do not tell ReLU from SiLU: assuming --model %s, not --model %s", path, guessed, other)
 }

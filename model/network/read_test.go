@@ -14,6 +14,7 @@ import (
 func TestVariantsWithTheSameTensors(t *testing.T) {
 	const (
 		wrn    = "block1.layer.0.conv1 block1.layer.1.conv1"
+		small  = "stage3.conv2"
 		dm     = "layer.0.block.0.conv_0"
 		preact = "layer4.0.conv1 layer4.1.conv1 layer4.1.conv2 layer4.0.shortcut.0 bn"
 	)
@@ -22,6 +23,11 @@ func TestVariantsWithTheSameTensors(t *testing.T) {
 		{wrn, "", "wrn-16-2-silu", "wrn-16-2-silu", ""},
 		{wrn, "wrn-16-2-silu", "", "wrn-16-2-silu", ""},
 		{wrn, "wrn-16-2-silu", "wrn-16-2", "", "trained as wrn-16-2-silu"},
+		{small, "", "", "smallnet", "not --model smallnet-silu"},
+		{small, "smallnet", "", "smallnet", ""},
+		{small, "smallnet-silu", "", "smallnet-silu", ""},
+		{small, "smallnet-silu", "smallnet", "", "trained as smallnet-silu"},
+		{small, "smallnet", "smallnet-silu", "", "trained as smallnet:"},
 		{dm, "wrn-10-2", "", "dm-wrn-10-2-silu", "assuming"},
 		{preact, "resnet18", "", "", "--model preactresnet18-rawskip"},
 		{preact, "preactresnet18-rawskip", "", "preactresnet18-rawskip", ""},
