@@ -42,6 +42,7 @@ type Source struct {
 // Run is what a table needs of a run directory. It is safe for concurrent use.
 type Run struct {
 	name, state, reason string
+	crash               string // why all workers exited since the last start, if they did
 	started             time.Time
 	spec                job.Spec
 	options             values // nil if the job is unknown
@@ -112,7 +113,9 @@ func (r *Run) readLogs(files fs.FS) (starts []*metrics.Start) {
 		}
 		switch {
 		case e.Start != nil:
-			starts = append(starts, e.Start)
+			starts, r.crash = append(starts, e.Start), ""
+		case e.Message != nil && e.Message.Topic == metrics.TopicCrash:
+			r.crash = e.Message.Text
 		case e.Summary != nil:
 			r.state, headline = stateDone, e.Summary.Headline
 		case e.Message != nil && e.Message.EnteredState() != "":
@@ -139,6 +142,8 @@ func (r *Run) resolveState(s Source) {
 	case s.State != "":
 		r.state, r.reason = s.State, s.Reason
 	case hasEnded:
+	case r.crash != "" && !run.InUse(s.Dir):
+		r.state, r.reason = stateFailed, r.crash
 	case r.state == "" || !run.InUse(s.Dir):
 		r.state, r.reason = stateStopped, "training has not finished"
 	default:

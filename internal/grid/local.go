@@ -48,6 +48,7 @@ func (g *Grid) Train(ctx context.Context, c LocalConfig) (*Result, error) {
 		local.GPUs = strings.Join(groups[0], ",")
 	}
 	local.DryRun = false // a run's ID needs the packs
+	local.KeepFailed = true
 	for _, cell := range g.cells {
 		cell.request.Local = &local
 	}
@@ -181,7 +182,7 @@ func (s slot) train(ctx context.Context, c *cell, out io.Writer) (err error) {
 		c.status.State, c.status.Directory = StateUnfinished, dir
 		fmt.Fprintf(out, "%s %s on device %s\n", action, dir, strings.Join(plan.Devices.Workers, ","))
 	})
-	if !run.Exists(c.status.Directory) { // a run that did not start is removed
+	if !run.Exists(c.status.Directory) { // a run that was stopped before it started is removed
 		c.status.State, c.status.Directory = StateMissing, ""
 	}
 	if wasNotSaved := err != nil && ctx.Err() != nil && !errors.Is(err, exitcode.ErrDrained); wasNotSaved {

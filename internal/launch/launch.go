@@ -43,6 +43,8 @@ type Local struct {
 	AllReduce string
 	Runs      string // parent of run directories
 	DryRun    bool
+	// KeepFailed keeps a run that fails before its first update, so that a table can list it.
+	KeepFailed bool
 }
 
 // Cluster requests workers from a coordinator.

@@ -14,9 +14,9 @@ import (
 )
 
 // TrainLocally runs a local plan until it finishes or ctx is cancelled. It creates a run directory
-// unless the plan resumes one in place, and removes it again if training never starts. c
-// configures the services and the output; the plan fills in the rest. onStart is called with the
-// run directory.
+// unless the plan resumes one in place, and removes it again if training never starts, except with
+// Local.KeepFailed. c configures the services and the output; the plan fills in the rest. onStart
+// is called with the run directory.
 func (p Plan) TrainLocally(ctx context.Context, c localcluster.Config, onStart func(dir string)) (result localcluster.Result, err error) {
 	// Spec is submitted to the coordinator, and Recorded is written to job.yaml.
 	c.Spec, c.Recorded = p.Spec, p.Spec
@@ -50,7 +50,8 @@ func (p Plan) TrainLocally(ctx context.Context, c localcluster.Config, onStart f
 		result, err = trainer.Train(ctx)
 		finishRecord(err != nil)
 	}
-	if errors.Is(err, localcluster.ErrNotStarted) && c.Fresh { // leave no empty run
+	isKept := p.Request.Local.KeepFailed && ctx.Err() == nil && run.Exists(c.Directory)
+	if errors.Is(err, localcluster.ErrNotStarted) && c.Fresh && !isKept { // leave no empty run
 		err = errors.Join(err, run.RemoveCreated(c.Directory))
 	}
 	return result, err

@@ -143,6 +143,9 @@ func (t *Trainer) Train(ctx context.Context) (Result, error) {
 			err = server.Run(ctx, node, body)
 		}
 	}
+	if errors.Is(err, errWorkersExited) && ctx.Err() == nil {
+		err = errors.Join(err, logCrash(t.runDir.currentPath(), err))
+	}
 	if err != nil && t.jobID == "" { // no job was submitted
 		err = fmt.Errorf("%w: %w", ErrNotStarted, err)
 	}
@@ -410,7 +413,7 @@ func (t *Trainer) waitForJob(userCtx, ctx context.Context, srv *server.Server, p
 			if j.Update == 0 && t.Fresh {
 				why = fmt.Errorf("%w: %w", ErrNotStarted, why)
 			}
-			return nil, fmt.Errorf("all workers have exited: %w", why)
+			return nil, fmt.Errorf("%w: %w", errWorkersExited, why)
 		}
 		select {
 		case <-tick.C:
@@ -479,7 +482,7 @@ func (t *Trainer) drain(srv *server.Server, processes *workerPool) error {
 			return fmt.Errorf("%w: %s", exitcode.ErrDrained, shell.Command("mp train --resume {}", t.runDir.currentPath()))
 		}
 		if gone, _ := processes.allExited(); gone {
-			err = errors.New("all workers have exited")
+			err = errWorkersExited
 			break
 		}
 		if problem := t.saveProblem(); problem != "" {

@@ -240,6 +240,9 @@ func (s Message) EnteredState() string {
 // TopicOverfitting is the topic of the warning about catastrophic overfitting.
 const TopicOverfitting = "overfitting"
 
+// TopicCrash is the topic of the warning that mp train ended because all of its workers failed.
+const TopicCrash = "crash"
+
 // TopicRounding is the topic of the warning that a worker rounds differently for lack of GPU memory, so
 // that the run's weights are not reproducible bit for bit.
 const TopicRounding = "rounding"
