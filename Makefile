@@ -81,7 +81,7 @@ system:
 	@scripts/setup/system.sh
 
 # gotorch passes -Wl,-rpath and its folder as two arguments, which Go 1.26.12 rejects unless they are allowed.
-export CGO_LDFLAGS_ALLOW := -Wl,-rpath /.*/$(GOTORCH)@[^/]*/cgotorch(/libtorch/lib)?
+export CGO_LDFLAGS_ALLOW := -Wl,-rpath /.*/$(GOTORCH)@.*/cgotorch(/libtorch/lib)?
 
 env: ## print the variables that the Go commands need, for eval "$(make env)"
 	@echo "export CGO_LDFLAGS_ALLOW='$(CGO_LDFLAGS_ALLOW)'"

@@ -45,7 +45,7 @@ func TestMakeAllowsOnlyTheRunPathsOfGotorch(t *testing.T) {
 		return string(out)
 	}
 	allowed := regexp.MustCompile(run(`unset CGO_LDFLAGS_ALLOW; eval "$(make --no-print-directory env)"; printf %s "$CGO_LDFLAGS_ALLOW"`))
-	flags := regexp.MustCompile(`-Wl,-rpath \S+`).FindAllString(run(`go list -f '{{join .CgoLDFLAGS " "}}' github.com/wangkuiyi/gotorch`), -1)
+	flags := regexp.MustCompile(`-Wl,-rpath \S+`).FindAllString(run(`go list -deps -f '{{join .CgoLDFLAGS " "}}' .`), -1)
 	if len(flags) == 0 {
 		t.Error("gotorch has no such flag: remove CGO_LDFLAGS_ALLOW from the Makefile")
 	}
