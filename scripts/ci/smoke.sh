@@ -8,7 +8,8 @@ dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 cd "$dir"
 
-mp version
+# Lazy binding would hide a function that the compiler omitted, until its first call.
+LD_BIND_NOW=1 mp version
 mp data synth images --classes 2 --train-images 32 --val-images 8 --quiet
 mp train images --model scenenet --name smoke --epochs 1 --image-size 64 --http none --quiet
 mp evaluate images --checkpoint smoke | grep top-1
