@@ -32,6 +32,14 @@ class Onnx(unittest.TestCase):
                 (got,) = onnxruntime.InferenceSession(model.SerializeToString()).run(None, {"images": images.numpy()})
                 torch.testing.assert_close(torch.from_numpy(got), pool(images))
 
+    def test_batch_norm_matches_pytorch(self):
+        images = torch.randn(3, 2, 7, 8, generator=torch.Generator().manual_seed(0))
+        net = Function(torch.nn.BatchNorm2d(2, momentum=1))
+        net(2 * images + 1)  # sets the running statistics
+        model = _to_onnx(net.eval().requires_grad_(False), (images[:2].clone(),), "features", 0)
+        (got,) = onnxruntime.InferenceSession(model.SerializeToString()).run(None, {"images": images.numpy()})
+        torch.testing.assert_close(torch.from_numpy(got), net(images))
+
     def test_error_of_old_opset_suggests_a_newer_one(self):
         with self.assertRaisesRegex(ValueError, "(?s)--opset 18 has more operations.*expm1"):
             _to_onnx(Function(aten.expm1.default).eval(), (torch.zeros(2, 1),), "features", 14)

@@ -84,6 +84,25 @@ def _adaptive_avg_pool(x: torch.Tensor, size: Sequence[int]) -> torch.Tensor:
 _DECOMPOSITIONS: dict[Any, Callable[..., Any]] = {torch.ops.aten.sort.stable: _sort, torch.ops.aten.adaptive_max_pool2d.default: _adaptive_max_pool2d}
 
 
+def _apply_running_statistics(x: torch.Tensor, *args: Any) -> tuple[torch.Tensor, ...]:
+    """Batch norm in evaluation mode, as a product and a sum. Its other two results are unused."""
+    weight, bias, mean, variance, _momentum, eps = args
+    scale = (variance + eps).rsqrt() * (1 if weight is None else weight)
+    shift = (0 if bias is None else bias) - mean * scale
+    shape = [-1] + [1] * (x.dim() - 2)
+    return x * scale.view(shape) + shift.view(shape), x.new_zeros(0), x.new_zeros(0)
+
+
+def _decompose(program: torch.export.ExportedProgram) -> torch.export.ExportedProgram:
+    """Replaces the operations that the exporter based on torch.export cannot write."""
+    # torch 2.6 fails on the batch norm of onnxscript 0.7. 2.11 is the oldest version that is known to work.
+    if torch.__version__ < "2.11":  # TorchVersion compares numerically
+        return program.run_decompositions({**_DECOMPOSITIONS, torch.ops.aten._native_batch_norm_legit_no_training.default: _apply_running_statistics})
+    if any(node.target in _DECOMPOSITIONS for node in program.graph.nodes):
+        return program.run_decompositions(dict(_DECOMPOSITIONS))
+    return program
+
+
 class _ForTorchScript(TorchFunctionMode):
     """Replaces the operations that the TorchScript exporter lacks.
 
@@ -131,9 +150,7 @@ def _to_onnx(net: nn.Module, example: tuple[torch.Tensor], output_name: str, ops
             torch.onnx.export(traced, example, file, dynamic_axes={"images": {0: "batch"}, output_name: {0: "batch"}}, dynamo=False, **names)
             model = onnx.load_from_string(file.getvalue())
         else:
-            program = _to_program(net, example)
-            if any(node.target in _DECOMPOSITIONS for node in program.graph.nodes):
-                program = program.run_decompositions(dict(_DECOMPOSITIONS))
+            program = _decompose(_to_program(net, example))
             model = torch.onnx.export(program, example, dynamic_shapes=_shapes(), dynamo=True, verbose=False, **names).model_proto
     except Exception as error:
         advice = f" (--opset {_FIRST_DYNAMO_OPSET} has more operations)" if needs_torchscript else ""
