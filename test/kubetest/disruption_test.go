@@ -17,6 +17,9 @@ import (
 // test.
 const jobDuration = 4 * time.Minute
 
+// jobTimeout limits the wait for its end, on a machine that also runs the whole cluster.
+const jobTimeout = 5 * jobDuration
+
 // A job survives every kind of pod disruption, and its final weights equal those of a single
 // worker.
 func TestClusterSurvivesDisruptions(t *testing.T) {
@@ -120,7 +123,7 @@ func (f *fixture) evictTwo(component string) string {
 func (f *fixture) waitForCompletion(want string) {
 	f.t.Helper()
 	start := time.Now()
-	waitUntil(f.t, 20*time.Minute, "the workers' Job is complete", func(ctx context.Context) bool {
+	waitUntil(f.t, jobTimeout, "the workers' Job is complete", func(ctx context.Context) bool {
 		s := f.jobStatus(ctx, workerJobName(ctx, f.api, namespace))
 		if reason, failed := findCondition(s, batchv1.JobFailed); failed {
 			f.t.Fatalf("the workers' Job has failed: %s", reason)

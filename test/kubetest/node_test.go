@@ -171,6 +171,7 @@ func TestPodsWithoutControlPlane(t *testing.T) {
 		fc.waitForCoordinators()
 	}
 	fc.waitForProgress(2, "the restart of every coordinator")
+	waitUntil(t, jobTimeout, "the workers have finished the job", func(ctx context.Context) bool { return len(fc.runningPods(ctx, "worker")) == 0 })
 	for _, name := range []string{"mp-worker-0", "mp-worker-1-again"} {
 		if code := fc.waitForExit(name); code != 0 {
 			t.Errorf("%s exited with %d after the job, want 0", name, code)
