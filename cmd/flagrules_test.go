@@ -156,7 +156,7 @@ func TestCompletionOfListsRunsAndFiles(t *testing.T) {
 	const files, noFiles = ":0", ":4"
 	for line, want := range map[string]string{
 		"attack x --attack fgsm,autoa": "fgsm,autoattack " + noFiles, "explain x --method gradca": "gradcam " + noFiles,
-		"evaluate x --corruptions fo": "fog " + noFiles, "train x --model myn": files, "train x --model smalln": "smallnet " + files,
+		"evaluate x --corruptions fo": "fog " + noFiles, "train x --model myn": files, "train x --model smalln": "smallnet smallnet-silu " + files,
 		"train --resume fi": "first-2 first " + files, "verify fi": "first-2 first " + files, "verify ru": files, "drill ter": "term " + noFiles,
 	} {
 		if offers, directive := complete(t, strings.Fields(line)...); strings.Join(append(offers, directive), " ") != want {
