@@ -88,7 +88,7 @@ func (jc *controller) reportStragglers(j *Job, update uint64) []Command {
 	}
 	jc.speedCheckUpdate = update
 	typical := jc.medianShardSeconds()
-	earliest := jc.earliestFinish()
+	earliest := jc.findEarliestArrival()
 	var out []Command
 	for i := range jc.view.Members {
 		m := &jc.view.Members[i]
@@ -116,8 +116,8 @@ func (jc *controller) reportStragglers(j *Job, update uint64) []Command {
 }
 
 // describeSlowCompute describes a member that computes slowly or delays the others, or returns "".
-// typical and earliest are the results of medianShardSeconds and earliestFinish.
-func (jc *controller) describeSlowCompute(p *peer, typical, earliest float64) string {
+// typical and earliest are the results of medianShardSeconds and findEarliestArrival.
+func (jc *controller) describeSlowCompute(p *peer, typical float64, earliest arrival) string {
 	if t := finiteOrZero(p.status.ShardSeconds); t > slowFactor*typical && typical > 0 {
 		return fmt.Sprintf("%s per shard, compared with %s on other workers", formatSeconds(t), formatSeconds(typical))
 	}
@@ -170,28 +170,37 @@ func (p *peer) warnSlow(w *Worker, j *Job, text string) []Command {
 	}}}
 }
 
-// earliestFinish returns the seconds after which the first member has computed all its shards, or 0
-// if none has been measured.
-func (jc *controller) earliestFinish() float64 {
-	earliest := math.Inf(1)
-	for i := range jc.view.Members {
-		m := &jc.view.Members[i]
-		if p := jc.ranks[i]; p != nil && len(m.Shards) > 0 && finiteOrZero(p.status.ShardSeconds) > 0 {
-			earliest = min(earliest, p.status.ShardSeconds*float64(len(m.Shards)))
-		}
-	}
-	return finiteOrZero(earliest)
+// arrival describes when a member reaches the all-reduce, in seconds per step.
+type arrival struct {
+	compute float64 // time for all its shards
+	skew    float64 // its ArrivalSkew
 }
 
-// unexplainedWait returns the seconds per step that the others wait for a member (its ArrivalSkew)
-// beyond the compute time of its shards, or 0 if that is insignificant. earliest is the result of
-// earliestFinish.
-func (jc *controller) unexplainedWait(p *peer, earliest float64) float64 {
+// findEarliestArrival returns the minima over the members with shards, each 0 if it has not been measured.
+// A member without shards is no reference: it arrives a whole step before the others.
+func (jc *controller) findEarliestArrival() arrival {
+	compute, skew := math.Inf(1), math.Inf(1)
+	for i := range jc.view.Members {
+		p, shards := jc.ranks[i], len(jc.view.Members[i].Shards)
+		if p == nil || shards == 0 || finiteOrZero(p.status.ShardSeconds) <= 0 {
+			continue
+		}
+		compute = min(compute, p.status.ShardSeconds*float64(shards))
+		if jc.hasTimings(p) {
+			skew = min(skew, finiteOrZero(p.status.ArrivalSkew))
+		}
+	}
+	return arrival{compute: finiteOrZero(compute), skew: finiteOrZero(skew)}
+}
+
+// unexplainedWait returns the seconds per step by which a member arrives after earliest, beyond the
+// difference in compute time, or 0 if that is insignificant.
+func (jc *controller) unexplainedWait(p *peer, earliest arrival) float64 {
 	if !jc.isMember(p) || !jc.hasTimings(p) {
 		return 0
 	}
 	st := &p.status
-	explained := max(0, finiteOrZero(st.ShardSeconds)*float64(len(p.member.Shards))-earliest)
+	explained := earliest.skew + max(0, finiteOrZero(st.ShardSeconds)*float64(len(p.member.Shards))-earliest.compute)
 	if wait := finiteOrZero(st.ArrivalSkew) - explained; wait > slowWaitFraction*finiteOrZero(st.StepSeconds) && wait > 0.01 {
 		return wait
 	}
@@ -202,22 +211,16 @@ func (jc *controller) unexplainedWait(p *peer, earliest float64) float64 {
 // candidate with the same index. A candidate without measurements gets the median.
 func (jc *controller) estimateShardSeconds(candidates []candidate, assignees []assignee) {
 	var measured []float64
-	earliest := math.Inf(1)
 	for i := range candidates {
-		t := finiteOrZero(candidates[i].peer.status.ShardSeconds)
-		if t <= 0 {
-			continue
-		}
-		measured = append(measured, t)
-		if n := len(candidates[i].shards()); n > 0 {
-			earliest = min(earliest, t*float64(n))
+		if t := finiteOrZero(candidates[i].peer.status.ShardSeconds); t > 0 {
+			measured = append(measured, t)
 		}
 	}
 	typical := median.Lower(measured)
 	if typical <= 0 {
 		typical = 1
 	}
-	fastest := math.Inf(1)
+	earliest, fastest := jc.findEarliestArrival(), math.Inf(1)
 	for i := range candidates {
 		p := candidates[i].peer
 		t := finiteOrZero(p.status.ShardSeconds)
@@ -225,7 +228,7 @@ func (jc *controller) estimateShardSeconds(candidates []candidate, assignees []a
 			t = typical
 		}
 		if n := len(candidates[i].shards()); n > 0 {
-			t += jc.unexplainedWait(p, finiteOrZero(earliest)) / float64(n)
+			t += jc.unexplainedWait(p, earliest) / float64(n)
 		}
 		if p.shardlessSince != 0 && t > typical {
 			// A worker that lost all its shards is no longer measured. Its estimate decays towards
@@ -313,7 +316,7 @@ func (jc *controller) rebalanceShards(now time.Duration, j *Job, fresh bool, cau
 	}
 
 	var out []Command
-	typical, earliest := jc.medianShardSeconds(), jc.earliestFinish()
+	typical, earliest := jc.medianShardSeconds(), jc.findEarliestArrival()
 	for i, c := range candidates {
 		if bySpeed && len(assignees[i].previous) > len(assignees[i].assigned) {
 			out = append(out, c.peer.warnSlow(c.worker, j, jc.describeSlowCompute(c.peer, typical, earliest))...)

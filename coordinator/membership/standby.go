@@ -197,7 +197,7 @@ func (jc *controller) newStepModel(j *Job) *stepModel {
 			a.shardSeconds += t.Data / n
 		} else if c.hasState {
 			// The seconds per step that the other members wait for this one.
-			wait = jc.unexplainedWait(c.peer, 0)
+			wait = jc.unexplainedWait(c.peer, arrival{})
 		}
 		m.assignees = append(m.assignees, a)
 		m.machine = append(m.machine, len(m.inbound)-1)

@@ -388,6 +388,15 @@ func (s *testCluster) train(v *View) {
 			over = max(over, (a.shardSeconds-baseShardSeconds)*n+a.skew)
 		}
 	}
+	arrivals, firstArrival := map[*testWorker]float64{}, math.Inf(1) // at the all-reduce, in seconds from the start of a step
+	for _, a := range members {
+		compute := a.shardSeconds * float64(len(v.findMember(a.id).Shards))
+		if compute == 0 && a.skew > 0 { // skew is how long the others wait for it
+			compute = step
+		}
+		arrivals[a] = compute + a.skew
+		firstArrival = min(firstArrival, arrivals[a])
+	}
 	epochs := s.earlyStopEpochs
 	if job != nil && (epochs == 0 || epochs > job.Plan.Epochs) {
 		epochs = job.Plan.Epochs
@@ -423,7 +432,7 @@ func (s *testCluster) train(v *View) {
 			a.status.Validated = uint32(a.status.Update / steps)
 			a.status.Ledger = ledgerOf(job, a.status.Update)
 		}
-		a.status.StepSeconds, a.status.ArrivalSkew, a.status.InboundDelay = step, a.skew, a.inbound
+		a.status.StepSeconds, a.status.ArrivalSkew, a.status.InboundDelay = step, arrivals[a]-firstArrival, a.inbound
 		if len(v.findMember(a.id).Shards) > 0 {
 			a.status.ShardSeconds = a.shardSeconds
 		}
