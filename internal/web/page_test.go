@@ -253,6 +253,19 @@ func TestPageListsTheWorkersOfEachJob(t *testing.T) {
 		'job-2,urgent,5,<b>a</b>; b|job-3,later,0,no worker has its dataset|job-4,attack,0,c'`)
 }
 
+func TestPageBlamesNoWorkerForTheWaitOfAHotSpare(t *testing.T) {
+	b := browser.Open(t)
+	_, h := serve(t, Config{Runs: t.TempDir()})
+	p := browser.Visit(t, b, h.URL+"/", browser.Desktop(false))
+	waitUntilLive(p)
+	p.WaitFor("only a late worker is slow", `(import(new URL('answers.js', document.querySelector('script[type=module]').src)).then(m => {
+		window.verdicts = [[0, 0.9, 0.95], [0, 0.5, 0.95]].map(skews => m.slow({
+			goodput: {step_seconds: 1},
+			crew: skews.map((arrival_skew, i) => ({name: 'abc'[i], reported: true, shards: i ? [i] : [], arrival_skew})),
+		}).answer).join()
+	}), window.verdicts === 'None,c')`)
+}
+
 // The page works behind a proxy that adds a path prefix, as JupyterHub's does.
 func TestPageBehindAProxy(t *testing.T) {
 	b := browser.Open(t)

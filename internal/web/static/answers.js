@@ -121,7 +121,11 @@ export function slowest(run) {
   if (told.length === 0) return null;
   const w = told.reduce((a, b) => b.arrival_skew > a.arrival_skew ? b : a);
   const step = stepSeconds(run);
-  return { ...w, share: step ? w.arrival_skew / step : null, told: told.length };
+  // A worker without shards waits a whole step for all others, so they are compared with each other.
+  const computing = told.filter(k => k.shards.length > 0);
+  const hasSpare = computing.length > 0 && run.crew.some(k => k.shards.length === 0);
+  const skew = w.arrival_skew - (hasSpare ? Math.min(...computing.map(k => k.arrival_skew)) : 0);
+  return { ...w, arrival_skew: skew, share: step ? skew / step : null, told: told.length };
 }
 
 export function slow(run) {

@@ -29,7 +29,7 @@ const use = g => (g.busy === undefined ? '' : `${percent(100 * g.busy, 0)}, `) +
 function row(w, step, worst, longest, run) {
   const { name, place } = worker(w.name);
   const share = step && w.reported ? w.arrival_skew / step : null;
-  const isSlow = run.crew.length > 1 && worst?.worker === w.worker && share >= slowShare;
+  const isSlow = run.crew.length > 1 && worst?.worker === w.worker && worst.share >= slowShare;
   const doing = [w.phase && w.phase !== 'unknown' ? w.phase.replaceAll('_', ' ') : '', w.state].filter(Boolean).join(', ');
   const known = words => w.reported ? words : dash;
   return el('tr', { class: isSlow ? 'slow' : null },
