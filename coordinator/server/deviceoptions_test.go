@@ -60,6 +60,7 @@ func TestOpenOptionsDependOnWorkers(t *testing.T) {
 			"a transformer on AMD CPUs", job.Spec{Model: job.ModelSimpleViT}, 4,
 			[]membership.Hello{worker("a", job.AVX2AMD, 1, 1)}, "fp32 false 1", "",
 		},
+		{"an explicit precision", job.Spec{Precision: job.FP32}, 4, []membership.Hello{gpu}, "fp32 true 1", "fp32, as set in the job"},
 		{"explicit options", job.Spec{Precision: job.TF32, Threads: 3, ChannelsLast: true}, 4, []membership.Hello{gpu}, "tf32 true 3", ""},
 	} {
 		s, err := job.Resolve(func(s *job.Spec) error {

@@ -113,9 +113,17 @@ func (s *Spec) chooseFormat(o DeviceOffer, processors []Processor) (format, fast
 		names, candidates = append(names, string(p)), append(candidates, candidate)
 	}
 	devices := strings.Join(names, " and ")
-	if len(slices.Compact(candidates)) > 1 {
-		return fmt.Sprintf("%s, because the workers have different device types (%s)", s.Precision, devices), ""
+	agree := len(slices.Compact(candidates)) == 1
+	if agree {
+		*s = candidates[0]
+	} else {
+		faster = ""
 	}
-	*s = candidates[0]
+	switch {
+	case !o.OpenPrecision:
+		return s.Precision + ", as set in the job", faster
+	case !agree:
+		return fmt.Sprintf("%s, because the workers have different device types (%s)", s.Precision, devices), faster
+	}
 	return fmt.Sprintf("%s, the fastest on these devices (%s)", s.Precision, devices), faster
 }
