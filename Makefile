@@ -81,7 +81,10 @@ system:
 	@scripts/setup/system.sh
 
 # gotorch passes -Wl,-rpath and its folder as two arguments, which Go 1.26.12 rejects unless they are allowed.
-export CGO_LDFLAGS_ALLOW := -Wl,-rpath /.*/$(GOTORCH)@.*/cgotorch(/libtorch/lib)?
+GOTORCH_RPATH := -Wl,-rpath /.*/$(GOTORCH)@.*/cgotorch(/libtorch/lib)?
+# The user's own pattern is kept. It is read with `value`, because it may contain a dollar sign.
+OWN_LDFLAGS_ALLOW := $(subst $(GOTORCH_RPATH),,$(subst $(GOTORCH_RPATH)|,,$(value CGO_LDFLAGS_ALLOW)))
+export CGO_LDFLAGS_ALLOW := $(GOTORCH_RPATH)$(if $(OWN_LDFLAGS_ALLOW),|$(OWN_LDFLAGS_ALLOW))
 
 env: ## print the variables that the Go commands need, for eval "$(make env)"
-	@echo "export CGO_LDFLAGS_ALLOW='$(CGO_LDFLAGS_ALLOW)'"
+	@printf "export CGO_LDFLAGS_ALLOW='%s'\n" "$$CGO_LDFLAGS_ALLOW"

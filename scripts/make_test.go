@@ -57,4 +57,10 @@ func TestMakeAllowsOnlyTheRunPathsOfGotorch(t *testing.T) {
 	if allowed.MatchString("-Wl,-rpath /go/pkg/mod/example.com/other@v1.0.0/cgotorch") {
 		t.Errorf("%q allows the flag of another module", allowed)
 	}
+	const own = `^-Wl,-a$|-b\.c`
+	got := run(`export CGO_LDFLAGS_ALLOW='` + own + `'
+		for _ in 1 2; do eval "$(make --no-print-directory env)"; done; printf %s "$CGO_LDFLAGS_ALLOW"`)
+	if want := allowed.String() + "|" + own; got != want {
+		t.Errorf("with the user's own pattern: got %q, want %q", got, want)
+	}
 }
