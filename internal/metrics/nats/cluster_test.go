@@ -55,8 +55,7 @@ func TestClustersShareAServer(t *testing.T) {
 			checkSequence(t, all[1:], 1+1000*i, 1000*i+each)
 		}
 	}
-	sinks[1].Emit(progressEvent())
-	testutil.WaitUntil(t, "progress reaches its own cluster", func() bool { return followed["other"].len() == each+2 })
+	deliverProgress(t, sinks[1], followed["other"])
 	if n := followed["one"].len(); n != each+1 {
 		t.Errorf("cluster one has %d events, want %d without the other's progress", n, each+1)
 	}

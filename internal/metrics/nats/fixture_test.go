@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -181,6 +182,15 @@ func messageEvent(text string) metrics.Event {
 func progressEvent() metrics.Event {
 	progress := &metrics.TaskProgress{Title: "epoch 1", Done: 1, Total: 2}
 	return metrics.Event{Time: time.Unix(1, 0), Kind: metrics.KindProgress, Progress: progress}
+}
+
+// deliverProgress emits progress until it arrives. Progress is not stored, so a follower that is reconnecting misses it.
+func deliverProgress(t *testing.T, from *Sink, to *memorySink) {
+	t.Helper()
+	testutil.WaitUntil(t, "progress is delivered", func() bool {
+		from.Emit(progressEvent())
+		return slices.ContainsFunc(to.all(), func(e metrics.Event) bool { return e.Kind == metrics.KindProgress })
+	})
 }
 
 // memorySink is a metrics.Sink that collects events.
