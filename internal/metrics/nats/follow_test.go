@@ -50,6 +50,11 @@ func TestFollowerDeliversStoredAndNewEvents(t *testing.T) {
 	emit(611, 700)
 	testutil.WaitUntil(t, "the follower resumes after a restart", func() bool { return len(stepUpdates(got.all())) == 700 })
 	checkSequence(t, stepUpdates(got.all()), 1, 700)
+	for _, e := range got.all() {
+		if e.Kind != metrics.KindStep && e.Kind != metrics.KindProgress {
+			t.Fatalf("got an event of kind %v, want only steps and progress", e.Kind)
+		}
+	}
 	if o := got.all()[0].Origin; !isRecentOrigin(o, "3", time.Hour) {
 		t.Errorf("origin of the first event: got %+v, want worker 3 of a new stream", o)
 	}
