@@ -177,7 +177,7 @@ type arrival struct {
 }
 
 // findEarliestArrival returns the minima over the members with shards, each 0 if it has not been measured.
-// A member without shards is no reference: it arrives a whole step before the others.
+// Members without shards are excluded, because they arrive a full step before the others.
 func (jc *controller) findEarliestArrival() arrival {
 	compute, skew := math.Inf(1), math.Inf(1)
 	for i := range jc.view.Members {
