@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"runtime/pprof"
 	"slices"
 	"strings"
 	"sync"
@@ -195,7 +196,9 @@ func (c *testCluster) stopNode(n *testNode, cause error) {
 			c.t.Errorf("coordinator %s: %v", n.cfg.ID, err)
 		}
 	case <-time.After(testTimeout):
-		c.t.Fatalf("coordinator %s did not stop", n.cfg.ID)
+		var stacks strings.Builder
+		pprof.Lookup("goroutine").WriteTo(&stacks, 1)
+		c.t.Fatalf("coordinator %s did not stop\n%s", n.cfg.ID, &stacks)
 	}
 }
 

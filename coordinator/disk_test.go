@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -50,6 +51,37 @@ func TestFullLeaderDiskTriggersElection(t *testing.T) {
 	c.waitFor("the job progresses", func() bool { return c.show(job.Id).Job.Update > update })
 	first.faults.full.Store(false)
 	c.waitFor("the old leader catches up", func() bool { j, err := first.Job(job.Id); return err == nil && j.Update > update })
+}
+
+// With pipelined replication, about every second rejected write ends the replication to that follower.
+func TestFollowerCatchesUpAfterRejectedWrites(t *testing.T) {
+	simulated(t, testFollowerCatchesUpAfterRejectedWrites)
+}
+
+func testFollowerCatchesUpAfterRejectedWrites(t *testing.T, nw network) {
+	c := nw.newCluster(t, 3, nil)
+	leader := c.leader()
+	follower := c.nodes[(slices.Index(c.nodes, leader)+1)%len(c.nodes)]
+	c.waitFor("the follower knows the leader", func() bool { id, _ := follower.Leader(); return id == leader.cfg.ID })
+	leaderRaft := leader.raftNode.Load().raft
+	for range 20 {
+		gate := make(chan struct{})
+		follower.faults.block.Store(&gate)
+		for range 4 { // these entries queue up behind the blocked write
+			if err := leaderRaft.Barrier(0).Error(); err != nil {
+				t.Error(err)
+			}
+		}
+		follower.faults.full.Store(true)
+		follower.faults.block.Store(nil)
+		close(gate)
+		c.waitFor("the follower rejects a write", func() bool { return follower.logs.failureCause() != "" })
+		follower.faults.full.Store(false)
+		c.waitFor("the follower catches up", func() bool {
+			last, err := follower.logs.LastIndex()
+			return err == nil && last == leaderRaft.LastIndex()
+		})
+	}
 }
 
 func TestHungLeaderDiskTriggersElection(t *testing.T) {

@@ -59,6 +59,7 @@ func (c *Coordinator) newRaftNode(singleNode bool) (_ *raftNode, err error) {
 	node.transport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		ServerAddressProvider: node.streams, Logger: logger, Stream: node.streams, MaxPool: 3,
 		Timeout: max(2*election, 500*time.Millisecond), MsgpackUseNewTimeFormat: true,
+		MaxRPCsInFlight: 1, // raft's pipeline can deadlock when a follower rejects a request
 	})
 	defer func() {
 		if err != nil {
