@@ -228,7 +228,7 @@ func TestInvalidSessionsAndRequestsAreRejected(t *testing.T) {
 		return &mppb.FromWorker{Message: &mppb.FromWorker_Hello{Hello: h}}
 	}
 	c.leader()
-	bare, err := client.Connect(client.ClientConfig{}, c.nodes[0].cfg.Listen) // without a token in the metadata
+	bare, err := client.Connect(client.ClientConfig{FailAfter: testTimeout}, c.nodes[0].cfg.Listen) // without a token in the metadata
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -156,7 +156,7 @@ func TestFilesReplicateToEveryNode(t *testing.T) {
 
 // putChunks sends raw chunks to PutFile and returns the response.
 func (c *testCluster) putChunks(parts ...*mppb.FilePart) (*mppb.FileState, error) {
-	conn, err := client.Connect(client.ClientConfig{}, c.leader().cfg.Listen)
+	conn, err := client.Connect(client.ClientConfig{FailAfter: testTimeout}, c.leader().cfg.Listen)
 	if err != nil {
 		c.t.Fatal(err)
 	}

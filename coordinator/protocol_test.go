@@ -27,7 +27,7 @@ func TestPreviousProtocolIsRejected(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, nil)
 	node := c.leader()
-	conn, err := client.Connect(client.ClientConfig{}, node.cfg.Listen)
+	conn, err := client.Connect(client.ClientConfig{FailAfter: testTimeout}, node.cfg.Listen)
 	if err != nil {
 		t.Fatal(err)
 	}
