@@ -317,7 +317,7 @@ func (c *Coordinator) runRaft(ctx context.Context, node *raftNode, fatal <-chan 
 	case <-ctx.Done():
 		// Transfer leadership first, so that sessions are redirected to the new leader.
 		if c.IsLeader() && len(c.peers()) > 1 && !errors.Is(context.Cause(ctx), ErrCrash) {
-			if err := node.raft.LeadershipTransfer().Error(); err != nil {
+			if err := c.transferLeadership(node.raft); err != nil {
 				c.log.Debug("leadership transfer failed", "error", err)
 			}
 		}

@@ -2,13 +2,17 @@ package coordinator
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft"
 
 	"mp/internal/protocol/mppb"
 )
@@ -115,6 +119,24 @@ func testHungLeaderDiskTriggersElection(t *testing.T, nw network) {
 	if id, _ := first.Leader(); id == first.cfg.ID {
 		t.Error("the old leader still considers itself the leader")
 	}
+}
+
+func TestLeadershipTransferTimesOutWhileRaftIsBlocked(t *testing.T) {
+	simulated(t, func(t *testing.T, nw network) {
+		c := nw.newCluster(t, 3, nil)
+		leader := c.leader()
+		leaderRaft := leader.raftNode.Load().raft
+		gate := make(chan struct{})
+		leader.faults.block.Store(&gate)
+		go leaderRaft.Barrier(0)
+		c.waitFor("the disk hangs", func() bool { return leader.logs.pendingWriteDuration() > 0 })
+		unblock := sync.OnceFunc(func() { close(gate) })
+		defer unblock()
+		time.AfterFunc(testTimeout, unblock)
+		if err := leader.transferLeadership(leaderRaft); !errors.Is(err, raft.ErrEnqueueTimeout) {
+			t.Errorf("got %v, want a timeout", err)
+		}
+	})
 }
 
 // A slow disk delays decisions but causes no heartbeat timeouts.

@@ -156,12 +156,8 @@ func (loop *leaderLoop) proposeAsync(c membership.Command) func(context.Context)
 	}
 	future := loop.raft.ApplyLog(newLogEntry(text), 0)
 	return func(ctx context.Context) (membership.Result, error) {
-		done := make(chan error, 1)
-		// This goroutine is not joined: raft never resolves the futures of entries that the state
-		// machine holds at shutdown.
-		go func() { done <- future.Error() }()
 		select {
-		case err := <-done:
+		case err := <-watchFuture(future):
 			if err != nil {
 				return membership.Result{}, fmt.Errorf("write the raft log: %w", err)
 			}
@@ -180,7 +176,12 @@ func (loop *leaderLoop) run(ctx context.Context) {
 	defer wg.Wait()
 	defer close(loop.ended)
 	// Apply the entire log before the first decision.
-	if err := loop.raft.Barrier(0).Error(); err != nil || ctx.Err() != nil {
+	select {
+	case err := <-watchFuture(loop.raft.Barrier(0)):
+		if err != nil || ctx.Err() != nil {
+			return
+		}
+	case <-ctx.Done():
 		return
 	}
 	if loop.ensureCredentialKey(ctx) != nil { // the key signs worker IDs; an error means that leadership was lost

@@ -146,7 +146,7 @@ func (loop *leaderLoop) yieldAfterDiskError(err error) bool {
 		return false
 	}
 	c.log.Warn("cannot store run files; transferring leadership", "error", status.Convert(err).Message())
-	if loop.raft.LeadershipTransfer().Error() != nil {
+	if c.transferLeadership(loop.raft) != nil {
 		c.nextYield.Store(int64(c.elapsed() + 2*c.timeouts.FailAfter))
 		return false
 	}

@@ -185,10 +185,8 @@ func (m *memberService) Join(ctx context.Context, req *mppb.JoinRequest) (*mppb.
 
 // awaitChange waits until a configuration change or leadership transfer completes.
 func (m *memberService) awaitChange(ctx context.Context, f raft.Future) error {
-	done := make(chan error, 1)
-	go func() { done <- f.Error() }() // exits at the latest when leadership ends
 	select {
-	case err := <-done:
+	case err := <-watchFuture(f):
 		switch {
 		case err == nil:
 			return nil

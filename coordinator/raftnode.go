@@ -95,6 +95,24 @@ func (node *raftNode) stop(c *Coordinator) {
 	}
 }
 
+// watchFuture returns a channel that receives f's result. Callers must be able to stop waiting, because raft never
+// resolves the futures that it has queued at shutdown.
+func watchFuture(f raft.Future) <-chan error {
+	done := make(chan error, 1)
+	go func() { done <- f.Error() }()
+	return done
+}
+
+// transferLeadership hands the leadership to another node. Raft's own timeout starts only when it dequeues the request.
+func (c *Coordinator) transferLeadership(r *raft.Raft) error {
+	select {
+	case err := <-watchFuture(r.LeadershipTransfer()):
+		return err
+	case <-time.After(4 * c.timeouts.Election): // twice raft's limit
+		return raft.ErrEnqueueTimeout
+	}
+}
+
 // run monitors the disk and the membership, and runs the leader loop when elected, until ctx is
 // done.
 func (node *raftNode) run(ctx context.Context, c *Coordinator) {
