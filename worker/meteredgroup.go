@@ -50,6 +50,13 @@ func (g *meteredGroup) Sum(ctx context.Context, data []int32) error {
 	return g.Group.Sum(ctx, data)
 }
 
+// sumBetweenSteps is a Sum that does not count toward the next step. Members can finish a validation
+// many step times apart, which would make the last one look slow.
+func (g *meteredGroup) sumBetweenSteps(ctx context.Context, data []int32) error {
+	defer g.takeTimings()
+	return g.Sum(ctx, data)
+}
+
 // vote is a Max over the members' statuses of an NCCL sum. It counts as progress but not as busy
 // time, because it mostly waits for the backward pass.
 func (g *meteredGroup) vote(ctx context.Context, voter allreduce.Voter, votes []byte) error {
@@ -91,20 +98,26 @@ func (g *meteredGroup) addActive(delta int) {
 
 // endStep updates the means, and returns and resets the step's busy time.
 func (g *meteredGroup) endStep() time.Duration {
-	if skew := g.Skew(); g.Rank() < len(skew) {
-		g.arrivalSkew.add(skew[g.Rank()] - g.lastSkew)
-		g.lastSkew = skew[g.Rank()]
+	skew, delay, busy := g.takeTimings()
+	g.arrivalSkew.add(skew)
+	g.inboundDelay.add(delay)
+	return busy
+}
+
+// takeTimings returns this member's skew, inbound delay and busy time since the previous call.
+func (g *meteredGroup) takeTimings() (skew, delay, busy time.Duration) {
+	if totals := g.Skew(); g.Rank() < len(totals) {
+		skew = totals[g.Rank()] - g.lastSkew
+		g.lastSkew += skew
 	}
 	if t, ok := g.Group.(allreduce.DelayReporter); ok {
-		now := t.NetworkDelay()
-		g.inboundDelay.add(now - g.lastDelay)
-		g.lastDelay = now
+		delay = t.NetworkDelay() - g.lastDelay
+		g.lastDelay += delay
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	busy := g.busy
-	g.busy = 0
-	return busy
+	busy, g.busy = g.busy, 0
+	return skew, delay, busy
 }
 
 // meterKernels wraps the fixed-point conversions so that they count as busy time.

@@ -3,7 +3,9 @@ package worker
 import (
 	"context"
 	"errors"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"mp/allreduce"
@@ -78,4 +80,28 @@ func TestMeteredGroupDoesNotAddStreaming(t *testing.T) {
 	if _, ok := g.withStreaming().(allreduce.Streamer); ok {
 		t.Error("the wrapper of a plain Group is a Streamer")
 	}
+}
+
+func TestValidationDoesNotCountTowardNextStep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var wg sync.WaitGroup
+		for rank, member := range inproc.New(2) {
+			wg.Go(func() {
+				g := &meteredGroup{Group: member, onProgress: func() {}}
+				lateBy := time.Duration(rank) * time.Second
+				time.Sleep(60 * lateBy)
+				if err := g.sumBetweenSteps(t.Context(), []int32{1}); err != nil {
+					t.Error(err)
+				}
+				time.Sleep(lateBy)
+				if err := g.Sum(t.Context(), []int32{1}); err != nil {
+					t.Error(err)
+				}
+				if busy := g.endStep(); busy != time.Second-lateBy || g.arrivalSkew.seconds != lateBy.Seconds() {
+					t.Errorf("rank %d: got busy time %s and skew %g s, want %s and %s", rank, busy, g.arrivalSkew.seconds, time.Second-lateBy, lateBy)
+				}
+			})
+		}
+		wg.Wait()
+	})
 }
