@@ -30,7 +30,7 @@ func (v *viewRun) runLinearProbe(ctx context.Context) error {
 		return err
 	})
 	if err == nil {
-		err = v.group.sumBetweenSteps(ctx, features)
+		err = v.group.Sum(ctx, features)
 	}
 	if err == nil {
 		v.meter.epochTally, err = r.Probe.Commit(features)

@@ -26,6 +26,8 @@ type meteredGroup struct {
 	lastDelay    time.Duration // the group's cumulative NetworkDelay at the last step
 	inboundDelay movingMean    // delay per step of the data from the previous rank
 
+	followsPause bool // the current step is the first after endPause
+
 	// The previous step's all-reduce time that overlapped no computation: this member's, and the
 	// group's minimum. A waitCode encodes a duration so that a shorter one has a larger code.
 	ownWait, minWait waitCode
@@ -48,13 +50,6 @@ func (g *meteredGroup) Max(ctx context.Context, data []byte) error {
 func (g *meteredGroup) Sum(ctx context.Context, data []int32) error {
 	defer g.beginOp()()
 	return g.Group.Sum(ctx, data)
-}
-
-// sumBetweenSteps is a Sum that does not count toward the next step. Members can finish a validation
-// many step times apart, which would make the last one look slow.
-func (g *meteredGroup) sumBetweenSteps(ctx context.Context, data []int32) error {
-	defer g.takeTimings()
-	return g.Sum(ctx, data)
 }
 
 // vote is a Max over the members' statuses of an NCCL sum. It counts as progress but not as busy
@@ -96,11 +91,21 @@ func (g *meteredGroup) addActive(delta int) {
 	}
 }
 
+// endPause discards the timings of work between two steps, such as a validation. It also excludes the next step from
+// the means, because a member that rendered pictures or loaded its state starts that step late without being slow.
+func (g *meteredGroup) endPause() {
+	g.takeTimings()
+	g.followsPause = true
+}
+
 // endStep updates the means, and returns and resets the step's busy time.
 func (g *meteredGroup) endStep() time.Duration {
 	skew, delay, busy := g.takeTimings()
-	g.arrivalSkew.add(skew)
-	g.inboundDelay.add(delay)
+	if !g.followsPause {
+		g.arrivalSkew.add(skew)
+		g.inboundDelay.add(delay)
+	}
+	g.followsPause = false
 	return busy
 }
 

@@ -82,23 +82,28 @@ func TestMeteredGroupDoesNotAddStreaming(t *testing.T) {
 	}
 }
 
-func TestValidationDoesNotCountTowardNextStep(t *testing.T) {
+func TestPauseDoesNotCountAsSkew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var wg sync.WaitGroup
 		for rank, member := range inproc.New(2) {
 			wg.Go(func() {
 				g := &meteredGroup{Group: member, onProgress: func() {}}
-				lateBy := time.Duration(rank) * time.Second
-				time.Sleep(60 * lateBy)
-				if err := g.sumBetweenSteps(t.Context(), []int32{1}); err != nil {
-					t.Error(err)
+				sumWithRank1Late := func(by time.Duration) {
+					time.Sleep(time.Duration(rank) * by)
+					if err := g.Sum(t.Context(), []int32{1}); err != nil {
+						t.Error(err)
+					}
 				}
-				time.Sleep(lateBy)
-				if err := g.Sum(t.Context(), []int32{1}); err != nil {
-					t.Error(err)
+				sumWithRank1Late(time.Hour) // a validation
+				g.endPause()
+				sumWithRank1Late(time.Minute)
+				if got, want := g.endStep(), time.Duration(1-rank)*time.Minute; got != want {
+					t.Errorf("rank %d: got busy time %s, want %s", rank, got, want)
 				}
-				if busy := g.endStep(); busy != time.Second-lateBy || g.arrivalSkew.seconds != lateBy.Seconds() {
-					t.Errorf("rank %d: got busy time %s and skew %g s, want %s and %s", rank, busy, g.arrivalSkew.seconds, time.Second-lateBy, lateBy)
+				sumWithRank1Late(time.Second)
+				g.endStep()
+				if got := g.arrivalSkew.seconds; got != float64(rank) {
+					t.Errorf("rank %d: got skew %g s, want %d", rank, got, rank)
 				}
 			})
 		}

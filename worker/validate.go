@@ -84,7 +84,7 @@ func (v *viewRun) sumEvalResults(ctx context.Context, local train.EvalResult) (t
 	limbs = append(limbs, train.PackDiagnostics(v.replica.Job, local.Diagnostics)...)
 	countsStart := len(limbs)
 	limbs = append(limbs, train.PackClassCounts(v.replica.Job, local.Predictions)...)
-	if err := v.group.sumBetweenSteps(ctx, limbs); err != nil {
+	if err := v.group.Sum(ctx, limbs); err != nil {
 		return total, 0, err
 	}
 	for i, t := range []*score.BatchMetrics{&total.Val, &total.HeldOut.Clean, &total.HeldOut.Robust} {

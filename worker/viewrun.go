@@ -166,6 +166,9 @@ func (v *viewRun) runUpdate(ctx context.Context) error {
 	r, m := v.replica, v.meter
 	v.setPhase(mppb.Phase_COMPUTING)
 	v.saveIntervalElapsed = v.isSaveIntervalElapsed() // Decided before the step, which synchronizes a GPU only if needed.
+	if m.lastUpdate.IsZero() {
+		v.group.endPause()
+	}
 	start, dataWait := cmp.Or(m.lastUpdate, time.Now()), m.dataWait
 	tally, err := v.step(ctx)
 	if err != nil {
