@@ -259,14 +259,16 @@ func TestFormWithMismatchedViews(t *testing.T) {
 		}
 	}
 
-	early := formed(6, 0) // waits until rank 1 follows
+	// This must precede view 6, which breaks view 5: a broken group accepts any view.
 	if err := (<-formed(4, 1)); !errors.Is(err, ErrConfig) {
 		t.Errorf("forming an older view: got %v, want ErrConfig", err)
 	}
+	previous := s[1].group
+	early := formed(6, 0) // waits until rank 1 follows
 	select {
 	case err := <-early:
-		t.Errorf("view 6 was formed without rank 1: %v", err)
-	default:
+		t.Fatalf("view 6 was formed without rank 1: %v", err)
+	case <-previous.done:
 	}
 	if err := <-formed(6, 1); err != nil {
 		t.Errorf("rank 1 in view 6: %v", err)
