@@ -283,7 +283,7 @@ func TestFormWithMismatchedViews(t *testing.T) {
 		"another job":        func(c *Config) { c.Job = "other" },
 		"another size":       func(c *Config) { c.Members = append(c.Members[:1:1], s[0].Member, Member{Address: "127.0.0.1:1"}) },
 		"another chunk size": func(c *Config) { c.chunkBytes = 4096 },
-		"a duplicate rank":   func(c *Config) { c.Members = []Member{s[0].Member, s[0].Member}; c.Rank = 1; c.View = 5 },
+		"another rank":       func(c *Config) { c.Members = []Member{s[1].Member, outsider.Member}; c.Rank = 1 },
 	} {
 		c := config(6, 0)
 		change(&c)
@@ -294,6 +294,23 @@ func TestFormWithMismatchedViews(t *testing.T) {
 		}
 		outsider.Close()
 		outsider.group = nil
+	}
+}
+
+func TestDuplicateRankIsRejected(t *testing.T) {
+	s := newNodes(t, 2, "m")
+	formGroupWith(t, s, func(*testNode, *Config) {})
+	duplicate := newGroup(s[0].group.Config)
+	defer duplicate.Close()
+	client, err := duplicate.dial(duplicate.right)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, _, err := duplicate.openStream(client, hello{Stream: streamControl}); status.Code(err) != codes.AlreadyExists {
+		t.Errorf("got %v, want AlreadyExists", err)
+	}
+	if s[1].group.isBroken() {
+		t.Errorf("the duplicate broke the group: %v", s[1].group.waitErr())
 	}
 }
 
