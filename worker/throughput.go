@@ -132,12 +132,15 @@ func (m *throughputMeter) endEpoch(r *train.Replica, now time.Time) metrics.Even
 	elapsed, pos := now.Sub(m.epochStart), r.State.Position
 	m.totalTime += elapsed
 	m.totalImages += float64(m.epochTally.Images)
-	sinceEpochStart := r.State.History.Ledger.TrainingMetrics().Epoch.Score()
+	allSteps := r.State.History.Ledger.TrainingMetrics().Epoch
+	sinceEpochStart := allSteps.Score()
+	// A process that joined or resumed during the epoch has timed only part of it.
+	seconds := elapsed.Seconds() * max(1, float64(allSteps.Images)/float64(m.epochTally.Images))
 	// Update, despite its name, counts the steps of the entire run.
 	return metrics.Event{Time: now, Kind: metrics.KindEpoch, Epoch: &metrics.Epoch{
 		Epoch: pos.Epoch + 1, Epochs: r.Job.Spec.Epochs, Update: pos.Step,
 		Loss: metrics.Value(sinceEpochStart.Loss), Top1: sinceEpochStart.Top1, Top5: sinceEpochStart.Top5,
-		ImagesPerSecond: float64(m.epochTally.Images) / max(elapsed.Seconds(), 1e-9), Seconds: elapsed.Seconds(),
+		ImagesPerSecond: float64(m.epochTally.Images) / max(elapsed.Seconds(), 1e-9), Seconds: seconds,
 		Scalars: r.State.MethodScalars(true),
 	}}
 }

@@ -3,6 +3,7 @@ package worker
 import (
 	"errors"
 	"maps"
+	"math"
 	"sync"
 	"testing"
 	"time"
@@ -54,6 +55,26 @@ func TestScoresDoNotDependOnTheReporter(t *testing.T) {
 	spec.Resume = dir
 	if got := scores(func(c *testCluster) { c.add(nil) }); !maps.Equal(got, want) {
 		t.Errorf("a resumed run reported %v, want %v", got, want)
+	}
+}
+
+func TestEpochTimeCoversStepsBeforeAResume(t *testing.T) {
+	t.Parallel()
+	packs, spec, dir := testjob.Images(t), testjob.Cheap(t), t.TempDir()
+	spec.Epochs, spec.PrintFreq = 2, 2
+	if _, err := runJob(t, spec, dir, packs, 2); !errors.Is(err, ErrStopped) {
+		t.Fatal(err)
+	}
+	spec.Resume = dir
+	_, sink := runRecorded(t, spec, packs)
+	epochs := historyOf(sink).Epochs()
+	if len(epochs) != 2 {
+		t.Fatalf("got %d epochs, want 2", len(epochs))
+	}
+	for _, e := range epochs {
+		if got, want := math.Round(e.Seconds*e.ImagesPerSecond), float64(packs[0].Len()); got != want {
+			t.Errorf("the time of epoch %d covers %v images, want %v", e.Epoch, got, want)
+		}
 	}
 }
 

@@ -22,6 +22,7 @@ import (
 type evalCache struct {
 	pos     train.Position
 	results map[evalBatchID]train.EvalResult
+	elapsed time.Duration // spent computing the results, in all views
 }
 
 type evalBatchID struct {
@@ -39,7 +40,6 @@ const validationLimbs = 3 * score.NumLimbs
 // without images, so that recovery has one kind of epoch end.
 func (v *viewRun) validate(ctx context.Context) (err error) {
 	v.setPhase(mppb.Phase_VALIDATING)
-	start := time.Now()
 	var local train.EvalResult
 	if v.transfer == nil && v.spec().ValidatesAfter(v.position().Epoch+1) {
 		if err := v.evaluateShards(ctx); err != nil {
@@ -47,6 +47,7 @@ func (v *viewRun) validate(ctx context.Context) (err error) {
 		}
 		local = v.localEvalResult()
 	}
+	sumStart := time.Now()
 	if local.Diagnostics.Training, err = v.replica.Stepper.AttackDiagnostics(ctx); err != nil {
 		return err
 	}
@@ -62,7 +63,7 @@ func (v *viewRun) validate(ctx context.Context) (err error) {
 	if err := v.replica.CommitValidation(total.Val, total.HeldOut, classMetric); err != nil {
 		return err
 	}
-	elapsed := time.Since(start)
+	elapsed := v.evalCache.elapsed + time.Since(sumStart)
 	v.reportPosition()
 	if v.isWriter {
 		if err := v.publishValidation(ctx, total.Diagnostics, elapsed); err != nil {
@@ -135,6 +136,8 @@ func (v *viewRun) evaluateShards(ctx context.Context) (err error) {
 	if v.evalCache.pos != v.position() || v.evalCache.results == nil {
 		v.evalCache = evalCache{pos: v.position(), results: map[evalBatchID]train.EvalResult{}}
 	}
+	start := time.Now()
+	defer func() { v.evalCache.elapsed += time.Since(start) }()
 	if err := r.State.SwapEMA(ctx); err != nil {
 		return err
 	}

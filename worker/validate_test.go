@@ -2,11 +2,14 @@ package worker
 
 import (
 	"slices"
+	"sync"
 	"testing"
+	"time"
 
 	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/internal/metrics"
+	"mp/internal/protocol/mppb"
 	"mp/model/network"
 	"mp/test/testjob"
 )
@@ -62,6 +65,44 @@ func TestValidateEvery(t *testing.T) {
 			t.Errorf("no worker died; views: %v", c.views)
 		}
 	})
+}
+
+// validationSink forwards the validation events.
+type validationSink chan metrics.Validation
+
+func (s validationSink) Emit(e metrics.Event) {
+	if e.Validation != nil {
+		s <- *e.Validation
+	}
+}
+
+func TestValidationTimeCoversBatchesBeforeAFault(t *testing.T) {
+	t.Parallel()
+	const batchDelay = time.Second
+	spec, sink := testjob.Cheap(t), make(validationSink, 2)
+	spec.Epochs, spec.ValBatch = 1, 1
+	c := newTestCluster(t, spec, testjob.Images(t))
+	c.sink = sink
+	var peer *testWorker
+	writer := c.add(onceAt(1, moment{"validate", 6}, func(*testWorker) { c.kill(peer) }))
+	peer = c.add(nil)
+	delayBatch := sync.OnceFunc(func() { time.Sleep(batchDelay) })
+	writer.onProgress = func(h *testWorker) {
+		c.mu.Lock()
+		isValidating := h.status.Phase == mppb.Phase_VALIDATING
+		c.mu.Unlock()
+		if isValidating {
+			delayBatch()
+		}
+	}
+	c.join()
+	c.outcome()
+	if len(sink) != 1 {
+		t.Fatalf("got %d validations, want 1", len(sink))
+	}
+	if got := (<-sink).Seconds; got < batchDelay.Seconds() {
+		t.Errorf("the validation took %.3f s, want at least the %v of its first batch", got, batchDelay)
+	}
 }
 
 func TestEarlyStoppingWaitsForAValidation(t *testing.T) {

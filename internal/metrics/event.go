@@ -148,7 +148,7 @@ type Epoch struct {
 	Top1            float64 `json:"top1"`
 	Top5            float64 `json:"top5"`
 	ImagesPerSecond float64 `json:"images_per_second"`
-	Seconds         float64 `json:"seconds"`
+	Seconds         float64 `json:"seconds"` // extrapolated if the reporting worker ran only part of the epoch
 
 	Scalars Scalars `json:"scalars,omitempty"` // what a training method logs: means over the epoch, by name
 }
