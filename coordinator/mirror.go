@@ -3,6 +3,7 @@ package coordinator
 import (
 	"context"
 	"errors"
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
 	"mp/internal/ctxtime"
+	"mp/internal/fspath"
 	"mp/internal/protocol/client"
 )
 
@@ -123,6 +125,10 @@ func (m *mirror) reconcile(ctx context.Context, sem chan struct{}, wake <-chan s
 
 // replicate makes one attempt to get a missing file.
 func (m *mirror) replicate(ctx context.Context, w missingFile) {
+	// mp train handles a renamed run itself, and a repair would recreate it under its old name.
+	if m.c.cfg.Embedded && !fspath.Exists(filepath.Join(m.c.cfg.RunsDir, w.directory)) {
+		return
+	}
 	loop := m.c.leading.Load() // first, because the leader has more sources
 	err := m.ensureLocal(ctx, w.job, w.directory, w.file)
 	if err == nil || ctx.Err() != nil {

@@ -91,6 +91,24 @@ func (d *failingDisks) configure(cfg *Config) {
 	}
 }
 
+func TestRepairDoesNotRecreateRenamedLocalRun(t *testing.T) {
+	simulated(t, func(t *testing.T, nw network) {
+		c := nw.newCluster(t, 1, func(cfg *Config) { cfg.Embedded = true })
+		// The cluster's state is enough to restore the pointer to this checkpoint.
+		if err := c.uploadCheckpoint(c.storeCheckpoints(), "best-00000200", "best", 200, "weights"); err != nil {
+			t.Fatal(err)
+		}
+		run := filepath.Join(c.nodes[0].cfg.RunsDir, "run")
+		if err := os.Rename(run, run+"-renamed"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(10 * retryInterval) // simulated time, for several rounds of repairs
+		if _, err := os.Stat(run); !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("stat of the old directory: got %v, want %v", err, fs.ErrNotExist)
+		}
+	})
+}
+
 func TestRepairKeepsHealthySiblings(t *testing.T) {
 	simulated(t, func(t *testing.T, nw network) {
 		c := nw.newCluster(t, 3, nil)
