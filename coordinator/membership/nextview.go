@@ -183,9 +183,11 @@ func (jc *controller) proposeIdleView(j *Job, waiting WaitReason, reason, advice
 	})
 }
 
-// proposeView returns the command for v, which it marks if the job is recovering from a fault.
+// proposeView returns the command for v. It sets v.Fault only if the current view has failed, so that a
+// join or departure during a recovery does not count as another fault. applySetView handles lost members.
 func (jc *controller) proposeView(v *SetView) []Command {
-	v.Fault = jc.faultAt != 0
+	isRecovering, viewFailed := jc.faultAt != 0, jc.fault != nil
+	v.Fault = isRecovering && viewFailed
 	return []Command{{SetView: v}}
 }
 
