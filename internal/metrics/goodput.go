@@ -91,6 +91,9 @@ func (g *Goodput) StartPhase(now time.Time) {
 	if g.first.IsZero() {
 		return
 	}
+	if g.phaseStart.IsZero() { // the first phase may also be too short to measure
+		g.phaseStart = g.first
+	}
 	g.useful += g.phaseUsefulSeconds()
 	g.excluded += g.unmeasuredTime(now)
 	g.phaseUpdate, g.phaseStart, g.excludedBeforePhase = max(g.done, g.phaseUpdate), now, g.excluded

@@ -1,6 +1,9 @@
 package metrics
 
-import "time"
+import (
+	"encoding/json"
+	"time"
+)
 
 // GoodputTracker computes a run's goodput from its events, which must be added in order. It excludes
 // validation, and the downtime before a Start event unless a fault caused it.
@@ -10,6 +13,26 @@ type GoodputTracker struct {
 	last    time.Time    // time of the latest step, epoch, validation or resume
 	faulted bool         // a fault has occurred since last
 	updates UpdateOffset // keeps counting updates when a new batch size renumbers them
+	options stepOptions  // of the latest Start event
+}
+
+// stepOptions holds the options of a job that change the time of a step.
+type stepOptions struct {
+	ImageSize    string  `json:"image-size"`
+	Precision    string  `json:"precision"`
+	Threads      int     `json:"threads"`
+	Adversarial  string  `json:"adversarial"`
+	AdvSteps     int     `json:"adv-steps"`
+	AdvStart     int     `json:"adv-start"`
+	AdvClean     float64 `json:"adv-clean"`
+	AdvPrecision string  `json:"adv-precision"`
+	AdvAWP       float64 `json:"adv-awp"`
+	AdvAWPStart  int     `json:"adv-awp-start"`
+}
+
+// startsPerturbingAfter reports whether the attack or AWP starts after the given number of epochs.
+func (o stepOptions) startsPerturbingAfter(epochs int) bool {
+	return epochs > 0 && (epochs == o.AdvStart || epochs == o.AdvAWPStart)
 }
 
 // Add records the progress, fault or recovery that e reports.
@@ -19,6 +42,9 @@ func (a *GoodputTracker) Add(e Event) {
 		a.recordProgress(e.Step.Update, e.Time)
 	case e.Epoch != nil:
 		a.recordProgress(e.Epoch.Update, e.Time)
+		if a.options.startsPerturbingAfter(e.Epoch.Epoch) {
+			a.goodput.StartPhase(e.Time)
+		}
 	case e.Validation != nil:
 		a.goodput.ExcludeTime(time.Duration(e.Validation.Seconds * float64(time.Second)))
 		a.last = e.Time
@@ -27,12 +53,25 @@ func (a *GoodputTracker) Add(e Event) {
 	case e.Message != nil && e.Message.Topic == "size": // the image size has changed
 		a.goodput.StartPhase(e.Time) // measure the step time again
 	case e.Start != nil:
-		a.Resume(e.Time)
-		before := a.updates.Total(0)
-		if a.updates.Add(e); a.updates.Total(0) != before { // a new batch size changes the step time
-			a.goodput.StartPhase(e.Time)
-		}
+		a.recordStart(e)
 	}
+}
+
+// recordStart resumes the run, in a new phase if its options change the step time.
+func (a *GoodputTracker) recordStart(e Event) {
+	a.Resume(e.Time)
+	before := a.updates.Total(0)
+	a.updates.Add(e)
+	hasNewBatchSize := a.updates.Total(0) != before
+
+	var options stepOptions
+	if err := json.Unmarshal(e.Start.Job, &options); err != nil {
+		options = a.options // an event may omit the job
+	}
+	if hasNewBatchSize || options != a.options {
+		a.goodput.StartPhase(e.Time)
+	}
+	a.options = options
 }
 
 // Resume records that the run resumed at the given time. The downtime is excluded unless a fault

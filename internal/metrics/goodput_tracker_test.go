@@ -131,3 +131,33 @@ func TestGoodputTracker(t *testing.T) {
 		t.Errorf("after planned downtime: got %g s, want 1 s more than %g s", again.WallSeconds, r.WallSeconds)
 	}
 }
+
+func TestGoodputIsFullWhenOptionsChangeStepTime(t *testing.T) {
+	for name, c := range map[string]struct {
+		job, resumedJob string
+		firstSteps      int // in epoch 1; later steps take three times as long
+	}{
+		"attack starts":             {`{"adv-start":1}`, "", 60},
+		"AWP starts":                {`{"adv-awp-start":1}`, "", 60},
+		"first phase is unmeasured": {`{"adv-start":1}`, "", 2},
+		"resumed with an attack":    {`{"adversarial":"none"}`, `{"adversarial":"pgd"}`, 60},
+		"resumed with more steps":   {`{"adv-steps":1}`, `{"adv-steps":7}`, 60},
+		"resumed at a larger size":  {`{"image-size":"64"}`, `{"image-size":"96"}`, 60},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := simulatedRun{at: time.Unix(1000, 0)}
+			l.emit(Event{Kind: KindStart, Start: &Start{Job: []byte(c.job)}})
+			l.emit(Event{Kind: KindStep, Step: &Step{}})
+			l.emit(Event{Kind: KindView, View: &View{Number: 1, Members: membersOf(2)}})
+			l.steps(c.firstSteps, time.Second)
+			l.emit(Event{Kind: KindEpoch, Epoch: &Epoch{Epoch: 1, Update: l.update}})
+			if c.resumedJob != "" {
+				l.emit(Event{Kind: KindStart, Start: &Start{Update: l.update, Job: []byte(c.resumedJob)}})
+			}
+			l.steps(40, 3*time.Second)
+			if got := l.Report(); got.UsefulSeconds != got.WallSeconds || got.StepSeconds != 3 {
+				t.Errorf("got %+v, want no lost time and steps of 3 s", got)
+			}
+		})
+	}
+}
