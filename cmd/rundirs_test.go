@@ -82,7 +82,8 @@ func TestCommandsAgreeOnRuns(t *testing.T) {
 					case "ui":
 						got = strings.Contains(stderr, "--batch-size 0")
 					case "verify": // another CPU model may round differently
-						got = code != exitcode.BadInput
+						needsOtherCPU := strings.Contains(stderr, "verify it on the same type of hardware")
+						got = code != exitcode.BadInput || needsOtherCPU
 					}
 					if want := slices.Contains(strings.Fields(c.accepting), name); got != want {
 						t.Errorf("accepted: got %t, want %t; code %d: %s", got, want, code, stderr)
