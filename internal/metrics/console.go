@@ -264,7 +264,11 @@ func (c *Console) summaryBox(s Summary) string {
 		lines = append(lines, s.Ended)
 	}
 	if s.Goodput != nil {
-		lines = append(lines, goodputSummary(*s.Goodput))
+		line := goodputSummary(*s.Goodput)
+		if s.Resumed {
+			line += " (since resuming)"
+		}
+		lines = append(lines, line)
 	}
 	if s.Skipped > 0 {
 		lines = append(lines, fmt.Sprintf("skipped      %s that cannot be read", formatCount(s.Skipped, "image")))

@@ -259,3 +259,12 @@ func TestSummaryStartsWithHeadline(t *testing.T) {
 		t.Errorf("%q is a headline", h)
 	}
 }
+
+func TestSummaryMarksFaultsOfResumedRun(t *testing.T) {
+	for resumed, want := range map[bool]string{false: "faults       none\n", true: "faults       none (since resuming)\n"} {
+		var c Console
+		if got := c.summaryBox(Summary{Goodput: &GoodputReport{}, Resumed: resumed}); !strings.Contains(got, want) {
+			t.Errorf("resumed %v: got %q, want a line %q", resumed, got, want)
+		}
+	}
+}

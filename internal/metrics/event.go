@@ -285,7 +285,7 @@ type Summary struct {
 	Warnings    []string `json:"warnings,omitempty"`    // of the best and the last epoch: see Validation
 
 	Goodput *GoodputReport `json:"goodput,omitempty"` // nil if not tracked
-	Resumed bool           `json:"resumed,omitempty"` // Seconds excludes the training before --resume
+	Resumed bool           `json:"resumed,omitempty"` // Seconds and Goodput exclude the training before --resume
 }
 
 // TaskProgress is the progress of a task.
