@@ -53,7 +53,7 @@ func TestSummaryMarksTimeOfResumedRun(t *testing.T) {
 	resume := []string{"--epochs", "2", "--resume", "first"}
 	for _, flags := range [][]string{start, resume} {
 		code, stdout, stderr := cmdtest.Run(slices.Concat(args, flags)...)
-		if code != 0 || strings.Contains(stdout, "since resuming") != slices.Equal(flags, resume) {
+		if code != 0 || strings.Contains(stdout, " since resuming, ") != slices.Equal(flags, resume) {
 			t.Fatalf("%v exited with %d:\n%s%s", flags, code, stdout, stderr)
 		}
 	}
