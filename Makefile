@@ -54,7 +54,7 @@ image-root: all ## build the container image's root file system in build/image
 	scripts/rootfs.sh $(BUILD)/image
 
 proto: ## regenerate the protocol's Go files; the first run compiles buf for some minutes
-	go run github.com/bufbuild/buf/cmd/buf@v1.75.0 generate internal/protocol --template internal/protocol/mppb/buf.gen.yaml --path internal/protocol/mppb
+	go run github.com/bufbuild/buf/cmd/buf@v1.75.0 generate protocol --template protocol/mppb/buf.gen.yaml --path protocol/mppb
 
 clean: ## remove compiled files, keep downloads
 	rm -rf $(OBJ) $(LIB) mp

@@ -11,9 +11,9 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/attack"
-	"mp/internal/checkpoint"
 	"mp/model"
 	"mp/ops"
+	"mp/run/checkpoint"
 	"mp/test/shared"
 	"mp/test/testenv"
 )

@@ -15,9 +15,9 @@ import (
 
 	"mp/coordinator"
 	"mp/coordinator/server"
-	"mp/internal/protocol/mppb"
-	"mp/internal/protocol/trust"
-	"mp/internal/web"
+	"mp/protocol/mppb"
+	"mp/protocol/trust"
+	"mp/run/web"
 	"mp/worker"
 )
 
@@ -167,7 +167,7 @@ func TestAccessIsDocumented(t *testing.T) {
 	for _, a := range listAccessRules(t, loadProgram(t)) {
 		want += fmt.Sprintf("| %s | %s | %s |\n", a.port, a.operation, a.roles)
 	}
-	checkGeneratedBlock(t, "../internal/protocol/trust/THREATS.md", "access", want)
+	checkGeneratedBlock(t, "../protocol/trust/THREATS.md", "access", want)
 }
 
 // linesWithout returns the lines of text that other does not contain.

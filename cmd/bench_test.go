@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/bench"
+	"mp/app/bench"
 	"mp/internal/exitcode"
 	"mp/test/cmdtest"
 	"mp/test/testenv"

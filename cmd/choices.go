@@ -8,16 +8,16 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"mp/app/eval/corruption"
 	"mp/attack"
 	"mp/cmd/cli"
 	"mp/data/augment"
 	"mp/data/input"
 	"mp/deploy"
-	"mp/internal/eval/corruption"
-	"mp/internal/explain"
 	"mp/internal/glob"
-	"mp/internal/job"
-	"mp/internal/run"
+	"mp/model/explain"
+	"mp/run"
+	"mp/run/job"
 )
 
 // flagChoices returns the values that a shell completes, by the name of a flag or by "COMMAND

@@ -15,7 +15,7 @@ import (
 
 	"mp/data/datatest"
 	"mp/docs"
-	"mp/internal/job"
+	"mp/run/job"
 	"mp/test/cmdtest"
 )
 

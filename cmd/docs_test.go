@@ -300,9 +300,9 @@ func TestDocumentedErrorMessagesExist(t *testing.T) {
 	var source strings.Builder
 	for _, pattern := range []string{
 		"*.go", "*/*.go", "../coordinator/*.go", "../coordinator/membership/*.go", "../coordinator/server/*.go", "../worker/*.go",
-		"../worker/*/*.go", "../internal/admin/*/*.go", "../internal/protocol/*/*.go", "../internal/localcluster/*.go", "../internal/process/*.go",
+		"../worker/*/*.go", "../app/admin/*/*.go", "../protocol/*/*.go", "../app/localcluster/*.go", "../internal/process/*.go",
 		"../internal/exitcode/*.go", "../ops/*.go", "../python/mp_trainer/*.py",
-		"../internal/bench/*.go", "../internal/doctor/*.go", "../internal/drill/*.go", "../internal/faultcluster/*.go", "../internal/verify/*.go",
+		"../app/bench/*.go", "../app/doctor/*.go", "../app/drill/*.go", "../app/faultcluster/*.go", "../app/verify/*.go",
 	} {
 		files, err := filepath.Glob(pattern)
 		if err != nil || len(files) == 0 {

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"mp/cmd/cli"
-	"mp/internal/job"
+	"mp/run/job"
 )
 
 // maxShortFlags is the number of flags up to which -h lists all flags of a command that has no entry in commonFlags.

@@ -13,12 +13,12 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"mp/app/eval"
 	"mp/cmd/cli"
-	"mp/internal/eval"
 	"mp/internal/fspath"
-	"mp/internal/job"
 	"mp/internal/plain"
-	"mp/internal/run"
+	"mp/run"
+	"mp/run/job"
 )
 
 // suggestCorrection returns a suffix for the message of a command's error, or "". It names the

@@ -19,10 +19,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mp/app/launch"
 	"mp/data/datatest"
 	"mp/internal/exitcode"
-	"mp/internal/job"
-	"mp/internal/launch"
+	"mp/run/job"
 	"mp/test/cmdtest"
 )
 

@@ -9,12 +9,12 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/checkpoint"
 	"mp/internal/exitcode"
 	"mp/internal/glob"
-	"mp/internal/job"
-	"mp/internal/metrics"
 	"mp/internal/rundir"
+	"mp/run/checkpoint"
+	"mp/run/job"
+	"mp/run/metrics"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )

@@ -13,7 +13,7 @@ import (
 
 	"mp/attack"
 	"mp/cmd/cli"
-	"mp/internal/job"
+	"mp/run/job"
 )
 
 // The generated parts of the manual match the code.

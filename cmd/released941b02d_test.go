@@ -8,11 +8,11 @@ import (
 
 	"github.com/klauspost/cpuid/v2"
 
+	"mp/app/localcluster"
 	"mp/cmd/cli"
 	"mp/coordinator/server"
-	"mp/internal/job"
-	"mp/internal/localcluster"
-	"mp/internal/result"
+	"mp/run/job"
+	"mp/run/result"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )

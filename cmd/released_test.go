@@ -18,14 +18,14 @@ import (
 
 	"github.com/klauspost/cpuid/v2"
 
+	"mp/app/localcluster"
 	"mp/cmd/cli"
 	"mp/coordinator/server"
-	"mp/internal/checkpoint"
 	"mp/internal/exitcode"
-	"mp/internal/job"
-	"mp/internal/localcluster"
 	"mp/internal/process"
-	"mp/internal/result"
+	"mp/run/checkpoint"
+	"mp/run/job"
+	"mp/run/result"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 	"mp/worker/packs"

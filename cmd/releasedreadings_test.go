@@ -6,7 +6,7 @@ import (
 
 	"mp/data/layout"
 	"mp/data/layout/reading"
-	"mp/internal/metrics"
+	"mp/run/metrics"
 	"mp/test/cmdtest"
 )
 

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/eval"
+	"mp/app/eval"
 	"mp/internal/exitcode"
-	"mp/internal/metrics"
+	"mp/run/metrics"
 	"mp/test/cmdtest"
 )
 

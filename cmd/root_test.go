@@ -20,10 +20,10 @@ import (
 	"mp/coordinator"
 	"mp/data"
 	"mp/data/pack"
-	"mp/internal/checkpoint"
 	"mp/internal/exitcode"
-	"mp/internal/job"
 	"mp/ops"
+	"mp/run/checkpoint"
+	"mp/run/job"
 	"mp/test/cmdtest"
 	"mp/worker"
 )

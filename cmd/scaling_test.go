@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"mp/allreduce"
-	"mp/internal/job"
 	"mp/model"
 	"mp/ops"
+	"mp/run/job"
 )
 
 // This file computes the table of expected efficiency in docs/benchmarks.md, which states the sources of these constants.

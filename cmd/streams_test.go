@@ -15,10 +15,10 @@ import (
 
 	"mp/cmd/cli"
 	"mp/coordinator/server"
-	"mp/internal/checkpoint"
 	"mp/internal/exitcode"
 	"mp/internal/process"
-	"mp/internal/run"
+	"mp/run"
+	"mp/run/checkpoint"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )

@@ -17,9 +17,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"mp/cmd/cli"
-	"mp/internal/metrics"
-	"mp/internal/metrics/prometheus"
-	"mp/internal/web"
+	"mp/run/metrics"
+	"mp/run/metrics/prometheus"
+	"mp/run/web"
 )
 
 // surfaceFile has one line for each stable interface that scripts, dashboards and job files may
@@ -112,13 +112,13 @@ func listInterfaces(t *testing.T) []string {
 	for _, code := range p.constants("mp/internal/exitcode") {
 		add("exit %s", code)
 	}
-	for name, subjects := range p.constants("mp/internal/metrics/nats") {
+	for name, subjects := range p.constants("mp/run/metrics/nats") {
 		if strings.HasSuffix(name, "Subjects") {
 			add("subject %s", constant.StringVal(subjects))
 		}
 	}
 	events := map[string]bool{} // the schema of metrics.jsonl, mp watch --json and NATS messages
-	addTypeFields(events, "", p.packages["mp/internal/metrics"].Scope().Lookup("Event").Type(), nil)
+	addTypeFields(events, "", p.packages["mp/run/metrics"].Scope().Lookup("Event").Type(), nil)
 	for field := range events {
 		add("event %s", field)
 	}

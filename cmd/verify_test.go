@@ -8,10 +8,10 @@ import (
 	"strings"
 	"testing"
 
+	"mp/app/localcluster"
 	"mp/internal/exitcode"
-	"mp/internal/localcluster"
-	"mp/internal/result"
 	"mp/internal/rundir"
+	"mp/run/result"
 	"mp/test/cmdtest"
 )
 

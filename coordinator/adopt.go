@@ -11,9 +11,9 @@ import (
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
-	"mp/internal/checkpoint"
-	"mp/internal/metrics"
 	"mp/internal/rundir"
+	"mp/run/checkpoint"
+	"mp/run/metrics"
 )
 
 // A replicated state that was restored from a backup is usually older than the run directories. A new leader

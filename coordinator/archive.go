@@ -16,9 +16,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/membership"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
 	"mp/internal/transfer"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
 )
 
 // Old jobs that have ended are archived: the raft state keeps only a summary of them. The job record, a JSON file

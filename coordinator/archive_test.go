@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"mp/coordinator/membership"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 // An archived job stays accessible, even from a node that lost its run directory.

@@ -9,11 +9,11 @@ import (
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
-	"mp/internal/protocol/trust"
 	"mp/internal/rundir"
 	"mp/internal/transfer"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/protocol/trust"
 )
 
 // authorizeAttackRecord lets a client add the results of an attack to a job's run. The file's name is its

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/membership"
-	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
+	"mp/protocol/mppb"
 )
 
 func TestAttackRecordsReachEveryNode(t *testing.T) {

@@ -10,8 +10,8 @@ import (
 
 	"mp/coordinator/membership"
 	"mp/internal/plain"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
 )
 
 // attackService implements the Attacks gRPC service, through which `mp attack` runs an attack job.

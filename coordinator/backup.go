@@ -21,9 +21,9 @@ import (
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
 	"mp/internal/badinput"
-	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
 	"mp/internal/transfer"
+	"mp/protocol/mppb"
 )
 
 // Entries of a backup, which is a tar archive in this order. Run files have the same layout as in

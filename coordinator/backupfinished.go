@@ -9,11 +9,11 @@ import (
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
-	"mp/internal/checkpoint"
 	"mp/internal/fspath"
 	"mp/internal/plain"
-	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
+	"mp/protocol/mppb"
+	"mp/run/checkpoint"
 )
 
 // This file backs up and restores the runs of jobs that have ended. Users may have moved, continued or

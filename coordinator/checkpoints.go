@@ -15,8 +15,8 @@ import (
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
-	"mp/internal/checkpoint"
 	"mp/internal/rundir"
+	"mp/run/checkpoint"
 )
 
 // This file records a checkpoint when a worker uploads a pointer to it.

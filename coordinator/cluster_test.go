@@ -21,9 +21,9 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"mp/coordinator/membership"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
-	"mp/internal/protocol/trust"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/protocol/trust"
 	"mp/test/testutil"
 )
 

@@ -18,9 +18,9 @@ import (
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
 	"mp/internal/plain"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
-	"mp/internal/protocol/trust"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/protocol/trust"
 )
 
 // This file implements the job and status RPCs of clusterService, the gRPC service for clients.

@@ -12,8 +12,8 @@ import (
 
 	"mp/coordinator/membership"
 	"mp/internal/badinput"
-	"mp/internal/protocol/mppb"
-	"mp/internal/protocol/trust"
+	"mp/protocol/mppb"
+	"mp/protocol/trust"
 )
 
 // ErrConfig is wrapped by the errors of Validate and New if the configuration or the data directory

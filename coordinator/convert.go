@@ -5,7 +5,7 @@ import (
 
 	"mp/coordinator/membership"
 	"mp/internal/cudalibs"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 // This file converts between protobuf messages and the types of package membership: toX converts a

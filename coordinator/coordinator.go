@@ -27,8 +27,8 @@ import (
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/trust"
+	"mp/protocol/client"
+	"mp/protocol/trust"
 )
 
 // ErrCrash, as the cancellation cause of Run's context, simulates a crash: Run returns without

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
 )
 
 func TestSingleNodeRunsJob(t *testing.T) {

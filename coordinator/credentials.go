@@ -16,8 +16,8 @@ import (
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
-	"mp/internal/protocol/client"
 	"mp/internal/rundir"
+	"mp/protocol/client"
 )
 
 // A worker's certificate proves its role but not its worker ID. The leader's Welcome message, which admits a worker,

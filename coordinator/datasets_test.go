@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/files"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 func packFile(content string) *mppb.FileState {

@@ -14,7 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 func TestSingleNodeRecoversFromFullDisk(t *testing.T) {

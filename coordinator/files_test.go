@@ -18,8 +18,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/files"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
 	"mp/test/testutil"
 )
 

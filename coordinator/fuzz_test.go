@@ -16,7 +16,7 @@ import (
 
 	"mp/coordinator/membership"
 	"mp/internal/badinput"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 // buildBackup returns a backup with valid checksums. entries are pairs of a name and a content.

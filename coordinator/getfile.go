@@ -12,9 +12,9 @@ import (
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
-	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
 	"mp/internal/transfer"
+	"mp/protocol/mppb"
 )
 
 // snapshotPath is the format of a virtual path for the first N bytes of a log. Logs only grow, so

@@ -12,8 +12,8 @@ import (
 
 	"mp/coordinator/membership"
 	"mp/internal/ctxtime"
-	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
+	"mp/protocol/mppb"
 )
 
 // This file checks, before a coordinator is removed, that the others have its files.

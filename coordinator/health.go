@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"mp/coordinator/membership"
-	"mp/internal/metrics"
+	"mp/run/metrics"
 )
 
 // counters counts failures and leader changes since the process started. It is safe for concurrent

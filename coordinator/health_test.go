@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"mp/coordinator/membership"
-	"mp/internal/metrics"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
+	"mp/run/metrics"
 )
 
 func TestFactsReflectClusterState(t *testing.T) { simulated(t, testFactsReflectClusterState) }

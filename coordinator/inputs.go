@@ -9,7 +9,7 @@ import (
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 // validateInputs returns a job's input files, which the client uploads after submitting it, and

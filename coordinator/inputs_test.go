@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 // submitTo submits a job with the given run directory.

@@ -13,10 +13,10 @@ import (
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
-	"mp/internal/checkpoint"
 	"mp/internal/ctxtime"
-	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
+	"mp/protocol/mppb"
+	"mp/run/checkpoint"
 )
 
 // checkResults decides whether a job whose workers have finished is done, and tells the decider.

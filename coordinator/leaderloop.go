@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/membership"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 // leaderLoop runs for one term of leadership. It feeds the messages of sessions (the workers'

@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"mp/internal/protocol/client"
+	"mp/protocol/client"
 )
 
 // bbolt has no checksums of values, and a node that applied an altered command would silently diverge from the

@@ -14,10 +14,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/internal/ctxtime"
-	"mp/internal/metrics"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/run/metrics"
 )
 
 // This file compares the replicas of logs that are not recorded yet, and so have no checksum.

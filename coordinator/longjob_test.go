@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"mp/coordinator/files"
-	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
+	"mp/protocol/mppb"
 )
 
 func TestListingHasEveryFileOfALongJob(t *testing.T) {

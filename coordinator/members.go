@@ -14,9 +14,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/membership"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
 	"mp/internal/shell"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
 )
 
 // This file manages the raft configuration. A member here is a coordinator in it, also called a node or peer. The

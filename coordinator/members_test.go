@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 	"mp/test/testutil"
 )
 

@@ -15,7 +15,7 @@ import (
 	"mp/coordinator/membership"
 	"mp/internal/ctxtime"
 	"mp/internal/fspath"
-	"mp/internal/protocol/client"
+	"mp/protocol/client"
 )
 
 // mirror reconciles this node's disk with the replicated state. A run file is recorded when the state has its size,

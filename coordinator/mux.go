@@ -13,9 +13,9 @@ import (
 	"sync"
 	"time"
 
-	"mp/internal/protocol/localuser"
-	"mp/internal/protocol/mppb"
-	"mp/internal/protocol/trust"
+	"mp/internal/localuser"
+	"mp/protocol/mppb"
+	"mp/protocol/trust"
 )
 
 // One port serves all protocols. The first bytes of a connection select one: gRPC starts with the
@@ -198,7 +198,7 @@ func (m *mux) dispatch(ctx context.Context, conn net.Conn) {
 	case n > 0:
 		m.rejections.report(conn, "rejected a connection with an unknown protocol", "first", fmt.Sprintf("%q", first[:n]))
 		// Send a response that a browser or curl can display.
-		io.WriteString(conn, badRequest+"This is an mp coordinator. It serves gRPC (internal/protocol/mppb/mp.proto), not HTTP. Use mp jobs --coordinator HOST:PORT.\n")
+		io.WriteString(conn, badRequest+"This is an mp coordinator. It serves gRPC (protocol/mppb/mp.proto), not HTTP. Use mp jobs --coordinator HOST:PORT.\n")
 	}
 }
 

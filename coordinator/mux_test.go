@@ -12,8 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"mp/internal/protocol/mppb"
-	"mp/internal/protocol/trust"
+	"mp/protocol/mppb"
+	"mp/protocol/trust"
 )
 
 // newTestMux returns a running mux of node "b".

@@ -6,9 +6,9 @@ import (
 	"crypto/sha256"
 	"fmt"
 
-	"mp/internal/metrics"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/run/metrics"
 )
 
 // readOutline returns the metrics.Outline of the log p, if the caller accepts one and this node's copy is current.

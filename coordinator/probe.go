@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/membership"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 // Probe asks the worker req.Worker to measure its link to the worker req.Peer or, if that is 0, its

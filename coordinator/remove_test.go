@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/membership"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 func (c *testCluster) controlJob(job string, verb mppb.SteerRequest_Verb, want codes.Code) {

@@ -18,10 +18,10 @@ import (
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
 	"mp/internal/fspath"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
 	"mp/internal/transfer"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
 )
 
 // This file checks the local replica of a recorded file, and replaces a missing or damaged one.

@@ -21,8 +21,8 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"mp/coordinator/files"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
 )
 
 const (

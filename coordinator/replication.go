@@ -10,8 +10,8 @@ import (
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
-	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
+	"mp/protocol/mppb"
 )
 
 // The leader tracks file replication concurrently with its event loop. It records in the replicated state which peers

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"mp/coordinator/membership"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 // A pruned checkpoint stays on disk briefly. If it were recorded again when the job ends, every

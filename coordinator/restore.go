@@ -21,8 +21,8 @@ import (
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
 	"mp/internal/atomicfile"
-	"mp/internal/checkpoint"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
+	"mp/run/checkpoint"
 )
 
 // RestoreConfig configures Restore. Every coordinator of the new cluster must be restored from the

@@ -9,7 +9,7 @@ import (
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
 	"mp/internal/ctxtime"
-	"mp/internal/protocol/client"
+	"mp/protocol/client"
 )
 
 // listIntermediate returns the names of a job's checkpoints other than its latest and best, including

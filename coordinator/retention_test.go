@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 func TestRetentionDeletesOnlyIntermediateCheckpointsOfEndedJobs(t *testing.T) {

@@ -11,9 +11,9 @@ import (
 
 	"mp/coordinator/membership"
 	"mp/internal/ctxtime"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
-	"mp/internal/protocol/trust"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/protocol/trust"
 )
 
 // Revoke revokes the join tokens (expiring secrets that are exchanged for certificates) with a

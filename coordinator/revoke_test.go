@@ -13,9 +13,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/membership"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
-	"mp/internal/protocol/trust"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/protocol/trust"
 )
 
 func revoke(c *testCluster, role trust.Role, request *mppb.RevokeRequest) (reply *mppb.RevokeReply, err error) {

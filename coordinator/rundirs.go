@@ -11,9 +11,9 @@ import (
 
 	"mp/coordinator/membership"
 	"mp/internal/bounded"
-	"mp/internal/checkpoint"
 	"mp/internal/fspath"
 	"mp/internal/rundir"
+	"mp/run/checkpoint"
 )
 
 // Each run directory has a file that names its owner, the job that may write to it (see package checkpoint). This

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"mp/coordinator/membership"
-	"mp/internal/metrics"
-	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
+	"mp/protocol/mppb"
+	"mp/run/metrics"
 )
 
 // While a run's logs (events.jsonl and metrics.jsonl) grow, every node follows the logs of its peers and appends the

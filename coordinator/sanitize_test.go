@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 // Control characters in text from clients and workers are removed before it is stored or displayed.

@@ -17,8 +17,8 @@ import (
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
 	"mp/internal/ctxtime"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
 )
 
 // GetFile sends a file of a run, or a temporary file of an attack job. It fails with DATA_LOSS if a

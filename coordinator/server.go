@@ -17,9 +17,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/membership"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/localuser"
-	"mp/internal/protocol/mppb"
+	"mp/internal/localuser"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
 )
 
 // controlService implements the Control gRPC service for workers, and clusterService the Cluster

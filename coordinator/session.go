@@ -15,8 +15,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/membership"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
 )
 
 // session is one worker's stream, which starts with the worker's Hello message and the leader's

@@ -16,9 +16,9 @@ import (
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
 	"mp/internal/bounded"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
 	"mp/internal/transfer"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
 )
 
 // source is a place other than this node's disk from which a recorded file can be read.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"mp/coordinator/membership"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 // Commands that earlier versions cannot apply are not proposed until every coordinator supports

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc"
 
 	"mp/coordinator/membership"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 // This file sends the leader's decisions to the workers' sessions.

@@ -12,11 +12,11 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
-	"mp/internal/checkpoint"
 	"mp/model"
 	"mp/model/modeltest"
 	"mp/ops"
 	"mp/ops/pixel"
+	"mp/run/checkpoint"
 	"mp/test/shared"
 )
 

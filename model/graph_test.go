@@ -16,10 +16,10 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
-	"mp/internal/checkpoint"
 	"mp/model"
 	"mp/model/modeltest"
 	"mp/ops"
+	"mp/run/checkpoint"
 )
 
 // exportedNetwork is a network written by testdata/networks.py: its graph, its weights, and PyTorch's

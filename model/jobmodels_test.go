@@ -4,9 +4,9 @@ import (
 	"slices"
 	"testing"
 
-	"mp/internal/job"
 	"mp/model"
 	"mp/ops"
+	"mp/run/job"
 )
 
 // A new network needs both a constructor in this package and a row in job.Models.

@@ -22,7 +22,7 @@ vuln: libs ## check dependencies for known vulnerabilities
 
 web-check: libs ## browser tests in headless Chromium, with screenshots in build/screenshots
 	@scripts/testtools.sh chromium
-	SCREENSHOTS=$(BUILD)/screenshots go test -count 1 -timeout 15m -run 'TestPage|TestWebPage|TestOpenPage' ./internal/web ./cmd/training
+	SCREENSHOTS=$(BUILD)/screenshots go test -count 1 -timeout 15m -run 'TestPage|TestWebPage|TestOpenPage' ./run/web ./cmd/training
 
 ## Long tests
 .PHONY: nightly slow-tests race fuzz goldens recipes-check differential pretrained-check sweep docs-check speed-check ratios layouts sequences drills soak
@@ -123,13 +123,13 @@ attack-compare: all venv $(BUILD)/torchattacks/installed ## mp attack against to
 
 explain-compare: all venv $(BUILD)/captum/installed ## mp explain against captum (DATA=DIR CHECKPOINT=FILE)
 	@if [ -z "$(DATA)" -o -z "$(CHECKPOINT)" ]; then echo "set DATA=DIR (a MiniPlaces folder) and CHECKPOINT=FILE (a SimpleNet checkpoint)" >&2; exit 64; fi
-	CAPTUM=$(BUILD)/captum $(BUILD)/venv/bin/python internal/explain/testdata/compare.py --data $(DATA) --checkpoint $(CHECKPOINT)
+	CAPTUM=$(BUILD)/captum $(BUILD)/venv/bin/python model/explain/testdata/compare.py --data $(DATA) --checkpoint $(CHECKPOINT)
 
 tensorboard-check: venv $(BUILD)/tensorboard/installed $(BUILD)/tensorboard-server/installed ## read the event files with TensorBoard
-	TENSORBOARD=$(BUILD)/tensorboard TENSORBOARD_SERVER=$(BUILD)/tensorboard-server/bin/python go test -count=1 -v -run Real ./internal/metrics/tensorboard
+	TENSORBOARD=$(BUILD)/tensorboard TENSORBOARD_SERVER=$(BUILD)/tensorboard-server/bin/python go test -count=1 -v -run Real ./run/metrics/tensorboard
 
 mlflow-check: $(BUILD)/mlflow/installed ## log a run to an MLflow server
-	MLFLOW=$(BUILD)/mlflow/bin/mlflow go test -count=1 -v -run Real ./internal/metrics/mlflow
+	MLFLOW=$(BUILD)/mlflow/bin/mlflow go test -count=1 -v -run Real ./run/metrics/mlflow
 
 s3-check: all ## copy checkpoints to versitygw (S3_ENDPOINT=URL: your own server)
 	scripts/interop/s3check.sh $(BUILD)

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"mp/coordinator"
-	"mp/internal/protocol/trust"
-	"mp/internal/web"
+	"mp/protocol/trust"
+	"mp/run/web"
 )
 
 // accessTable has the roles that each entry point admits, by port and operation. It does not use the tables

@@ -29,11 +29,11 @@ import (
 
 	"mp/coordinator/server"
 	"mp/coordinator/server/servertest"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
-	"mp/internal/protocol/trust"
-	"mp/internal/web"
 	"mp/ops"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/protocol/trust"
+	"mp/run/web"
 	"mp/test/testutil"
 )
 

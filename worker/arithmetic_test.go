@@ -6,8 +6,8 @@ import (
 
 	"mp/attack/remote"
 	"mp/data/pack"
-	"mp/internal/protocol/mppb"
 	"mp/ops"
+	"mp/protocol/mppb"
 	"mp/worker/packs"
 )
 

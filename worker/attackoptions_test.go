@@ -5,7 +5,7 @@ import (
 	"errors"
 	"testing"
 
-	"mp/internal/job"
+	"mp/run/job"
 	"mp/test/testjob"
 )
 

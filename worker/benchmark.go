@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"mp/allreduce"
-	"mp/internal/checkpoint"
-	"mp/internal/job"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
+	"mp/run/checkpoint"
+	"mp/run/job"
 )
 
 // Benchmarks drive a Worker one step at a time, with Join and Step instead of Run. They never validate.

@@ -4,10 +4,10 @@ import (
 	"context"
 	"time"
 
-	"mp/internal/checkpoint"
-	"mp/internal/metrics"
-	"mp/internal/protocol/mppb"
 	"mp/internal/transfer"
+	"mp/protocol/mppb"
+	"mp/run/checkpoint"
+	"mp/run/metrics"
 	"mp/worker/train"
 )
 

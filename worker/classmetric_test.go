@@ -4,7 +4,7 @@ import (
 	"reflect"
 	"testing"
 
-	"mp/internal/job"
+	"mp/run/job"
 	"mp/test/testjob"
 )
 

@@ -11,12 +11,12 @@ import (
 
 	"mp/attack/remote"
 	"mp/internal/badinput"
-	"mp/internal/job"
-	"mp/internal/metrics"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
-	"mp/internal/protocol/trust"
 	"mp/internal/transfer"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/protocol/trust"
+	"mp/run/job"
+	"mp/run/metrics"
 	"mp/worker/packs"
 )
 

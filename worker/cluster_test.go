@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"mp/internal/protocol/mppb"
 	"mp/ops"
+	"mp/protocol/mppb"
 	"mp/test/testjob"
 )
 

@@ -7,10 +7,10 @@ import (
 	"net"
 
 	"mp/data/pack"
-	"mp/internal/job"
-	"mp/internal/metrics"
-	"mp/internal/protocol/trust"
 	"mp/ops"
+	"mp/protocol/trust"
+	"mp/run/job"
+	"mp/run/metrics"
 	"mp/worker/packs"
 )
 

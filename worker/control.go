@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"mp/allreduce"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 // controlPlane gives an engine (a worker's training loop) its views and receives its status. It is

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"testing"
 
-	"mp/internal/job"
+	"mp/run/job"
 	"mp/test/testjob"
 )
 

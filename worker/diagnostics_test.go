@@ -6,9 +6,9 @@ import (
 	"sync"
 	"testing"
 
-	"mp/internal/checkpoint"
-	"mp/internal/job"
-	"mp/internal/metrics"
+	"mp/run/checkpoint"
+	"mp/run/job"
+	"mp/run/metrics"
 	"mp/test/testenv"
 	"mp/test/testjob"
 )

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"mp/internal/checkpoint"
-	"mp/internal/metrics"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
+	"mp/run/checkpoint"
+	"mp/run/metrics"
 	"mp/worker/train"
 )
 

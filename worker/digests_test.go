@@ -3,7 +3,7 @@ package worker
 import (
 	"testing"
 
-	"mp/internal/metrics"
+	"mp/run/metrics"
 	"mp/test/testjob"
 )
 

@@ -14,7 +14,7 @@ import (
 	"mp/internal/atomicfile"
 	"mp/internal/ctxtime"
 	"mp/internal/fspath"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 // diskError is a failure of this worker's scratch directory. Another worker would not have it, so

@@ -11,10 +11,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/data"
-	"mp/internal/job"
-	"mp/internal/protocol/mppb"
 	"mp/model"
 	"mp/ops"
+	"mp/protocol/mppb"
+	"mp/run/job"
 )
 
 // probeTimeout limits the time that a probe, a measurement for `mp doctor --cluster`, takes to

@@ -7,8 +7,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"mp/internal/protocol/mppb"
 	"mp/internal/transfer"
+	"mp/protocol/mppb"
 )
 
 // downloads verifies downloaded files a second time, after they were read. The first checksum covers only the

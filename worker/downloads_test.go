@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 	"mp/test/testjob"
 )
 

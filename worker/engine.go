@@ -13,12 +13,12 @@ import (
 
 	"mp/allreduce"
 	"mp/data/pack"
-	"mp/internal/checkpoint"
-	"mp/internal/job"
-	"mp/internal/metrics"
-	"mp/internal/protocol/mppb"
 	"mp/model/optim"
 	"mp/ops"
+	"mp/protocol/mppb"
+	"mp/run/checkpoint"
+	"mp/run/job"
+	"mp/run/metrics"
 	"mp/worker/packs"
 	"mp/worker/train"
 )

@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"mp/allreduce"
-	"mp/internal/job"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
+	"mp/run/job"
 	"mp/test/testjob"
 )
 

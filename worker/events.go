@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"mp/internal/job"
-	"mp/internal/metrics"
+	"mp/run/job"
+	"mp/run/metrics"
 )
 
 // emit stamps an event with the time and the job's unique ID, and passes it to the job's sink.

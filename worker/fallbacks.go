@@ -4,9 +4,9 @@ import (
 	"errors"
 
 	"mp/internal/fastpath"
-	"mp/internal/metrics"
-	"mp/internal/protocol/mppb"
 	"mp/ops"
+	"mp/protocol/mppb"
+	"mp/run/metrics"
 )
 
 // reportFallbacks logs each fast path that this worker has given up, once. NCCL is left out, because all

@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"strings"
 
-	"mp/internal/job"
 	"mp/ops"
+	"mp/run/job"
 )
 
 // Fault is a failure that a worker injects into one of its own steps, even if it has no shards.

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/job"
 	"mp/ops"
+	"mp/run/job"
 )
 
 func TestInjectedFaultsMatchLibtorchErrors(t *testing.T) {

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"time"
 
-	"mp/internal/checkpoint"
-	"mp/internal/metrics"
-	"mp/internal/metrics/score"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
+	"mp/run/checkpoint"
+	"mp/run/metrics"
+	"mp/run/metrics/score"
 	"mp/worker/train"
 )
 

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"testing"
 
-	"mp/internal/checkpoint"
-	"mp/internal/job"
 	"mp/model/optim"
+	"mp/run/checkpoint"
+	"mp/run/job"
 	"mp/test/testenv"
 	"mp/test/testjob"
 )

@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"mp/internal/metrics"
-	"mp/internal/protocol/mppb"
 	"mp/ops"
+	"mp/protocol/mppb"
+	"mp/run/metrics"
 )
 
 // Facts returns the worker's status for the metrics endpoint.

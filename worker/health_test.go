@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 func TestStallDetector(t *testing.T) {

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"time"
 
-	"mp/internal/metrics"
-	"mp/internal/protocol/mppb"
 	"mp/model"
+	"mp/protocol/mppb"
+	"mp/run/metrics"
 )
 
 // runLinearProbe gathers the features of all members and fits the model's head to them. It is one

@@ -5,9 +5,9 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"mp/internal/checkpoint"
-	"mp/internal/job"
-	"mp/internal/metrics"
+	"mp/run/checkpoint"
+	"mp/run/job"
+	"mp/run/metrics"
 	"mp/test/testjob"
 )
 

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/internal/ctxtime"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
 )
 
 // lostCheckpointDelay gives the coordinator time to discard a lost checkpoint before the view is replaced.

@@ -8,10 +8,10 @@ import (
 	"testing"
 
 	"mp/attack/method"
-	"mp/internal/checkpoint"
-	"mp/internal/job"
 	"mp/model"
 	"mp/model/network"
+	"mp/run/checkpoint"
+	"mp/run/job"
 	"mp/test/testjob"
 	"mp/worker/train"
 )

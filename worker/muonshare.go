@@ -8,9 +8,9 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/internal/median"
-	"mp/internal/metrics"
-	"mp/internal/protocol/mppb"
 	"mp/model/optim"
+	"mp/protocol/mppb"
+	"mp/run/metrics"
 	"mp/worker/train"
 )
 

@@ -3,8 +3,8 @@ package worker
 import (
 	"testing"
 
-	"mp/internal/protocol/mppb"
 	"mp/model/optim"
+	"mp/protocol/mppb"
 )
 
 func TestAssignMuonShare(t *testing.T) {

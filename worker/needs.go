@@ -3,7 +3,7 @@ package worker
 import (
 	"slices"
 
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 // The components that contribute to Status.Prepared, which tells the coordinator whether this

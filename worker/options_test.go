@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/checkpoint"
-	"mp/internal/job"
 	"mp/model/network"
+	"mp/run/checkpoint"
+	"mp/run/job"
 	"mp/test/testenv"
 	"mp/test/testjob"
 )

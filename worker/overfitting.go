@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"mp/internal/job"
-	"mp/internal/metrics"
+	"mp/run/job"
+	"mp/run/metrics"
 	"mp/worker/train"
 )
 

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"mp/data"
-	"mp/internal/job"
-	"mp/internal/metrics"
+	"mp/run/job"
+	"mp/run/metrics"
 	"mp/test/testjob"
 	"mp/worker/train"
 )

@@ -23,11 +23,11 @@ import (
 
 	"mp/allreduce"
 	"mp/allreduce/rpc"
-	"mp/internal/job"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/localuser"
-	"mp/internal/protocol/mppb"
-	"mp/internal/protocol/trust"
+	"mp/internal/localuser"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/protocol/trust"
+	"mp/run/job"
 )
 
 // peerServer is the worker's gRPC server. It serves ring connections, copies of the training state

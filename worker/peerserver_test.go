@@ -17,8 +17,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/data/datatest"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
 )
 
 // A call with the right token passes authorization, and reaches the unimplemented service.

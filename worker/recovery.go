@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"mp/allreduce"
-	"mp/internal/job"
-	"mp/internal/protocol/mppb"
 	"mp/ops"
+	"mp/protocol/mppb"
+	"mp/run/job"
 	"mp/worker/train"
 )
 

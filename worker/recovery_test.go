@@ -8,9 +8,9 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"mp/internal/job"
-	"mp/internal/protocol/mppb"
 	"mp/model/network"
+	"mp/protocol/mppb"
+	"mp/run/job"
 	"mp/test/testenv"
 	"mp/test/testjob"
 )

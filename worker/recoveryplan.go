@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"mp/internal/metrics/score"
+	"mp/run/metrics/score"
 	"mp/worker/train"
 )
 

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"mp/allreduce"
-	"mp/internal/metrics/score"
-	"mp/internal/protocol/mppb"
 	"mp/ops"
+	"mp/protocol/mppb"
+	"mp/run/metrics/score"
 	"mp/worker/train"
 )
 

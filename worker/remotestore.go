@@ -14,11 +14,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mp/internal/checkpoint"
-	"mp/internal/job"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/run/checkpoint"
+	"mp/run/job"
 	"mp/worker/train"
 )
 

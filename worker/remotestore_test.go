@@ -13,10 +13,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mp/internal/checkpoint"
-	"mp/internal/job"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/run/checkpoint"
+	"mp/run/job"
 	"mp/worker/train"
 )
 

@@ -9,10 +9,10 @@ import (
 	"testing"
 
 	"mp/data/pack"
-	"mp/internal/checkpoint"
-	"mp/internal/job"
-	"mp/internal/metrics"
 	"mp/ops"
+	"mp/run/checkpoint"
+	"mp/run/job"
+	"mp/run/metrics"
 	"mp/test/testenv"
 	"mp/test/testjob"
 )

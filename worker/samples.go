@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"mp/internal/metrics"
+	"mp/run/metrics"
 	"mp/worker/train"
 )
 

@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"mp/data/pack"
-	"mp/internal/job"
-	"mp/internal/metrics"
 	"mp/ops"
+	"mp/run/job"
+	"mp/run/metrics"
 	"mp/test/testenv"
 	"mp/test/testjob"
 )

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"mp/internal/checkpoint"
+	"mp/run/checkpoint"
 )
 
 // This file decides when the writer saves. What the job's options request is always saved, and the default

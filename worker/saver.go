@@ -12,11 +12,11 @@ import (
 	"syscall"
 	"time"
 
-	"mp/internal/checkpoint"
-	"mp/internal/job"
-	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
 	"mp/internal/transfer"
+	"mp/protocol/mppb"
+	"mp/run/checkpoint"
+	"mp/run/job"
 	"mp/worker/train"
 )
 

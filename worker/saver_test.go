@@ -6,8 +6,8 @@ import (
 	"syscall"
 	"testing"
 
-	"mp/internal/checkpoint"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
+	"mp/run/checkpoint"
 )
 
 // rejectingStore is a localStore that rejects the first best checkpoints.

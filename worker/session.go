@@ -18,8 +18,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"mp/internal/legacytext"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
 )
 
 // errFenced ends a session when the worker has been removed from the cluster. It may rejoin with a

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
 	"mp/test/testutil"
 	"mp/worker/train"
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"mp/internal/job"
+	"mp/run/job"
 	"mp/test/testjob"
 )
 

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"slices"
 
-	"mp/internal/job"
-	"mp/internal/metrics"
-	"mp/internal/protocol/mppb"
 	"mp/internal/sharding"
+	"mp/protocol/mppb"
+	"mp/run/job"
+	"mp/run/metrics"
 )
 
 // This file decides which shards a member computes. Their number follows from the job and the step, never from the view.

@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"testing"
 
-	"mp/internal/job"
+	"mp/run/job"
 	"mp/test/testjob"
 )
 

@@ -3,7 +3,7 @@ package worker
 import (
 	"testing"
 
-	"mp/internal/job"
+	"mp/run/job"
 	"mp/test/testenv"
 	"mp/test/testjob"
 )

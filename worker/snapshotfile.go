@@ -9,9 +9,9 @@ import (
 	"math"
 	"sync"
 
-	"mp/internal/checkpoint"
-	"mp/internal/metrics/score"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
+	"mp/run/checkpoint"
+	"mp/run/metrics/score"
 	"mp/worker/train"
 )
 

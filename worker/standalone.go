@@ -8,9 +8,9 @@ import (
 
 	"mp/allreduce"
 	"mp/allreduce/inproc"
-	"mp/internal/checkpoint"
-	"mp/internal/metrics"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
+	"mp/run/checkpoint"
+	"mp/run/metrics"
 )
 
 // ErrStopped is returned by the Run of a standalone worker, which has no coordinator, if its

@@ -11,11 +11,11 @@ import (
 	"unsafe"
 
 	"mp/allreduce"
-	"mp/internal/checkpoint"
-	"mp/internal/metrics/score"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
 	"mp/ops"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/run/checkpoint"
+	"mp/run/metrics/score"
 	"mp/worker/train"
 )
 

@@ -13,10 +13,10 @@ import (
 	"google.golang.org/grpc"
 
 	"mp/allreduce"
-	"mp/internal/checkpoint"
-	"mp/internal/metrics/score"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/run/checkpoint"
+	"mp/run/metrics/score"
 	"mp/worker/train"
 )
 

@@ -1,7 +1,7 @@
 package worker
 
 import (
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 	"mp/worker/train"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"mp/data/loader"
-	"mp/internal/metrics/score"
+	"mp/run/metrics/score"
 	"mp/worker/train"
 )
 

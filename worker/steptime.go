@@ -4,8 +4,8 @@ import (
 	"math"
 	"time"
 
-	"mp/internal/metrics"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
+	"mp/run/metrics"
 )
 
 // stepTimer breaks down the step time in one view. The member that finishes its gradients last

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"mp/allreduce/inproc"
-	"mp/internal/metrics"
+	"mp/run/metrics"
 )
 
 func TestWaitCodesAreAccurateAndOrdered(t *testing.T) {

@@ -19,11 +19,11 @@ import (
 	"mp/allreduce"
 	"mp/allreduce/inproc"
 	"mp/data/pack"
-	"mp/internal/checkpoint"
-	"mp/internal/job"
-	"mp/internal/metrics"
-	"mp/internal/protocol/mppb"
 	"mp/ops"
+	"mp/protocol/mppb"
+	"mp/run/checkpoint"
+	"mp/run/job"
+	"mp/run/metrics"
 	"mp/test/testjob"
 )
 

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"mp/allreduce"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 // formGroup implements groupFactory. The group calls the worker's hook.

@@ -3,9 +3,9 @@ package worker
 import (
 	"time"
 
-	"mp/internal/job"
-	"mp/internal/metrics"
-	"mp/internal/metrics/score"
+	"mp/run/job"
+	"mp/run/metrics"
+	"mp/run/metrics/score"
 	"mp/worker/train"
 )
 

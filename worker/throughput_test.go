@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"mp/internal/job"
-	"mp/internal/metrics"
+	"mp/run/job"
+	"mp/run/metrics"
 	"mp/test/testjob"
 )
 

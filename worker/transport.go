@@ -6,9 +6,9 @@ import (
 
 	"mp/allreduce"
 	"mp/internal/fastpath"
-	"mp/internal/metrics"
-	"mp/internal/protocol/mppb"
 	"mp/ops"
+	"mp/protocol/mppb"
+	"mp/run/metrics"
 )
 
 // Values of AllReduce.Mode. All give bit-identical results.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 func TestReasonsAgainstOneCommunicator(t *testing.T) {

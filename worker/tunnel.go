@@ -7,8 +7,8 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/trust"
+	"mp/protocol/client"
+	"mp/protocol/trust"
 )
 
 // tunnel connects to the NATS server of the coordinator that last admitted this worker. It outlives

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"mp/data/loader"
-	"mp/internal/metrics"
-	"mp/internal/metrics/score"
-	"mp/internal/protocol/mppb"
 	"mp/ops"
+	"mp/protocol/mppb"
+	"mp/run/metrics"
+	"mp/run/metrics/score"
 	"mp/worker/train"
 )
 

@@ -6,11 +6,11 @@ import (
 	"testing"
 	"time"
 
-	"mp/internal/checkpoint"
-	"mp/internal/job"
-	"mp/internal/metrics"
-	"mp/internal/protocol/mppb"
 	"mp/model/network"
+	"mp/protocol/mppb"
+	"mp/run/checkpoint"
+	"mp/run/job"
+	"mp/run/metrics"
 	"mp/test/testjob"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"mp/allreduce"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 	"mp/worker/train"
 )
 

@@ -21,10 +21,10 @@ import (
 
 	"mp/allreduce"
 	"mp/attack/remote"
-	"mp/internal/metrics"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
 	"mp/ops"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/run/metrics"
 	"mp/worker/packs"
 )
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"mp/internal/protocol/trust"
+	"mp/protocol/trust"
 )
 
 // uplink simulates the limited outgoing bandwidth of a machine.

@@ -17,7 +17,7 @@ import (
 
 	"mp/allreduce"
 	"mp/allreduce/allreducetest"
-	"mp/internal/protocol/trust"
+	"mp/protocol/trust"
 	"mp/test/testutil"
 )
 

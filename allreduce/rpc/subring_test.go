@@ -14,7 +14,7 @@ import (
 
 	"mp/allreduce"
 	"mp/allreduce/inproc"
-	"mp/internal/protocol/trust"
+	"mp/protocol/trust"
 )
 
 // onRanks calls f for n ranks concurrently, and returns their errors.

@@ -8,10 +8,10 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/attack"
-	"mp/internal/job"
 	"mp/model"
 	"mp/model/network"
 	"mp/ops"
+	"mp/run/job"
 )
 
 // Legend: N images, C channels, S image size, K classes.

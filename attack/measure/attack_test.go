@@ -7,9 +7,9 @@ import (
 	"mp/attack"
 	"mp/attack/attacktest"
 	"mp/data/input"
-	"mp/internal/job"
 	"mp/model"
 	"mp/ops"
+	"mp/run/job"
 )
 
 func TestTopClassesBreaksTiesLikeAttacks(t *testing.T) {

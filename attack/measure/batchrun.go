@@ -9,8 +9,8 @@ import (
 
 	"mp/attack"
 	"mp/attack/method"
-	"mp/internal/job"
 	"mp/ops"
+	"mp/run/job"
 )
 
 // Legend: N images, C channels, S image size, K classes.

@@ -12,7 +12,7 @@ import (
 
 	"mp/attack"
 	"mp/data/input"
-	"mp/internal/job"
+	"mp/run/job"
 )
 
 // Config specifies an attack. Together with the images and the Networks it determines the result.

@@ -7,9 +7,9 @@ import (
 
 	"mp/attack"
 	"mp/data/input"
-	"mp/internal/job"
 	"mp/model"
 	"mp/ops"
+	"mp/run/job"
 )
 
 // Legend: N images, C channels, S size.

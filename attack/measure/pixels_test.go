@@ -7,10 +7,10 @@ import (
 
 	"mp/attack/attacktest"
 	"mp/data/input"
-	"mp/internal/job"
 	"mp/model/network/networktest"
 	"mp/ops"
 	"mp/ops/pixel"
+	"mp/run/job"
 )
 
 // Net converts images of another size and channel count as preprocessing would.

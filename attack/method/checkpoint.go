@@ -7,8 +7,8 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
-	"mp/internal/checkpoint"
 	"mp/ops"
+	"mp/run/checkpoint"
 )
 
 // entry is one tensor of the state in a checkpoint. Its name is method.KIND.NAME, followed by .PART unless it is the

@@ -25,9 +25,9 @@ import (
 	"mp/attack/measure"
 	"mp/internal/badinput"
 	"mp/internal/ctxtime"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
 	"mp/model/network"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
 )
 
 // ErrRefused is wrapped when the coordinator or a worker rejects an attack, for example because of

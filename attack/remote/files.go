@@ -12,10 +12,10 @@ import (
 
 	"mp/attack/measure"
 	"mp/data/input"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
 	"mp/model"
 	"mp/model/network"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
 )
 
 // The files of an attack job are one setup, the parts and their results. They are encoded with gob,

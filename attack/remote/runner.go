@@ -17,13 +17,13 @@ import (
 	"mp/attack/measure"
 	"mp/internal/ctxtime"
 	"mp/internal/fastpath"
-	"mp/internal/job"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
 	"mp/internal/transfer"
 	"mp/model"
 	"mp/model/network"
 	"mp/ops"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/run/job"
 )
 
 // RunnerConfig holds the worker's resources that attack jobs use. All fields are required, and no

@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/bench"
 	"mp/cmd/cli"
-	"mp/internal/bench"
 	"mp/internal/table"
 )
 

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"mp/app/bench"
 	"mp/cmd/cli"
-	"mp/internal/bench"
 )
 
 func TestBenchRowsAsJSONAndTable(t *testing.T) {

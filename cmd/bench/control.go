@@ -5,8 +5,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/bench"
 	"mp/cmd/cli"
-	"mp/internal/bench"
 )
 
 // newBenchControlCommand returns `mp bench control`.

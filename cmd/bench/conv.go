@@ -6,9 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/bench"
 	"mp/cmd/cli"
-	"mp/internal/bench"
-	"mp/internal/job"
+	"mp/run/job"
 )
 
 // newBenchConvCommand returns `mp bench conv`.

@@ -3,9 +3,9 @@ package bench
 import (
 	"github.com/spf13/cobra"
 
+	"mp/app/bench"
 	"mp/cmd/cli"
 	"mp/data"
-	"mp/internal/bench"
 )
 
 func addDataFlags(o *bench.DataOptions, c *cobra.Command, images, repetitions int) {

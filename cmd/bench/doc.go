@@ -1,2 +1,2 @@
-// Package bench has the flags and output of `mp bench`. The benchmarks are in internal/bench.
+// Package bench has the flags and output of `mp bench`. The benchmarks are in app/bench.
 package bench

@@ -3,10 +3,10 @@ package bench
 import (
 	"github.com/spf13/cobra"
 
+	"mp/app/bench"
 	"mp/cmd/cli"
 	"mp/data/input"
-	"mp/internal/bench"
-	"mp/internal/job"
+	"mp/run/job"
 )
 
 // newBenchFusionCommand returns `mp bench fusion`.

@@ -5,14 +5,14 @@ import (
 	"io"
 	"os"
 
+	"mp/app/bench"
+	"mp/app/launch"
 	"mp/cmd/cli"
 	"mp/data"
 	"mp/data/layout"
 	"mp/data/layout/reading"
 	"mp/data/pack"
-	"mp/internal/bench"
-	"mp/internal/job"
-	"mp/internal/launch"
+	"mp/run/job"
 )
 
 // newHost must be called after the global flags are parsed.

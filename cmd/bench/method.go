@@ -3,9 +3,9 @@ package bench
 import (
 	"github.com/spf13/cobra"
 
+	"mp/app/bench"
 	"mp/cmd/cli"
-	"mp/internal/bench"
-	"mp/internal/job"
+	"mp/run/job"
 )
 
 // newBenchMethodCommand returns `mp bench method`.

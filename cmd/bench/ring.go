@@ -3,8 +3,8 @@ package bench
 import (
 	"github.com/spf13/cobra"
 
+	"mp/app/bench"
 	"mp/cmd/cli"
-	"mp/internal/bench"
 )
 
 // newBenchRingCommand returns `mp bench ring`.

@@ -5,10 +5,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/bench"
 	"mp/cmd/cli"
 	"mp/data/input"
-	"mp/internal/bench"
-	"mp/internal/job"
+	"mp/run/job"
 )
 
 // newBenchStepCommand returns `mp bench step`.

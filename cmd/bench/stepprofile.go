@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"strings"
 
+	"mp/app/bench"
 	"mp/cmd/cli"
-	"mp/internal/bench"
 )
 
 // printProfiles prints each profile as it is measured, or all at the end with --json.

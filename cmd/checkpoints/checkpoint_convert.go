@@ -6,10 +6,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/eval/export"
 	"mp/cmd/cli"
-	"mp/internal/checkpoint"
-	"mp/internal/eval/export"
 	"mp/internal/quantity"
+	"mp/run/checkpoint"
 )
 
 // newConvertCommand returns `mp checkpoint convert`.

@@ -12,10 +12,10 @@ import (
 
 	"mp/cmd/cli"
 	"mp/data/input"
-	"mp/internal/checkpoint"
 	"mp/internal/plain"
 	"mp/internal/quantity"
 	"mp/internal/table"
+	"mp/run/checkpoint"
 )
 
 // newShowCommand returns `mp checkpoint show`.

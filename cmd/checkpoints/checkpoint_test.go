@@ -8,10 +8,10 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/checkpoint"
-	"mp/internal/eval/export"
+	"mp/app/eval/export"
 	"mp/internal/exitcode"
 	"mp/internal/rundir"
+	"mp/run/checkpoint"
 	"mp/test/cmdtest"
 )
 
@@ -21,7 +21,7 @@ func runCheckpoint(args ...string) (code int, stdout, stderr string) {
 }
 
 func TestCheckpointShow(t *testing.T) {
-	const file = "../../internal/checkpoint/testdata/sgd.pth"
+	const file = "../../run/checkpoint/testdata/sgd.pth"
 	code, out, errs := runCheckpoint("show", file)
 	if code != exitcode.Done || errs != "" {
 		t.Fatalf("got code %d, stderr %q", code, errs)
@@ -52,13 +52,13 @@ func TestCheckpointShow(t *testing.T) {
 
 func TestCheckpointConvert(t *testing.T) {
 	dir := t.TempDir()
-	_, out, _ := runCheckpoint("show", "../../internal/checkpoint/testdata/sgd.pth", "--json")
+	_, out, _ := runCheckpoint("show", "../../run/checkpoint/testdata/sgd.pth", "--json")
 	var want checkpointSummary
 	if err := json.Unmarshal([]byte(out), &want); err != nil {
 		t.Fatal(err)
 	}
 	// Convert through every format. Only a checkpoint directory keeps the optimizer state.
-	from := "../../internal/checkpoint/testdata/sgd.pth"
+	from := "../../run/checkpoint/testdata/sgd.pth"
 	for i, name := range []string{"imported", "a.safetensors", "b.pth.tar", "c"} {
 		to := filepath.Join(dir, name)
 		code, out, errs := runCheckpoint("convert", from, to, "--json")
@@ -83,7 +83,7 @@ func TestCheckpointConvert(t *testing.T) {
 func TestCheckpointBadInput(t *testing.T) {
 	dir := t.TempDir()
 	truncated := filepath.Join(dir, "cut.pth")
-	b, err := os.ReadFile("../../internal/checkpoint/testdata/sgd.pth")
+	b, err := os.ReadFile("../../run/checkpoint/testdata/sgd.pth")
 	if err == nil {
 		err = os.WriteFile(truncated, b[:len(b)/2], 0o644)
 	}
@@ -97,11 +97,11 @@ func TestCheckpointBadInput(t *testing.T) {
 		{"no such file", []string{"show", filepath.Join(dir, "absent")}},
 		{"cut.pth", []string{"show", truncated}},
 		{"truncated", []string{"convert", truncated, filepath.Join(dir, "out.safetensors")}},
-		{"posix", []string{"convert", "../../internal/checkpoint/testdata/evil.pth", filepath.Join(dir, "out")}},
-		{"already exists", []string{"convert", "../../internal/checkpoint/testdata/sgd.pth", truncated}},
-		{"unsupported output format .onnx", []string{"convert", "../../internal/checkpoint/testdata/sgd.pth", filepath.Join(dir, "out.onnx")}},
-		{"parent directory", []string{"convert", "../../internal/checkpoint/testdata/sgd.pth", filepath.Join(dir, "absent", "out.pth")}},
-		{"invalid checkpoint name", []string{"convert", "../../internal/checkpoint/testdata/sgd.pth", filepath.Join(dir, "latest")}},
+		{"posix", []string{"convert", "../../run/checkpoint/testdata/evil.pth", filepath.Join(dir, "out")}},
+		{"already exists", []string{"convert", "../../run/checkpoint/testdata/sgd.pth", truncated}},
+		{"unsupported output format .onnx", []string{"convert", "../../run/checkpoint/testdata/sgd.pth", filepath.Join(dir, "out.onnx")}},
+		{"parent directory", []string{"convert", "../../run/checkpoint/testdata/sgd.pth", filepath.Join(dir, "absent", "out.pth")}},
+		{"invalid checkpoint name", []string{"convert", "../../run/checkpoint/testdata/sgd.pth", filepath.Join(dir, "latest")}},
 		{"missing argument OUT", []string{"convert", truncated}},
 		{"unknown command", []string{"shw", truncated}},
 	} {

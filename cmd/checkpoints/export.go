@@ -8,12 +8,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/eval/export"
 	"mp/cmd/cli"
 	"mp/data/input"
-	"mp/internal/checkpoint"
-	"mp/internal/eval/export"
 	"mp/internal/plain"
 	"mp/internal/quantity"
+	"mp/run/checkpoint"
 )
 
 // NewExportCommand returns `mp export`.

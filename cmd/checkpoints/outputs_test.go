@@ -10,10 +10,10 @@ import (
 	"path/filepath"
 	"testing"
 
+	"mp/app/eval"
 	"mp/data/input"
-	"mp/internal/checkpoint"
-	"mp/internal/eval"
 	"mp/internal/exitcode"
+	"mp/run/checkpoint"
 	"mp/test/cmdtest"
 )
 

@@ -6,14 +6,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/admin/prune"
 	"mp/cmd/cli"
-	"mp/internal/admin/prune"
 	"mp/internal/fspath"
-	"mp/internal/job"
 	"mp/internal/plain"
-	"mp/internal/run"
 	"mp/internal/rundir"
 	"mp/internal/table"
+	"mp/run"
+	"mp/run/job"
 )
 
 // NewRunsCommand returns `mp runs`.

@@ -8,12 +8,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/admin/fetch"
 	"mp/cmd/cli"
-	"mp/internal/admin/fetch"
 	"mp/internal/badinput"
-	"mp/internal/experiment"
 	"mp/internal/plain"
 	"mp/internal/rundir"
+	"mp/run/experiment"
 )
 
 func newTableCommand(e *cli.Env) *cobra.Command {

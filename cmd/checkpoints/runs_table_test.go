@@ -6,10 +6,10 @@ import (
 	"path/filepath"
 	"testing"
 
-	"mp/internal/eval/adversarial"
+	"mp/app/eval/adversarial"
 	"mp/internal/exitcode"
-	"mp/internal/experiment"
 	"mp/internal/rundir"
+	"mp/run/experiment"
 	"mp/test/cmdtest"
 )
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"mp/internal/admin/prune"
+	"mp/app/admin/prune"
 	"mp/internal/rundir"
 	"mp/test/cmdtest"
 )

@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"mp/coordinator/server"
-	"mp/internal/checkpoint/s3"
-	"mp/internal/job"
+	"mp/run/checkpoint/s3"
+	"mp/run/job"
 	"mp/worker/packs"
 )
 

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/coordinator/server"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
 )
 
 // ClusterFlags are the flags that select a cluster. They fill in a Target: the coordinators'

@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"mp/coordinator/server"
-	"mp/internal/checkpoint"
-	"mp/internal/job"
+	"mp/run/checkpoint"
+	"mp/run/job"
 )
 
 // CopiesHelp is the usage text of --checkpoints.

@@ -6,8 +6,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"mp/data/layout/reading"
-	"mp/internal/job"
 	"mp/internal/shell"
+	"mp/run/job"
 )
 
 // AddDatasetFlags declares the job options that control how a dataset is read, for commands that

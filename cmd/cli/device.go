@@ -11,13 +11,13 @@ import (
 	"strconv"
 	"strings"
 
-	"mp/internal/doctor/devicecheck"
+	"mp/app/doctor/devicecheck"
 	"mp/internal/exitcode"
 	"mp/internal/fastpath"
 	"mp/internal/fspath"
-	"mp/internal/job"
 	"mp/internal/limits"
 	"mp/ops"
+	"mp/run/job"
 )
 
 // PickDevice resolves a --device value. "auto" is GPU 0, or the CPU if the machine has no GPU. An

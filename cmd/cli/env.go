@@ -14,9 +14,9 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/term"
 
-	"mp/internal/metrics"
 	"mp/internal/plain"
 	"mp/internal/process"
+	"mp/run/metrics"
 )
 
 // Env holds a command's output streams, process environment and global flags. JSON, Quiet and

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"mp/internal/job"
+	"mp/run/job"
 )
 
 // This file has the rules for flag values that hold in every command, by the flag's name or type.

@@ -4,10 +4,10 @@ import (
 	"context"
 	"fmt"
 
+	"mp/app/launch"
 	"mp/data/layout"
 	"mp/data/layout/reading"
 	"mp/data/pack"
-	"mp/internal/launch"
 	"mp/internal/plain"
 )
 

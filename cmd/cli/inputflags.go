@@ -3,7 +3,7 @@ package cli
 import (
 	"github.com/spf13/pflag"
 
-	"mp/internal/eval"
+	"mp/app/eval"
 )
 
 // AddInputFlags declares the flags that override a model's preprocessing, other than its size.

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"mp/coordinator/server"
-	"mp/internal/job"
-	"mp/internal/metrics"
 	"mp/internal/quantity"
+	"mp/run/job"
+	"mp/run/metrics"
 )
 
 // WriteJobs prints jobs as a table. The column "reason" shows why a job has no workers (Waiting),

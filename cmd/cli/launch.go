@@ -3,9 +3,9 @@ package cli
 import (
 	"context"
 
+	"mp/app/launch"
 	"mp/data/pack"
-	"mp/internal/job"
-	"mp/internal/launch"
+	"mp/run/job"
 )
 
 // LaunchHost returns the output streams and callbacks through which launch.Prepare accesses this

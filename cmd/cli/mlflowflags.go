@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"mp/coordinator/server"
-	"mp/internal/job"
-	"mp/internal/metrics/mlflow"
+	"mp/run/job"
+	"mp/run/metrics/mlflow"
 )
 
 // AddMLflowFlags adds the flags that select an MLflow server and experiment.

@@ -5,9 +5,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/launch"
 	"mp/data/layout/reading"
-	"mp/internal/job"
-	"mp/internal/launch"
+	"mp/run/job"
 )
 
 // AddPackFlags adds the job options that control how images are packed, for commands that start no

@@ -8,13 +8,13 @@ import (
 	"strconv"
 	"strings"
 
+	"mp/app/launch"
 	"mp/data"
 	"mp/data/input"
 	"mp/data/layout/reading"
 	"mp/data/pack"
-	"mp/internal/job"
-	"mp/internal/launch"
 	"mp/internal/plain"
+	"mp/run/job"
 )
 
 // OpenPack opens the pack of a split of dir. It builds the pack first if it is missing or older

@@ -7,8 +7,8 @@ import (
 
 	"github.com/klauspost/cpuid/v2"
 
-	"mp/internal/job"
 	"mp/ops"
+	"mp/run/job"
 )
 
 // DetectCPU classifies this machine's CPU by instruction set, taking ONEDNN_MAX_CPU_ISA into

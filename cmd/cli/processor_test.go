@@ -3,8 +3,8 @@ package cli
 import (
 	"testing"
 
-	"mp/internal/job"
 	"mp/ops"
+	"mp/run/job"
 )
 
 func TestDetectCPURespectsISALimit(t *testing.T) {

@@ -1,6 +1,6 @@
 package cli
 
-import "mp/internal/metrics"
+import "mp/run/metrics"
 
 // TrackProgress adapts a progress bar to a callback that reports cumulative progress. The first report
 // creates the bar with newBar, because it supplies the total. end finishes the bar, if there is

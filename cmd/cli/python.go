@@ -13,9 +13,9 @@ import (
 
 	"mp/internal/exitcode"
 	"mp/internal/fspath"
-	"mp/internal/job"
 	"mp/model/hub"
 	"mp/python"
+	"mp/run/job"
 )
 
 func (e *Env) getenv(name string) string {

@@ -10,9 +10,9 @@ import (
 
 	"mp/internal/badinput"
 	"mp/internal/fspath"
-	"mp/internal/run"
 	"mp/internal/rundir"
 	"mp/internal/shell"
+	"mp/run"
 )
 
 // RunFlags returns the names of the flags whose values may be runs, in any command.

@@ -8,15 +8,15 @@ import (
 	"slices"
 
 	"mp/internal/badinput"
-	"mp/internal/checkpoint"
 	"mp/internal/fspath"
 	"mp/internal/glob"
-	"mp/internal/job"
 	"mp/internal/plain"
-	"mp/internal/run"
 	"mp/internal/rundir"
 	"mp/internal/shell"
 	"mp/model/hub"
+	"mp/run"
+	"mp/run/checkpoint"
+	"mp/run/job"
 )
 
 // DefaultRuns is the default of --runs.

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"mp/internal/bounded"
-	"mp/internal/job"
-	"mp/internal/protocol/client"
+	"mp/protocol/client"
+	"mp/run/job"
 )
 
 // TokenHelp is the usage text of --token for processes that join a cluster.

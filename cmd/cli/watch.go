@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"log/slog"
 
-	"mp/internal/admin/watch"
-	"mp/internal/metrics"
+	"mp/app/admin/watch"
+	"mp/run/metrics"
 )
 
 // WatchJob prints a job's events, and returns an error unless the job succeeds before ctx is done. id is empty if no job was found.

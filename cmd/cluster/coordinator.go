@@ -9,14 +9,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/launch"
 	"mp/cmd/cli"
 	"mp/coordinator"
 	"mp/coordinator/server"
-	"mp/internal/job"
-	"mp/internal/launch"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/health"
 	"mp/internal/rundir"
+	"mp/protocol/client"
+	"mp/protocol/health"
+	"mp/run/job"
 )
 
 // coordinatorOptions holds the flags of `mp coordinator`.

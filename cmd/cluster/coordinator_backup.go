@@ -6,9 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/admin/backup"
 	"mp/cmd/cli"
 	"mp/coordinator"
-	"mp/internal/admin/backup"
 	"mp/internal/plain"
 	"mp/internal/quantity"
 )

@@ -8,15 +8,15 @@ import (
 	"strings"
 	"time"
 
+	"mp/app/admin/backup"
 	"mp/cmd/cli"
 	"mp/coordinator"
 	"mp/coordinator/files"
 	"mp/coordinator/server"
-	"mp/internal/admin/backup"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/health"
-	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
+	"mp/protocol/client"
+	"mp/protocol/health"
+	"mp/protocol/mppb"
 	"mp/worker/packs"
 )
 

@@ -14,10 +14,10 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator"
 	"mp/internal/ctxtime"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
-	"mp/internal/protocol/trust"
 	"mp/internal/shell"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/protocol/trust"
 )
 
 // In this file, a member is a coordinator in the raft cluster, not a worker in a view.

@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/admin/backup"
 	"mp/cmd/cli"
 	"mp/coordinator"
-	"mp/internal/admin/backup"
 	"mp/internal/quantity"
 )
 

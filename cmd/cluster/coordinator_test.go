@@ -8,9 +8,9 @@ import (
 	"syscall"
 	"testing"
 
-	"mp/internal/checkpoint"
 	"mp/internal/exitcode"
 	"mp/internal/process"
+	"mp/run/checkpoint"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )

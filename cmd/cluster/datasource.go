@@ -9,15 +9,15 @@ import (
 	"strings"
 	"sync"
 
+	"mp/app/launch"
 	"mp/cmd/cli"
 	"mp/data"
 	"mp/data/layout"
 	"mp/data/layout/reading"
 	"mp/data/pack"
-	"mp/internal/job"
-	"mp/internal/launch"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/run/job"
 	"mp/worker/packs"
 )
 

@@ -8,11 +8,11 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"mp/app/launch"
 	"mp/cmd/cli"
 	"mp/deploy"
-	"mp/internal/job"
-	"mp/internal/launch"
 	"mp/internal/shell"
+	"mp/run/job"
 )
 
 // renderOptions holds the flags of `mp deploy render`.

@@ -7,12 +7,12 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"mp/app/launch"
 	"mp/cmd/cli"
 	"mp/deploy"
 	"mp/internal/fspath"
-	"mp/internal/job"
-	"mp/internal/launch"
 	"mp/internal/shell"
+	"mp/run/job"
 )
 
 // readJob reads the files of --job into o.job and o.config.

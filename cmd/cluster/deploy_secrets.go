@@ -11,8 +11,8 @@ import (
 	"mp/coordinator/server"
 	"mp/deploy"
 	"mp/internal/atomicfile"
-	"mp/internal/job"
-	"mp/internal/protocol/trust"
+	"mp/protocol/trust"
+	"mp/run/job"
 )
 
 // newSecretsCommand returns `mp deploy secrets`.

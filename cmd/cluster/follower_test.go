@@ -19,9 +19,9 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator/server"
 	"mp/internal/exitcode"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
-	"mp/internal/protocol/trust"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/protocol/trust"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )

@@ -10,8 +10,8 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator"
 	"mp/coordinator/server"
-	"mp/internal/job"
-	"mp/internal/protocol/trust"
+	"mp/protocol/trust"
+	"mp/run/job"
 )
 
 // maxTokenLifetime is the upper limit of --valid.

@@ -10,9 +10,9 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator"
 	"mp/coordinator/server"
-	"mp/internal/job"
-	"mp/internal/protocol/mppb"
-	"mp/internal/protocol/trust"
+	"mp/protocol/mppb"
+	"mp/protocol/trust"
+	"mp/run/job"
 )
 
 // revokedToken is one element of the JSON output of `mp token revoke`.

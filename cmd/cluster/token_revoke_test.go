@@ -11,8 +11,8 @@ import (
 	"mp/coordinator/server"
 	"mp/coordinator/server/servertest"
 	"mp/internal/exitcode"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )

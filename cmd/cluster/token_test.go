@@ -12,7 +12,7 @@ import (
 
 	"mp/coordinator/server"
 	"mp/internal/exitcode"
-	"mp/internal/protocol/trust"
+	"mp/protocol/trust"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )

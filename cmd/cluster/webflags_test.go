@@ -13,7 +13,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/internal/exitcode"
-	"mp/internal/job"
+	"mp/run/job"
 	"mp/test/cmdtest"
 )
 

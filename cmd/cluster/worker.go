@@ -9,10 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/launch"
 	"mp/cmd/cli"
-	"mp/internal/launch"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/health"
+	"mp/protocol/client"
+	"mp/protocol/health"
 	"mp/worker"
 	"mp/worker/service"
 )

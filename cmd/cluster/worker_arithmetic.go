@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mp/cmd/cli"
-	"mp/internal/job"
+	"mp/run/job"
 	"mp/worker"
 )
 

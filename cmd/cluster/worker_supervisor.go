@@ -12,8 +12,8 @@ import (
 
 	"mp/cmd/cli"
 	"mp/deploy"
-	"mp/internal/job"
 	"mp/internal/process"
+	"mp/run/job"
 	"mp/worker/service"
 )
 

@@ -7,12 +7,12 @@ import (
 	"testing"
 	"time"
 
+	"mp/app/faultcluster"
+	"mp/app/launch"
 	"mp/coordinator/server"
 	"mp/internal/exitcode"
-	"mp/internal/faultcluster"
-	"mp/internal/job"
-	"mp/internal/launch"
 	"mp/internal/process"
+	"mp/run/job"
 	"mp/test/cmdtest"
 )
 

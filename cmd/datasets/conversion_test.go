@@ -15,12 +15,12 @@ import (
 	"strings"
 	"testing"
 
+	"mp/app/eval"
 	"mp/data/datatest"
 	"mp/data/input"
 	"mp/data/pack"
-	"mp/internal/eval"
 	"mp/internal/exitcode"
-	"mp/internal/job"
+	"mp/run/job"
 	"mp/test/cmdtest"
 )
 

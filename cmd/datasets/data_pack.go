@@ -6,10 +6,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/launch"
 	"mp/cmd/cli"
 	"mp/data"
 	"mp/data/pack"
-	"mp/internal/launch"
 	"mp/internal/shell"
 	"mp/internal/table"
 )

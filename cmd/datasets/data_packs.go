@@ -5,8 +5,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/admin/prune"
 	"mp/cmd/cli"
-	"mp/internal/admin/prune"
 	"mp/internal/table"
 	"mp/worker/packs"
 )

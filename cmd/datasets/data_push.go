@@ -6,9 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/launch"
 	"mp/cmd/cli"
 	"mp/data/pack"
-	"mp/internal/launch"
 	"mp/internal/shell"
 	"mp/worker/packs"
 )

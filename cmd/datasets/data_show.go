@@ -7,12 +7,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/launch"
 	"mp/cmd/cli"
 	"mp/data"
 	"mp/data/augment"
 	"mp/data/layout/reading"
 	"mp/data/preview"
-	"mp/internal/launch"
 )
 
 // showOptions are the flags of `mp data show`.

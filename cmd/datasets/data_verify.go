@@ -8,11 +8,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/launch"
 	"mp/cmd/cli"
 	"mp/data"
 	"mp/data/layout/reading"
 	"mp/data/pack"
-	"mp/internal/launch"
 	"mp/internal/plain"
 )
 

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"io"
 
+	"mp/app/doctor"
+	"mp/app/doctor/devicecheck"
 	"mp/cmd/cli"
-	"mp/internal/doctor"
-	"mp/internal/doctor/devicecheck"
 	"mp/ops"
 )
 

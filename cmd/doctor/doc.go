@@ -1,2 +1,2 @@
-// Package doctor has the flags and output of `mp doctor`. The checks are in internal/doctor.
+// Package doctor has the flags and output of `mp doctor`. The checks are in app/doctor.
 package doctor

@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/doctor"
 	"mp/cmd/cli"
 	"mp/coordinator"
-	"mp/internal/doctor"
 	"mp/internal/plain"
 )
 

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"mp/app/doctor"
 	"mp/cmd/cli"
-	"mp/internal/doctor"
 )
 
 func TestFindingsAsTextAndJSON(t *testing.T) {

@@ -1,2 +1,2 @@
-// Package drill has the flags and output of `mp drill`. The drills are in internal/drill.
+// Package drill has the flags and output of `mp drill`. The drills are in app/drill.
 package drill

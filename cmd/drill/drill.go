@@ -11,13 +11,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/drill"
+	"mp/app/launch"
 	"mp/cmd/cli"
 	"mp/data/pack"
-	"mp/internal/drill"
-	"mp/internal/job"
-	"mp/internal/launch"
-	"mp/internal/protocol/client"
 	"mp/internal/quantity"
+	"mp/protocol/client"
+	"mp/run/job"
 )
 
 func addFlags(o *drill.Options, c *cobra.Command) {

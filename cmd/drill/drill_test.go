@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/drill"
+	"mp/app/drill"
 )
 
 func TestOnlyComparedWeightsAreReportedAsDifferent(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"mp/app/drill"
 	"mp/cmd/cli"
-	"mp/internal/drill"
 	"mp/internal/quantity"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/drill"
 	"mp/cmd/cli"
-	"mp/internal/drill"
 	"mp/internal/quantity"
 )
 

@@ -12,18 +12,18 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"mp/app/admin/fetch"
+	"mp/app/eval"
+	"mp/app/eval/adversarial"
+	"mp/app/eval/smoothing"
+	"mp/app/grid"
 	"mp/attack"
 	"mp/attack/remote"
 	"mp/cmd/cli"
-	"mp/internal/admin/fetch"
-	"mp/internal/eval"
-	"mp/internal/eval/adversarial"
-	"mp/internal/eval/smoothing"
-	"mp/internal/grid"
-	"mp/internal/job"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/trust"
 	"mp/model/hub"
+	"mp/protocol/client"
+	"mp/protocol/trust"
+	"mp/run/job"
 )
 
 // attackFlags are the flags of `mp attack`.

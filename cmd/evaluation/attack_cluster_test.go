@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"mp/app/eval/adversarial"
 	"mp/cmd/cli"
-	"mp/internal/eval/adversarial"
 	"mp/internal/exitcode"
 	"mp/internal/fspath"
 	"mp/test/cmdtest"

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/checkpoint"
-	"mp/internal/eval/adversarial"
+	"mp/app/eval/adversarial"
 	"mp/internal/exitcode"
+	"mp/run/checkpoint"
 	"mp/test/cmdtest"
 )
 

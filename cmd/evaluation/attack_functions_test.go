@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"mp/cmd/cli"
-	"mp/internal/checkpoint"
 	"mp/internal/exitcode"
+	"mp/run/checkpoint"
 	"mp/test/cmdtest"
 	"mp/test/testcluster"
 )

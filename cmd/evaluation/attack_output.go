@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"mp/app/eval/adversarial"
 	"mp/cmd/cli"
-	"mp/internal/eval/adversarial"
 	"mp/internal/plain"
 	"mp/internal/quantity"
 )

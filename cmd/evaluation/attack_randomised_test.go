@@ -9,10 +9,10 @@ import (
 	"strings"
 	"testing"
 
+	"mp/app/eval/adversarial"
 	"mp/cmd/cli"
-	"mp/internal/checkpoint"
-	"mp/internal/eval/adversarial"
 	"mp/ops"
+	"mp/run/checkpoint"
 	"mp/test/testcluster"
 )
 

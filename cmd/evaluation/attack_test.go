@@ -9,14 +9,14 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/checkpoint"
-	"mp/internal/eval"
-	"mp/internal/eval/adversarial"
+	"mp/app/eval"
+	"mp/app/eval/adversarial"
 	"mp/internal/exitcode"
 	"mp/internal/fspath"
-	"mp/internal/result"
 	"mp/model"
 	"mp/ops"
+	"mp/run/checkpoint"
+	"mp/run/result"
 	"mp/test/cmdtest"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/eval/adversarial"
+	"mp/app/eval/adversarial"
 	"mp/internal/exitcode"
 	"mp/test/cmdtest"
 )

@@ -6,10 +6,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/eval"
+	"mp/app/eval/corruption"
+	"mp/app/eval/smoothing"
 	"mp/cmd/cli"
-	"mp/internal/eval"
-	"mp/internal/eval/corruption"
-	"mp/internal/eval/smoothing"
 )
 
 // NewEvaluateCommand returns `mp evaluate`.

@@ -13,12 +13,12 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/checkpoint"
-	"mp/internal/eval"
-	"mp/internal/eval/adversarial"
-	"mp/internal/eval/attribution"
+	"mp/app/eval"
+	"mp/app/eval/adversarial"
+	"mp/app/eval/attribution"
 	"mp/internal/exitcode"
-	"mp/internal/result"
+	"mp/run/checkpoint"
+	"mp/run/result"
 	"mp/test/cmdtest"
 )
 

@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"slices"
 
+	"mp/app/eval"
 	"mp/cmd/cli"
-	"mp/internal/eval"
-	"mp/internal/metrics/classification"
 	"mp/internal/plain"
 	"mp/internal/rundir"
 	"mp/internal/shell"
+	"mp/run/metrics/classification"
 )
 
 // shownClasses is the number of rows in a table of the worst classes.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/eval"
+	"mp/app/eval"
 	"mp/internal/exitcode"
 	"mp/internal/fspath"
 	"mp/test/cmdtest"

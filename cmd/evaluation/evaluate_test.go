@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/eval"
+	"mp/app/eval"
 	"mp/internal/exitcode"
 	"mp/test/cmdtest"
 )

@@ -7,13 +7,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/eval"
+	"mp/app/eval/attribution"
 	"mp/cmd/cli"
 	"mp/data/layout/naming"
-	"mp/internal/eval"
-	"mp/internal/eval/attribution"
-	"mp/internal/explain"
-	"mp/internal/job"
 	"mp/internal/plain"
+	"mp/model/explain"
+	"mp/run/job"
 )
 
 // NewExplainCommand returns `mp explain`.

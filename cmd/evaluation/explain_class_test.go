@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/checkpoint"
-	"mp/internal/eval/attribution"
+	"mp/app/eval/attribution"
 	"mp/internal/exitcode"
+	"mp/run/checkpoint"
 	"mp/test/cmdtest"
 )
 

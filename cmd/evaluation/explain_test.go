@@ -9,10 +9,10 @@ import (
 	"strings"
 	"testing"
 
+	"mp/app/eval/attribution"
 	"mp/cmd/cli"
-	"mp/internal/checkpoint"
-	"mp/internal/eval/attribution"
 	"mp/internal/exitcode"
+	"mp/run/checkpoint"
 	"mp/test/cmdtest"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/parquet-go/parquet-go"
 
+	"mp/app/eval"
 	"mp/data/datatest"
-	"mp/internal/eval"
 	"mp/internal/exitcode"
 	"mp/internal/fspath"
 	"mp/test/cmdtest"

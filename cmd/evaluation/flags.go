@@ -9,14 +9,14 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"mp/app/eval"
+	"mp/app/launch"
 	"mp/cmd/cli"
 	"mp/data/layout"
 	"mp/data/layout/reading"
-	"mp/internal/eval"
-	"mp/internal/job"
-	"mp/internal/launch"
 	"mp/internal/plain"
 	"mp/ops"
+	"mp/run/job"
 )
 
 // sessionFlags are the flags shared by all commands that run trained models on images. They

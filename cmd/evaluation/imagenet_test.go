@@ -8,14 +8,14 @@ import (
 	"strings"
 	"testing"
 
+	"mp/app/eval"
+	"mp/app/eval/adversarial"
+	"mp/app/eval/corruption"
 	"mp/data/datatest"
 	"mp/data/imagenet"
 	"mp/data/input"
-	"mp/internal/checkpoint"
-	"mp/internal/eval"
-	"mp/internal/eval/adversarial"
-	"mp/internal/eval/corruption"
 	"mp/model"
+	"mp/run/checkpoint"
 	"mp/test/cmdtest"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/eval"
 	"mp/cmd/cli"
-	"mp/internal/eval"
 	"mp/internal/plain"
 )
 

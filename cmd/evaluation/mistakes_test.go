@@ -13,10 +13,10 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/checkpoint"
-	"mp/internal/eval"
+	"mp/app/eval"
 	"mp/internal/exitcode"
 	"mp/ops"
+	"mp/run/checkpoint"
 	"mp/test/cmdtest"
 	"mp/test/testenv"
 )

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/eval"
-	"mp/internal/eval/adversarial"
+	"mp/app/eval"
+	"mp/app/eval/adversarial"
 	"mp/internal/exitcode"
 	"mp/test/cmdtest"
 )

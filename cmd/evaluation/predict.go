@@ -10,10 +10,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/eval"
 	"mp/cmd/cli"
 	"mp/data/layout/naming"
 	"mp/internal/atomicfile"
-	"mp/internal/eval"
 	"mp/internal/fspath"
 	"mp/internal/plain"
 )

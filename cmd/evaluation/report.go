@@ -8,12 +8,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/eval"
+	"mp/app/reporting"
 	"mp/cmd/cli"
-	"mp/internal/eval"
 	"mp/internal/fspath"
 	"mp/internal/platform"
-	"mp/internal/report"
-	"mp/internal/reporting"
+	"mp/run/report"
 )
 
 // NewReportCommand returns `mp report`.

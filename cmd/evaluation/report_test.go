@@ -10,13 +10,13 @@ import (
 	"strings"
 	"testing"
 
+	"mp/app/reporting"
 	"mp/coordinator/server"
-	"mp/internal/checkpoint"
 	"mp/internal/exitcode"
-	"mp/internal/job"
-	"mp/internal/reporting"
-	"mp/internal/result"
 	"mp/internal/rundir"
+	"mp/run/checkpoint"
+	"mp/run/job"
+	"mp/run/result"
 	"mp/test/cmdtest"
 )
 

@@ -10,11 +10,11 @@ import (
 	"slices"
 	"testing"
 
+	"mp/app/eval"
 	"mp/data"
 	"mp/data/datatest"
 	"mp/data/pack"
-	"mp/internal/eval"
-	"mp/internal/metrics"
+	"mp/run/metrics"
 	"mp/test/cmdtest"
 )
 

@@ -11,15 +11,15 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/eval"
+	"mp/app/eval/results"
 	"mp/cmd/cli"
 	"mp/coordinator/server"
-	"mp/internal/checkpoint"
-	"mp/internal/eval"
-	"mp/internal/eval/results"
 	"mp/internal/fspath"
-	"mp/internal/run"
 	"mp/internal/rundir"
-	"mp/internal/web"
+	"mp/run"
+	"mp/run/checkpoint"
+	"mp/run/web"
 )
 
 // NewUICommand returns `mp ui`.

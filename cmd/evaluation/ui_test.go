@@ -20,7 +20,7 @@ import (
 
 	"mp/internal/exitcode"
 	"mp/internal/process"
-	"mp/internal/web"
+	"mp/run/web"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )

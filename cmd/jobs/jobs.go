@@ -9,8 +9,8 @@ import (
 
 	"mp/cmd/cli"
 	"mp/coordinator/server"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
 )
 
 // NewJobsCommand returns `mp jobs`, which lists jobs and has subcommands that act on them.

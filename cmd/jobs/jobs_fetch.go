@@ -5,8 +5,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/admin/fetch"
 	"mp/cmd/cli"
-	"mp/internal/admin/fetch"
 )
 
 // newFetchCommand returns `mp jobs fetch`.

@@ -14,9 +14,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mp/internal/admin/fetch"
+	"mp/app/admin/fetch"
 	"mp/internal/fspath"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )

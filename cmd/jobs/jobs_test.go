@@ -8,8 +8,8 @@ import (
 
 	"mp/coordinator/server"
 	"mp/internal/exitcode"
-	"mp/internal/job"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
+	"mp/run/job"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )

@@ -11,10 +11,10 @@ import (
 
 	"mp/cmd/cli"
 	"mp/coordinator/server"
-	"mp/internal/metrics"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/run/metrics"
 )
 
 // The cluster's state has a job's results only once it is done. Until then they are in the run's

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"mp/coordinator/server"
-	"mp/internal/metrics"
-	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
+	"mp/protocol/mppb"
+	"mp/run/metrics"
 	"mp/test/cmdtest"
 )
 

@@ -6,11 +6,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/admin/watch"
 	"mp/cmd/cli"
-	"mp/internal/admin/watch"
 	"mp/internal/exitcode"
-	"mp/internal/job"
 	"mp/internal/shell"
+	"mp/run/job"
 )
 
 // watchOptions holds the flags of `mp watch`.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/job"
+	"mp/run/job"
 	"mp/test/testenv"
 )
 

@@ -13,16 +13,16 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/launch"
 	"mp/cmd/cli"
 	"mp/coordinator/server"
 	"mp/data/datatest"
-	"mp/internal/checkpoint"
-	"mp/internal/job"
-	"mp/internal/launch"
-	"mp/internal/metrics"
 	"mp/internal/rundir"
 	"mp/model/hub"
 	"mp/ops"
+	"mp/run/checkpoint"
+	"mp/run/job"
+	"mp/run/metrics"
 	"mp/test/cmdtest"
 )
 

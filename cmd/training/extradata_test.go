@@ -11,11 +11,11 @@ import (
 	"slices"
 	"testing"
 
+	"mp/app/eval"
 	"mp/data/datatest"
-	"mp/internal/eval"
 	"mp/internal/exitcode"
-	"mp/internal/metrics"
-	"mp/internal/result"
+	"mp/run/metrics"
+	"mp/run/result"
 	"mp/test/cmdtest"
 )
 

@@ -10,12 +10,12 @@ import (
 	"strconv"
 	"time"
 
+	"mp/app/grid"
 	"mp/cmd/cli"
 	"mp/internal/exitcode"
-	"mp/internal/grid"
-	"mp/internal/metrics"
-	"mp/internal/protocol/health"
 	"mp/internal/shell"
+	"mp/protocol/health"
+	"mp/run/metrics"
 )
 
 // trainGrid is runTrain for a job file with a grid.

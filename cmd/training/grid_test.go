@@ -11,11 +11,11 @@ import (
 	"syscall"
 	"testing"
 
+	"mp/app/grid"
+	"mp/app/launch"
 	"mp/cmd/cli"
 	"mp/internal/exitcode"
-	"mp/internal/grid"
-	"mp/internal/launch"
-	"mp/internal/run"
+	"mp/run"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )

@@ -10,11 +10,11 @@ import (
 	"strings"
 	"testing"
 
+	"mp/app/grid"
+	"mp/app/launch"
 	"mp/internal/exitcode"
 	"mp/internal/fspath"
-	"mp/internal/grid"
-	"mp/internal/job"
-	"mp/internal/launch"
+	"mp/run/job"
 	"mp/test/cmdtest"
 )
 

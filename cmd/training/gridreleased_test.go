@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	tables "mp/internal/experiment"
-	"mp/internal/grid"
+	"mp/app/grid"
+	tables "mp/run/experiment"
 	"mp/test/cmdtest"
 )
 

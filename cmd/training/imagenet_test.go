@@ -9,8 +9,8 @@ import (
 	"mp/data/datatest"
 	"mp/data/imagenet"
 	"mp/data/input"
-	"mp/internal/checkpoint"
 	"mp/model"
+	"mp/run/checkpoint"
 	"mp/test/cmdtest"
 )
 

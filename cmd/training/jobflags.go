@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/launch"
 	"mp/cmd/cli"
-	"mp/internal/job"
-	"mp/internal/launch"
+	"mp/run/job"
 )
 
 // jobFlags are the flags of a command that starts a job: one for each of job.Options, the job file,

@@ -12,9 +12,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"mp/app/launch"
 	"mp/cmd/cli"
-	"mp/internal/job"
-	"mp/internal/launch"
+	"mp/run/job"
 	"mp/test/cmdtest"
 )
 

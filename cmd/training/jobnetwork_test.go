@@ -10,11 +10,11 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/checkpoint"
-	"mp/internal/job"
-	"mp/internal/launch"
+	"mp/app/launch"
 	"mp/internal/rundir"
 	"mp/model"
+	"mp/run/checkpoint"
+	"mp/run/job"
 	"mp/test/cmdtest"
 )
 
@@ -60,7 +60,7 @@ func TestFixedInputNetworkSetsImageSize(t *testing.T) {
 
 func TestInvalidModelFilesAreRejected(t *testing.T) {
 	weights := filepath.Join(t.TempDir(), "weights.safetensors")
-	if code, _, errs := cmdtest.Run("checkpoint", "convert", "../../internal/checkpoint/testdata/sgd.pth", weights); code != 0 {
+	if code, _, errs := cmdtest.Run("checkpoint", "convert", "../../run/checkpoint/testdata/sgd.pth", weights); code != 0 {
 		t.Fatal(errs)
 	}
 	for value, want := range map[string]string{

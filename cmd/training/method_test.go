@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/metrics"
 	"mp/internal/rundir"
+	"mp/run/metrics"
 	"mp/test/cmdtest"
 	"mp/test/testenv"
 	"mp/test/testutil"

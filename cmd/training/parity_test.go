@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"mp/internal/exitcode"
-	"mp/internal/job"
+	"mp/run/job"
 	"mp/test/cmdtest"
 )
 

@@ -16,10 +16,10 @@ import (
 
 	"mp/data/pack"
 	"mp/internal/exitcode"
-	"mp/internal/job"
-	"mp/internal/metrics"
 	"mp/internal/process"
 	"mp/internal/rundir"
+	"mp/run/job"
+	"mp/run/metrics"
 	"mp/test/cmdtest"
 )
 

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"mp/data/datatest"
-	"mp/internal/checkpoint"
-	"mp/internal/job"
+	"mp/run/checkpoint"
+	"mp/run/job"
 	"mp/test/cmdtest"
 )
 

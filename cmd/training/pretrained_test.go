@@ -13,10 +13,10 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/eval"
+	"mp/app/eval"
+	"mp/app/launch"
 	"mp/internal/exitcode"
-	"mp/internal/job"
-	"mp/internal/launch"
+	"mp/run/job"
 	"mp/test/cmdtest"
 )
 

@@ -14,11 +14,11 @@ import (
 	"testing"
 	"time"
 
-	"mp/internal/checkpoint"
-	"mp/internal/eval"
+	"mp/app/eval"
+	"mp/app/localcluster"
 	"mp/internal/exitcode"
-	"mp/internal/localcluster"
 	"mp/internal/process"
+	"mp/run/checkpoint"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )

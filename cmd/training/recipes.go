@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
-	"mp/internal/job"
+	"mp/run/job"
 )
 
 // NewRecipesCommand returns `mp recipes`.

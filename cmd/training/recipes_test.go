@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/job"
+	"mp/run/job"
 	"mp/test/cmdtest"
 )
 

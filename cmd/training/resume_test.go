@@ -11,12 +11,12 @@ import (
 	"syscall"
 	"testing"
 
-	"mp/internal/checkpoint"
 	"mp/internal/exitcode"
-	"mp/internal/job"
-	"mp/internal/metrics"
 	"mp/internal/process"
 	"mp/internal/rundir"
+	"mp/run/checkpoint"
+	"mp/run/job"
+	"mp/run/metrics"
 	"mp/test/cmdtest"
 )
 

@@ -7,13 +7,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/grid"
+	"mp/app/launch"
+	"mp/app/launch/submit"
 	"mp/cmd/cli"
 	"mp/coordinator/server"
-	"mp/internal/grid"
-	"mp/internal/job"
-	"mp/internal/launch"
-	"mp/internal/launch/submit"
 	"mp/internal/shell"
+	"mp/run/job"
 )
 
 // NewSubmitCommand returns `mp submit`.

@@ -7,17 +7,17 @@ import (
 	"strings"
 	"testing"
 
+	"mp/app/launch"
 	"mp/coordinator/server"
 	"mp/data"
 	"mp/data/pack"
-	"mp/internal/checkpoint"
 	"mp/internal/exitcode"
-	"mp/internal/job"
-	"mp/internal/launch"
-	"mp/internal/metrics"
-	"mp/internal/protocol/mppb"
 	"mp/internal/sharding"
 	"mp/ops"
+	"mp/protocol/mppb"
+	"mp/run/checkpoint"
+	"mp/run/job"
+	"mp/run/metrics"
 	"mp/test/cmdtest"
 	"mp/test/testcluster"
 	"mp/worker"
@@ -152,7 +152,7 @@ func TestSubmitRejectsInvalidCheckpoint(t *testing.T) {
 func TestSubmitToAnEarlierVersion(t *testing.T) {
 	t.Parallel()
 	c := &cmdtest.FakeCluster{}
-	file := filepath.Join("..", "..", "internal", "checkpoint", "testdata", "bare.pth")
+	file := filepath.Join("..", "..", "run", "checkpoint", "testdata", "bare.pth")
 	code, _, stderr := cmdtest.Run("submit", "--coordinator", c.Serve(t), "--model", "simplenet", "--init", file)
 	if code != exitcode.BadInput || !strings.Contains(stderr, "does not accept uploads") || c.ControlRequest.GetVerb() != mppb.SteerRequest_CANCEL {
 		t.Errorf("exited with %d, %q, control request %v; want 64, and the job cancelled", code, stderr, c.ControlRequest)

@@ -8,12 +8,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/admin/watch"
+	"mp/app/launch/submit"
 	"mp/cmd/cli"
-	"mp/internal/admin/watch"
 	"mp/internal/exitcode"
-	"mp/internal/job"
-	"mp/internal/launch/submit"
-	"mp/internal/protocol/client"
+	"mp/protocol/client"
+	"mp/run/job"
 )
 
 const (

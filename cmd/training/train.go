@@ -12,16 +12,16 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/grid"
+	"mp/app/launch"
+	"mp/app/localcluster"
 	"mp/cmd/cli"
 	"mp/coordinator"
 	"mp/coordinator/server"
 	"mp/data/layout"
-	"mp/internal/grid"
-	"mp/internal/job"
-	"mp/internal/launch"
-	"mp/internal/localcluster"
 	"mp/internal/plain"
-	"mp/internal/protocol/health"
+	"mp/protocol/health"
+	"mp/run/job"
 	"mp/worker"
 )
 

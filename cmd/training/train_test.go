@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/checkpoint"
 	"mp/internal/exitcode"
-	"mp/internal/job"
+	"mp/run/checkpoint"
+	"mp/run/job"
 	"mp/test/cmdtest"
 )
 

@@ -18,10 +18,10 @@ import (
 	"github.com/chromedp/chromedp/kb"
 
 	"mp/internal/exitcode"
-	"mp/internal/metrics"
 	"mp/internal/process"
 	"mp/internal/quantity"
 	"mp/internal/rundir"
+	"mp/run/metrics"
 	"mp/test/browser"
 	"mp/test/cmdtest"
 	"mp/test/testenv"

@@ -1,4 +1,4 @@
-// Package verify has the flags and output of `mp verify`. The checks are in internal/verify.
+// Package verify has the flags and output of `mp verify`. The checks are in app/verify.
 package verify
 
 import (
@@ -9,12 +9,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/verify"
 	"mp/cmd/cli"
 	"mp/internal/process"
-	"mp/internal/result"
 	"mp/internal/rundir"
 	"mp/internal/table"
-	"mp/internal/verify"
+	"mp/run/result"
 )
 
 // errVerifyFailed makes mp exit with code 1.

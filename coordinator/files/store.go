@@ -15,10 +15,10 @@ import (
 	"sync"
 
 	"mp/internal/atomicfile"
-	"mp/internal/checkpoint"
-	"mp/internal/run"
 	"mp/internal/rundir"
 	"mp/internal/transfer"
+	"mp/run"
+	"mp/run/checkpoint"
 )
 
 // p is a file's slash-separated path within a run, and directory is the name of the run's directory. A checkpoint's

@@ -12,8 +12,8 @@ import (
 	"syscall"
 	"testing"
 
-	"mp/internal/checkpoint"
 	"mp/internal/transfer"
+	"mp/run/checkpoint"
 	"mp/test/testutil"
 )
 

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"mp/coordinator"
-	"mp/internal/job"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/trust"
 	"mp/internal/shell"
+	"mp/protocol/client"
+	"mp/protocol/trust"
+	"mp/run/job"
 )
 
 // The cluster's certificate authority (CA) is derived from the cluster secret, which only

@@ -7,8 +7,8 @@ import (
 
 	"mp/coordinator"
 	"mp/coordinator/server"
-	"mp/internal/job"
-	"mp/internal/protocol/client"
+	"mp/protocol/client"
+	"mp/run/job"
 )
 
 // If each coordinator generated a secret, they would form separate clusters.

@@ -16,13 +16,13 @@ import (
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
-	"mp/internal/checkpoint"
 	"mp/internal/fspath"
-	"mp/internal/metrics"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
 	"mp/internal/transfer"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/run/checkpoint"
+	"mp/run/metrics"
 )
 
 const (

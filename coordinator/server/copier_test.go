@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"mp/internal/checkpoint"
-	"mp/internal/metrics"
+	"mp/run/checkpoint"
+	"mp/run/metrics"
 )
 
 func TestLostLogIsMergedOnlyFromItsOwnCopy(t *testing.T) {

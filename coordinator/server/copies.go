@@ -9,11 +9,11 @@ import (
 	"strings"
 	"time"
 
-	"mp/internal/checkpoint"
-	"mp/internal/checkpoint/s3"
-	"mp/internal/job"
-	"mp/internal/protocol/mppb"
 	"mp/internal/transfer"
+	"mp/protocol/mppb"
+	"mp/run/checkpoint"
+	"mp/run/checkpoint/s3"
+	"mp/run/job"
 )
 
 // IsStoreURL reports whether a location, as in --resume, is the URL of an object store rather than a

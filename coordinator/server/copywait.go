@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"mp/coordinator/membership"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 // A job that waits for its copy holds its workers, so the wait is limited unless data is moving.

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"mp/coordinator/membership"
-	"mp/internal/job"
+	"mp/run/job"
 )
 
 // Options that a job may leave open, by their names in job.Options.

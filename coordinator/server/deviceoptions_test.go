@@ -13,10 +13,10 @@ import (
 
 	"mp/coordinator"
 	"mp/coordinator/membership"
-	"mp/internal/job"
-	"mp/internal/metrics"
-	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
+	"mp/protocol/mppb"
+	"mp/run/job"
+	"mp/run/metrics"
 )
 
 // A job's open options depend on its workers, not on the machine that submitted it.

@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"mp/internal/metrics"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/run/metrics"
 )
 
 // eventPublisher queues the coordinator's events without blocking it, and delivers them to their

@@ -10,12 +10,12 @@ import (
 
 	"mp/coordinator/server"
 	"mp/coordinator/server/servertest"
-	"mp/internal/job"
-	"mp/internal/metrics"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
-	"mp/internal/protocol/trust"
 	"mp/internal/rundir"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/protocol/trust"
+	"mp/run/job"
+	"mp/run/metrics"
 	"mp/test/testutil"
 )
 

@@ -5,10 +5,10 @@ import (
 	"fmt"
 
 	"mp/coordinator/membership"
-	"mp/internal/metrics"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/run/metrics"
 )
 
 // This file has the server's part in the end of a job, which is the same for `mp train` and in a

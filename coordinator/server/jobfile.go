@@ -13,11 +13,11 @@ import (
 
 	"mp/coordinator/membership"
 	"mp/internal/atomicfile"
-	"mp/internal/job"
-	"mp/internal/metrics"
-	"mp/internal/protocol/mppb"
-	"mp/internal/run"
 	"mp/internal/rundir"
+	"mp/protocol/mppb"
+	"mp/run"
+	"mp/run/job"
+	"mp/run/metrics"
 )
 
 // WriteJob atomically writes a run's job file, job.yaml.

@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"mp/coordinator/membership"
-	"mp/internal/checkpoint"
-	"mp/internal/job"
-	"mp/internal/metrics"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
-	"mp/internal/web"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/run/checkpoint"
+	"mp/run/job"
+	"mp/run/metrics"
+	"mp/run/web"
 )
 
 // The JSON output of `mp jobs`. Times are RFC 3339 and are omitted until they are known.

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"mp/coordinator"
-	"mp/internal/metrics"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
+	"mp/run/metrics"
 )
 
 func TestSinkDropsEventsWithOtherJobUID(t *testing.T) {

@@ -8,10 +8,10 @@ import (
 	"testing"
 
 	"mp/data/input"
-	"mp/internal/job"
-	"mp/internal/metrics"
-	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
+	"mp/protocol/mppb"
+	"mp/run/job"
+	"mp/run/metrics"
 )
 
 func TestJobFileRecordsResolvedImageSizes(t *testing.T) {

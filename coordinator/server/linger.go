@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"mp/internal/metrics"
+	"mp/run/metrics"
 )
 
 // WithLinger returns a context that is canceled the given time after ctx, so that workers signaled

@@ -16,10 +16,10 @@ import (
 	"time"
 
 	"mp/coordinator"
-	"mp/internal/job"
-	"mp/internal/metrics"
-	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
+	"mp/protocol/mppb"
+	"mp/run/job"
+	"mp/run/metrics"
 )
 
 // The long job: a million steps.

@@ -3,9 +3,9 @@ package server
 import (
 	"path/filepath"
 
-	"mp/internal/metrics"
-	"mp/internal/metrics/mlflow"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
+	"mp/run/metrics"
+	"mp/run/metrics/mlflow"
 )
 
 // trackedSink is a job's MLflow sink, which is in runSinks.tracked while it is open.

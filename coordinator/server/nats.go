@@ -6,9 +6,9 @@ import (
 	"log/slog"
 	"strings"
 
-	"mp/internal/metrics"
-	"mp/internal/metrics/nats"
-	"mp/internal/protocol/trust"
+	"mp/protocol/trust"
+	"mp/run/metrics"
+	"mp/run/metrics/nats"
 )
 
 // NATS is the message server that carries events from workers to coordinators. It is either

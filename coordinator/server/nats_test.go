@@ -12,8 +12,8 @@ import (
 
 	"mp/coordinator/server"
 	"mp/coordinator/server/servertest"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/trust"
+	"mp/protocol/client"
+	"mp/protocol/trust"
 	"mp/test/testutil"
 )
 

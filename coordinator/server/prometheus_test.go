@@ -7,8 +7,8 @@ import (
 
 	"mp/coordinator/server"
 	"mp/coordinator/server/servertest"
-	"mp/internal/metrics"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
+	"mp/run/metrics"
 )
 
 // A coordinator exports Prometheus metrics for its cluster and for the runs that it records.

@@ -8,7 +8,7 @@ import (
 
 	"mp/coordinator/server"
 	"mp/coordinator/server/servertest"
-	"mp/internal/protocol/client"
+	"mp/protocol/client"
 	"mp/test/testutil"
 )
 

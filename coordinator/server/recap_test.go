@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"mp/internal/metrics"
+	"mp/run/metrics"
 )
 
 func TestRecapFillsGapsInLogs(t *testing.T) {

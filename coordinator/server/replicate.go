@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"mp/internal/ctxtime"
-	"mp/internal/metrics"
 	"mp/internal/owned"
-	"mp/internal/protocol/client"
 	"mp/internal/rundir"
+	"mp/protocol/client"
+	"mp/run/metrics"
 )
 
 // Each coordinator keeps its own copy of a run's logs (events.jsonl and metrics.jsonl). While they

@@ -23,11 +23,11 @@ import (
 	"mp/coordinator"
 	"mp/coordinator/server"
 	"mp/coordinator/server/servertest"
-	"mp/internal/job"
-	"mp/internal/metrics"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/run/job"
+	"mp/run/metrics"
 	"mp/test/testutil"
 )
 

@@ -3,7 +3,7 @@ package server
 import (
 	"sync"
 
-	"mp/internal/metrics"
+	"mp/run/metrics"
 )
 
 // runLog is the reference-counted set of a run's log files. It receives the events that arrive at

@@ -11,9 +11,9 @@ import (
 
 	"mp/internal/atomicfile"
 	"mp/internal/bounded"
-	"mp/internal/job"
-	"mp/internal/protocol/trust"
 	"mp/internal/shell"
+	"mp/protocol/trust"
+	"mp/run/job"
 )
 
 // SecretFile, in a coordinator's --data-dir, holds the cluster secret that it generated or

@@ -14,16 +14,16 @@ import (
 
 	"mp/coordinator"
 	"mp/coordinator/membership"
-	"mp/internal/job"
-	"mp/internal/metrics"
-	"mp/internal/metrics/mlflow"
-	"mp/internal/metrics/nats"
-	"mp/internal/metrics/prometheus"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/localuser"
-	"mp/internal/protocol/mppb"
-	"mp/internal/protocol/trust"
-	"mp/internal/web"
+	"mp/internal/localuser"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/protocol/trust"
+	"mp/run/job"
+	"mp/run/metrics"
+	"mp/run/metrics/mlflow"
+	"mp/run/metrics/nats"
+	"mp/run/metrics/prometheus"
+	"mp/run/web"
 )
 
 // Values of --nats other than a URL.

@@ -12,12 +12,12 @@ import (
 	"time"
 
 	"mp/coordinator"
-	"mp/internal/checkpoint"
-	"mp/internal/metrics"
-	"mp/internal/metrics/tensorboard"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/run/checkpoint"
+	"mp/run/metrics"
+	"mp/run/metrics/tensorboard"
 )
 
 // runSinks creates the sinks for jobs' events: the files in their run directories, the web page,

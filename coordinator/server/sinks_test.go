@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"mp/coordinator"
-	"mp/internal/metrics"
-	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
+	"mp/protocol/mppb"
+	"mp/run/metrics"
 	"mp/test/testutil"
 )
 

@@ -13,11 +13,11 @@ import (
 	"syscall"
 	"time"
 
-	"mp/internal/job"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
-	"mp/internal/protocol/trust"
-	"mp/internal/web"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/protocol/trust"
+	"mp/run/job"
+	"mp/run/web"
 )
 
 // WebConfig configures the web page's server.

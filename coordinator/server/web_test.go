@@ -12,10 +12,10 @@ import (
 
 	"mp/coordinator/server"
 	"mp/coordinator/server/servertest"
-	"mp/internal/job"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
-	"mp/internal/web"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/run/job"
+	"mp/run/web"
 	"mp/test/testutil"
 )
 

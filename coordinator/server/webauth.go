@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"mp/internal/protocol/trust"
-	"mp/internal/web"
+	"mp/protocol/trust"
+	"mp/run/web"
 )
 
 // webAuth authenticates visitors of the web page other than the local user, the OS user that runs

@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"mp/coordinator/server"
-	"mp/internal/job"
-	"mp/internal/protocol/trust"
-	"mp/internal/web"
+	"mp/protocol/trust"
+	"mp/run/job"
+	"mp/run/web"
 )
 
 func TestWebPortInUse(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"mp/data/augment"
-	"mp/internal/job"
+	"mp/run/job"
 )
 
 // The choices of the job options must match the names that this package accepts.

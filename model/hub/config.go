@@ -11,8 +11,8 @@ import (
 
 	"mp/data/input"
 	"mp/internal/bounded"
-	"mp/internal/checkpoint"
 	"mp/internal/plain"
+	"mp/run/checkpoint"
 )
 
 // Every key of a configuration is implemented, listed as irrelevant, or reported: as an error if mp cannot compute

@@ -16,9 +16,9 @@ import (
 
 	"mp/data/imagenet"
 	"mp/data/input"
-	"mp/internal/checkpoint"
 	"mp/model"
 	"mp/model/network"
+	"mp/run/checkpoint"
 )
 
 // graphs holds the computation graphs (model.Graph) of common architectures, written by

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/checkpoint"
 	"mp/model"
+	"mp/run/checkpoint"
 )
 
 const (

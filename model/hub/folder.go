@@ -11,9 +11,9 @@ import (
 	"strings"
 
 	"mp/data/input"
-	"mp/internal/checkpoint"
-	"mp/internal/job"
 	"mp/model"
+	"mp/run/checkpoint"
+	"mp/run/job"
 )
 
 // Folder describes a model that WriteFolder wrote.

@@ -21,10 +21,10 @@ import (
 
 	"mp/data/input"
 	"mp/internal/badinput"
-	"mp/internal/checkpoint"
 	"mp/internal/plain"
 	"mp/internal/transfer"
 	"mp/model"
+	"mp/run/checkpoint"
 )
 
 // ErrModel is wrapped by errors about a model that does not exist, is not accessible or is not supported.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"mp/internal/checkpoint"
+	"mp/run/checkpoint"
 )
 
 // resizePositionEmbeddings adapts a ViT or DeiT to the input size of m, in its weights and in config. mp

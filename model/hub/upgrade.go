@@ -10,9 +10,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mp/internal/checkpoint"
 	"mp/internal/plain"
 	"mp/model"
+	"mp/run/checkpoint"
 )
 
 // keptWarning starts the warning of a conversion that addStructure could not replace.

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/checkpoint"
 	"mp/model"
+	"mp/run/checkpoint"
 )
 
 func TestConversionWithoutStructureIsReplaced(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"mp/internal/checkpoint"
 	"mp/internal/transfer"
+	"mp/run/checkpoint"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/checkpoint"
+	"mp/run/checkpoint"
 )
 
 // The form in which transformers saves a timm model, with the model_args that timm records by default.

@@ -9,10 +9,10 @@ import (
 	"strconv"
 
 	"mp/data/imagenet"
-	"mp/internal/checkpoint"
-	"mp/internal/job"
 	"mp/internal/plain"
 	"mp/model"
+	"mp/run/checkpoint"
+	"mp/run/job"
 )
 
 // This file matches a network's outputs to a dataset's classes, for evaluation, --teacher and --init alike: ForSoftmax,

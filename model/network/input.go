@@ -7,7 +7,7 @@ import (
 	"mp/data/imagenet"
 	"mp/data/input"
 	"mp/internal/arch"
-	"mp/internal/job"
+	"mp/run/job"
 )
 
 // This file has what evaluation, --teacher and --init assume and report about a network's input.

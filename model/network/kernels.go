@@ -1,8 +1,8 @@
 package network
 
 import (
-	"mp/internal/job"
 	"mp/ops"
+	"mp/run/job"
 )
 
 // Purpose is what a network is built for.

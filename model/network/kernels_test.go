@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"testing"
 
-	"mp/internal/job"
 	"mp/model/network"
 	"mp/ops"
+	"mp/run/job"
 )
 
 // Released runs resume and verify only while this table holds.

@@ -13,11 +13,11 @@ import (
 	"slices"
 
 	"mp/data/input"
-	"mp/internal/checkpoint"
-	"mp/internal/job"
 	"mp/internal/plain"
 	"mp/model"
 	"mp/ops"
+	"mp/run/checkpoint"
+	"mp/run/job"
 )
 
 // Network is an architecture with its weights. Arch, Graph and Arrays suffice for Build; Read fills in the rest.

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/checkpoint"
-	"mp/internal/job"
 	"mp/model"
+	"mp/run/checkpoint"
+	"mp/run/job"
 )
 
 // bias returns a head bias whose value is each output's index.

@@ -1,8 +1,8 @@
 package network
 
 import (
-	"mp/internal/job"
 	"mp/ops"
+	"mp/run/job"
 )
 
 // DType returns the dtype of a network's activations for a job's precision.

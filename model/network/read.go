@@ -12,10 +12,10 @@ import (
 	"mp/data/input"
 	"mp/internal/arch"
 	"mp/internal/badinput"
-	"mp/internal/checkpoint"
-	"mp/internal/job"
 	"mp/internal/plain"
 	"mp/model"
+	"mp/run/checkpoint"
+	"mp/run/job"
 )
 
 // Names of tensors that are not weights.

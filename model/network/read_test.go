@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"mp/data/input"
-	"mp/internal/checkpoint"
+	"mp/run/checkpoint"
 )
 
 // A variant that the tensors do not determine is reported, and a recorded architecture cannot be

@@ -7,9 +7,9 @@ import (
 	"maps"
 	"slices"
 
-	"mp/internal/checkpoint"
-	"mp/internal/job"
 	"mp/model"
+	"mp/run/checkpoint"
+	"mp/run/job"
 )
 
 // This file converts between the tensors that a model stores and the state dict of the PyTorch module that it was exported from.

@@ -23,7 +23,7 @@ import ratioinputs as inputs
 import torch
 
 HERE = pathlib.Path(__file__).resolve().parent
-PEERS = HERE.parents[1] / "internal/bench"
+PEERS = HERE.parents[1] / "app/bench"
 TOLERANCE = 1e-3  # of the logits, relative to their norm
 CLEARLY_SLOWER = 1.4  # a peer that takes this many times as long as the fastest is not measured again
 
@@ -43,7 +43,7 @@ class Family:
         self.folder = inputs.cached(self.cache / "networks" / options.network, inputs.write_network)
         self.clock = read_cpu_seconds if options.cpu_time else time.perf_counter
         self.onnx_python = ["env", "ORT_DISABLE_TELEMETRY=1", "OPENBLAS_NUM_THREADS=1", f"LD_PRELOAD={options.preload}", sys.executable]
-        # The stepSpec of internal/bench/harness.go.
+        # The stepSpec of app/bench/harness.go.
         self.spec = {"model": str(self.folder / "model.safetensors"), "mode": "channels_last", "size": inputs.SIZE, "channels": 3, "cuda": -1}
         self.spec |= {"batch": options.batch_size, "threads": options.threads, "seconds": options.seconds, "resident": True, "data": str(self.folder)}
 
@@ -68,7 +68,7 @@ class Family:
 
     @contextlib.contextmanager
     def start_resident(self, command: list[str], task: str = "", **changes: object) -> Iterator[tuple[Timer, Result]]:
-        """Runs a process by the protocol of internal/bench/resident.go. Yields its timer and its first output."""
+        """Runs a process by the protocol of app/bench/resident.go. Yields its timer and its first output."""
         with subprocess.Popen([*command, json.dumps(self.spec | changes)], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
 
             def receive() -> Result:

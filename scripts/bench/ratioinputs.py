@@ -46,7 +46,7 @@ def write_network(folder: pathlib.Path) -> None:
 
 
 def write_batch(folder: pathlib.Path, count: int) -> None:
-    """Writes the files of internal/bench/evalsession.go."""
+    """Writes the files of app/bench/evalsession.go."""
     Image.new("RGB", (SIZE, SIZE)).save(folder / "image.png")
     np.stack([draw_photo(seed, (SIZE, SIZE)) for seed in range(count)]).tofile(folder / "pixels")
 

@@ -13,4 +13,4 @@ if ! cmp -s $packages "$dir/packages.txt"; then
 fi
 # build/venv/bin/python sets PYTHONPATH itself.
 start='import sys; sys.path[:0] = sys.argv[1:4]; del sys.argv[1:4]; import run; sys.exit(run.main())'
-exec build/venv/bin/python -c "$start" internal/eval/testdata/differential python "$dir" "${MP:-./mp}" "$@"
+exec build/venv/bin/python -c "$start" app/eval/testdata/differential python "$dir" "${MP:-./mp}" "$@"

@@ -25,5 +25,5 @@ if [ -z "${S3_ENDPOINT:-}" ]; then
 		sleep 0.1
 	done
 fi
-go test -count=1 -v -run '^TestServer$' ./internal/checkpoint/s3
+go test -count=1 -v -run '^TestServer$' ./run/checkpoint/s3
 go test -count=1 -v -run '^TestResumeFromS3$' ./cmd/training

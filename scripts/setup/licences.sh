@@ -24,7 +24,7 @@ while read -r module folder; do
 done < <(go list -m -f '{{.Path}} {{.Dir}}' "${modules[@]}")
 # Distributions move Go's licence out of GOROOT. That of golang.org/x is the same.
 install -D -m 644 "$dir/golang.org/x/sys/LICENSE" "$dir/go/LICENSE"
-keep uplot internal/web/static/vendor/uplot
+keep uplot run/web/static/vendor/uplot
 
 for library in "$@"; do
 	real=$(realpath "$library")

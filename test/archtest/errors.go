@@ -14,22 +14,22 @@ const whyMarked = "bad input must make mp fail with exit code 64: create the err
 // unmarked returns the exported errors that are not marked as bad input, grouped by reason.
 func unmarked() map[string][]string {
 	return map[string][]string{
-		"its callers wrap it together with job.ErrConfig": {"internal/protocol/trust.ErrToken", "internal/protocol/trust.ErrSecret", "internal/protocol/trust.ErrRefused"},
+		"its callers wrap it together with job.ErrConfig": {"protocol/trust.ErrToken", "protocol/trust.ErrSecret", "protocol/trust.ErrRefused"},
 		"it ends a loop, and is never returned":           {"internal/textfile.ErrStop"},
 		"its caller ignores the file":                     {"data/layout/reading.ErrYOLOFile"},
 		"a retry may succeed":                             {"internal/atomicfile.ErrBusy", "internal/transfer.ErrChecksum"},
 		"it fails a request, not the process": {
-			"coordinator/files.ErrBadName", "coordinator/files.ErrCheckpointExists", "coordinator/files.ErrOffset", "coordinator/files.ErrBusy", "internal/web.ErrRefused",
+			"coordinator/files.ErrBadName", "coordinator/files.ErrCheckpointExists", "coordinator/files.ErrOffset", "coordinator/files.ErrBusy", "run/web.ErrRefused",
 			"coordinator/membership.ErrCommand", "coordinator/membership.ErrStale", "coordinator/membership.ErrUnknown",
 			"coordinator/membership.ErrState", "coordinator/membership.ErrJob", "coordinator/membership.ErrRefused",
 		},
 		"it is a programming error": {
-			"internal/web.ErrConfig", "allreduce/rpc.ErrConfig", "ops/pixel.ErrArgument", "allreduce.ErrLength", "allreduce.ErrTooLong",
+			"run/web.ErrConfig", "allreduce/rpc.ErrConfig", "ops/pixel.ErrArgument", "allreduce.ErrLength", "allreduce.ErrTooLong",
 		},
 		"the machine, the network or another process caused it": {
-			"ops.ErrOutOfMemory", "ops.ErrDevice", "ops/nvml.ErrNoDriver", "allreduce.ErrBroken", "internal/protocol/client.ErrNotCoordinator",
-			"internal/protocol/localuser.ErrUnknown", "internal/protocol/trust.ErrOtherCluster", "attack/remote.ErrNoWorkers", "internal/localcluster.ErrNotStarted",
-			"internal/doctor/devicecheck.ErrDiffers", "internal/faultcluster.ErrCannotMount", "internal/faultcluster.ErrNoNamespaces",
+			"ops.ErrOutOfMemory", "ops.ErrDevice", "ops/nvml.ErrNoDriver", "allreduce.ErrBroken", "protocol/client.ErrNotCoordinator",
+			"internal/localuser.ErrUnknown", "protocol/trust.ErrOtherCluster", "attack/remote.ErrNoWorkers", "app/localcluster.ErrNotStarted",
+			"app/doctor/devicecheck.ErrDiffers", "app/faultcluster.ErrCannotMount", "app/faultcluster.ErrNoNamespaces",
 		},
 		"training diverged": {"worker.ErrDiverged", "allreduce.ErrNotFinite", "model/optim.ErrScaleCollapsed"},
 		"it signals an expected stop, not a failure": {

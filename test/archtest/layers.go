@@ -8,10 +8,10 @@ const module = "mp"
 func layers() []string {
 	return []string{
 		"internal", "docs", "python", "deploy", "scripts", "allreduce", "ops", "data",
-		"internal/job", "internal/checkpoint", "internal/metrics", "internal/run", "internal/result", "internal/experiment", "internal/protocol",
-		"model", "attack", "internal/explain", "internal/web", "internal/report",
-		"coordinator", "worker", "internal/localcluster", "internal/launch", "internal/admin", "internal/eval",
-		"internal/grid", "internal/reporting", "internal/platform", "internal/verify", "internal/doctor", "internal/faultcluster", "internal/drill", "internal/bench",
+		"run/job", "run/checkpoint", "run/metrics", "run", "run/result", "run/experiment", "protocol",
+		"model", "attack", "model/explain", "run/web", "run/report",
+		"coordinator", "worker", "app/localcluster", "app/launch", "app/admin", "app/eval",
+		"app/grid", "app/reporting", "internal/platform", "app/verify", "app/doctor", "app/faultcluster", "app/drill", "app/bench",
 		"cmd", "test", "",
 	}
 }
@@ -30,8 +30,8 @@ type prohibition struct {
 func prohibitions() []prohibition {
 	const (
 		gotorch  = "github.com/wangkuiyi/gotorch/..."
-		libtorch = "ops model/... attack/... internal/explain worker worker/train/... internal/launch internal/eval " + gotorch
-		cluster  = "coordinator/... internal/protocol/... google.golang.org/grpc/..."
+		libtorch = "ops model/... attack/... model/explain worker worker/train/... app/launch app/eval " + gotorch
+		cluster  = "coordinator/... protocol/... google.golang.org/grpc/..."
 		allBut   = "... -leaves "
 	)
 	return []prohibition{
@@ -43,38 +43,38 @@ func prohibitions() []prohibition {
 
 		// Libraries with one owner.
 		{"... -coordinator", "github.com/hashicorp/... go.etcd.io/...", "only coordinator knows how its state is replicated"},
-		{"... -internal/metrics/nats", "github.com/nats-io/...", "only internal/metrics/nats knows how events are transported"},
-		{"... -internal/checkpoint/s3", "github.com/minio/... github.com/aws/...", "other packages reach S3 through a checkpoint store"},
+		{"... -run/metrics/nats", "github.com/nats-io/...", "only run/metrics/nats knows how events are transported"},
+		{"... -run/checkpoint/s3", "github.com/minio/... github.com/aws/...", "other packages reach S3 through a checkpoint store"},
 
 		// Code that runs without libtorch.
 		{"data/...", libtorch, "packing must not need libtorch: it works on machines that cannot train"},
 		{"ops/... -ops", libtorch, "images are decoded, and the driver is queried, without libtorch"},
-		{"internal/checkpoint", allBut + "-data/input", "checkpoints must be readable without libtorch, or any other library"},
-		{"leaves internal/job internal/checkpoint/... internal/metrics/... internal/run internal/result internal/experiment internal/protocol/... internal/web internal/report/...",
+		{"run/checkpoint", allBut + "-data/input", "checkpoints must be readable without libtorch, or any other library"},
+		{"leaves run/job run/checkpoint/... run/metrics/... run run/result run/experiment protocol/... run/web run/report/...",
 			libtorch, "it only reads and writes files and messages; the caller computes"},
 		{"coordinator/...", libtorch, "a coordinator talks to workers only through mppb, and needs no libtorch"},
-		{"internal/localcluster internal/admin/... worker/packs", libtorch, "only worker processes compute, which isolates crashes"},
+		{"app/localcluster app/admin/... worker/packs", libtorch, "only worker processes compute, which isolates crashes"},
 
 		// Tensor code.
 		{"allreduce", allBut + "-golang.org/x/sync/errgroup", "the all-reduce does not depend on what it sums, nor on a transport"},
 		{"model model/optim", allBut + "-ops/... -" + gotorch, "a model is single-device code that does not depend on datasets, optimizers or workers"},
-		{"attack attack/training internal/explain internal/eval/smoothing", allBut + "-attack -ops -gonum.org/... -" + gotorch,
+		{"attack attack/training model/explain app/eval/smoothing", allBut + "-attack -ops -gonum.org/... -" + gotorch,
 			"it accesses a network through a small interface"},
 		{"attack/measure", cluster, "it attacks one batch on any device, local or remote, so it must not depend on the cluster"},
 		{"attack/remote", "worker/... coordinator/...", "remote attacks depend on neither the worker's training loop nor the coordinator's implementation"},
 		{"worker/train/...", "attack/remote worker " + cluster, "it trains one replica on one device, independently of other workers and the coordinator"},
-		{"attack/method", "internal/job data/...", "a training method is a function of tensors, which knows nothing of jobs and datasets"},
+		{"attack/method", "run/job data/...", "a training method is a function of tensors, which knows nothing of jobs and datasets"},
 
 		// The cluster.
 		{"worker/... -worker/service", "coordinator/...", "a worker talks to the coordinator only through mppb"},
 		{"worker/...", "model/hub", "only commands fetch models: workers need no access to the hub"},
 		{"coordinator/membership/...", allBut + "-coordinator/membership", "membership and scheduling are decided without I/O, so that every decision can be replayed"},
-		{"internal/protocol/mppb", allBut + "-google.golang.org/...", "coordinators, workers and clients share the messages, so they import none of them"},
-		{"internal/protocol/trust", allBut, "authentication uses only the standard library's cryptography, and does not depend on the messages"},
-		{"internal/launch", "internal/protocol/client", "train, submit and --dry-run share it, so it contacts no coordinator"},
+		{"protocol/mppb", allBut + "-google.golang.org/...", "coordinators, workers and clients share the messages, so they import none of them"},
+		{"protocol/trust", allBut, "authentication uses only the standard library's cryptography, and does not depend on the messages"},
+		{"app/launch", "protocol/client", "train, submit and --dry-run share it, so it contacts no coordinator"},
 
 		// Presentation.
-		{"internal/web internal/report/...", cluster + " -internal/protocol/localuser", "it reads files and an interface, and has no direct access to a cluster"},
-		{"internal/eval/... internal/verify worker/... coordinator/...", "internal/report", "results are stored through internal/result; only reports need the renderer"},
+		{"run/web run/report/...", cluster + " -internal/localuser", "it reads files and an interface, and has no direct access to a cluster"},
+		{"app/eval/... app/verify worker/... coordinator/...", "run/report", "results are stored through run/result; only reports need the renderer"},
 	}
 }

@@ -37,7 +37,7 @@ func pureCode() map[string][]string {
 		"data":                    sideEffects,
 		"data/augment":            sideEffects,
 		"coordinator/membership":  {"os", "os/exec", "net", "net/http", "syscall", "io/ioutil", "path/filepath", "crypto/rand", "math/rand", "math/rand/v2", "log", "log/slog", "sync"},
-		"internal/job":            {"os", "os/exec", "net", "net/http", "syscall", "io/ioutil", "path/filepath"},
+		"run/job":                 {"os", "os/exec", "net", "net/http", "syscall", "io/ioutil", "path/filepath"},
 	}
 }
 
@@ -51,8 +51,8 @@ const whyGlob = "it treats brackets and asterisks in a user's path as a pattern 
 // renameAllowlist returns the files that may call os.Rename: atomicfile, and those that move
 // existing entries or handle a failed directory fsync themselves.
 func renameAllowlist() []string {
-	return []string{"internal/atomicfile/atomicfile.go", "internal/checkpoint/rundir.go", "internal/checkpoint/write.go", "coordinator/files/store.go", "coordinator/recover.go",
-		"data/archive/unpack.go", "data/synth/synth.go", "internal/localcluster/rundir_tracker.go", "internal/process/process.go", "internal/localcluster/trainer.go"}
+	return []string{"internal/atomicfile/atomicfile.go", "run/checkpoint/rundir.go", "run/checkpoint/write.go", "coordinator/files/store.go", "coordinator/recover.go",
+		"data/archive/unpack.go", "data/synth/synth.go", "app/localcluster/rundir_tracker.go", "internal/process/process.go", "app/localcluster/trainer.go"}
 }
 
 const whyRename = "a rename without fsync can be lost in a crash: use internal/atomicfile"

@@ -13,12 +13,12 @@ func runFileOwners() map[string]string {
 		`"verify.json"`:   "internal/rundir",
 		`"events.jsonl"`:  "internal/rundir",
 		`"metrics.jsonl"`: "internal/rundir",
-		"job.RunFile":     "internal/run internal/launch", // the latter layers flags over a resumed job
-		"metrics.Salvage": "internal/run",
+		"job.RunFile":     "run app/launch", // the latter layers flags over a resumed job
+		"metrics.Salvage": "run",
 	}
 }
 
-const whyRunFiles = "commands must agree on what a run is: use internal/run and internal/rundir"
+const whyRunFiles = "commands must agree on what a run is: use run and internal/rundir"
 
 // checkRunFiles reports code that reads a run directory by itself.
 func checkRunFiles(f sourceFile, report reporter) {

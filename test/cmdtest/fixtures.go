@@ -13,11 +13,11 @@ import (
 	"strings"
 	"testing"
 
+	"mp/app/eval"
 	"mp/cmd/cli"
-	"mp/internal/checkpoint"
-	"mp/internal/eval"
 	"mp/model"
 	"mp/ops"
+	"mp/run/checkpoint"
 )
 
 // Noise returns a 32x32 image of seeded random pixels.

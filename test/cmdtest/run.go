@@ -6,10 +6,10 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/eval"
+	"mp/app/eval"
+	"mp/app/localcluster"
 	"mp/internal/exitcode"
-	"mp/internal/localcluster"
-	"mp/internal/result"
+	"mp/run/result"
 )
 
 // RunData runs `mp data` in process and fails the test unless it exits with code.

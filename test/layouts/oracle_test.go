@@ -13,7 +13,7 @@ import (
 	"mp/data"
 	"mp/data/layout"
 	"mp/data/layout/reading"
-	"mp/internal/job"
+	"mp/run/job"
 )
 
 // outcome is how opening a dataset ended.

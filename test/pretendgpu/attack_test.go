@@ -7,8 +7,8 @@ import (
 	"slices"
 	"testing"
 
-	"mp/internal/checkpoint"
 	"mp/internal/exitcode"
+	"mp/run/checkpoint"
 )
 
 // Attacks and explanations on a GPU match the CPU's. The test uses float64, where rounding flips no

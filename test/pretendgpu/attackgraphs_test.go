@@ -11,10 +11,10 @@ import (
 	"strings"
 	"testing"
 
+	"mp/app/eval/adversarial"
 	"mp/cmd/cli"
-	"mp/internal/checkpoint"
-	"mp/internal/eval/adversarial"
 	"mp/internal/exitcode"
+	"mp/run/checkpoint"
 	"mp/test/testcluster"
 	"mp/test/testenv"
 )

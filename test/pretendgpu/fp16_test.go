@@ -5,10 +5,10 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/checkpoint"
+	"mp/app/localcluster"
 	"mp/internal/exitcode"
-	"mp/internal/job"
-	"mp/internal/localcluster"
+	"mp/run/checkpoint"
+	"mp/run/job"
 )
 
 // A T4 trains in fp16 by default, inside a CUDA graph, and its checkpoints record the library

@@ -11,13 +11,13 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
+	"mp/app/localcluster"
 	"mp/cmd/cli"
 	"mp/internal/exitcode"
-	"mp/internal/job"
-	"mp/internal/localcluster"
 	"mp/internal/rundir"
 	"mp/model"
 	"mp/ops"
+	"mp/run/job"
 )
 
 // TestDeviceChecksPass compares each fused layer with libtorch's, for many shapes and options.

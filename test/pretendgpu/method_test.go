@@ -27,7 +27,7 @@ func trainCaptured(t *testing.T, data string, args []string, settings ...string)
 	return r.SHA256 + r.OptimizerSHA256, counts
 }
 
-// testdata/trades.json is the function of internal/bench/trades.py, exported with steps=2.
+// testdata/trades.json is the function of app/bench/trades.py, exported with steps=2.
 func TestTRADESAsMethodHasLaunchesOfBuiltIn(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

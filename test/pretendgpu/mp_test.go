@@ -16,13 +16,13 @@ import (
 	"testing"
 	"time"
 
+	"mp/app/doctor/devicecheck"
+	"mp/app/localcluster"
 	"mp/cmd"
 	"mp/cmd/cli"
-	"mp/internal/doctor/devicecheck"
 	"mp/internal/exitcode"
-	"mp/internal/job"
-	"mp/internal/localcluster"
 	"mp/ops"
+	"mp/run/job"
 	"mp/test/testutil"
 )
 

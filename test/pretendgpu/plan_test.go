@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"mp/internal/exitcode"
-	"mp/internal/job"
-	"mp/internal/metrics"
+	"mp/run/job"
+	"mp/run/metrics"
 )
 
 // runOnGPUs runs an mp command that must succeed, and returns its standard output.

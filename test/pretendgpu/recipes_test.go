@@ -13,10 +13,10 @@ import (
 	"strings"
 	"testing"
 
+	"mp/app/localcluster"
 	"mp/internal/exitcode"
-	"mp/internal/job"
-	"mp/internal/localcluster"
-	"mp/internal/result"
+	"mp/run/job"
+	"mp/run/result"
 	"mp/test/testenv"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"mp/coordinator/server"
-	"mp/internal/result"
+	"mp/run/result"
 	"mp/test/testenv"
 )
 

@@ -16,7 +16,7 @@ import (
 	"mp/cmd"
 	"mp/internal/arch"
 	"mp/internal/exitcode"
-	"mp/internal/job"
+	"mp/run/job"
 	"mp/test/testenv"
 )
 

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"text/tabwriter"
 
-	"mp/internal/job"
 	"mp/model"
 	"mp/ops"
+	"mp/run/job"
 	"mp/test/testenv"
 )
 

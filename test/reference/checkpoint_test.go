@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/checkpoint"
 	"mp/model"
 	"mp/ops"
+	"mp/run/checkpoint"
 )
 
 func TestReadScheduledCheckpoint(t *testing.T) {

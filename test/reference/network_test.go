@@ -8,11 +8,11 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/attack"
-	"mp/internal/checkpoint"
-	"mp/internal/explain"
 	"mp/model"
+	"mp/model/explain"
 	"mp/model/modeltest"
 	"mp/ops"
+	"mp/run/checkpoint"
 )
 
 // corner is the size of the crop that gradients and attacks use.

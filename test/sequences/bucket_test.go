@@ -15,7 +15,7 @@ import (
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 
-	"mp/internal/checkpoint/storetest"
+	"mp/run/checkpoint/storetest"
 )
 
 // bucketURL is the --checkpoints of a sequence with copies.

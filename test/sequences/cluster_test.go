@@ -15,8 +15,8 @@ import (
 	"mp/coordinator/server"
 	"mp/internal/glob"
 	"mp/internal/process"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
 )
 
 // cluster is coordinators and their workers, as child processes.

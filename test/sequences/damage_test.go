@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"mp/coordinator/files"
-	"mp/internal/checkpoint"
 	"mp/internal/rundir"
+	"mp/run/checkpoint"
 )
 
 // damageKind is what happens to a stored file.

@@ -13,8 +13,8 @@ import (
 	"strings"
 
 	"mp/coordinator/server"
-	"mp/internal/checkpoint"
 	"mp/internal/rundir"
+	"mp/run/checkpoint"
 )
 
 // This file checks invariant 2: no command changes a file of another run, or reverts a run to an

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"mp/coordinator/server"
-	"mp/internal/checkpoint"
 	"mp/internal/exitcode"
+	"mp/run/checkpoint"
 )
 
 // submit submits a job. If its key is already in use, the command must return the existing job or

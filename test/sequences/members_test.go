@@ -16,8 +16,8 @@ import (
 
 	"mp/internal/exitcode"
 	"mp/internal/process"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
 	"mp/test/testutil"
 )
 

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"sync"
 
-	"mp/internal/localcluster"
+	"mp/app/localcluster"
 )
 
 // oracle provides the model, the datasets and the reference results of mp train. All sequences

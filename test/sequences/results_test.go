@@ -9,9 +9,9 @@ import (
 
 	"mp/coordinator/server"
 	"mp/internal/exitcode"
-	"mp/internal/metrics"
-	"mp/internal/result"
 	"mp/internal/rundir"
+	"mp/run/metrics"
+	"mp/run/result"
 )
 
 // This file checks invariant 1: a finished job has the weights of mp train, and it verifies.

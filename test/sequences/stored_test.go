@@ -12,11 +12,11 @@ import (
 	"strings"
 	"time"
 
+	"mp/app/localcluster"
 	"mp/coordinator/server"
-	"mp/internal/checkpoint"
 	"mp/internal/exitcode"
-	"mp/internal/localcluster"
 	"mp/internal/rundir"
+	"mp/run/checkpoint"
 )
 
 // This file checks invariant 5: whatever mp reported as stored can be fetched, resumed and verified while one

@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"strings"
 
-	"mp/internal/checkpoint"
+	"mp/app/localcluster"
 	"mp/internal/exitcode"
-	"mp/internal/localcluster"
+	"mp/run/checkpoint"
 )
 
 // userRun is a run directory outside the cluster: a fetched job or a local run.

@@ -9,8 +9,8 @@ import (
 
 	"mp/data/pack"
 	"mp/internal/glob"
-	"mp/internal/job"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
+	"mp/run/job"
 	"mp/worker"
 	"mp/worker/packs"
 )

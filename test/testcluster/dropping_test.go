@@ -3,8 +3,8 @@ package testcluster
 import (
 	"testing"
 
-	"mp/internal/job"
 	"mp/model"
+	"mp/run/job"
 )
 
 // residualGraph is fc(x + b(a(x))) of the mean colour x.

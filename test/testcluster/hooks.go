@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"mp/internal/metrics"
+	"mp/run/metrics"
 )
 
 // hook is called once, when any worker first reports this update or a later one.

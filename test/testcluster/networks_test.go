@@ -3,7 +3,7 @@ package testcluster
 import (
 	"testing"
 
-	"mp/internal/job"
+	"mp/run/job"
 	"mp/test/testenv"
 )
 

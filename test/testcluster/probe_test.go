@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/job"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
+	"mp/run/job"
 )
 
 // Workers respond to the probes of mp doctor --cluster before and after a job, and report a

@@ -5,9 +5,9 @@ import (
 	"sync"
 	"testing"
 
-	"mp/internal/job"
-	"mp/internal/metrics"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
+	"mp/run/job"
+	"mp/run/metrics"
 	"mp/worker"
 )
 

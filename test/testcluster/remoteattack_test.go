@@ -18,12 +18,12 @@ import (
 	"mp/attack/measure"
 	"mp/attack/remote"
 	"mp/data/input"
-	"mp/internal/job"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
-	"mp/internal/protocol/trust"
 	"mp/model/network"
 	"mp/model/network/networktest"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/protocol/trust"
+	"mp/run/job"
 )
 
 // attacker runs attack jobs of four parts.

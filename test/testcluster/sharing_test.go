@@ -9,8 +9,8 @@ import (
 	"mp/data"
 	"mp/data/pack"
 	"mp/data/synth"
-	"mp/internal/job"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
+	"mp/run/job"
 	"mp/test/testjob"
 	"mp/worker"
 )

@@ -3,8 +3,8 @@ package testcluster
 import (
 	"testing"
 
-	"mp/internal/job"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
+	"mp/run/job"
 )
 
 // Workers outlive a coordinator that loses its disk. The new cluster reuses worker IDs, view

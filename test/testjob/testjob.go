@@ -12,7 +12,7 @@ import (
 	"mp/data/layout"
 	"mp/data/pack"
 	"mp/data/synth"
-	"mp/internal/job"
+	"mp/run/job"
 )
 
 // WriteImages writes a synthetic dataset and its training and validation packs to c.Dir.

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"mp/internal/metrics"
 	"mp/internal/port"
+	"mp/run/metrics"
 )
 
 // waitTimeout bounds every wait. It is generous, because a busy machine can be very slow.

@@ -14,7 +14,7 @@ import (
 
 	"mp/data"
 	"mp/data/pack"
-	"mp/internal/checkpoint"
+	"mp/run/checkpoint"
 )
 
 // recordingStore is a FolderStore on a directory that records its requests.

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"mp/data/pack"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 // invertByte inverts one byte of a file. A negative offset counts from the end.

@@ -10,7 +10,7 @@ import (
 
 	"mp/data"
 	"mp/data/pack"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 // openedDataset is a job's packs, of which it owns those that were opened from the cache.

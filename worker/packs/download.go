@@ -17,8 +17,8 @@ import (
 	"mp/data"
 	"mp/data/pack"
 	"mp/internal/atomicfile"
-	"mp/internal/protocol/mppb"
 	"mp/internal/transfer"
+	"mp/protocol/mppb"
 )
 
 // pieceSource is a connection to a peer (a worker or coordinator) or to an object store. It serves

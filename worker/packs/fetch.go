@@ -17,7 +17,7 @@ import (
 
 	"mp/data"
 	"mp/data/pack"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 // Config configures Fetch and a Library.

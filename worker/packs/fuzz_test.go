@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"mp/data"
-	"mp/internal/checkpoint"
 	"mp/internal/transfer"
+	"mp/run/checkpoint"
 )
 
 // An accepted index names a piece for every byte of each pack, and none outside the folder of pieces.

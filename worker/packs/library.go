@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"mp/data/pack"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 // Library keeps the datasets of a worker's upcoming jobs open. It prefetches them in the

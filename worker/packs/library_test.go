@@ -13,7 +13,7 @@ import (
 	"mp/data"
 	"mp/data/pack"
 	"mp/data/synth"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 	"mp/test/testjob"
 )
 

@@ -18,7 +18,7 @@ import (
 
 	"mp/data/pack"
 	"mp/data/synth"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 	"mp/test/testjob"
 )
 

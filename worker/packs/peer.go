@@ -10,9 +10,9 @@ import (
 	"google.golang.org/grpc"
 
 	"mp/data"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
 	"mp/internal/transfer"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
 )
 
 // Peer is a worker or coordinator that may serve packs, through the Images gRPC service.

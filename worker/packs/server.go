@@ -17,9 +17,9 @@ import (
 
 	"mp/data/pack"
 	"mp/internal/glob"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
 	"mp/internal/transfer"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
 )
 
 // Server serves packs to workers.

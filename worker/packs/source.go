@@ -16,7 +16,7 @@ import (
 	"mp/data/pack"
 	"mp/internal/atomicfile"
 	"mp/internal/glob"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 // Backoff before packing is retried for a dataset that a Source could not provide.

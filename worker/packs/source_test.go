@@ -8,7 +8,7 @@ import (
 
 	"mp/data/layout"
 	"mp/data/pack"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 // newTestSource returns a Source for a dataset's folder that packs with --store auto. opened counts

@@ -18,8 +18,8 @@ import (
 
 	"mp/data"
 	"mp/data/pack"
-	"mp/internal/protocol/mppb"
 	"mp/internal/transfer"
+	"mp/protocol/mppb"
 )
 
 // Store is an object store, such as an S3 bucket. It is the subset of checkpoint.Store that is

@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"mp/data"
-	"mp/internal/checkpoint"
 	"mp/internal/transfer"
+	"mp/run/checkpoint"
 )
 
 func TestFetchFromStore(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"mp/data"
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 )
 
 // Supplier builds packs from a local image folder when workers request ones that a coordinator's

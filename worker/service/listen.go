@@ -5,9 +5,9 @@ import (
 	"net"
 	"slices"
 
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
-	"mp/internal/protocol/trust"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/protocol/trust"
 	"mp/worker"
 )
 

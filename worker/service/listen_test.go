@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mp/internal/protocol/mppb"
+	"mp/protocol/mppb"
 	"mp/worker"
 )
 

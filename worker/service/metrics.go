@@ -3,8 +3,8 @@ package service
 import (
 	"errors"
 
-	"mp/internal/metrics"
-	"mp/internal/metrics/prometheus"
+	"mp/run/metrics"
+	"mp/run/metrics/prometheus"
 	"mp/worker"
 )
 

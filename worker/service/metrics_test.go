@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/metrics"
-	"mp/internal/protocol/health"
+	"mp/protocol/health"
+	"mp/run/metrics"
 	"mp/test/testutil"
 	"mp/worker"
 )

@@ -12,9 +12,9 @@ import (
 
 	"mp/coordinator/server"
 	"mp/internal/exitcode"
-	"mp/internal/metrics"
-	"mp/internal/protocol/client"
-	"mp/internal/protocol/health"
+	"mp/protocol/client"
+	"mp/protocol/health"
+	"mp/run/metrics"
 	"mp/worker"
 )
 

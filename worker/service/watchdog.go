@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"mp/internal/job"
-	"mp/internal/protocol/client"
+	"mp/protocol/client"
+	"mp/run/job"
 )
 
 // Watchdog stops a worker whose coordinators are gone, for batch jobs in which nothing would restart them.

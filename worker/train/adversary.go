@@ -10,9 +10,9 @@ import (
 	"mp/attack/training"
 	"mp/data"
 	"mp/data/loader"
-	"mp/internal/job"
 	"mp/model"
 	"mp/ops"
+	"mp/run/job"
 )
 
 // adversary runs the training attack on a shard. Its result depends only on the job, the state and

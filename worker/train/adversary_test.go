@@ -5,9 +5,9 @@ import (
 	"slices"
 	"testing"
 
-	"mp/internal/checkpoint"
-	"mp/internal/job"
 	"mp/ops"
+	"mp/run/checkpoint"
+	"mp/run/job"
 	"mp/test/testjob"
 	"mp/worker/train"
 )

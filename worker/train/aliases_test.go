@@ -6,11 +6,11 @@ import (
 	"testing"
 
 	"mp/data/imagenet"
-	"mp/internal/checkpoint"
-	"mp/internal/job"
 	"mp/model"
 	"mp/model/network"
 	"mp/ops"
+	"mp/run/checkpoint"
+	"mp/run/job"
 )
 
 func TestImageNetTeacherKeepsTheDatasetsLogits(t *testing.T) {

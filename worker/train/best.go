@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"math"
 
-	"mp/internal/job"
-	"mp/internal/metrics/score"
+	"mp/run/job"
+	"mp/run/metrics/score"
 )
 
 // lossTolerance approximates the relative standard error, for one image, of the difference between two epochs' losses.

@@ -4,8 +4,8 @@ import (
 	"math"
 	"testing"
 
-	"mp/internal/job"
-	"mp/internal/metrics/score"
+	"mp/run/job"
+	"mp/run/metrics/score"
 )
 
 func TestFewValidationImagesSelectByLoss(t *testing.T) {

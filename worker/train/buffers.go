@@ -10,8 +10,8 @@ import (
 
 	"mp/allreduce"
 	"mp/data/loader"
-	"mp/internal/metrics/score"
 	"mp/ops"
+	"mp/run/metrics/score"
 )
 
 // Layout describes a Vector, in elements: [ gradients | running statistics | padding | method's sums | metrics ].

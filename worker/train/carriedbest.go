@@ -6,9 +6,9 @@ import (
 	"path/filepath"
 
 	"mp/internal/badinput"
-	"mp/internal/checkpoint"
 	"mp/internal/fspath"
 	"mp/internal/rundir"
+	"mp/run/checkpoint"
 )
 
 // ErrNoInput is wrapped by the error of Env.LocalPath for a checkpoint that was not submitted with the job.

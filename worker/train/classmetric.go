@@ -3,9 +3,9 @@ package train
 import (
 	"slices"
 
-	"mp/internal/job"
-	"mp/internal/metrics"
-	"mp/internal/metrics/classification"
+	"mp/run/job"
+	"mp/run/metrics"
+	"mp/run/metrics/classification"
 )
 
 // This file computes --best-metric if that is a mean over classes. Workers sum integer counts per

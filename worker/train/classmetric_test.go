@@ -5,9 +5,9 @@ import (
 	"slices"
 	"testing"
 
-	"mp/internal/job"
-	"mp/internal/metrics"
-	"mp/internal/metrics/score"
+	"mp/run/job"
+	"mp/run/metrics"
+	"mp/run/metrics/score"
 )
 
 func TestClassMetricMatchesScikitLearn(t *testing.T) {

@@ -9,10 +9,10 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 	"github.com/wangkuiyi/gotorch/nn/functional"
 
-	"mp/internal/job"
-	"mp/internal/metrics/score"
 	"mp/model"
 	"mp/ops"
+	"mp/run/job"
+	"mp/run/metrics/score"
 	"mp/test/testjob"
 	"mp/worker/train"
 )

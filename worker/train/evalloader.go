@@ -6,8 +6,8 @@ import (
 	"mp/data"
 	"mp/data/augment"
 	"mp/data/loader"
-	"mp/internal/job"
 	"mp/ops"
+	"mp/run/job"
 )
 
 // EvalLoaderConfig configures a loader for evaluation.

@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"mp/data/pack"
-	"mp/internal/checkpoint"
-	"mp/internal/job"
 	"mp/ops"
+	"mp/run/checkpoint"
+	"mp/run/job"
 	"mp/test/testjob"
 	"mp/worker/train"
 )

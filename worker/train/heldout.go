@@ -7,11 +7,11 @@ import (
 	"mp/attack"
 	"mp/attack/training"
 	"mp/data/loader"
-	"mp/internal/job"
-	"mp/internal/metrics"
-	"mp/internal/metrics/score"
 	"mp/model"
 	"mp/ops"
+	"mp/run/job"
+	"mp/run/metrics"
+	"mp/run/metrics/score"
 )
 
 // The attack on the held-out images.

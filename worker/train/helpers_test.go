@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"mp/data/pack"
-	"mp/internal/job"
 	"mp/ops"
+	"mp/run/job"
 	"mp/test/testjob"
 	"mp/worker/train"
 )

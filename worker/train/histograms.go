@@ -3,8 +3,8 @@ package train
 import (
 	"context"
 
-	"mp/internal/metrics"
 	"mp/ops"
+	"mp/run/metrics"
 )
 
 // WeightHistograms returns a histogram of each parameter. It reads the training weights, not their EMA.

@@ -2,9 +2,9 @@ package train
 
 import (
 	"mp/data"
-	"mp/internal/checkpoint"
-	"mp/internal/metrics"
-	"mp/internal/metrics/score"
+	"mp/run/checkpoint"
+	"mp/run/metrics"
+	"mp/run/metrics/score"
 )
 
 // History holds the metrics that are part of the training state. They decide the best checkpoint, early stopping and the

@@ -8,11 +8,11 @@ import (
 	"hash/crc64"
 	"path/filepath"
 
-	"mp/internal/checkpoint"
-	"mp/internal/job"
 	"mp/model"
 	"mp/model/network"
 	"mp/ops"
+	"mp/run/checkpoint"
+	"mp/run/job"
 )
 
 // Initialize loads the training state when no other worker has one. It uses the first that is set

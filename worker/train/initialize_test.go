@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/job"
+	"mp/run/job"
 )
 
 // A larger --store-size is advised only where it can help.

@@ -10,9 +10,9 @@ import (
 	"mp/data"
 	"mp/data/input"
 	"mp/data/pack"
-	"mp/internal/job"
 	"mp/internal/sharding"
 	"mp/model/optim"
+	"mp/run/job"
 )
 
 // Job is a job.Spec resolved against its datasets. It is immutable except for SetShardChanges, has no tensors and is the same on all workers.

@@ -8,10 +8,10 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/data/loader"
-	"mp/internal/job"
-	"mp/internal/metrics/score"
 	"mp/model"
 	"mp/ops"
+	"mp/run/job"
+	"mp/run/metrics/score"
 )
 
 // LinearProbe fits the model's head to frozen features, in place of the first steps of a run. The features of those steps'

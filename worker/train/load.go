@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"slices"
 
-	"mp/internal/checkpoint"
-	"mp/internal/job"
 	"mp/model"
 	"mp/model/network"
 	"mp/model/optim"
 	"mp/ops"
+	"mp/run/checkpoint"
+	"mp/run/job"
 )
 
 // This file loads a State, a replica's training state, from a checkpoint or from another worker.

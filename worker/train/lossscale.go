@@ -5,8 +5,8 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
-	"mp/internal/metrics/score"
 	"mp/ops"
+	"mp/run/metrics/score"
 )
 
 // In fp16 an overflow is not an error: optim.Scaler skips the update and lowers the loss scale. Non-finite values are

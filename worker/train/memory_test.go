@@ -7,10 +7,10 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/checkpoint"
-	"mp/internal/job"
-	"mp/internal/metrics/score"
 	"mp/ops"
+	"mp/run/checkpoint"
+	"mp/run/job"
+	"mp/run/metrics/score"
 	"mp/test/testenv"
 	"mp/test/testjob"
 	"mp/worker/train"

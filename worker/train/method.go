@@ -11,11 +11,11 @@ import (
 	"mp/attack"
 	"mp/attack/method"
 	"mp/data/loader"
-	"mp/internal/checkpoint"
-	"mp/internal/job"
-	"mp/internal/metrics"
 	"mp/model"
 	"mp/ops"
+	"mp/run/checkpoint"
+	"mp/run/job"
+	"mp/run/metrics"
 )
 
 // This file connects a --training-method, which package method runs, to the job, the shards and the state.

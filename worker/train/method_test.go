@@ -11,10 +11,10 @@ import (
 
 	"mp/attack/method"
 	"mp/data/pack"
-	"mp/internal/checkpoint"
-	"mp/internal/job"
 	"mp/model/network"
 	"mp/ops"
+	"mp/run/checkpoint"
+	"mp/run/job"
 	"mp/test/testenv"
 	"mp/test/testjob"
 	"mp/worker/train"

@@ -5,9 +5,9 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
-	"mp/internal/metrics/score"
 	"mp/model/optim"
 	"mp/ops"
+	"mp/run/metrics/score"
 )
 
 // WordSum sums the first length 32-bit words of a device tensor over all workers, in place, after

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"mp/data/input"
-	"mp/internal/job"
 	"mp/ops"
+	"mp/run/job"
 )
 
 // Gray 0.9 plus noise of 0.25 often exceeds 1, so clipping would lower both moments.

@@ -8,11 +8,11 @@ import (
 
 	"mp/data/augment"
 	"mp/data/input"
-	"mp/internal/job"
 	"mp/model"
 	"mp/model/network"
 	"mp/model/optim"
 	"mp/ops/pixel"
+	"mp/run/job"
 )
 
 // This file translates a job's options into the configurations of other packages.

@@ -7,8 +7,8 @@ import (
 	"math"
 	"slices"
 
-	"mp/internal/job"
 	"mp/ops"
+	"mp/run/job"
 )
 
 // A collapse is catastrophic overfitting (Wong et al., 2020, section 5): the robust accuracy drops, while the

@@ -9,8 +9,8 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/allreduce"
-	"mp/internal/metrics/score"
 	"mp/ops"
+	"mp/run/metrics/score"
 )
 
 // A GPU that has all shards runs entire steps without synchronizing: the gradients, their sum and the update stay on

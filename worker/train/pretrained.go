@@ -5,12 +5,12 @@ import (
 	"slices"
 	"strings"
 
-	"mp/internal/checkpoint"
-	"mp/internal/job"
 	"mp/internal/plain"
 	"mp/model"
 	"mp/model/network"
 	"mp/ops"
+	"mp/run/checkpoint"
+	"mp/run/job"
 )
 
 // maxListedClasses limits the number of class names in a message.

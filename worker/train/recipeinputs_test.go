@@ -15,8 +15,8 @@ import (
 	"mp/data"
 	"mp/data/augment"
 	"mp/data/loader"
-	"mp/internal/job"
 	"mp/ops/pixel"
+	"mp/run/job"
 	"mp/test/testenv"
 )
 

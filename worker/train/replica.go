@@ -7,10 +7,10 @@ import (
 	"runtime/debug"
 
 	"mp/data/pack"
-	"mp/internal/checkpoint"
-	"mp/internal/job"
-	"mp/internal/metrics/score"
 	"mp/ops"
+	"mp/run/checkpoint"
+	"mp/run/job"
+	"mp/run/metrics/score"
 )
 
 // Config configures a Replica.

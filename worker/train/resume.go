@@ -10,13 +10,13 @@ import (
 	"strings"
 
 	"mp/data/input"
-	"mp/internal/checkpoint"
-	"mp/internal/job"
-	"mp/internal/metrics"
-	"mp/internal/metrics/score"
 	"mp/internal/plain"
 	"mp/model/network"
 	"mp/ops"
+	"mp/run/checkpoint"
+	"mp/run/job"
+	"mp/run/metrics"
+	"mp/run/metrics/score"
 )
 
 // resume continues from a checkpoint written by mp or PyTorch. inRunDir reports whether it is in this run's directory.

@@ -13,12 +13,12 @@ import (
 	"mp/attack"
 	"mp/data"
 	"mp/data/preview"
-	"mp/internal/explain"
-	"mp/internal/job"
-	"mp/internal/metrics"
 	"mp/model"
+	"mp/model/explain"
 	"mp/ops"
 	"mp/ops/pixel"
+	"mp/run/job"
+	"mp/run/metrics"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 
 	"mp/data/augment"
 	"mp/data/preview"
-	"mp/internal/job"
-	"mp/internal/metrics"
+	"mp/run/job"
+	"mp/run/metrics"
 	"mp/test/testjob"
 	"mp/worker/train"
 )

@@ -8,9 +8,9 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/data/loader"
-	"mp/internal/metrics/score"
 	"mp/model"
 	"mp/ops"
+	"mp/run/metrics/score"
 )
 
 // shardRunner runs the attack, forward pass and backward pass of a shard. It leaves the state unchanged, also on failure.

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"testing"
 
-	"mp/internal/job"
 	"mp/model"
 	"mp/ops"
+	"mp/run/job"
 )
 
 // On a GPU all shards of a step share a scope, so compute is also called after an interrupted

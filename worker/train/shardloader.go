@@ -7,9 +7,9 @@ import (
 
 	"mp/data/loader"
 	"mp/data/pack"
-	"mp/internal/job"
 	"mp/internal/splitmix"
 	"mp/ops"
+	"mp/run/job"
 )
 
 // ShardLoader loads a worker's training shards, step after step, and skips those that are already computed.

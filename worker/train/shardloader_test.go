@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"mp/data/augment"
-	"mp/internal/job"
 	"mp/ops"
+	"mp/run/job"
 	"mp/test/testjob"
 	"mp/worker/train"
 )

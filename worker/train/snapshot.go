@@ -10,11 +10,11 @@ import (
 	"slices"
 	"strings"
 
-	"mp/internal/checkpoint"
-	"mp/internal/job"
 	"mp/model/network"
 	"mp/model/optim"
 	"mp/ops"
+	"mp/run/checkpoint"
+	"mp/run/job"
 )
 
 // Names of the tensors that adversarial training adds to a checkpoint's optimizer state.

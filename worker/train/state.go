@@ -9,12 +9,12 @@ import (
 
 	"mp/attack"
 	"mp/attack/method"
-	"mp/internal/job"
-	"mp/internal/metrics"
 	"mp/model"
 	"mp/model/network"
 	"mp/model/optim"
 	"mp/ops"
+	"mp/run/job"
+	"mp/run/metrics"
 )
 
 // State is the training state of one worker's copy of the model: everything that a checkpoint

@@ -11,9 +11,9 @@ import (
 
 	"mp/data/loader"
 	"mp/internal/fastpath"
-	"mp/internal/job"
 	"mp/ops"
 	"mp/ops/pixel"
+	"mp/run/job"
 )
 
 // Launching a step's kernels takes the host longer than a fast GPU needs to run them. A worker's shards of a step are

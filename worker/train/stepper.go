@@ -7,8 +7,8 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/data/loader"
-	"mp/internal/metrics/score"
 	"mp/ops"
+	"mp/run/metrics/score"
 )
 
 // Stepper performs training steps on a State. A step is BeginStep, ComputeShard for each of the

@@ -5,8 +5,8 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
-	"mp/internal/metrics/score"
 	"mp/ops"
+	"mp/run/metrics/score"
 )
 
 // This file has the ways in which the sum of all shards' vectors (their gradients, running statistics and metrics)

@@ -4,8 +4,8 @@ import (
 	"math"
 	"testing"
 
-	"mp/internal/metrics/score"
 	"mp/ops"
+	"mp/run/metrics/score"
 )
 
 // The device encodes a shard's metrics exactly as the host does.

@@ -8,11 +8,11 @@ import (
 
 	"mp/attack/method"
 	"mp/data/input"
-	"mp/internal/checkpoint"
-	"mp/internal/job"
 	"mp/model"
 	"mp/model/network"
 	"mp/ops"
+	"mp/run/checkpoint"
+	"mp/run/job"
 )
 
 // teacher is the frozen network of --teacher, after AdaptTeacher.

@@ -7,10 +7,10 @@ import (
 	"mp/attack"
 	"mp/data/loader"
 	"mp/data/pack"
-	"mp/internal/metrics"
-	"mp/internal/metrics/score"
 	"mp/model"
 	"mp/ops"
+	"mp/run/metrics"
+	"mp/run/metrics/score"
 )
 
 // Validator evaluates a State after each epoch, on the validation images and under attack on the held-out images, and

@@ -6,10 +6,10 @@ import (
 	"testing"
 
 	"mp/data"
-	"mp/internal/checkpoint"
-	"mp/internal/job"
-	"mp/internal/metrics/score"
 	"mp/model/network"
+	"mp/run/checkpoint"
+	"mp/run/job"
+	"mp/run/metrics/score"
 	"mp/test/testjob"
 	"mp/worker/train"
 )

@@ -4,10 +4,10 @@ package networktest
 import (
 	"testing"
 
-	"mp/internal/job"
 	"mp/model"
 	"mp/model/network"
 	"mp/ops"
+	"mp/run/job"
 )
 
 // Untrained returns a scenenet, the default CNN, with its seeded initial weights.

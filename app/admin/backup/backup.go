@@ -1,0 +1,116 @@
+// Package backup writes a snapshot of a running cluster to a tar file, and restores a coordinator's directories from it.
+package backup
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+
+	"google.golang.org/grpc"
+
+	"mp/coordinator"
+	"mp/coordinator/server"
+	"mp/internal/atomicfile"
+	"mp/internal/transfer"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/protocol/trust"
+	"mp/run/job"
+)
+
+// Options select the cluster and the file of a backup.
+type Options struct {
+	Cluster    client.Target // the coordinators' addresses, the credentials (Trust) and a timeout (Wait)
+	File       string
+	DataDir    string // a local coordinator's directory, which provides the cluster secret if Cluster has no token
+	WithSecret bool   // store the cluster secret in the backup
+	Finished   bool   // include the runs of jobs that have ended
+}
+
+// Result describes a backup file.
+type Result struct {
+	File   string `json:"file"`
+	Bytes  int64  `json:"bytes"`
+	Files  int    `json:"files"`
+	Secret bool   `json:"secret"` // the file contains the cluster secret
+
+	MissingPacks []string `json:"missing_packs,omitempty"` // jobs whose dataset is not in the backup
+	Omitted      []string `json:"omitted,omitempty"`       // unreadable files of finished jobs, one entry for each job
+}
+
+// Create writes a snapshot of a running cluster to a file, atomically and with mode 0600.
+func Create(ctx context.Context, o Options) (Result, error) {
+	secret, err := o.resolveSecret()
+	if err != nil {
+		return Result{}, err
+	}
+	leader, err := o.Cluster.ClientAs(ctx, trust.Coordinator)
+	if err != nil {
+		return Result{}, err
+	}
+	defer leader.Close()
+	f, err := atomicfile.New(o.File, 0o600)
+	if err != nil {
+		return Result{}, fmt.Errorf("write the backup: %w", err)
+	}
+	defer f.Cleanup()
+	ctx, cancel := transfer.WithIdleTimeout(ctx, o.Cluster.Wait)
+	defer cancel()
+	r := Result{File: o.File, Secret: secret != ""}
+	// Do calls the function again after a lost connection or a leader change.
+	err = leader.Do(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) error {
+		if _, err := f.Seek(0, io.SeekStart); err != nil { // every attempt starts over
+			return err
+		}
+		if err := f.Truncate(0); err != nil {
+			return err
+		}
+		stream, err := mppb.NewClusterClient(conn).Backup(ctx, &mppb.BackupRequest{Finished: o.Finished})
+		if err != nil {
+			return err
+		}
+		r.Omitted = nil
+		r.Files, err = writeArchive(f, secret, func() (*mppb.FilePart, error) {
+			defer transfer.ReportProgress(ctx)
+			chunk, err := stream.Recv()
+			if chunk.GetFile().GetPath() == coordinator.BackupMetadataFile { // this file fits in one chunk
+				r.MissingPacks = coordinator.MissingPacks(chunk.Data)
+			}
+			if chunk.GetFile().GetPath() == coordinator.BackupOmissions { // so does this one
+				r.Omitted = strings.Split(strings.TrimSpace(string(chunk.Data)), "\n")
+			}
+			return chunk, err
+		})
+		return err
+	})
+	if err != nil {
+		return Result{}, fmt.Errorf("back up: %w", client.TranslateError(err))
+	}
+	if r.Bytes, err = f.Seek(0, io.SeekCurrent); err != nil {
+		return Result{}, err
+	}
+	if err := f.Commit(); err != nil {
+		return Result{}, fmt.Errorf("write the backup: %w", err)
+	}
+	return r, nil
+}
+
+// resolveSecret completes the cluster's credentials from DataDir. It returns the secret to store, which is empty without WithSecret.
+func (o *Options) resolveSecret() (secret string, err error) {
+	secret = o.Cluster.Trust.ClusterSecret()
+	if o.Cluster.Trust.Token == "" {
+		if secret, err = server.ReadSecretIfExists(o.DataDir); err != nil {
+			return "", err
+		}
+		o.Cluster.Trust.Token = secret
+	}
+	switch {
+	case !o.WithSecret:
+		return "", nil
+	case secret == "":
+		return "", fmt.Errorf("%w: --with-secret: cluster secret not found: "+
+			"pass it with --token, or set --data-dir to a coordinator's directory", job.ErrConfig)
+	}
+	return secret, nil
+}

@@ -1,0 +1,154 @@
+package prune
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"mp/run"
+	"mp/run/checkpoint"
+	"mp/run/job"
+)
+
+// RunOptions select runs in a local directory.
+type RunOptions struct {
+	Dir       string
+	Names     []string      // runs to remove; only the last element of a path counts
+	OlderThan time.Duration // also remove the runs that were not modified for this long; 0: none
+	Delete    bool          // false: a dry run
+
+	OnNotARun      func(path string)                 // reports an entry of Dir that is not a run
+	OnIncompatible func(path string, err error)      // reports a run that this version cannot read, or may not remove
+	OnUserFiles    func(path string, files []string) // reports what stays of a selected run, before anything is deleted
+}
+
+// Run is a run directory.
+type Run struct {
+	Name      string    `json:"name"`
+	Model     string    `json:"model,omitempty"`
+	Epochs    int       `json:"epochs"` // completed, according to the newest checkpoint
+	BestTop1  float64   `json:"best_top1"`
+	Bytes     int64     `json:"bytes"`
+	Modified  time.Time `json:"changed"`
+	InUse     bool      `json:"in_use"`               // training, or stopped very recently
+	UserFiles []string  `json:"user_files,omitempty"` // of a removed run: the entries that are kept
+}
+
+// RunList lists the runs of a directory, newest first.
+type RunList struct {
+	Dir     string `json:"dir"`
+	Runs    []Run  `json:"runs"`    // kept
+	Removed []Run  `json:"removed"` // in a dry run, those that would be
+}
+
+// Runs lists the runs of a directory and, if o.Delete is set, removes the selected ones. It fails
+// if a named run is unknown, active or not provably mp's.
+func Runs(o RunOptions) (RunList, error) {
+	all, err := o.listRuns()
+	if err != nil {
+		return RunList{}, err
+	}
+	for _, name := range o.Names {
+		if !slices.ContainsFunc(all, func(r Run) bool { return r.Name == filepath.Base(name) }) {
+			return RunList{}, fmt.Errorf("%w: run %s not found in %s", job.ErrConfig, name, o.Dir)
+		}
+	}
+	result := RunList{Dir: o.Dir, Runs: []Run{}, Removed: []Run{}}
+	for _, r := range all {
+		path := filepath.Join(o.Dir, r.Name)
+		named := slices.ContainsFunc(o.Names, func(name string) bool { return filepath.Base(name) == r.Name })
+		expired := o.OlderThan > 0 && !r.InUse && time.Since(r.Modified) > o.OlderThan && !run.IsLink(path)
+		if !named && !expired {
+			result.Runs = append(result.Runs, r)
+			continue
+		}
+		switch err := run.CheckOrigin(path); {
+		case named && r.InUse:
+			return RunList{}, fmt.Errorf("%w: run %s is still active; stop it first", job.ErrConfig, r.Name)
+		case named && err != nil:
+			return RunList{}, fmt.Errorf("%s was not removed: %w; check it and delete it yourself", path, err)
+		case err != nil:
+			o.OnIncompatible(path, err)
+			result.Runs = append(result.Runs, r)
+		default:
+			if r.UserFiles, err = run.UserFiles(path); err != nil {
+				return RunList{}, fmt.Errorf("read run %s: %w", r.Name, err)
+			}
+			o.OnUserFiles(path, r.UserFiles)
+			result.Removed = append(result.Removed, r)
+		}
+	}
+	if !o.Delete {
+		return result, nil
+	}
+	for _, r := range result.Removed {
+		if err := run.Remove(filepath.Join(o.Dir, r.Name)); err != nil {
+			return RunList{}, fmt.Errorf("remove run %s: %w", r.Name, err)
+		}
+	}
+	return result, nil
+}
+
+// listRuns returns the readable runs in o.Dir, newest first.
+func (o RunOptions) listRuns() ([]Run, error) {
+	entries, err := os.ReadDir(o.Dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: list runs: %w", job.ErrConfig, err)
+	}
+	var all []Run
+	for _, entry := range entries {
+		path := filepath.Join(o.Dir, entry.Name())
+		if !run.Exists(path) {
+			if !strings.HasPrefix(entry.Name(), ".") { // a coordinator keeps datasets in a hidden folder
+				o.OnNotARun(path)
+			}
+			continue
+		}
+		if err := checkpoint.CheckRunVersion(path); err != nil {
+			o.OnIncompatible(path, err)
+			continue
+		}
+		r, err := measureRun(path)
+		if err != nil {
+			return nil, fmt.Errorf("read run %s: %w", entry.Name(), err)
+		}
+		all = append(all, r)
+	}
+	slices.SortFunc(all, func(a, b Run) int { return cmp.Or(b.Modified.Compare(a.Modified), strings.Compare(a.Name, b.Name)) })
+	return all, nil
+}
+
+// measureRun returns a run's progress, size and last modification time.
+func measureRun(dir string) (Run, error) {
+	r := Run{Name: filepath.Base(dir)}
+	if m, err := checkpoint.LatestMeta(dir); err == nil {
+		r.Model, r.Epochs, r.BestTop1 = m.Arch, m.Epoch, m.BestTop1
+	}
+	err := filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
+		if errors.Is(err, fs.ErrNotExist) { // an active run has replaced it
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		info, err := d.Info()
+		if err == nil && info.Mode().IsRegular() {
+			r.Bytes += info.Size()
+			if info.ModTime().After(r.Modified) {
+				r.Modified = info.ModTime()
+			}
+		}
+		return nil
+	})
+	r.InUse = run.InUse(dir)
+	return r, err
+}

@@ -1,0 +1,91 @@
+package bench
+
+import (
+	"context"
+	_ "embed"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+
+	"mp/attack/method"
+	"mp/python"
+	"mp/run/job"
+	"mp/worker/train"
+)
+
+// tradesScript defines TRADES as a training method, and traces it or times it in PyTorch.
+//
+//go:embed trades.py
+var tradesScript []byte
+
+// Method compares the three forms of TRADES for every model and mode.
+func Method(ctx context.Context, h Host, o StepOptions) ([]Row, error) {
+	if err := o.validate(h); err != nil {
+		return nil, err
+	}
+	o.Strategy, o.shapes = job.AdversarialTRADES, map[string]modelShape{}
+	for _, name := range o.Models {
+		if job.FindModel(name).Name == "" {
+			return nil, fmt.Errorf("%w: --model %q: choose from %v", job.ErrConfig, name, job.ModelChoices())
+		}
+		o.shapes[name] = modelShape{o.Size, 3, benchClasses}
+	}
+	builtIn, err := job.Default(job.Spec{Model: job.ModelSimpleNet, Adversarial: o.Strategy})
+	if err != nil {
+		return nil, err
+	}
+	if err := o.Python.locate(ctx, h); err != nil {
+		return nil, err
+	}
+	dir, err := os.MkdirTemp("", "mp-bench-method-")
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(dir)
+	script := filepath.Join(dir, "trades.py") // tracing needs the source in a file
+	err = errors.Join(os.CopyFS(dir, python.Modules), os.WriteFile(script, tradesScript, 0o600), os.WriteFile(filepath.Join(dir, "networks.py"), []byte(torchNetworks), 0o600))
+	if err != nil {
+		return nil, fmt.Errorf("write the Python modules: %w", err)
+	}
+	torch := func(spec string) *exec.Cmd { return exec.CommandContext(ctx, o.Python.Interpreter, script, spec) }
+	o.Steps, o.Method = builtIn.AdvSteps, filepath.Join(dir, "trades.json")
+	if _, err := measureRanks(1, torch, func(int, string) any { return o.stepSpec }); err != nil {
+		return nil, fmt.Errorf("trace the method: %w", err)
+	}
+	seconds := measurement.medianStep
+	if o.ByCPU {
+		seconds = measurement.cpuPerStep
+	}
+	var rows []Row
+	err = o.forEachSpec(ctx, func(spec stepSpec) error {
+		plain, ours := spec, selfCommand(ctx, "step")
+		plain.Method = ""
+		variants := []variant{{"method", spec, ours}, {"built-in", plain, ours}, {"PyTorch", spec, torch}}
+		all, err := compare(o.Repetitions, variants...)
+		for i := 1; i < len(all); i++ {
+			name := fmt.Sprintf("%s %s trades as a method", spec.Model, spec.Mode)
+			rows = appendRows(h, rows, throughputRow(name, all[0].throughputs(spec.Batch, seconds), variants[i].name, all[i].throughputs(spec.Batch, seconds)))
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return rows, nil
+}
+
+// useMethod makes a job train with the method in a file.
+func useMethod(j *job.Spec, path string) error {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return fmt.Errorf("read the training method: %w", err)
+	}
+	m, err := method.Read(string(text))
+	if err != nil {
+		return err
+	}
+	j.TrainingMethod = path
+	return train.EmbedMethod(j, m)
+}

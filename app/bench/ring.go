@@ -1,0 +1,244 @@
+package bench
+
+import (
+	"bytes"
+	"context"
+	_ "embed"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"mp/internal/median"
+	"mp/run/job"
+)
+
+// glooRing is the script that measures gloo.
+//
+//go:embed ring.py
+var glooRing string
+
+// The reductions that --what selects.
+const (
+	RingSum    = "sum"    // int32
+	RingShards = "shards" // order-independent float32 sum, one shard per rank
+)
+
+// ringSpec configures one rank. mp and ring.py read the same JSON.
+type ringSpec struct {
+	Rank    int    `json:"rank"`
+	Size    int    `json:"size"`    // number of ranks
+	Dir     string `json:"dir"`     // for the rendezvous of ranks
+	Lengths []int  `json:"lengths"` // elements
+	Rounds  int    `json:"rounds"`  // timed all-reduce calls per length
+	What    string `json:"what"`    // RingSum or RingShards; mp only
+
+	Machines int `json:"machines"` // simulated machines, each with consecutive ranks; mp only, unless LinkSpeed is set
+
+	LinkSpeed float64 `json:"link_speed,omitempty"` // Mbit/s between the machines, over which mp uses TLS; 0: loopback
+}
+
+func (s ringSpec) machineOf(rank int) int { return rank * s.Machines / s.Size }
+
+// RingOptions configures `mp bench ring`.
+type RingOptions struct {
+	ringSpec
+	Workers     []int
+	Sizes       []float64 // MB
+	Reductions  []string
+	Repetitions int
+	TCP, Inline bool // simulate one machine per process
+	Connections int  // no effect
+	Piece       int  // --piece, a message size; no effect
+	Python      Python
+}
+
+// Ring compares mp's all-reduce with gloo's for each number of workers.
+func Ring(ctx context.Context, h Host, o RingOptions) ([]Row, error) {
+	program, err := o.prepare(ctx, h)
+	if err != nil {
+		return nil, err
+	}
+	ours := func(spec string) *exec.Cmd {
+		return exec.CommandContext(ctx, program, "bench", "ring", "--measure", spec)
+	}
+	gloo := func(spec string) *exec.Cmd { return o.Python.command(ctx, glooRing, spec) }
+	if o.LinkSpeed > 0 && len(o.Workers) > 0 {
+		network, err := newLinks(ctx, slices.Max(o.Workers), o.LinkSpeed)
+		if err != nil {
+			return nil, err
+		}
+		defer network.close()
+		ours, gloo = placeOnMachines(ctx, network, ours), placeOnMachines(ctx, network, gloo)
+	}
+	var rows []Row
+	for _, n := range o.Workers {
+		spec := o.ringSpec
+		spec.Size, spec.Machines = n, min(n, spec.Machines)
+		if o.TCP || o.Inline || o.LinkSpeed > 0 && o.Machines == 1 {
+			spec.Machines = n
+		}
+		for _, mb := range o.Sizes {
+			spec.Lengths = append(spec.Lengths, int(mb*1e6/4))
+		}
+		variants := []ringVariant{{Name: "gloo", Command: gloo}}
+		for _, what := range o.Reductions {
+			variants = append(variants, ringVariant{what, ours})
+		}
+		times, err := measureRingVariants(spec, variants, o.Repetitions)
+		if err != nil {
+			return nil, err
+		}
+		spec.Lengths = nil
+		more := ringRows(spec, o.Sizes, variants, times)
+		for _, r := range more {
+			fmt.Fprintf(h.Progress, "%-24s %6.2f %s  %.2fx gloo  %s\n", r.Name, r.Value, r.Unit, r.Ratio, r.Baseline)
+		}
+		rows = append(rows, more...)
+	}
+	return rows, nil
+}
+
+// placeOnMachines wraps command so that each rank runs on its machine.
+func placeOnMachines(ctx context.Context, network *links, command func(spec string) *exec.Cmd) func(spec string) *exec.Cmd {
+	return func(text string) *exec.Cmd {
+		var spec ringSpec
+		if err := json.Unmarshal([]byte(text), &spec); err != nil {
+			return &exec.Cmd{Err: err}
+		}
+		c := network.command(ctx, spec.machineOf(spec.Rank), command(text).Args)
+		c.Env = append(c.Environ(), "GLOO_SOCKET_IFNAME="+linkInterface)
+		return c
+	}
+}
+
+// prepare validates the options, locates Python and returns mp's path.
+func (o *RingOptions) prepare(ctx context.Context, h Host) (program string, err error) {
+	for _, what := range o.Reductions {
+		if !slices.Contains([]string{RingSum, RingShards}, what) {
+			return "", fmt.Errorf("%w: --what %q: choose %s or %s", job.ErrConfig, what, RingSum, RingShards)
+		}
+	}
+	badWorkers := slices.ContainsFunc(o.Workers, func(n int) bool { return n < 2 || n > 64 })
+	badSizes := slices.ContainsFunc(o.Sizes, func(mb float64) bool { return !(mb > 0 && mb <= 1000) })
+	if min(o.Rounds, o.Repetitions, o.Connections, o.Machines) < 1 || badWorkers || badSizes {
+		return "", fmt.Errorf("%w: --workers must be 2 to 64, --size at most 1000 MB, and --rounds, --repetitions, --machines and --connections at least 1", job.ErrConfig)
+	}
+	if inRange := o.LinkSpeed >= 1 && o.LinkSpeed <= 1e5; o.LinkSpeed != 0 && !inRange {
+		return "", fmt.Errorf("%w: --link-speed %g: must be 1 to 100000 Mbit/s, or 0 for loopback", job.ErrConfig, o.LinkSpeed)
+	}
+	if o.Connections != 1 || o.Piece != 0 {
+		fmt.Fprintln(h.Stderr, "--connections and --piece have no effect any more")
+	}
+	if program, err = os.Executable(); err != nil {
+		return "", fmt.Errorf("find the mp executable: %w", err)
+	}
+	return program, o.Python.locate(ctx, h)
+}
+
+// ringVariant is an all-reduce implementation in a comparison. The first in a list is gloo.
+type ringVariant struct {
+	Name    string // "gloo", RingSum or RingShards
+	Command func(spec string) *exec.Cmd
+}
+
+// measureRingVariants returns the median seconds per call, indexed by repetition, variant and
+// length. It rotates the order of the variants.
+func measureRingVariants(spec ringSpec, variants []ringVariant, repetitions int) ([][][]float64, error) {
+	times := make([][][]float64, repetitions)
+	for rep := range times {
+		times[rep] = make([][]float64, len(variants))
+		for turn := range variants {
+			i := (rep + turn) % len(variants)
+			spec.What = variants[i].Name
+			calls, err := runRingRanks(spec, variants[i].Command)
+			if err != nil {
+				return nil, fmt.Errorf("measure %s with %d processes: %w", variants[i].Name, spec.Size, err)
+			}
+			for _, seconds := range calls {
+				times[rep][i] = append(times[rep][i], median.Of(seconds))
+			}
+		}
+	}
+	return times, nil
+}
+
+// runRingRanks runs all ranks of one measurement and returns rank 0's seconds per call, indexed by
+// length and round.
+func runRingRanks(spec ringSpec, command func(spec string) *exec.Cmd) ([][]float64, error) {
+	printed, err := measureRanks(spec.Size, command, func(rank int, dir string) any {
+		spec.Rank, spec.Dir = rank, dir
+		return spec
+	})
+	if err != nil {
+		return nil, err
+	}
+	var seconds [][]float64
+	isEmpty := func(s []float64) bool { return len(s) == 0 }
+	if err := json.Unmarshal(printed[0], &seconds); err != nil || len(seconds) != len(spec.Lengths) || slices.ContainsFunc(seconds, isEmpty) {
+		return nil, fmt.Errorf("rank 0 printed no timings: %.100q", printed[0])
+	}
+	return seconds, nil
+}
+
+// wrapExitError adds the program's name and the last line of its standard error to err.
+func wrapExitError(c *exec.Cmd, err error) error {
+	var exit *exec.ExitError
+	if errors.As(err, &exit) {
+		lines := bytes.Split(bytes.TrimSpace(exit.Stderr), []byte("\n"))
+		return fmt.Errorf("%s: %w: %s", filepath.Base(c.Path), err, lines[len(lines)-1])
+	}
+	return err
+}
+
+// ringRows converts times to bus bandwidths and compares them with gloo's.
+func ringRows(spec ringSpec, sizes []float64, variants []ringVariant, times [][][]float64) []Row {
+	var rows []Row
+	n, where := spec.Size, ""
+	if spec.Machines > 1 {
+		where = fmt.Sprintf(", %d machines", spec.Machines)
+	}
+	if spec.LinkSpeed > 0 {
+		where += fmt.Sprintf(" at %g Mbit/s", spec.LinkSpeed)
+	}
+	for i := 1; i < len(variants); i++ {
+		for k, mb := range sizes {
+			var ours, gloo, ratios []float64
+			for _, rep := range times {
+				gloo, ours = append(gloo, rep[0][k]), append(ours, rep[i][k])
+				ratios = append(ratios, rep[0][k]/rep[i][k])
+			}
+			bandwidth := func(seconds float64) float64 { return 2 * float64(n-1) / float64(n) * mb / 1e3 / seconds }
+			rows = append(rows, Row{
+				Name:  fmt.Sprintf("%d x %g MB %s%s", n, mb, variants[i].Name, where),
+				Value: bandwidth(median.Of(ours)), Unit: "GB/s", Ratio: median.Of(ratios),
+				Baseline: fmt.Sprintf("gloo %.3g GB/s; %.4g ms, gloo %.4g ms", bandwidth(median.Of(gloo)), 1e3*median.Of(ours), 1e3*median.Of(gloo)),
+			})
+		}
+	}
+	return rows
+}
+
+// waitForAddresses polls dir until all n ranks have written their listen address.
+func waitForAddresses(ctx context.Context, dir string, n int) ([]string, error) {
+	addresses := make([]string, n)
+	for r := range addresses {
+		for addresses[r] == "" {
+			text, err := os.ReadFile(addressFile(dir, r))
+			if err == nil {
+				addresses[r] = strings.TrimSpace(string(text))
+			} else if err := sleepPollInterval(ctx); err != nil {
+				return nil, fmt.Errorf("wait for rank %d: %w", r, err)
+			}
+		}
+	}
+	return addresses, nil
+}
+
+func addressFile(dir string, rank int) string {
+	return filepath.Join(dir, fmt.Sprint("address-", rank))
+}

@@ -1,0 +1,194 @@
+package bench
+
+import (
+	"cmp"
+	"context"
+	_ "embed"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+
+	"mp/internal/limits"
+	"mp/run/job"
+)
+
+// torchStep is the script that measures PyTorch's training step.
+//
+//go:embed step.py
+var torchStep string
+
+// torchNetworks defines the PyTorch models. It is prepended to the scripts that use them.
+//
+//go:embed networks.py
+var torchNetworks string
+
+// StepOptions configures the benchmarks that run models.
+type StepOptions struct {
+	stepSpec
+	Models, Modes   []string
+	shapes          map[string]modelShape // by model
+	Repetitions     int
+	Device          string // cpu, auto or a GPU index
+	ExplicitSize    bool   // Size was chosen, so a network with another fixed size is an error
+	Python          Python
+	ByCPU, Compiled bool // --cpu-time, --compile
+}
+
+// specOf returns the settings for a model, without a mode and data.
+func (o StepOptions) specOf(model string) stepSpec {
+	spec, shape := o.stepSpec, o.shapes[model]
+	spec.Model, spec.Size, spec.Channels = model, shape.size, shape.channels
+	return spec
+}
+
+// forEachSpec calls f for every model and mode, with synthetic data for the model.
+func (o StepOptions) forEachSpec(ctx context.Context, f func(stepSpec) error) error {
+	for _, model := range o.Models {
+		spec := o.specOf(model)
+		if err := spec.generateData(ctx, o.shapes[model].classes); err != nil {
+			return err
+		}
+		defer os.RemoveAll(spec.Data)
+		for _, spec.Mode = range o.Modes {
+			if err := f(spec); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// Step compares every model in every mode with PyTorch.
+func Step(ctx context.Context, h Host, o StepOptions) ([]Row, error) {
+	defer o.removeModules()
+	if err := o.prepareNetworks(ctx, h); err != nil {
+		return nil, err
+	}
+	if err := o.validate(h); err != nil {
+		return nil, err
+	}
+	if err := o.Python.locate(ctx, h); err != nil {
+		return nil, err
+	}
+	if all := o.Workers * o.Threads; all > limits.Host.Cores() {
+		fmt.Fprintf(h.Progress, "warning: %d threads share %d cores, so the figures measure oversubscription\n", all, limits.Host.Cores())
+	}
+	compareIn := o.compareProcess
+	if o.Workers > 0 {
+		compareIn = o.compareGroup
+	} else if o.Compiled && o.CUDA < 0 {
+		peak := peakMeter{python: o.Python}
+		compareIn = func(spec stepSpec, ours, torch func(string) *exec.Cmd) ([]Row, error) {
+			rows, err := o.compareWithFastest(spec, ours, torch)
+			if err != nil {
+				return nil, err
+			}
+			ofPeak, err := peak.peakRow(ctx, rows[0].Name, spec, rows[0].Value*trainingStepCost)
+			if err != nil {
+				return nil, err
+			}
+			return append(rows, ofPeak), nil
+		}
+	}
+	var rows []Row
+	err := o.forEachSpec(ctx, func(spec stepSpec) error {
+		more, err := compareIn(spec, selfCommand(ctx, "step"), o.Python.scriptCommand(ctx, torchStep))
+		rows = appendRows(h, rows, more...)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return rows, nil
+}
+
+// compareProcess compares a single mp process with eager PyTorch and, with --compile,
+// torch.compile.
+func (o StepOptions) compareProcess(spec stepSpec, ours, torch func(string) *exec.Cmd) (rows []Row, err error) {
+	variants := []variant{{"mp", spec, ours}, {"PyTorch", spec, torch}}
+	if spec.Compile = o.Compiled; o.Compiled {
+		variants = append(variants, variant{"torch.compile", spec, torch})
+	}
+	all, err := compare(o.Repetitions, variants...)
+	return o.baselineRows(variants, all), err
+}
+
+// compareWithFastest is compareProcess with --compile on a CPU. It adds a row for the fastest baseline, which may also be eager PyTorch
+// in the other memory format. torch.compile needs no such variant: it always converts CPU convolutions to channels last.
+func (o StepOptions) compareWithFastest(spec stepSpec, ours, torch func(string) *exec.Cmd) ([]Row, error) {
+	compiled, other, otherName := spec, spec, "PyTorch NCHW"
+	compiled.Compile, other.OtherFormat = true, true
+	if spec.Mode == ModeFP32 {
+		otherName = "PyTorch NHWC"
+	}
+	variants := []variant{{"mp", spec, ours}, {"PyTorch", spec, torch}, {"torch.compile", compiled, torch}, {otherName, other, torch}}
+	running, err := startResidents(variants...)
+	if err != nil {
+		return nil, err
+	}
+	defer running.stop()
+	all, err := running.compare(o.Repetitions, "")
+	if err != nil {
+		return nil, err
+	}
+	rows := o.baselineRows(variants, all)
+	fastest := slices.MinFunc(rows, func(a, b Row) int { return cmp.Compare(a.Ratio, b.Ratio) })
+	fastest.Name += ", fastest peer"
+	return append(rows[:2], fastest), nil
+}
+
+// baselineRows compares the first variant with each of the others.
+func (o StepOptions) baselineRows(variants []variant, all []variantResults) (rows []Row) {
+	seconds := measurement.medianStep
+	if o.ByCPU {
+		seconds = measurement.cpuPerStep
+	}
+	for i := 1; i < len(all); i++ {
+		spec := variants[i].spec
+		ourRates, torchRates := all[0].throughputs(spec.Batch, seconds), all[i].throughputs(spec.Batch, seconds)
+		rows = append(rows, throughputRow(spec.Model+" "+spec.Mode, ourRates, variants[i].name, torchRates))
+	}
+	return rows
+}
+
+// validateChannelsLast is validate for the commands that have no other memory format.
+func (o *StepOptions) validateChannelsLast(h Host) error {
+	for _, mode := range o.Modes {
+		if mode != ModeChannelsLast && mode != ModeBF16 {
+			return fmt.Errorf("%w: --mode %q: choose %s or %s", job.ErrConfig, mode, ModeChannelsLast, ModeBF16)
+		}
+	}
+	return o.validate(h)
+}
+
+// validate checks the options and fills in defaults.
+func (o *StepOptions) validate(h Host) error {
+	for _, mode := range o.Modes {
+		if !slices.Contains([]string{ModeFP32, ModeChannelsLast, ModeBF16}, mode) {
+			return fmt.Errorf("%w: --mode %q: choose %s, %s or %s", job.ErrConfig, mode, ModeFP32, ModeChannelsLast, ModeBF16)
+		}
+	}
+	sizesValid := o.Batch >= 1 && o.Size >= 32 && o.Repetitions >= 1
+	limitsValid := o.Threads >= 0 && o.Seconds >= 0
+	if !sizesValid || !limitsValid {
+		return fmt.Errorf("%w: --batch-size and --repetitions must be at least 1, --image-size at least 32, and --threads and --seconds not negative", job.ErrConfig)
+	}
+	if o.ByCPU && o.Threads > 1 {
+		return fmt.Errorf("%w: --cpu-time measures one thread: leave --threads out", job.ErrConfig)
+	}
+	if o.ByCPU {
+		o.Threads = 1
+	}
+	if o.Threads == 0 {
+		o.Threads = limits.Host.Cores()
+	}
+	var err error
+	if o.CUDA, err = h.PickGPU(o.Device); err != nil {
+		return err
+	}
+	if o.ByCPU && o.CUDA >= 0 {
+		return fmt.Errorf("%w: --cpu-time does not apply to a GPU: add --device cpu", job.ErrConfig)
+	}
+	return nil
+}

@@ -1,0 +1,248 @@
+package bench
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"mp/data"
+	"mp/data/input"
+	"mp/data/pack"
+	"mp/internal/atomicfile"
+	"mp/model"
+	"mp/ops"
+	"mp/run/job"
+	"mp/worker"
+)
+
+// jobSpec returns the job that matches the training in step.py.
+func (s stepSpec) jobSpec() (job.Spec, error) {
+	j, err := job.Default(job.Spec{Model: s.Model, Recipe: job.RecipeBest, Augment: job.AugmentNone, Epochs: 100_000})
+	if err != nil {
+		return job.Spec{}, err
+	}
+	j.Data, j.BatchSize, j.Shards = s.Data, s.Batch, max(s.Shards, 1)
+	j.ImageSize, j.Device, j.Threads = strconv.Itoa(s.Size), job.DeviceCPU, s.Threads
+	j.Augment, j.LabelSmoothing, j.EMA, j.Nesterov = job.AugmentNone, 0, 0, false
+	j.Schedule, j.Warmup, j.LR, j.ClipGrad, j.Seed = job.ScheduleConstant, 0, 1e-3, 1, 1
+	if j.Optimizer == job.SGD {
+		j.Momentum, j.WeightDecay = .9, 1e-4
+	}
+	j.ChannelsLast = s.Mode != ModeFP32
+	// As in mp train, models whose default recipe is "fast" use mp's fused kernels.
+	if job.PrefersFast(job.Spec{Model: s.Model}) {
+		j.Layers = job.LayersTuned
+	}
+	if s.CUDA >= 0 && !s.LibraryGPULayers {
+		j.GPULayers = job.LayersTuned
+	}
+	if s.OwnConv {
+		j.Conv = job.ConvOwn
+	}
+	if s.LoadData {
+		j.Augment = job.AugmentBest
+	}
+	if s.Mode == ModeBF16 {
+		j.Precision = job.BF16
+	}
+	g, err := s.readGraph()
+	if err != nil {
+		return j, err
+	}
+	// An exported network: apply its input specification and store its compressed graph in the job.
+	if g != nil {
+		if err := job.ForModel(input.Spec{Channels: s.Channels}, j)(&j); err != nil {
+			return j, err
+		}
+		if j.Graph, err = model.PackGraph(g.Text); err != nil {
+			return j, err
+		}
+	}
+	if s.Strategy != "" {
+		d, err := job.Default(job.Spec{Model: s.Model, Adversarial: s.Strategy})
+		if err != nil {
+			return j, err
+		}
+		if j.Augment = d.Augment; s.Method != "" {
+			if err := useMethod(&j, s.Method); err != nil {
+				return j, err
+			}
+			return j, j.Validate()
+		}
+		j.Adversarial = s.Strategy // Validate rejects an unknown strategy
+		j.AdvEps, j.AdvStepSize, j.AdvSteps, j.AdvBeta = d.AdvEps, d.AdvStepSize, d.AdvSteps, d.AdvBeta
+		j.AdvBatchNorm, j.AdvPrecision, j.AdvWatch = d.AdvBatchNorm, d.AdvPrecision, d.AdvWatch
+		// Free adversarial training has no separate attack pass.
+		hasAttackPass := s.Strategy != job.AdversarialNone && s.Strategy != job.AdversarialFree
+		if s.AdvPrecision != "" && hasAttackPass {
+			j.AdvPrecision = s.AdvPrecision
+		}
+	}
+	return j, j.Validate()
+}
+
+// MeasureStep runs one worker in a child process and prints its timings. text is a stepSpec as
+// JSON. Only a resident process reads tasks.
+func MeasureStep(ctx context.Context, h Host, text string, tasks io.Reader) error {
+	var spec stepSpec
+	if err := json.Unmarshal([]byte(text), &spec); err != nil {
+		return fmt.Errorf("%w: --measure: %w", job.ErrConfig, err)
+	}
+	before, err := readRSS("VmRSS")
+	if err != nil {
+		return err
+	}
+	w, leave, err := joinGroup(ctx, h, spec)
+	if err != nil {
+		return err
+	}
+	defer leave()
+	if spec.Resident {
+		return serveSteps(ctx, h, w, spec, tasks)
+	}
+	ops.ResetPeak()
+	t, err := timeSteps(ctx, w, spec)
+	if err != nil {
+		return err
+	}
+	t.IdleRSS, t.Tensors = before, ops.HostMemory().Peak
+	if t.PeakRSS, err = readRSS("VmHWM"); err != nil {
+		return err
+	}
+	return printMeasurement(h, t)
+}
+
+// serveSteps is the loop of a single resident worker.
+func serveSteps(ctx context.Context, h Host, w *worker.Worker, spec stepSpec, tasks io.Reader) error {
+	step := func() (float64, error) {
+		start := time.Now()
+		_, err := w.Step(ctx)
+		return time.Since(start).Seconds(), err
+	}
+	for range 2 { // warm-up
+		if _, err := step(); err != nil {
+			return err
+		}
+	}
+	return serveTasks(h, tasks, readiness{}, func(string) (timings, error) { return repeatFor(spec.Seconds, step) })
+}
+
+// timeSteps runs steps for about spec.Seconds after a warm-up, and returns their timings. All ranks
+// run the same number. With spec.Profile it returns the cost of each operator instead of CPU and
+// all-reduce times.
+func timeSteps(ctx context.Context, stepper *worker.Worker, spec stepSpec) (t timings, err error) {
+	var working, waited time.Duration // all-reduce time: in total, and after the backward pass
+	runSteps := func(n int) error {
+		t.Seconds, working, waited = t.Seconds[:0], 0, 0
+		for range n {
+			start := time.Now()
+			allReduceTime, err := stepper.Step(ctx)
+			if err != nil {
+				return err
+			}
+			t.Seconds = append(t.Seconds, time.Since(start).Seconds())
+			working, waited = working+allReduceTime.Active, waited+allReduceTime.Exposed
+		}
+		return nil
+	}
+	if err := runSteps(3); err != nil { // warm-up; the third step estimates the duration
+		return t, err
+	}
+	steps, err := stepper.AllReduceMax(ctx, uint32(math.Ceil(max(1, min(spec.Seconds/t.Seconds[2], 1e6)))))
+	if err != nil {
+		return t, err
+	}
+	replays := uint32(stepper.Spec.Replays())
+	if rest := steps % replays; rest > 0 { // round up to complete batches
+		steps += replays - rest
+	}
+	run := func() error { return runSteps(int(steps)) }
+	if spec.Profile {
+		t.Costs, err = profileOperators(run, &t)
+		return t, err
+	}
+	cpu, err := cpuSeconds(true, run)
+	if err != nil {
+		return t, err
+	}
+	t.CPU = cpu / float64(steps)
+	t.Working, t.Waited = working.Seconds()/float64(steps), waited.Seconds()/float64(steps)
+	_, err = stepper.AllReduceMax(ctx, 0) // a barrier, so that no rank exits early
+	return t, err
+}
+
+// joinGroup creates one rank's worker and connects it to the others through spec.Dir. leave closes
+// the worker, its device and its packs.
+func joinGroup(ctx context.Context, h Host, spec stepSpec) (stepper *worker.Worker, leave func(), err error) {
+	c := worker.Config{Rank: spec.Rank, Size: spec.Workers, Directory: filepath.Join(spec.Dir, fmt.Sprint("rank-", spec.Rank))}
+	var closers []func() error
+	closeAll := func() {
+		for i := len(closers) - 1; i >= 0; i-- {
+			_ = closers[i]() // the measurement has finished
+		}
+	}
+	defer func() {
+		if err != nil {
+			closeAll()
+		}
+	}()
+	if c.Spec, err = spec.jobSpec(); err != nil {
+		return nil, nil, err
+	}
+	if c.Data.Train, err = pack.Open(pack.Path(spec.Data, data.Train)); err != nil {
+		return nil, nil, err
+	}
+	closers = append(closers, c.Data.Train.Close)
+	if c.Data.Val, err = pack.Open(pack.Path(spec.Data, data.Val)); err != nil {
+		return nil, nil, err
+	}
+	closers = append(closers, c.Data.Val.Close)
+	c.AllReduce.Mode = worker.AllReduceAuto
+	if err = h.ConfineNCCL(); err != nil {
+		return nil, nil, err
+	}
+	if c.Device, err = h.OpenDevice(spec.device(), spec.Threads); err != nil {
+		return nil, nil, err
+	}
+	closers = append(closers, func() error { c.Device.Close(); return nil })
+	if stepper, err = worker.New(ctx, c); err != nil {
+		return nil, nil, err
+	}
+	closers = append(closers, func() error { stepper.Close(); return nil })
+	addresses := []string{stepper.Address()}
+	if spec.Workers > 1 {
+		if err = atomicfile.Write(addressFile(spec.Dir, spec.Rank), []byte(stepper.Address()), 0o600); err != nil {
+			return nil, nil, fmt.Errorf("publish the address of rank %d: %w", spec.Rank, err)
+		}
+		if addresses, err = waitForAddresses(ctx, spec.Dir, spec.Workers); err != nil {
+			return nil, nil, err
+		}
+	}
+	return stepper, closeAll, stepper.Join(ctx, addresses)
+}
+
+// readRSS returns a field of /proc/self/status in bytes: VmRSS for the current RSS, VmHWM for its
+// peak.
+func readRSS(field string) (int64, error) {
+	text, err := os.ReadFile("/proc/self/status")
+	if err != nil {
+		return 0, fmt.Errorf("resident memory: %w", err)
+	}
+	for line := range strings.Lines(string(text)) {
+		if rest, ok := strings.CutPrefix(line, field+":"); ok {
+			kib, err := strconv.ParseInt(strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(rest), "kB")), 10, 64)
+			if err != nil {
+				return 0, fmt.Errorf("resident memory: %s: %w", strings.TrimSpace(line), err)
+			}
+			return kib << 10, nil
+		}
+	}
+	return 0, fmt.Errorf("resident memory: /proc/self/status has no %s", field)
+}

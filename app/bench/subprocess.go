@@ -1,0 +1,152 @@
+package bench
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+
+	"mp/run/job"
+)
+
+// Python is the Python interpreter that runs the PyTorch baselines.
+type Python struct {
+	Interpreter string
+	Venv        bool   // --venv: create build/venv if it is missing
+	program     string // mp's path, set by locate
+}
+
+// locate selects the interpreter: --python, or else build/venv next to mp. With --venv it first
+// creates that environment.
+func (p *Python) locate(ctx context.Context, h Host) (err error) {
+	if p.program, err = os.Executable(); err != nil {
+		return fmt.Errorf("find the mp executable: %w", err)
+	}
+	if p.Interpreter == "" {
+		root := filepath.Dir(p.program)
+		p.Interpreter = filepath.Join(root, "build", "venv", "bin", "python")
+		if p.Venv {
+			c := exec.CommandContext(ctx, "make", "--no-print-directory", "-C", root, "venv")
+			c.Stdout, c.Stderr = h.Log, h.Stderr
+			if err := c.Run(); err != nil {
+				return fmt.Errorf("create a Python environment with torch: %w", err)
+			}
+		}
+	}
+	if _, err := os.Stat(p.Interpreter); err != nil {
+		return fmt.Errorf("%w: no Python at %s to compare with: add --venv to create one (30 MB, needs the network), or specify one that has torch with --python", job.ErrConfig, p.Interpreter)
+	}
+	return nil
+}
+
+// locatePeers selects the interpreter that has packages: --python, or else build/pretrained next to mp.
+func (p *Python) locatePeers(packages string) (err error) {
+	if p.program, err = os.Executable(); err != nil {
+		return fmt.Errorf("find the mp executable: %w", err)
+	}
+	p.Interpreter = cmp.Or(p.Interpreter, filepath.Join(filepath.Dir(p.program), "build", "pretrained", "bin", "python"))
+	if _, err := exec.LookPath(p.Interpreter); err != nil {
+		return fmt.Errorf("%w: no Python at %s to compare with: run `make peers`, or specify one that has %s with --python", job.ErrConfig, p.Interpreter, packages)
+	}
+	return nil
+}
+
+// command returns a command that runs script with one argument.
+func (p *Python) command(ctx context.Context, script, argument string) *exec.Cmd {
+	return exec.CommandContext(ctx, p.Interpreter, "-c", script, argument)
+}
+
+// scriptCommand returns a function that builds the command for a script, with torchNetworks, the
+// source of the PyTorch models, prepended. env is added to the environment.
+func (p *Python) scriptCommand(ctx context.Context, text string, env ...string) func(spec string) *exec.Cmd {
+	return p.standaloneCommand(ctx, torchNetworks+text, env...)
+}
+
+// standaloneCommand is scriptCommand for a script that needs no PyTorch models.
+func (p *Python) standaloneCommand(ctx context.Context, text string, env ...string) func(spec string) *exec.Cmd {
+	return func(spec string) *exec.Cmd {
+		c := p.command(ctx, text, spec)
+		c.Env = append(c.Environ(), env...)
+		return c
+	}
+}
+
+// printMeasurement prints a child process's result as JSON. Unlike --json output, this format is
+// not a stable interface.
+func printMeasurement(h Host, measured any) error {
+	if err := json.NewEncoder(h.Stdout).Encode(measured); err != nil {
+		return fmt.Errorf("print measurement as JSON: %w", err)
+	}
+	return nil
+}
+
+// measureRanks runs one process per rank, with a shared temporary directory, and returns their
+// standard output. spec returns a rank's settings, which command receives as JSON.
+func measureRanks(ranks int, command func(spec string) *exec.Cmd, spec func(rank int, dir string) any) ([][]byte, error) {
+	dir, err := os.MkdirTemp("", "mp-bench-")
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(dir)
+	running := make([]*exec.Cmd, ranks)
+	for rank := range running {
+		text, err := json.Marshal(spec(rank, dir))
+		if err != nil {
+			return nil, err
+		}
+		running[rank] = command(string(text))
+	}
+	return runRanks(running)
+}
+
+// runRanks runs the commands concurrently and returns their standard output and the first error. If
+// one fails, it kills the others, which would otherwise wait for that rank.
+func runRanks(ranks []*exec.Cmd) ([][]byte, error) {
+	type result struct {
+		rank int
+		err  error
+	}
+	results := make(chan result, len(ranks))
+	stdout, stderr := make([]bytes.Buffer, len(ranks)), make([]bytes.Buffer, len(ranks))
+	running := 0
+	var first error
+	stop := func(rank int, err error) {
+		if first != nil {
+			return
+		}
+		first = fmt.Errorf("rank %d: %w", rank, err)
+		for _, c := range ranks {
+			if c.Process != nil {
+				_ = c.Process.Kill() // fails only if it has already exited
+			}
+		}
+	}
+	for rank, c := range ranks {
+		c.Stdout, c.Stderr = &stdout[rank], &stderr[rank]
+		if err := c.Start(); err != nil {
+			stop(rank, err)
+			break
+		}
+		running++
+		go func() { results <- result{rank, c.Wait()} }() // received by the loop below
+	}
+	for range running {
+		if e := <-results; e.err != nil {
+			var exit *exec.ExitError
+			if errors.As(e.err, &exit) {
+				exit.Stderr = stderr[e.rank].Bytes()
+			}
+			stop(e.rank, wrapExitError(ranks[e.rank], e.err))
+		}
+	}
+	out := make([][]byte, len(ranks))
+	for rank := range stdout {
+		out[rank] = stdout[rank].Bytes()
+	}
+	return out, first
+}

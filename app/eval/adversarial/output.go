@@ -1,0 +1,181 @@
+package adversarial
+
+import (
+	"cmp"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"mp/app/eval"
+	"mp/attack"
+	"mp/attack/measure"
+	"mp/data/preview"
+	"mp/internal/chart"
+	"mp/internal/table"
+	"mp/run/result"
+)
+
+// writeOutputs writes the files for Config.Save and Config.Out. It writes attack.json last, so that
+// its presence implies that the rest is complete.
+func (ev *evaluation) writeOutputs(r *Result) error {
+	var err error
+	if strings.HasSuffix(ev.Save, safetensors) {
+		err = ev.saveTensors()
+	} else if ev.Save != "" {
+		err = ev.savePNGs()
+	}
+	if err != nil || ev.Out == "" {
+		return err
+	}
+	for i, row := range r.Rows {
+		if err := eval.WriteSheet(filepath.Join(ev.Out, row.Attack+".png"), ev.contactSheet(row, ev.plans[i], ev.outcomes[i])); err != nil {
+			return err
+		}
+	}
+	for prefix, charts := range map[string]map[string]chart.Lines{
+		"smallest-": minimalEpsCharts(r.Rows, ev.outcomes),
+		"curve-":    curveCharts(r.Curve, ev.Curve),
+	} {
+		for name, c := range charts {
+			if err := eval.WriteChart(filepath.Join(ev.Out, prefix+name+".png"), c); err != nil {
+				return err
+			}
+		}
+	}
+	if err := ev.writeDetails(r.Rows); err != nil {
+		return err
+	}
+	if p := ev.plans[0]; p.universal != nil && !p.fromFile {
+		if err := writeUniversal(ev.Out, *p.universal); err != nil {
+			return err
+		}
+	}
+	for _, c := range r.Cards {
+		if err := eval.WriteJSON(filepath.Join(ev.Out, CardFile), c); err != nil {
+			return err
+		}
+	}
+	return eval.WriteJSON(filepath.Join(ev.Out, result.AttackFile), r)
+}
+
+// contactSheet shows the first images that the outcome o has kept: clean, adversarial after 8-bit
+// quantisation, and the amplified perturbation.
+func (ev *evaluation) contactSheet(row Row, p plan, o *outcome) preview.Sheet {
+	s, size := ev.session, row.Settings.EpsSize
+	sheet := preview.Sheet{
+		Title: row.Attack + ", " + row.NormText() + " eps " + EpsText(row.Eps) + row.Settings.Suffix(), Columns: 6,
+		Subtitle: fmt.Sprintf("%d images: top-1 %.1f %% clean, %.1f %% attacked, %s %% after rounding to 8 bits. Each triple: clean image, adversarial image, amplified perturbation",
+			row.Images, row.Clean1, row.Top1, PercentText(row.Rounded)),
+	}
+	for k, i := range o.Kept[:min(shownImages, len(o.Kept))] {
+		clean, adversarial := o.keptImage(k)
+		vis := attack.Visualise(clean, adversarial)
+		sheet.Tiles = append(sheet.Tiles,
+			preview.Tile{Pixels: clean, Size: size, Title: s.ClassName(int(o.labels[i])), Note: "predicted " + s.ClassName(o.Clean[i][0])},
+			preview.Tile{
+				Pixels: ev.quantisedImage(p, o, k), Size: size, Title: "predicted " + s.ClassName(o.Quantised[i]),
+				Note: filepath.Base(s.Images[i].Name),
+			},
+			preview.Tile{Pixels: vis.Difference, Size: size, Title: "perturbation", Note: vis.String()})
+	}
+	return sheet
+}
+
+// keptImage returns kept image k in its clean form, RGB [S S 3], and its adversarial form, [C S S].
+func (o *outcome) keptImage(k int) (clean []byte, adversarial []float32) {
+	return eval.Row(o.clean, len(o.Kept), k), eval.Row(o.Images, len(o.Kept), k)
+}
+
+// quantisedImage returns kept adversarial image k after 8-bit quantisation, as RGB [S S 3].
+func (ev *evaluation) quantisedImage(p plan, o *outcome, k int) []byte {
+	clean, adversarial := o.keptImage(k)
+	return attack.Visualise(clean, ev.measureConfig(p).Quantise(clean, adversarial)).Adversarial
+}
+
+// Details holds the per-image results of one attack. It is an element of images.json.
+type Details struct {
+	Attack      string        `json:"attack"`
+	Norm        string        `json:"norm"`
+	Unit        string        `json:"unit"`
+	Eps         float64       `json:"eps"`
+	Classes     []string      `json:"classes"` // of the outputs
+	Transitions []Transition  `json:"leads"`   // the most frequent first
+	Images      []ImageResult `json:"images"`
+	result.Resolution
+}
+
+// Transition counts the images of a class by their prediction after the attack.
+type Transition struct {
+	Class  string `json:"class"`
+	After  string `json:"after"`
+	Images int    `json:"images"`
+}
+
+// ImageResult holds the predictions for one image and the norms of its perturbation.
+type ImageResult struct {
+	Image      string   `json:"image"`
+	Class      string   `json:"class"`
+	Before     string   `json:"before"`
+	After      string   `json:"after"`
+	Rounded    string   `json:"after_8bit"`
+	Target     string   `json:"target,omitempty"`
+	Linf       float64  `json:"linf"`
+	L2         float64  `json:"l2"`
+	L1         float64  `json:"l1"`
+	MinimalEps *float64 `json:"smallest_eps"` // 0: misclassified without an attack; null: more than eps, or not searched
+}
+
+// writeDetails writes images.json, images.csv, and each attack's confusion matrix as CSV and PNG.
+func (ev *evaluation) writeDetails(rows []Row) error {
+	classes := ev.session.ClassNames()
+	var all []Details
+	lines := [][]string{{
+		"attack", "norm", "unit", "eps", "image", "class", "before", "after", "after_8bit", "target", "linf", "l2", "l1",
+		"smallest_eps", "eps_size",
+	}}
+	number := func(v float64) string { return strconv.FormatFloat(v, 'g', 7, 64) }
+	for k, row := range rows {
+		o, d := ev.outcomes[k], Details{Attack: row.Attack, Norm: row.Norm, Unit: row.Unit, Eps: row.Eps, Classes: classes, Resolution: row.Settings.Resolution}
+		var pairs [][2]int
+		for i, image := range ev.session.Images {
+			m := ImageResult{
+				Image: image.Name, Class: classes[o.labels[i]],
+				Before: classes[o.Clean[i][0]], After: classes[o.Attacked[i][0]], Rounded: classes[o.Quantised[i]],
+				Linf: o.Linf[i], L2: o.L2[i], L1: o.L1[i],
+			}
+			if len(o.Targets) > 0 {
+				m.Target = classes[o.Targets[i]]
+			}
+			smallest := ""
+			if len(o.MinimalEps) > 0 && o.MinimalEps[i] != measure.NotFooled {
+				m.MinimalEps, smallest = &o.MinimalEps[i], number(o.MinimalEps[i])
+			}
+			d.Images, pairs = append(d.Images, m), append(pairs, [2]int{int(o.labels[i]), o.Attacked[i][0]})
+			lines = append(lines, []string{
+				d.Attack, d.Norm, d.Unit, number(d.Eps), m.Image, m.Class, m.Before, m.After, m.Rounded, m.Target,
+				number(m.Linf), number(m.L2), number(m.L1), smallest, strconv.Itoa(d.EpsSize),
+			})
+		}
+		cells := result.CountCells(pairs)
+		for _, c := range cells {
+			d.Transitions = append(d.Transitions, Transition{classes[c.Label], classes[c.Predicted], c.Count})
+		}
+		slices.SortFunc(d.Transitions, func(a, b Transition) int {
+			return cmp.Or(cmp.Compare(b.Images, a.Images), cmp.Compare(a.Class, b.Class), cmp.Compare(a.After, b.After))
+		})
+		all = append(all, d)
+		confusion := table.CSV(result.ConfusionTable(classes, cells))
+		if err := eval.WriteFile(filepath.Join(ev.Out, row.Attack+"-classes.csv"), confusion); err != nil {
+			return err
+		}
+		if err := eval.WriteChart(filepath.Join(ev.Out, row.Attack+"-classes.png"), result.ConfusionChart(classes, cells)); err != nil {
+			return err
+		}
+	}
+	if err := eval.WriteJSON(filepath.Join(ev.Out, "images.json"), map[string][]Details{"attacks": all}); err != nil {
+		return err
+	}
+	return eval.WriteFile(filepath.Join(ev.Out, "images.csv"), table.CSV(lines))
+}

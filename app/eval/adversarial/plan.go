@@ -1,0 +1,280 @@
+package adversarial
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"mp/app/eval"
+	"mp/attack"
+	"mp/run/job"
+)
+
+// plan is an attack with its options.
+type plan struct {
+	name         string
+	options      attack.Options
+	function     *function                     // the user's attack or loss; may be nil
+	isCurvePoint bool                          // only its accuracy is used
+	universal    *attack.UniversalPerturbation // for Config.Universal; nil until it is trained
+	fromFile     bool                          // universal was loaded from a file
+}
+
+// planner turns a Config into plans.
+type planner struct {
+	*Config
+	trainingThreats    []threatModel // the norm and eps that each adversarially trained network was trained against
+	pixelsPerUnit      float64       // the pixel change that one normalised unit of the attacked network allows
+	comparesWithCourse bool          // the attacks are the default ones
+	isRandomised       bool          // the attacked network draws random numbers in each pass
+	usesOwnLoss        bool          // an attack maximises the function of Config.Loss
+	notes              []string      // messages for the user on how ambiguous values were interpreted
+}
+
+// plans returns a plan for each attack, followed by one for each point of their curves of accuracy
+// over eps or steps. If no attack is named, it sets c.Attacks to the default ones.
+func (c *planner) plans() ([]plan, error) {
+	if c.Universal != "" {
+		p, err := c.universalPlan()
+		return []plan{p}, cmp.Or(err, c.checkFunctions(nil))
+	}
+	if c.Attacks == nil {
+		c.selectDefaultAttacks()
+	}
+	var plans, points []plan
+	for _, item := range c.Attacks {
+		p, err := c.planAttack(item)
+		if err != nil {
+			return nil, err
+		}
+		var curve []plan
+		if _, err = attack.New(p.name, p.options); err == nil && c.Curve == CurveEps {
+			curve, err = c.epsCurvePlans(p)
+		} else if err == nil && c.Curve == CurveSteps {
+			curve, err = c.stepsCurvePlans(p)
+		}
+		if err != nil {
+			return nil, err
+		}
+		plans, points = append(plans, p), append(points, curve...)
+	}
+	for _, p := range points {
+		isClean := p.options.Eps == 0 || p.options.Steps == 0
+		if _, err := attack.New(p.name, p.options); err != nil && !isClean {
+			return nil, err
+		}
+	}
+	return append(plans, points...), c.checkFunctions(plans)
+}
+
+// options returns an attack's defaults with the Config's overrides, except Loss.
+func (c *planner) options(name string) (attack.Options, error) {
+	a, err := attack.Defaults(name)
+	if err != nil {
+		return a, err
+	}
+	if c.comparesWithCourse && name == pgd {
+		courseDefaults, _ := attack.Defaults(course) // the name is known
+		a.Eps = courseDefaults.Eps * c.pixelsPerUnit
+	} else if fromTraining, err := c.withTrainingThreat(name, a); err != nil {
+		return a, err
+	} else if fromTraining != nil {
+		a = *fromTraining
+	} else if c.Norm != "" {
+		defaultNorm := a.Norm
+		if a.Norm, err = attack.ParseNorm(c.Norm); err != nil {
+			return a, err
+		}
+		if a.Norm != defaultNorm && c.Eps == "" {
+			return a, eval.Invalid("%s: the default eps %g is for %s: set --eps with --norm %s; typical values are 0.5 for l2 and 12 for l1",
+				name, a.Eps, defaultNorm, a.Norm)
+		}
+	}
+	if c.Eps != "" {
+		defaultEps := a.Eps
+		if err := c.setEps(name, "eps", c.Eps, &a); err != nil {
+			return a, err
+		}
+		if a.StepSize > 0 && name != "cw" { // scale the step size with eps
+			a.StepSize *= a.Eps / defaultEps
+		}
+	}
+	if c.Steps != nil {
+		if a.Steps = *c.Steps; a.Steps < 1 {
+			return a, eval.Invalid("--steps %d: must be at least 1", a.Steps)
+		}
+	}
+	if c.StepSize != "" {
+		if a.StepSize, err = c.parseDistance(name, "step-size", c.StepSize); err != nil {
+			return a, err
+		}
+	}
+	if c.Restarts != nil {
+		if a.Restarts = *c.Restarts; a.Restarts < 1 {
+			return a, eval.Invalid("--restarts %d: must be at least 1", a.Restarts)
+		}
+	}
+	if err := c.applyRandomness(name, &a); err != nil {
+		return a, err
+	}
+	if c.Targeted != nil {
+		a.Goal = c.goal()
+	}
+	// The variants of the course attack: which class it selects, whether it keeps that class, and
+	// whether it increases its loss.
+	a.MostConfident, a.FixedLabel, a.Ascend = c.courseTarget() == "most", c.FixedTarget, c.Ascend
+	hasCourseOptions := c.FixedTarget || c.Ascend || c.CourseTarget != nil
+	if hasCourseOptions && !slices.Contains(c.Attacks, course) {
+		return a, eval.Invalid("--target, --fixed-target and --ascend apply only to --attack course")
+	}
+	if c.EveryStep != nil && *c.EveryStep && attack.StopsAtBoundary(name) {
+		return a, eval.Invalid("%s is a minimum-norm attack and does not support --every-step", name)
+	}
+	a.EarlyStop = a.EarlyStop && !c.everyStep()
+	return a, nil
+}
+
+// applyRandomness adapts the options of the named attack to Config.EOT, Config.Smoothing and a randomised
+// network. One pass of a random classifier does not show that an image is fooled, so each disables early stopping.
+func (c *planner) applyRandomness(name string, a *attack.Options) error {
+	a.EarlyStop = a.EarlyStop && !c.isRandomised
+	switch {
+	case c.Smoothing == 0 && (c.EOT == nil || c.comparesWithCourse && name == course):
+		return nil
+	case name == attack.Custom:
+		if c.Smoothing == 0 {
+			c.addNote("--eot does not apply to your own attack: average several calls of s.net in it")
+		}
+	case !attack.SupportsEOT(name) || c.Smoothing > 0 && name == "autoattack":
+		flag := "--eot"
+		if c.Smoothing > 0 {
+			flag = "--smoothing"
+		}
+		return eval.Invalid("%s does not support %s: use an attack such as pgd or apgd-ce", name, flag)
+	case c.Smoothing > 0: // the smoothed classifier averages the copies itself
+		a.EOT, a.EarlyStop = 0, false
+	default:
+		a.EOT, a.EarlyStop = *c.EOT, a.EarlyStop && *c.EOT == 1
+	}
+	return nil
+}
+
+// parseDistanceFlag parses the value of a flag as a positive number, or a fraction such as 8/255.
+func parseDistanceFlag(flag, text string) (float64, error) {
+	v, err := job.ParseDistance(text)
+	if err != nil {
+		return 0, eval.Invalid("--%s %q: %v", flag, text, err)
+	}
+	return v, nil
+}
+
+// setEps parses text, the value of a flag, and sets a.Eps in the unit of the named attack. A
+// fraction such as 8/255, or a value below 0.1, is interpreted as a per-pixel budget, which may
+// change a.Norm to linf.
+func (c *planner) setEps(name, flag, text string, a *attack.Options) error {
+	v, err := c.parseDistance(name, flag, text)
+	if err != nil {
+		return err
+	}
+	trainedL2 := len(c.trainingThreats) > 0 && c.trainingThreats[0].norm == attack.L2 // 128/255 is a usual L2 budget
+	fraction := strings.Contains(text, "/")
+	looksPerPixel := fraction && !trainedL2 || v < .1
+	switch {
+	case a.Norm == attack.L2 && c.Norm == "" && looksPerPixel:
+		linf := *a
+		linf.Norm, linf.Eps = attack.Linf, v
+		if _, err := attack.New(name, linf); err != nil {
+			return eval.Invalid("%s is an L2 attack, for which %s %s is negligible: remove it to use the default (%g), or confirm it with --norm l2",
+				name, flag, text, a.Eps)
+		}
+		a.Norm = attack.Linf
+		c.addNote("%s runs in linf, since %s looks like a per-pixel budget; use --norm l2 for an L2 budget", name, text)
+	case a.Norm == attack.Linf && v > 1 && !fraction:
+		return eval.Invalid("--%s %s exceeds the pixel range of 0 to 1: did you mean %s/255?", flag, text, text)
+	}
+	a.Eps = v
+	return nil
+}
+
+// addNote adds a message for the user to c.notes, unless it is there already.
+func (c *planner) addNote(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !slices.Contains(c.notes, text) {
+		c.notes = append(c.notes, text)
+	}
+}
+
+// epsCurvePlans returns the points of p's curve over eps. The step size scales with eps unless it
+// is explicit.
+func (c *planner) epsCurvePlans(p plan) ([]plan, error) {
+	var radii []float64
+	for _, text := range c.curvePoints() {
+		if isZero(text) {
+			radii = append(radii, 0)
+			continue
+		}
+		point := p.options
+		if err := c.setEps(p.name, "points", text, &point); err != nil {
+			return nil, err
+		}
+		if point.Norm != p.options.Norm {
+			return nil, eval.Invalid("--points %s look like per-pixel budgets, but %s runs in %s: set --norm, or use the same unit as --eps",
+				c.Points, p.name, p.options.Norm)
+		}
+		radii = append(radii, point.Eps)
+	}
+	if radii == nil {
+		for _, factor := range []float64{1. / 16, .125, .25, .5, 1, 2} {
+			radii = append(radii, factor*p.options.Eps)
+		}
+	}
+	var out []plan
+	for _, eps := range radii {
+		q := plan{name: p.name, function: p.function, options: p.options.WithEps(p.name, eps), isCurvePoint: true}
+		if c.StepSize != "" {
+			q.options.StepSize = p.options.StepSize
+		}
+		out = append(out, q)
+	}
+	return out, nil
+}
+
+// isZero reports whether text is 0, or a fraction such as 0/255.
+func isZero(text string) bool {
+	numerator, denominator, isFraction := strings.Cut(text, "/")
+	v, err := strconv.ParseFloat(numerator, 64)
+	if err == nil && isFraction {
+		_, err = job.ParseDistance(denominator)
+	}
+	return err == nil && v == 0
+}
+
+// stepsCurvePlans returns the points of p's curve over the number of steps. The default step size
+// depends on that number.
+func (c *planner) stepsCurvePlans(p plan) ([]plan, error) {
+	points := c.curvePoints()
+	if points == nil {
+		points = []string{"1", "2", "5", "10", "20", "50", "100"}
+	}
+	var out []plan
+	for _, text := range points {
+		n, err := strconv.Atoi(text)
+		if err != nil || n < 0 {
+			return nil, eval.Invalid("--points %q: expected comma-separated step counts", c.Points)
+		}
+		p.options.Steps, p.isCurvePoint = n, true
+		out = append(out, p)
+	}
+	return out, nil
+}
+
+// curvePoints splits Config.Points at its commas. It returns nil if that is empty.
+func (c *planner) curvePoints() (points []string) {
+	if c.Points != "" {
+		for text := range strings.SplitSeq(c.Points, ",") {
+			points = append(points, strings.TrimSpace(text))
+		}
+	}
+	return points
+}

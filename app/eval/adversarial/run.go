@@ -1,0 +1,321 @@
+package adversarial
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"mp/app/eval"
+	"mp/attack"
+	"mp/attack/measure"
+	"mp/attack/method"
+	"mp/model/network"
+)
+
+// Result is the result of Run.
+type Result struct {
+	Rows  []Row       `json:"rows"`
+	Curve []Row       `json:"curve,omitempty"`       // the points of the curves of accuracy over eps or steps
+	Cards []ModelCard `json:"model_cards,omitempty"` // of AutoAttack's rows
+
+	WorstCases []WorstCase `json:"worst_cases,omitempty"`
+
+	Sizes []method.Sizes `json:"sizes,omitempty"` // by network, for Config.OnlySizes
+}
+
+// Run attacks each network and writes the outputs that c specifies. If c.Out or c.Save is set, an
+// interrupted attack resumes on the next call.
+func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
+	if err := c.validate(); err != nil {
+		return nil, err
+	}
+	files := c.Files(c.Checkpoints)
+	if c.Surrogate != "" {
+		files = append(files, network.File{Path: c.Surrogate, Arch: c.Arch})
+	}
+	s, err := eval.Open(ctx, host, c.Options, files)
+	if err != nil {
+		return nil, err
+	}
+	defer s.Close()
+	s.Limit(c.Images)
+	var runs []*evaluation
+	var notes []string
+	loaded := map[string]*method.Method{}
+	for i := range c.Checkpoints {
+		ev := &evaluation{Config: c, target: -1, run: findAttackedRun(s.Networks[i]), loaded: loaded}
+		ev.Out = eval.OutFolder(c.Out, c.Checkpoints, i)
+		group := []int{i}
+		if c.Surrogate != "" {
+			group = append(group, len(c.Checkpoints))
+		}
+		attacked := s.Networks[group[len(group)-1]]
+		p := planner{
+			Config: &ev.Config, trainingThreats: trainingThreatModels(s.Networks[:len(c.Checkpoints)]),
+			pixelsPerUnit: pixelsPerUnit(attacked.Transform.Input), notes: notes, isRandomised: attacked.Graph.IsRandomised(),
+		}
+		if ev.plans, err = p.plans(); err != nil {
+			return nil, err
+		}
+		notes, ev.comparesWithCourse = p.notes, p.comparesWithCourse
+		if ev.session, err = s.Subset(group...); err == nil && c.goal() == attack.Targeted {
+			ev.target, err = ev.session.FindClass("targeted", *c.Targeted, ev.session.Outputs())
+		}
+		if err != nil {
+			return nil, err
+		}
+		runs = append(runs, ev)
+	}
+	if c.OnlySizes {
+		return listTracingSizes(ctx, runs)
+	}
+	for _, note := range notes {
+		host.Note(note)
+	}
+	all := &Result{}
+	for _, ev := range runs {
+		result, err := ev.execute(ctx)
+		if err != nil {
+			return nil, err
+		}
+		all.Rows, all.Curve = append(all.Rows, result.Rows...), append(all.Curve, result.Curve...)
+		all.Cards, all.WorstCases = append(all.Cards, result.Cards...), append(all.WorstCases, result.WorstCases...)
+	}
+	for _, ev := range runs { // only now, so that a resumed attack skips the finished networks
+		ev.journal.Remove()
+	}
+	return all, nil
+}
+
+// evaluation runs all plans, which are attacks with their options, on one network. Its work is
+// divided into parts: part i is plan i % len(plans) on batch i / len(plans).
+type evaluation struct {
+	Config
+	session  *eval.Session // the evaluated network, then an optional surrogate
+	run      attackedRun
+	plans    []plan
+	outcomes []*outcome   // of each plan
+	target   int          // class of a targeted attack; -1: none
+	journal  *partJournal // results of finished parts on disk, for resuming
+	progress func(images int64)
+	batch    measure.Batch // cache of the most recently read batch
+
+	teacher *teacher                  // may be nil
+	loaded  map[string]*method.Method // the functions of all evaluations, by their source
+
+	comparesWithCourse bool // the first two plans are the default attacks
+}
+
+// outcome holds the results of one plan for all images. Only some adversarial images are kept, for
+// saving or display.
+type outcome struct {
+	measure.Result         // concatenated over batches; Kept indexes all images
+	labels         []int64 // with the network's prediction for unlabelled images
+	clean          []byte  // RGB [S S 3] of each kept image
+}
+
+// shownImages is the number of images on a contact sheet.
+const shownImages = 12
+
+// execute runs the parts that are not in the journal yet, and writes the outputs.
+func (ev *evaluation) execute(ctx context.Context) (*Result, error) {
+	s := ev.session
+	if err := ev.scan(ctx); err != nil {
+		return nil, err
+	}
+	if err := ev.loadFunctions(ctx); err != nil {
+		return nil, err
+	}
+	var models *localModels
+	var err error
+	if ev.Connect == nil {
+		if models, err = ev.loadModels(ctx); err != nil {
+			return nil, err
+		}
+		defer models.Close()
+	}
+	if ev.Universal != "" {
+		if err := ev.prepareUniversal(ctx, models); err != nil {
+			return nil, err
+		}
+	}
+	if ev.journal, err = ev.openJournal(); err != nil {
+		return nil, err
+	}
+	defer ev.journal.Close()
+	if len(ev.journal.results) > 0 {
+		s.Note(fmt.Sprintf("resuming an interrupted attack from the partial results in %s", ev.journal.Path))
+	}
+	for range ev.plans {
+		ev.outcomes = append(ev.outcomes, &outcome{})
+	}
+	remaining := len(ev.plans) * len(s.Images)
+	for i, res := range ev.journal.results {
+		if err := ev.mergePart(ctx, i, res); err != nil {
+			return nil, err
+		}
+		remaining -= len(res.Linf)
+	}
+	if models != nil {
+		if err := ev.reportTimeEstimate(ctx, models, remaining); err != nil {
+			return nil, err
+		}
+	}
+	bar := s.Progress("attack", int64(remaining))
+	ev.progress = bar.Add
+	if models != nil {
+		err = ev.attackLocally(ctx, models)
+	} else {
+		err = ev.attackOnCluster(ctx)
+	}
+	if bar.Finish(); err != nil {
+		return nil, err
+	}
+	result := ev.buildResult()
+	return result, cmp.Or(ev.writeOutputs(result), ev.recordInRun(ctx, result.Rows))
+}
+
+// scan reads the images once before the attack, to drop unreadable ones and to compute their hash.
+func (ev *evaluation) scan(ctx context.Context) error {
+	s := ev.session
+	if err := s.Scan(ctx); err != nil {
+		return err
+	}
+	if len(s.Images) == 0 {
+		return s.UnreadableError()
+	}
+	for _, err := range s.Unreadable {
+		s.Warn(fmt.Sprintf("skipped: %v", err))
+	}
+	if ev.OriginalPixels {
+		return s.UseOriginalPixels()
+	}
+	return nil
+}
+
+func (ev *evaluation) partCount() int {
+	return len(ev.plans) * ((len(ev.session.Images) + ev.Batch - 1) / ev.Batch)
+}
+
+// partImages returns the images of a part. The batching affects the results, because libtorch's
+// summation order depends on the batch size.
+func (ev *evaluation) partImages(part int) []eval.Image {
+	all, first := ev.session.Images, part/len(ev.plans)*ev.Batch
+	return all[first:min(first+ev.Batch, len(all))]
+}
+
+// loadPart returns part i, including its pixels.
+func (ev *evaluation) loadPart(ctx context.Context, i int) (measure.Part, error) {
+	if images := ev.partImages(i); len(ev.batch.IDs) == 0 || ev.batch.IDs[0] != images[0].ID {
+		b, unreadable, err := ev.session.Read(ctx, images)
+		if err = cmp.Or(append(unreadable, err)...); err != nil {
+			return measure.Part{}, err
+		}
+		ev.batch = batchOf(b)
+	}
+	planIndex := i % len(ev.plans)
+	p := measure.Part{Config: ev.measureConfig(ev.plans[planIndex]), Batch: ev.batch}
+	if ev.plans[planIndex].isCurvePoint {
+		return p, nil
+	}
+	if ev.isSaved(planIndex) {
+		p.Selection.All = true
+	} else if ev.Out != "" {
+		p.Selection.First = shownImages - len(ev.outcomes[planIndex].Kept)
+	}
+	return p, nil
+}
+
+// isSaved reports whether Config.Save receives the images of a plan.
+func (ev *evaluation) isSaved(plan int) bool { return ev.Save != "" && plan == 0 }
+
+// batchOf converts b to the input of an attack, with the pixels of the first network.
+func batchOf(b eval.Batch) measure.Batch {
+	out := measure.Batch{Labels: b.Labels(), Pixels: b.Pixels[0]}
+	for _, m := range b.Images {
+		out.IDs = append(out.IDs, m.ID)
+	}
+	return out
+}
+
+// measureConfig returns the configuration with which package measure runs a plan.
+func (ev *evaluation) measureConfig(p plan) measure.Config {
+	o := measure.Config{
+		Attack: p.name, Options: p.options, Target: ev.target, Seed: ev.AttackSeed, Inspect: !p.isCurvePoint,
+		MinimalEps: ev.SmallestEps && !p.isCurvePoint, Universal: p.universal, Smoothing: ev.smoothing(), OriginalSize: ev.session.OriginalSize,
+	}
+	if p.function != nil {
+		o.Function = p.function.Text
+	}
+	if ev.teacher != nil {
+		o.TeacherInput = ev.teacher.Input
+	}
+	o.SetGPULayers(ev.GPULayers)
+	for _, n := range ev.session.Networks {
+		o.Inputs = append(o.Inputs, n.Transform.Input)
+	}
+	return o
+}
+
+// recordPart adds the result of the next part to the journal and to its plan's outcome.
+func (ev *evaluation) recordPart(ctx context.Context, part int, res measure.Result) error {
+	if err := ev.journal.append(res); err != nil {
+		return err
+	}
+	return ev.mergePart(ctx, part, res)
+}
+
+// mergePart appends the result of a part to its plan's outcome.
+func (ev *evaluation) mergePart(ctx context.Context, part int, f measure.Result) error {
+	o, images := ev.outcomes[part%len(ev.plans)], ev.partImages(part)
+	for k, i := range f.Kept {
+		if !ev.isSaved(part%len(ev.plans)) && len(o.Kept) == shownImages { // parts that were uploaded in advance may return more images than needed
+			break
+		}
+		p, err := ev.loadPart(ctx, part)
+		if err != nil {
+			return err
+		}
+		o.Kept, o.clean = append(o.Kept, len(o.labels)+i), append(o.clean, eval.Row(p.Pixels, len(images), i)...)
+		o.Images = append(o.Images, eval.Row(f.Images, len(f.Kept), k)...)
+	}
+	o.labels = append(o.labels, f.Labels(measure.Batch{Labels: eval.Batch{Images: images}.Labels()})...)
+	o.Clean, o.Attacked = append(o.Clean, f.Clean...), append(o.Attacked, f.Attacked...)
+	o.Quantised, o.Targets = append(o.Quantised, f.Quantised...), append(o.Targets, f.Targets...)
+	o.MinimalEps = append(o.MinimalEps, f.MinimalEps...)
+	o.Linf, o.L2, o.L1 = append(o.Linf, f.Linf...), append(o.L2, f.L2...), append(o.L1, f.L1...)
+	o.Queries += f.Queries
+	o.Seconds += f.Seconds
+	o.Diagnostics.Add(f.Diagnostics)
+	for _, text := range f.Warnings {
+		ev.session.AddWarning(text)
+	}
+	return nil
+}
+
+// wrapPartError adds the attack and the images of a part to an error.
+func (ev *evaluation) wrapPartError(part int, err error) error {
+	images := ev.partImages(part)
+	return fmt.Errorf("%s: images %s to %s: %w", ev.plans[part%len(ev.plans)].label(), images[0].Name, images[len(images)-1].Name, err)
+}
+
+// buildResult summarises each plan's outcome as a row or a curve point, and adds AutoAttack's model
+// cards and the worst cases.
+func (ev *evaluation) buildResult() *Result {
+	result := &Result{}
+	for i, p := range ev.plans {
+		row := ev.buildRow(p, ev.outcomes[i])
+		if p.isCurvePoint {
+			result.Curve = append(result.Curve, row)
+			continue
+		}
+		if result.Rows = append(result.Rows, row); p.name == "autoattack" && ev.Surrogate == "" {
+			result.Cards = append(result.Cards, ev.modelCard(row))
+		}
+	}
+	result.WorstCases = combineAttacks(result.Rows, ev.outcomes)
+	if ev.comparesWithCourse {
+		result.Rows[0].warnIfWeaker(result.Rows[1])
+	}
+	return result
+}

@@ -1,0 +1,105 @@
+package adversarial
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"image"
+	"image/png"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"mp/app/eval"
+	"mp/attack/measure"
+	"mp/data"
+	"mp/internal/atomicfile"
+)
+
+// saveTensors writes the adversarial images without quantisation. They are those of the first attack.
+func (ev *evaluation) saveTensors() error {
+	s, p, o := ev.session, ev.plans[0], ev.outcomes[0]
+	in := ev.measureConfig(p).Images()
+	saved := eval.AdversarialSet{
+		Meta: eval.AdversarialSetMeta{
+			Attack: p.label(), Norm: p.options.Norm.String(), Eps: p.options.Eps, Steps: p.options.Steps, Seed: ev.AttackSeed,
+			Split: s.Split, Classes: s.Classes, Resolution: s.Resolution(),
+		},
+		Size: in.Size, Channels: in.Channels, Images: o.Images, Clean: measure.SelectChannels(o.clean, in.Channels), Labels: o.labels,
+	}
+	for _, m := range s.Images {
+		saved.IDs = append(saved.IDs, int64(m.ID))
+	}
+	return saved.Write(ev.Save)
+}
+
+// checkImageFolder rejects a path for PNG files that is not a new or empty folder.
+func checkImageFolder(path string) error {
+	entries, err := os.ReadDir(path)
+	otherFormats := []string{".pt", ".pth", ".npz", ".npy", ".png", ".jpg", ".zip", ".tar", ".json"}
+	switch {
+	case slices.Contains(otherFormats, strings.ToLower(filepath.Ext(path))):
+		return eval.Invalid("--save %s: must be a .safetensors file, or a new folder for PNG files", path)
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err != nil:
+		return eval.Invalid("--save %s: must be a new folder for PNG files, or a .safetensors file", path)
+	case len(entries) > 0:
+		return eval.Invalid("--save %s: the folder is not empty: choose a new one", path)
+	}
+	return nil
+}
+
+// savePNGs writes the adversarial images as a dataset with the layout val/CLASS/NAME.png. The
+// folder is created atomically.
+func (ev *evaluation) savePNGs() (err error) {
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("save the adversarial images: %w", err)
+		}
+	}()
+	path := filepath.Clean(ev.Save)
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+	tmp, err := os.MkdirTemp(filepath.Dir(path), "."+filepath.Base(path)+"-")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.RemoveAll(tmp) }() // no-op after the rename
+	o, in := ev.outcomes[0], ev.measureConfig(ev.plans[0]).Images()
+	classes := ev.session.ClassNames()
+	for i, m := range ev.session.Images {
+		file, err := encodePNG(ev.quantisedImage(ev.plans[0], o, i), in.Size, in.Channels)
+		if err != nil {
+			return err
+		}
+		folder := filepath.Join(tmp, string(data.Val), strings.ReplaceAll(strings.Trim(classes[o.labels[i]], "/."), "/", "-"))
+		if err := os.MkdirAll(folder, 0o755); err != nil {
+			return err
+		}
+		name := fmt.Sprintf("%06d-%s.png", m.ID, eval.Stem(m.Name)) // images in different folders may have the same name
+		if err := os.WriteFile(filepath.Join(folder, name), file, 0o644); err != nil {
+			return err
+		}
+	}
+	if err := os.Chmod(tmp, 0o755); err != nil {
+		return err
+	}
+	_ = os.Remove(path) // it may exist, but is empty
+	return atomicfile.Rename(tmp, path)
+}
+
+// encodePNG encodes RGB bytes [S S 3], in greyscale for one channel.
+func encodePNG(rgb []byte, size, channels int) ([]byte, error) {
+	bounds := image.Rect(0, 0, size, size)
+	var m image.Image = &image.Gray{Pix: measure.SelectChannels(rgb, 1), Stride: size, Rect: bounds}
+	if channels == 3 {
+		m = eval.RGBA(rgb, size)
+	}
+	var file bytes.Buffer
+	err := png.Encode(&file, m)
+	return file.Bytes(), err
+}

@@ -1,0 +1,45 @@
+package adversarial
+
+import (
+	"math"
+	"slices"
+	"testing"
+
+	"mp/attack/measure"
+	"mp/run/result"
+)
+
+func TestWorstCaseCountsImagesThatResistEveryAttack(t *testing.T) {
+	// All labels are 0. The last image is misclassified, and the attacks correct it.
+	predict := func(attacked ...int) *outcome {
+		clean := [][]int{{0}, {0}, {0}, {0}, {1}}
+		return &outcome{labels: make([]int64, 5), Result: measure.Result{Clean: clean, Attacked: slices.Collect(slices.Chunk(attacked, 1))}}
+	}
+	rows := []Row{
+		{AttackRow: result.AttackRow{Attack: "apgd-ce", Norm: "linf", Unit: unitPixel, Eps: .1, Images: 5}},
+		{AttackRow: result.AttackRow{Attack: "cw", Norm: "l2", Unit: unitPixel, Eps: .1, Images: 5}},
+		{AttackRow: result.AttackRow{Attack: "course", Norm: "linf", Unit: unitNormalised, Eps: .1, Images: 5}},
+		{AttackRow: result.AttackRow{Attack: "pgd", Norm: "linf", Unit: unitPixel, Eps: .2, Images: 5}},
+		{AttackRow: result.AttackRow{Attack: "apgd-t", Norm: "linf", Unit: unitPixel, Eps: .1, Images: 5}},
+	}
+	allFooled := predict(1, 1, 1, 1, 1)
+	outcomes := []*outcome{predict(1, 0, 0, 0, 0), allFooled, allFooled, allFooled, predict(0, 2, 0, 0, 0)}
+	got := combineAttacks(rows, outcomes)
+	if len(got) != 1 || !slices.Equal(got[0].Attacks, []string{"apgd-ce", "apgd-t"}) {
+		t.Fatalf("got %+v, want only apgd-ce with apgd-t", got)
+	}
+	if w := got[0]; w.Top1 != 40 || math.Abs(w.StandardError-21.909) > 1e-3 {
+		t.Errorf("top-1 = %g ± %g, want 40 ± 21.909", w.Top1, w.StandardError)
+	}
+
+	for name, randomise := range map[string]func(*Row){
+		"randomised": func(r *Row) { r.Diagnostics.Randomised = true },
+		"smoothed":   func(r *Row) { r.Settings.Smoothing = &measure.Smoothing{} },
+	} {
+		rows := slices.Clone(rows)
+		randomise(&rows[0])
+		if got := combineAttacks(rows, outcomes); got != nil {
+			t.Errorf("%s network: got %+v, want none", name, got)
+		}
+	}
+}

@@ -1,0 +1,174 @@
+package attribution
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"strings"
+
+	torch "github.com/wangkuiyi/gotorch"
+
+	"mp/model"
+	"mp/model/explain"
+	"mp/ops"
+)
+
+// Scoring configures the faithfulness metrics.
+type Scoring struct {
+	Removal    explain.Removal
+	Infidelity explain.Infidelity
+}
+
+// DefaultScoring uses noise that is small compared with a normalised pixel's standard deviation of 1.
+func DefaultScoring() Scoring {
+	return Scoring{explain.Removal{Steps: 32}, explain.Infidelity{Samples: 32, Noise: .05, Scaled: true}}
+}
+
+// runningMean is the mean of the finite values added to it.
+type runningMean struct {
+	sum float64
+	n   int
+}
+
+func (a *runningMean) add(v float64) {
+	if !math.IsNaN(v) && !math.IsInf(v, 0) {
+		a.sum += v
+		a.n++
+	}
+}
+
+func (a *runningMean) mean() *float64 {
+	if a.n == 0 {
+		return nil
+	}
+	return new(a.sum / float64(a.n))
+}
+
+// scores accumulates the metrics of one method.
+type scores struct {
+	completeness, deletion, insertion, infidelity runningMean
+	randomised                                    []runningMean // by stage
+}
+
+// fillRow sets the scores of row to the accumulated means.
+func (c *scores) fillRow(row *Row, r *randomiser) {
+	row.Completeness, row.Infidelity = c.completeness.mean(), c.infidelity.mean()
+	row.Deletion, row.Insertion = c.deletion.mean(), c.insertion.mean()
+	for i := range c.randomised {
+		row.Randomised = append(row.Randomised, RandomisedLayer{r.stages[i].layer, c.randomised[i].mean()})
+	}
+}
+
+// faithfulnessInput is a batch with one method's attribution and map.
+type faithfulnessInput struct {
+	scope             *ops.Scope
+	network           *probedNetwork
+	batch             explain.Batch
+	attribution, heat torch.Tensor
+}
+
+// addFaithfulness accumulates a batch's deletion, insertion and infidelity scores, and returns each
+// image's infidelity.
+func (c *scores) addFaithfulness(scoring Scoring, f faithfulnessInput) []float64 {
+	for _, areas := range scoring.Removal.Areas(f.scope, f.network, f.batch, f.heat) {
+		c.deletion.add(areas.Deletion)
+		c.insertion.add(areas.Insertion)
+	}
+	values := scoring.Infidelity.Measure(f.scope, f.network, f.batch, f.attribution)
+	for _, v := range values {
+		c.infidelity.add(v)
+	}
+	return values
+}
+
+// randomisationTest compares each method's maps with those after cascading randomisation (Adebayo
+// et al., 2018, section 3.1), and adds the similarities to that method's scores. It calls done
+// after each method of each stage.
+func (n *probedNetwork) randomisationTest(s *ops.Scope, b explain.Batch, maps []torch.Tensor, done func()) {
+	n.randomiser.restore(s, n.model)
+	randomised := &probedNetwork{ctx: n.ctx, name: n.name, model: n.randomiser.scratch, traits: n.traits}
+	for stage := range n.randomiser.stages {
+		n.randomiser.randomise(s, stage)
+		for i, m := range n.methods {
+			if m.scores.randomised == nil {
+				m.scores.randomised = make([]runningMean, len(n.randomiser.stages))
+			}
+			c, shape := s.Child(), maps[i].Shape()
+			randomisedMap := explain.Map(c, m.Attribute(c, randomised, b), [2]int64{shape[2], shape[3]})
+			for _, v := range explain.Similarity(c, maps[i], randomisedMap) {
+				m.scores.randomised[stage].add(v)
+			}
+			c.Close()
+			done()
+		}
+	}
+}
+
+// randomiser reinitialises a copy of a network, from the last layer to the first.
+type randomiser struct {
+	scratch *model.Model
+	stages  []stage
+}
+
+// stage is one step of the cascade: a weight matrix and all parameters and buffers up to the next
+// one.
+type stage struct {
+	layer  string
+	writes []func(s *ops.Scope)
+}
+
+// newRandomiser builds the copy and samples its random weights. The caller must free it.
+func newRandomiser(s *ops.Scope, m *model.Model, o model.Options) (*randomiser, error) {
+	o.Seed = explain.Key(o.Seed, 1) // differs from the run's initial weights
+	scratch, err := model.New(s, m.Arch, o)
+	if err != nil {
+		return nil, err
+	}
+	r := &randomiser{scratch: scratch}
+	offset := func(p *ops.Param) int64 { at, _ := scratch.Params.Span(p); return at }
+	var next stage
+	lastFirst := func(a, b *ops.Param) int { return cmp.Compare(offset(b), offset(a)) }
+	for _, p := range slices.SortedFunc(slices.Values(scratch.Params.Params()), lastFirst) {
+		dot := strings.LastIndexByte(p.Name, '.')
+		layer, isWeight := p.Name[:max(dot, 0)], p.Name[dot+1:] == "weight"
+		for _, flat := range []*ops.Flat{scratch.Params, scratch.Buffers} {
+			for _, q := range flat.Params() {
+				isLayerBuffer := flat == scratch.Buffers && isWeight && strings.HasPrefix(q.Name, layer+".")
+				if q.Name != p.Name && !isLayerBuffer {
+					continue
+				}
+				values, err := flat.ReadParam(q)
+				if err != nil {
+					r.free()
+					return nil, err
+				}
+				next.writes = append(next.writes, func(s *ops.Scope) { flat.WriteParam(s, q, values) })
+			}
+		}
+		if isWeight && len(p.Shape) > 1 {
+			next.layer = layer
+			r.stages, next = append(r.stages, next), stage{}
+		}
+	}
+	return r, nil
+}
+
+// restore resets the copy to the weights of m.
+func (r *randomiser) restore(s *ops.Scope, m *model.Model) {
+	r.scratch.Params.CopyFrom(s, m.Params.Buffer())
+	r.scratch.Buffers.CopyFrom(s, m.Buffers.Buffer())
+}
+
+// randomise reinitialises one more stage.
+func (r *randomiser) randomise(s *ops.Scope, stage int) {
+	for _, write := range r.stages[stage].writes {
+		write(s)
+	}
+}
+
+// free releases the copy. r may be nil.
+func (r *randomiser) free() {
+	if r != nil {
+		r.scratch.Free()
+	}
+}

@@ -1,0 +1,97 @@
+package attribution
+
+import (
+	"fmt"
+	"path"
+	"path/filepath"
+
+	"mp/app/eval"
+	"mp/data/preview"
+	"mp/model/explain"
+)
+
+// Maximum rows of a contact sheet, and tiles per row. A row holds at least one image with all its
+// maps.
+const (
+	sheetRows  = 16
+	sheetTiles = 9
+)
+
+// sheetWriter collects tiles and writes each full contact sheet as sheet-001.png and so on.
+type sheetWriter struct {
+	session *eval.Session
+	dir     string
+	files   []string
+
+	tiles       []preview.Tile
+	columns     int
+	first, last string // names of images
+	legend      string // identifies the networks, if there are two
+}
+
+// add appends the tiles of a batch: each image, then a heatmap and an overlay per network and
+// method. It writes the sheet whenever it is full.
+func (w *sheetWriter) add(b eval.Batch, explanations []Explanation) error {
+	s, perImage := w.session, 1+2*len(explanations)*len(explanations[0].Maps)
+	if w.columns = perImage * max(1, sheetTiles/perImage); len(explanations) > 1 {
+		w.legend = "   ·   1: " + explanations[0].network + "   2: " + explanations[1].network
+	}
+	for i, image := range b.Images {
+		if w.last = image.Name; len(w.tiles) == 0 {
+			w.first = image.Name
+		}
+		class := image.Label
+		if class < 0 {
+			class = int(explanations[0].Predicted[i])
+		}
+		w.tiles = append(w.tiles, preview.Tile{
+			Pixels: b.Image(0, i), Size: s.Networks[0].Transform.Input.Size, Title: s.ClassName(class),
+			Note: path.Base(image.Name),
+		})
+		for k, f := range explanations {
+			caption := fmt.Sprintf("%.0f %%", 100*f.probability[i])
+			switch predicted := int(f.Predicted[i]); {
+			case f.explained[i] != f.Predicted[i]:
+				caption += ", predicted " + s.ClassName(predicted)
+			case predicted == image.Label:
+				caption += ", correct"
+			case image.Label >= 0:
+				caption += ", wrong"
+			}
+			for _, m := range f.Maps {
+				title, size := m.Method, s.Networks[k].Transform.Input.Size
+				note := FormatSigned(m.ranges[i].min) + " to " + FormatSigned(m.ranges[i].max)
+				if len(explanations) > 1 {
+					title = fmt.Sprintf("%d: %s", k+1, m.Method)
+				}
+				if why := f.emptyReason(m, i); why != "" {
+					note = "empty: " + why
+				}
+				w.tiles = append(w.tiles,
+					preview.Tile{Pixels: explain.Heatmap(eval.Row(m.values, len(b.Images), i)), Size: size, Title: title, Note: note},
+					preview.Tile{Pixels: m.Overlay(i, b.Image(k, i)), Size: size, Title: s.ClassName(int(f.explained[i])), Note: caption})
+			}
+		}
+		if len(w.tiles) >= w.columns*sheetRows {
+			if err := w.flush(); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// flush writes the collected tiles, if there are any.
+func (w *sheetWriter) flush() error {
+	if len(w.tiles) == 0 {
+		return nil
+	}
+	file := filepath.Join(w.dir, fmt.Sprintf("sheet-%03d.png", len(w.files)+1))
+	sheet := preview.Sheet{
+		Title: "Attribution maps", Columns: w.columns, Tiles: w.tiles,
+		Subtitle: fmt.Sprintf("%s to %s   ·   captions: true class (if known) under images, explained class under overlays%s",
+			w.first, w.last, w.legend),
+	}
+	w.files, w.tiles = append(w.files, file), nil
+	return eval.WriteSheet(file, sheet)
+}

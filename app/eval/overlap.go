@@ -1,0 +1,239 @@
+package eval
+
+import (
+	"context"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
+
+	"mp/data"
+	"mp/data/layout"
+	"mp/data/pack"
+	"mp/internal/bounded"
+	"mp/internal/rundir"
+	"mp/run/job"
+	"mp/run/metrics"
+)
+
+// This file compares the evaluated images with a run's record of its split or, if it has none, with
+// its packs or its dataset.
+
+// findRun returns the run directory that contains the network's checkpoint, or "".
+func (n Network) findRun() string {
+	dir, _ := filepath.Abs(n.Selected.Path)
+	for range 2 { // the path is that of a checkpoint, or of a file in one
+		if dir = filepath.Dir(dir); filepath.Base(dir) == rundir.CheckpointsFolder && rundir.Is(filepath.Dir(dir)) {
+			return filepath.Dir(dir)
+		}
+	}
+	return ""
+}
+
+// readLastStart returns the event that has the hashes of the packs of the network's run. It is zero without one.
+func (n Network) readLastStart() metrics.Start {
+	if run := n.findRun(); run != "" {
+		if start := metrics.LastStart(run); start != nil {
+			return *start
+		}
+	}
+	return metrics.Start{}
+}
+
+// readSplitRecords returns the records of the network's run: its latest first, and then those of the
+// datasets that it had before a resume.
+func (s *Session) readSplitRecords(n Network) []*pack.SplitRecord {
+	run := n.findRun()
+	records, isRead := s.dataset.records[run]
+	if isRead || run == "" {
+		return records
+	}
+	start := n.readLastStart()
+	files, _ := os.ReadDir(filepath.Join(run, rundir.InputsFolder)) // earlier runs have none
+	for _, f := range files {
+		name := path.Join(rundir.InputsFolder, f.Name())
+		if !rundir.IsSplitRecord(name) {
+			continue
+		}
+		var record *pack.SplitRecord
+		content, err := bounded.ReadFile(filepath.Join(run, name), pack.MaxSplitRecordBytes)
+		if err == nil {
+			record, err = pack.ParseSplitRecord(content)
+		}
+		switch {
+		case err != nil:
+			s.warn("%s cannot be read, so training images may be evaluated unnoticed: %v", filepath.Join(run, name), err)
+		case name == rundir.SplitRecordPath(start.TrainSHA256, start.ValSHA256, start.ExtraSHA256):
+			records = slices.Insert(records, 0, record)
+		default:
+			records = append(records, record)
+		}
+	}
+	s.dataset.records[run] = records
+	return records
+}
+
+// openRunPack opens the pack of the dataset in dir that the network's run used, or returns nil. If the
+// run is unknown, the training pack is taken to be the newest. Session.Close releases the pack.
+func (s *Session) openRunPack(n Network, dir string, split data.Split) *pack.Pack {
+	start := n.readLastStart()
+	if start.TrainSHA256 == "" && split == data.Train {
+		return s.openTrainingPack(dir)
+	}
+	p := pack.OpenByHash(s.PackFolders(dir), split, map[data.Split]string{data.Train: start.TrainSHA256, data.Val: start.ValSHA256}[split])
+	if p != nil {
+		s.dataset.packs = append(s.dataset.packs, p)
+	}
+	return p
+}
+
+// restoreHeldOut replaces the automatic split of the dataset, which depends on the names of its
+// images, with the one that n was trained with. The only error is ctx's.
+func (s *Session) restoreHeldOut(ctx context.Context, n Network) error {
+	c, records := s.dataset, s.readSplitRecords(n)
+	spec, _ := n.Job()
+	if fraction, _ := recordedOptions(spec).ValFraction(); fraction == 0 || c.root.HasValidation() {
+		return nil
+	}
+	if records == nil {
+		records = s.recordFromPacks(ctx, n)
+	}
+	if records == nil || records[0].HeldOut == 0 {
+		return ctx.Err()
+	}
+	train, _ := c.root.Entries(data.Train) // an absent split has no entries
+	val, _ := c.root.Entries(data.Val)
+	found, err := records[0].FindHeldOut(ctx, c.root, slices.Concat(val, train))
+	if err != nil {
+		return err
+	}
+	if missing := records[0].HeldOut - len(found); missing > 0 {
+		s.warn("%d of the %d images that the run held out for validation are not among these images of %s", missing, records[0].HeldOut, c.dir)
+	}
+	if c.isTrainingData = len(found) > 0; c.isTrainingData {
+		c.root = c.root.WithHeldOut(found)
+	}
+	return nil
+}
+
+// recordFromPacks makes the record of a run that has none, if its packs exist and the dataset differs from them.
+func (s *Session) recordFromPacks(ctx context.Context, n Network) []*pack.SplitRecord {
+	c := s.dataset
+	if n.readLastStart().TrainSHA256 == "" {
+		return nil
+	}
+	train := s.openRunPack(n, c.dir, data.Train)
+	if train == nil {
+		s.Note("the run has neither a record of its split nor its packs, so the images are split by their names, which must not have changed")
+	}
+	if train == nil || train.HasEntriesOf(c.root) {
+		return nil
+	}
+	if record, err := pack.NewSplitRecord(ctx, pack.Dataset{Train: train, Val: s.openRunPack(n, c.dir, data.Val)}); err == nil {
+		c.records[n.findRun()] = []*pack.SplitRecord{record}
+	}
+	return c.records[n.findRun()]
+}
+
+// findTrainingSet returns the pack or files of the training images of n, whose job is spec, as far as they still exist.
+func (s *Session) findTrainingSet(ctx context.Context, n Network, spec job.Spec) pack.TrainingSet {
+	dir := spec.Data
+	if dir == "" {
+		return pack.TrainingSet{}
+	}
+	t, root := pack.TrainingSet{Pack: s.openRunPack(n, dir, data.Train)}, s.dataset.root
+	isRunsPack := n.readLastStart().TrainSHA256 != ""
+	if t.Pack != nil && t.Pack.Encoding() == pack.Pixels && isRunsPack {
+		return t
+	}
+	if dir != s.dataset.dir {
+		root, _ = s.OpenRoot(ctx, dir, recordedOptions(spec)) // the dataset may have been removed
+	}
+	if root != nil {
+		t.Files = root.Sources(data.Train)
+	}
+	// The newest pack may be that of another fold or --val-split.
+	if t.Pack != nil && t.Files != nil && !t.Pack.HasEntriesOf(root) {
+		t.Pack = nil
+	}
+	return t
+}
+
+// checkDuplicates warns if a network was trained on some of the session's images, or was selected by them.
+// The only error is ctx's.
+func (s *Session) checkDuplicates(ctx context.Context) error {
+	c := s.dataset
+	if c.isTrainingData && s.Split == string(data.Test) && c.root.ValidatesOnTest() {
+		s.warn("the run validated on these test images, so they have selected its best checkpoint; train with --val-split 10%% to keep them apart")
+	}
+	return s.warnOfTrainedImages(ctx, s.Images, "evaluated")
+}
+
+// CheckHeldOut is checkDuplicates for results that show the training split as such.
+func (s *Session) CheckHeldOut(ctx context.Context) error {
+	var images []Image
+	for i, split := range s.findSplits() {
+		if split != data.Train {
+			images = append(images, s.Images[i])
+		}
+	}
+	if len(images) == len(s.Images) {
+		return s.checkDuplicates(ctx)
+	}
+	return s.warnOfTrainedImages(ctx, images, "validation and test")
+}
+
+// warnOfTrainedImages warns for each network that was trained on some of images, which kind describes.
+func (s *Session) warnOfTrainedImages(ctx context.Context, images []Image, kind string) error {
+	for i := 0; i < len(s.Networks) && len(images) > 0; i++ {
+		count, origin, err := s.countTrainedImages(ctx, s.Networks[i], images)
+		if err != nil {
+			return err
+		}
+		if count > 0 {
+			s.AddWarning(pack.DuplicatesWarning(count, len(images), kind, origin))
+		}
+	}
+	return nil
+}
+
+// countTrainedImages counts the images that are training images of n or, if those are unknown, of the
+// evaluated dataset. origin names the run or the dataset.
+func (s *Session) countTrainedImages(ctx context.Context, n Network, images []Image) (count int, origin string, err error) {
+	if records := s.readSplitRecords(n); records != nil {
+		var trained atomic.Int64
+		err := data.Parallel(ctx, len(images), func(i int) {
+			if slices.ContainsFunc(records, images[i].isTrainedIn) {
+				trained.Add(1)
+			}
+		})
+		return int(trained.Load()), filepath.Base(n.findRun()), err
+	}
+	c := s.dataset
+	if c.root == nil {
+		return 0, "", nil
+	}
+	var training pack.TrainingSet
+	spec, hasJob := n.Job()
+	if origin = spec.Data; hasJob && !sameFile(origin, c.dir) {
+		training = s.findTrainingSet(ctx, n, spec)
+	}
+	isHeldOut := s.Split == string(data.Val) || s.Split == string(data.Test) // not meant for training
+	if training.Len() == 0 && (c.isTrainingData || isHeldOut) {
+		origin, training = c.dir, s.findTrainingSet(ctx, n, job.Spec{Data: c.dir})
+	}
+	files := make([]layout.Source, len(images))
+	for i, m := range images {
+		files[i] = m.Source
+	}
+	count, err = training.Duplicates(ctx, files)
+	return count, origin, err
+}
+
+func (m Image) isTrainedIn(record *pack.SplitRecord) bool {
+	if m.pack != nil {
+		return record.HasTrainedOnRecord(m.pack, m.record)
+	}
+	return record.HasTrainedOnFile(m.Source)
+}

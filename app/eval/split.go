@@ -1,0 +1,228 @@
+package eval
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"slices"
+
+	"mp/data"
+	"mp/data/layout"
+	"mp/data/layout/reading"
+	"mp/data/pack"
+	"mp/run/job"
+)
+
+// This file relates the evaluated images to those that the networks were trained on.
+
+// chooseSplit opens the dataset and resolves the default split. The default is val if the dataset
+// has a validation split, or if a network was trained on it; then the images are split as they were
+// in that run. Any other dataset is evaluated in full. It sets the dataset's root and
+// isTrainingData.
+func (s *Session) chooseSplit(ctx context.Context, split data.Split, explicit reading.Choices) (data.Split, error) {
+	c, first := s.dataset, s.firstJob()
+	var err error
+	if c.root, err = s.openWithJobChoices(ctx, first, explicit); err != nil {
+		return cmp.Or(split, data.Val), err
+	}
+	for _, n := range s.Networks {
+		spec, hasJob := n.Job()
+		converted := !hasJob && n.Meta.Images.Precision != "" // a run's weights in a format that drops the job
+		fromRun := hasJob || converted
+		if c.isTrainingData || !fromRun {
+			continue
+		}
+		if c.isTrainingData = sameFile(spec.Data, c.dir); c.root.HasValidation() {
+			continue
+		}
+		root := c.root
+		if spec.ValSplit != first.ValSplit || spec.DatasetOverrides != first.DatasetOverrides || spec.ReadingRevisions != first.ReadingRevisions {
+			if root, err = s.openWithJobChoices(ctx, spec, explicit); err != nil {
+				return split, err
+			}
+		}
+		if !c.isTrainingData {
+			root = s.inferAutomaticSplit(ctx, root, n, explicit)
+		}
+		if c.isTrainingData = c.isTrainingData || s.isCopyOfTrainingData(ctx, root, n, spec); c.isTrainingData {
+			c.root = root
+			if err := s.restoreHeldOut(ctx, n); err != nil {
+				return split, err
+			}
+		}
+	}
+	if !c.isTrainingData && first.Data == "" && (split == data.Val || split == data.Train) {
+		c.root = s.inferAutomaticSplit(ctx, c.root, s.Networks[0], explicit)
+	}
+	switch {
+	case split != "":
+		return split, nil
+	case c.isTrainingData || c.root.HasValidation():
+		s.offerTestSplit()
+		return data.Val, nil
+	case c.root.Revisions()&reading.ReservedTest != 0:
+		return data.Test, nil
+	case first.Data == "":
+		s.Note(fmt.Sprintf("%s has no validation split: using all images; if mp trained the model on this dataset, --split val selects the held-out images",
+			c.dir))
+	}
+	return data.All, nil
+}
+
+// HasTestSplit reports whether the dataset has labelled test images besides its validation images.
+func (s *Session) HasTestSplit() bool {
+	if s.dataset.root == nil {
+		return false
+	}
+	test, _ := s.dataset.root.Entries(data.Test) // an absent split has no entries
+	return len(test) > 0 && !slices.ContainsFunc(test, func(e data.Entry) bool { return e.Label < 0 })
+}
+
+func (s *Session) offerTestSplit() {
+	if s.HasTestSplit() {
+		s.Note("using the validation images; --split test selects the dataset's test images")
+	}
+}
+
+// openWithJobChoices opens the session's dataset. Choices are the flags that override a dataset's
+// layout. Those that explicit leaves unset come from the job spec, as far as they apply to this
+// dataset.
+func (s *Session) openWithJobChoices(ctx context.Context, spec job.Spec, explicit reading.Choices) (root *layout.Root, err error) {
+	o := recordedOptions(spec)
+	recorded, isOwn := o.Choices, sameFile(spec.Data, s.dataset.dir)
+	isUnchanged := explicit.WithDefaults(recorded).RelativeTo(s.dataset.dir) == recorded
+	if !isOwn || !isUnchanged {
+		o.Mode = reading.Checked
+	}
+	if !isUnchanged || spec.Data == "" {
+		o.Without &^= reading.NamedTable
+	}
+	// For any other model, numeric labels may be the positions of its outputs.
+	if o.IsModelClass = s.newClassMatcher(); o.IsModelClass("1") && !o.IsModelClass("0") {
+		o.Without &^= reading.LabelsFromOne
+	}
+	candidates := []reading.Choices{recorded}
+	if table := explicit.RelativeTo(s.dataset.dir).Labels; reading.IsTable(table) && table != recorded.Labels {
+		recorded.ValData = "" // it would replace the table's images
+		candidates = []reading.Choices{recorded, {LabelColumn: recorded.LabelColumn}, {}}
+	} else if !isOwn {
+		candidates = recorded.Portable()
+	}
+	for _, c := range slices.Compact(candidates) {
+		o.Choices = explicit.WithDefaults(c)
+		root, openErr := s.OpenRoot(ctx, s.dataset.dir, o)
+		if openErr == nil {
+			return root, nil
+		} else if err == nil || c == (reading.Choices{}) {
+			err = openErr
+		}
+	}
+	return nil, err
+}
+
+// recordedOptions returns the options with which a job has read its dataset.
+func recordedOptions(spec job.Spec) reading.Options {
+	return reading.Options{
+		ValSplit: spec.ValSplit, Choices: reading.Choices(spec.DatasetOverrides),
+		Mode: reading.RecordedMode(spec.RevisedReading), Without: reading.ListUnrecorded(spec.ReadingRevisions),
+	}
+}
+
+// inferAutomaticSplit returns root, or its stratified reading if n seems to have been trained on that.
+// Neither a converted file nor a job that got its packs from elsewhere records the rule.
+func (s *Session) inferAutomaticSplit(ctx context.Context, root *layout.Root, n Network, explicit reading.Choices) *layout.Root {
+	spec, hasJob := n.Job()
+	if root.WithheldRevisions()&reading.Stratified == 0 {
+		return root
+	}
+	p := s.openRunPack(n, s.dataset.dir, data.Train)
+	if p != nil && p.HasEntriesOf(root) {
+		return root
+	}
+	spec.ReadingRevisions += " " + reading.Stratified.String()
+	stratified, err := s.openWithJobChoices(ctx, spec, explicit)
+	if err != nil {
+		return root
+	}
+	hasRunSize := func(r *layout.Root) bool { images, _ := r.Count(data.Train); return n.hasEpochOf(images) }
+	switch {
+	case !hasJob || p != nil && p.HasEntriesOf(stratified):
+		return stratified
+	case !hasRunSize(stratified):
+		return root
+	case !hasRunSize(root):
+		return stratified
+	case spec.Data != job.WorkersDataset:
+		return root
+	}
+	s.warn("%s does not record its validation images: they are assumed to be those of this version's automatic split, which is wrong if its workers had release 108791f8 or its packs", n.Path)
+	return stratified
+}
+
+// hasEpochOf reports whether one of the network's epochs was trained on a split of this size.
+func (n Network) hasEpochOf(images int) bool {
+	type epoch struct{ Images int } // an entry of the ledger
+	var epochs []epoch
+	_ = json.Unmarshal(n.Meta.Ledger, &epochs) // converted files have none
+	spec, _ := n.Job()
+	return slices.Contains(epochs, epoch{images - spec.AdvWatchImages})
+}
+
+func sameFile(a, b string) bool {
+	x, err1 := os.Stat(a)
+	y, err2 := os.Stat(b)
+	return err1 == nil && err2 == nil && os.SameFile(x, y)
+}
+
+// isCopyOfTrainingData reports whether root is the dataset of n's run at another path. It compares
+// a sample of the images or, if the original is unknown or missing, the classes and the number of
+// training images. It reports a match to the user.
+func (s *Session) isCopyOfTrainingData(ctx context.Context, root *layout.Root, n Network, spec job.Spec) (same bool) {
+	const sampled = 256
+	if n.Classes != nil && !slices.Equal(n.Classes, root.Classes()) {
+		return false
+	}
+	files := root.Sources(data.Train)
+	sample := make([]layout.Source, min(sampled, len(files)))
+	for i := range sample {
+		sample[i] = files[i*len(files)/len(sample)]
+	}
+	if records := s.readSplitRecords(n); records != nil {
+		found, err := records[0].Duplicates(ctx, sample)
+		same = err == nil && records[0].Listed == len(files) && 2*found > len(sample)
+	} else if original := s.findTrainingSet(ctx, n, spec); original.Len() > 0 {
+		found, err := original.Duplicates(ctx, sample)
+		same = err == nil && original.Len() == len(files) && 2*found > len(sample)
+	} else {
+		p := s.openTrainingPack(s.dataset.dir) // only training creates one
+		hasLedger := bytes.Contains(n.Meta.Ledger, []byte("{"))
+		same = n.hasEpochOf(len(files)) || p != nil && (!hasLedger || n.hasEpochOf(p.Len()))
+	}
+	if same {
+		s.Note(fmt.Sprintf("%s matches the dataset that %s was trained on, so it is split the same way; use --split all for every image",
+			s.dataset.dir, n.Path))
+	}
+	return same
+}
+
+// openTrainingPack opens the newest pack of a dataset's training images, or returns nil.
+// Session.Close releases the pack.
+func (s *Session) openTrainingPack(dir string) *pack.Pack {
+	for _, folder := range s.PackFolders(dir) {
+		var newest *pack.Pack
+		for _, path := range pack.List(folder, data.Train) {
+			if p, err := pack.Open(path); err == nil {
+				if s.dataset.packs = append(s.dataset.packs, p); newest == nil || p.CreatedAt().After(newest.CreatedAt()) {
+					newest = p
+				}
+			}
+		}
+		if newest != nil {
+			return newest
+		}
+	}
+	return nil
+}

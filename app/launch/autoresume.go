@@ -1,0 +1,161 @@
+package launch
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"time"
+
+	"mp/internal/rundir"
+	"mp/model"
+	"mp/run"
+	"mp/run/checkpoint"
+	"mp/run/job"
+	"mp/worker/train"
+)
+
+// resumeAuto is the value of --resume that selects the newest unfinished run of the same job.
+const resumeAuto = "auto"
+
+// findUnfinishedRun returns the most recently started or resumed run in the directory runs that has
+// not finished, and whose job matches the options in r. It returns "" if there is none.
+func (r resolver) findUnfinishedRun(ctx context.Context, runs string) (string, error) {
+	wanted, err := r.resolve(ctx)
+	if err != nil {
+		return "", err
+	}
+	// the same job with the default recipe of earlier versions
+	legacy := r.resolveLegacy(ctx, wanted)
+	explicit, err := r.readExplicit()
+	if err != nil {
+		return "", err
+	}
+	entries, err := os.ReadDir(runs)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return "", fmt.Errorf("find a run to resume: %w", err)
+	}
+	newest, newestTime := "", time.Time{}
+	for _, e := range entries {
+		dir := filepath.Join(runs, e.Name())
+		info, err := os.Stat(filepath.Join(dir, rundir.JobFile))
+		if err != nil || info.ModTime().Before(newestTime) || !run.Exists(dir) {
+			continue
+		}
+		stored, err := run.Spec(dir)
+		if err != nil {
+			continue
+		}
+		matches := isSameJob(stored, wanted, explicit) || isSameJob(stored, legacy, explicit)
+		if matches && !isFinished(dir, stored) {
+			newest, newestTime = dir, info.ModTime()
+		}
+	}
+	return newest, nil
+}
+
+// isFinished reports whether the run in dir has completed all epochs of s or stopped early.
+func isFinished(dir string, s job.Spec) bool {
+	last, err := checkpoint.LatestMeta(dir)
+	if err != nil {
+		return false
+	}
+	var ledger train.Ledger
+	_ = json.Unmarshal(last.Ledger, &ledger) // without one, early stopping counts from the best checkpoint
+	return last.Epoch >= s.Epochs || ledger.ShouldStopEarly(&s, last.Epoch, last.BestEpoch)
+}
+
+func isSameJob(stored, wanted, explicit job.Spec) bool {
+	return len(DifferingOptions(stored, wanted, explicit)) == 0
+}
+
+// DifferingOptions names the options in which a stored job differs from the wanted one. explicit
+// has the values that the user specified. Defaults that depend on the machine, the data or the
+// version are ignored, because a job may resume with other ones.
+func DifferingOptions(stored, wanted, explicit job.Spec) (names []string) {
+	for _, o := range job.Options() {
+		if !isCompared(o, stored) || mayDiffer(o, stored, explicit) {
+			continue
+		}
+		a, b := o.Value(stored), o.Value(wanted)
+		if o.Name == "graph" && a != b && isSameHubModel(stored.Graph, wanted.Graph) {
+			continue
+		}
+		// NamesFile marks an option whose value is a path.
+		if a != b && !(o.Has(job.NamesFile) && isSamePath(a, b)) {
+			names = append(names, o.Name)
+		}
+	}
+	return names
+}
+
+// isSameHubModel reports whether two graphs are conversions of one Hugging Face configuration, which versions of mp write differently.
+func isSameHubModel(first, second string) bool {
+	a, errA := model.ReadGraph(first)
+	b, errB := model.ReadGraph(second)
+	return errA == nil && errB == nil && a.Hub != nil && a.ImageSize == b.ImageSize && reflect.DeepEqual(a.Hub, b.Hub)
+}
+
+// isCompared reports whether an option distinguishes a stored job from others. Hidden options,
+// which have no flag, do not, except for the dataset and an exported network's graph.
+func isCompared(o job.Option, stored job.Spec) bool {
+	switch o.Name {
+	case "data", "graph":
+		return true
+	case "reshard-after": // a run that repeats recorded changes has dropped it
+		return stored.ShardChanges == "" || stored.ReshardAfter != ""
+	case "resume":
+		return false
+	case "init":
+		return stored.Resume == "" // earlier versions dropped --init when they resumed a run
+	}
+	return !o.Hidden
+}
+
+// mayDiffer reports whether the user left an option to a default that depends on the machine, the
+// model's input specification or the data.
+func mayDiffer(o job.Option, stored, explicit job.Spec) bool {
+	unset := o.IsZero(explicit)
+	switch {
+	case o.Name == "store" && stored.Store == job.StoreWhole:
+		return unset && !stored.IsExplicit(o.Name) || explicit.Store == job.StoreAuto
+	case stored.TrainingMethod != "" && slices.Contains([]string{"label-smoothing", "mixup", "cutmix", "adv-eps", "adv-norm"}, o.Name):
+		// These defaults depend on the method's content and on the version.
+		return unset && !explicit.IsExplicit(o.Name) && !stored.IsExplicit(o.Name)
+	case o.Has(job.AddedToRecipe):
+		return unset && o.IsZero(stored) && !stored.IsExplicit(o.Name)
+	case o.Has(job.DefaultFromMachine):
+		return unset
+	case o.Has(job.DefaultFromInput):
+		automatic := unset && !explicit.IsExplicit(o.Name) || o.Value(explicit) == job.Auto
+		return automatic && hasInputDefault(stored, o)
+	case o.Has(job.DefaultFromData):
+		adaptsToData := stored.Recipe == job.RecipeFinetune || stored.Recipe == job.RecipeFast
+		return unset && adaptsToData && !stored.IsExplicit(o.Name)
+	}
+	return false
+}
+
+// hasInputDefault reports whether a job took an option of its input specification (image size and
+// preprocessing) from the model, the data or the defaults of its version.
+func hasInputDefault(s job.Spec, o job.Option) bool {
+	// Jobs of earlier versions do not record which of these options were explicit.
+	if s.Legacy().ImplicitInputOptions {
+		return o.Name == "val-size" || s.IsDerived(o)
+	}
+	return !s.IsExplicit(o.Name)
+}
+
+// isSamePath reports whether two paths or lists of paths, which may be empty, are equal when made absolute.
+func isSamePath(a, b string) bool {
+	return slices.EqualFunc(job.SplitPaths(a), job.SplitPaths(b), func(a, b string) bool {
+		absA, errA := filepath.Abs(a)
+		absB, errB := filepath.Abs(b)
+		return errA == nil && errB == nil && absA == absB
+	})
+}

@@ -1,0 +1,226 @@
+package launch
+
+import (
+	"context"
+	"fmt"
+
+	"mp/data"
+	"mp/data/layout"
+	"mp/data/layout/reading"
+	"mp/data/pack"
+	"mp/internal/fspath"
+	"mp/protocol/mppb"
+	"mp/run/job"
+	"mp/run/metrics"
+	"mp/worker/packs"
+)
+
+// WorkersDataset is Spec.Data of a cluster job that trains on the dataset of its first worker.
+const WorkersDataset = job.WorkersDataset
+
+// openDataset is the third stage of Prepare. It packs the images if necessary, resolves the options
+// that depend on them, and sets b.Data to the open packs and b.DataID to their hashes. Throughout
+// this file, b is the Plan under construction, and b.previous is the run that it resumes, or nil.
+func (b *builder) openDataset(ctx context.Context) error {
+	if !b.resumesInPlace() { // before packing, which may take minutes
+		if err := checkInitialCheckpoint(b.Spec); err != nil {
+			return err
+		}
+	}
+	dataExists := b.Spec.Data != WorkersDataset && fspath.Exists(b.Spec.Data)
+	isLocal := b.Request.Local != nil || b.Request.Data != "" || dataExists
+	if !isLocal {
+		return b.identifyRemoteDataset()
+	}
+	root, err := b.openPacks(ctx)
+	if err != nil {
+		return err
+	}
+	b.PacksOnly = root == nil
+	b.fitToDataset()
+	if err := b.warnOfDuplicates(ctx, root); err != nil {
+		return err
+	}
+	b.host.warn(b.Spec.DataWarning(b.trainImages().DatasetInfo(), len(b.trainImages().Classes())))
+	sampler, err := newSampler(b.Spec, b.trainImages())
+	if err != nil {
+		return err
+	}
+	b.host.warn(b.Spec.EMAWarning(sampler.Steps()))
+	if b.listed != nil {
+		return b.checkExtraDataExists()
+	}
+	if err := b.openExtraData(ctx); err != nil {
+		return err
+	}
+	b.DataID = identifyDataset(b.Data, b.Spec.Data)
+	return nil
+}
+
+// openPacks opens the training and validation packs into b.Data. It returns the dataset's layout
+// (its classes and image files), which is nil if there are only packs. It fails if a resumed run's
+// dataset no longer has the images that the run used.
+func (b *builder) openPacks(ctx context.Context) (*layout.Root, error) {
+	found, err := b.findJobPacks(ctx, b.chooseWithheldRevisions())
+	if err == nil && b.mayLackRevisions(found.Root) {
+		found, err = b.inferRevisions(ctx, found)
+	}
+	if err != nil {
+		return nil, err
+	}
+	b.warnOfKeptReading(found.Root)
+	if b.previous != nil && b.previous.canIdentifyPacks() && hasSameSplitFlags(b.previous.spec, b.Spec) {
+		// Prefer the packs that the resumed run used, even if they are out of date.
+		found.KeepStale = b.wasPackUsed
+	}
+	if found.Root != nil && b.host.OnImagesFound != nil {
+		b.host.OnImagesFound(b.Spec.Data, found.Root)
+	}
+	if found.Root != nil && b.previous == nil && b.Spec.ClassWeights != "" {
+		if err := checkClassWeights(b.Spec, found.Root); err != nil {
+			return nil, err
+		}
+	}
+	if b.listLargeDataset(found.Root) {
+		return found.Root, nil
+	}
+	if b.Data.Train, b.Data.Val, err = found.OpenTrainVal(ctx); err != nil {
+		return nil, err
+	}
+	// The path in a run's job file may now refer to other images, or be relative to another
+	// directory.
+	if b.usesResumedDataset() && b.previous.spec.SamePacking(b.Spec) && !b.previous.usedPack(b.Data.Train) {
+		return nil, data.Errorf("%s does not have the training images that %s was trained on: "+
+			"pass the run's dataset as DATA, or pass %[1]s to continue on these", b.Spec.Data, b.previous.dir)
+	}
+	if b.Request.Cluster != nil {
+		b.warnOfSecondResize(found)
+	}
+	return found.Root, nil
+}
+
+// readingMode returns the mode in which the job's datasets are read. A resumed run keeps its reading
+// unless the flags that select one have changed.
+func (b *builder) readingMode() reading.Mode {
+	if b.previous == nil || b.previous.spec.DatasetOverrides != b.Spec.DatasetOverrides {
+		return reading.Checked
+	}
+	return reading.RecordedMode(b.previous.spec.RevisedReading)
+}
+
+// usesResumedDataset reports whether the dataset is named only by the resumed run.
+func (b *builder) usesResumedDataset() bool {
+	return b.previous != nil && b.Request.Data == "" && b.Spec.Data == b.previous.spec.Data
+}
+
+// identifyRemoteDataset sets b.DataID for a cluster job whose dataset is not on this machine. It
+// uses the hashes of a resumed run, and leaves it nil for the first worker's dataset. Any other
+// dataset is an error.
+func (b *builder) identifyRemoteDataset() error {
+	if b.Spec.ExtraData != "" {
+		return fmt.Errorf("%w: --extra-data needs DATA, whose classes it must have", job.ErrConfig)
+	}
+	if b.usesResumedDataset() {
+		b.DataID = b.previous.recordedDataset()
+	}
+	switch {
+	case b.DataID != nil:
+		b.Spec.ValFrom = b.previous.spec.ValFrom
+		b.addNote(fmt.Sprintf("using the dataset of %s (SHA-256 %.8s), which a coordinator or a worker must have; otherwise pass it as DATA",
+			b.previous.dir, b.DataID.TrainSha256))
+	case b.Spec.Data != WorkersDataset:
+		return fmt.Errorf("%w: the job's dataset %s is not on this machine: pass its path as DATA, "+
+			"or remove `data:` from the job file to train on the dataset of the first worker", job.ErrConfig, b.Spec.Data)
+	}
+	return nil
+}
+
+// recordedDataset returns the hashes of the run's packs from its event log. It returns nil if the
+// log has none, or if the run validated on an evaluation pack that it did not upload.
+func (p *previousRun) recordedDataset() *mppb.Dataset {
+	if p.spec.ValFrom != job.ValFromPack && !p.wasSubmitted() {
+		return nil
+	}
+	start := metrics.LastStart(p.dir)
+	if start == nil || start.TrainSHA256 == "" || start.ValSHA256 == "" {
+		return nil
+	}
+	return &mppb.Dataset{TrainSha256: start.TrainSHA256, ValSha256: start.ValSHA256, Directory: p.spec.Data}
+}
+
+// fitToDataset adapts the default batch size and number of held-out images (AdvWatchImages) to the
+// number of training images.
+func (b *builder) fitToDataset() {
+	if b.Explicit.BatchSize == 0 {
+		b.Spec.AdaptBatchSize(b.trainImages().Len())
+	}
+	isDefault := b.Explicit.AdvWatchImages == 0
+	if b.previous != nil {
+		// A resumed run keeps its held-out images, unless its new options change their default
+		// number.
+		isDefault = b.previous.holdOutChanged
+	}
+	if isDefault {
+		b.addNote(shrinkHoldOut(&b.Spec, b.trainImages()))
+	} else if b.named["adv-watch-images"] && !b.Request.Flags.Set["adv-watch-images"] { // a job file may serve several datasets
+		b.host.warn(shrinkHoldOut(&b.Spec, b.trainImages()))
+	}
+}
+
+// shrinkHoldOut lowers the number of held-out images, --adv-watch-images, to a tenth of the images
+// or less, if the dataset is too small for the default. It returns a note for the user, or "".
+func shrinkHoldOut(s *job.Spec, images data.Labelled) string {
+	usual := s.AdvWatchImages
+	if _, err := data.HoldOut(images, usual); err == nil {
+		return ""
+	}
+	for n := images.Len() / 10; n > 0; n /= 2 {
+		if _, err := data.HoldOut(images, n); err == nil {
+			s.AdvWatchImages = n
+			return fmt.Sprintf("using --adv-watch-images %d instead of %d: there are only %d training images", n, usual, images.Len())
+		}
+	}
+	return ""
+}
+
+// warnOfDuplicates reports validation images that are also training images. root may be nil.
+func (b *builder) warnOfDuplicates(ctx context.Context, root *layout.Root) error {
+	if root == nil || b.listed != nil {
+		return nil
+	}
+	n, err := pack.CountValDuplicates(ctx, root, b.Data.Train)
+	if n > 0 {
+		val, _ := root.Count(data.Val)
+		b.host.warn(pack.DuplicatesWarning(n, val, "validation", root.Dir()))
+	}
+	return err
+}
+
+// identifyDataset returns the hashes and sizes of a dataset's packs.
+func identifyDataset(d pack.Dataset, dir string) *mppb.Dataset {
+	id := packs.Describe(d)
+	id.Directory = dir
+	return id
+}
+
+// Repack packs the plan's images with the options of another job, and returns the hashes and sizes
+// of those packs. It returns nil if these are the plan's own options, if the images are not on this
+// machine, or if packing fails.
+func (p Plan) Repack(ctx context.Context, host Host, other job.Spec) *mppb.Dataset {
+	b := builder{Plan: Plan{Spec: p.Spec.WithPackingOf(other)}, host: host, isRepacking: true}
+	b.Spec.ValFrom = other.ValFrom
+	if b.Spec == p.Spec || p.Data.Train == nil {
+		return nil
+	}
+	defer func() { b.Data.Close() }()
+	if _, err := b.openPacks(ctx); err != nil || b.openExtraData(ctx) != nil {
+		return nil
+	}
+	return identifyDataset(b.Data, b.Spec.Data)
+}
+
+// DatasetHashes lists the hashes that enter a job's fingerprint, the hash of its options and
+// inputs. d may be nil.
+func DatasetHashes(d *mppb.Dataset) []string {
+	return []string{d.GetTrainSha256(), d.GetValSha256(), d.GetExtraSha256()}
+}

@@ -1,0 +1,210 @@
+package launch
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"mp/data"
+	"mp/data/container"
+	"mp/data/layout/reading"
+	"mp/data/pack"
+	"mp/run/job"
+)
+
+// extraFolder is the subfolder for the packs of extra data. These packs have no validation split,
+// so they must not replace those that the same images have as a main dataset.
+const extraFolder = ".mp-extra"
+
+// openExtraData opens the pack of --extra-data, if any, as b.Data.Extra, checks it against the
+// training pack and prints a summary line. A resumed run (b.previous) needs the same images as
+// before, unless the user specifies another path.
+func (b *builder) openExtraData(ctx context.Context) (err error) {
+	s, train := b.Spec, b.Data.Train
+	if s.ExtraData == "" {
+		return nil
+	}
+	var usedBefore func(*pack.Pack) bool
+	if b.previous != nil && b.previous.canIdentifyPacks() && isSamePath(b.previous.spec.ExtraData, s.ExtraData) {
+		usedBefore = b.previous.usedPack
+	}
+	paths := job.SplitPaths(s.ExtraData)
+	largest, err := b.statExtraData(paths)
+	switch {
+	case err != nil:
+	case b.isDryRun() && largest > maxDryRunFileBytes:
+		return b.checkExtraDataExists()
+	case len(paths) == 1:
+		b.Data.Extra, err = b.packExtraData(ctx, paths[0], usedBefore)
+	default:
+		b.Data.Extra, err = b.poolExtraData(ctx, paths, usedBefore)
+	}
+	if listed, ok := errors.AsType[notPackedError](err); ok {
+		b.addNote("note: " + listed.Error())
+		return b.reportExtraData(listed.images, false)
+	} else if err != nil {
+		return fmt.Errorf("--extra-data: %w", err)
+	}
+	extra := b.Data.Extra
+	joined, err := pack.Join(train, extra)
+	if err != nil {
+		return err
+	}
+	if usedBefore != nil && !usedBefore(extra) {
+		return data.Errorf("--extra-data %s has changed since the run used it: restore it, or pass the new images under another path",
+			s.ExtraData)
+	}
+	return b.reportExtraData(extra.Len(), joined.ByIndex)
+}
+
+// reportExtraData validates the options against the number of extra images, and prints a summary line.
+func (b *builder) reportExtraData(images int, byIndex bool) error {
+	s, train := b.Spec, b.Data.Train
+	sampler, err := data.NewSampler(s.Seed, train.Len()-s.AdvWatchImages, s.BatchSize, false)
+	if err != nil {
+		return err
+	}
+	if _, err := sampler.WithExtra(images, s.ExtraFraction); err != nil {
+		return err
+	}
+	text := fmt.Sprintf("%s: %d images, %.4g%% of each batch", s.ExtraData, images, 100*s.ExtraFraction)
+	if names := train.Classes(); byIndex {
+		text += fmt.Sprintf("; label 0 is %s, %d is %s", names[0], len(names)-1, names[len(names)-1])
+	}
+	fmt.Fprint(b.host.Out, job.SummaryLine("extra data", text))
+	return nil
+}
+
+// statExtraData checks that the sources exist and are not the dataset. It returns the size of the
+// largest file that would have to be listed.
+func (b *builder) statExtraData(paths []string) (largest int64, err error) {
+	for _, path := range paths {
+		source, err := os.Stat(path)
+		if err != nil {
+			return 0, data.Errorf("%w", err)
+		}
+		if dataset, err := os.Stat(b.Spec.Data); err == nil && os.SameFile(source, dataset) {
+			return 0, data.Errorf("%s is the dataset itself", path)
+		}
+		if !source.IsDir() && (len(paths) > 1 || !pack.IsPack(path)) {
+			largest = max(largest, source.Size())
+		}
+	}
+	return largest, nil
+}
+
+// extraPackOptions returns the options for extra data: uncompressed at the size of the training pack,
+// without a validation split, and without the main dataset's layout overrides.
+func (b *builder) extraPackOptions(keepsReading bool) (PackOptions, error) {
+	o, err := PackOptionsFor(b.Spec)
+	o.StoreSize, o.Store, o.ValSplit, o.Choices = strconv.Itoa(b.Data.Train.ImageSize()), pack.StoreRaw, "none", reading.Choices{}
+	o.Without |= reading.AllRevisions &^ reading.LabelsFromOne // numeric labels start where the dataset's do
+	if keepsReading {
+		o.Mode = reading.RecordedMode(b.previous.spec.RevisedReading)
+	}
+	return o, err
+}
+
+// findExtraSource lists the images in path. If it is a pack or has only packs, it opens the pack instead.
+func (b *builder) findExtraSource(ctx context.Context, path string, o PackOptions, keep func(*pack.Pack) bool) (packs pack.Packs, p *pack.Pack, err error) {
+	if pack.IsPack(path) {
+		p, err = pack.Open(path)
+		return packs, p, err
+	}
+	if packs, err = b.host.FindPacks(ctx, path, o); err != nil {
+		return packs, nil, err
+	}
+	if question, ok := errors.AsType[*reading.AmbiguityError](packs.RootErr); ok {
+		packs.RootErr = question.WithoutFlags()
+	}
+	if packs.KeepStale = keep; packs.Root != nil {
+		b.Spec.RevisedReading = b.Spec.RevisedReading || packs.Root.DiffersFromLegacy()
+		var folders []string
+		for _, folder := range packs.Folders {
+			folders = append(folders, filepath.Join(folder, extraFolder))
+		}
+		packs.Folders = folders
+		if _, err := packs.Root.Count(data.Train); err == nil {
+			return packs, nil, nil
+		}
+	}
+	p, err = packs.Open(ctx, data.Train)
+	return packs, p, err
+}
+
+// packExtraData packs the extra images in path, and returns the open pack.
+// keep selects existing packs to use even if they are out of date, and may be nil.
+func (b *builder) packExtraData(ctx context.Context, path string, keep func(*pack.Pack) bool) (*pack.Pack, error) {
+	o, err := b.extraPackOptions(keep != nil)
+	if err != nil {
+		return nil, err
+	}
+	// Listing an .npz takes time and memory for every image, so a stamp file, which has the hash
+	// and name of its pack, lets later runs skip that.
+	stamp := npzStampPath(path, o)
+	if p := openStampedPack(stamp); p != nil {
+		return p, nil
+	}
+	o.Force = stamp != "" && keep == nil
+	packs, p, err := b.findExtraSource(ctx, path, o, keep)
+	if p != nil || err != nil {
+		return p, err
+	}
+	if images, _ := packs.Root.Count(data.Train); b.exceedsDryRun(images) {
+		_, _, err := pack.MatchClasses(b.Data.Train.Classes(), packs.Root.Classes())
+		return nil, cmp.Or[error](err, notPackedError{images})
+	}
+	if p, err = packs.Open(ctx, data.Train); err == nil && o.Force && !packs.Root.DiffersFromLegacy() { // a stamp does not record the reading
+		writeStamp(stamp, p)
+	}
+	return p, err
+}
+
+// writeStamp makes a stamp file name p. If that fails, the next run packs again.
+func writeStamp(stamp string, p *pack.Pack) {
+	_ = os.WriteFile(stamp, fmt.Appendf(nil, "%x %s", p.Hash(), filepath.Base(p.Path())), 0o644)
+}
+
+// npzStampPath returns the path of the stamp file for an .npz. The name is a hash of the options
+// and of the source files' sizes and modification times. It returns "" for other sources.
+func npzStampPath(path string, o PackOptions) string {
+	folders := PackFolders(path)
+	if filepath.Ext(path) != ".npz" || len(folders) < 2 {
+		return ""
+	}
+	h := sha256.New()
+	fmt.Fprintln(h, o.StoreSize, o.SkipBad, o.Conversion)
+	if o.Without&reading.LabelsFromOne == 0 {
+		fmt.Fprintln(h, reading.LabelsFromOne)
+	}
+	files, err := os.ReadDir(filepath.Dir(path))
+	if err != nil {
+		return ""
+	}
+	for _, f := range files {
+		name := filepath.Join(filepath.Dir(path), f.Name())
+		if info, err := os.Stat(name); err == nil && container.BelongsTo(f.Name(), filepath.Base(path)) {
+			fmt.Fprintln(h, f.Name(), info.Size(), info.ModTime().UnixNano())
+		}
+	}
+	return filepath.Join(folders[1], extraFolder, fmt.Sprintf("%.8x.stamp", h.Sum(nil)))
+}
+
+// openStampedPack opens the pack that a stamp file names. It returns nil if that is missing or was
+// replaced.
+func openStampedPack(stamp string) *pack.Pack {
+	text, _ := os.ReadFile(stamp)
+	hash, name, _ := strings.Cut(string(text), " ")
+	p, err := pack.Open(filepath.Join(filepath.Dir(stamp), name))
+	if err == nil && fmt.Sprintf("%x", p.Hash()) != hash {
+		p.Close()
+		return nil
+	}
+	return p
+}

@@ -1,0 +1,76 @@
+package launch
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"slices"
+
+	"mp/run/job"
+)
+
+// This file has what package grid needs to plan many jobs at once.
+
+// ReadExplicit returns the values that the request's job files and flags set, and zero elsewhere.
+func (r Request) ReadExplicit() (job.Spec, error) { return newResolver(Host{}, r).readExplicit() }
+
+// WithSharedTraces returns a host that traces a training method, which takes seconds, only once for the same
+// hyperparameters and sizes.
+func (h Host) WithSharedTraces() Host {
+	runPython, traces := h.RunPython, map[string][]byte{}
+	h.RunPython = func(ctx context.Context, packages []string, module string, args ...string) error {
+		var request map[string]any
+		if module != "methodexport" || json.Unmarshal([]byte(args[0]), &request) != nil {
+			return runPython(ctx, packages, module, args...)
+		}
+		output, _ := request["output"].(string)
+		delete(request, "output")
+		key := fmt.Sprintf("%#v", request)
+		if trace := traces[key]; trace != nil {
+			return os.WriteFile(output, trace, 0o600)
+		}
+		err := runPython(ctx, packages, module, args...)
+		if err == nil {
+			traces[key], err = os.ReadFile(output)
+		}
+		return err
+	}
+	return h
+}
+
+// HashInputs returns the hashes of the plan's packs and of its initial checkpoint.
+func (p Plan) HashInputs() []string {
+	return append(DatasetHashes(p.DataID), hashInitialCheckpoint(p.Spec)...)
+}
+
+// CheckModel builds the model of a cluster plan, which Prepare leaves to the workers. Without the dataset it does nothing.
+func (p Plan) CheckModel(ctx context.Context, host Host) error {
+	b := builder{Plan: p, host: host}
+	if !b.hasDataset() {
+		return nil
+	}
+	return b.checkModelLoads(ctx)
+}
+
+// ListEqualGPUs returns the GPUs of the most common type among those that gpus, a value of --gpus, selects. It warns of the others.
+func ListEqualGPUs(host Host, gpus string) (equal []string, err error) {
+	m := host.Machine()
+	offered := firstGPUs(len(m.GPUs))
+	if gpus != "" {
+		if offered, err = (deviceRequest{Machine: m, gpus: gpus}).parseGPUs(); err != nil {
+			return nil, err
+		}
+	}
+	byType := map[string][]string{}
+	for _, index := range offered {
+		kind := m.findGPU(index).Type
+		if byType[kind] = append(byType[kind], index); len(byType[kind]) > len(equal) {
+			equal = byType[kind]
+		}
+	}
+	if others := slices.DeleteFunc(offered, func(index string) bool { return slices.Contains(equal, index) }); len(others) > 0 {
+		host.warn(fmt.Sprintf("training on %s without %s, because GPU models round differently", m.describeGPUs(equal), m.describeGPUs(others)))
+	}
+	return equal, nil
+}

@@ -1,0 +1,126 @@
+package launch
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"os"
+	"path/filepath"
+
+	"mp/data"
+	"mp/data/input"
+	"mp/data/layout/reading"
+	"mp/data/pack"
+	"mp/run/job"
+)
+
+// PackOptions specify how a dataset is packed. The zero value suits the default recipes.
+type PackOptions struct {
+	MaxImageSize int    // the largest size at which the images are used
+	StoreSize    string // image size in the pack; this and the next three are job options, for which empty selects the default
+	Store        string // image encoding: raw, jpeg, whole or auto
+	SkipBad      string // how many unreadable images are tolerated
+	ValSplit     string // fraction of each class for validation, if there is no such split
+	// how image files become RGB squares
+	input.Conversion
+	// overrides of the detected dataset layout
+	Choices reading.Choices
+	Mode    reading.Mode
+	Without reading.Revisions
+	// KeepsPackedSplit reads the dataset as an earlier release did, if it has that release's packs.
+	KeepsPackedSplit bool
+
+	Out   string // folder for the packs; empty: the first writable one of PackFolders
+	Force bool   // repack even if the packs are current
+	Jobs  int    // decoding goroutines; 0: one per CPU
+}
+
+// PackOptionsFor returns the packing options of a job.
+func PackOptionsFor(s job.Spec) (PackOptions, error) {
+	o := PackOptions{
+		StoreSize: s.StoreSize, Store: s.Store, SkipBad: s.SkipBad, ValSplit: s.ValSplit,
+		Choices: reading.Choices(s.DatasetOverrides), Conversion: s.Conversion(), Without: reading.ListUnrecorded(s.ReadingRevisions),
+	}
+	// input.None explicitly disables an option: transparency is dropped, and 16-bit values are not
+	// rescaled.
+	o.Background, o.PixelRange = cmp.Or(o.Background, input.None), cmp.Or(o.PixelRange, input.None)
+	if s.ImageSize == "" || s.ImageSize == job.Auto {
+		return o, nil
+	}
+	sizes, err := job.ParseSizes(s.ImageSize)
+	o.MaxImageSize = sizes.Max()
+	return o, err
+}
+
+// findJobPacks locates a job's packs. It also sets the options that depend on the images, such
+// as the image size and pixel range.
+func (b *builder) findJobPacks(ctx context.Context, without reading.Revisions) (pack.Packs, error) {
+	s, mode := &b.Spec, b.readingMode()
+	o, err := PackOptionsFor(*s)
+	if err != nil {
+		return pack.Packs{}, err
+	}
+	o.Mode, o.Without = mode, without
+	packs, err := b.host.FindPacks(ctx, s.Data, o)
+	if err != nil {
+		return packs, err
+	}
+	if mode == reading.Checked && packs.Root != nil {
+		s.RevisedReading = packs.Root.DiffersFromLegacy()
+	}
+	if packs.Root != nil {
+		s.ReadingRevisions = packs.Root.Revisions().String()
+	}
+	if packs.Conversion, err = packs.ResolveConversion(ctx); err != nil {
+		return packs, err
+	}
+	b.chooseStorage(&packs)
+	// The job then takes its conversion from the existing pack.
+	if packs.Root == nil {
+		p, err := packs.Open(ctx, data.Train)
+		if err != nil {
+			return packs, err
+		}
+		defer p.Close()
+		if *s, err = s.ForPack(p.Conversion()); err != nil {
+			return packs, err
+		}
+		packs.Conversion = s.Conversion()
+	} else if s.PixelRange == job.Auto {
+		s.PixelRange = packs.Conversion.PixelRange
+	}
+	d, err := packs.DatasetInfo(data.Train)
+	if err != nil {
+		return packs, err
+	}
+	// ValFrom selects whether validation reads the pack or the original files. Uniform means that
+	// all images are squares of ImageSize.
+	if stored := packs.ImageSize; s.Store != job.StoreWhole && (stored != 0 || s.ValFrom == job.ValFromPack) { // use the stored size, as cluster workers do
+		d.ImageSize, d.Uniform = min(d.ImageSize, cmp.Or(stored, max(o.MaxImageSize, data.ImageSize))), true
+	}
+	*s = s.ForData(d)
+	if o, err = PackOptionsFor(*s); err != nil {
+		return packs, err
+	}
+	// When validating from files, build the validation pack at the model's input size: packs.Val is
+	// the input specification that it is resized for. Jobs of earlier versions (Legacy) keep their old
+	// validation size.
+	if packs.MaxInputSize = o.MaxImageSize; s.ValFrom == job.ValFromFiles && !s.Legacy().ValSizeFromPack {
+		packs.Val = s.Input()
+	}
+	return packs, s.Validate()
+}
+
+// PackFolders lists where the packs of dir may be stored: in dir, and in a folder of the user's
+// cache that is named after dir's path.
+func PackFolders(dir string) []string {
+	folders := []string{dir}
+	cache, cacheErr := os.UserCacheDir()
+	absolute, absErr := filepath.Abs(dir)
+	if cacheErr == nil && absErr == nil {
+		sum := sha256.Sum256([]byte(absolute))
+		folders = append(folders, filepath.Join(cache, "mp", filepath.Base(absolute)+"-"+hex.EncodeToString(sum[:4])))
+	}
+	return folders
+}

@@ -1,0 +1,161 @@
+package launch
+
+import (
+	"context"
+	"fmt"
+
+	"mp/coordinator/server"
+	"mp/data"
+	"mp/data/layout"
+	"mp/ops"
+	"mp/run/checkpoint"
+	"mp/run/job"
+	"mp/run/metrics"
+	"mp/worker"
+)
+
+// preflight is the last stage of Prepare. It rejects a job that no worker could start, before a run
+// is created, and reports options that are unused or that a resume changes. For a run that resumes
+// in place it also sets the series.
+func (b *builder) preflight(ctx context.Context) (err error) {
+	b.warnOfUnusedOptions()
+	b.noteEnlargedEps()
+	if err := b.noteChanges(); err != nil {
+		return err
+	}
+	if b.Request.Cluster != nil { // the coordinator may choose the shards, and workers build the model
+		b.host.warn(b.Spec.ShardWarning(b.Explicit.Shards))
+		return nil
+	}
+	b.host.warn(b.Spec.ShardWarning(b.Spec.Shards))
+	if b.Request.Local.DryRun { // the dry run builds the model itself
+		return nil
+	}
+	if err := b.checkModelLoads(ctx); err != nil || !b.resumesInPlace() {
+		return err
+	}
+	b.Spec.Series, err = b.previous.chooseSeries(b.Spec)
+	return err
+}
+
+// noteChanges lists the options in which the job differs from the one that it resumes.
+func (b *builder) noteChanges() error {
+	if b.previous == nil {
+		return nil
+	}
+	var images data.Labelled
+	if b.hasDataset() {
+		images = b.trainImages()
+	}
+	next := b.Spec
+	if b.Request.Cluster != nil { // workers get the same validation images as a pack
+		next.ValFrom = b.previous.spec.ValFrom
+	}
+	changes, err := b.previous.describeChanges(next, images)
+	b.addNote(changes)
+	return err
+}
+
+// checkModelLoads builds the model on the CPU and loads its initial state.
+func (b *builder) checkModelLoads(ctx context.Context) error {
+	device, err := openCPU()
+	if err != nil {
+		return err
+	}
+	defer device.Close()
+	c := worker.Config{
+		Spec: b.Spec, Data: b.Data,
+		Device: device, Sink: metrics.Tee(nil), Version: b.host.Version,
+	}
+	if b.resumesInPlace() {
+		c.Directory = b.previous.dir
+	}
+	w, err := worker.New(ctx, c)
+	if err != nil {
+		return err
+	}
+	w.Close()
+	return nil
+}
+
+func openCPU() (*ops.Device, error) {
+	return ops.OpenDevice(ops.DeviceConfig{GPU: ops.CPU, Threads: 1})
+}
+
+// InitialCheckpoint returns the option that names a job's initial state, and a pointer to its
+// value, which is empty for random weights.
+func InitialCheckpoint(s *job.Spec) (option string, path *string) {
+	if s.Resume != "" { // Validate rejects a job with both
+		return "resume", &s.Resume
+	}
+	return "init", &s.Init
+}
+
+// checkInitialCheckpoint rejects a value of --init or --resume that is not a readable checkpoint.
+func checkInitialCheckpoint(s job.Spec) error {
+	option, path := InitialCheckpoint(&s)
+	if *path == "" {
+		return nil
+	}
+	if server.IsStoreURL(*path) {
+		return newRemoteCheckpointError(option, *path)
+	}
+	state, err := checkpoint.Open(*path)
+	if err != nil {
+		return fmt.Errorf("--%s: %w", option, err)
+	}
+	state.Close()
+	return nil
+}
+
+func newRemoteCheckpointError(option, url string) error {
+	return fmt.Errorf("%w: --%s %s: download it with `mp checkpoint fetch` first, and pass the local directory", job.ErrConfig, option, url)
+}
+
+// checkClassWeights rejects weights that do not match the dataset's classes, before it is packed.
+func checkClassWeights(s job.Spec, root *layout.Root) error {
+	counts, err := root.CountTrainingClasses()
+	if err != nil { // a split may have a pack but no images
+		return nil
+	}
+	_, err = s.ResolveClassWeights(root.Classes(), counts)
+	return err
+}
+
+// holdOut returns the indices of the held-out training images, whose number is s.AdvWatchImages. It
+// fails if the job cannot train on the remaining ones.
+func holdOut(s job.Spec, images data.Labelled) ([]int32, error) {
+	heldOut, err := data.HoldOut(images, s.AdvWatchImages)
+	if err != nil {
+		return nil, fmt.Errorf("--adv-watch-images: %w", err)
+	}
+	if s.ClassWeights == "" && s.Sampling != job.SamplingBalanced {
+		return heldOut, nil
+	}
+	counts, err := data.CountClasses(images, heldOut)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := s.ResolveClassWeights(images.Classes(), counts); err != nil {
+		return nil, err
+	}
+	if s.Sampling == job.SamplingBalanced {
+		if _, err := data.NewBalancedSampler(images, heldOut, s.Seed, s.BatchSize); err != nil {
+			return nil, fmt.Errorf("--sampling balanced: %w", err)
+		}
+	}
+	return heldOut, nil
+}
+
+// newSampler returns a sampler with the job's number of images and steps per epoch.
+func newSampler(s job.Spec, images data.Labelled) (*data.Sampler, error) {
+	heldOut, err := holdOut(s, images)
+	if err != nil {
+		return nil, err
+	}
+	sampler, err := data.NewSamplerExcluding(heldOut, s.Seed, images.Len(), s.BatchSize, false)
+	if err == nil && s.DropLast {
+		sampler = sampler.WithoutPartialBatch()
+	}
+	return sampler, err
+}

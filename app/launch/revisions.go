@@ -1,0 +1,127 @@
+package launch
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"mp/data"
+	"mp/data/layout"
+	"mp/data/layout/reading"
+	"mp/data/pack"
+	"mp/internal/rundir"
+	"mp/run"
+	"mp/run/job"
+)
+
+// This file keeps the splits and classes of a run that is resumed, repeated or verified.
+
+// chooseWithheldRevisions returns the revisions without which the job's dataset is read.
+func (b *builder) chooseWithheldRevisions() reading.Revisions {
+	if b.isRepacking {
+		return reading.ListUnrecorded(b.Spec.ReadingRevisions)
+	}
+	var without reading.Revisions
+	if earlier, ok := b.findEarlierJob(); ok {
+		without = reading.ListUnrecorded(earlier.ReadingRevisions)
+		if !hasSameSplitFlags(earlier, b.Spec) {
+			without &^= reading.ReservedTest
+		}
+		if earlier.DatasetOverrides != b.Spec.DatasetOverrides {
+			without &^= reading.NamedTable
+		}
+	}
+	isRecorded := reading.ListUnrecorded(b.Spec.ReadingRevisions)&reading.ReservedTest == 0
+	if !hasOwnValSplit(b.Spec) && !isRecorded {
+		without |= reading.ReservedTest
+	}
+	return without
+}
+
+// hasOwnValSplit reports whether the user has chosen --val-split, if only by editing a run's job file.
+func hasOwnValSplit(s job.Spec) bool {
+	return s.IsExplicit("val-split") || !hasSameFraction(s, job.Spec{})
+}
+
+func hasSameFraction(a, b job.Spec) bool {
+	x, _ := reading.Options{ValSplit: a.ValSplit}.ValFraction() // validation reports errors
+	y, _ := reading.Options{ValSplit: b.ValSplit}.ValFraction()
+	return x == y
+}
+
+// hasSameSplitFlags reports whether next asks for the same images, labels and splits as earlier.
+func hasSameSplitFlags(earlier, next job.Spec) bool {
+	return earlier.DatasetOverrides == next.DatasetOverrides && hasSameFraction(earlier, next)
+}
+
+// findEarlierJob returns the job of the run that is resumed, or that --job repeats on the same images.
+func (b *builder) findEarlierJob() (job.Spec, bool) {
+	if b.previous != nil {
+		return b.previous.spec, true
+	}
+	for _, path := range slices.Backward(b.Request.JobFiles) {
+		if content, err := run.ReadJobFile(path); err == nil && job.IsRunFile(content) {
+			s, err := job.Resolve(job.RunFile(path, content))
+			return s, err == nil && isSamePath(s.Data, b.Spec.Data) && hasSameSplitFlags(s, b.Spec)
+		}
+	}
+	return job.Spec{}, false
+}
+
+// warnOfKeptReading warns if a flag has no effect because it had none in the earlier run. root may be nil.
+func (b *builder) warnOfKeptReading(root *layout.Root) {
+	if root == nil || b.isRepacking {
+		return
+	}
+	const advice = "; it keeps its split, so start a new run from flags to change that"
+	if root.WithheldRevisions()&reading.ReservedTest != 0 && hasOwnValSplit(b.Spec) {
+		b.host.warn("--val-split has no effect, because the run has validated on the test split" + advice)
+	}
+	if root.WithheldRevisions()&reading.NamedTable != 0 {
+		b.host.warn("the run may have taken its splits from other tables than --labels, --split-column and --val-data name: " + root.Layout() + advice)
+	}
+}
+
+// wasPackUsed reports whether the resumed run, or the one that is being verified, used a pack.
+func (b *builder) wasPackUsed(p *pack.Pack) bool {
+	if hashes, err := os.ReadFile(filepath.Join(b.previous.dir, rundir.ReplayedPacksFile)); err == nil {
+		return bytes.Contains(hashes, fmt.Appendf(nil, "%x", p.Hash()))
+	}
+	return b.previous.usedPack(p)
+}
+
+// mayLackRevisions reports whether the resumed run may have used revisions without recording them, as a job
+// does that got its packs from a worker or from a folder without images. root may be nil.
+func (b *builder) mayLackRevisions(root *layout.Root) bool {
+	if b.previous == nil || root == nil || b.previous.spec.ReadingRevisions != "" || b.isDryRun() {
+		return false
+	}
+	mayBeElsewhere := b.Spec.Replay != "" || !isSamePath(b.previous.spec.Data, b.Spec.Data)
+	return mayBeElsewhere && root.WithheldRevisions()&reading.DefaultRevisions != 0
+}
+
+// inferRevisions returns the packs with the default revisions if the resumed run used those, and otherwise unrevised.
+func (b *builder) inferRevisions(ctx context.Context, unrevised pack.Packs) (pack.Packs, error) {
+	wasUsed := func(packs pack.Packs) bool {
+		packs.KeepStale, packs.Log = b.wasPackUsed, nil
+		p, err := packs.Open(ctx, data.Train)
+		if err != nil {
+			return false // opening it again reports the error
+		}
+		defer p.Close()
+		return b.wasPackUsed(p) && p.HasEntriesOf(packs.Root)
+	}
+	if wasUsed(unrevised) {
+		return unrevised, nil
+	}
+	spec := b.Spec
+	revised, err := b.findJobPacks(ctx, b.chooseWithheldRevisions()&^reading.DefaultRevisions)
+	if err != nil || revised.Root != nil && wasUsed(revised) {
+		return revised, err
+	}
+	b.Spec = spec
+	return unrevised, nil
+}

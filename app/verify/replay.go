@@ -1,0 +1,203 @@
+package verify
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"mp/internal/fspath"
+	"mp/internal/rundir"
+	"mp/run/checkpoint"
+	"mp/run/job"
+	"mp/run/metrics"
+)
+
+// minPollInterval is the shortest time between reads of a rerun's logs.
+const minPollInterval = 200 * time.Millisecond
+
+// rerun trains span x again with `mp train` in dir, and returns the segment that it logged. If it
+// reaches the span's end, it sets x.resultCheckpoint. progress receives the latest update.
+func (r *recording) rerun(ctx context.Context, x *span, o Options, dir string, progress func(update int)) (*segment, error) {
+	spec, source := r.rerunSpec(x.segment, o), x.startCheckpoint
+	spec.Replay = x.rerunPositions()
+	if x.prev != nil {
+		source = x.prev.resultCheckpoint
+	}
+	if err := r.stageRun(dir, spec, source); err != nil {
+		return nil, err
+	}
+	if start := x.startEvent; start.TrainSHA256 != "" { // another run may have repacked the dataset with its own split
+		if err := os.WriteFile(filepath.Join(dir, rundir.ReplayedPacksFile), fmt.Appendln(nil, start.TrainSHA256, start.ValSHA256), 0o644); err != nil {
+			return nil, fmt.Errorf("create a scratch directory: %w", err)
+		}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	c, stderr, err := x.command(ctx, o, append([]string{"train", "--resume", dir, "--http", "none"}, o.workerFlags()...)...)
+	if err == nil {
+		err = c.Start()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("replay: %w", err)
+	}
+	var failed error
+	ended := make(chan struct{})
+	go func() { failed = c.Wait(); close(ended) }()
+	defer func() { cancel(); <-ended }()
+
+	rerunLog := &segment{}
+	for wait, running := minPollInterval, true; running; {
+		select {
+		case <-ended:
+			running = false
+		case <-time.After(wait):
+		}
+		readStart := time.Now()
+		all, err := readSegments(dir, func(metrics.Event) {})
+		if err != nil || ctx.Err() != nil {
+			return nil, cmp.Or(ctx.Err(), err)
+		}
+		if len(all) == 0 {
+			continue
+		}
+		if rerunLog = all[0]; rerunLog.startEvent.Arithmetic != x.startEvent.Arithmetic {
+			return nil, fmt.Errorf("%w: the run was computed on %s, but this machine has %s; verify it on the same type of hardware",
+				job.ErrConfig, x.startEvent.Arithmetic, rerunLog.startEvent.Arithmetic)
+		}
+		if d := rerunLog.startEvent.Difference(x.startEvent.Versions); d != "" { // the library versions that differ
+			return nil, fmt.Errorf("%w: this machine has %s, which the run used: verify it with the same versions", job.ErrConfig, d)
+		}
+		progress(rerunLog.end.update)
+		wait = max(minPollInterval, 50*time.Since(readStart)) // the files of a long run take long to read
+	}
+	// A rerun saves a checkpoint at x.to and then exits with an error, which is its normal end.
+	if _, reached := rerunLog.logged[x.to]; reached {
+		x.resultCheckpoint, _, err = checkpoint.Latest(dir)
+	} else if failed != nil {
+		err = fmt.Errorf("replay: %s (%w)", lastLine(stderr), failed)
+	}
+	return rerunLog, err
+}
+
+// rerunPositions returns the job option that makes a rerun log its state wherever the run recorded
+// one, and stop at the span's end. It omits the states that the job logs anyway, because a job's
+// size is limited.
+func (x *span) rerunPositions() string {
+	var all []string
+	for _, c := range x.states {
+		p, step := statePosition(c.State), c.Update%x.steps
+		every := x.job.CheckpointEvery
+		atEpochEnd := p.update == p.epoch*x.steps
+		atCheckpoint := step != 0 && every > 0 && step%every == 0
+		regular := p.replay == 0 && (atEpochEnd || atCheckpoint)
+		inside := x.contains(p) && p != x.to
+		if inside && !regular && !slices.Contains(all, p.String()) {
+			all = append(all, p.String())
+		}
+	}
+	return strings.Join(append(all, x.to.String()), " ")
+}
+
+// rerunSpec returns a segment's job, with the paths of the files that are available now.
+func (r *recording) rerunSpec(s *segment, o Options) job.Spec {
+	spec := s.job
+	spec.ReshardAfter = "" // only the recorded changes apply
+	if spec.Init, spec.Resume = r.initPath(s), ""; s.parent == nil && s.resumed() {
+		spec.Init, spec.InitPartial, spec.Resume = "", false, r.job.Resume
+	}
+	if s.startEvent.TrainSHA256 == r.lastSegment().startEvent.TrainSHA256 || !fspath.Exists(spec.Data) {
+		spec.Data = r.job.Data
+	}
+	if spec.ExtraData != "" && s.startEvent.ExtraSHA256 == r.lastSegment().startEvent.ExtraSHA256 {
+		spec.ExtraData = cmp.Or(o.ExtraData, r.job.ExtraData)
+	}
+	if spec.TeacherSHA256 == r.job.TeacherSHA256 { // a later resume may have found it elsewhere
+		spec.Teacher = r.job.Teacher
+	}
+	if o.Data != "" {
+		spec.Data = o.Data
+	}
+	return spec
+}
+
+// command returns an mp command that is restricted to the segment's CPU instruction set.
+func (s *segment) command(ctx context.Context, o Options, args ...string) (c *exec.Cmd, stderr *bytes.Buffer, err error) {
+	program, err := os.Executable()
+	if err != nil {
+		return nil, nil, fmt.Errorf("locate the mp executable: %w", err)
+	}
+	c, stderr = exec.CommandContext(ctx, program, args...), &bytes.Buffer{}
+	c.Env, c.Stderr = o.ChildEnv(s.startEvent.Arithmetic), stderr
+	c.Cancel = func() error { return c.Process.Signal(syscall.SIGTERM) } // lets it stop its workers
+	return c, stderr, nil
+}
+
+func lastLine(stderr *bytes.Buffer) string {
+	lines := strings.Split(strings.TrimSpace(stderr.String()), "\n")
+	return lines[len(lines)-1]
+}
+
+// stageRun creates the run directory dir with a job, a link to r's input files and, unless source
+// is empty, a copy of that checkpoint as its latest.
+func (r *recording) stageRun(dir string, spec job.Spec, source string) error {
+	checkpoints := filepath.Join(dir, rundir.CheckpointsFolder)
+	text, err1 := spec.YAML()
+	inputs, err2 := filepath.Abs(filepath.Join(r.dir, rundir.InputsFolder))
+	err := errors.Join(err1, err2, os.MkdirAll(checkpoints, 0o755), os.WriteFile(filepath.Join(dir, rundir.JobFile), text, 0o644))
+	if err == nil && fspath.Exists(inputs) {
+		err = os.Symlink(inputs, filepath.Join(dir, rundir.InputsFolder))
+	}
+	if err != nil {
+		return fmt.Errorf("create a scratch directory: %w", err)
+	}
+	if source == "" {
+		return nil
+	}
+	if err := copyDir(source, filepath.Join(checkpoints, filepath.Base(source))); err != nil {
+		return err
+	}
+	return checkpoint.SetLatest(checkpoints, filepath.Base(source))
+}
+
+func copyDir(from, to string) error {
+	files, err := os.ReadDir(from)
+	if err == nil {
+		err = os.Mkdir(to, 0o755)
+	}
+	if err != nil {
+		return fmt.Errorf("copy a checkpoint: %w", err)
+	}
+	for _, f := range files {
+		if err := copyFile(filepath.Join(from, f.Name()), filepath.Join(to, f.Name())); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func copyFile(from, to string) error {
+	in, err := os.Open(from)
+	if err != nil {
+		return fmt.Errorf("copy a run file: %w", err)
+	}
+	defer in.Close()
+	out, err := os.Create(to)
+	if err != nil {
+		return fmt.Errorf("copy a run file: %w", err)
+	}
+	_, err = io.Copy(out, in)
+	if err = errors.Join(err, out.Close()); err != nil {
+		return fmt.Errorf("copy a run file: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,237 @@
+package verify
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"mp/internal/fspath"
+	"mp/internal/rundir"
+	"mp/run"
+	"mp/run/checkpoint"
+	"mp/run/job"
+	"mp/run/metrics"
+)
+
+// recording is the content of a run directory.
+type recording struct {
+	dir         string
+	job         job.Spec   // of job.yaml
+	segments    []*segment // one per period of training with the same job, in order
+	checkpoints []*savedCheckpoint
+	history     metrics.History // the logged metrics; its Coverage tracks which epochs they cover
+}
+
+// loadRecording reads a run's job, logs and checkpoints.
+func loadRecording(dir string) (*recording, error) {
+	if err := checkpoint.CheckRunVersion(dir); err != nil {
+		return nil, err
+	}
+	spec, err := run.Spec(dir)
+	if cause, ok := errors.AsType[*fs.PathError](err); ok && errors.Is(cause, fs.ErrPermission) {
+		return nil, fmt.Errorf("read run: %w", cause)
+	}
+	if _, statErr := os.Stat(filepath.Join(dir, rundir.JobFile)); statErr != nil {
+		return nil, fmt.Errorf("%w: %s is not a run directory: it has no %s", job.ErrConfig, dir, rundir.JobFile)
+	}
+	if err != nil {
+		return nil, err
+	}
+	r := &recording{dir: dir, job: spec}
+	if r.segments, err = readSegments(dir, r.history.Add); err != nil {
+		return nil, err
+	}
+	if err := r.readCheckpoints(); err != nil {
+		return nil, err
+	}
+	for _, s := range r.segments {
+		r.resolveOrigin(s)
+	}
+	return r, nil
+}
+
+// readSegments divides a run's logs into segments. It also passes every event that it reads to the
+// callback each.
+func readSegments(dir string, each func(metrics.Event)) ([]*segment, error) {
+	events, err := run.StrictEvents(dir, isVerified)
+	if err != nil {
+		return nil, err
+	}
+	var all []*segment
+	var early []metrics.Event // metrics that precede the first start, which may have been recovered late
+	for e := range events {
+		each(e)
+		if len(all) > 0 {
+			all[len(all)-1].add(e)
+		} else if _, isMetric := eventPosition(e); isMetric || e.ChangesRounding() || hasShardChanges(e) {
+			early = append(early, e)
+		}
+		if e.Start == nil {
+			continue
+		}
+		var spec job.Spec
+		if err := json.Unmarshal(e.Start.Job, &spec); err != nil || spec.Epochs < 1 || e.Start.Updates < spec.Epochs {
+			return nil, fmt.Errorf("%w: %s records a start without a valid job", job.ErrConfig, filepath.Join(dir, rundir.EventsFile))
+		}
+		all = applyStart(all, *e.Start, spec) // continues the last segment or appends one
+		for _, m := range early {
+			all[0].add(m)
+		}
+		early = nil
+	}
+	for _, s := range all {
+		s.dropMidBatchState() // removes a last state that older versions logged at the wrong position
+	}
+	return all, nil
+}
+
+// isVerified reports whether verification uses an event.
+func isVerified(e metrics.Event) bool {
+	_, isMetric := eventPosition(e)
+	return isMetric || e.Start != nil || e.View != nil || e.ChangesRounding() || hasShardChanges(e)
+}
+
+// resolveOrigin determines a segment's origin, the state that it starts from, using the
+// checkpoints. If that state cannot be reproduced, it sets s.originProblem to the reason. If the
+// segment cannot be rerun at all, it sets s.rerunProblem.
+func (r *recording) resolveOrigin(s *segment) {
+	p := s.parent
+	switch {
+	case s.startEvent.Arithmetic == "":
+		s.rerunProblem = "the version that trained them did not record weight digests"
+	case s.startEvent.Arithmetic == job.MixedArithmetic:
+		s.rerunProblem = "they were trained with --mixed-devices, which is not reproducible bit for bit"
+	case p == nil && s.resumed():
+		if !r.hasInput(r.job.Resume) {
+			s.originProblem = "the checkpoint that the run started from is not available"
+		}
+	case p == nil:
+		if init := r.initPath(s); init != "" && !r.hasInput(init) {
+			s.originProblem = fmt.Sprintf("the initial weights %q are not available", init)
+		}
+	case s.startEvent.From == nil:
+		r.resolveLegacyOrigin(s)
+	}
+}
+
+// resolveLegacyOrigin infers the starting position of a segment for which an earlier version logged
+// only the update. It sets s.from and s.begin, and s.rerunProblem or s.originProblem if this
+// version cannot reproduce that resume.
+func (r *recording) resolveLegacyOrigin(s *segment) {
+	p, update := s.parent, s.startEvent.Update
+	s.from.epoch = update / p.steps
+	for _, c := range p.states {
+		if c.Update == update {
+			s.from = statePosition(c.State) // the last is of a checkpoint, if there is one
+		}
+	}
+	s.begin.epoch = s.from.epoch
+	kept := slices.ContainsFunc(r.checkpoints, func(c *savedCheckpoint) bool { return c.segment == p && c.Update == update })
+	// Early stopping, and any response to catastrophic overfitting (AdvWatch) but a warning, depend
+	// on the best result.
+	usesBest := s.job.EarlyStop > 0 || s.job.AdvWatch != job.WatchWarn
+	switch {
+	case update > (s.from.epoch+1)*s.steps:
+		s.rerunProblem = withoutValidations
+	case !p.job.SameBatches(s.job) && (update != s.from.epoch*s.steps || s.from.replay > 0):
+		s.originProblem = "an earlier version changed the batches in the middle of an epoch, which this version would restart"
+	case p.job.Replays() > 1 && !kept:
+		s.originProblem = "an earlier version did not record the replay position at which free adversarial training was resumed"
+	case usesBest && len(p.job.MetricChanges(s.job)) > 0:
+		s.originProblem = "an earlier version kept the best result although its metric changed, and training depends on it"
+	}
+}
+
+// roundingChange explains why a run with a metrics.TopicRounding event may differ from its rerun.
+const roundingChange = "the run lacked GPU memory for a convolution's workspace, so cuDNN used another algorithm"
+
+// hasRoundingChange reports whether the run's weights depend on the free memory that its GPUs had.
+func (r *recording) hasRoundingChange() bool {
+	return slices.ContainsFunc(r.segments, func(s *segment) bool { return s.roundingChanged })
+}
+
+// initPath returns the file of a segment's initial weights.
+func (r *recording) initPath(s *segment) string {
+	if r.hasInput(s.job.Init) {
+		return s.job.Init
+	}
+	return cmp.Or(r.job.Init, s.job.Init)
+}
+
+// hasInput reports whether a file that a job names is in the run's directory or at its path.
+func (r *recording) hasInput(path string) bool {
+	return path != "" && fspath.Exists(run.LocateInputs(r.dir, job.Spec{Init: path}).Init)
+}
+
+// lastSegment returns the latest segment that trained or validated anything, or the latest of all
+// if none did.
+func (r *recording) lastSegment() *segment {
+	for _, s := range slices.Backward(r.segments) {
+		if s.begin.before(s.end) {
+			return s
+		}
+	}
+	return r.segments[len(r.segments)-1]
+}
+
+// missingEpochs describes the epochs that were completed, according to the logs or the checkpoints,
+// but whose results are not in the logs.
+func (r *recording) missingEpochs() []string {
+	done := r.history.Coverage.Done()
+	for _, c := range r.checkpoints {
+		if c.readErr == nil {
+			done = max(done, c.Epoch)
+		}
+	}
+	missing := r.history.Coverage.Missing(done)
+	if missing == "" || slices.ContainsFunc(r.segments, func(s *segment) bool { return s.rerunProblem == withoutValidations }) {
+		return nil
+	}
+	return []string{"the metrics of " + missing + " are missing"}
+}
+
+// withoutValidations is the rerunProblem of a segment whose missing validations are expected.
+const withoutValidations = "an earlier version resumed the run with a batch size that left it without validations"
+
+// checkLogs returns the gaps and contradictions in job.yaml and the logs.
+func (r *recording) checkLogs() (problems []string) {
+	problems = append(r.missingEpochs(), r.checkShardChanges()...)
+	last := r.lastSegment()
+	first := slices.Index(r.segments, last)
+	if !last.finished() { // job.yaml is written after the first update, which a kill may prevent
+		first = max(first-1, 0)
+	}
+	changes := func(s *segment) []string {
+		j := r.job
+		if j.ImageSize == job.Auto || j.ValSize == job.Auto { // workers resolved them
+			j.ImageSize, j.ValSize, j.Scale, j.Interpolation = s.job.ImageSize, s.job.ValSize, s.job.Scale, s.job.Interpolation
+		}
+		return s.job.Changes(j)
+	}
+	if !slices.ContainsFunc(r.segments[first:], func(s *segment) bool { return len(changes(s)) == 0 }) {
+		problems = append(problems, fmt.Sprintf("%s differs from the job that was trained: %s", rundir.JobFile, changes(last)[0]))
+	}
+	for _, s := range r.segments {
+		if slices.ContainsFunc(s.events, func(e metrics.Event) bool { p, _ := eventPosition(e); return p.update < s.begin.update }) {
+			problems = append(problems, fmt.Sprintf("training that starts at update %d has metrics of earlier updates", s.begin.update))
+		}
+		for _, c := range s.states {
+			if c.checkpoint == "" && c.OptimizerSHA256 != "" && s.startEvent.Arithmetic == "" { // the same version introduced both
+				problems = append(problems,
+					fmt.Sprintf("training that starts at update %d has digests, but does not record its processor", s.begin.update))
+				break
+			}
+			// c is from the log, which has another state at the same position.
+			if c.checkpoint == "" && s.contradicts(c) {
+				problems = append(problems, fmt.Sprintf("different weights are recorded for update %d", c.Update))
+				break
+			}
+		}
+	}
+	return problems
+}

@@ -1,0 +1,73 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"mp/internal/badinput"
+	"mp/protocol/mppb"
+)
+
+// CallLeader calls f with a Cluster client for the leader. While the leader is unavailable, it follows
+// redirects and retries until ctx is done. gRPC errors are converted by TranslateError.
+func CallLeader(ctx context.Context, leader *Client, f func(context.Context, mppb.ClusterClient) error) error {
+	err := leader.Do(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) error {
+		return f(ctx, mppb.NewClusterClient(conn))
+	})
+	return TranslateError(err)
+}
+
+// ErrRefused is wrapped by errors for requests that the cluster rejected. Retrying does not help.
+var ErrRefused = badinput.New("rejected by the cluster")
+
+// TranslateError converts a gRPC status error to a plain error with the same message. Status codes that
+// indicate a bad request wrap ErrRefused. Other errors are returned unchanged.
+func TranslateError(err error) error {
+	s, ok := status.FromError(err)
+	if err == nil || !ok {
+		return err
+	}
+	switch s.Code() {
+	case codes.InvalidArgument, codes.NotFound, codes.AlreadyExists, codes.FailedPrecondition,
+		codes.Unauthenticated, codes.PermissionDenied, codes.OutOfRange:
+		return fmt.Errorf("%w: %s", ErrRefused, s.Message())
+	}
+	return errors.New(s.Message())
+}
+
+// ShowJob fetches a job's details from the leader. It uses a short timeout, because callers poll.
+func ShowJob(ctx context.Context, leader *Client, id string) (*mppb.JobDetail, error) {
+	ctx, cancel := context.WithTimeout(ctx, ShortTimeout)
+	defer cancel()
+	var d *mppb.JobDetail
+	err := CallLeader(ctx, leader, func(ctx context.Context, c mppb.ClusterClient) error {
+		var err error
+		d, err = c.Show(ctx, &mppb.JobName{Id: id})
+		return err
+	})
+	return d, err
+}
+
+// IsActive reports whether s is a non-terminal job state.
+func IsActive(s mppb.Job_State) bool {
+	return s != mppb.Job_DONE && s != mppb.Job_FAILED && s != mppb.Job_CANCELLED
+}
+
+// ShortTimeout is the timeout of short best-effort calls, such as polling a job or flushing the last
+// metrics of a run.
+const ShortTimeout = 5 * time.Second
+
+// FormatState returns a job's state as users see it.
+func FormatState(j *mppb.Job) string {
+	if j.Uncopied {
+		return "copying"
+	}
+	return strings.ToLower(j.State.String())
+}

@@ -1,0 +1,169 @@
+package experiment
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+
+	"mp/run/result"
+)
+
+// Attack is the result of one attack on one network.
+type Attack struct {
+	name       string
+	seed       string
+	settings   values // of the algorithm
+	conditions values // the images, weights and threat model: equal for all attacks of a worst case
+	isRandom   bool   // the network's predictions are
+	notes      []string
+
+	checkpointID string // empty in the output of --out
+	digest       string // of the attacked tensors
+
+	images          int
+	clean, attacked ImageSet
+}
+
+// Conditions that have their own column.
+const (
+	imagesKey  = "images"
+	imagesHash = "images_sha256"
+	weightsKey = "weights"
+	emaKey     = "averaged"
+	threatKey  = "threat"
+)
+
+// isAlgorithmSetting reports whether a row's setting describes how the attack searches. A setting that is neither
+// this nor in descriptiveSettings is a condition, so that a new one separates results by default.
+func isAlgorithmSetting(name string) bool {
+	known := strings.Fields("goal step_size restarts loss start eot rivals course surrogate_sha256 shared_sha256")
+	return slices.Contains(known, name) || strings.HasPrefix(name, "function")
+}
+
+// descriptiveSettings returns the settings that differ between comparable results, or that others stand for.
+func descriptiveSettings() []string {
+	return strings.Fields(`seed epoch checkpoint_sha256 version batch_size every_step warnings surrogate function
+		split split_images image_list eps_size original_pixels original_size enlarged_images`)
+}
+
+// attackRow is the part of a row of attack.json that a table reads.
+type attackRow struct {
+	result.AttackRow
+	Warnings    []string                   `json:"warnings"`
+	Settings    map[string]json.RawMessage `json:"settings"`
+	Diagnostics struct {
+		Randomised bool `json:"randomised"`
+	} `json:"diagnostics"`
+}
+
+func parseAttack(recorded RecordedAttack) (Attack, error) {
+	var row attackRow
+	if err := json.Unmarshal(recorded.Row, &row); err != nil {
+		return Attack{}, err
+	}
+	all := values{}
+	for name, value := range row.Settings {
+		all[name] = formatSetting(value)
+	}
+	size := (row.Images + 7) / 8
+	switch {
+	case row.Images < 1 || len(recorded.Clean) != size || len(recorded.Attacked) != size:
+		return Attack{}, errors.New("it lacks the results of some images")
+	case all[imagesHash] == "" || all["checkpoint_sha256"] == "" || all[weightsKey] == "":
+		return Attack{}, errors.New("it does not identify its images and weights")
+	}
+	a := Attack{
+		name: row.Attack, seed: all["seed"], digest: all["checkpoint_sha256"], isRandom: row.Diagnostics.Randomised || all["smoothing"] != "",
+		images: row.Images, clean: recorded.Clean, attacked: recorded.Attacked,
+		settings:   values{"steps": strconv.Itoa(row.Steps)},
+		conditions: values{imagesKey: describeImages(row.Images, all["split"]), threatKey: describeThreat(row.AttackRow, all)},
+	}
+	for name, value := range all.without(descriptiveSettings()...) {
+		if isAlgorithmSetting(name) {
+			a.settings[name] = value
+		} else {
+			a.conditions[name] = value
+		}
+	}
+	_ = json.Unmarshal(row.Settings["warnings"], &a.notes) // most rows have none
+	for _, warning := range row.Warnings {
+		a.notes = append(a.notes, a.name+": "+warning)
+	}
+	if all["enlarged_images"] != "" && all["original_pixels"] == "" {
+		a.notes = append(a.notes, fmt.Sprintf("eps applies at %s px, after the images were enlarged", all["eps_size"]))
+	}
+	return a, nil
+}
+
+// formatSetting returns "" for a zero value, which other versions may omit.
+func formatSetting(value json.RawMessage) (text string) {
+	if json.Unmarshal(value, &text) == nil {
+		return text
+	}
+	compact, _ := json.Marshal(value) // it was decoded before
+	if text = string(compact); text == "0" || text == "false" {
+		return ""
+	}
+	return text
+}
+
+func describeImages(n int, split string) string { return fmt.Sprintf("%d of %s", n, split) }
+
+// describeThreat returns text such as "linf 8/255 at 32 px". It does not round eps, because it is also compared.
+func describeThreat(row result.AttackRow, settings values) string {
+	eps := shortenFraction(strconv.FormatFloat(row.Eps, 'g', 15, 64))
+	text := fmt.Sprintf("%s %s at %s px", row.Norm, eps, cmp.Or(settings["eps_size"], settings["size"]))
+	if row.Unit != "pixel" {
+		text += ", unit " + cmp.Or(row.Unit, "unknown")
+	}
+	if settings["original_pixels"] != "" {
+		text += ", original pixels"
+	}
+	if row.Attack == "nfgsm" {
+		text += ", not projected"
+	}
+	return text
+}
+
+// key identifies the attack's algorithm.
+func (a Attack) key() string { return a.name + " " + a.settings.key() }
+
+// isOn reports whether the attacked weights are still the run's best or last.
+func (a Attack) isOn(r *Run) bool {
+	current, ok := r.checkpoints[a.conditions[weightsKey]]
+	if a.checkpointID != "" {
+		return a.checkpointID == current.id
+	}
+	return ok && a.digest == current.digest()
+}
+
+// readAttacks reads the run's records, and the results that --out wrote to folders within it.
+func (r *Run) readAttacks(files fs.FS) {
+	records, problems := readRecords(files)
+	for _, folder := range listOutputFolders(files) {
+		attacks, err := readAttackOutput(files, folder)
+		if r.attacks = append(r.attacks, attacks...); err != nil {
+			problems = append(problems, fmt.Errorf("%s: %w", path.Join(folder, result.AttackFile), err))
+		}
+	}
+	for _, record := range records {
+		for _, recorded := range record.Attacks {
+			a, err := parseAttack(recorded)
+			if err != nil {
+				problems = append(problems, err)
+				continue
+			}
+			a.checkpointID = record.Checkpoint
+			r.attacks = append(r.attacks, a)
+		}
+	}
+	for _, err := range problems {
+		r.notes = append(r.notes, "an attack is not used: "+err.Error())
+	}
+}

@@ -1,0 +1,166 @@
+package experiment
+
+import (
+	"cmp"
+	"fmt"
+	"math/bits"
+	"slices"
+	"strings"
+
+	"mp/run/checkpoint"
+)
+
+// measurement is a run's accuracy under one set of conditions.
+type measurement struct {
+	run        *Run
+	conditions values
+	attacks    []Attack // sorted by key; none if the figure is that of validation
+	result     RunResult
+}
+
+// key is equal for measurements that may be averaged.
+func (m measurement) key() string {
+	return fmt.Sprintf("%s %q", m.conditions.key(), collect(m.attacks, Attack.key))
+}
+
+// measure returns a worst case for each set of conditions under which a finished run was attacked.
+func (b *builder) measure(r *Run) []measurement {
+	sets := groupBy(b.selectAttacks(r), func(a Attack) string {
+		if a.isRandom { // each attack samples its own noise, so the union of their errors would understate the accuracy
+			return a.conditions.key() + a.key()
+		}
+		return a.conditions.key()
+	})
+	return collect(sets, func(attacks []Attack) measurement {
+		if attacks[0].isRandom {
+			attacks = attacks[len(attacks)-1:]
+		}
+		slices.SortStableFunc(attacks, func(a, b Attack) int { return cmp.Compare(a.key(), b.key()) })
+		m := newMeasurement(r, attacks[0].conditions)
+		clean := collect(attacks, func(a Attack) ImageSet { return a.clean })
+		robust := collect(attacks, func(a Attack) ImageSet { return a.attacked })
+		if !attacks[0].isRandom {
+			robust = append(robust, clean...)
+		}
+		images := attacks[0].images
+		m.attacks, m.result.Clean, m.result.Robust = attacks, new(percentInAll(images, clean...)), new(percentInAll(images, robust...))
+		return m
+	})
+}
+
+// measureUnattacked returns the logged validation accuracy.
+func (b *builder) measureUnattacked(r *Run) (measurement, bool) {
+	weights := cmp.Or(b.Weights, checkpoint.WeightsBest)
+	v, ok := r.findValidation(weights)
+	m := newMeasurement(r, values{weightsKey: weights, imagesKey: describeImages(v.Images, "val")})
+	if r.options["ema"] != "0" {
+		m.conditions[emaKey] = "true"
+	}
+	m.result.Clean = m.result.Validation
+	return m, ok
+}
+
+func newMeasurement(r *Run, conditions values) measurement {
+	m := measurement{run: r, conditions: conditions, result: RunResult{Run: r.name, Seed: r.spec.Seed}}
+	if v, ok := r.findValidation(conditions[weightsKey]); ok {
+		m.result.Validation = &v.Top1
+	}
+	return m
+}
+
+// selectAttacks returns the wanted attacks on the run's current weights. Of an exact repetition it keeps the newer.
+func (b *builder) selectAttacks(r *Run) (selected []Attack) {
+	outputs := slices.DeleteFunc(slices.Clone(b.Outputs), func(a Attack) bool { return !a.isOn(r) })
+	wanted := slices.DeleteFunc(append(outputs, r.attacks...), func(a Attack) bool {
+		isOtherWeights := b.Weights != "" && a.conditions[weightsKey] != b.Weights
+		return isOtherWeights || len(b.Attacks) > 0 && !slices.Contains(b.Attacks, a.name)
+	})
+	for _, repeated := range groupBy(wanted, func(a Attack) string { return a.conditions.key() + a.key() + a.seed }) {
+		slices.Reverse(repeated)
+		i := slices.IndexFunc(repeated, func(a Attack) bool { return a.isOn(r) })
+		if i < 0 {
+			b.addNotes(r, "a result of "+repeated[0].name+" is not used, because it does not match the run's current checkpoint; repeat the attack")
+			continue
+		}
+		newest := repeated[i]
+		selected = append(selected, newest)
+		b.addNotes(r, newest.notes...)
+	}
+	return selected
+}
+
+// percentInAll returns the percentage of n images that are in every set.
+func percentInAll(n int, sets ...ImageSet) float64 {
+	count := 0
+	for first := 0; first < n; first += 8 {
+		common := byte(0xff) << max(first+8-n, 0) // without the padding of the last byte
+		for _, s := range sets {
+			common &= s[first/8]
+		}
+		count += bits.OnesCount8(common)
+	}
+	return 100 * float64(count) / float64(n)
+}
+
+// describer formats the conditions of a table's measurements, with enough detail to distinguish them.
+type describer struct {
+	showsImagesHash bool
+	conditions      []string            // the other conditions that differ
+	settings        map[string][]string // those that differ, by nameAndThreat
+}
+
+func nameAndThreat(a Attack) string { return a.name + " " + a.conditions[threatKey] }
+
+func newDescriber(all []measurement) describer {
+	var conditions []values
+	var attacks []Attack
+	for _, m := range all {
+		if len(m.attacks) > 0 {
+			conditions, attacks = append(conditions, m.conditions), append(attacks, m.attacks...)
+		}
+	}
+	d := describer{showsImagesHash: !isDetermined(conditions, imagesHash, []string{imagesKey}), settings: map[string][]string{}}
+	others := collect(conditions, func(v values) values {
+		return v.without(imagesKey, imagesHash, weightsKey, emaKey, threatKey, "smoothing")
+	})
+	d.conditions = append(listDifferences(others...), "smoothing")
+	for _, same := range groupBy(attacks, nameAndThreat) {
+		d.settings[nameAndThreat(same[0])] = listDifferences(collect(same, func(a Attack) values { return a.settings })...)
+	}
+	return d
+}
+
+func (d describer) describe(m measurement) Conditions {
+	c := Conditions{
+		Images: m.conditions[imagesKey], Weights: m.conditions[weightsKey], Threat: m.conditions[threatKey],
+		Attacks: strings.Join(collect(groupBy(m.attacks, Attack.key), d.describeAttack), ", "), Evaluation: m.conditions.describe(d.conditions),
+	}
+	if d.showsImagesHash && len(m.attacks) > 0 {
+		c.Images += " (" + m.conditions.format(imagesHash) + ")"
+	}
+	if m.conditions[emaKey] != "" {
+		c.Weights += " (EMA)"
+	}
+	return c
+}
+
+// describeAttack describes one algorithm, which ran once with each of several random seeds.
+func (d describer) describeAttack(repeated []Attack) string {
+	a := repeated[0]
+	names := append([]string{"surrogate_sha256"}, d.settings[nameAndThreat(a)]...)
+	if steps := a.settings["steps"]; steps != "0" && steps != "1" {
+		names = append(names, "steps")
+	}
+	if a.settings["goal"] != "untargeted" {
+		names = append(names, "goal")
+	}
+	slices.Sort(names)
+	text := a.name
+	if details := a.settings.describe(slices.Compact(names)); details != "" {
+		text += " (" + details + ")"
+	}
+	if len(repeated) > 1 {
+		text += fmt.Sprintf(" with %d seeds", len(repeated))
+	}
+	return text
+}

@@ -1,0 +1,105 @@
+package mlflow
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"math"
+	"strings"
+	"time"
+
+	"mp/run/metrics"
+)
+
+// metric is one data point in the format of MLflow's REST API.
+type metric struct {
+	Key       string  `json:"key"`
+	Value     float64 `json:"value"`
+	Timestamp int64   `json:"timestamp"` // milliseconds since the Unix epoch
+	Step      int     `json:"step"`
+}
+
+// keyValue is an MLflow parameter or tag.
+type keyValue struct {
+	Key   string `json:"key"`
+	Value string `json:"value"`
+}
+
+// batch holds the parameters and metrics that have not been sent yet.
+type batch struct {
+	params     []keyValue
+	metrics    []metric
+	startTime  time.Time // start of the run; zero if unknown
+	historyLen int       // number of metrics that were read from the logs
+}
+
+// add appends the parameters or metrics of e. It ignores other kinds of events. updates maps an update to MLflow's
+// step, which must not go back when a new batch size renumbers the updates.
+func (b *batch) add(e metrics.Event, updates *metrics.UpdateOffset) {
+	point := func(update int, name string, v float64) {
+		if !math.IsNaN(v) && !math.IsInf(v, 0) { // JSON cannot encode non-finite values
+			b.metrics = append(b.metrics, metric{Key: name, Value: v, Timestamp: e.Time.UnixMilli(), Step: updates.Step(update)})
+		}
+	}
+	switch {
+	case e.Start != nil:
+		b.startTime = e.Time
+		b.params = jobParams(e.Start.Job)
+	case e.Step != nil:
+		s := e.Step
+		point(s.Update, "train/loss", float64(s.Loss))
+		point(s.Update, "train/top1", s.Top1)
+		point(s.Update, "train/learning_rate", s.LearningRate)
+		point(s.Update, "train/images_per_second", s.ImagesPerSecond)
+		for name, value := range s.Scalars.All() {
+			point(s.Update, "method/"+name, value)
+		}
+	case e.Validation != nil:
+		v := e.Validation
+		point(v.Update, "val/loss", float64(v.Loss))
+		point(v.Update, "val/top1", v.Top1)
+		point(v.Update, "val/top5", v.Top5)
+		for _, m := range v.ClassMetric.List() {
+			point(v.Update, "val/"+m.Key, m.Value)
+		}
+		if v.Robust != nil {
+			point(v.Update, "val/robust_top1", v.Robust.Top1)
+		}
+	}
+}
+
+// jobParams converts a job's options to parameters, in order. It omits empty values and those that
+// exceed the server's limit, such as a network's graph.
+func jobParams(job json.RawMessage) []keyValue {
+	d := json.NewDecoder(bytes.NewReader(job))
+	d.UseNumber()
+	if t, err := d.Token(); err != nil || t != json.Delim('{') {
+		return nil
+	}
+	var out []keyValue
+	for d.More() {
+		key, err := d.Token()
+		if err != nil {
+			return out
+		}
+		var value any
+		if err := d.Decode(&value); err != nil {
+			return out
+		}
+		if text := fmt.Sprint(value); len(text) <= maxParamLen && value != nil && strings.TrimSpace(text) != "" {
+			out = append(out, keyValue{fmt.Sprint(key), text})
+		}
+	}
+	return out
+}
+
+// split divides a batch into smaller ones that fit in one request each.
+func (b batch) split() (out []batch) {
+	for len(b.params) > 0 || len(b.metrics) > 0 {
+		p := min(len(b.params), maxParams)
+		m := min(len(b.metrics), maxPerRequest-maxParams-1)
+		out = append(out, batch{params: b.params[:p], metrics: b.metrics[:m]})
+		b.params, b.metrics = b.params[p:], b.metrics[m:]
+	}
+	return out
+}

@@ -1,0 +1,354 @@
+package mlflow
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"mp/run/metrics"
+	"mp/run/metrics/metricstest"
+	"mp/test/testutil"
+)
+
+// fakeServer implements the documented MLflow API for a single experiment.
+type fakeServer struct {
+	mu            sync.Mutex
+	failFirst     int  // number of initial requests that fail with 503
+	unauthorized  bool // all requests fail with 401
+	hasExperiment bool // the experiment exists
+	runs          []*fakeRun
+	requests      int
+}
+
+type fakeRun struct {
+	name, status string
+	params       map[string]string
+	points       map[string]float64 // by name and step
+	tags         map[string]string
+}
+
+func (s *fakeServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.requests++
+	fail := func(status int, code string) {
+		w.WriteHeader(status)
+		fmt.Fprintf(w, `{"error_code":%q,"message":"no"}`, code)
+	}
+	if s.unauthorized {
+		fail(http.StatusUnauthorized, "")
+		return
+	}
+	if s.failFirst > 0 {
+		s.failFirst--
+		fail(http.StatusServiceUnavailable, "TEMPORARILY_UNAVAILABLE")
+		return
+	}
+	var q struct {
+		Name    string     `json:"name"`
+		RunName string     `json:"run_name"`
+		RunID   string     `json:"run_id"`
+		Status  string     `json:"status"`
+		Filter  string     `json:"filter"`
+		Params  []keyValue `json:"params"`
+		Metrics []metric   `json:"metrics"`
+		Tags    []keyValue `json:"tags"`
+	}
+	text, err := io.ReadAll(r.Body)
+	if r.Method == http.MethodGet && (len(text) > 0 || r.Header.Get("Content-Type") != "") { // as gateways do
+		fail(http.StatusForbidden, "")
+		return
+	}
+	if err == nil && r.Method != http.MethodGet {
+		err = json.Unmarshal(text, &q)
+	}
+	if err != nil {
+		fail(http.StatusBadRequest, "INVALID_PARAMETER_VALUE")
+		return
+	}
+	if strings.Contains(string(text), "null") { // as the real server does
+		fail(http.StatusInternalServerError, "")
+		return
+	}
+	find := func() *fakeRun {
+		var i int
+		fmt.Sscanf(q.RunID, "run-%d", &i)
+		return s.runs[i]
+	}
+	info := func(i int) map[string]any {
+		var tags []keyValue
+		for k, v := range s.runs[i].tags {
+			tags = append(tags, keyValue{k, v})
+		}
+		return map[string]any{"info": map[string]any{"run_id": fmt.Sprint("run-", i)}, "data": map[string]any{"tags": tags}}
+	}
+	response := map[string]any{}
+	switch strings.TrimPrefix(r.URL.Path, "/api/2.0/mlflow/") {
+	case "experiments/get-by-name":
+		if !s.hasExperiment {
+			fail(http.StatusNotFound, "RESOURCE_DOES_NOT_EXIST")
+			return
+		}
+		response["experiment"] = map[string]any{"experiment_id": "1"}
+	case "experiments/create":
+		s.hasExperiment = true
+		response["experiment_id"] = "1"
+	case "runs/search":
+		var runs []any
+		for i, run := range s.runs {
+			if strings.Contains(q.Filter, "'"+run.tags[nameTag]+"'") {
+				runs = append(runs, info(i))
+			}
+		}
+		response["runs"] = runs
+	case "runs/create":
+		k := &fakeRun{name: q.RunName, status: "RUNNING", params: map[string]string{}, points: map[string]float64{}, tags: map[string]string{}}
+		for _, t := range q.Tags {
+			k.tags[t.Key] = t.Value
+		}
+		s.runs = append(s.runs, k)
+		response["run"] = info(len(s.runs) - 1)
+	case "runs/log-batch":
+		if len(q.Params) > 100 || len(q.Metrics) > 1000 || len(q.Params)+len(q.Metrics)+len(q.Tags) > 1000 {
+			fail(http.StatusBadRequest, "INVALID_PARAMETER_VALUE")
+			return
+		}
+		k := find()
+		for _, p := range q.Params {
+			if was, known := k.params[p.Key]; known && was != p.Value {
+				fail(http.StatusBadRequest, "INVALID_PARAMETER_VALUE")
+				return
+			}
+			k.params[p.Key] = p.Value
+		}
+		for _, m := range q.Metrics {
+			k.points[fmt.Sprint(m.Key, " ", m.Step)] = m.Value
+		}
+		for _, t := range q.Tags {
+			k.tags[t.Key] = t.Value
+		}
+	case "runs/update":
+		find().status = q.Status
+	default:
+		fail(http.StatusNotFound, "ENDPOINT_NOT_FOUND")
+		return
+	}
+	json.NewEncoder(w).Encode(response)
+}
+
+// runEvents returns the events of a run with the given number of steps and a final validation.
+func runEvents(lr string, steps int) []metrics.Event {
+	start := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
+	job := `{"model":"simplenet","lr":` + lr + `,"name":"","graph":"` + strings.Repeat("x", maxParamLen+1) + `"}`
+	all := []metrics.Event{{Time: start, Start: &metrics.Start{Job: json.RawMessage(job)}}}
+	for i := 1; i <= steps; i++ {
+		step := &metrics.Step{Update: i, Loss: metrics.Value(5 - float64(i)/1000), Top1: 25}
+		all = append(all, metrics.Event{Time: start.Add(time.Duration(i) * time.Second), Step: step})
+	}
+	validation := &metrics.Validation{Update: steps, Top1: 50, Top5: 75, Loss: 2}
+	return append(all, metrics.Event{Time: start.Add(time.Duration(steps+1) * time.Second), Validation: validation})
+}
+
+func sendEvents(t *testing.T, url string, history, events []metrics.Event, status string) {
+	t.Helper()
+	var final atomic.Value
+	final.Store("")
+	s, err := New(Config{
+		URL: url, Experiment: "an experiment", Run: "20260102-030405-it's",
+		Logger: slog.New(slog.NewTextHandler(t.Output(), nil)), FinalStatus: func() string { return final.Load().(string) }, closeTimeout: time.Minute,
+	}, slices.Values(history))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, e := range events {
+		s.Emit(e)
+	}
+	final.Store(status)
+	if err := s.Close(); err != nil {
+		t.Error(err)
+	}
+}
+
+// The server is unavailable at first, the run is resumed by another process, and its metrics exceed
+// one request.
+func TestResumedRunIsLoggedCompletely(t *testing.T) {
+	t.Parallel()
+	s := &fakeServer{failFirst: 1}
+	httpServer := httptest.NewServer(s)
+	defer httpServer.Close()
+	events := runEvents("0.05", 700)
+	sendEvents(t, httpServer.URL, nil, events[:400], "")
+	if len(s.runs) != 1 || s.runs[0].status != "RUNNING" || len(s.runs[0].points) != 4*399 {
+		t.Fatalf("after 399 steps the server has %d runs, %+v", len(s.runs), s.runs)
+	}
+	later := runEvents("0.1", 700) // resumed with another learning rate, but MLflow parameters are immutable
+	sendEvents(t, httpServer.URL, later[:500], later[500:], "FINISHED")
+	run := s.runs[0]
+	hasAllPoints := len(run.points) == 4*700+3 && run.points["train/loss 700"] == 4.3 && run.points["val/top1 700"] == 50
+	if len(s.runs) != 1 || run.status != "FINISHED" || !hasAllPoints {
+		t.Errorf("the server has %d runs, the first is %s with %d points", len(s.runs), run.status, len(run.points))
+	}
+	if !maps.Equal(run.params, map[string]string{"model": "simplenet", "lr": "0.05"}) {
+		t.Errorf("got parameters %v, want those of the first process", run.params)
+	}
+}
+
+// An unreachable server does not block the run, and a rejected request is not retried.
+func TestServerFailureDoesNotBlockRun(t *testing.T) {
+	t.Parallel()
+	var warnings []string
+	sink, err := New(Config{Warn: func(text string) { warnings = append(warnings, text) }, URL: "http://" + testutil.FreeAddress(t), Experiment: "e", Run: "r", Logger: slog.New(slog.DiscardHandler)}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for range 100 {
+		for _, e := range runEvents("1", 1000) {
+			sink.Emit(e)
+		}
+	}
+	if n := len(sink.pending.metrics); n > maxBuffered+4 {
+		t.Errorf("%d metrics are buffered, want at most %d", n, maxBuffered)
+	}
+	if err := sink.Close(); err != nil {
+		t.Error(err)
+	}
+	s := &fakeServer{unauthorized: true}
+	httpServer := httptest.NewServer(s)
+	defer httpServer.Close()
+	sendEvents(t, httpServer.URL, nil, runEvents("1", 3), "FINISHED")
+	if s.requests != 1 {
+		t.Errorf("got %d requests to a server that rejects them, want 1", s.requests)
+	}
+	for _, bad := range []string{"127.0.0.1:5000", "ftp://host", "http://", "mlflow"} {
+		if _, err := New(Config{URL: bad}, nil); err == nil {
+			t.Errorf("invalid URL %q was accepted", bad)
+		}
+	}
+	if all := strings.Join(warnings, "\n"); !strings.Contains(all, "events were dropped") {
+		t.Errorf("got the warnings %q, want one about dropped events", all)
+	}
+}
+
+func TestInvalidURLErrorOmitsPassword(t *testing.T) {
+	if _, err := ParseURL("htp://user:hunter2@host"); err == nil || strings.Contains(err.Error(), "hunter2") {
+		t.Errorf("got %v, want an error without the password", err)
+	}
+}
+
+func TestCredentialsAreSentAndRejectionsShown(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		user           string // in the URL
+		auth           Auth
+		header, advice string
+	}{
+		{"", Auth{}, "", "set MLFLOW_TRACKING_TOKEN"},
+		{"", Auth{Token: "sesame"}, "Bearer sesame", "check MLFLOW_TRACKING_TOKEN"},
+		{"", Auth{Username: "me", Token: "sesame"}, "Bearer sesame", "check MLFLOW_TRACKING_TOKEN"},
+		{"", Auth{Username: "me", Password: "sesame", Token: "t"}, "Basic bWU6c2VzYW1l", "check MLFLOW_TRACKING_USERNAME"},
+		{"me:sesame@", Auth{Username: "you", Password: "p"}, "Basic bWU6c2VzYW1l", "in the URL"},
+	} {
+		var header, warning string
+		httpServer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			header = r.Header.Get("Authorization")
+			w.WriteHeader(http.StatusUnauthorized)
+		}))
+		s, err := New(Config{URL: strings.Replace(httpServer.URL, "//", "//"+c.user, 1), Auth: c.auth, Logger: slog.New(slog.DiscardHandler),
+			Warn: func(text string) { warning = text }, closeTimeout: time.Minute}, slices.Values(runEvents("1", 1)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.Close()
+		httpServer.Close()
+		hasAdvice := strings.Contains(warning, "401") && strings.Contains(warning, c.advice)
+		if header != c.header || !hasAdvice || strings.Contains(warning, "sesame") {
+			t.Errorf("%s %+v: sent %q and warned %q; want %q and %q", c.user, c.auth, header, warning, c.header, c.advice)
+		}
+	}
+}
+
+// A real MLflow server accepts the same requests as fakeServer.
+func TestRealMLflowHasTheRun(t *testing.T) {
+	program := os.Getenv("MLFLOW")
+	if program == "" {
+		t.Skip("no MLflow: make mlflow-check fetches it")
+	}
+	l := testutil.Listen(t)
+	port := fmt.Sprint(l.Addr().(*net.TCPAddr).Port)
+	l.Close()
+	dir := t.TempDir()
+	c := exec.Command(program, "server", "--host", "127.0.0.1", "--port", port, "--workers", "1",
+		"--backend-store-uri", "sqlite:///"+dir+"/m.db", "--default-artifact-root", dir)
+	if err := c.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer c.Wait()
+	defer c.Process.Signal(os.Interrupt)
+	url := "http://127.0.0.1:" + port
+	for range 600 { // the server starts slowly
+		if r, err := http.Get(url + "/health"); err == nil {
+			r.Body.Close()
+			break
+		}
+		time.Sleep(200 * time.Millisecond)
+	}
+	events := runEvents("0.05", 700)
+	sendEvents(t, url, nil, events[:400], "")
+	sendEvents(t, url, events[:500], events[500:], "FINISHED")
+	r, err := http.Post(url+"/api/2.0/mlflow/runs/search", "application/json", strings.NewReader(`{"experiment_ids":["1"]}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Body.Close()
+	var found struct {
+		Runs []struct {
+			Info struct {
+				Status string `json:"status"`
+			} `json:"info"`
+			Data struct {
+				Metrics []metric   `json:"metrics"`
+				Params  []keyValue `json:"params"`
+			} `json:"data"`
+		} `json:"runs"`
+	}
+	if err := json.NewDecoder(r.Body).Decode(&found); err != nil {
+		t.Fatal(err)
+	}
+	if len(found.Runs) != 1 {
+		t.Fatalf("got runs %+v, want one", found.Runs)
+	}
+	if run := found.Runs[0]; run.Info.Status != "FINISHED" || len(run.Data.Metrics) != 7 || len(run.Data.Params) != 2 {
+		t.Errorf("got %+v, want a finished run with 7 metrics and 2 parameters", run)
+	}
+	for _, m := range found.Runs[0].Data.Metrics {
+		if m.Key == "train/loss" && (m.Value != 4.3 || m.Step != 700) {
+			t.Errorf("got last loss %+v, want 4.3 at step 700", m)
+		}
+	}
+}
+
+func TestLargerBatchContinuesTheSteps(t *testing.T) {
+	t.Parallel()
+	s := &fakeServer{}
+	httpServer := httptest.NewServer(s)
+	defer httpServer.Close()
+	sendEvents(t, httpServer.URL, nil, metricstest.LargerBatch().Events, "")
+	for point, want := range map[string]float64{"val/loss 12": 1, "val/loss 18": 1, "val/loss 21": 2, "val/loss 24": 2} {
+		if got := s.runs[0].points[point]; got != want {
+			t.Errorf("%s: got %v, want %v", point, got, want)
+		}
+	}
+}

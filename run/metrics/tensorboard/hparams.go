@@ -1,0 +1,111 @@
+package tensorboard
+
+import (
+	"encoding/json"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"mp/run/metrics"
+)
+
+// This file writes the data for TensorBoard's HParams tab: a run's hyperparameters, and the scalars that are its
+// results. The messages are defined in tensorboard/plugins/hparams/plugin_data.proto and api.proto. They are
+// stored in the parent directory of the train and val runs, whose names are relative to that directory.
+
+const hparamsRun = "." // the TensorBoard run that holds the hyperparameters
+
+// Protobuf field numbers, and the values of the DataType enum.
+const (
+	valueMetadata = 9
+	valueTensor   = 8
+
+	dataExperiment = 2
+	dataStart      = 3
+
+	typeText   = 1
+	typeBool   = 2
+	typeNumber = 3
+)
+
+// maxHParamLen is the maximum length of a string hyperparameter. Longer ones are omitted.
+const maxHParamLen = 200
+
+// resultMetrics returns the run, tag and display name of each scalar by which the tab compares
+// runs.
+func resultMetrics() [][3]string {
+	return [][3]string{
+		{valRun, "data/top1_accuracy", "top-1"}, {valRun, "data/top5_accuracy", "top-5"}, {valRun, "data/loss", "loss"},
+		{valRun, "data/robust_top1_accuracy", "top-1 under attack"}, {trainRun, "data/training_loss", "training loss"},
+	}
+}
+
+// hparamsValues returns the summary values that record the options of a starting job.
+func hparamsValues(at time.Time, s metrics.Start) []tagValue {
+	var job map[string]any
+	if json.Unmarshal(s.Job, &job) != nil || len(job) == 0 {
+		return nil
+	}
+	var experiment, session []byte // the plugin's Experiment and SessionStartInfo messages
+	for _, name := range orderedOptions(job) {
+		var kind uint64
+		var v []byte // google.protobuf.Value
+		switch x := job[name].(type) {
+		case float64:
+			kind, v = typeNumber, protowire.AppendFixed64(protowire.AppendTag(nil, 2, protowire.Fixed64Type), math.Float64bits(x))
+		case string:
+			if len(x) > maxHParamLen {
+				continue
+			}
+			kind, v = typeText, stringField(3, x)
+		case bool:
+			kind, v = typeBool, protowire.AppendVarint(protowire.AppendTag(nil, 4, protowire.VarintType), protowire.EncodeBool(x))
+		default:
+			continue
+		}
+		info := protowire.AppendVarint(protowire.AppendTag(stringField(1, name), 4, protowire.VarintType), kind)
+		experiment = appendMessage(experiment, 4, info)
+		session = appendMessage(session, 1, appendMessage(stringField(1, name), 2, v)) // a map entry
+	}
+	for _, r := range resultMetrics() {
+		name := append(stringField(1, r[0]), stringField(2, r[1])...)
+		experiment = appendMessage(experiment, 5, append(appendMessage(nil, 1, name), stringField(3, r[2])...))
+	}
+	return []tagValue{
+		pluginValue("_hparams_/experiment", dataExperiment, experiment),
+		pluginValue("_hparams_/session_start_info", dataStart, appendTimestamp(session, 5, at)),
+	}
+}
+
+// orderedOptions returns the names of a job's options, most important first. TensorBoard shows only
+// the first five by default.
+func orderedOptions(job map[string]any) []string {
+	first := []string{"model", "epochs", "lr", "batch-size", "adversarial"}
+	rest := slices.DeleteFunc(slices.Sorted(maps.Keys(job)), func(name string) bool { return slices.Contains(first, name) })
+	return append(slices.DeleteFunc(first, func(name string) bool { return job[name] == nil }), rest...)
+}
+
+// pluginValue wraps a message for the HParams plugin in a summary value. It adds a dummy tensor,
+// because TensorBoard skips values without data.
+func pluginValue(tag string, field protowire.Number, message []byte) tagValue {
+	plugin := appendMessage(stringField(1, "hparams"), 2, appendMessage(nil, field, message))
+	one := appendMessage(nil, 2, protowire.AppendVarint(protowire.AppendTag(nil, 1, protowire.VarintType), 1)) // a dimension of size 1
+	tensor := appendMessage(protowire.AppendVarint(protowire.AppendTag(nil, 1, protowire.VarintType), 1), 2, one)
+	tensor = protowire.AppendFixed32(protowire.AppendTag(tensor, 5, protowire.Fixed32Type), 0)
+	return tagValue{tag, appendMessage(appendMessage(nil, valueTensor, tensor), valueMetadata, appendMessage(nil, 1, plugin))}
+}
+
+func appendMessage(b []byte, field protowire.Number, message []byte) []byte {
+	return protowire.AppendBytes(protowire.AppendTag(b, field, protowire.BytesType), message)
+}
+
+func stringField(field protowire.Number, s string) []byte {
+	return appendMessage(nil, field, []byte(s))
+}
+
+func appendTimestamp(b []byte, field protowire.Number, at time.Time) []byte {
+	return protowire.AppendFixed64(protowire.AppendTag(b, field, protowire.Fixed64Type), math.Float64bits(float64(at.UnixMicro())/1e6))
+}

@@ -1,0 +1,176 @@
+package tensorboard
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"mp/internal/glob"
+	"mp/run/metrics"
+)
+
+// eventLog is one writer's event files in one TensorBoard run. TensorBoard reads all files of a
+// directory in name order, and follows them as they grow.
+type eventLog struct {
+	dir, writer string
+	file        *os.File       // nil until the first write
+	last        metrics.Origin // of the newest record that has an origin
+	lastUpdate  map[string]int // update of the newest record, by time series
+}
+
+// formatSource encodes an event's origin and time series. The result is stored as the record's source
+// (tfEvent.writer), so that the event file itself has all the state needed for deduplication.
+func formatSource(o *metrics.Origin, series string) string {
+	if o == nil {
+		o = &metrics.Origin{}
+	}
+	return strings.Join([]string{"mp", strconv.FormatInt(o.Stream.UnixNano(), 10), strconv.FormatUint(o.Sequence, 10), series}, " ")
+}
+
+// parseSource is the inverse of formatSource. ok is false for records of other programs.
+func parseSource(text string) (o metrics.Origin, series string, ok bool) {
+	parts := strings.SplitN(text, " ", 4)
+	if len(parts) != 4 || parts[0] != "mp" {
+		return o, "", false
+	}
+	nano, err := strconv.ParseInt(parts[1], 10, 64)
+	if err != nil {
+		return o, "", false
+	}
+	o.Stream = time.Unix(0, nano)
+	o.Sequence, err = strconv.ParseUint(parts[2], 10, 64)
+	return o, parts[3], err == nil
+}
+
+// fileName returns the path of the event file that starts at a Unix time. These names sort
+// chronologically.
+func (l *eventLog) fileName(second int64) string {
+	return filepath.Join(l.dir, fmt.Sprintf("events.out.tfevents.%010d.%s", second, l.writer))
+}
+
+// openLog reads the writer's existing files and opens the newest one for appending. It truncates
+// an incomplete last record. If the file is otherwise corrupt, it is left unchanged, and the next
+// write starts a new file.
+func openLog(dir, writer string) (*eventLog, error) {
+	l := &eventLog{dir: dir, writer: writer, lastUpdate: map[string]int{}}
+	files, err := glob.In(dir, "events.out.tfevents.*."+glob.Quote(writer))
+	if err != nil {
+		return nil, fmt.Errorf("find TensorBoard event files: %w", err)
+	}
+	slices.Sort(files)
+	for i, path := range files {
+		f, err := os.OpenFile(path, os.O_RDWR|os.O_APPEND, 0)
+		if err != nil {
+			return nil, fmt.Errorf("open a TensorBoard event file: %w", err)
+		}
+		validBytes, err := readRecords(f, l.loadRecord)
+		if err == nil && i == len(files)-1 {
+			if err = f.Truncate(validBytes); err == nil {
+				l.file = f
+				break
+			}
+		}
+		if err = errors.Join(err, f.Close()); err != nil && !errors.Is(err, errCorrupt) {
+			return nil, fmt.Errorf("append to %s: %w", path, err)
+		}
+	}
+	return l, nil
+}
+
+// loadRecord updates the deduplication state from an existing record.
+func (l *eventLog) loadRecord(record []byte) error {
+	m, err := decodeEvent(record)
+	if err != nil {
+		return fmt.Errorf("%w: %w", errCorrupt, err)
+	}
+	if m.restart {
+		l.rollBack(m.step)
+	}
+	if origin, series, ok := parseSource(m.writer); ok {
+		if origin.Sequence > 0 {
+			l.last = origin
+		}
+		l.lastUpdate[series] = m.step
+	}
+	return nil
+}
+
+// rollBack forgets the records at update and later, so that they can be written again.
+func (l *eventLog) rollBack(update int) {
+	for series, last := range l.lastUpdate {
+		l.lastUpdate[series] = min(last, update-1)
+	}
+}
+
+// write appends the values of e in item, unless they are duplicates. After a rollback it first writes a restart
+// marker, which makes TensorBoard discard the data from that update on.
+func (l *eventLog) write(e metrics.Event, item entry) error {
+	if len(item.values) == 0 {
+		return nil
+	}
+	redelivered := e.Origin != nil && e.Origin.Stream.Equal(l.last.Stream) && e.Origin.Sequence <= l.last.Sequence
+	if redelivered {
+		return nil
+	}
+	if last, ok := l.lastUpdate[item.timeSeries]; ok && item.timeSeries != "" && item.update <= last {
+		// Only a repeated step or validation marks a rollback.
+		if !item.signalsRollback() { // a recomputed update is bit-identical; see worker/DESIGN.md
+			return nil
+		}
+		if err := l.append(tfEvent{time: e.Time, step: item.update, restart: true}); err != nil {
+			return err
+		}
+		l.rollBack(item.update)
+	}
+	if err := l.append(tfEvent{time: e.Time, step: item.update, writer: formatSource(e.Origin, item.timeSeries), values: item.values}); err != nil {
+		return err
+	}
+	l.lastUpdate[item.timeSeries] = item.update
+	if e.Origin != nil {
+		l.last = *e.Origin
+	}
+	return nil
+}
+
+// append writes one record with a single system call.
+func (l *eventLog) append(m tfEvent) error {
+	if l.file == nil {
+		if err := l.create(m.time); err != nil {
+			return err
+		}
+	}
+	_, err := l.file.Write(encodeRecord(m.encode()))
+	return err
+}
+
+// create starts a new file that is named after the Unix time of its first event, or the next unused
+// second.
+func (l *eventLog) create(at time.Time) error {
+	if err := os.MkdirAll(l.dir, 0o755); err != nil {
+		return err
+	}
+	for second := at.Unix(); ; second++ {
+		f, err := os.OpenFile(l.fileName(second), os.O_WRONLY|os.O_APPEND|os.O_CREATE|os.O_EXCL, 0o644)
+		if errors.Is(err, os.ErrExist) {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		l.file = f
+		_, err = f.Write(encodeRecord(tfEvent{time: at}.encode()))
+		return err
+	}
+}
+
+func (l *eventLog) close() error {
+	if l.file == nil {
+		return nil
+	}
+	return errors.Join(l.file.Sync(), l.file.Close())
+}

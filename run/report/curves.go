@@ -1,0 +1,230 @@
+package report
+
+import (
+	"fmt"
+	"math"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"mp/internal/chart"
+	"mp/internal/rundir"
+	"mp/run/metrics"
+	"mp/run/result"
+)
+
+// addCurvesSection adds the training curves and the per-epoch tables.
+func (b *builder) addCurvesSection() {
+	b.startSection(2, "learning", "Training curves")
+	known := false
+	for _, r := range b.runs {
+		if len(r.epochs) == 0 && len(r.validations) == 0 {
+			b.addMissing(r, "No epoch is recorded: `%s` is missing or contains none.", rundir.MetricsFile)
+			continue
+		}
+		known = true
+	}
+	if !known {
+		return
+	}
+	all := map[string]chart.Lines{}
+	for _, r := range b.runs {
+		prefix := ""
+		if b.isComparison() {
+			prefix = r.Name + ", "
+		}
+		for _, c := range r.epochCurves(b.runColor(r), prefix) {
+			f := c.figure
+			f.Curves = append(all[c.name].Curves, f.Curves...)
+			all[c.name] = f
+		}
+	}
+	b.addPlot("Top-1 accuracy by epoch. Training accuracy is measured on augmented images during the epoch, validation accuracy on "+
+		"unaugmented images after it.", all[figureTop1])
+	b.addPlot("Loss by epoch. With label smoothing, mixup, CutMix or adversarial training, the training loss is not comparable with "+
+		"the validation loss.", all[figureLoss])
+	b.addPlot("Robust top-1 accuracy by epoch, on held-out training images.", all[figureRobust])
+	b.addStepCurves()
+	for _, r := range b.runs {
+		if len(r.epochs)+len(r.validations) > 0 {
+			b.startRunSection(r, "epochs")
+			b.addEpochTable(r)
+		}
+		b.addSampleImages(r)
+	}
+}
+
+// Names of the figures by epoch.
+const (
+	figureTop1   = "top1"
+	figureLoss   = "loss"
+	figureRobust = "robust"
+)
+
+// epochFigure is a figure by epoch and its name.
+type epochFigure struct {
+	name   string
+	figure chart.Lines
+}
+
+// epochCurves returns the run's per-epoch plots. Validation is solid and training is dashed. Curve
+// names start with prefix; if that is empty, the run is plotted alone in the web page's
+// colours for training and validation.
+func (r *Run) epochCurves(color chart.ThemeColor, prefix string) []epochFigure {
+	top1 := chart.Lines{XLabel: "epoch", YLabel: "top-1 (%)", IntegerX: true, FromZero: true, Height: 300}
+	loss := chart.Lines{XLabel: "epoch", YLabel: "loss (cross-entropy)", IntegerX: true}
+	robust := chart.Lines{XLabel: "epoch", YLabel: "robust top-1 (%)", IntegerX: true, FromZero: true}
+	val := chart.Curve{Name: prefix + "validation", Color: color, Dots: len(r.validations) <= 40}
+	train := chart.Curve{Name: prefix + "training", Color: color, Dashed: true}
+	if prefix == "" {
+		train.Color, val.Color = chart.SeriesColor(0), chart.SeriesColor(1)
+	}
+	valLoss, attacked, trainLoss := val, val, train
+	for _, v := range r.validations {
+		epoch := float64(v.Epoch)
+		val.Points = append(val.Points, [2]float64{epoch, v.Top1})
+		valLoss.Points = append(valLoss.Points, [2]float64{epoch, float64(v.Loss)})
+		if v.Robust != nil {
+			attacked.Points = append(attacked.Points, [2]float64{epoch, v.Robust.Top1})
+		}
+	}
+	for _, e := range r.epochs {
+		train.Points = append(train.Points, [2]float64{float64(e.Epoch), e.Top1})
+		trainLoss.Points = append(trainLoss.Points, [2]float64{float64(e.Epoch), float64(e.Loss)})
+	}
+	top1.Curves, loss.Curves = []chart.Curve{val, train}, []chart.Curve{valLoss, trainLoss}
+	if len(attacked.Points) > 0 {
+		robust.Curves = []chart.Curve{attacked}
+	}
+	return []epochFigure{{figureTop1, top1}, {figureLoss, loss}, {figureRobust, robust}}
+}
+
+// addStepCurves plots each per-step metric that has a caption.
+func (b *builder) addStepCurves() {
+	for _, n := range metrics.StepMetrics() {
+		if n.Caption == "" {
+			continue
+		}
+		f := chart.Lines{XLabel: "update", YLabel: strings.ToLower(n.Title), IntegerX: true, FromZero: n.FromZero, Height: 210}
+		for _, r := range b.runs {
+			c := chart.Curve{Name: r.Name, Color: b.runColor(r)}
+			for _, s := range r.steps {
+				if n.HasValue(s) {
+					c.Points = append(c.Points, [2]float64{float64(s.Update), n.PlotValue(s)})
+				}
+			}
+			f.Curves = append(f.Curves, c)
+		}
+		b.addPlot(n.Caption, f)
+	}
+}
+
+// addEpochTable adds a table with the training and validation metrics of each epoch.
+func (b *builder) addEpochTable(r *Run) {
+	t := Table{Caption: "Training and validation by epoch" + b.ofRun(r) + ". The best epoch is marked.", Columns: []Column{
+		{"epoch", true}, {"train top-1", true}, {"train top-5", true}, {"train loss", true}, {"val top-1", true},
+		{"val top-5", true}, {"val loss", true}, {"held-out robust top-1", true}, {"balanced accuracy", true}, {"macro F1", true},
+		{"images/s", true}, {"time", true},
+	}}
+	rows, order := map[int][]string{}, []int{}
+	row := func(epoch int) []string {
+		if rows[epoch] == nil {
+			rows[epoch] = append([]string{fmt.Sprint(epoch)}, slices.Repeat([]string{"–"}, len(t.Columns)-1)...)
+			order = append(order, epoch)
+		}
+		return rows[epoch]
+	}
+	for _, e := range r.epochs {
+		c := row(e.Epoch)
+		c[1], c[2], c[3], c[10], c[11] = formatPercent(e.Top1), formatPercent(e.Top5),
+			result.FormatFloat(float64(e.Loss), 3), formatRate(e.ImagesPerSecond), formatSeconds(e.Seconds)
+	}
+	best := r.bestValidation()
+	for i := range r.validations {
+		v := &r.validations[i]
+		c := row(v.Epoch)
+		c[4], c[5], c[6] = formatPercent(v.Top1), formatPercent(v.Top5), result.FormatFloat(float64(v.Loss), 3)
+		if v.Robust != nil {
+			c[7] = formatPercent(v.Robust.Top1)
+		}
+		for i, value := range []*float64{v.BalancedAccuracy, v.MacroF1} {
+			if value != nil {
+				c[8+i] = formatPercent(*value)
+			}
+		}
+	}
+	showsTop5 := r.showsTop5()
+	for i, epoch := range order {
+		if !showsTop5 {
+			rows[epoch][2], rows[epoch][5] = "–", "–"
+		}
+		t.Rows = append(t.Rows, rows[epoch])
+		if best != nil && best.Epoch == epoch {
+			t.Best = i + 1 // the highlighted row, from 1
+		}
+	}
+	b.add(dropEmptyColumns(t))
+	if text := r.describeCost(); text != "" {
+		b.add(paragraphf("%s", text))
+	}
+}
+
+// ofRun returns " of NAME" for a caption, or "" if the report covers one run.
+func (b *builder) ofRun(r *Run) string {
+	if b.isComparison() {
+		return " of " + r.Name
+	}
+	return ""
+}
+
+// describeCost describes the run's speed, memory use and data wait.
+func (r *Run) describeCost() string {
+	text := ""
+	if s := r.epochSeconds(); s > 0 {
+		text = fmt.Sprintf("Training took %s per epoch (median), at %s images per second overall.",
+			formatSeconds(s), formatRate(r.throughput()))
+	}
+	if m := r.peakMemory(); m > 0 {
+		text += fmt.Sprintf(" Peak memory over the logged steps was %s.", formatMiB(m))
+	}
+	wait, n := 0., 0
+	for _, s := range r.steps {
+		if !math.IsNaN(s.DataWait) {
+			wait, n = wait+s.DataWait, n+1
+		}
+	}
+	if n > 0 {
+		text += fmt.Sprintf(" %s %% of the step time was spent waiting for data.", result.FormatFloat(100*wait/float64(n), 1))
+	}
+	return text
+}
+
+// addSampleImages adds the sample images and saliency maps logged during training.
+func (b *builder) addSampleImages(r *Run) {
+	for _, tag := range []string{metrics.TagImages, metrics.TagSaliency} {
+		b.addTaggedImages(r, tag)
+	}
+}
+
+// addTaggedImages adds the first and last sample image with a tag, and reports whether it added any. The tag names
+// the kind of image, such as saliency maps.
+func (b *builder) addTaggedImages(r *Run, tag string) bool {
+	var images []metrics.SampleImage
+	for _, p := range r.sampleImages {
+		if p.Tag == tag && filepath.IsLocal(filepath.FromSlash(p.File)) {
+			images = append(images, p)
+		}
+	}
+	if len(images) > 2 {
+		images = []metrics.SampleImage{images[0], images[len(images)-1]}
+	}
+	shown := false
+	for _, p := range images {
+		caption := fmt.Sprintf("Logged during the training%s, %s.", b.ofRun(r), strings.TrimRight(p.Caption, ". "))
+		if m, ok := r.loadImage(filepath.Join(r.Directory, filepath.FromSlash(p.File)), caption); ok {
+			b.add(ImageBlock{m, caption})
+			shown = true
+		}
+	}
+	return shown
+}

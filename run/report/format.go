@@ -1,0 +1,103 @@
+package report
+
+import (
+	"fmt"
+	"math"
+	"path"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"mp/internal/fonts"
+	"mp/run/result"
+)
+
+// formatPercent formats a percentage with two decimals, the resolution of a few thousand images.
+func formatPercent(v float64) string { return result.FormatFloat(v, 2) }
+
+// formatRate formats a throughput with at least three digits.
+func formatRate(v float64) string {
+	switch {
+	case v == 0 || math.IsNaN(v) || math.IsInf(v, 0):
+		return "–"
+	case v < 10:
+		return result.FormatFloat(v, 2)
+	case v < 100:
+		return result.FormatFloat(v, 1)
+	}
+	return humanize.Comma(int64(math.Round(v)))
+}
+
+// formatSeconds formats a duration with at most two units.
+func formatSeconds(seconds float64) string {
+	if math.IsNaN(seconds) || seconds < 0 {
+		return "–"
+	}
+	d := time.Duration(seconds * float64(time.Second))
+	switch {
+	case d < time.Second:
+		return fmt.Sprintf("%d ms", d.Milliseconds())
+	case d < 10*time.Second:
+		return fmt.Sprintf("%.1f s", d.Seconds())
+	case d < time.Minute:
+		return fmt.Sprintf("%.0f s", d.Seconds())
+	case d < time.Hour:
+		return fmt.Sprintf("%d min %02d s", int(d.Minutes()), int(d.Seconds())%60)
+	}
+	return fmt.Sprintf("%d h %02d min", int(d.Hours()), int(d.Minutes())%60)
+}
+
+// formatMiB formats a size in bytes as MiB.
+func formatMiB(n int64) string {
+	if n == 0 {
+		return "–"
+	}
+	return humanize.Comma((n+1<<19)>>20) + " MiB"
+}
+
+// formatCount returns "1 image", "2 images" and so on.
+func formatCount(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return humanize.Comma(int64(n)) + " " + noun + "s"
+}
+
+// displayClass formats a class name for use within a sentence: underscores become spaces, and a right-to-left name
+// does not reorder the text after it.
+func displayClass(class string) string { return fonts.EmbedInLTR(strings.ReplaceAll(class, "_", " ")) }
+
+// displayFile returns the last element of an image's name, which fits below a thumbnail.
+func displayFile(name string) string { return fonts.EmbedInLTR(path.Base(name)) }
+
+// describePrediction returns a caption such as "predicted cat, 61 %".
+func describePrediction(class string, probability float64) string {
+	return fmt.Sprintf("predicted %s, %.0f %%", class, 100*probability)
+}
+
+// joinWithAnd returns "a, b and c".
+func joinWithAnd(words []string) string {
+	if n := len(words); n > 1 {
+		return strings.Join(words[:n-1], ", ") + " and " + words[n-1]
+	}
+	return strings.Join(words, "")
+}
+
+// formatEps formats an attack's eps as N/255 if it is below 0.2 and N is a multiple of 1/16, and otherwise as a decimal.
+func formatEps(eps float64) string {
+	if n := eps * 255; eps < .2 && math.Abs(n*16-math.Round(n*16)) < 1e-6 {
+		return strconv.FormatFloat(math.Round(n*16)/16, 'g', -1, 64) + "/255"
+	}
+	return strconv.FormatFloat(eps, 'g', 4, 64)
+}
+
+// formatSigned formats a difference with its sign.
+func formatSigned(v float64, decimals int) string {
+	text := result.FormatFloat(v, decimals)
+	if v > 0 {
+		text = "+" + text
+	}
+	return strings.Replace(text, "-", "−", 1)
+}

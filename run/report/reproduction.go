@@ -1,0 +1,128 @@
+package report
+
+import (
+	"cmp"
+	"fmt"
+	"path/filepath"
+	"strings"
+
+	"mp/internal/rundir"
+	"mp/internal/shell"
+	"mp/run/result"
+)
+
+// addFaultSection adds the section on faults and interruptions during training.
+func (b *builder) addFaultSection() {
+	b.startSection(2, "way", "Faults and interruptions")
+	for _, r := range b.runs {
+		b.startRunSection(r, "way")
+		if len(r.incidents) == 0 && r.goodput == nil && r.start == nil {
+			b.addMissing(r, "Nothing is recorded: `%s` is missing or empty.", rundir.EventsFile)
+			continue
+		}
+		text := "No faults or interruptions were recorded."
+		if len(r.incidents) > 0 {
+			text = fmt.Sprintf("%s recorded.", formatCount(len(r.incidents), "event"))
+		}
+		// A restarted or resumed worker has a new ID.
+		switch n := min(len(r.workers), cmp.Or(r.maxMembers, len(r.workers))); {
+		case n > 1 && n < len(r.workers):
+			text = fmt.Sprintf("Trained by up to %d workers at a time. ", n) + text
+		case n > 0:
+			text = fmt.Sprintf("Trained by %s. ", formatCount(n, "worker")) + text
+		}
+		if r.resumes > 0 {
+			text += fmt.Sprintf(" The run was resumed %s.", formatTimes(r.resumes))
+		}
+		if g := r.goodput; g != nil && g.WallSeconds > 0 {
+			text += fmt.Sprintf(" Goodput was %s %%.", result.FormatFloat(100*g.Fraction, 1))
+			if g.Faults > 0 {
+				text += fmt.Sprintf(" %s: detected after %s, next update after %s (medians).",
+					formatCount(g.Faults, "fault"), formatSeconds(g.DetectMedian), formatSeconds(g.RecoverMedian))
+			}
+		}
+		b.add(paragraphf("%s", text))
+		if len(r.incidents) == 0 {
+			continue
+		}
+		const maxRows = 25
+		t := Table{Caption: "Events" + b.ofRun(r) + ", UTC.", Columns: []Column{{"time", false}, {"event", false}}}
+		for _, e := range r.incidents[:min(maxRows, len(r.incidents))] {
+			t.Rows = append(t.Rows, []string{e.at.UTC().Format("2006-01-02 15:04:05"), e.text})
+		}
+		if more := len(r.incidents) - maxRows; more > 0 {
+			t.Rows = append(t.Rows, []string{"", fmt.Sprintf("and %s more, in %s", formatCount(more, "event"), rundir.EventsFile)})
+		}
+		b.add(t)
+	}
+}
+
+func formatTimes(n int) string {
+	switch n {
+	case 1:
+		return "once"
+	case 2:
+		return "twice"
+	}
+	return fmt.Sprintf("%d times", n)
+}
+
+// addReproductionSection adds the environment and the commands that reproduce the runs.
+func (b *builder) addReproductionSection() {
+	b.startSection(2, "repeat", "Environment and reproduction")
+	t := Table{Caption: "Training environment, from the event logs.",
+		Columns: []Column{{"run", false}, {"started", false}, {"device", false}, {"precision", false}, {"seed", true}, {"version", false}}}
+	for _, r := range b.runs {
+		row := []string{r.Name, "–", "–", r.option("precision"), r.option("seed"), "–"}
+		if !r.startTime.IsZero() {
+			row[1] = r.startTime.UTC().Format("2006-01-02 15:04 UTC")
+		}
+		if r.start != nil {
+			row[2], row[5] = r.start.Device, orNone(r.start.Version)
+		}
+		t.Rows = append(t.Rows, row)
+	}
+	b.add(t)
+	b.addVerification() // the results of `mp verify`
+	if len(b.machine) > 0 {
+		m := Table{Caption: "Environment in which this report was generated.", Columns: []Column{{"component", false}, {"value", false}}}
+		for _, f := range b.machine {
+			m.Rows = append(m.Rows, []string{f.Name, f.Value})
+		}
+		b.add(m)
+	}
+	for _, r := range b.runs {
+		if r.roundingChanged {
+			b.add(paragraphf("The weights%s may not be reproducible bit for bit: a GPU lacked memory for a convolution's workspace, "+
+				"so cuDNN used another algorithm.", b.ofRun(r)))
+		}
+	}
+	b.add(paragraphf("A run with the same options, data and number of shards gives bit-identical weights on the same device type, " +
+		"with any number of workers. To reproduce it, run these commands in the directory that contains the dataset:"))
+	var lines []string
+	for _, r := range b.runs {
+		lines = append(lines, "# "+strings.Join(strings.Fields(r.Name), " ")) // a line break would end the comment
+		if r.Command != "" {
+			lines = append(lines, r.Command)
+		} else {
+			lines = append(lines, shell.Command("mp train {} --job {}", r.displayData(), filepath.Join(r.displayDir(), rundir.JobFile)))
+		}
+		lines = append(lines, shell.Command("mp evaluate {} --checkpoint {}", r.displayData(), r.displayDir()))
+	}
+	var directories []string
+	for _, r := range b.runs {
+		directories = append(directories, r.displayDir())
+	}
+	lines = append(lines, "", "# this report", shell.Command("mp report {...}", directories))
+	b.add(Code{strings.Join(lines, "\n")})
+	d := Table{Caption: "SHA-256 of the tensors of the evaluated weights.",
+		Columns: []Column{{"run", false}, {"checkpoint", false}, {"digest", false}}}
+	for _, r := range b.runs {
+		if r.evaluation != nil {
+			d.Rows = append(d.Rows, []string{r.Name, r.evaluation.Checkpoint, r.evaluation.Digest})
+		}
+	}
+	if len(d.Rows) > 0 {
+		b.add(d)
+	}
+}

@@ -1,0 +1,358 @@
+package report
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/goccy/go-yaml"
+
+	"mp/internal/bounded"
+	"mp/internal/median"
+	"mp/internal/rundir"
+	"mp/internal/shell"
+	"mp/run"
+	"mp/run/checkpoint"
+	"mp/run/metrics"
+	"mp/run/result"
+)
+
+// Run is the content of a run directory.
+type Run struct {
+	Input                  // the directory, training command and warnings
+	Name            string // short, and unique within a report
+	portable        bool   // omit this machine's paths
+	options         yaml.MapSlice
+	start           *metrics.Start // the latest
+	startTime       time.Time      // zero if unknown
+	resumes         int
+	roundingChanged bool // a worker logged metrics.TopicRounding
+	steps           []metrics.Step
+	epochs          []metrics.Epoch
+	validations     []metrics.Validation
+	workers         map[uint64]bool // the IDs of those that reported
+	epochsDone      int             // including those without a validation
+	maxMembers      int             // of a view
+	summary         *metrics.Summary
+	goodput         *metrics.GoodputReport
+	incidents       []incident // in order
+	headline        string     // a warning to show before the accuracy, such as catastrophic overfitting; may be empty
+	sampleImages    []metrics.SampleImage
+	evaluation      *result.Evaluation // a checkpoint's results on the validation images, from evaluation.json; may be nil
+	saliency        *result.Saliency
+	attacks         []attackResult
+	explainRows     []result.ExplainRow // from `mp explain --scores`
+	evaluateResults []result.Measured   // accuracy, corruption and smoothing results from `mp evaluate --out`
+	benchRows       []result.BenchRow   // from `mp bench conv`
+}
+
+// incident is a fault, warning or resume.
+type incident struct {
+	at      time.Time
+	text    string
+	warning bool
+}
+
+// newRun collects what a report shows of a run. It fails only if the path is not a run; corrupt files become
+// warnings.
+func newRun(in Input) (*Run, error) {
+	r := &Run{Input: in, workers: map[uint64]bool{}}
+	_, err := run.Open(in.Directory)
+	if errors.As(err, new(run.NotFoundError)) {
+		err = fmt.Errorf("%w: %w", ErrConfig, err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	r.readJob()
+	saved, _ := checkpoint.LatestMeta(in.Directory) // before the logs, which may be growing; there may be none
+	history, damage := run.History(in.Directory, r.applyEvent)
+	for _, d := range damage {
+		r.warnAboutDamage(d)
+	}
+	r.steps, _ = history.Steps()
+	r.epochs, r.validations, r.sampleImages = history.Epochs(), history.Validations(), history.SampleImages()
+	r.epochsDone = history.EpochsDone()
+	coverage := &history.Coverage // finds the epochs and steps that the logs lack
+	if epochs := coverage.Missing(max(coverage.Done(), saved.Epoch)); epochs != "" {
+		r.warnf("The metrics of %s are missing from `%s`, so figures and totals leave them out.", epochs, rundir.MetricsFile)
+	}
+	if epochs := coverage.Incomplete(); epochs != "" {
+		r.warnf("The metrics of some steps of %s are missing from `%s`.", epochs, rundir.MetricsFile)
+	}
+	r.readResults()
+	return r, nil
+}
+
+// warnf records a problem with the run's files.
+func (r *Run) warnf(format string, args ...any) {
+	r.Warnings = append(r.Warnings, fmt.Sprintf(format, args...))
+}
+
+// readJob sets the options from the job file, and warns if that is missing or invalid.
+func (r *Run) readJob() {
+	text, err := run.JobYAML(os.DirFS(r.Directory))
+	if errors.Is(err, fs.ErrNotExist) {
+		r.warnf("There is no `%s`; options are taken from the event log.", rundir.JobFile)
+		return
+	}
+	if err == nil {
+		err = r.parseOptions(text)
+	}
+	if err != nil {
+		first, _, _ := strings.Cut(err.Error(), "\n")
+		r.warnf("`%s` cannot be read (%s).", rundir.JobFile, first)
+		r.options = nil
+	}
+}
+
+func (r *Run) warnAboutDamage(damage run.LogDamage) {
+	name := damage.File
+	if damage.Truncated {
+		r.warnf("Skipped the last line of `%s`, which is truncated: the run was interrupted while writing it.", name)
+	}
+	if damage.Invalid > 0 {
+		r.warnf("Skipped %s of `%s` that cannot be parsed, starting at line %d.", formatCount(damage.Invalid, "line"), name, damage.First)
+	}
+	if damage.Err != nil {
+		r.warnf("`%s` cannot be read (%v).", name, damage.Err)
+	}
+}
+
+// applyEvent updates the run's start, headline, worker statistics, summary, goodput and incidents from an event.
+// Without a job file, it takes the options from a start event.
+func (r *Run) applyEvent(e metrics.Event) {
+	if r.startTime.IsZero() || e.Time.Before(r.startTime) {
+		r.startTime = e.Time
+	}
+	if e.Message != nil {
+		r.headline = cmp.Or(e.Message.Headline(), r.headline)
+	}
+	r.roundingChanged = r.roundingChanged || e.ChangesRounding()
+	if e.View != nil {
+		r.maxMembers = max(r.maxMembers, len(e.View.Members))
+	}
+	switch {
+	case e.Start != nil:
+		if r.start != nil {
+			r.resumes++
+		}
+		r.start = e.Start
+		if r.options == nil {
+			r.loadOptionsJSON(e.Start.Job)
+		}
+	case e.Worker != nil:
+		r.workers[e.Worker.Worker] = true
+	case e.Summary != nil:
+		r.summary = e.Summary
+	case e.Goodput != nil:
+		r.goodput = e.Goodput
+	// A view that a fault caused (Warning), or its first committed update (RecoverSeconds).
+	case e.View != nil && (e.View.Warning || e.View.RecoverSeconds > 0):
+		text := e.View.Reason
+		if e.View.RecoverSeconds > 0 {
+			text += fmt.Sprintf(": the next update was committed after %s", formatSeconds(e.View.RecoverSeconds))
+		}
+		r.incidents = append(r.incidents, incident{e.Time, text, e.View.Warning})
+	case e.Fault != nil && e.Fault.View == 0: // it caused no new view; otherwise that view's event repeats its text
+		r.incidents = append(r.incidents, incident{e.Time, e.Fault.Text, true})
+	case e.Message != nil && (e.Message.Warning || e.Message.Topic == "resume"):
+		r.incidents = append(r.incidents, incident{e.Time, e.Message.Text, e.Message.Warning})
+	case e.Leader != nil && e.Leader.Previous != "":
+		r.incidents = append(r.incidents,
+			incident{e.Time, fmt.Sprintf("coordinator %s replaced %s as leader; leader election took %s",
+				e.Leader.ID, e.Leader.Previous, formatSeconds(e.Leader.Seconds)), true})
+	}
+}
+
+func (r *Run) parseOptions(text []byte) error {
+	if err := bounded.CheckYAML(string(text)); err != nil {
+		return err
+	}
+	return yaml.UnmarshalWithOptions(text, &r.options, yaml.UseOrderedMap())
+}
+
+// loadOptionsJSON reads the options from a start event, as a fallback for job.yaml.
+func (r *Run) loadOptionsJSON(job json.RawMessage) {
+	if len(job) > 0 {
+		if err := r.parseOptions(job); err != nil {
+			r.warnf("The options in `%s` cannot be read (%v).", rundir.EventsFile, err)
+		}
+	}
+}
+
+// option returns the value of a job option in command-line syntax, or "" if it is unknown.
+func (r *Run) option(name string) string {
+	for _, item := range r.options {
+		if fmt.Sprint(item.Key) != name {
+			continue
+		}
+		value := valueText(item.Value)
+		if r.portable && filepath.IsAbs(value) {
+			value = filepath.Base(value)
+		}
+		return value
+	}
+	return ""
+}
+
+// stripLocalPaths removes this machine's paths from the command and the warnings.
+func (r *Run) stripLocalPaths() {
+	folders := []string{r.Directory, r.displayDir()} // pairs of a path and its replacement
+	for _, item := range r.options {
+		if value := valueText(item.Value); filepath.IsAbs(value) {
+			folders = append(folders, value, filepath.Base(value))
+			if strings.Contains(value, "'") { // quoting changes its spelling
+				folders = append(folders, shell.QuotePath(value), shell.QuotePath(filepath.Base(value)))
+			}
+		}
+	}
+	replace := strings.NewReplacer(folders...)
+	r.Command = replace.Replace(r.Command)
+	for i := range r.Warnings {
+		r.Warnings[i] = replace.Replace(r.Warnings[i])
+	}
+}
+
+// valueText formats an option's YAML value as on the command line.
+func valueText(v any) string {
+	switch v := v.(type) {
+	case nil:
+		return ""
+	case float64:
+		return strings.TrimSuffix(fmt.Sprintf("%g", v), ".0")
+	}
+	return fmt.Sprint(v)
+}
+
+// isAdversarial reports whether the run uses adversarial training.
+func (r *Run) isAdversarial() bool {
+	a := r.option("adversarial")
+	return a != "" && a != "none"
+}
+
+// bestValidation returns the validation of the best checkpoint, or nil.
+func (r *Run) bestValidation() *metrics.Validation {
+	for i := range slices.Backward(r.validations) {
+		if r.validations[i].Best {
+			return &r.validations[i]
+		}
+	}
+	return nil
+}
+
+// showsTop5 reports whether the summary includes top-5 accuracy, which says little with few classes. If their
+// number is unknown, a top-5 of 100 % in every epoch is taken as a sign of that.
+func (r *Run) showsTop5() bool {
+	if r.evaluation != nil {
+		return r.evaluation.ShowsTop5()
+	}
+	return !r.start.HasFewClasses() && slices.ContainsFunc(r.validations, func(v metrics.Validation) bool { return v.Top5 < 100 })
+}
+
+// totalSeconds returns the training and validation time, or 0 if it is unknown.
+func (r *Run) totalSeconds() float64 {
+	if r.summary != nil {
+		return r.summary.Seconds
+	}
+	sum := 0.
+	for _, e := range r.epochs {
+		sum += e.Seconds
+	}
+	for _, v := range r.validations {
+		sum += v.Seconds
+	}
+	return sum
+}
+
+// throughput returns the training images per second over all epochs.
+func (r *Run) throughput() float64 {
+	images, seconds := 0., 0.
+	for _, e := range r.epochs {
+		images, seconds = images+e.ImagesPerSecond*e.Seconds, seconds+e.Seconds
+	}
+	if seconds == 0 {
+		return 0
+	}
+	return images / seconds
+}
+
+// epochSeconds returns the median time of an epoch.
+func (r *Run) epochSeconds() float64 {
+	var all []float64
+	for _, e := range r.epochs {
+		all = append(all, e.Seconds)
+	}
+	return median.Of(all)
+}
+
+// peakMemory returns the maximum memory use of the logged steps, in bytes.
+func (r *Run) peakMemory() int64 {
+	most := int64(0)
+	for _, s := range r.steps {
+		most = max(most, s.MemoryBytes)
+	}
+	return most
+}
+
+// nameRuns names each run after its directory, without the timestamp unless that makes names
+// ambiguous.
+func nameRuns(runs []*Run) {
+	seen := map[string]int{}
+	for _, r := range runs {
+		absolute, err := filepath.Abs(r.Directory)
+		if err != nil {
+			absolute = r.Directory
+		}
+		r.Name = filepath.Base(absolute)
+		if day, rest, ok := strings.Cut(r.Name, "-"); ok && len(day) == 8 && strings.Trim(day, "0123456789") == "" {
+			if clock, name, ok := strings.Cut(rest, "-"); ok && len(clock) == 6 && strings.Trim(clock, "0123456789") == "" {
+				r.Name = name
+			}
+		}
+		seen[r.Name]++
+	}
+	for i, r := range runs {
+		if seen[r.Name] > 1 {
+			if base := filepath.Base(r.Directory); base != r.Name &&
+				!slices.ContainsFunc(runs[:i], func(o *Run) bool { return o.Name == base }) {
+				r.Name = base
+			} else {
+				r.Name = fmt.Sprintf("%s (%d)", r.Name, i+1)
+			}
+		}
+	}
+}
+
+// Summary holds a run's main results. Unknown values are omitted from JSON.
+type Summary struct {
+	BestTop1   *float64 `json:"best_top1,omitempty"` // per cent
+	BestTop5   *float64 `json:"best_top5,omitempty"`
+	BestEpoch  int      `json:"best_epoch,omitempty"`
+	Epochs     int      `json:"epochs,omitempty"` // done
+	RobustTop1 *float64 `json:"robust_top1,omitempty"`
+	Seconds    float64  `json:"seconds,omitempty"`
+	Parameters int64    `json:"parameters,omitempty"`
+}
+
+// Summary returns the run's main results.
+func (r *Run) Summary() Summary {
+	f := Summary{Seconds: r.totalSeconds(), Epochs: r.epochsDone}
+	if v := r.bestValidation(); v != nil {
+		f.BestTop1, f.BestTop5, f.BestEpoch = &v.Top1, &v.Top5, v.Epoch
+		if v.Robust != nil {
+			f.RobustTop1 = &v.Robust.Top1
+		}
+	}
+	if r.evaluation != nil {
+		f.Parameters = r.evaluation.Parameters
+	}
+	return f
+}

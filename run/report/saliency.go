@@ -1,0 +1,143 @@
+package report
+
+import (
+	"fmt"
+	"slices"
+
+	"mp/internal/shell"
+	"mp/run/result"
+)
+
+// addSaliencySection adds the section on attribution maps.
+func (b *builder) addSaliencySection() {
+	b.startSection(2, "looking", "Saliency maps")
+	together := b.canCompareMaps()
+	if together {
+		b.addMapComparison()
+	}
+	for _, r := range b.runs {
+		b.startRunSection(r, "looking")
+		if s := r.saliency; s != nil {
+			if !together {
+				b.addMaps(r, s)
+			}
+		} else {
+			b.addMissing(r, "No saliency maps: run `%s` on a machine that has the dataset, without `--no-compute`.",
+				shell.Command("mp report {}", r.displayDir()))
+		}
+		b.addFaithfulnessScores(r)
+	}
+}
+
+// canCompareMaps reports whether all runs have maps of the same images and methods, and are few
+// enough to show side by side.
+func (b *builder) canCompareMaps() bool {
+	const maxRuns = 6
+	first := b.runs[0].saliency
+	if !b.isComparison() || len(b.runs) > maxRuns || first == nil {
+		return false
+	}
+	return !slices.ContainsFunc(b.runs, func(r *Run) bool {
+		s := r.saliency
+		if s == nil {
+			return true
+		}
+		sameImages := slices.EqualFunc(s.Images, first.Images, func(x, y result.SaliencyImage) bool { return x.Name == y.Name })
+		return !slices.Equal(s.Methods, first.Methods) || !slices.Equal(s.Classes, first.Classes) || !sameImages
+	})
+}
+
+// maxComparedImages is the number of images in a comparison of maps.
+const maxComparedImages = 6
+
+// addMapComparison adds one gallery per method, with every run's maps of the same images.
+func (b *builder) addMapComparison() {
+	first := b.runs[0]
+	for k, method := range first.saliency.Methods {
+		g := Gallery{Columns: 1 + len(b.runs), Caption: fmt.Sprintf("Maps of each run's %s on the same images, computed with %s. "+
+			"Images are labelled with the true class, maps with the run and its prediction.", describeWeights(first.saliency.Source), method)}
+		for i, m := range first.saliency.Images[:min(maxComparedImages, len(first.saliency.Images))] {
+			truth := "?"
+			if m.Label >= 0 {
+				truth = displayClass(first.saliency.Classes[m.Label])
+			}
+			img, ok := first.loadResultImage(m.File, "An image of "+truth)
+			tiles := []Tile{{Image: img, Title: truth, File: displayFile(m.Name)}}
+			for _, r := range b.runs {
+				m := r.saliency.Images[i]
+				predicted := displayClass(r.saliency.Classes[m.Predicted])
+				overlay, found := r.loadResultImage(m.Maps[k],
+					fmt.Sprintf("Map of %s computed with %s, predicting %s", r.Name, method, predicted))
+				ok = ok && found
+				tiles = append(tiles, Tile{Image: overlay, Title: r.Name, Note: describePrediction(predicted, m.Confidence)})
+			}
+			if ok {
+				g.Tiles = append(g.Tiles, tiles...)
+			}
+		}
+		if len(g.Tiles) > 0 {
+			b.add(g)
+		}
+	}
+}
+
+// addMaps adds a gallery of one run's images and their attribution maps.
+func (b *builder) addMaps(r *Run, s *result.Saliency) {
+	per := 1 + len(s.Methods)
+	g := Gallery{Columns: per * max(1, 6/per)}
+	legend := "red where it exceeds twice its mean"
+	g.Caption = fmt.Sprintf("Attribution maps of the %s%s on %s: %s. Saliency is the gradient of the loss for the predicted class "+
+		"(maximum over channels), %s.", describeWeights(s.Source), b.ofRun(r), describeImages(s.Source), joinWithAnd(s.Methods), legend)
+	for _, m := range s.Images {
+		truth := "?"
+		if m.Label >= 0 {
+			truth = displayClass(s.Classes[m.Label])
+		}
+		predicted := displayClass(s.Classes[m.Predicted])
+		img, ok := r.loadResultImage(m.File, "An image of "+truth)
+		if !ok {
+			continue
+		}
+		tiles := []Tile{{img, truth, describePrediction(predicted, m.Confidence), displayFile(m.Name)}}
+		for i, file := range m.Maps {
+			overlay, ok := r.loadResultImage(file, fmt.Sprintf("Map computed with %s, predicting %s", s.Methods[i], predicted))
+			if !ok {
+				break
+			}
+			tiles = append(tiles, Tile{Image: overlay, Title: s.Methods[i]})
+		}
+		if len(tiles) == per {
+			g.Tiles = append(g.Tiles, tiles...)
+		}
+	}
+	if len(g.Tiles) > 0 {
+		b.add(g)
+	}
+}
+
+// addFaithfulnessScores adds the results of `mp explain --scores`.
+func (b *builder) addFaithfulnessScores(r *Run) {
+	t := Table{Caption: "Faithfulness of the maps" + b.ofRun(r) +
+		". Deletion: area under the label's probability as pixels are removed (lower is better). Insertion: the same as pixels are " +
+		"added (higher is better). Infidelity: squared error in predicting the effect of small noise on the logit (lower is " +
+		"better).",
+		Columns: []Column{{"method", false}, {"images", true}, {"deletion", true}, {"insertion", true}, {"infidelity", true}}}
+	value := func(v *float64) string {
+		if v == nil {
+			return "–"
+		}
+		return fmt.Sprintf("%.3g", *v)
+	}
+	for _, row := range r.explainRows {
+		if row.Deletion != nil {
+			t.Rows = append(t.Rows, []string{row.Method, fmt.Sprint(row.Images),
+				value(row.Deletion), value(row.Insertion), value(row.Infidelity)})
+		}
+	}
+	if len(t.Rows) > 0 {
+		b.add(t)
+	} else if b.isCourseWork() {
+		b.addMissing(r, "No faithfulness scores: run `%s`.",
+			shell.Command("mp explain {} --checkpoint {} --method saliency,gradcam --scores --out {}", r.displayData(), r.displayDir(), r.resultPath("explain")))
+	}
+}

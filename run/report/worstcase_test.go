@@ -1,0 +1,70 @@
+package report
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"mp/run/result"
+)
+
+const combinedAttacks = `{"rows": [
+	{"attack": "apgd-ce", "norm": "linf", "eps": 0.03137254901960784, "steps": 100, "images": 400, "clean_top1": 80, "top1": 25},
+	{"attack": "square", "norm": "linf", "eps": 0.03137254901960784, "steps": 5000, "images": 400, "clean_top1": 80, "top1": 30},
+	{"attack": "pgd", "norm": "l2", "eps": 0.5, "steps": 20, "images": 400, "clean_top1": 80, "top1": 60, "warnings": ["zero gradients: all"]}
+], "worst_cases": [{"attacks": ["square", "apgd-ce"], "norm": "linf", "eps": 0.03137254901960784, "images": 400, "top1": 20}]}`
+
+func TestReportShowsAndComparesWorstCases(t *testing.T) {
+	for _, c := range []struct {
+		name, old, new string // changes the results of the baseline
+		want           []string
+		compared       bool
+	}{
+		{"same attacks", "", "", []string{
+			"apgd-ce + square | linf | 8/255 | 400 | 80.0 | 20.0 | 2.0", "apgd-ce + square | 8/255 | 400 | 80.00 | 20.00 | 25 %"}, true},
+		{"another order", `"square", "apgd-ce"`, `"apgd-ce", "square"`, nil, true},
+		{"one attack is weaker", `"steps": 5000`, `"steps": 10`, []string{"settings differ (steps)"}, false},
+		{"one attack has a warning", `"top1": 30`, `"top1": 30, "warnings": ["zero gradients: all"]`,
+			[]string{"apgd-ce + square (unreliable)"}, false},
+		{"several models", `"images"`, `"checkpoint": "/elsewhere/other.pth", "images"`,
+			[]string{"apgd-ce, on other.pth | linf", "apgd-ce + square, on other.pth | linf", "differ (attacked checkpoint)"}, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			baseline, robust := copyTestRun(t), copyRunWithOption(t, "adversarial: none", "adversarial: pgd")
+			for dir, results := range map[string]string{
+				baseline: strings.NewReplacer(`"top1": 20`, `"top1": 3`, c.old, c.new).Replace(combinedAttacks),
+				robust:   combinedAttacks,
+			} {
+				if err := os.WriteFile(filepath.Join(dir, "report", "attack", result.AttackFile), []byte(results), 0o644); err != nil {
+					t.Fatal(err)
+				}
+			}
+			text := textOf(t, htmlOf(t, documentOf(t, baseline, robust)))
+			for _, want := range c.want {
+				if !strings.Contains(text, want) {
+					t.Errorf("no %q in\n%s", want, text)
+				}
+			}
+			if got := strings.Contains(text, "(+17.0 points)"); got != c.compared {
+				t.Errorf("worst cases compared: got %t, want %t", got, c.compared)
+			}
+		})
+	}
+}
+
+func TestBundledAttacksHaveWorstCasesAndNoLocalPaths(t *testing.T) {
+	var result attackResult
+	text := strings.ReplaceAll(combinedAttacks, `"images"`, `"checkpoint": "/elsewhere/other.pth", "images"`)
+	if err := json.Unmarshal([]byte(text), &result); err != nil {
+		t.Fatal(err)
+	}
+	got := (&Run{attacks: []attackResult{result}}).mergeAttackResults()
+	if len(got.Rows) != 3 || len(got.WorstCases) != 1 {
+		t.Fatalf("got %+v, want three rows and one worst case", got)
+	}
+	if w := got.WorstCases[0]; w.Top1 != 20 || w.Checkpoint != "other.pth" || got.Rows[0].Checkpoint != "other.pth" {
+		t.Errorf("got %+v, want a worst case of 20 %% and results for other.pth", got)
+	}
+}

@@ -1,0 +1,109 @@
+package run
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"mp/internal/rundir"
+	"mp/run/job"
+)
+
+// directoryPattern splits the name of a run directory into its start time and the rest.
+var directoryPattern = regexp.MustCompile(`^(\d{8}-\d{6})-(.+)$`)
+
+// Run is a run directory.
+type Run struct {
+	Dir     string
+	Name    string // its --name; by default the model
+	started time.Time
+}
+
+// List returns the runs in dir, the most recently started first.
+func List(dir string) []Run {
+	entries, _ := os.ReadDir(dir) // a missing directory has no runs
+	var runs []Run
+	for _, entry := range entries {
+		if path := filepath.Join(dir, entry.Name()); rundir.Is(path) {
+			runs = append(runs, Describe(path))
+		}
+	}
+	// Runs that started in the same second have the suffixes -2, -3, ..., -10.
+	slices.SortFunc(runs, func(a, b Run) int {
+		return cmp.Or(b.started.Compare(a.started), cmp.Compare(len(b.Dir), len(a.Dir)), cmp.Compare(b.Dir, a.Dir))
+	})
+	return runs
+}
+
+// Describe takes a run's name from its job file and its start time from the directory's name. Each
+// source stands in for the other, since a job file may be damaged and a directory renamed.
+func Describe(dir string) Run {
+	r := Run{Dir: dir, Name: filepath.Base(dir)}
+	if parts := directoryPattern.FindStringSubmatch(r.Name); parts != nil {
+		r.started, _ = time.Parse("20060102-150405", parts[1])
+		r.Name = parts[2]
+	} else if info, err := os.Stat(filepath.Join(dir, rundir.JobFile)); err == nil {
+		r.started = info.ModTime()
+	}
+	if spec, err := Spec(dir); err == nil {
+		if job.FindModel(spec.Model).Origin != job.OriginOwn {
+			r.Name = spec.Model
+		}
+		r.Name = cmp.Or(spec.Name, r.Name)
+	}
+	return r
+}
+
+// Find returns the runs in dir that name refers to, newest first: the one with that directory
+// name, or else those with that --name.
+func Find(dir, name string) []string {
+	if name == "" || strings.ContainsRune(name, filepath.Separator) || !filepath.IsLocal(name) {
+		return nil
+	}
+	if path := filepath.Join(dir, name); rundir.Is(path) {
+		return []string{path}
+	}
+	var paths []string
+	for _, r := range List(dir) {
+		if r.Name == name {
+			paths = append(paths, r.Dir)
+		}
+	}
+	return paths
+}
+
+// NotFoundError says why a path is not a run.
+type NotFoundError string
+
+func (e NotFoundError) Error() string { return string(e) }
+
+// Open returns the run in dir, however damaged. It returns a NotFoundError if there is nothing to read.
+func Open(dir string) (Run, error) {
+	info, err := os.Stat(dir)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return Run{}, NotFoundError(dir + ": no such directory")
+	case err != nil:
+		return Run{}, fmt.Errorf("read run: %w", err)
+	case !info.IsDir():
+		return Run{}, NotFoundError(dir + " is a file; expected a run directory, as `mp train` creates under runs/")
+	case !rundir.HasRecords(os.DirFS(dir)):
+		return Run{}, NotFoundError(fmt.Sprintf("%s is not a run directory: it has no %s, %s or %s",
+			dir, rundir.JobFile, rundir.MetricsFile, rundir.EventsFile))
+	}
+	return Describe(dir), nil
+}
+
+// Exists reports whether dir is a run by its layout or, if it has a job file but has not started or is damaged, by
+// its content.
+func Exists(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, rundir.JobFile))
+	return err == nil && (rundir.Is(dir) || CheckOrigin(dir) == nil)
+}

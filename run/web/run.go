@@ -1,0 +1,207 @@
+package web
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"strconv"
+	"strings"
+	"time"
+
+	"mp/run/metrics"
+)
+
+// Run is the summary of a run. Unknown values are omitted.
+type Run struct {
+	Name   string `json:"name"`  // directory name
+	State  string `json:"state"` // a Job state, "unknown", or "stopped" if the logs of a running job are stale
+	Reason string `json:"reason,omitempty"`
+	Job    string `json:"job,omitempty"` // job ID in the connected cluster
+
+	Dataset       string     `json:"dataset,omitempty"` // path, as in the job
+	Model         string     `json:"model,omitempty"`
+	Recipe        string     `json:"recipe,omitempty"`
+	HasFewClasses bool       `json:"few_classes,omitempty"` // too few for top-5 accuracy
+	Device        string     `json:"device,omitempty"`      // description of the device of the worker that emits the run's events
+	Version       string     `json:"version,omitempty"`
+	StartTime     *time.Time `json:"began,omitempty"`  // time of the first event
+	LastEventTime *time.Time `json:"newest,omitempty"` // time of the last event
+
+	Update     int                 `json:"update"`
+	Updates    int                 `json:"updates"` // total; 0 if not known yet
+	Epoch      int                 `json:"epoch"`
+	Epochs     int                 `json:"epochs"`
+	Step       *metrics.Step       `json:"step,omitempty"` // latest
+	StepTime   *time.Time          `json:"step_time,omitempty"`
+	LastEpoch  *metrics.Epoch      `json:"last_epoch,omitempty"` // its means are steadier than Step, which may cover a few images
+	Best       *metrics.Validation `json:"best,omitempty"`
+	Validation *metrics.Validation `json:"validation,omitempty"` // latest
+	Workers    int                 `json:"workers"`              // with shards in the latest view
+	Faults     int                 `json:"faults"`               // that caused a view change
+	SHA256     string              `json:"sha256,omitempty"`     // of the final weights
+
+	Problems []string `json:"problems,omitempty"` // problems with the log files, for display
+
+	jobName     string // its --name, or else its model
+	loggedState string // state according to the log files
+}
+
+// apply updates the summary with an event.
+func (r *Run) apply(e metrics.Event) {
+	if !e.Time.IsZero() {
+		t := e.Time
+		if r.StartTime == nil {
+			r.StartTime = &t
+		}
+		if r.LastEventTime == nil || t.After(*r.LastEventTime) {
+			r.LastEventTime = &t
+		}
+	}
+	switch {
+	case e.Start != nil:
+		if r.Updates != 0 && r.Updates != e.Start.Updates { // a new batch size renumbers the updates
+			r.Update = 0
+		}
+		r.Device, r.Updates, r.Version = e.Start.Device, e.Start.Updates, e.Start.Version
+		r.Update, r.HasFewClasses = max(r.Update, e.Start.Update), e.Start.HasFewClasses()
+		r.loggedState = "running"
+		r.applySpec(e.Start.Job)
+	case e.Step != nil:
+		s, t := *e.Step, e.Time
+		r.Step, r.StepTime, r.Update, r.Epoch, r.Epochs = &s, &t, s.Update, s.Epoch, s.Epochs
+	case e.Epoch != nil:
+		r.Update, r.Epoch, r.Epochs = e.Epoch.Update, e.Epoch.Epoch, e.Epoch.Epochs
+		r.LastEpoch = new(*e.Epoch)
+	case e.Validation != nil:
+		v := *e.Validation
+		r.Validation = &v
+		if v.Best {
+			r.Best = &v
+		}
+	case e.View != nil:
+		r.applyView(*e.View)
+	case e.Message != nil:
+		if state := e.Message.EnteredState(); state != "" { // the job's new state, if the message announces one
+			r.loggedState = state
+		}
+	case e.Summary != nil:
+		r.loggedState, r.SHA256 = "done", e.Summary.SHA256
+	}
+}
+
+// applyView counts a fault if one caused the view, and updates the number of workers with shards.
+func (r *Run) applyView(v metrics.View) {
+	if v.Warning && v.RecoverSeconds == 0 { // caused by a fault, and not the later report of its recovery
+		r.Faults++
+	}
+	if len(v.Members) > 0 {
+		r.Workers = 0
+		for _, m := range v.Members {
+			if len(m.Shards) > 0 {
+				r.Workers++
+			}
+		}
+	}
+}
+
+// applySpec copies the options shown in the run list from a job's JSON.
+func (r *Run) applySpec(job json.RawMessage) {
+	var s struct {
+		Data, Name, Model, Recipe string
+		Epochs                    int
+	}
+	if json.Unmarshal(job, &s) == nil {
+		r.Dataset, r.Model, r.Recipe = cmp.Or(s.Data, r.Dataset), s.Model, s.Recipe
+		r.Epochs, r.jobName = max(r.Epochs, s.Epochs), cmp.Or(s.Name, s.Model)
+	}
+}
+
+func isFinalState(state string) bool {
+	return state == "done" || state == "copying" || state == "failed" || state == "cancelled"
+}
+
+// staleAfter is how long the logs of an active run may be silent before it counts as stopped,
+// unless a cluster knows the job. It exceeds the time of a validation or a long step.
+const staleAfter = 3 * time.Minute
+
+// resolveState sets the run's state. If known is true, j is its job in the cluster, whose state takes precedence
+// unless the logs already record the end of the job. It also takes the job's ID, progress and digest from j.
+func (r *Run) resolveState(j Job, known bool, now time.Time) {
+	r.State, r.Reason, r.Job = r.loggedState, "", ""
+	active := r.loggedState == "running" || r.loggedState == "draining" || r.loggedState == "queued"
+	stale := r.LastEventTime != nil && now.Sub(*r.LastEventTime) > staleAfter
+	switch {
+	case known:
+		r.State, r.Reason, r.Job = j.State, cmp.Or(j.Waiting, j.Reason), j.ID // Waiting: why the job has no workers
+		if !isFinalState(j.State) && isFinalState(r.loggedState) {
+			r.State, r.Reason = r.loggedState, ""
+		}
+		r.Update, r.Updates = max(r.Update, int(j.Update)), max(r.Updates, int(j.Updates))
+		if j.SHA256 != "" {
+			r.SHA256 = j.SHA256
+		}
+	case r.loggedState == "":
+		r.State = "unknown"
+		if r.StartTime != nil {
+			r.State = "queued"
+		}
+	case active && stale:
+		r.State = "stopped"
+		r.Reason = "no recent output: the run was stopped, or another coordinator is recording it"
+	}
+}
+
+// Setting is one option of a job.
+type Setting struct {
+	Name  string `json:"name"`
+	Value string `json:"value"`
+}
+
+// parseSettings returns a job's options in their stored order. Without JSON, it reads the "name:
+// value" lines of job.yaml.
+func parseSettings(job json.RawMessage, yaml []byte) []Setting {
+	all := []Setting{}
+	d := json.NewDecoder(bytes.NewReader(job))
+	d.UseNumber()
+	if t, err := d.Token(); err == nil && t == json.Delim('{') {
+		for d.More() {
+			name, err := d.Token()
+			var value any
+			if err != nil || d.Decode(&value) != nil {
+				break
+			}
+			key, _ := name.(string)
+			all = append(all, Setting{key, settingText(value)})
+		}
+		return all
+	}
+	for line := range strings.Lines(string(yaml)) {
+		name, value, ok := strings.Cut(strings.TrimRight(line, "\r\n"), ": ")
+		if !ok || name == "" {
+			continue
+		}
+		if name[0] == ' ' || name[0] == '#' { // continuation or comment
+			continue
+		}
+		if s, err := strconv.Unquote(value); err == nil {
+			value = s
+		}
+		all = append(all, Setting{name, value})
+	}
+	return all
+}
+
+// settingText formats a decoded JSON value for display.
+func settingText(value any) string {
+	switch v := value.(type) {
+	case string:
+		return v
+	case json.Number:
+		return v.String()
+	}
+	text, err := json.Marshal(value)
+	if err != nil {
+		return ""
+	}
+	return string(text)
+}
