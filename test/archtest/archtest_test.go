@@ -65,6 +65,7 @@ func TestEveryRuleDetectsViolation(t *testing.T) {
 		{"worker/service/s.go", "package service\nimport _ \"mp/app/localcluster\"", "must not import a later folder"},
 		{"app/bench/b.go", "package bench\nimport _ \"mp/cmd/cli\"", "must not import a later folder"},
 		{"internal/new/n.go", "package new\nimport _ \"mp/run/job\"", "must not import a later folder"},
+		{"run/result/r.go", "package result\nimport _ \"mp/run/web\"", "how a run is displayed"},
 		{"app/eval/e.go", "package eval\nimport _ \"mp/run/report\"", "only reports need the renderer"},
 		{"worker/w.go", "package worker\nimport _ \"github.com/hashicorp/raft\"", "only coordinator knows"},
 		{"run/report/r.go", "package report\nimport \"os\"\nvar x = os.Rename(\"a\", \"b\")", "use internal/atomicfile"},

@@ -53,12 +53,8 @@ func explainViolation(f sourceFile, imported string) string {
 
 // layerOf returns a package's index in layers(), or -1 if it is in none.
 func layerOf(pkg string) int {
-	for dir := pkg; dir != "."; dir = path.Dir(dir) {
-		if i := slices.Index(layers(), dir); i >= 0 {
-			return i
-		}
-	}
-	return -1
+	folder, _, _ := strings.Cut(pkg, "/")
+	return slices.Index(layers(), folder)
 }
 
 // matches reports whether pkg is in a set of the form that prohibition documents.

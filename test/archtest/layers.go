@@ -3,15 +3,12 @@ package archtest
 // module is the module's name in import paths.
 const module = "mp"
 
-// layers lists folders, lowest first. A package belongs to the longest entry that contains it, and
-// may import only that layer and those before it. The first has the leaves, and the last main.go.
+// layers lists the top-level folders, lowest first. A package may import only its own folder and
+// those before it. The first has the leaves, and the last main.go.
 func layers() []string {
 	return []string{
-		"internal", "docs", "python", "deploy", "scripts", "allreduce", "ops", "data",
-		"run/job", "run/checkpoint", "run/metrics", "run", "run/result", "run/experiment", "protocol",
-		"model", "attack", "model/explain", "run/web", "run/report",
-		"coordinator", "worker", "app/localcluster", "app/launch", "app/admin", "app/eval",
-		"app/grid", "app/reporting", "internal/platform", "app/verify", "app/doctor", "app/faultcluster", "app/drill", "app/bench",
+		"internal", "docs", "python", "deploy", "scripts",
+		"allreduce", "ops", "data", "run", "model", "protocol", "attack", "coordinator", "worker", "app",
 		"cmd", "test", "",
 	}
 }
@@ -30,7 +27,7 @@ type prohibition struct {
 func prohibitions() []prohibition {
 	const (
 		gotorch  = "github.com/wangkuiyi/gotorch/..."
-		libtorch = "ops model/... attack/... model/explain worker worker/train/... app/launch app/eval " + gotorch
+		libtorch = "ops model/... attack/... worker worker/train/... app/launch app/eval " + gotorch
 		cluster  = "coordinator/... protocol/... google.golang.org/grpc/..."
 		allBut   = "... -leaves "
 	)
@@ -50,8 +47,7 @@ func prohibitions() []prohibition {
 		{"data/...", libtorch, "packing must not need libtorch: it works on machines that cannot train"},
 		{"ops/... -ops", libtorch, "images are decoded, and the driver is queried, without libtorch"},
 		{"run/checkpoint", allBut + "-data/input", "checkpoints must be readable without libtorch, or any other library"},
-		{"leaves run/job run/checkpoint/... run/metrics/... run run/result run/experiment protocol/... run/web run/report/...",
-			libtorch, "it only reads and writes files and messages; the caller computes"},
+		{"leaves run/... protocol/...", libtorch, "it only reads and writes files and messages; the caller computes"},
 		{"coordinator/...", libtorch, "a coordinator talks to workers only through mppb, and needs no libtorch"},
 		{"app/localcluster app/admin/... worker/packs", libtorch, "only worker processes compute, which isolates crashes"},
 
@@ -74,7 +70,8 @@ func prohibitions() []prohibition {
 		{"app/launch", "protocol/client", "train, submit and --dry-run share it, so it contacts no coordinator"},
 
 		// Presentation.
-		{"run/web run/report/...", cluster + " -internal/localuser", "it reads files and an interface, and has no direct access to a cluster"},
+		{"run/web run/report/...", cluster, "it reads files and an interface, and has no direct access to a cluster"},
+		{"run/... -run/web -run/report/... model/... protocol/... attack/...", "run/web run/report/...", "storing and computing must not depend on how a run is displayed"},
 		{"app/eval/... app/verify worker/... coordinator/...", "run/report", "results are stored through run/result; only reports need the renderer"},
 	}
 }
