@@ -15,7 +15,7 @@ import (
 	"mp/attack"
 	"mp/attack/measure"
 	"mp/data/input"
-	"mp/internal/limits"
+	"mp/internal/host"
 	"mp/internal/median"
 	"mp/model"
 	"mp/ops"
@@ -63,7 +63,7 @@ func (o *AttackOptions) validateAttacks(h Host) error {
 		}
 	}
 	if o.Threads == 0 {
-		o.Threads = limits.Host.Cores()
+		o.Threads = host.Local.Cores()
 	}
 	var err error
 	o.CUDA, err = h.PickGPU(o.Device)

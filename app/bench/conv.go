@@ -8,7 +8,7 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
-	"mp/internal/limits"
+	"mp/internal/host"
 	"mp/internal/median"
 	"mp/ops"
 	"mp/run/job"
@@ -83,7 +83,7 @@ func (o *ConvOptions) validate() error {
 		return fmt.Errorf("%w: --precision %s requires channels last, as in training", job.ErrConfig, job.BF16)
 	}
 	if o.Threads == 0 {
-		o.Threads = limits.Host.Cores()
+		o.Threads = host.Local.Cores()
 	}
 	return nil
 }

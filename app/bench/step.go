@@ -9,7 +9,7 @@ import (
 	"os/exec"
 	"slices"
 
-	"mp/internal/limits"
+	"mp/internal/host"
 	"mp/run/job"
 )
 
@@ -71,8 +71,8 @@ func Step(ctx context.Context, h Host, o StepOptions) ([]Row, error) {
 	if err := o.Python.locate(ctx, h); err != nil {
 		return nil, err
 	}
-	if all := o.Workers * o.Threads; all > limits.Host.Cores() {
-		fmt.Fprintf(h.Progress, "warning: %d threads share %d cores, so the figures measure oversubscription\n", all, limits.Host.Cores())
+	if all := o.Workers * o.Threads; all > host.Local.Cores() {
+		fmt.Fprintf(h.Progress, "warning: %d threads share %d cores, so the figures measure oversubscription\n", all, host.Local.Cores())
 	}
 	compareIn := o.compareProcess
 	if o.Workers > 0 {
@@ -181,7 +181,7 @@ func (o *StepOptions) validate(h Host) error {
 		o.Threads = 1
 	}
 	if o.Threads == 0 {
-		o.Threads = limits.Host.Cores()
+		o.Threads = host.Local.Cores()
 	}
 	var err error
 	if o.CUDA, err = h.PickGPU(o.Device); err != nil {

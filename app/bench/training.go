@@ -7,7 +7,7 @@ import (
 	"os"
 	"slices"
 
-	"mp/internal/limits"
+	"mp/internal/host"
 	"mp/ops"
 	"mp/run/job"
 )
@@ -127,7 +127,7 @@ func (o *TrainingOptions) baseSpec(a AttackOptions) (stepSpec, error) {
 		o.Workers = 1
 	}
 	if o.Workers == 0 {
-		o.Workers = limits.Host.Cores()
+		o.Workers = host.Local.Cores()
 	}
 	if s.Shards = o.Workers; a.Batch%s.Shards != 0 { // equal shards make one worker and several do the same work
 		return s, fmt.Errorf("%w: --batch-size %d must be divisible by --workers %d", job.ErrConfig, a.Batch, o.Workers)

@@ -20,9 +20,7 @@ import (
 	"mp/data/layout/reading"
 	"mp/data/pack"
 	"mp/internal/glob"
-	"mp/internal/limits"
-	"mp/internal/memory"
-	"mp/internal/platform"
+	"mp/internal/host"
 )
 
 // Free memory and disk space in bytes below which `mp doctor` advises the user. A pack of all of
@@ -46,9 +44,9 @@ func (m Machine) readFile(path string) string {
 
 // checkMachine checks the CPU, memory and disk.
 func (m Machine) checkMachine() []Finding {
-	model, flags := platform.ParseCPUInfo(m.readFile("proc/cpuinfo"))
+	model, flags := host.ParseCPUInfo(m.readFile("proc/cpuinfo"))
 	cores := fmt.Sprintf("%d cores", runtime.NumCPU())
-	if usable := limits.Host.Cores(); usable < runtime.NumCPU() {
+	if usable := host.Local.Cores(); usable < runtime.NumCPU() {
 		cores += fmt.Sprintf(", %d usable", usable)
 	}
 	all := []Finding{{Name: "processor", Mark: MarkOK, Found: model + ", " + cores}}
@@ -69,7 +67,7 @@ func (m Machine) checkMachine() []Finding {
 	}
 	all = append(all, features)
 
-	total, free := memory.TotalAndFree(m.Root)
+	total, free := host.System(m.Root).Memory()
 	found := Finding{Name: "memory", Mark: MarkOK, Found: fmt.Sprintf("%s free of %s", formatGiB(free), formatGiB(total))}
 	if free < lowMemory {
 		found.Mark, found.Advice = MarkNote, "training may need more: lower --batch-size, and see `mp train DATA --dry-run` for the estimate"
@@ -134,7 +132,7 @@ func (m Machine) libraryDirs() []string {
 // checkLibraries checks libtorch, mp's native libraries and libjpeg.
 func (m Machine) checkLibraries() []Finding {
 	torch := m.findLibrary("libtorch_cpu.so", "run `make` to download it; "+downloadAdvice+
-		"; or select an installed torch "+platform.TorchVersion+" with LIBTORCH=DIR")
+		"; or select an installed torch "+host.TorchVersion+" with LIBTORCH=DIR")
 	torch.Name = "libtorch"
 	if torch.Mark == MarkOK {
 		path := cmp.Or(m.loadedPath("libtorch_cpu.so"), torch.Found)
@@ -142,9 +140,9 @@ func (m Machine) checkLibraries() []Finding {
 		torch.Found = strings.TrimSpace(version + " in " + torch.Found)
 		switch {
 		case version == "":
-			torch.Found, torch.Mark, torch.Advice = "unknown version "+torch.Found, MarkNote, "mp is tested with "+platform.TorchVersion
-		case version != platform.TorchVersion && !strings.HasPrefix(version, platform.TorchVersion+"+"):
-			torch.Mark, torch.Advice = MarkMissing, "mp needs "+platform.TorchVersion+": run `make`"
+			torch.Found, torch.Mark, torch.Advice = "unknown version "+torch.Found, MarkNote, "mp is tested with "+host.TorchVersion
+		case version != host.TorchVersion && !strings.HasPrefix(version, host.TorchVersion+"+"):
+			torch.Mark, torch.Advice = MarkMissing, "mp needs "+host.TorchVersion+": run `make`"
 		}
 	}
 	all := []Finding{torch}

@@ -15,7 +15,7 @@ import (
 	"mp/data/layout"
 	"mp/data/pack"
 	"mp/data/synth"
-	"mp/internal/limits"
+	"mp/internal/host"
 	"mp/ops"
 	"mp/run/checkpoint"
 	"mp/run/job"
@@ -33,11 +33,11 @@ type ComputeOptions struct {
 // CheckCompute compares a device with the CPU, and two ranks on the device with one. If a check
 // fails, it returns the rows together with devicecheck.ErrDiffers.
 func CheckCompute(ctx context.Context, o ComputeOptions) ([]devicecheck.Row, error) {
-	host, err := ops.OpenDevice(ops.DeviceConfig{GPU: ops.CPU, Threads: limits.Host.Cores()})
+	cpu, err := ops.OpenDevice(ops.DeviceConfig{GPU: ops.CPU, Threads: host.Local.Cores()})
 	if err != nil {
 		return nil, err
 	}
-	defer host.Close()
+	defer cpu.Close()
 	var kept []checkpoint.Tensor
 	keep := func(name string, shape []int64, values []float64) {
 		narrow := make([]float32, len(values))
@@ -46,7 +46,7 @@ func CheckCompute(ctx context.Context, o ComputeOptions) ([]devicecheck.Row, err
 		}
 		kept = append(kept, checkpoint.FromFloat32s(name, shape, narrow))
 	}
-	rows, failed := devicecheck.Run(ctx, devicecheck.Config{Device: o.Device, Host: host, OnRow: o.OnRow, Save: keep})
+	rows, failed := devicecheck.Run(ctx, devicecheck.Config{Device: o.Device, Host: cpu, OnRow: o.OnRow, Save: keep})
 	if len(rows) == 0 {
 		return nil, failed
 	}

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"mp/internal/platform"
+	"mp/internal/host"
 	"mp/internal/quantity"
 	"mp/ops"
 	"mp/ops/nvml"
@@ -74,7 +74,7 @@ func (m Machine) checkLoadable(f Finding) Finding {
 		return f
 	}
 	text := err.Error()
-	advice := "run `make GPU=1`, or select a torch " + platform.TorchVersion + " for CUDA 12 or 13 with LIBTORCH=DIR; " + downloadAdvice
+	advice := "run `make GPU=1`, or select a torch " + host.TorchVersion + " for CUDA 12 or 13 with LIBTORCH=DIR; " + downloadAdvice
 	if deviceErr, ok := errors.AsType[*ops.DeviceError](err); ok {
 		text, advice = deviceErr.Text, deviceErr.Advice
 	}

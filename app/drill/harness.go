@@ -14,7 +14,7 @@ import (
 	"mp/coordinator/server"
 	"mp/data/pack"
 	"mp/data/synth"
-	"mp/internal/limits"
+	"mp/internal/host"
 	"mp/internal/quantity"
 	"mp/internal/sharding"
 	"mp/protocol/client"
@@ -115,7 +115,7 @@ func (t *harness) specForDuration(ctx context.Context, model string, duration ti
 		}
 	}
 	// Several workers are faster than the calibration run, by at most the number of cores.
-	speedup := min(limits.Host.Cores(), 3)
+	speedup := min(host.Local.Cores(), 3)
 	return t.specForEpochs(model, max(minEpochs, int(duration*time.Duration(speedup)/t.epochTime[model])+1))
 }
 

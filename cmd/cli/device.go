@@ -15,7 +15,7 @@ import (
 	"mp/internal/exitcode"
 	"mp/internal/fastpath"
 	"mp/internal/fspath"
-	"mp/internal/limits"
+	"mp/internal/host"
 	"mp/ops"
 	"mp/run/job"
 )
@@ -79,7 +79,7 @@ func SetNCCL(remote bool) error {
 
 // Cores returns the number of cores that this process may use, which is the default number of
 // intra-op threads.
-func Cores() int { return limits.Host.Cores() }
+func Cores() int { return host.Local.Cores() }
 
 // OpenDevice opens a device by name: "cpu" or a GPU index. If threads is 0, it uses all available
 // cores.

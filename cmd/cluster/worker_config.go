@@ -16,7 +16,7 @@ import (
 	"mp/cmd/cli"
 	"mp/internal/exitcode"
 	"mp/internal/fastpath"
-	"mp/internal/limits"
+	"mp/internal/host"
 	"mp/protocol/client"
 	"mp/protocol/health"
 	"mp/protocol/trust"
@@ -136,7 +136,7 @@ func (o workerOptions) prepareDevice(ctx context.Context, c *worker.Config) erro
 // describeDevice sets the hardware description that the worker reports to the coordinator. A CPU is
 // named by --slot, which distinguishes the CPU workers of a machine.
 func (o workerOptions) describeDevice(c *worker.Config, device string) {
-	c.Cores, c.MachineCores, c.Processor = cmp.Or(o.threads, cli.Cores()), limits.Host.MachineCores(), cli.DetectCPU()
+	c.Cores, c.MachineCores, c.Processor = cmp.Or(o.threads, cli.Cores()), host.Local.MachineCores(), cli.DetectCPU()
 	if c.Device.IsCPU() {
 		if o.slot < 0 {
 			o.slot = os.Getpid()

@@ -12,7 +12,7 @@ import (
 	"mp/app/reporting"
 	"mp/cmd/cli"
 	"mp/internal/fspath"
-	"mp/internal/platform"
+	"mp/internal/host"
 	"mp/run/report"
 )
 
@@ -71,10 +71,10 @@ func describeMachine() []report.Fact {
 		{Name: "Go", Value: runtime.Version() + ", " + runtime.GOOS + "/" + runtime.GOARCH},
 	}
 	text, err := os.ReadFile("/proc/cpuinfo")
-	if name, _ := platform.ParseCPUInfo(string(text)); err == nil && name != "" {
+	if name, _ := host.ParseCPUInfo(string(text)); err == nil && name != "" {
 		facts = append(facts, report.Fact{Name: "processor", Value: fmt.Sprintf("%s, %d threads", name, cli.Cores())})
 	}
-	return append(facts, report.Fact{Name: "libtorch", Value: platform.TorchVersion})
+	return append(facts, report.Fact{Name: "libtorch", Value: host.TorchVersion})
 }
 
 // printReport prints the problems found in the runs' files (Remarks), the number of missing

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mp/data"
-	"mp/internal/memory"
+	"mp/internal/host"
 	"mp/ops/pixel"
 )
 
@@ -39,7 +39,7 @@ func (o *opener) selectEncoding(folder string) (Encoding, error) {
 	}
 	ram := o.Memory
 	if ram == 0 {
-		ram, _ = memory.TotalAndFree("/")
+		ram, _ = host.Local.Memory()
 	}
 	free, rawBytes := disk.Bavail*uint64(disk.Bsize), uint64(o.count)*uint64(data.ImageBytes(o.window.Size))
 	var part unix.Stat_t

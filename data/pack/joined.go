@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mp/data"
-	"mp/internal/memory"
+	"mp/internal/host"
 	"mp/internal/plain"
 )
 
@@ -42,7 +42,7 @@ func Join(train, extra *Pack) (*Joined, error) {
 	if j.classMap, j.ByIndex, err = MatchClasses(train.classes, extra.classes); err != nil {
 		return fail("%w", err)
 	}
-	if ram, _ := memory.TotalAndFree("/"); uint64(extra.Size()) > ram/2 { // read-ahead would evict useful pages
+	if ram, _ := host.Local.Memory(); uint64(extra.Size()) > ram/2 { // read-ahead would evict useful pages
 		_ = unix.Madvise(extra.Records(), unix.MADV_RANDOM)
 	}
 	return j, nil

@@ -28,7 +28,7 @@ import (
 
 	"mp/data"
 	"mp/data/augment"
-	"mp/internal/memory"
+	"mp/internal/host"
 	"mp/internal/shell"
 	"mp/ops/pixel"
 )
@@ -168,7 +168,7 @@ func parsePack(path string, raw []byte) (*Pack, error) {
 	p.headerHash = sha256.Sum256(raw[:packPage])
 	p.labels = sync.OnceValue(p.readLabels)
 	p.exceedsPageCache = sync.OnceValue(func() bool {
-		ram, _ := memory.TotalAndFree("/")
+		ram, _ := host.Local.Memory()
 		return p.h.fileSize > ram/2
 	})
 	p.checked = make([]atomic.Uint32, (p.h.count+31)/32)

@@ -12,7 +12,7 @@ import (
 
 	"mp/internal/exitcode"
 	"mp/internal/fastpath"
-	"mp/internal/limits"
+	"mp/internal/host"
 )
 
 // Restart backoff. The first delay is short because most crashes are transient. It then doubles, so
@@ -136,7 +136,7 @@ func (s *Supervisor) Run(ctx context.Context) (last *Process, lost bool, err err
 	joined := false
 	kills := s.OOMKills
 	if kills == nil {
-		kills = limits.Host.OOMKills
+		kills = host.Local.OOMKills
 	}
 	for {
 		before := kills()

@@ -1,4 +1,4 @@
-package limits
+package host
 
 import (
 	"os"
@@ -63,24 +63,6 @@ func TestMachineCores(t *testing.T) {
 	for online, want := range map[string]int{"0\n": 1, "0-3,6\n": 5, "0-127\n": 128, "": 0, "x\n": 0} {
 		if got := fakeSystem(t, map[string]string{"sys/devices/system/cpu/online": online}).MachineCores(); got != want {
 			t.Errorf("%q: %d cores, want %d", online, got, want)
-		}
-	}
-}
-
-func TestOOMKills(t *testing.T) {
-	const events = "low 0\nhigh 0\nmax 12\noom 3\noom_kill 2\noom_group_kill 0\n"
-	for name, c := range map[string]struct {
-		files map[string]string
-		want  int
-	}{
-		"no files":  {nil, 0},
-		"container": {map[string]string{"proc/self/cgroup": "0::/\n", "sys/fs/cgroup/memory.events": events, "proc/vmstat": "oom_kill 9\n"}, 2},
-		"host":      {map[string]string{"proc/self/cgroup": "0::/\n", "proc/vmstat": "pgfault 1\noom_kill 9\nx 0\n"}, 9},
-		"cgroup v1": {map[string]string{"proc/self/cgroup": "4:memory:/job\n0::/\n", "proc/vmstat": "oom_kill 9\n",
-			"sys/fs/cgroup/memory/job/memory.oom_control": "oom_kill_disable 0\nunder_oom 0\noom_kill 4\n"}, 4},
-	} {
-		if got := fakeSystem(t, c.files).OOMKills(); got != c.want {
-			t.Errorf("%s: %d, want %d", name, got, c.want)
 		}
 	}
 }

@@ -1,12 +1,8 @@
-package memory
+package host
 
-import (
-	"os"
-	"path/filepath"
-	"testing"
-)
+import "testing"
 
-func TestTotalAndFree(t *testing.T) {
+func TestMemory(t *testing.T) {
 	const machine = "MemTotal: 16777216 kB\nMemFree: 1 kB\nMemAvailable: 8388608 kB\n"
 	for name, c := range map[string]struct {
 		files       map[string]string
@@ -38,22 +34,30 @@ func TestTotalAndFree(t *testing.T) {
 			"sys/fs/cgroup/memory.current": "1073745920\n",
 		}, 1 << 30, 0},
 	} {
-		root := t.TempDir()
 		c.files["proc/meminfo"] = machine
-		for path, text := range c.files {
-			path = filepath.Join(root, path)
-			if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-				t.Fatal(err)
-			}
-			if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if total, free := TotalAndFree(root); total != c.total || free != c.free {
+		if total, free := fakeSystem(t, c.files).Memory(); total != c.total || free != c.free {
 			t.Errorf("%s: %d bytes, %d free, want %d and %d", name, total, free, c.total, c.free)
 		}
 	}
-	if total, free := TotalAndFree(t.TempDir()); total != 0 || free != 0 {
+	if total, free := fakeSystem(t, nil).Memory(); total != 0 || free != 0 {
 		t.Errorf("without /proc: %d, %d", total, free)
+	}
+}
+
+func TestOOMKills(t *testing.T) {
+	const events = "low 0\nhigh 0\nmax 12\noom 3\noom_kill 2\noom_group_kill 0\n"
+	for name, c := range map[string]struct {
+		files map[string]string
+		want  int
+	}{
+		"no files":  {nil, 0},
+		"container": {map[string]string{"proc/self/cgroup": "0::/\n", "sys/fs/cgroup/memory.events": events, "proc/vmstat": "oom_kill 9\n"}, 2},
+		"host":      {map[string]string{"proc/self/cgroup": "0::/\n", "proc/vmstat": "pgfault 1\noom_kill 9\nx 0\n"}, 9},
+		"cgroup v1": {map[string]string{"proc/self/cgroup": "4:memory:/job\n0::/\n", "proc/vmstat": "oom_kill 9\n",
+			"sys/fs/cgroup/memory/job/memory.oom_control": "oom_kill_disable 0\nunder_oom 0\noom_kill 4\n"}, 4},
+	} {
+		if got := fakeSystem(t, c.files).OOMKills(); got != c.want {
+			t.Errorf("%s: %d, want %d", name, got, c.want)
+		}
 	}
 }
