@@ -293,7 +293,7 @@ func TestReadyErrorBreaksGroup(t *testing.T) {
 	}
 }
 
-func TestCancelledSumFails(t *testing.T) {
+func TestCanceledSumFails(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	terms := allreduce.Terms{Total: 1, Shards: []int{0}, Vectors: [][]float32{make([]float32, 3*allreduce.Block)}, Bucket: allreduce.Block,
 		Ready: func(ctx context.Context, lo int) error {

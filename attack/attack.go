@@ -44,9 +44,9 @@ type Batch struct {
 	Targets []int64      // N: target classes, only for the goal Targeted
 	Keys    []uint64     // N: one per sample, from Keys; may be nil for deterministic attacks
 
-	// Randomised is set if the victim draws noise from ops.Scope.FreshKeys. Each pass then gets noise that depends only
+	// Randomized is set if the victim draws noise from ops.Scope.FreshKeys. Each pass then gets noise that depends only
 	// on the sample's key and on the number of its earlier passes.
-	Randomised bool
+	Randomized bool
 }
 
 // Result is an attacked batch.

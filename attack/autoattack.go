@@ -98,7 +98,7 @@ func (a autoattack) runStage(
 	defer c.Close()
 	sub := bs.subset(c, remaining)
 	defer sub.free()
-	batch := Batch{X: sub.x, Labels: sub.labels, Keys: deriveKeys(sub.keys, streamStage, 0, len(g.name)), Randomised: bs.randomised}
+	batch := Batch{X: sub.x, Labels: sub.labels, Keys: deriveKeys(sub.keys, streamStage, 0, len(g.name)), Randomized: bs.randomized}
 	res, err := g.attack.Perturb(bs.ctx, c, bs.victim, batch)
 	if err != nil {
 		c.Fail(fmt.Errorf("%s: %w", g.name, err))

@@ -19,7 +19,7 @@ type batchState struct {
 	targets      []int64 // nil if untargeted
 	guideClasses []int64 // classes that the loss of an untargeted attack aims at; may be nil
 	keys         []uint64
-	randomised   bool // see Batch.Randomised
+	randomized   bool // see Batch.Randomized
 	queries      []int
 	parentRows   []int       // subset only: row of each sample in parent
 	parent       *batchState // nil for the full batch
@@ -46,7 +46,7 @@ func newBatchState(ctx context.Context, s *ops.Scope, v Victim, b Batch, g Goal)
 	if keysMismatch || targetsMismatch {
 		return nil, fmt.Errorf("attack: %d keys and %d targets for %d images: %w", len(b.Keys), len(b.Targets), n, ErrConfig)
 	}
-	bs := &batchState{ctx: ctx, victim: v, x: atLeastFloat32(s, b.X), labels: b.Labels, keys: b.Keys, randomised: b.Randomised, queries: make([]int, n)}
+	bs := &batchState{ctx: ctx, victim: v, x: atLeastFloat32(s, b.X), labels: b.Labels, keys: b.Keys, randomized: b.Randomized, queries: make([]int, n)}
 	if bs.keys == nil {
 		bs.keys = make([]uint64, n)
 	}
@@ -80,7 +80,7 @@ func newBatchState(ctx context.Context, s *ops.Scope, v Victim, b Batch, g Goal)
 
 // subset returns the state of the given rows of bs. The caller must free it.
 func (bs *batchState) subset(s *ops.Scope, rows []int) *batchState {
-	t := &batchState{ctx: bs.ctx, victim: bs.victim, randomised: bs.randomised, parentRows: rows, parent: bs, queries: make([]int, len(rows))}
+	t := &batchState{ctx: bs.ctx, victim: bs.victim, randomized: bs.randomized, parentRows: rows, parent: bs, queries: make([]int, len(rows))}
 	t.ownedX.set(s, selectRows(s, bs.x, rows))
 	t.x = t.ownedX.tensor
 	for _, i := range rows {
@@ -132,7 +132,7 @@ func (bs *batchState) recordGradPeaks(s *ops.Scope, peaks torch.Tensor) {
 
 // query returns the victim's logits for images x of all samples, and counts the pass.
 func (bs *batchState) query(s *ops.Scope, x torch.Tensor) torch.Tensor {
-	if bs.randomised {
+	if bs.randomized {
 		s.KeyNoise(s.Keys(bs.noiseKeys()))
 	}
 	for i := range bs.queries {

@@ -34,12 +34,12 @@ func (a course) Perturb(ctx context.Context, s *ops.Scope, v Victim, b Batch) (R
 	if !ok {
 		return Result{}, fmt.Errorf("attack: course needs a network whose normalisation is known, not %T: %w", v, ErrConfig)
 	}
-	backbone := victimFunc(net.forwardNormalised)
+	backbone := victimFunc(net.forwardNormalized)
 	if net.Resize != nil {
-		backbone = func(s *ops.Scope, z torch.Tensor) torch.Tensor { return net.Logits(s, net.Denormalise(s, z)) }
+		backbone = func(s *ops.Scope, z torch.Tensor) torch.Tensor { return net.Logits(s, net.Denormalize(s, z)) }
 	}
 	return runOnBatch(ctx, s, backbone, b, Untargeted, func(c *ops.Scope, bs *batchState) torch.Tensor {
-		start := net.Normalise(c, bs.x)
+		start := net.Normalize(c, bs.x)
 		var z ownedTensor
 		defer z.free()
 		z.set(c, cloneTensor(c, start))
@@ -59,7 +59,7 @@ func (a course) Perturb(ctx context.Context, s *ops.Scope, v Victim, b Batch) (R
 			z.set(d, d.SignStep(z.tensor, bs.lossAndGrad(d, z.tensor, lossFn).grad, start, a.step, box))
 			d.Close()
 		}
-		return net.Denormalise(c, z.tensor)
+		return net.Denormalize(c, z.tensor)
 	})
 }
 

@@ -49,7 +49,7 @@ func (in FunctionInput) Query(s *ops.Scope, v Victim, x torch.Tensor) torch.Tens
 func (in FunctionInput) QueryClean(s *ops.Scope, v Victim, id int) torch.Tensor {
 	bs := in.batch
 	output, isCached := bs.cleanOutputs[id]
-	if isCached && !bs.randomised {
+	if isCached && !bs.randomized {
 		return s.Share(output.tensor)
 	}
 	if bs.cleanOutputs == nil {

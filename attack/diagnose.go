@@ -109,13 +109,13 @@ func Diagnose(ctx context.Context, s *ops.Scope, t Trial) (Diagnostics, error) {
 	}
 	peaks := e.GradientPeaks
 	if t.Victim != nil {
-		d.Randomised = logitsDiffer(clean, logitsOr(e.Repeated, func() [][]float64 { return bs.forward(c, bs.x) }))
+		d.Randomized = logitsDiffer(clean, logitsOr(e.Repeated, func() [][]float64 { return bs.forward(c, bs.x) }))
 		isDirectUntargeted := !t.Transfer && bs.targets == nil
 		switch {
 		case (t.Name == Universal || t.Name == Patch) && !t.Transfer: // trained earlier, so sample comparable gradients now
 			bs.lossAndGrad(c, bs.x, runnerUpGap(c, bs.labels, clean))
 			peaks = ops.Values[float64](c, bs.gradPeak.tensor)
-		case d.Randomised || t.Batch.Randomised: // other noise alone fools some of the samples that resisted
+		case d.Randomized || t.Batch.Randomized: // other noise alone fools some of the samples that resisted
 		case traits.whiteBox && isDirectUntargeted && len(resisted) > 0:
 			stepped := logitsOr(e.Stepped, func() [][]float64 { return logitsAfterLinearStep(c, bs, t.pixelBall(), resisted, clean) })
 			for _, i := range resisted {
@@ -135,14 +135,14 @@ func Diagnose(ctx context.Context, s *ops.Scope, t Trial) (Diagnostics, error) {
 // DiagnosePredictions performs the checks of Diagnose that need only the row-major logits [N K] of
 // clean images and their N labels.
 func DiagnosePredictions[T float32 | float64](logits []T, labels []int64) Diagnostics {
-	d := Diagnostics{Images: len(labels), Probabilities: len(labels) > 0, Predicted: map[int]int{}, Labelled: map[int]int{}}
+	d := Diagnostics{Images: len(labels), Probabilities: len(labels) > 0, Predicted: map[int]int{}, Labeled: map[int]int{}}
 	for i, label := range labels {
 		k := len(logits) / len(labels)
 		row := logits[i*k : (i+1)*k]
 		if class := argmax(row); class >= 0 {
 			d.Predicted[class]++
 		}
-		d.Labelled[int(label)]++
+		d.Labeled[int(label)]++
 		sum := 0.
 		for _, v := range row {
 			sum += float64(v)

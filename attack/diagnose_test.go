@@ -154,9 +154,9 @@ func TestAttackedAccuracyAboveClean(t *testing.T) {
 
 func TestConstantPredictions(t *testing.T) {
 	for _, c := range []struct {
-		name                string
-		predicted, labelled map[int]int
-		want                bool
+		name               string
+		predicted, labeled map[int]int
+		want               bool
 	}{
 		{"collapsed to the majority", map[int]int{0: 10}, map[int]int{0: 7, 1: 3}, true},
 		{"all but a few", map[int]int{3: 990, 1: 10}, map[int]int{3: 100, 1: 900}, true},
@@ -164,8 +164,8 @@ func TestConstantPredictions(t *testing.T) {
 		{"images of one class", map[int]int{0: 10}, map[int]int{0: 10}, false},
 		{"one mistake in two images", map[int]int{0: 2}, map[int]int{0: 1, 1: 1}, false},
 	} {
-		d := attack.Diagnostics{Predicted: c.predicted, Labelled: c.labelled}
-		for _, n := range c.labelled {
+		d := attack.Diagnostics{Predicted: c.predicted, Labeled: c.labeled}
+		for _, n := range c.labeled {
 			d.Images += n
 		}
 		if got := d.Warnings(strconv.Itoa); (len(got) > 0) != c.want {

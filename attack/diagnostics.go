@@ -22,13 +22,13 @@ type Diagnostics struct {
 	Unperturbed  int `json:"unmoved"`             // the perturbation is zero, although the attack returns its last iterate
 	Missed       int `json:"missed"`              // the attack failed, but a single step on the logit margin succeeded
 
-	Randomised    bool `json:"randomised"`         // two passes of the same images gave different logits
+	Randomized    bool `json:"randomised"`         // two passes of the same images gave different logits
 	UsedEOT       bool `json:"used_eot,omitempty"` // the attack averaged gradients over several passes
 	Probabilities bool `json:"probabilities"`      // all outputs are in [0, 1] and sum to 1 per image
 
 	FooledBy  map[string]int `json:"broken,omitempty"`    // autoattack: images fooled by each of its attacks
 	Predicted map[int]int    `json:"predicted,omitempty"` // clean images by predicted class
-	Labelled  map[int]int    `json:"labelled,omitempty"`  // images by true class
+	Labeled   map[int]int    `json:"labelled,omitempty"`  // images by true class
 }
 
 // Add accumulates the diagnostics of other images into d.
@@ -43,11 +43,11 @@ func (d *Diagnostics) Add(o Diagnostics) {
 	d.ZeroGradient += o.ZeroGradient
 	d.Unperturbed += o.Unperturbed
 	d.Missed += o.Missed
-	d.Randomised = d.Randomised || o.Randomised
+	d.Randomized = d.Randomized || o.Randomized
 	d.UsedEOT = d.UsedEOT || o.UsedEOT
 	addCounts(&d.FooledBy, o.FooledBy)
 	addCounts(&d.Predicted, o.Predicted)
-	addCounts(&d.Labelled, o.Labelled)
+	addCounts(&d.Labeled, o.Labeled)
 }
 
 func addCounts[K comparable](to *map[K]int, counts map[K]int) {
@@ -95,11 +95,11 @@ func (d Diagnostics) Warnings(class func(int) string) []string {
 	warn(d.Unperturbed > 0, "no perturbation: the attack did not move %d of %d images", d.Unperturbed, d.Images)
 	if c, ok := d.collapsedClass(); ok {
 		warn(true, "constant predictions: the network predicts one class, %s, for %d of %d clean images, of which %d belong to it; "+
-			"its accuracy under attack is the frequency of that class, not robustness", class(c), d.Predicted[c], d.Images, d.Labelled[c])
+			"its accuracy under attack is the frequency of that class, not robustness", class(c), d.Predicted[c], d.Images, d.Labeled[c])
 	}
 	warn(d.Probabilities,
 		"outputs are probabilities: the network returns probabilities, not logits, so gradients vanish; remove its final softmax")
-	warn(d.Randomised && !d.UsedEOT,
+	warn(d.Randomized && !d.UsedEOT,
 		"randomised network: the same images got different logits, so single gradients are noisy; average them with --eot, such as --attack pgd --eot 20")
 	warn(d.CorrectAttacked > d.Correct,
 		"attacked accuracy above clean accuracy: %d of %d images are classified correctly after the attack and %d before it, "+
@@ -120,7 +120,7 @@ func (d Diagnostics) collapsedClass() (class int, ok bool) {
 		return 0, false
 	}
 	class = slices.MaxFunc(slices.Sorted(maps.Keys(d.Predicted)), func(a, b int) int { return d.Predicted[a] - d.Predicted[b] })
-	others := d.Images - d.Labelled[class]
+	others := d.Images - d.Labeled[class]
 	return class, others >= minEvidence && float64(d.Images-d.Predicted[class]) <= collapseThreshold*float64(others)
 }
 

@@ -161,7 +161,7 @@ func TestCourseMatchesReference(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			got, want := ops.Values[float64](s, net.Normalise(s, res.X)), readNHWC(t, filepath.Join(dir, "golden", c.file), indices)
+			got, want := ops.Values[float64](s, net.Normalize(s, res.X)), readNHWC(t, filepath.Join(dir, "golden", c.file), indices)
 			for i, fraction := range mismatchFractions(got, want, len(indices), 1e-5) {
 				t.Logf("%s, image %d: %.4f %% of the values differ", c.file, indices[i], 100*fraction)
 				if !(fraction < .001) {

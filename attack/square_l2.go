@@ -26,7 +26,7 @@ func bumpPattern(norm Norm, size int, transpose bool) []float64 {
 			v[pyramid.from*size+i] = pyramid.sign * x
 		}
 	}
-	normalise(norm, v)
+	normalize(norm, v)
 	if transpose {
 		t := make([]float64, len(v))
 		for i := range size {
@@ -57,12 +57,12 @@ func pyramidPattern(norm Norm, rows, columns int) []float64 {
 		}
 		top, left = top-1, left-1
 	}
-	normalise(norm, v)
+	normalize(norm, v)
 	return v
 }
 
-// normalise scales v to unit norm in place, unless it is zero.
-func normalise(norm Norm, v []float64) {
+// normalize scales v to unit norm in place, unless it is zero.
+func normalize(norm Norm, v []float64) {
 	size := vectorNorm(norm, v)
 	if size == 0 {
 		return
@@ -163,12 +163,12 @@ func (st *squareState) moveMass(delta []float64, shape [3]int, windowSize int, r
 		if norm == L1 {
 			size = budget * float64(c) // Croce & Hein overshoot and then project
 		}
-		normalise(norm, old)
+		normalize(norm, old)
 		sign := rng.sign()
 		for i := range old {
 			old[i] += sign * pattern[i]
 		}
-		normalise(norm, old)
+		normalize(norm, old)
 		writeWindow(plane, w, from, pattern, 0)
 		writeWindow(plane, w, to, old, size)
 	}

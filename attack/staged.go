@@ -188,7 +188,7 @@ func (a *Staged) input(s *ops.Scope, row int64, d ops.DType) torch.Tensor {
 func (a *Staged) onDevice(bs *batchState) *batchState {
 	w := a.workspace
 	victim := victimFunc(func(s *ops.Scope, x torch.Tensor) torch.Tensor {
-		if bs.randomised {
+		if bs.randomized {
 			keys := s.Call("clone", w.Get(stagedNoise))
 			s.KeyNoise(keys)
 			w.Set(s, stagedNoise, s.Call("add.Scalar", keys, int64(noiseStride)))

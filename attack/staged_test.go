@@ -31,7 +31,7 @@ func withNoisyNetwork(t *testing.T, f func(s *ops.Scope, plain, noisy *attack.Ne
 
 // selectBatch returns some samples of b.
 func selectBatch(s *ops.Scope, b attack.Batch, rows ...int64) attack.Batch {
-	part := attack.Batch{X: s.Rows(b.X, ops.From(s, rows, int64(len(rows)))), Randomised: b.Randomised}
+	part := attack.Batch{X: s.Rows(b.X, ops.From(s, rows, int64(len(rows)))), Randomized: b.Randomized}
 	for _, i := range rows {
 		part.Labels, part.Targets, part.Keys = append(part.Labels, b.Labels[i]), append(part.Targets, b.Targets[i]), append(part.Keys, b.Keys[i])
 	}
@@ -67,11 +67,11 @@ func TestStagedAttacksMatchGeneralOnes(t *testing.T) {
 				return
 			}
 			for _, v := range []*attack.Net{plain, noisy} {
-				all.Randomised = v == noisy
+				all.Randomized = v == noisy
 				var w attack.Workspace
 				staged := attack.NewStaged(general, &w, 9)
 				for _, b := range []attack.Batch{selectBatch(s, all, 0, 1, 2, 3, 4, 5, 0, 1, 2), selectBatch(s, all, 5, 4, 1, 3, 3, 0, 2, 4, 5)} { // nothing may remain of the first
-					name := fmt.Sprintf("%s %+v, randomised %t", c.Name, c.Options, b.Randomised)
+					name := fmt.Sprintf("%s %+v, randomised %t", c.Name, c.Options, b.Randomized)
 					want, wantErr := general.Perturb(t.Context(), s, v, b)
 					got, err := staged.Perturb(t.Context(), s, v, b)
 					if err != nil || wantErr != nil {
@@ -93,7 +93,7 @@ func TestStagedAttacksMatchGeneralOnes(t *testing.T) {
 // Attacks drop finished samples from the batch. The others must keep their own noise.
 func TestNoiseOfVictimIsIndependentOfBatch(t *testing.T) {
 	withNoisyNetwork(t, func(s *ops.Scope, _, noisy *attack.Net, b attack.Batch) {
-		b.Randomised = true
+		b.Randomized = true
 		for _, name := range attack.Names() {
 			o, _ := attack.Defaults(name) // the name is known
 			if o.Steps, o.Restarts, o.Classes = 4, 2, 2; name == "autoattack" {

@@ -29,11 +29,11 @@ func (n *Net) Logits(s *ops.Scope, x torch.Tensor) torch.Tensor {
 	if n.Resize != nil {
 		x = n.Resize(s, x)
 	}
-	return n.forwardNormalised(s, n.Normalise(s, x))
+	return n.forwardNormalized(s, n.Normalize(s, x))
 }
 
-// forwardNormalised returns the logits of normalised images of any float dtype.
-func (n *Net) forwardNormalised(s *ops.Scope, z torch.Tensor) torch.Tensor {
+// forwardNormalized returns the logits of normalised images of any float dtype.
+func (n *Net) forwardNormalized(s *ops.Scope, z torch.Tensor) torch.Tensor {
 	if n.DType == ops.Float16 {
 		// InFloat16 runs the forward pass in float16, with loss scaling in its backward pass.
 		return s.InFloat16(z, n.Scaling, n.Forward)
@@ -44,8 +44,8 @@ func (n *Net) forwardNormalised(s *ops.Scope, z torch.Tensor) torch.Tensor {
 	return n.Forward(s, z)
 }
 
-// Normalise returns (x - Mean) / Std of images x [N C H W] in [0, 1].
-func (n *Net) Normalise(s *ops.Scope, x torch.Tensor) torch.Tensor {
+// Normalize returns (x - Mean) / Std of images x [N C H W] in [0, 1].
+func (n *Net) Normalize(s *ops.Scope, x torch.Tensor) torch.Tensor {
 	if len(n.Std) == 0 || s.Err() != nil || !ops.Defined(x) {
 		return x
 	}
@@ -59,9 +59,9 @@ func (n *Net) Normalise(s *ops.Scope, x torch.Tensor) torch.Tensor {
 	return s.Div(s.Sub(x, mean), std)
 }
 
-// Denormalise is the inverse of Normalise: it maps normalised images, such as a loader's, to [0, 1].
+// Denormalize is the inverse of Normalize: it maps normalised images, such as a loader's, to [0, 1].
 // The result is float64 if z is, and otherwise float32.
-func (n *Net) Denormalise(s *ops.Scope, z torch.Tensor) torch.Tensor {
+func (n *Net) Denormalize(s *ops.Scope, z torch.Tensor) torch.Tensor {
 	z = atLeastFloat32(s, z)
 	if len(n.Std) == 0 || s.Err() != nil || !ops.Defined(z) {
 		return z

@@ -38,7 +38,7 @@ func TestEveryCommandFailsIfItsResultIsLost(t *testing.T) {
 		}
 	}
 	for _, command := range listCommands() {
-		run := func(stdout, stderr io.Writer) (code int, cancelled bool) {
+		run := func(stdout, stderr io.Writer) (code int, canceled bool) {
 			e := cli.NewEnv(stdout, stderr, noEnv)
 			e.Args = strings.Fields(command.CommandPath())[1:]
 			root := newTree(e)
@@ -46,14 +46,14 @@ func TestEveryCommandFailsIfItsResultIsLost(t *testing.T) {
 			c.Args, c.RunE = cobra.ArbitraryArgs, func(c *cobra.Command, _ []string) error {
 				fmt.Fprintln(e.Stderr, "progress")
 				fmt.Fprintln(e.Human(), "result")
-				cancelled = c.Context().Err() != nil
+				canceled = c.Context().Err() != nil
 				return c.Context().Err()
 			}
-			return execute(context.Background(), e, root), cancelled
+			return execute(context.Background(), e, root), canceled
 		}
 		var stderr strings.Builder
-		if code, cancelled := run(full, &stderr); code != exitcode.Failed || !cancelled || !strings.Contains(stderr.String(), "no space left") {
-			t.Errorf("%s > /dev/full: exit code %d, cancelled: %v, %q", command.CommandPath(), code, cancelled, stderr.String())
+		if code, canceled := run(full, &stderr); code != exitcode.Failed || !canceled || !strings.Contains(stderr.String(), "no space left") {
+			t.Errorf("%s > /dev/full: exit code %d, cancelled: %v, %q", command.CommandPath(), code, canceled, stderr.String())
 		}
 		if code, _ := run(io.Discard, full); code != exitcode.Done {
 			t.Errorf("%s 2> /dev/full: exit code %d", command.CommandPath(), code)

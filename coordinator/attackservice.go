@@ -35,7 +35,7 @@ func (c *attackService) Attend(ctx context.Context, req *mppb.AttendRequest) (*m
 	}
 	var command membership.Command
 	finalStates := map[mppb.Job_State]membership.JobState{
-		mppb.Job_DONE: membership.JobDone, mppb.Job_FAILED: membership.JobFailed, mppb.Job_CANCELLED: membership.JobCancelled,
+		mppb.Job_DONE: membership.JobDone, mppb.Job_FAILED: membership.JobFailed, mppb.Job_CANCELLED: membership.JobCanceled,
 	}
 	switch end := finalStates[req.End]; {
 	case end != "":

@@ -151,7 +151,7 @@ func fromJob(s *membership.State, j *membership.Job) *mppb.Job {
 	states := map[membership.JobState]mppb.Job_State{
 		membership.JobQueued: mppb.Job_QUEUED, membership.JobRunning: mppb.Job_RUNNING, membership.JobPaused: mppb.Job_PAUSED,
 		membership.JobDraining: mppb.Job_DRAINING, membership.JobDone: mppb.Job_DONE, membership.JobFailed: mppb.Job_FAILED,
-		membership.JobCancelled: mppb.Job_CANCELLED,
+		membership.JobCanceled: mppb.Job_CANCELLED,
 	}
 	m := &mppb.Job{
 		Id: j.ID, State: states[j.State], Spec: j.Spec, Directory: j.Directory, Update: j.Update, Updates: j.Updates(),

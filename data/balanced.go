@@ -20,7 +20,7 @@ type classBalancer struct {
 // NewBalancedSampler is like NewSamplerExcluding, but each epoch samples all classes equally often,
 // to within one image. It returns ErrData if a training image has no label or a class has no
 // training image.
-func NewBalancedSampler(images Labelled, heldOut []int32, seed uint64, batch int) (*Sampler, error) {
+func NewBalancedSampler(images Labeled, heldOut []int32, seed uint64, batch int) (*Sampler, error) {
 	s, err := NewSamplerExcluding(heldOut, seed, images.Len(), batch, false)
 	if err != nil {
 		return nil, err
@@ -50,7 +50,7 @@ func NewBalancedSampler(images Labelled, heldOut []int32, seed uint64, batch int
 
 // CountClasses returns the number of images in each class, excluding the sorted IDs in heldOut. It
 // returns ErrData if an image has no label.
-func CountClasses(images Labelled, heldOut []int32) ([]int, error) {
+func CountClasses(images Labeled, heldOut []int32) ([]int, error) {
 	counts := make([]int, len(images.Classes()))
 	for id := range images.Len() {
 		if len(heldOut) > 0 && int(heldOut[0]) == id {

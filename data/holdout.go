@@ -2,8 +2,8 @@ package data
 
 import "sort"
 
-// Labelled is a list of labelled images, such as a pack.
-type Labelled interface {
+// Labeled is a list of labelled images, such as a pack.
+type Labeled interface {
 	Len() int
 	Classes() []string
 	// Label returns the class of image i, or -1 if it is unknown.
@@ -20,7 +20,7 @@ type Labelled interface {
 // sample.
 //
 // It returns ErrData if more than half of the images, or all images of a class, would be held out.
-func HoldOut(images Labelled, n int) ([]int32, error) {
+func HoldOut(images Labeled, n int) ([]int32, error) {
 	size := images.Len()
 	if n < 0 || n > size/2 {
 		return nil, Errorf("hold %d of %d training images out: at least half must be left to train on; choose at most %d", n, size, size/2)

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// fakeLabels implements Labelled.
+// fakeLabels implements Labeled.
 type fakeLabels struct {
 	labels  []int
 	classes int

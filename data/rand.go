@@ -19,7 +19,7 @@ const (
 	PurposeRender  uint64 = 7  // RandAugment of one sample
 	purposeSource  uint64 = 8  // order of the images of one of two mixed datasets
 	PurposeCrop    uint64 = 9  // box of one whole image
-	PurposeColour  uint64 = 10 // rendered colour jitter and lighting of one sample
+	PurposeColor   uint64 = 10 // rendered colour jitter and lighting of one sample
 	PurposeErase   uint64 = 11 // erasing with noise of one sample
 )
 

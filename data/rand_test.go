@@ -36,7 +36,7 @@ func TestRandStreamsDiffer(t *testing.T) {
 
 // Adjacent keys must give independent streams: over 100,000 samples, the first values must be
 // uniform and uncorrelated.
-func TestRandNeighbouringKeys(t *testing.T) {
+func TestRandNeighboringKeys(t *testing.T) {
 	const n, bins = 100000, 64
 	var count [bins]int
 	var product, previous float64

@@ -31,7 +31,7 @@ func (b *builder) fail(err error) {
 // paramDecl is a parameter or buffer with its initialiser.
 type paramDecl struct {
 	*ops.Param
-	init  initialiser
+	init  initializer
 	decay bool // weight decay applies
 	fixed bool // never changes: a buffer that no layer updates, or a fixed weight
 }
@@ -52,7 +52,7 @@ func paramsOf(all []*paramDecl) []*ops.Param {
 }
 
 // weight declares a parameter with weight decay.
-func (b *builder) weight(name string, init initialiser, shape ...int64) *ops.Param {
+func (b *builder) weight(name string, init initializer, shape ...int64) *ops.Param {
 	p := &ops.Param{Name: name, Shape: shape}
 	b.params = append(b.params, &paramDecl{Param: p, init: init, decay: true})
 	return p
@@ -60,14 +60,14 @@ func (b *builder) weight(name string, init initialiser, shape ...int64) *ops.Par
 
 // undecayedParam declares a parameter without weight decay, such as a bias, a norm's weight or a position
 // embedding.
-func (b *builder) undecayedParam(name string, init initialiser, shape ...int64) *ops.Param {
+func (b *builder) undecayedParam(name string, init initializer, shape ...int64) *ops.Param {
 	p := &ops.Param{Name: name, Shape: shape}
 	b.params = append(b.params, &paramDecl{Param: p, init: init})
 	return p
 }
 
 // buffer declares a tensor that is part of the state dict but has no gradient.
-func (b *builder) buffer(name string, init initialiser, shape ...int64) *ops.Param {
+func (b *builder) buffer(name string, init initializer, shape ...int64) *ops.Param {
 	p := &ops.Param{Name: name, Shape: shape}
 	b.buffers = append(b.buffers, &paramDecl{Param: p, init: init})
 	return p
@@ -85,7 +85,7 @@ func tensor(p *ops.Param) torch.Tensor {
 type conv2d struct {
 	In, Out, Kernel, Stride, Padding, Groups int64
 	NoBias                                   bool
-	Init                                     initialiser // of the weight; nil means PyTorch's default
+	Init                                     initializer // of the weight; nil means PyTorch's default
 }
 
 // transformerOps returns the implementation of transformer layers, fused or not, that the options
@@ -154,7 +154,7 @@ func (b *builder) linear(name string, in, out int64) *linear {
 }
 
 // linearWithInit declares a linear layer of {in, out} features with the given initialisers.
-func (b *builder) linearWithInit(name string, features [2]int64, weight, bias initialiser) *linear {
+func (b *builder) linearWithInit(name string, features [2]int64, weight, bias initializer) *linear {
 	return &linear{
 		name:    name,
 		weight:  b.weight(name+".weight", weight, features[1], features[0]),

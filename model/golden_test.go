@@ -176,7 +176,7 @@ func TestCourseCheckpointMatchesPyTorchLogits(t *testing.T) {
 			return err
 		}
 		logits := func(pixels []byte, mirror bool) []float64 {
-			x := normalise(s, pixels)
+			x := normalize(s, pixels)
 			if mirror {
 				x = s.Flip(x, 3)
 			}
@@ -220,7 +220,7 @@ func resizeAndCrop(t *testing.T, pixels []byte, method pixel.Interpolation) []by
 		if err != nil {
 			t.Fatal(err)
 		}
-		if m, err = pixel.CropCentre(m, pixel.DefaultSize, pixel.DefaultSize); err != nil {
+		if m, err = pixel.CropCenter(m, pixel.DefaultSize, pixel.DefaultSize); err != nil {
 			t.Fatal(err)
 		}
 		out = append(out, m.Pix...)
@@ -228,9 +228,9 @@ func resizeAndCrop(t *testing.T, pixels []byte, method pixel.Interpolation) []by
 	return out
 }
 
-// normalise converts NHWC pixels to images [N 3 128 128] with ImageNet's mean and standard
+// normalize converts NHWC pixels to images [N 3 128 128] with ImageNet's mean and standard
 // deviation.
-func normalise(s *ops.Scope, pixels []byte) torch.Tensor {
+func normalize(s *ops.Scope, pixels []byte) torch.Tensor {
 	mean, std := [3]float32{.485, .456, .406}, [3]float32{.229, .224, .225}
 	n := len(pixels) / (128 * 128 * 3)
 	v := make([]float32, len(pixels))

@@ -14,8 +14,8 @@ import (
 // its largest argument.
 func isTokenwise(v node) bool {
 	if v.op == "layer_norm" {
-		normalisedShape, _ := argument[[]any](v, 1)
-		return len(normalisedShape) == 1
+		normalizedShape, _ := argument[[]any](v, 1)
+		return len(normalizedShape) == 1
 	}
 	return slices.Contains([]string{"linear", "gelu", "dropout", "drop_path", "add.Tensor", "mul.Tensor"}, v.op)
 }

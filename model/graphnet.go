@@ -110,7 +110,7 @@ func (b *builder) declareTensor(v node, r role, classes int) *ops.Param {
 	if inHead && len(shape) > 0 && shape[0] == int64(classes) {
 		shape[0] = int64(b.options.Classes)
 	}
-	init := r.initialiser(name, shape)
+	init := r.initializer(name, shape)
 	switch {
 	case v.op == "buffer":
 		return b.buffer(name, init, shape...)
@@ -166,8 +166,8 @@ func (g *Graph) runningStatBuffers() map[ref]bool {
 	return all
 }
 
-// initialiser returns the initialiser of a tensor with role r.
-func (r role) initialiser(name string, shape []int64) initialiser {
+// initializer returns the initialiser of a tensor with role r.
+func (r role) initializer(name string, shape []int64) initializer {
 	switch {
 	case r == roleWeight && len(shape) > 1:
 		return kaimingUniform(max(ops.Numel(shape[1:]), 1))

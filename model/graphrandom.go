@@ -12,9 +12,9 @@ import (
 // A "random" node has the arguments like, law, always and, for integers, low and high. It has the shape of like, which
 // for the law "bernoulli" holds the probabilities. Unless always is set, evaluation replaces it by its mean.
 
-// IsRandomised reports whether the network draws random numbers in evaluation mode, fresh ones in each pass; see
+// IsRandomized reports whether the network draws random numbers in evaluation mode, fresh ones in each pass; see
 // ops.Scope.KeyNoise. A nil graph means a built-in network, which does not.
-func (g *Graph) IsRandomised() bool {
+func (g *Graph) IsRandomized() bool {
 	return g != nil && slices.ContainsFunc(g.nodes, func(v node) bool { return v.op == "random" && v.args[2].(bool) })
 }
 

@@ -21,8 +21,8 @@ func noiseLogits(t *testing.T, s *ops.Scope, args string) func(n int64, train bo
 	}
 	if err != nil {
 		s.Fail(err)
-	} else if want := args != `"uniform",false`; g.IsRandomised() != want {
-		t.Errorf("%s: IsRandomised is not %t", args, want)
+	} else if want := args != `"uniform",false`; g.IsRandomized() != want {
+		t.Errorf("%s: IsRandomized is not %t", args, want)
 	}
 	return func(n int64, train bool) []float64 {
 		if s.Err() != nil {

@@ -70,8 +70,8 @@ func (m *graphCompiler) layerNormLayer(i ref) *layerNorm {
 	if w == nil || b == nil {
 		return nil
 	}
-	normalisedShape, _ := argument[[]any](v, 1)
-	if len(w.Shape) != 1 || !slices.Equal(normalisedShape, []any{w.Shape[0]}) {
+	normalizedShape, _ := argument[[]any](v, 1)
+	if len(w.Shape) != 1 || !slices.Equal(normalizedShape, []any{w.Shape[0]}) {
 		return nil
 	}
 	eps, ok := argument[float64](v, 4)

@@ -34,10 +34,10 @@ func (r *randomStream) uniform() float64 {
 // normal returns a standard normal number, by inverse transform sampling.
 func (r *randomStream) normal() float64 { return math.Sqrt2 * math.Erfinv(r.uniform()) }
 
-// initialiser fills v with the initial values of a parameter.
-type initialiser func(r *randomStream, v []float32)
+// initializer fills v with the initial values of a parameter.
+type initializer func(r *randomStream, v []float32)
 
-func constant(c float32) initialiser {
+func constant(c float32) initializer {
 	return func(_ *randomStream, v []float32) {
 		for i := range v {
 			v[i] = c
@@ -46,7 +46,7 @@ func constant(c float32) initialiser {
 }
 
 // uniform samples from (-bound, bound).
-func uniform(bound float64) initialiser {
+func uniform(bound float64) initializer {
 	return func(r *randomStream, v []float32) {
 		for i := range v {
 			v[i] = float32(bound * r.uniform())
@@ -56,11 +56,11 @@ func uniform(bound float64) initialiser {
 
 // kaimingUniform is the default of PyTorch's Conv2d and Linear, kaiming_uniform_(a=sqrt(5)). Its
 // bound is sqrt(6 / ((1+a^2) fan_in)) = 1/sqrt(fan_in), which they also use for the bias.
-func kaimingUniform(fanIn int64) initialiser { return uniform(1 / math.Sqrt(float64(fanIn))) }
+func kaimingUniform(fanIn int64) initializer { return uniform(1 / math.Sqrt(float64(fanIn))) }
 
 // kaimingNormal is kaiming_normal_(mode="fan_out", nonlinearity="relu") (He et al., 2015), with
 // standard deviation sqrt(2 / fan_out).
-func kaimingNormal(fanOut int64) initialiser {
+func kaimingNormal(fanOut int64) initializer {
 	std := math.Sqrt(2 / float64(fanOut))
 	return func(r *randomStream, v []float32) {
 		for i := range v {
@@ -71,7 +71,7 @@ func kaimingNormal(fanOut int64) initialiser {
 
 // truncNormal is trunc_normal_(std=std) of PyTorch and timm. Its bounds -2 and 2 are absolute, not
 // multiples of std, so at the usual std of 0.02 nothing is truncated.
-func truncNormal(std float64) initialiser {
+func truncNormal(std float64) initializer {
 	cut := math.Erf(2 / std / math.Sqrt2) // P(|value| < 2)
 	return func(r *randomStream, v []float32) {
 		for i := range v {

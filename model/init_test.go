@@ -22,11 +22,11 @@ func moments(v []float32) (mean, std, bound float64) {
 	return mean, math.Sqrt(std), bound
 }
 
-func TestInitialisersFollowPyTorchFormulas(t *testing.T) {
+func TestInitializersFollowPyTorchFormulas(t *testing.T) {
 	const n = 200000
 	for _, c := range []struct {
 		name       string
-		init       initialiser
+		init       initializer
 		std, bound float64 // bound of the absolute value; 0: unbounded
 	}{
 		{"kaiming uniform, fan in 147", kaimingUniform(147), 1 / math.Sqrt(3*147), 1 / math.Sqrt(147)},

@@ -187,7 +187,7 @@ func (m *Model) compilePacked(g *Graph, allFrozen bool) *packedNet {
 // chooseChunks returns the zero range if the logits of an image depend on the rest of its batch.
 func (m *Model) chooseChunks(s *ops.Scope, n *packedNet, size [2]int64) ChunkRange {
 	const cachedElements, weightsPerElement, minChunk = 3 << 20, 6, 2 // per thread
-	if n.graph.IsRandomised() {
+	if n.graph.IsRandomized() {
 		return ChunkRange{}
 	}
 	var largest int64

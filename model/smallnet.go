@@ -65,10 +65,10 @@ const haarFilters = 24
 // haarInit writes the 2x2 Haar wavelets of luminance and two opponent colours into 3x3 filters. They nearly decorrelate the patches of any
 // photograph, so the batch norm that follows completes the whitening, and the initial weights need no data.
 func haarInit(_ *randomStream, v []float32) {
-	colours := [3][3]float32{{1, 1, 1}, {1, 0, -1}, {1, -2, 1}}
+	colors := [3][3]float32{{1, 1, 1}, {1, 0, -1}, {1, -2, 1}}
 	for filter := range haarFilters {
 		wavelet, negated := filter%4, filter/12
-		for c, weight := range colours[filter%12/4] {
+		for c, weight := range colors[filter%12/4] {
 			for tap := range 4 {
 				sign := 1 - 2*((bits.OnesCount(uint(wavelet&tap))+negated)%2)
 				v[9*(3*filter+c)+3*(1+tap/2)+1+tap%2] = weight * float32(sign)

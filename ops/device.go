@@ -109,7 +109,7 @@ func OpenDevice(config DeviceConfig) (*Device, error) {
 func (d *Device) loop(started chan<- error) {
 	defer close(d.done)
 	runtime.LockOSThread() // never unlocked, so the thread and its thread-local state exit with the goroutine
-	if err := d.initialise(); err != nil {
+	if err := d.initialize(); err != nil {
 		started <- err
 		return
 	}
@@ -131,9 +131,9 @@ func (d *Device) loop(started chan<- error) {
 // rounds differently from native bfloat16.
 func (d *Device) EmulatesBF16() bool { return d.emulateBF16 }
 
-// initialise sets up the allocator, the thread count and the CPU or GPU. It runs on the device's
+// initialize sets up the allocator, the thread count and the CPU or GPU. It runs on the device's
 // thread.
-func (d *Device) initialise() error {
+func (d *Device) initialize() error {
 	C.mp_memory_install()
 	var message [C.MP_ERR]C.char
 	if err := statusError(C.mp_set_threads(C.int(d.config.Threads), &message[0]), "set threads", &message); err != nil {
@@ -147,7 +147,7 @@ func (d *Device) initialise() error {
 		d.arithmetic = "a CPU with " + C.GoString(C.mp_cpu_kind())
 		return err
 	}
-	return d.initialiseGPU(&message)
+	return d.initializeGPU(&message)
 }
 
 // runInScope runs f in a new scope, closes the scope, and converts a panic into an error.

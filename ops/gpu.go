@@ -20,9 +20,9 @@ import (
 // openGPUAdvice is appended to the error when a GPU cannot be opened.
 const openGPUAdvice = "; train on the CPU with --cpu, or see `mp doctor`"
 
-// initialiseGPU loads CUDA and makes the device's GPU current for the calling thread. It also fills in the
+// initializeGPU loads CUDA and makes the device's GPU current for the calling thread. It also fills in the
 // device's arithmetic, warning, library versions, UUID and NVML handle (monitor).
-func (d *Device) initialiseGPU(message *[C.MP_ERR]C.char) error {
+func (d *Device) initializeGPU(message *[C.MP_ERR]C.char) error {
 	gpu := d.config.GPU
 	driver, err := QueryDriver()
 	if err != nil {

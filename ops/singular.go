@@ -41,7 +41,7 @@ func (s *Scope) jacobiSingularValues(x torch.Tensor) torch.Tensor {
 		x = s.transposed(x)
 	}
 	var rotation torch.Tensor
-	s.NoGrad(func() { rotation = s.Run(func(c *Scope) torch.Tensor { return c.orthogonalisingRotation(x, k) }) })
+	s.NoGrad(func() { rotation = s.Run(func(c *Scope) torch.Tensor { return c.orthogonalizingRotation(x, k) }) })
 
 	// The rotation is a constant for autograd, which leaves the first derivative exact. The second-order term of the
 	// Gram matrix's eigenvalues, which is zero here, does the same for the second.
@@ -57,8 +57,8 @@ func (s *Scope) jacobiSingularValues(x torch.Tensor) torch.Tensor {
 	return s.call("sort.stable", values, true, -1, true)
 }
 
-// orthogonalisingRotation returns an orthogonal matrix [... K K] whose product with x [... K M] has orthogonal rows.
-func (s *Scope) orthogonalisingRotation(x torch.Tensor, k int64) torch.Tensor {
+// orthogonalizingRotation returns an orthogonal matrix [... K K] whose product with x [... K M] has orthogonal rows.
+func (s *Scope) orthogonalizingRotation(x torch.Tensor, k int64) torch.Tensor {
 	shape := x.Shape()
 	m, half := shape[len(shape)-1], (k+1)/2
 	shape[len(shape)-1] = k

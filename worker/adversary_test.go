@@ -209,7 +209,7 @@ func lossUnderAttack(t *testing.T, r *train.Replica, eps float64) float64 {
 		}
 		err = r.Env.Device.Do(t.Context(), func(s *ops.Scope) error {
 			net := r.State.AttackTarget(model.Mode{})
-			found, err := pgd.Perturb(t.Context(), s, net, attack.Batch{X: net.Denormalise(s, train.Images(s, b)), Labels: b.Labels, Keys: b.Keys})
+			found, err := pgd.Perturb(t.Context(), s, net, attack.Batch{X: net.Denormalize(s, train.Images(s, b)), Labels: b.Labels, Keys: b.Keys})
 			if err != nil {
 				return err
 			}

@@ -18,7 +18,7 @@ EPS = 8 / 255
 load_network: Callable[[dict[str, Any]], tuple[nn.Module, int]] = globals()["load_network"]  # from networks.py
 
 
-class Normalised(nn.Module):
+class Normalized(nn.Module):
     """Maps images in [0, 1] to float32 logits."""
 
     def __init__(self, net: nn.Module, channels: int, dtype: torch.dtype) -> None:
@@ -70,7 +70,7 @@ def main(spec: dict[str, Any]) -> None:
     torch.backends.cuda.matmul.allow_tf32 = torch.backends.cudnn.allow_tf32 = False
     torch.backends.cudnn.benchmark = True
     net, classes = load_network(spec)
-    net = Normalised(net, spec["channels"], torch.bfloat16 if spec["mode"] == "bf16" else torch.float32).to(device).eval().requires_grad_(False)
+    net = Normalized(net, spec["channels"], torch.bfloat16 if spec["mode"] == "bf16" else torch.float32).to(device).eval().requires_grad_(False)
     form = torch.contiguous_format if spec["mode"] == "fp32" else torch.channels_last
     victims = {"torchattacks": Victim(net, form)}
     if spec["compile"]:

@@ -157,7 +157,7 @@ func measureControl(o ControlOptions) ([]Row, error) {
 	}
 	view := proto.Size(viewMessage(cluster.State))
 	cpu, n := median.Of(change), float64(o.Workers)
-	modelled := (resetLatency + raftCommitLatency).Seconds() + cpu + n*float64(view)/coordinatorBandwidth + n*hopLatency.Seconds()
+	modeled := (resetLatency + raftCommitLatency).Seconds() + cpu + n*float64(view)/coordinatorBandwidth + n*hopLatency.Seconds()
 	cpuPercent := median.Of(step) / referenceStepSeconds * 100
 	name := func(what string) string { return fmt.Sprintf("%d workers: %s", o.Workers, what) }
 	return []Row{
@@ -165,7 +165,7 @@ func measureControl(o ControlOptions) ([]Row, error) {
 		// the network and disk costs above.
 		{Name: name("view change, processor"), Value: cpu * 1000, Unit: "ms"},
 		{Name: name("view message"), Value: float64(view), Unit: "bytes"},
-		{Name: name("view change, modelled"), Value: modelled, Unit: "s", Ratio: modelled / 2, Baseline: "goal of 2 s"},
+		{Name: name("view change, modelled"), Value: modeled, Unit: "s", Ratio: modeled / 2, Baseline: "goal of 2 s"},
 		// The coordinator's CPU utilization with one step per 100 ms.
 		{Name: name("control plane of a 100 ms step"), Value: cpuPercent, Unit: "% of a core", Ratio: cpuPercent, Baseline: "goal of 1 %"},
 		// The size of the replicated state as JSON, and the number of events in that state.

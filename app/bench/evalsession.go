@@ -98,7 +98,7 @@ func (s stepSpec) openSession(ctx context.Context, h Host) (*eval.Session, []byt
 	}
 	host := eval.SilentHost()
 	host.OpenDevice = func() (*ops.Device, error) { return h.OpenDevice(s.device(), s.Threads) }
-	o := eval.Options{Data: []string{filepath.Join(s.Data, imageFile)}, Labels: eval.Unlabelled, Size: s.Size}
+	o := eval.Options{Data: []string{filepath.Join(s.Data, imageFile)}, Labels: eval.Unlabeled, Size: s.Size}
 	session, err := eval.Open(ctx, host, o, o.Files([]string{s.checkpointPath()}))
 	return session, pixels, err
 }

@@ -148,7 +148,7 @@ func (e *Ensemble) Logits(ctx context.Context, b Batch) ([][]float32, error) {
 // classify is Logits on one device.
 func (e *Ensemble) classify(ctx context.Context, d *ops.Device, b Batch) ([][]float32, error) {
 	return e.computeLogits(ctx, d, func(s *ops.Scope, i int) torch.Tensor {
-		x := normalisedInput(s, b.Pixels[i], e.networks[i].Transform.Input)
+		x := normalizedInput(s, b.Pixels[i], e.networks[i].Transform.Input)
 		x = s.To(x, network.DType(e.precision(i)))
 		var logits torch.Tensor
 		if e.keepFeatures {
@@ -205,9 +205,9 @@ func (e *Ensemble) combineLogits(
 	return s.Log(s.Clamp(s.Scale(sum, 1/float64(len(perNetwork))), 1e-37, 1)), perNetwork
 }
 
-// normalisedInput converts RGB bytes [N S S 3] to the network input [N C S S], with the same
+// normalizedInput converts RGB bytes [N S S 3] to the network input [N C S S], with the same
 // rounding as the validation loader.
-func normalisedInput(s *ops.Scope, rgb []byte, in input.Spec) torch.Tensor {
+func normalizedInput(s *ops.Scope, rgb []byte, in input.Spec) torch.Tensor {
 	var spec pixel.OutSpec
 	for c := range spec.Mean {
 		spec.Mean[c], spec.Std[c] = float32(in.Mean[c%in.Channels]), float32(in.Std[c%in.Channels])

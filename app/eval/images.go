@@ -133,7 +133,7 @@ func (c *sourceDataset) close() {
 // packs, whose images may be resized, compressed or outdated. It rejects unlabelled images if
 // labels are required.
 func (s *Session) openImages(ctx context.Context, o Options) (err error) {
-	if o.Labels == Unlabelled {
+	if o.Labels == Unlabeled {
 		if o.Data, err = s.unpackArchives(ctx, o.Data); err != nil {
 			return err
 		}
@@ -143,15 +143,15 @@ func (s *Session) openImages(ctx context.Context, o Options) (err error) {
 	if err != nil {
 		return Invalid("%s not found: expected a folder of images, a pack or an image file", path)
 	}
-	singlePath, unlabelled := len(o.Data) == 1, o.Labels == Unlabelled
+	singlePath, unlabeled := len(o.Data) == 1, o.Labels == Unlabeled
 	isImageFile := !info.IsDir() && naming.HasImageExtension(path)
 	isOtherFile := !info.IsDir() && !isImageFile
 	switch {
-	case singlePath && unlabelled && container.Exists(path):
+	case singlePath && unlabeled && container.Exists(path):
 		err = s.openContainers(ctx, o)
-	case singlePath && isOtherFile && (unlabelled || pack.IsPack(path)):
+	case singlePath && isOtherFile && (unlabeled || pack.IsPack(path)):
 		err = s.openPack(o)
-	case unlabelled || isImageFile:
+	case unlabeled || isImageFile:
 		err = s.openFiles(ctx, o)
 	default:
 		err = s.openDataset(ctx, o)

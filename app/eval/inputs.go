@@ -18,10 +18,10 @@ import (
 // This file completes each network's input specification: its image size, normalisation and other preprocessing.
 // Options take precedence over the network's file, and the file over the dataset.
 
-// applyNormalisation applies --mean and --std. With several networks, they apply to those whose
+// applyNormalization applies --mean and --std. With several networks, they apply to those whose
 // files specify no normalisation or, if all do, to those that mp did not train. If these networks
 // differ in architecture, each should have its own three values.
-func (s *Session) applyNormalisation(mean, std []float64) error {
+func (s *Session) applyNormalization(mean, std []float64) error {
 	if len(mean) == 0 {
 		return nil
 	}
@@ -44,7 +44,7 @@ func (s *Session) applyNormalisation(mean, std []float64) error {
 	perNetwork := len(targets) > 1 && len(mean) == 3*len(targets) && len(std) == len(mean)
 	switch {
 	case targets == nil:
-		if matching(func(n Network) bool { return !n.HasNormalisation(mean, std) }) != nil {
+		if matching(func(n Network) bool { return !n.HasNormalization(mean, std) }) != nil {
 			s.AddWarning("--mean and --std apply to none of these models, since each uses the normalization of its run: remove them")
 		}
 	case !perNetwork && slices.ContainsFunc(targets, func(n *Network) bool { return !sameArchitecture(*n, *targets[0]) }):
@@ -148,8 +148,8 @@ func (s *Session) completeInputs(o Options, d input.DatasetInfo) error {
 		} else if text := spec.ValSizeWarning(in.Size, d); hasJob && text != "" {
 			s.warn("%s: %s", n.Path, text)
 		}
-		assumesImageNet := n.LacksNormalisation()
-		if err := network.CheckNormalisation(n.Path, n.Arch, in); assumesImageNet && err != nil {
+		assumesImageNet := n.LacksNormalization()
+		if err := network.CheckNormalization(n.Path, n.Arch, in); assumesImageNet && err != nil {
 			return err
 		}
 		in.Interpolation, in.Conversion = cmp.Or(o.Interpolation, in.Interpolation), o.Conversion.WithDefaults(in.Conversion)
@@ -168,7 +168,7 @@ func (s *Session) completeInputs(o Options, d input.DatasetInfo) error {
 			return Invalid("--pixel-range auto applies to training: give two values, such as 0,4095")
 		}
 		if assumesImageNet {
-			s.Note(n.DescribeDefaultNormalisation() + "; override with --mean and --std")
+			s.Note(n.DescribeDefaultNormalization() + "; override with --mean and --std")
 		}
 		legacyResize := hasJob && spec.Legacy().ResizeWithoutPillow && o.Size == 0
 		n.Transform = augment.EvalTransform{Input: in, Seed: n.Meta.Seed, Epoch: max(n.Meta.Epoch-1, 0), LegacyResize: legacyResize}

@@ -62,7 +62,7 @@ func Predict(ctx context.Context, host Host, c PredictConfig) (*Predictions, err
 	if c.Top < 0 {
 		return nil, Invalid("--top %d: must be positive, or 0 for all", c.Top)
 	}
-	c.Labels, c.AllowHeadless, c.keepsSigmoid = Unlabelled, c.Embeddings != "" || c.KeepRaw, true
+	c.Labels, c.AllowHeadless, c.keepsSigmoid = Unlabeled, c.Embeddings != "" || c.KeepRaw, true
 	c.skipsDigest = true
 	if c.Embeddings != "" {
 		if len(c.Checkpoints) > 1 || c.Mirror {

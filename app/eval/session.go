@@ -19,7 +19,7 @@ import (
 // Options select the images and override the networks' preprocessing. A zero field keeps the
 // default.
 type Options struct {
-	Data    []string        // a dataset, a pack or one image; with Unlabelled also several images and folders
+	Data    []string        // a dataset, a pack or one image; with Unlabeled also several images and folders
 	Split   data.Split      // default: val if the dataset has that split or a network was trained on the dataset, else all
 	Choices reading.Choices // overrides how the labels and splits of Data are found; default: as in the first network's run
 	Labels  LabelPolicy
@@ -51,7 +51,7 @@ type LabelPolicy int
 const (
 	PreferLabels  LabelPolicy = iota // a folder that is not a dataset is read as unlabelled images
 	RequireLabels                    // such a folder is an error
-	Unlabelled                       // every image below a folder is used, whatever the layout
+	Unlabeled                        // every image below a folder is used, whatever the layout
 )
 
 // Network is a network with its complete input specification: image size, normalisation and other
@@ -127,7 +127,7 @@ func (s *Session) readNetworks(o Options, files []network.File) error {
 		}
 		s.Networks = append(s.Networks, read)
 	}
-	return s.applyNormalisation(o.Mean, o.Std)
+	return s.applyNormalization(o.Mean, o.Std)
 }
 
 // ReadNetwork reads a network without images. Its input specification is that of an evaluation with

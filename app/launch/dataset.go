@@ -169,7 +169,7 @@ func (b *builder) fitToDataset() {
 
 // shrinkHoldOut lowers the number of held-out images, --adv-watch-images, to a tenth of the images
 // or less, if the dataset is too small for the default. It returns a note for the user, or "".
-func shrinkHoldOut(s *job.Spec, images data.Labelled) string {
+func shrinkHoldOut(s *job.Spec, images data.Labeled) string {
 	usual := s.AdvWatchImages
 	if _, err := data.HoldOut(images, usual); err == nil {
 		return ""

@@ -70,8 +70,8 @@ func (b *builder) chooseClassMatching(n network.Network) {
 func (b *builder) checkInitInput(n network.Network) {
 	in := b.Spec.Input()
 	b.host.warn(n.FormatOverrideWarning(in.Mean, in.Std))
-	if n.LacksNormalisation() && b.Explicit.Mean == "" && n.HasNormalisation(in.Mean, in.Std) {
-		b.addNote(n.DescribeDefaultNormalisation() + "; override with --mean and --std")
+	if n.LacksNormalization() && b.Explicit.Mean == "" && n.HasNormalization(in.Mean, in.Std) {
+		b.addNote(n.DescribeDefaultNormalization() + "; override with --mean and --std")
 	}
 	hasUsualInput := in.Size == imagenet.Size && in.Resize == imagenet.Resize
 	if n.IsPlainImageNetCheckpoint() && !hasUsualInput && b.Explicit.Scale == "" && !b.hasSmallImages() {

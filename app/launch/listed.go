@@ -19,7 +19,7 @@ const maxDryRunFileBytes = 1 << 30
 
 // trainingImages is what planning needs to know of the training split.
 type trainingImages interface {
-	data.Labelled
+	data.Labeled
 	DatasetInfo() input.DatasetInfo
 }
 

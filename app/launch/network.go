@@ -85,7 +85,7 @@ func (n networkSource) resolveBuiltIn(pretrained bool) (job.Spec, error) {
 	}
 	defaultMean := n.explicit.Mean == "" && slices.Equal(s.Input().Mean, input.Default(0).Mean)
 	if start := cmp.Or(s.Init, s.Resume); defaultMean && fspath.Exists(start) {
-		return s, network.CheckNormalisation(start, s.Model, in)
+		return s, network.CheckNormalization(start, s.Model, in)
 	}
 	return s, nil
 }

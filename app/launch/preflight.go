@@ -43,7 +43,7 @@ func (b *builder) noteChanges() error {
 	if b.previous == nil {
 		return nil
 	}
-	var images data.Labelled
+	var images data.Labeled
 	if b.hasDataset() {
 		images = b.trainImages()
 	}
@@ -124,7 +124,7 @@ func checkClassWeights(s job.Spec, root *layout.Root) error {
 
 // holdOut returns the indices of the held-out training images, whose number is s.AdvWatchImages. It
 // fails if the job cannot train on the remaining ones.
-func holdOut(s job.Spec, images data.Labelled) ([]int32, error) {
+func holdOut(s job.Spec, images data.Labeled) ([]int32, error) {
 	heldOut, err := data.HoldOut(images, s.AdvWatchImages)
 	if err != nil {
 		return nil, fmt.Errorf("--adv-watch-images: %w", err)
@@ -148,7 +148,7 @@ func holdOut(s job.Spec, images data.Labelled) ([]int32, error) {
 }
 
 // newSampler returns a sampler with the job's number of images and steps per epoch.
-func newSampler(s job.Spec, images data.Labelled) (*data.Sampler, error) {
+func newSampler(s job.Spec, images data.Labeled) (*data.Sampler, error) {
 	heldOut, err := holdOut(s, images)
 	if err != nil {
 		return nil, err

@@ -211,7 +211,7 @@ func (p *previousRun) chooseSeries(next job.Spec) (int, error) {
 
 // describeChanges lists the options that resuming with next changes, and their effect on the
 // learning rate. It returns "" if there are none.
-func (p *previousRun) describeChanges(next job.Spec, images data.Labelled) (string, error) {
+func (p *previousRun) describeChanges(next job.Spec, images data.Labeled) (string, error) {
 	changes := p.spec.Changes(next)
 	if len(changes) == 0 {
 		return "", nil

@@ -374,14 +374,14 @@ func checkCancellation(t *testing.T, c Case) {
 			d := s.Child() // FreeExcept, unlike Close, does not pass the expected error to s
 			_, err := a.Perturb(ctx, d, net, b)
 			d.FreeExcept()
-			cancelled := ctx.Err() != nil
+			canceled := ctx.Err() != nil
 			cancel()
-			unexpectedErr := err != nil && !(cancelled && errors.Is(err, context.Canceled))
+			unexpectedErr := err != nil && !(canceled && errors.Is(err, context.Canceled))
 			ignoredCancel := cancelAt == 0 && err == nil
 			if unexpectedErr || ignoredCancel {
 				t.Fatalf("cancelled at pass %d: got %v, want context.Canceled", cancelAt, err)
 			}
-			if !cancelled {
+			if !canceled {
 				return
 			}
 		}

@@ -83,7 +83,7 @@ func (n Networks) Attack(ctx context.Context, s *ops.Scope, o Config, b Batch, w
 	if o.Inspect || want.All || want.First > 0 {
 		images := ops.Values[float32](s, run.workspace.Get(float32Images))
 		if o.Inspect {
-			out.Quantised = run.classifyQuantised(s, images)
+			out.Quantized = run.classifyQuantized(s, images)
 		}
 		out.keepImages(images, in.Labels, want)
 	}
@@ -118,9 +118,9 @@ func (n Networks) newVictims(o Config, beforeForward func()) (attacked, evaluate
 	return softSmoothed{*o.Smoothing, attacked}, majorityVote{*o.Smoothing, evaluated}
 }
 
-// isRandomised reports whether a model draws random numbers in each pass.
-func (n Networks) isRandomised() bool {
-	return slices.ContainsFunc(n.Models, func(m *model.Model) bool { return m.Graph().IsRandomised() })
+// isRandomized reports whether a model draws random numbers in each pass.
+func (n Networks) isRandomized() bool {
+	return slices.ContainsFunc(n.Models, func(m *model.Model) bool { return m.Graph().IsRandomized() })
 }
 
 // net returns one of the models, or the teacher, as a victim for Config.Images. beforeForward may be nil.

@@ -22,10 +22,10 @@ func TestTopClassesBreaksTiesLikeAttacks(t *testing.T) {
 }
 
 // N-FGSM exceeds eps by design, so its 8-bit images must not be clipped to the ball.
-func TestQuantiseDoesNotClipNFGSM(t *testing.T) {
+func TestQuantizeDoesNotClipNFGSM(t *testing.T) {
 	for name, want := range map[string]float32{"nfgsm": 124. / 255, "pgd": 108. / 255} {
 		o := Config{Attack: name, Options: attack.Options{Eps: 8. / 255}}
-		if got := o.Quantise([]byte{100, 100, 100}, []float32{124. / 255}); got[0] != want {
+		if got := o.Quantize([]byte{100, 100, 100}, []float32{124. / 255}); got[0] != want {
 			t.Errorf("%s: got %g, want %g", name, got[0], want)
 		}
 	}

@@ -24,8 +24,8 @@ const (
 	cleanLogits     = "clean logits"     // float64 [N K]
 	measurements    = "measurements"     // float64: the values that evaluate reads, concatenated
 	float32Images   = "float32 images"   // the adversarial images, contiguous [N C S S]
-	quantisedBytes  = "quantised images" // the bytes of such a tensor
-	quantisedLogits = "quantised logits" // float64 [N K]
+	quantizedBytes  = "quantised images" // the bytes of such a tensor
+	quantizedLogits = "quantised logits" // float64 [N K]
 )
 
 // batchRun is the state of one call of Networks.Attack.
@@ -105,7 +105,7 @@ func (r *batchRun) uploaded(s *ops.Scope, row int64) torch.Tensor {
 // classifyClean uploads and classifies the clean images, and returns the input of the attack.
 func (r *batchRun) classifyClean(s *ops.Scope) (attack.Batch, error) {
 	o, b, w := r.config, r.batch, r.workspace
-	in := attack.Batch{Keys: attack.Keys(o.Seed, 0, b.IDs), Randomised: o.Smoothing != nil || r.isRandomised()}
+	in := attack.Batch{Keys: attack.Keys(o.Seed, 0, b.IDs), Randomized: o.Smoothing != nil || r.isRandomized()}
 	w.Upload(s, batchBytes, slices.Concat(ops.BytesOf(in.Keys), ops.BytesOf(b.Labels), SelectChannels(b.Pixels, o.Inputs[0].Channels)))
 	w.Run(s, "clean", func(c *ops.Scope) {
 		x := scalePixels(c, r.uploaded(c, rowPixels), o.Images(), dtype(r.Precision))
@@ -178,30 +178,30 @@ func (r *batchRun) evaluate(ctx context.Context, s *ops.Scope, in attack.Batch, 
 	var err error
 	out.Diagnostics, err = attack.Diagnose(ctx, s, trial)
 	// Comparing two passes misses faint noise and that of a surrogate. A smoothed classifier averages its copies itself.
-	out.Diagnostics.Randomised = out.Diagnostics.Randomised || r.isRandomised() && o.Smoothing == nil
+	out.Diagnostics.Randomized = out.Diagnostics.Randomized || r.isRandomized() && o.Smoothing == nil
 	if o.IsClean() {
 		out.Diagnostics = attack.Diagnostics{Images: images}
 	}
 	return out, err
 }
 
-// classifyQuantised returns the predictions for adversarial images [N C S S] after Config.Quantise.
-func (r *batchRun) classifyQuantised(s *ops.Scope, images []float32) (classes []int) {
+// classifyQuantized returns the predictions for adversarial images [N C S S] after Config.Quantize.
+func (r *batchRun) classifyQuantized(s *ops.Scope, images []float32) (classes []int) {
 	if s.Err() != nil {
 		return nil
 	}
 	w, n := r.workspace, len(r.batch.IDs)
 	size, bytesPerImage := len(images)/n, len(r.batch.Pixels)/n
-	quantised := make([]float32, 0, len(images))
+	quantized := make([]float32, 0, len(images))
 	for i := range n {
-		quantised = append(quantised, r.config.Quantise(r.batch.Pixels[i*bytesPerImage:(i+1)*bytesPerImage], images[i*size:(i+1)*size])...)
+		quantized = append(quantized, r.config.Quantize(r.batch.Pixels[i*bytesPerImage:(i+1)*bytesPerImage], images[i*size:(i+1)*size])...)
 	}
-	w.Upload(s, quantisedBytes, ops.BytesOf(quantised))
+	w.Upload(s, quantizedBytes, ops.BytesOf(quantized))
 	w.Run(s, "quantised", func(c *ops.Scope) {
-		x := c.Reshape(c.ViewAs(w.Get(quantisedBytes), ops.Float32), w.Get(float32Images).Shape()...)
-		w.Set(c, quantisedLogits, r.classify(c, c.ChannelsLast(c.To(x, dtype(r.Precision))), r.uploaded(c, rowKeys)))
+		x := c.Reshape(c.ViewAs(w.Get(quantizedBytes), ops.Float32), w.Get(float32Images).Shape()...)
+		w.Set(c, quantizedLogits, r.classify(c, c.ChannelsLast(c.To(x, dtype(r.Precision))), r.uploaded(c, rowKeys)))
 	})
-	for _, top := range topClasses(ops.Values[float64](s, w.Get(quantisedLogits)), n) {
+	for _, top := range topClasses(ops.Values[float64](s, w.Get(quantizedLogits)), n) {
 		classes = append(classes, top[0])
 	}
 	return classes

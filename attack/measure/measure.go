@@ -106,7 +106,7 @@ type Result struct {
 	L1          []float64
 	Queries     int // summed over the batch
 	Diagnostics attack.Diagnostics
-	Quantised   []int     `json:"Rounded"` // top-1 class after 8-bit quantisation; nil without Inspect
+	Quantized   []int     `json:"Rounded"` // top-1 class after 8-bit quantisation; nil without Inspect
 	Targets     []int64   // target classes; nil if untargeted
 	MinimalEps  []float64 `json:"Smallest"` // smallest successful eps of each image, or NotFooled; nil unless requested
 	Seconds     float64   // device time
@@ -118,7 +118,7 @@ type Result struct {
 // CheckShapes validates a decoded result against its batch: n images of the input in.
 func (f Result) CheckShapes(n int, in input.Spec) error {
 	required := []int{len(f.Clean), len(f.Attacked), len(f.Linf), len(f.L2), len(f.L1)}
-	optional := []int{len(f.Quantised), len(f.Targets), len(f.MinimalEps)}
+	optional := []int{len(f.Quantized), len(f.Targets), len(f.MinimalEps)}
 	badLength := slices.ContainsFunc(required, func(k int) bool { return k != n }) ||
 		slices.ContainsFunc(optional, func(k int) bool { return k != n && k != 0 })
 	emptyPrediction := slices.ContainsFunc(slices.Concat(f.Clean, f.Attacked), func(top []int) bool { return len(top) == 0 })

@@ -44,7 +44,7 @@ func (r *batchRun) searchMinimalEps(ctx context.Context, s *ops.Scope, in attack
 	}
 	tryRadius := func(radius float64, samples []int) ([]bool, error) {
 		options := o.Options.WithEps(o.Attack, radius)
-		options.EarlyStop = len(r.Models) == 1 && o.Options.EOT <= 1 && !in.Randomised // valid only if one pass decides
+		options.EarlyStop = len(r.Models) == 1 && o.Options.EOT <= 1 && !in.Randomized // valid only if one pass decides
 		attacker, err := r.newAttack(options)
 		if err != nil {
 			return nil, err
@@ -52,7 +52,7 @@ func (r *batchRun) searchMinimalEps(ctx context.Context, s *ops.Scope, in attack
 		c := s.Child()
 		defer c.Close()
 		var rows []int64
-		b := attack.Batch{Randomised: in.Randomised}
+		b := attack.Batch{Randomized: in.Randomized}
 		for _, k := range samples {
 			i := pending[k]
 			rows, b.Labels, b.Keys = append(rows, int64(i)), append(b.Labels, in.Labels[i]), append(b.Keys, in.Keys[i])

@@ -77,10 +77,10 @@ func netInMode(m *model.Model, mode model.Mode, in input.Spec, channels int, pre
 	return n
 }
 
-// Quantise rounds an adversarial image [C S S] to the 256 levels of an image file. clean is the
+// Quantize rounds an adversarial image [C S S] to the 256 levels of an image file. clean is the
 // original, as RGB bytes [S S 3]. If rounding would leave the eps ball, it scales the perturbation
 // down until the result fits.
-func (o Config) Quantise(clean []byte, adversarial []float32) []float32 {
+func (o Config) Quantize(clean []byte, adversarial []float32) []float32 {
 	pixels, out := len(clean)/3, make([]float32, len(adversarial))
 	const slack = 1e-4 // in 8-bit levels, because eps is rounded too
 	budget, limit := 255*o.Options.Eps+slack, 255.

@@ -162,5 +162,5 @@ func (r *run) forward(s *ops.Scope, net Network, x torch.Tensor, mode model.Mode
 		target.Scaling = ops.Scaling{Scale: r.sampleScale(s), Coupled: mode.Train}
 		return target.Logits(s, x)
 	}
-	return target.Forward(s, s.To(target.Normalise(s, x), r.DType))
+	return target.Forward(s, s.To(target.Normalize(s, x), r.DType))
 }

@@ -119,10 +119,10 @@ func printExplainResult(e *cli.Env, o attribution.Config, result *attribution.Re
 		row := []string{r.Checkpoint, r.Method, fmt.Sprint(r.Images), fmt.Sprintf("%.1f", r.Seconds)}
 		if o.Scores {
 			var last *float64
-			// Randomised has an entry for each stage of reinitializing the layers, from the output
+			// Randomized has an entry for each stage of reinitializing the layers, from the output
 			// down. In the last, all weights are random.
-			if n := len(r.Randomised); n > 0 {
-				last = r.Randomised[n-1].Correlation
+			if n := len(r.Randomized); n > 0 {
+				last = r.Randomized[n-1].Correlation
 			}
 			row = append(row, formatScore(r.Deletion), formatScore(r.Insertion), formatScore(r.Infidelity), formatScore(last))
 		}

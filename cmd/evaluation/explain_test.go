@@ -50,7 +50,7 @@ func TestExplainDrawsAndScores(t *testing.T) {
 	}
 	for _, r := range got.Rows {
 		hasScores := r.Deletion != nil && r.Insertion != nil && r.Infidelity != nil
-		hasRandomization := len(r.Randomised) == 8 && r.Randomised[0].Layer == "fc"
+		hasRandomization := len(r.Randomized) == 8 && r.Randomized[0].Layer == "fc"
 		if r.Images != 3 || !hasScores || !hasRandomization {
 			t.Errorf("row %+v", r)
 		}

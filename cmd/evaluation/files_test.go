@@ -79,10 +79,10 @@ func TestCSVFilesKeepNumericClassNames(t *testing.T) {
 	dir := t.TempDir()
 	images, out := filepath.Join(dir, "images"), filepath.Join(dir, "out")
 	for i, class := range []string{"-1", "007", "3-9"} {
-		writeColourImage(t, filepath.Join(images, "train", class, "a.png"), uint64(i), (i+1)%3)
-		writeColourImage(t, filepath.Join(images, "val", class, "b.png"), uint64(i+3), (i+1)%3)
+		writeColorImage(t, filepath.Join(images, "train", class, "a.png"), uint64(i), (i+1)%3)
+		writeColorImage(t, filepath.Join(images, "val", class, "b.png"), uint64(i+3), (i+1)%3)
 	}
-	run := cmdtest.Train(t, "train", images, "--model", "simplenet", "--init", writeColourModel(t, dir), "--lr", "1e-9", "--cpu", "--workers", "1",
+	run := cmdtest.Train(t, "train", images, "--model", "simplenet", "--init", writeColorModel(t, dir), "--lr", "1e-9", "--cpu", "--workers", "1",
 		"--threads", "1", "--epochs", "1", "--shards", "1", "--pictures=false", "--runs", filepath.Join(dir, "runs"), "--json").Directory
 	for _, args := range [][]string{
 		{"predict", "--out", out + "/p.csv"}, {"mistakes", "--out", out + "/m.csv"}, {"evaluate", "--out", out},
@@ -127,7 +127,7 @@ func TestMistakesNameTheFilesInParquet(t *testing.T) {
 	var rows []row
 	for i, class := range []int{0, 1, 2, 2} { // the last has the label a
 		name := fmt.Sprintf("IMG_%d.png", 10+i)
-		writeColourImage(t, filepath.Join(dir, name), uint64(i), class)
+		writeColorImage(t, filepath.Join(dir, name), uint64(i), class)
 		content, err := os.ReadFile(filepath.Join(dir, name))
 		if err != nil {
 			t.Fatal(err)
@@ -138,7 +138,7 @@ func TestMistakesNameTheFilesInParquet(t *testing.T) {
 	if err := parquet.WriteFile(table, rows); err != nil {
 		t.Fatal(err)
 	}
-	args := []string{table, "--checkpoint", writeColourModel(t, dir), "--val-size", "32", "--threads", "1"}
+	args := []string{table, "--checkpoint", writeColorModel(t, dir), "--val-size", "32", "--threads", "1"}
 	_, stdout, stderr := cmdtest.Run(append([]string{"mistakes"}, args...)...)
 	cmdtest.WantAll(t, stdout+stderr, "1 of 4 images", "train.parquet/3 (IMG_13.png)")
 

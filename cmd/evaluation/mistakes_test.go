@@ -21,11 +21,11 @@ import (
 	"mp/test/testenv"
 )
 
-// colourClasses are in sorted order, and need quoting or escaping in CSV.
-func colourClasses() []string { return []string{"=1+1", "blue, dark", "green"} }
+// colorClasses are in sorted order, and need quoting or escaping in CSV.
+func colorClasses() []string { return []string{"=1+1", "blue, dark", "green"} }
 
-// writeColourImage writes dark noise with one bright channel, which is its true class.
-func writeColourImage(t *testing.T, path string, seed uint64, class int) {
+// writeColorImage writes dark noise with one bright channel, which is its true class.
+func writeColorImage(t *testing.T, path string, seed uint64, class int) {
 	t.Helper()
 	m := cmdtest.Noise(seed)
 	for i, v := range m.Pix {
@@ -44,9 +44,9 @@ func writeColourImage(t *testing.T, path string, seed uint64, class int) {
 	}
 }
 
-// writeColourModel writes a simplenet whose layers pass on their first three channels, so that it
+// writeColorModel writes a simplenet whose layers pass on their first three channels, so that it
 // predicts the brightest one. A trained model's mistakes would depend on the processor.
-func writeColourModel(t *testing.T, dir string) string {
+func writeColorModel(t *testing.T, dir string) string {
 	t.Helper()
 	path := cmdtest.UntrainedNetwork(t, dir, "simplenet", 3)
 	state, err := checkpoint.Read(path)
@@ -70,7 +70,7 @@ func writeColourModel(t *testing.T, dir string) string {
 func TestErrorAnalysis(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	photos, classes := filepath.Join(dir, "photos"), colourClasses()
+	photos, classes := filepath.Join(dir, "photos"), colorClasses()
 	var planted []string
 	for i := range 90 {
 		label, class := i%3, i%3
@@ -78,9 +78,9 @@ func TestErrorAnalysis(t *testing.T) {
 		if label == 1 && i < 15 {
 			class, planted = 2, append(planted, path)
 		}
-		writeColourImage(t, path, uint64(i), class)
+		writeColorImage(t, path, uint64(i), class)
 	}
-	run := cmdtest.Train(t, "train", photos, "--model", "simplenet", "--init", writeColourModel(t, dir), "--lr", "1e-9", "--cpu", "--workers", "1", "--threads", "1",
+	run := cmdtest.Train(t, "train", photos, "--model", "simplenet", "--init", writeColorModel(t, dir), "--lr", "1e-9", "--cpu", "--workers", "1", "--threads", "1",
 		"--epochs", "1", "--shards", "1", "--val-split", "40%", "--pictures=false", "--runs", filepath.Join(dir, "runs"), "--json").Directory
 
 	t.Run("mistakes finds wrong labels in both splits", func(t *testing.T) {

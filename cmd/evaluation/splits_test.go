@@ -116,7 +116,7 @@ func TestEvaluationFindsTheRunsSplitByContent(t *testing.T) {
 	}
 }
 
-func TestAnyLabelledSubsetIsATestSet(t *testing.T) {
+func TestAnyLabeledSubsetIsATestSet(t *testing.T) {
 	dir := t.TempDir()
 	for i := range 36 {
 		writeNoiseImage(t, dir, fmt.Sprintf("%s/%d/%d.png", []string{"train", "test"}[i/30], 1+i%3, i), i)

@@ -153,7 +153,7 @@ func (l *Leader) scheduleAttacks(now time.Duration, s *State, demands []demand, 
 			out = append(out, Command{SetAttack: &SetAttack{Job: j.ID, State: JobFailed, Reason: reason}})
 		} else if now > ls.renewedAt+timeout {
 			reason = "its client has been gone for " + formatSeconds(timeout.Seconds())
-			out = append(out, Command{SetAttack: &SetAttack{Job: j.ID, State: JobCancelled, Reason: reason}})
+			out = append(out, Command{SetAttack: &SetAttack{Job: j.ID, State: JobCanceled, Reason: reason}})
 		} else {
 			jobs = append(jobs, j)
 			borrowers = append(borrowers, borrower{want: int(min(j.Attack.Parts, maxWorkers)), candidates: l.attackCandidates(s, j)})

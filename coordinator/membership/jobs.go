@@ -196,7 +196,7 @@ func (a *applier) applyControlJob(c *ControlJob) Result {
 	case j.State.Ended():
 		return failf("%s %s: it is %s: %w", c.Action, j.ID, j.State, ErrState)
 	case c.Action == Cancel:
-		j.State, j.Parked, j.Ended = JobCancelled, false, a.time
+		j.State, j.Parked, j.Ended = JobCanceled, false, a.time
 	case j.Attack != nil:
 		return failf("%s %s: an attack can only be cancelled: %w", truncate(string(c.Action), maxName), j.ID, ErrState)
 	case c.Action == Pause && j.State == JobRunning:

@@ -77,17 +77,17 @@ type JobState string
 
 // The job states.
 const (
-	JobQueued    JobState = "queued"
-	JobRunning   JobState = "running"
-	JobPaused    JobState = "paused"
-	JobDraining  JobState = "draining"
-	JobDone      JobState = "done"
-	JobFailed    JobState = "failed"
-	JobCancelled JobState = "cancelled"
+	JobQueued   JobState = "queued"
+	JobRunning  JobState = "running"
+	JobPaused   JobState = "paused"
+	JobDraining JobState = "draining"
+	JobDone     JobState = "done"
+	JobFailed   JobState = "failed"
+	JobCanceled JobState = "cancelled"
 )
 
 // Ended reports whether the state is terminal.
-func (s JobState) Ended() bool { return s == JobDone || s == JobFailed || s == JobCancelled }
+func (s JobState) Ended() bool { return s == JobDone || s == JobFailed || s == JobCanceled }
 
 // Job is a submitted job: its specification, its progress and its files.
 type Job struct {

@@ -245,7 +245,7 @@ func TestValidationWarpMatchesResizeAndCrop(t *testing.T) {
 			got := applyRecipe(t, v, record)
 			m, err := pixel.ScaleShort(pixel.Image{Pix: record, W: data.ImageSize, H: data.ImageSize}, scale, how)
 			if err == nil {
-				m, err = pixel.CropCentre(m, data.ImageSize, data.ImageSize)
+				m, err = pixel.CropCenter(m, data.ImageSize, data.ImageSize)
 			}
 			if err != nil {
 				t.Fatal(err)

@@ -84,7 +84,7 @@ func (v EvalTransform) Decode(file []byte, id int32) ([]byte, error) {
 // WithConversion returns w with the fit, background and pixel range of c.
 func WithConversion(w pixel.Window, c input.Conversion) pixel.Window {
 	w.Aspect = cmp.Or(map[string]pixel.Aspect{input.Pad: pixel.Pad, input.Squash: pixel.Squash}[c.Fit], w.Aspect)
-	w.Conversion.Background, w.Conversion.Composite = c.Colour()
+	w.Conversion.Background, w.Conversion.Composite = c.Color()
 	w.Conversion.Low, w.Conversion.High = c.Range()
 	return w
 }

@@ -7,9 +7,9 @@ import (
 	"mp/ops/pixel"
 )
 
-// jitterColours applies torchvision's ColorJitter: brightness, contrast and saturation in random order, each with a
-// factor from 1-strength to 1+strength. Unlike colourJitter, it rounds and clips after each.
-func (c *canvas) jitterColours(r *data.Rand, strength float64) {
+// jitterColors applies torchvision's ColorJitter: brightness, contrast and saturation in random order, each with a
+// factor from 1-strength to 1+strength. Unlike colorJitter, it rounds and clips after each.
+func (c *canvas) jitterColors(r *data.Rand, strength float64) {
 	order := [...]operation{brightness, contrast, saturation}
 	for i := range order {
 		k := i + r.IntN(len(order)-i)
@@ -23,23 +23,23 @@ func (c *canvas) enhance(op operation, factor float32) {
 	blend := func(base, v byte) byte {
 		return byte(min(max(int(float32(base)+float32(factor*float32(int(v)-int(base)))), 0), 255))
 	}
-	grey, sum := c.scratch, 0
+	gray, sum := c.scratch, 0
 	if op != brightness {
-		copy(grey, c.image)
-		pixel.Gray(grey)
+		copy(gray, c.image)
+		pixel.Gray(gray)
 	}
 	switch op {
 	case saturation:
 		for i, v := range c.image {
-			c.image[i] = blend(grey[i], v)
+			c.image[i] = blend(gray[i], v)
 		}
 		return
 	case contrast:
-		for _, v := range grey {
+		for _, v := range gray {
 			sum += int(v)
 		}
 	}
-	base := byte((2*sum + len(grey)) / (2 * len(grey)))
+	base := byte((2*sum + len(gray)) / (2 * len(gray)))
 	var table [256]byte
 	for v := range table {
 		table[v] = blend(base, byte(v))

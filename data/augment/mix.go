@@ -51,9 +51,9 @@ func mixWithReversed(warps []pixel.Warp, like pixel.Warp) {
 }
 
 // makeTimmCutmixBox returns the square about centre that covers 1-lambda of the image before it is clipped.
-func makeTimmCutmixBox(lambda float64, centre image.Point, size int) pixel.Box {
+func makeTimmCutmixBox(lambda float64, center image.Point, size int) pixel.Box {
 	side := int(float64(size) * math.Sqrt(1-lambda))
-	x, y := centre.X-side/2, centre.Y-side/2
+	x, y := center.X-side/2, center.Y-side/2
 	clip := func(v int) int16 { return int16(min(max(v, 0), size)) }
 	return pixel.Box{X0: clip(x), Y0: clip(y), X1: clip(x + side), Y1: clip(y + side)}
 }
@@ -61,9 +61,9 @@ func makeTimmCutmixBox(lambda float64, centre image.Point, size int) pixel.Box {
 // sampleCutmixBox samples a square with a uniformly random centre and clips it to the image.
 func sampleCutmixBox(r *data.Rand, size int, boxSize float64) pixel.Box {
 	sampleInterval := func() (int16, int16) {
-		centre := float64(size) * r.Float64()
+		center := float64(size) * r.Float64()
 		clip := func(v float64) int16 { return int16(max(0, min(float64(size), math.RoundToEven(v)))) }
-		return clip(centre - boxSize/2), clip(centre + boxSize/2)
+		return clip(center - boxSize/2), clip(center + boxSize/2)
 	}
 	var b pixel.Box
 	b.X0, b.X1 = sampleInterval()

@@ -10,7 +10,7 @@ import (
 // policy is a pipeline of random resized crop, flip, colour jitter and, optionally, TrivialAugment.
 type policy struct {
 	minArea, maxRatio float64 // area fraction and aspect ratio of the random resized crop
-	jitter            colourJitter
+	jitter            colorJitter
 	trivialAugment    bool
 	isCropped         bool // the record is the result of Recipe.Crop
 }
@@ -18,13 +18,13 @@ type policy struct {
 // bestPolicy is the policy of the recipe "best", for runs of any length. It varies scale and
 // colour, and never samples outside the image.
 func bestPolicy() policy {
-	return policy{minArea: 0.35, maxRatio: 4. / 3, jitter: colourJitter{0.2, 0.2, 0.2, 0}}
+	return policy{minArea: 0.35, maxRatio: 4. / 3, jitter: colorJitter{0.2, 0.2, 0.2, 0}}
 }
 
 // strongPolicy is the policy of the recipe "strong", for runs that are long enough to overfit with
 // bestPolicy.
 func strongPolicy() policy {
-	return policy{minArea: 0.25, maxRatio: 4. / 3, jitter: colourJitter{0.2, 0.2, 0.2, 0.02}, trivialAugment: true}
+	return policy{minArea: 0.25, maxRatio: 4. / 3, jitter: colorJitter{0.2, 0.2, 0.2, 0.02}, trivialAugment: true}
 }
 
 // meanRGB returns the fill colour. It is the ImageNet mean, so filled areas are 0 after the default
@@ -41,12 +41,12 @@ func (v policy) sample(r *data.Rand, from, size int) pixel.Warp {
 	if r.Float64() < 0.5 {
 		m = m.Then(pixel.Mirror(from))
 	}
-	colour := v.jitter.sample(r)
+	color := v.jitter.sample(r)
 	if v.trivialAugment {
-		m = sampleTrivialAugment(r, size, &w, &colour).Then(m)
+		m = sampleTrivialAugment(r, size, &w, &color).Then(m)
 	}
 	w.Map = m.Fixed()
-	colour.applyTo(&w)
+	color.applyTo(&w)
 	return w
 }
 
@@ -93,7 +93,7 @@ const (
 // sampleTrivialAugment samples one of 14 operations and its strength (Müller and Hutter,
 // "TrivialAugment", 2021, with the paper's RandAugment ranges). It returns the operation's
 // geometry, and stores its other effects in w and colour.
-func sampleTrivialAugment(r *data.Rand, size int, w *pixel.Warp, colour *colourTransform) pixel.Affine {
+func sampleTrivialAugment(r *data.Rand, size int, w *pixel.Warp, color *colorTransform) pixel.Affine {
 	op, strength := operation(r.IntN(int(solarizeAdd))), 2*r.Float64()-1
 	switch op {
 	case posterize:
@@ -101,23 +101,23 @@ func sampleTrivialAugment(r *data.Rand, size int, w *pixel.Warp, colour *colourT
 	case solarize:
 		w.Tone, w.ToneLevel = pixel.Solarize, uint8(r.IntN(256))
 	}
-	return op.apply(strength, float64(size-1)/2, size, w, colour)
+	return op.apply(strength, float64(size-1)/2, size, w, color)
 }
 
 // apply implements the operations that TrivialAugment and RandAugment share. strength is in [-1,
 // 1]. A geometric operation is returned as a map from the output to the cropped image, with the
 // mean colour outside the record; a shear fixes the row or column at centre. A colour operation is
 // stored in colour or w.
-func (op operation) apply(strength, centre float64, size int, w *pixel.Warp, colour *colourTransform) pixel.Affine {
+func (op operation) apply(strength, center float64, size int, w *pixel.Warp, color *colorTransform) pixel.Affine {
 	width, enhance := float64(size), 1+0.9*strength
 	if op >= shearX && op <= rotate {
 		w.Border, w.Fill = pixel.Fill, meanRGB()
 	}
 	switch op {
 	case shearX:
-		return pixel.Affine{A: 1, B: 0.3 * strength, C: -0.3 * strength * centre, E: 1}
+		return pixel.Affine{A: 1, B: 0.3 * strength, C: -0.3 * strength * center, E: 1}
 	case shearY:
-		return pixel.Affine{A: 1, D: 0.3 * strength, F: -0.3 * strength * centre, E: 1}
+		return pixel.Affine{A: 1, D: 0.3 * strength, F: -0.3 * strength * center, E: 1}
 	case translateX:
 		return pixel.Shift(0.25*strength*width, 0)
 	case translateY:
@@ -125,11 +125,11 @@ func (op operation) apply(strength, centre float64, size int, w *pixel.Warp, col
 	case rotate:
 		return pixel.Rotate(strength*math.Pi/6, size, size)
 	case brightness:
-		colour.brightness *= enhance
+		color.brightness *= enhance
 	case contrast:
-		colour.contrast *= enhance
+		color.contrast *= enhance
 	case saturation:
-		colour.saturation *= enhance
+		color.saturation *= enhance
 	case sharpness:
 		w.Steps |= pixel.Sharpen
 		w.Sharpness = int32(math.RoundToEven(enhance * pixel.SharpenOne))

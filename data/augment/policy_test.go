@@ -53,11 +53,11 @@ func TestResizedCrop(t *testing.T) {
 }
 
 // The matrix must equal brightness, contrast, saturation and hue applied in sequence.
-func TestColourMatrixMatchesSequentialOperations(t *testing.T) {
+func TestColorMatrixMatchesSequentialOperations(t *testing.T) {
 	r := rand.New(rand.NewPCG(2, 3))
-	grey := func(v [3]float64) float64 { return 0.299*v[0] + 0.587*v[1] + 0.114*v[2] }
+	gray := func(v [3]float64) float64 { return 0.299*v[0] + 0.587*v[1] + 0.114*v[2] }
 	for range 200 {
-		l := colourTransform{0.5 + r.Float64(), 0.5 + r.Float64(), 2 * r.Float64(), r.Float64() - 0.5}
+		l := colorTransform{0.5 + r.Float64(), 0.5 + r.Float64(), 2 * r.Float64(), r.Float64() - 0.5}
 		w := pixel.Identity(8)
 		l.applyTo(&w)
 		v, mean := [3]float64{256 * r.Float64(), 256 * r.Float64(), 256 * r.Float64()}, 256*r.Float64()
@@ -72,7 +72,7 @@ func TestColourMatrixMatchesSequentialOperations(t *testing.T) {
 			v[c] *= l.brightness
 			v[c] = l.brightness*mean + l.contrast*(v[c]-l.brightness*mean)
 		}
-		g := grey(v)
+		g := gray(v)
 		for c := range v {
 			v[c] = g + l.saturation*(v[c]-g)
 		}
@@ -87,7 +87,7 @@ func TestColourMatrixMatchesSequentialOperations(t *testing.T) {
 		}
 	}
 	w := pixel.Identity(8)
-	colourTransform{1, 1, 1, 0}.applyTo(&w)
+	colorTransform{1, 1, 1, 0}.applyTo(&w)
 	if w.Steps != 0 {
 		t.Error("the identity transform enables the colour matrix")
 	}
@@ -98,7 +98,7 @@ func TestTrivialAugment(t *testing.T) {
 	kinds := map[string]int{}
 	r := data.MakeRand([]uint64{9})
 	for range n {
-		w, l := pixel.Identity(data.ImageSize), colourTransform{1, 1, 1, 0}
+		w, l := pixel.Identity(data.ImageSize), colorTransform{1, 1, 1, 0}
 		m := sampleTrivialAugment(&r, data.ImageSize, &w, &l)
 		kind := "same"
 		switch {

@@ -36,10 +36,10 @@ type Recipe struct {
 	RandAugment float64 // magnitude, up to 10; 0: none
 	Erase       float64 // probability of random erasing
 	// EraseNoise, if set, selects timm's random erasing, with noise of its Mean and Std.
-	EraseNoise   *pixel.OutSpec
-	ColourJitter float64 // strength of torchvision's ColorJitter, which replaces the recipe's; 0: none
-	Lighting     float64 // standard deviation of the weights of PCA lighting noise
-	MixPerShard  bool    // mix as timm's batch mode does
+	EraseNoise  *pixel.OutSpec
+	ColorJitter float64 // strength of torchvision's ColorJitter, which replaces the recipe's; 0: none
+	Lighting    float64 // standard deviation of the weights of PCA lighting noise
+	MixPerShard bool    // mix as timm's batch mode does
 
 	kind   recipeKind
 	policy policy         // for kindPolicy
@@ -177,8 +177,8 @@ func (p *Recipe) sampleBaseWarp(r *data.Rand, size int) pixel.Warp {
 	case kindPolicy:
 		v := p.policy
 		v.minArea = cmp.Or(p.CropScale, v.minArea)
-		if p.ColourJitter > 0 {
-			v.jitter = colourJitter{}
+		if p.ColorJitter > 0 {
+			v.jitter = colorJitter{}
 		}
 		return v.sample(r, from, size)
 	case kindValidation:

@@ -22,7 +22,7 @@ type Shard struct {
 // Renders reports whether the recipe has operations that a warp cannot express, so that Render must
 // precede pixel.Gather.
 func (p *Recipe) Renders() bool {
-	return p.RandAugment > 0 || p.ColourJitter > 0 || p.Lighting > 0 || p.EraseNoise != nil
+	return p.RandAugment > 0 || p.ColorJitter > 0 || p.Lighting > 0 || p.EraseNoise != nil
 }
 
 // Render applies the warps and those operations, and writes the images contiguously to dst. Afterwards
@@ -58,9 +58,9 @@ func (p *Recipe) renderOperations(c *canvas, s Sample, interpolation pixel.Inter
 			c.applyOperation(op, math.Copysign(magnitude, r.Float64()-0.5), interpolation)
 		}
 	}
-	r = s.makeRand(data.PurposeColour)
-	if p.ColourJitter > 0 {
-		c.jitterColours(&r, p.ColourJitter)
+	r = s.makeRand(data.PurposeColor)
+	if p.ColorJitter > 0 {
+		c.jitterColors(&r, p.ColorJitter)
 	}
 	if std := p.Lighting; std > 0 {
 		c.addLighting([3]float64{std * sampleNormal(&r), std * sampleNormal(&r), std * sampleNormal(&r)})
@@ -83,8 +83,8 @@ type canvas struct {
 // it. strength is the signed magnitude divided by 10, in [-1, 1]. The result replaces c.image, and
 // the first error is kept in c.err.
 func (c *canvas) applyOperation(op operation, strength float64, interpolation pixel.Interpolation) {
-	w, colour, magnitude := pixel.IdentityOf(c.size, c.size), colourTransform{1, 1, 1, 0}, math.Abs(strength)
-	centre := 0.0
+	w, color, magnitude := pixel.IdentityOf(c.size, c.size), colorTransform{1, 1, 1, 0}, math.Abs(strength)
+	center := 0.0
 	switch op {
 	case solarizeAdd:
 		for i, v := range c.image {
@@ -102,15 +102,15 @@ func (c *canvas) applyOperation(op operation, strength float64, interpolation pi
 			w.Tone, w.ToneLevel = pixel.Solarize, uint8(threshold)
 		}
 	case shearX, shearY:
-		centre = -0.5 // about the corner
+		center = -0.5 // about the corner
 	case translateX, translateY:
 		strength *= 0.45 / 0.25
 	}
 	if interpolation > pixel.Bicubic { // no antialiasing, because nothing is downscaled here
 		interpolation -= pixel.SmoothBilinear - pixel.Bilinear
 	}
-	w.Map, w.Interpolation = op.apply(strength, centre, c.size, &w, &colour).Fixed(), interpolation
-	colour.applyTo(&w)
+	w.Map, w.Interpolation = op.apply(strength, center, c.size, &w, &color).Fixed(), interpolation
+	color.applyTo(&w)
 	if c.err == nil {
 		c.err = pixel.GatherBytes(c.scratch, c.image, []int32{0}, []pixel.Warp{w}, pixel.OutSpec{RecordSize: c.size, Size: c.size})
 	}

@@ -111,7 +111,7 @@ func (p *Recipe) ResizeAndCrop(dst, records []byte, ids []int32, warps []pixel.W
 			m, err = pixel.ScaleShort(m, scale, warps[i].Interpolation)
 		}
 		if err == nil {
-			m, err = pixel.CropCentre(m, size, size)
+			m, err = pixel.CropCenter(m, size, size)
 		}
 		if err != nil {
 			return fmt.Errorf("scale image %d: %w", ids[i], err)

@@ -45,7 +45,7 @@ func (p *Recipe) Crop(dst []byte, f File, s Sample) error {
 	if err != nil {
 		return err
 	}
-	box := centreBox(source.W, source.H, 1)
+	box := centerBox(source.W, source.H, 1)
 	if p.kind == kindPolicy {
 		r := s.makeRand(data.PurposeCrop)
 		box = sampleBox(&r, source.Bounds().Size(), cmp.Or(p.CropScale, p.policy.minArea), p.policy.maxRatio)
@@ -77,7 +77,7 @@ func sampleBox(r *data.Rand, shape image.Point, minArea, maxRatio float64) image
 			return image.Rect(0, 0, w, h).Add(image.Pt(r.IntN(shape.X-w+1), r.IntN(shape.Y-h+1)))
 		}
 	}
-	return centreBox(shape.X, shape.Y, maxRatio)
+	return centerBox(shape.X, shape.Y, maxRatio)
 }
 
 // sampleSides samples the rounded sides of a rectangle whose aspect ratio is log-uniform from 1/maxRatio to maxRatio.
@@ -93,8 +93,8 @@ func sampleSides(r *data.Rand, area, maxRatio float64) (w, h int) {
 	return int(math.RoundToEven(math.Sqrt(area * ratio))), int(math.RoundToEven(math.Sqrt(area / ratio)))
 }
 
-// centreBox returns the largest central box of an image whose aspect ratio is at most maxRatio.
-func centreBox(width, height int, maxRatio float64) image.Rectangle {
+// centerBox returns the largest central box of an image whose aspect ratio is at most maxRatio.
+func centerBox(width, height int, maxRatio float64) image.Rectangle {
 	longest := int(math.RoundToEven(float64(min(width, height)) * maxRatio))
 	w, h := min(width, longest), min(height, longest)
 	return image.Rect(0, 0, w, h).Add(image.Pt((width-w)/2, (height-h)/2))

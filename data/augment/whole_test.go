@@ -184,21 +184,21 @@ func compareDistributions(t *testing.T, want []float64, sample func(i int) float
 }
 
 func TestRenderedNoiseHasItsDeviation(t *testing.T) {
-	const grey = 128
+	const gray = 128
 	for name, c := range map[string]struct {
 		recipe Recipe
 		want   float64 // of the red channel, in levels
 	}{
 		"lighting": {Recipe{Lighting: 0.5}, 255 * 0.5 * math.Hypot(0.2175*0.5675, 0.0188*0.7192)},
-		"jitter":   {Recipe{ColourJitter: 0.3}, grey * 0.3 / math.Sqrt(3)},
+		"jitter":   {Recipe{ColorJitter: 0.3}, gray * 0.3 / math.Sqrt(3)},
 		// Half of the images lose 17.5% of their area on average.
-		"erasing": {Recipe{Erase: 0.5, EraseNoise: new(pixel.OutSpec{}.Normalised([]float64{0.5}, []float64{0.1}))}, 25.5 * math.Sqrt(0.5*0.175)},
+		"erasing": {Recipe{Erase: 0.5, EraseNoise: new(pixel.OutSpec{}.Normalized([]float64{0.5}, []float64{0.1}))}, 25.5 * math.Sqrt(0.5*0.175)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			pixels := slices.Concat(renderSamples(t, c.recipe, bytes.Repeat([]byte{grey}, data.ImageBytes(tileSize)), 2000)...)
+			pixels := slices.Concat(renderSamples(t, c.recipe, bytes.Repeat([]byte{gray}, data.ImageBytes(tileSize)), 2000)...)
 			squares := 0.0
 			for rgb := range slices.Chunk(pixels, 3) {
-				d := float64(rgb[0]) - grey
+				d := float64(rgb[0]) - gray
 				squares += d * d
 			}
 			if got := math.Sqrt(3 * squares / float64(len(pixels))); math.Abs(got/c.want-1) > 0.06 {

@@ -42,7 +42,7 @@ type Options struct {
 	ImageColumn    string   // the column or array with the images; empty: the only one
 	Ignore         []string // columns that are not the labels
 	LabelTitles    []string // further titles of label columns, for files that have none titled label or class
-	Unlabelled     bool     // images of any split may lack a label, because the caller may reassign them
+	Unlabeled      bool     // images of any split may lack a label, because the caller may reassign them
 	NoLabels       bool     // the caller has the labels, so no column is chosen for them
 	KeepBlankClass bool     // an empty string in an array is a class instead of a missing label
 	Unpacked       bool     // also search the folders of unpacked archives
@@ -262,7 +262,7 @@ func (d *Dataset) addEntries(p *partition) error {
 			at, _ := slices.BinarySearch(d.Classes, p.texts[i])
 			e.Label = int32(at)
 		}
-		if e.Label < 0 && split != data.Test && !d.Unlabelled {
+		if e.Label < 0 && split != data.Test && !d.Unlabeled {
 			return fmt.Errorf("image %d has no label, or the label -1; only test images may be unlabelled", i)
 		} else if int(e.Label) >= len(d.Classes) {
 			return fmt.Errorf("image %d has label %d, but only %d classes are named", i, e.Label, len(d.Classes))

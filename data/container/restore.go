@@ -28,7 +28,7 @@ func (l *Listing) Files() (dir string, names []string, looseImages int) {
 // Restore returns a Dataset without labels and entries, for a caller that has saved those of an earlier
 // Open. It indexes a file when the first of its images is read.
 func (l *Listing) Restore(ctx context.Context, imageColumn string) *Dataset {
-	d := &Dataset{Dir: l.found.dir, Options: Options{ImageColumn: imageColumn, NoLabels: true, Unlabelled: true}, partitions: map[string]*partition{}}
+	d := &Dataset{Dir: l.found.dir, Options: Options{ImageColumn: imageColumn, NoLabels: true, Unlabeled: true}, partitions: map[string]*partition{}}
 	d.spools.dir = d.Dir
 	var mu sync.Mutex // reading modifies d
 	for _, name := range l.found.files {

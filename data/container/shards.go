@@ -236,7 +236,7 @@ func (d *Dataset) readShard(ctx context.Context, p *partition) error {
 	if err := p.parseLabels(func(i int) string { return fields[p.column][images[i].key] }); err != nil {
 		return err
 	}
-	if i := slices.IndexFunc(images, func(m tarMember) bool { return fields[p.column][m.key] == "" }); i >= 0 && !d.Unlabelled {
+	if i := slices.IndexFunc(images, func(m tarMember) bool { return fields[p.column][m.key] == "" }); i >= 0 && !d.Unlabeled {
 		return fmt.Errorf("sample %s has no label (%s)", images[i].key, p.column)
 	}
 	if len(fields[p.column]) > p.count {

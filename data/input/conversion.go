@@ -36,15 +36,15 @@ func (c Conversion) WithDefaults(d Conversion) Conversion {
 	return Conversion{cmp.Or(c.Fit, d.Fit), cmp.Or(c.Background, d.Background), cmp.Or(c.PixelRange, d.PixelRange)}
 }
 
-var hexColour = regexp.MustCompile(`^#?([0-9a-f]{2})([0-9a-f]{2})([0-9a-f]{2})$`)
+var hexColor = regexp.MustCompile(`^#?([0-9a-f]{2})([0-9a-f]{2})([0-9a-f]{2})$`)
 
-// Colour returns the background colour. ok is false if there is none.
-func (c Conversion) Colour() (rgb [3]byte, ok bool) {
+// Color returns the background colour. ok is false if there is none.
+func (c Conversion) Color() (rgb [3]byte, ok bool) {
 	text := strings.ToLower(c.Background)
 	if gray, named := map[string]byte{White: 255, "black": 0, "gray": 128, "grey": 128}[text]; named {
 		return [3]byte{gray, gray, gray}, true
 	}
-	if m := hexColour.FindStringSubmatch(text); m != nil {
+	if m := hexColor.FindStringSubmatch(text); m != nil {
 		text = "0x" + strings.Join(m[1:], ",0x")
 	}
 	values := parseUintList(text, 8)
@@ -82,7 +82,7 @@ func (c Conversion) Canonical() (out Conversion) {
 	if c.Fit != Crop {
 		out.Fit = c.Fit
 	}
-	if rgb, ok := c.Colour(); ok {
+	if rgb, ok := c.Color(); ok {
 		out.Background = cmp.Or(map[[3]byte]string{{255, 255, 255}: White, {}: "black"}[rgb], fmt.Sprintf("#%x", rgb))
 	}
 	if low, high := c.Range(); high > 0 {

@@ -129,9 +129,9 @@ func allInRange(values []float64, low float64) bool {
 
 // String describes s in one line.
 func (s Spec) String() string {
-	colour, resize := "RGB", s.Interpolation
+	color, resize := "RGB", s.Interpolation
 	if s.Channels == 1 {
-		colour = "grayscale"
+		color = "grayscale"
 	}
 	if s.ShortSide() != s.Size {
 		resize = fmt.Sprintf("to %d, %s, centre crop", s.Resize, s.Interpolation)
@@ -142,7 +142,7 @@ func (s Spec) String() string {
 			resize += ", " + field[0] + " " + field[1]
 		}
 	}
-	return fmt.Sprintf("%dx%[1]d %s (resize %s), mean %s, std %s", s.Size, colour, resize, FormatValues(s.Mean), FormatValues(s.Std))
+	return fmt.Sprintf("%dx%[1]d %s (resize %s), mean %s, std %s", s.Size, color, resize, FormatValues(s.Mean), FormatValues(s.Std))
 }
 
 // FormatValues formats a mean or standard deviation in the syntax of ParseValues.

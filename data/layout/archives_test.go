@@ -68,7 +68,7 @@ func TestArchivesOfImages(t *testing.T) {
 			datatest.WriteFile(t, dir, name, content)
 			for _, path := range []string{filepath.Join(dir, name), dir, dir} { // Open the file, then its folder twice.
 				r := layouttest.MustOpen(t, path, "none")
-				layouttest.WantStrings(t, path, layouttest.LabelledNames(t, r, data.Train), "cat: pets/cat/1.jpg", "cat: pets/cat/2.jpg", "dog: pets/dog/1.jpg")
+				layouttest.WantStrings(t, path, layouttest.LabeledNames(t, r, data.Train), "cat: pets/cat/1.jpg", "cat: pets/cat/2.jpg", "dog: pets/dog/1.jpg")
 				summary := strings.Join(r.Summary(), "\n")
 				namesFolder := strings.Contains(summary, "is unpacked in "+filepath.Join(dir, name+".unpacked"))
 				if !namesFolder || !strings.Contains(summary, "pets/cat/.DS_Store, pets/cat/3.jpg") {
@@ -89,7 +89,7 @@ func TestArchiveIsUnpackedOnce(t *testing.T) {
 	datatest.WriteFile(t, dir, "pets.zip", pets("1.jpg"))
 	layouttest.MustOpen(t, archive, "")
 	datatest.WriteFile(t, dir, "pets.zip.unpacked/dog/mine.jpg", []byte("x"))
-	layouttest.WantStrings(t, "unpacked once", layouttest.LabelledNames(t, layouttest.MustOpen(t, archive, "none"), data.Train),
+	layouttest.WantStrings(t, "unpacked once", layouttest.LabeledNames(t, layouttest.MustOpen(t, archive, "none"), data.Train),
 		"cat: cat/1.jpg", "dog: dog/1.jpg", "dog: dog/mine.jpg")
 
 	datatest.WriteFile(t, dir, "pets.zip", pets("2.jpg")) // Replace the archive, and leave a partial folder as a killed process would.
@@ -97,7 +97,7 @@ func TestArchiveIsUnpackedOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	datatest.WriteFile(t, dir, "pets.zip.unpacked.part/dog/old.jpg", []byte("x"))
-	layouttest.WantStrings(t, "another archive", layouttest.LabelledNames(t, layouttest.MustOpen(t, archive, "none"), data.Train),
+	layouttest.WantStrings(t, "another archive", layouttest.LabeledNames(t, layouttest.MustOpen(t, archive, "none"), data.Train),
 		"cat: cat/1.jpg", "dog: dog/2.jpg")
 	kept, globErr := fs.Glob(os.DirFS(dir), ".mp-kept-*/pets.zip.unpacked/dog/mine.jpg")
 	if len(kept) != 1 {
@@ -118,9 +118,9 @@ func TestSeveralArchives(t *testing.T) {
 		datatest.Member{Name: "cat/1.jpg", Content: "c"}, datatest.Member{Name: "dog/1.jpg", Content: "d"}))
 	datatest.WriteFile(t, dir, "val.zip", layouttest.ZipBytes(t, datatest.Member{Name: "cat/2.jpg", Content: "c"}))
 	r := layouttest.MustOpen(t, dir, "")
-	layouttest.WantStrings(t, "training images", layouttest.LabelledNames(t, r, data.Train),
+	layouttest.WantStrings(t, "training images", layouttest.LabeledNames(t, r, data.Train),
 		"cat: train.zip.unpacked/cat/1.jpg", "dog: train.zip.unpacked/dog/1.jpg")
-	layouttest.WantStrings(t, "validation images", layouttest.LabelledNames(t, r, data.Val), "cat: val.zip.unpacked/cat/2.jpg")
+	layouttest.WantStrings(t, "validation images", layouttest.LabeledNames(t, r, data.Val), "cat: val.zip.unpacked/cat/2.jpg")
 	dir = t.TempDir()
 	for _, pet := range []string{"cat", "dog"} {
 		datatest.WriteFile(t, dir, pet+".zip", layouttest.ZipBytes(t, datatest.Member{Name: pet + "/1.jpg", Content: pet}))
@@ -133,7 +133,7 @@ func TestListsInArchivesCannotReferOutside(t *testing.T) {
 	list := "1.jpg,cat\n2.jpg,dog\n" + outside + ",dog\n"
 	dir := layouttest.WriteEmptyFiles(t, "1.jpg", "2.jpg")
 	datatest.WriteFile(t, dir, "labels.csv", []byte(list))
-	layouttest.WantStrings(t, "a list outside an archive", layouttest.LabelledNames(t, layouttest.MustOpen(t, dir, "none"), data.Train),
+	layouttest.WantStrings(t, "a list outside an archive", layouttest.LabeledNames(t, layouttest.MustOpen(t, dir, "none"), data.Train),
 		"cat: 1.jpg", "dog: 2.jpg", "dog: "+outside)
 
 	dir = t.TempDir()

@@ -95,7 +95,7 @@ func openContainers(ctx context.Context, dir string, o reading.Options) (*Root, 
 func (r *opener) containerOptions(given reading.Description, settings reading.Source) container.Options {
 	return container.Options{
 		LabelColumn: strings.Join(settings.LabelColumn, ","), ImageColumn: settings.ImageColumn, Ignore: r.Ignored,
-		LabelTitles: tables.LabelTitles(), NoLabels: settings.Labels != reading.Embedded, Unlabelled: true, KeepBlankClass: r.Options.Mode == reading.Legacy,
+		LabelTitles: tables.LabelTitles(), NoLabels: settings.Labels != reading.Embedded, Unlabeled: true, KeepBlankClass: r.Options.Mode == reading.Legacy,
 		Unpacked: r.Options.Unpacked, Assign: r.newSplitAssigner(given),
 	}
 }

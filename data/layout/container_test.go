@@ -43,7 +43,7 @@ func npzBytes(arrays map[string]any) []byte {
 	return b.Bytes()
 }
 
-func TestUnlabelledRowsCanBeLeftOut(t *testing.T) {
+func TestUnlabeledRowsCanBeLeftOut(t *testing.T) {
 	dir, signed := t.TempDir(), "{'descr': '|i1', 'fortran_order': False, 'shape': (24,)}"
 	datatest.WriteFile(t, dir, "images.npy", fmt.Appendf(nil, "\x93NUMPY\x01\x00\x76\x00%-118s%s",
 		"{'descr': '|u1', 'fortran_order': False, 'shape': (24, 8, 8)}", make([]byte, 24*64)))

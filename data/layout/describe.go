@@ -24,8 +24,8 @@ import (
 // NeedsChoices reports whether err, from Open, is about a folder whose images could be labelled
 // with different Choices.
 func NeedsChoices(err error) bool {
-	unlabelled, _ := errors.AsType[detect.UnlabelledError](err)
-	return unlabelled.Images > 0 || errors.Is(err, reading.ErrLabels)
+	unlabeled, _ := errors.AsType[detect.UnlabeledError](err)
+	return unlabeled.Images > 0 || errors.Is(err, reading.ErrLabels)
 }
 
 // opener runs the steps of opening one folder or one set of containers.
@@ -60,7 +60,7 @@ func openFolder(ctx context.Context, dir string, o reading.Options) (*Root, erro
 	if question, ok := errors.AsType[*reading.AmbiguityError](err); ok && !o.IsTrial {
 		suggestFalseClasses(ctx, question, o)
 	}
-	if _, unlabelled := errors.AsType[detect.UnlabelledError](err); err != nil && !unlabelled && r.Tree.Top.Total+len(r.FilteredOut.Images) > 0 {
+	if _, unlabeled := errors.AsType[detect.UnlabeledError](err); err != nil && !unlabeled && r.Tree.Top.Total+len(r.FilteredOut.Images) > 0 {
 		return nil, reading.LabelsError{Err: err}
 	}
 	return root, err

@@ -32,7 +32,7 @@ func TestGroupsAreNotDivided(t *testing.T) {
 			t.Fatal(err)
 		}
 		held, classes := map[string]int{}, map[string]bool{}
-		for _, line := range layouttest.LabelledNames(t, r, data.Val) {
+		for _, line := range layouttest.LabeledNames(t, r, data.Val) {
 			class, name, _ := strings.Cut(line, ": ")
 			patient, _, _ := strings.Cut(name, "-")
 			held[patient], classes[class] = held[patient]+1, true

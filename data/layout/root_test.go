@@ -186,7 +186,7 @@ func TestValidationSplitIsStableWhenImagesAreAdded(t *testing.T) {
 	names = append(names, "ant/1.jpg", "bee/1.jpg", "bee/2.jpg")
 	dir := layouttest.WriteEmptyFiles(t, names...)
 	r := layouttest.MustOpen(t, dir, "")
-	before := layouttest.LabelledNames(t, r, data.Val)
+	before := layouttest.LabeledNames(t, r, data.Val)
 	if n := len(before); n < 30 || n > 75 {
 		t.Errorf("%d of 503 images are held out, want about a tenth", n)
 	}
@@ -199,26 +199,26 @@ func TestValidationSplitIsStableWhenImagesAreAdded(t *testing.T) {
 	if !smallClassesOK || perClass["cat"] == 0 || perClass["dog"] == 0 {
 		t.Errorf("held out: %v; want one of two images, and none of one", perClass)
 	}
-	if got := len(layouttest.LabelledNames(t, r, data.Train)) + len(before); got != len(names) {
+	if got := len(layouttest.LabeledNames(t, r, data.Train)) + len(before); got != len(names) {
 		t.Errorf("training and validation have %d images together, want %d", got, len(names))
 	}
 	for _, name := range layouttest.ImageNames("cat/more", 100) {
 		datatest.WriteFile(t, dir, name, nil)
 	}
-	after := layouttest.LabelledNames(t, layouttest.MustOpen(t, dir, ""), data.Val)
+	after := layouttest.LabeledNames(t, layouttest.MustOpen(t, dir, ""), data.Val)
 	for _, name := range before {
 		if !slices.Contains(after, name) {
 			t.Errorf("%s moved from validation to training after images were added", name)
 		}
 	}
-	if got, want := len(layouttest.LabelledNames(t, layouttest.MustOpen(t, dir, "50%"), data.Val)), 301; got < want-60 || got > want+60 {
+	if got, want := len(layouttest.LabeledNames(t, layouttest.MustOpen(t, dir, "50%"), data.Val)), 301; got < want-60 || got > want+60 {
 		t.Errorf("--val-split 50%%: %d of 603 images are held out", got)
 	}
 	all := layouttest.MustOpen(t, dir, "none")
-	if got := len(layouttest.LabelledNames(t, all, data.Train)); got != 603 {
+	if got := len(layouttest.LabeledNames(t, all, data.Train)); got != 603 {
 		t.Errorf("--val-split none: %d of 603 images are trained on", got)
 	}
-	if !slices.Equal(layouttest.LabelledNames(t, all, data.Val), after) {
+	if !slices.Equal(layouttest.LabeledNames(t, all, data.Val), after) {
 		t.Error("--val-split none: validation uses other images than without it")
 	}
 }

@@ -14,8 +14,8 @@ import (
 type Form int
 
 const (
-	// FormNormalised batches contain normalised images, ready for a network.
-	FormNormalised Form = iota
+	// FormNormalized batches contain normalised images, ready for a network.
+	FormNormalized Form = iota
 	// FormRecords batches contain records and warps, for a device that runs pixel.Gather itself.
 	FormRecords
 	// FormIndices batches contain indices and warps, for a device that keeps a copy of the entire pack.

@@ -220,7 +220,7 @@ func newLoader(c Config) (*Loader, error) {
 func (l *Loader) newSlot(n int) (*Batch, error) {
 	b := &Batch{Channels: len(l.c.Mean), loader: l, ready: make(chan struct{}, 1)}
 	bytes := n * l.outSpec(l.c.MaxSize).Bytes()
-	if l.c.Form != FormNormalised {
+	if l.c.Form != FormNormalized {
 		recipe := l.recipeAt(l.c.MaxSize)
 		bytes = n * recipe.BufferBytes(l.c.MaxSize)
 	}
@@ -230,7 +230,7 @@ func (l *Loader) newSlot(n int) (*Batch, error) {
 	}
 	b.Draws, b.Labels, b.Keys = make([]int32, 0, n), make([]int64, 0, n), make([]uint64, 0, n)
 	b.IDs, b.Warps = make([]int32, 0, n), make([]pixel.Warp, 0, n)
-	if l.c.Form != FormNormalised {
+	if l.c.Form != FormNormalized {
 		b.denseBuf = b.buf
 	}
 	if l.c.Recipe.Mixes() {
@@ -248,7 +248,7 @@ func (l *Loader) recipeAt(size int) augment.Recipe {
 }
 
 func (l *Loader) outSpec(size int) pixel.OutSpec {
-	s := pixel.OutSpec{RecordSize: l.recipeAt(size).SourceSize, Size: size, DType: pixel.F32, Layout: pixel.NCHW}.Normalised(l.c.Mean, l.c.Std)
+	s := pixel.OutSpec{RecordSize: l.recipeAt(size).SourceSize, Size: size, DType: pixel.F32, Layout: pixel.NCHW}.Normalized(l.c.Mean, l.c.Std)
 	if l.c.BFloat16 {
 		s.DType = pixel.BF16
 	}
@@ -364,7 +364,7 @@ func (l *Loader) fill(b *Batch) error {
 	if err := l.prepareRecords(b); err != nil {
 		return fmt.Errorf("load step %d of epoch %d: %w", b.Step, b.Epoch, err)
 	}
-	if c.Form != FormNormalised {
+	if c.Form != FormNormalized {
 		return nil
 	}
 	b.X = b.buf[:len(b.IDs)*b.Spec.Bytes()]

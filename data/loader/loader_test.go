@@ -69,7 +69,7 @@ func trainConfig(t testing.TB, m *fakeImages) Config {
 func describeBatch(t testing.TB, b *Batch) string {
 	t.Helper()
 	x := b.X
-	if b.loader.c.Form != FormNormalised {
+	if b.loader.c.Form != FormNormalized {
 		if x != nil {
 			t.Error("X is set although the device does the preprocessing")
 		}
@@ -346,7 +346,7 @@ func TestLoaderResizesForValidation(t *testing.T) {
 			record := pixel.Image{Pix: records[i*data.RecordBytes : (i+1)*data.RecordBytes], W: data.ImageSize, H: data.ImageSize}
 			image, err := pixel.Resize(record, 144, 144, how)
 			if err == nil {
-				image, err = pixel.CropCentre(image, data.ImageSize, data.ImageSize)
+				image, err = pixel.CropCenter(image, data.ImageSize, data.ImageSize)
 			}
 			if err != nil {
 				t.Fatal(err)
@@ -535,7 +535,7 @@ func TestLoaderReadsPacksOfAnySize(t *testing.T) {
 				}
 			}
 			var first string
-			for _, form := range []Form{FormNormalised, FormRecords} {
+			for _, form := range []Form{FormNormalized, FormRecords} {
 				sampler, err := data.NewSampler(5, p.Len(), 8, true)
 				if err != nil {
 					t.Fatal(err)

@@ -12,7 +12,7 @@ import (
 // cover the epoch.
 func TestLoaderWithBalancedSampler(t *testing.T) {
 	m := newFakeImages(20, 3)
-	list := &relabelled{m, []int{0, 1, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2}}
+	list := &relabeled{m, []int{0, 1, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2}}
 	s, err := data.NewBalancedSampler(list, nil, 7, 8)
 	if err != nil {
 		t.Fatal(err)
@@ -47,8 +47,8 @@ func TestLoaderWithBalancedSampler(t *testing.T) {
 	}
 }
 
-// relabelled overrides the labels of fakeImages.
-type relabelled struct {
+// relabeled overrides the labels of fakeImages.
+type relabeled struct {
 	*fakeImages
 	labels []int
 }
@@ -69,4 +69,4 @@ func TestLoaderWithSubsetSampler(t *testing.T) {
 	}
 }
 
-func (r *relabelled) Label(i int) int { return r.labels[i] }
+func (r *relabeled) Label(i int) int { return r.labels[i] }

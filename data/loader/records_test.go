@@ -35,11 +35,11 @@ func photoConfig(t *testing.T, recipe augment.Recipe) Config {
 
 func TestWholeImagesLoadAlikeInEveryForm(t *testing.T) {
 	rendered := mustRecipe(t, "strong")
-	rendered.RandAugment, rendered.ColourJitter, rendered.MixPerShard = 9, 0.1, true
+	rendered.RandAugment, rendered.ColorJitter, rendered.MixPerShard = 9, 0.1, true
 	for _, recipe := range []augment.Recipe{mustRecipe(t, "crop"), mustRecipe(t, "flip"), rendered} {
 		c := photoConfig(t, recipe)
 		want := drainAll(t, mustLoader(t, withWorkers(c, 1, 0)), 1)
-		for _, c.Form = range []Form{FormNormalised, FormRecords} {
+		for _, c.Form = range []Form{FormNormalized, FormRecords} {
 			t.Run(fmt.Sprint(recipe.Name, " in form ", c.Form), func(t *testing.T) {
 				l := mustLoader(t, withWorkers(c, 128, 0))
 				if got := len(l.slots); got != 2*c.Shards {

@@ -59,9 +59,9 @@ func TestEvalTransformMatchesValidationBatches(t *testing.T) {
 				t.Fatal(err)
 			}
 			for at, v := range pixels {
-				colour, pos := at%3, at/3
-				want := (float64(v)/255 - float64(spec.Mean[colour])) / float64(spec.Std[colour])
-				if got := float32At(b.X, (i*3+colour)*size*size+pos); math.Abs(got-want) > 1e-4 {
+				color, pos := at%3, at/3
+				want := (float64(v)/255 - float64(spec.Mean[color])) / float64(spec.Std[color])
+				if got := float32At(b.X, (i*3+color)*size*size+pos); math.Abs(got-want) > 1e-4 {
 					t.Fatalf("%+v from %d pixels: image %d, value %d is %g, want %g", c.view, c.from, i, at, got, want)
 				}
 			}
@@ -109,14 +109,14 @@ func TestValidationResizesAnyRecordSize(t *testing.T) {
 			if err != nil {
 				return m, err
 			}
-			return pixel.CropCentre(m, 24, 24)
+			return pixel.CropCenter(m, 24, 24)
 		}},
 		{64, 50, func(m pixel.Image) (pixel.Image, error) {
 			m, err := pixel.Resize(m, 64, 64, pixel.Bilinear)
 			if err != nil {
 				return m, err
 			}
-			return pixel.CropCentre(m, 50, 50)
+			return pixel.CropCenter(m, 50, 50)
 		}},
 	} {
 		p, err := augment.NewValRecipe(c.scale, "bilinear")

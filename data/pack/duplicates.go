@@ -41,13 +41,13 @@ func (t TrainingSet) Duplicates(ctx context.Context, files []layout.Source) (int
 	content := func(i int) []byte { b, _ := t.Files[i].Append(nil); return b }
 	identify := func(file []byte) fingerprint { return fingerprint{uint64(len(file)), sha256.Sum256(file)} }
 	if p := t.Pack; p != nil && p.Encoding() == Pixels {
-		n, quickHash, content = p.Len(), func(i int) uint64 { return centreHash(p.Record(i)) }, p.Record
+		n, quickHash, content = p.Len(), func(i int) uint64 { return centerHash(p.Record(i)) }, p.Record
 		identify = func(file []byte) fingerprint {
 			record := make([]byte, data.ImageBytes(p.ImageSize()))
 			if augment.WithConversion(pixel.Square(p.ImageSize()), p.Conversion()).Decode([][]byte{file}, record) != nil {
 				return fingerprint{}
 			}
-			return fingerprint{centreHash(record), sha256.Sum256(record)}
+			return fingerprint{centerHash(record), sha256.Sum256(record)}
 		}
 	} else if n > 0 && t.Files[0].File() != t.Files[0].Path { // the images are inside larger files, such as Parquet
 		recorded := t.readChecksums()
@@ -126,8 +126,8 @@ func CountValDuplicates(ctx context.Context, root *layout.Root, train *Pack) (in
 	})
 }
 
-// centreHash hashes a few hundred bytes in the middle of a record, which touches one or two pages of a mapped pack.
-func centreHash(record []byte) uint64 {
+// centerHash hashes a few hundred bytes in the middle of a record, which touches one or two pages of a mapped pack.
+func centerHash(record []byte) uint64 {
 	middle := record[len(record)/2:]
 	return uint64(crc32c(middle[:min(len(middle), 384)]))
 }

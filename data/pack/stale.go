@@ -17,9 +17,9 @@ import (
 
 // datasetDiff counts the differences between a dataset and a pack built from it.
 type datasetDiff struct {
-	added, removed, relabelled int
-	replaced                   int  // same name, different file
-	classes                    bool // the names, order or number of classes changed
+	added, removed, relabeled int
+	replaced                  int  // same name, different file
+	classes                   bool // the names, order or number of classes changed
 }
 
 // String returns a list such as "12 images added, 3 removed".
@@ -41,7 +41,7 @@ func (c datasetDiff) String() string {
 	add(c.added, "added")
 	add(c.removed, "removed")
 	add(c.replaced, "replaced")
-	add(c.relabelled, "relabelled")
+	add(c.relabeled, "relabelled")
 	if c.classes {
 		parts = append(parts, "different classes")
 	}
@@ -183,7 +183,7 @@ func (p *Pack) diffEntries(classes []string, entries []data.Entry) datasetDiff {
 		case !ok:
 			c.added++
 		case label != e.Label && !c.classes: // labels are not comparable if the classes changed
-			c.relabelled++
+			c.relabeled++
 		}
 		delete(before, e.Name)
 	}

@@ -122,15 +122,15 @@ func verifySplit(ctx context.Context, c VerifyConfig, split data.Split, seen map
 // findEmptyClasses records the classes without an image, unless the split is unlabelled.
 func (f *Findings) findEmptyClasses(classes []string, entries []data.Entry) {
 	count := make([]int, len(classes))
-	labelled := false
+	labeled := false
 	for _, e := range entries {
 		if e.Label >= 0 {
 			count[e.Label]++
-			labelled = true
+			labeled = true
 		}
 	}
 	for c, n := range count {
-		if n == 0 && labelled {
+		if n == 0 && labeled {
 			f.Empty = append(f.Empty, classes[c])
 		}
 	}

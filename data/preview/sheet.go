@@ -43,8 +43,8 @@ const (
 	sheetCaption = 40 // below each tile
 )
 
-// sheetColours returns the colours of the background, the titles and the secondary text.
-func sheetColours() (page, ink, faint image.Image) {
+// sheetColors returns the colours of the background, the titles and the secondary text.
+func sheetColors() (page, ink, faint image.Image) {
 	return image.NewUniform(color.RGBA{0xFA, 0xFA, 0xF8, 0xFF}), image.NewUniform(color.RGBA{0x20, 0x22, 0x26, 0xFF}),
 		image.NewUniform(color.RGBA{0x7A, 0x7E, 0x86, 0xFF})
 }
@@ -96,7 +96,7 @@ func (s Sheet) Draw() (*image.RGBA, error) {
 	if err != nil {
 		return nil, err
 	}
-	page, ink, faint := sheetColours()
+	page, ink, faint := sheetColors()
 	// The sheet must be wide enough for its columns and its titles.
 	rows := (len(s.Tiles) + columns - 1) / columns
 	width := max(columns*(tileSize+sheetGap)-sheetGap, large.width(s.Title), small.width(s.Subtitle))

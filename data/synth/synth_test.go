@@ -115,7 +115,7 @@ func TestSynthIsLearnableAndNotTrivial(t *testing.T) {
 	const classes, train, val = 12, 12, 10
 	const features = 8 * 8 * 3
 	p := newPainter(1, classes)
-	meanColours := func(class int, keys ...uint64) (f [features]float64) {
+	meanColors := func(class int, keys ...uint64) (f [features]float64) {
 		img := p.paint(class, keys...)
 		for y := range data.ImageSize {
 			for x := range data.ImageSize {
@@ -126,23 +126,23 @@ func TestSynthIsLearnableAndNotTrivial(t *testing.T) {
 		}
 		return f
 	}
-	var centres [classes][features]float64
+	var centers [classes][features]float64
 	for c := range classes {
 		for i := range train {
-			for k, v := range meanColours(c, 0, uint64(c*train+i)) {
-				centres[c][k] += v / train
+			for k, v := range meanColors(c, 0, uint64(c*train+i)) {
+				centers[c][k] += v / train
 			}
 		}
 	}
 	correct := 0
 	for c := range classes {
 		for i := range val {
-			f := meanColours(c, 1, uint64(c*val+i))
+			f := meanColors(c, 1, uint64(c*val+i))
 			best, predicted := math.Inf(1), 0
-			for j := range centres {
+			for j := range centers {
 				d := 0.0
 				for k, v := range f {
-					d += (v - centres[j][k]) * (v - centres[j][k])
+					d += (v - centers[j][k]) * (v - centers[j][k])
 				}
 				if d < best {
 					best, predicted = d, j

@@ -226,8 +226,8 @@ func (pl *plot) drawAxes(pen Pen) {
 		pen.Text(Point{pl.left - 6, p.Y + 3.5}, pl.formatYTick(y), end)
 	}
 	last := math.Inf(-1)
-	centre := label
-	centre.Anchor = Middle
+	center := label
+	center.Anchor = Middle
 	for _, x := range pl.xTicks {
 		p := pl.position([2]float64{x, pl.y0})
 		text := formatNumber(x, pl.xDecimals)
@@ -240,10 +240,10 @@ func (pl *plot) drawAxes(pen Pen) {
 		}
 		last = p.X + half
 		pen.Line([]Point{{p.X, pl.bottom}, {p.X, pl.bottom + 3}}, Stroke{Color: ColorMuted, Width: .7})
-		pen.Text(Point{p.X, pl.bottom + 14}, text, centre)
+		pen.Text(Point{p.X, pl.bottom + 14}, text, center)
 	}
 	pen.Text(Point{0, pl.top - 10}, pl.YLabel, label)
-	pen.Text(Point{(pl.left + pl.right) / 2, pl.bottom + 30}, pl.XLabel, centre)
+	pen.Text(Point{(pl.left + pl.right) / 2, pl.bottom + 30}, pl.XLabel, center)
 }
 
 // drawCurve draws one curve, with gaps at non-finite points.

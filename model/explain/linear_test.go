@@ -166,15 +166,15 @@ func TestRankCorrelation(t *testing.T) {
 }
 
 func TestRendering(t *testing.T) {
-	grey := []byte{100, 100, 100, 100, 100, 100, 100, 100, 100, 100, 100, 100}
+	gray := []byte{100, 100, 100, 100, 100, 100, 100, 100, 100, 100, 100, 100}
 	m := []float32{0, 0, 0, 1}
-	red := explain.RedOverlay(grey, m)
-	if red[9] != 255 || red[10] != 33 || red[0] != 100 || grey[9] != 100 {
+	red := explain.RedOverlay(gray, m)
+	if red[9] != 255 || red[10] != 33 || red[0] != 100 || gray[9] != 100 {
 		t.Errorf("red where the map exceeds twice its mean: got %v", red)
 	}
 	flat, nan := []float32{2, 2, 2, 2}, []float32{0, float32(math.NaN()), 0, 0}
 	for _, m := range [][]float32{m, flat, nan} {
-		if h, b := explain.Heatmap(m), explain.Blend(grey, m); len(h) != 12 || len(b) != 12 {
+		if h, b := explain.Heatmap(m), explain.Blend(gray, m); len(h) != 12 || len(b) != 12 {
 			t.Errorf("images of %d and %d bytes, want 12", len(h), len(b))
 		}
 	}

@@ -16,7 +16,7 @@ const clipQuantile = .995
 // yellow.
 func Heatmap(m []float32) []byte {
 	out := make([]byte, 0, 3*len(m))
-	for _, v := range normaliseMap(m) {
+	for _, v := range normalizeMap(m) {
 		r, g, b := colormap(v)
 		out = append(out, r, g, b)
 	}
@@ -27,12 +27,12 @@ func Heatmap(m []float32) []byte {
 // value.
 func Blend(image []byte, m []float32) []byte {
 	out := make([]byte, len(image))
-	for i, v := range normaliseMap(m) {
+	for i, v := range normalizeMap(m) {
 		r, g, b := colormap(v)
 		alpha := .15 + .6*v
-		grey := .7 * luminance(image[3*i:])
+		gray := .7 * luminance(image[3*i:])
 		for c, h := range [3]byte{r, g, b} {
-			out[3*i+c] = byte((1-alpha)*grey + alpha*float64(h) + .5)
+			out[3*i+c] = byte((1-alpha)*gray + alpha*float64(h) + .5)
 		}
 	}
 	return out
@@ -57,8 +57,8 @@ func RedOverlay(image []byte, m []float32) []byte {
 	return out
 }
 
-// normaliseMap scales a map to [0, 1]. A constant or non-finite map becomes 0.
-func normaliseMap(m []float32) []float64 {
+// normalizeMap scales a map to [0, 1]. A constant or non-finite map becomes 0.
+func normalizeMap(m []float32) []float64 {
 	sorted := slices.Clone(m)
 	slices.Sort(sorted) // NaN first
 	out := make([]float64, len(m))

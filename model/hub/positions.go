@@ -53,11 +53,11 @@ func resizeBicubic(grid []float32, from, to int) []float32 {
 // cubicTaps returns the source indices and weights of output index i, for Keys' kernel with a = -0.75.
 func cubicTaps(i, from, to int) (indices [4]int, weights [4]float64) {
 	const a = -0.75
-	centre := (float64(i)+0.5)*float64(from)/float64(to) - 0.5
+	center := (float64(i)+0.5)*float64(from)/float64(to) - 0.5
 	for k := range 4 {
-		index := math.Floor(centre) + float64(k-1)
+		index := math.Floor(center) + float64(k-1)
 		indices[k] = min(max(int(index), 0), from-1)
-		if x := math.Abs(centre - index); x <= 1 {
+		if x := math.Abs(center - index); x <= 1 {
 			weights[k] = ((a+2)*x-(a+3))*x*x + 1
 		} else {
 			weights[k] = ((a*x-5*a)*x+8*a)*x - 4*a

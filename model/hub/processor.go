@@ -197,7 +197,7 @@ func (s *source) readProcessor(find findFunc) (in input.Spec, err error) {
 	channels, _ := s.config["num_channels"].(float64)
 	visionChannels, _ := withoutNulls(s.config["vision_config"])["num_channels"].(float64)
 	in.Channels = cmp.Or(int(visionChannels), int(channels), 3)
-	in.Mean, in.Std = p.normalisation(in.Channels)
+	in.Mean, in.Std = p.normalization(in.Channels)
 	return in, nil
 }
 
@@ -262,8 +262,8 @@ func cropWarnings(in input.Spec) []string {
 	return []string{fmt.Sprintf("transformers crops %d of %d px one pixel further up and left than mp: results differ slightly", in.Size, in.Resize)}
 }
 
-// normalisation combines p's rescaling and normalisation into a mean and standard deviation for pixel values in [0, 1].
-func (p processor) normalisation(channels int) (mean, std []float64) {
+// normalization combines p's rescaling and normalisation into a mean and standard deviation for pixel values in [0, 1].
+func (p processor) normalization(channels int) (mean, std []float64) {
 	scale, offset := 255.0, 0.0
 	if p.DoRescale {
 		if scale *= p.RescaleFactor; float32(scale) == 1 {

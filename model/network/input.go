@@ -50,19 +50,19 @@ func (n Network) UsualSize() int {
 	return 0
 }
 
-// LacksNormalisation reports whether neither the file nor a job in it specifies the normalisation.
-func (n Network) LacksNormalisation() bool {
+// LacksNormalization reports whether neither the file nor a job in it specifies the normalisation.
+func (n Network) LacksNormalization() bool {
 	_, hasJob := n.Job()
 	return n.Input.Mean == nil && !hasJob
 }
 
-// DescribeDefaultNormalisation returns the message for a network that LacksNormalisation.
-func (n Network) DescribeDefaultNormalisation() string {
+// DescribeDefaultNormalization returns the message for a network that LacksNormalization.
+func (n Network) DescribeDefaultNormalization() string {
 	return n.Path + " records no normalization: using ImageNet's mean and standard deviation"
 }
 
-// HasNormalisation reports whether the network's normalisation, or else the default, equals mean and std.
-func (n Network) HasNormalisation(mean, std []float64) bool {
+// HasNormalization reports whether the network's normalisation, or else the default, equals mean and std.
+func (n Network) HasNormalization(mean, std []float64) bool {
 	rgb := input.Default(0)
 	a, b := input.Spec{Mean: n.Input.Mean, Std: n.Input.Std}.WithDefaults(rgb), input.Spec{Mean: mean, Std: std}.WithDefaults(rgb)
 	return slices.Equal(a.Mean, b.Mean) && slices.Equal(a.Std, b.Std)
@@ -70,7 +70,7 @@ func (n Network) HasNormalisation(mean, std []float64) bool {
 
 // FormatOverrideWarning returns a warning if the file records another normalisation than mean and std, and otherwise "".
 func (n Network) FormatOverrideWarning(mean, std []float64) string {
-	if n.Input.Mean == nil || n.HasNormalisation(mean, std) {
+	if n.Input.Mean == nil || n.HasNormalization(mean, std) {
 		return ""
 	}
 	return fmt.Sprintf("--mean %s --std %s override the normalization recorded in %s (mean %s, std %s)",

@@ -59,7 +59,7 @@ func TestReorder(t *testing.T) {
 }
 
 // A file's normalisation is converted to the range 0 to 1, even if it is stored for 0 to 255.
-func TestReadsTheNormalisation(t *testing.T) {
+func TestReadsTheNormalization(t *testing.T) {
 	half := []float64{.5, .5, .5}
 	for i, c := range []struct{ mean, std, wantMean, wantStd []float64 }{
 		{},

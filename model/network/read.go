@@ -263,9 +263,9 @@ func readExported(path string) (Network, error) {
 	return Network{Graph: g, Input: state.Meta.Images.Input(), Output: state.Meta.Images.Output}, nil
 }
 
-// CheckNormalisation returns an error if a third-party CIFAR network has no normalisation, because
+// CheckNormalization returns an error if a third-party CIFAR network has no normalisation, because
 // the default, ImageNet's, is almost always wrong for it.
-func CheckNormalisation(path, name string, in input.Spec) error {
+func CheckNormalization(path, name string, in input.Spec) error {
 	if in.Mean != nil || !arch.HasCIFARStem(name) {
 		return nil
 	}

@@ -52,10 +52,10 @@ func TestVariantsWithTheSameTensors(t *testing.T) {
 	}
 }
 
-func TestNormalisationOfCIFARNetworksIsNotGuessed(t *testing.T) {
+func TestNormalizationOfCIFARNetworksIsNotGuessed(t *testing.T) {
 	for name, wantErr := range map[string]bool{"wrn-28-10": true, "resnet110": true, "resnet50": false, "resnet18": false} {
-		err := CheckNormalisation("f", name, input.Spec{})
-		if (err != nil) != wantErr || CheckNormalisation("f", name, input.Default(32)) != nil {
+		err := CheckNormalization("f", name, input.Spec{})
+		if (err != nil) != wantErr || CheckNormalization("f", name, input.Default(32)) != nil {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}

@@ -30,7 +30,7 @@ type muon struct {
 	direction torch.Tensor // flat, with the layout of the parameters
 	batches   []matrixBatch
 
-	wholeGraph lazyGraph // of orthogonaliseAll
+	wholeGraph lazyGraph // of orthogonalizeAll
 	shareGraph lazyGraph // of writeShare
 	share      Share     // of the last shared step
 }
@@ -75,20 +75,20 @@ func (m *muon) updateMomentum(s *ops.Scope, r ops.UpdateRule, f ops.UpdateBuffer
 	s.Update(r, f)
 }
 
-// orthogonaliseAll orthogonalises every matrix of m.direction in place, and returns it.
-func (m *muon) orthogonaliseAll(s *ops.Scope) torch.Tensor {
+// orthogonalizeAll orthogonalises every matrix of m.direction in place, and returns it.
+func (m *muon) orthogonalizeAll(s *ops.Scope) torch.Tensor {
 	m.wholeGraph.run(s, m.direction, func(s *ops.Scope) {
 		for _, b := range m.batches {
-			m.orthogonalise(s, b, m.direction)
+			m.orthogonalize(s, b, m.direction)
 		}
 	})
 	return m.direction
 }
 
-// orthogonalise writes to the flat buffer out the approximate polar factor of the direction of each
+// orthogonalize writes to the flat buffer out the approximate polar factor of the direction of each
 // matrix of b, scaled so that its rows have a norm of about 1. It also divides by AuxFactor, which
 // the learning rate includes.
-func (m *muon) orthogonalise(s *ops.Scope, b matrixBatch, out torch.Tensor) {
+func (m *muon) orthogonalize(s *ops.Scope, b matrixBatch, out torch.Tensor) {
 	defer s.TF32(s.TF32(false)) // disable TF32: the iterations amplify its rounding errors too much
 	c := s.Child()
 	defer c.Close()

@@ -45,7 +45,7 @@ func (o *Optimizer) FinishSharedStep(s *ops.Scope, grads torch.Tensor, u Update,
 	}
 	direction := grads
 	if !summed {
-		direction = o.muon.orthogonaliseAll(s)
+		direction = o.muon.orthogonalizeAll(s)
 	}
 	o.apply(s, direction, u)
 }
@@ -61,7 +61,7 @@ func (m *muon) writeShare(s *ops.Scope, out torch.Tensor) {
 	for i, owner := range assignBatches(m.batches, m.config.Iterations, m.share.Count) {
 		switch b := m.batches[i]; {
 		case owner == m.share.Index:
-			m.orthogonalise(s, b, out)
+			m.orthogonalize(s, b, out)
 		case m.share.Index == 0:
 			for _, offset := range b.offsets {
 				s.Call("zero_", s.Narrow(out, 0, offset, b.rows*b.columns))

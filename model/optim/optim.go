@@ -171,7 +171,7 @@ func (o *Optimizer) Step(s *ops.Scope, grads torch.Tensor, u Update) {
 	if o.muon != nil {
 		c := s.Child()
 		o.muon.updateMomentum(c, o.updateRule(u, 0), o.updateBuffers(grads, u))
-		grads = o.muon.orthogonaliseAll(c)
+		grads = o.muon.orthogonalizeAll(c)
 		c.Close()
 	}
 	o.apply(s, grads, u)

@@ -111,8 +111,8 @@ func (d *driver) memory(device unsafe.Pointer) (used, total int64, err error) {
 	return int64(m.used), int64(m.total), err
 }
 
-// utilisation returns the GPU's utilisation in percent.
-func (d *driver) utilisation(device unsafe.Pointer) (int, error) {
+// utilization returns the GPU's utilisation in percent.
+func (d *driver) utilization(device unsafe.Pointer) (int, error) {
 	var u C.utilization
 	err := d.statusError(C.utilization_of(d.library, device, &u))
 	return int(u.gpu), err

@@ -77,7 +77,7 @@ func (d Device) Usage() (Usage, error) {
 		return Usage{}, fmt.Errorf("query GPU memory: %w", err)
 	}
 	u := Usage{Busy: -1, Used: used, Total: total}
-	if percent, err := d.driver.utilisation(d.handle); err == nil {
+	if percent, err := d.driver.utilization(d.handle); err == nil {
 		u.Busy = float64(percent) / 100
 	}
 	return u, nil

@@ -65,12 +65,12 @@ func readBMP(file []byte) (f bmpFile, err error) {
 	copy(head[:], file)
 	u16 := func(at int) int { return int(binary.LittleEndian.Uint16(head[at:])) }
 	u32 := func(at int) int { return int(binary.LittleEndian.Uint32(head[at:])) }
-	offset, headerSize, colours, colourBytes := u32(10), u32(14), 0, 4
+	offset, headerSize, colors, colorBytes := u32(10), u32(14), 0, 4
 	switch headerSize {
 	case bmpCoreHeaderSize:
-		f.width, f.height, f.bits, colourBytes = u16(18), u16(20), u16(24), 3
+		f.width, f.height, f.bits, colorBytes = u16(18), u16(20), u16(24), 3
 	case bmpInfoHeaderSize, 52, 56, 108, 124:
-		f.width, f.height, f.bits, f.compression, colours = int(int32(u32(18))), int(int32(u32(22))), u16(28), u32(30), u32(46)
+		f.width, f.height, f.bits, f.compression, colors = int(int32(u32(18))), int(int32(u32(22))), u16(28), u32(30), u32(46)
 		f.height, f.isTopDown = max(f.height, -f.height), f.height < 0
 	default:
 		if len(file) >= bmpFileHeaderSize+headerSize {
@@ -101,12 +101,12 @@ func readBMP(file []byte) (f bmpFile, err error) {
 	if feature := f.unsupportedFeature(); feature != "" {
 		return f, unsupportedError("BMP", feature)
 	}
-	if offset < headerEnd || f.bits <= 8 && offset < headerEnd+colourBytes {
+	if offset < headerEnd || f.bits <= 8 && offset < headerEnd+colorBytes {
 		return f, decodeError("BMP", errors.New("its pixels overlap its header"))
 	}
 	if f.pixels = file[offset:]; f.bits <= 8 {
-		for i := range min(cmp.Or(colours, 256), 1<<f.bits, (offset-headerEnd)/colourBytes) {
-			f.palette = append(append(f.palette, file[headerEnd+i*colourBytes:][:3]...), 0)
+		for i := range min(cmp.Or(colors, 256), 1<<f.bits, (offset-headerEnd)/colorBytes) {
+			f.palette = append(append(f.palette, file[headerEnd+i*colorBytes:][:3]...), 0)
 		}
 	}
 	return f, nil

@@ -48,18 +48,18 @@ func Survey(file []byte) (c Content) {
 // isOpaque8Bit reports whether the header of an image file rules out alpha and 16-bit values.
 func isOpaque8Bit(file []byte) bool {
 	const (
-		pngBitDepthOffset   = 24
-		pngColourTypeOffset = 25
-		pngAlphaFlag        = 4
+		pngBitDepthOffset  = 24
+		pngColorTypeOffset = 25
+		pngAlphaFlag       = 4
 	)
 	switch {
 	case isJPEG(file):
 		return true
 	case isPNG(file):
-		if len(file) <= pngColourTypeOffset || file[pngBitDepthOffset] > 8 {
+		if len(file) <= pngColorTypeOffset || file[pngBitDepthOffset] > 8 {
 			return false
 		}
-		return file[pngColourTypeOffset]&pngAlphaFlag == 0 && !bytes.Contains(file, []byte("tRNS"))
+		return file[pngColorTypeOffset]&pngAlphaFlag == 0 && !bytes.Contains(file, []byte("tRNS"))
 	case isWebP(file):
 		return bytes.HasPrefix(file[12:], []byte("VP8 "))
 	}

@@ -34,7 +34,7 @@ func TestConversion(t *testing.T) {
 	row := image.Rect(0, 0, 3, 1)
 	rgba := &image.NRGBA{Pix: []byte{0, 0, 0, 0, 0, 0, 0, 255, 200, 100, 0, 51}, Stride: 12, Rect: row}
 	palette := &image.Paletted{Pix: []byte{0, 1, 1}, Stride: 3, Rect: row, Palette: color.Palette{color.NRGBA{}, color.Black}}
-	grey16 := &image.Gray16{Pix: []byte{0, 50, 1, 44, 4, 76}, Stride: 6, Rect: row} // 50, 300, 1100
+	gray16 := &image.Gray16{Pix: []byte{0, 50, 1, 44, 4, 76}, Stride: 6, Rect: row} // 50, 300, 1100
 	blue, ranged := Conversion{Composite: true, Background: [3]byte{0, 0, 255}}, Conversion{Low: 100, High: 1100}
 	for i, c := range []struct {
 		file    []byte
@@ -47,9 +47,9 @@ func TestConversion(t *testing.T) {
 		{encodedAs(t, "png", rgba), Conversion{}, []byte{0, 0, 0, 0, 0, 0, 200, 100, 0}, Content{Transparent: true}},
 		{encodedAs(t, "png", palette), blue, []byte{0, 0, 255, 0, 0, 0, 0, 0, 0}, Content{Transparent: true}},
 		{encodedAs(t, "gif", palette), blue, []byte{0, 0, 255, 0, 0, 0, 0, 0, 0}, Content{Transparent: true}},
-		{encodedAs(t, "png", grey16), ranged, []byte{0, 0, 0, 51, 51, 51, 255, 255, 255}, Content{Has16Bit: true, Low: 50, High: 1100}},
-		{encodedAs(t, "tiff", grey16), ranged, []byte{0, 0, 0, 51, 51, 51, 255, 255, 255}, Content{Has16Bit: true, Low: 50, High: 1100}},
-		{encodedAs(t, "png", grey16), Conversion{}, []byte{0, 0, 0, 1, 1, 1, 4, 4, 4}, Content{Has16Bit: true, Low: 50, High: 1100}},
+		{encodedAs(t, "png", gray16), ranged, []byte{0, 0, 0, 51, 51, 51, 255, 255, 255}, Content{Has16Bit: true, Low: 50, High: 1100}},
+		{encodedAs(t, "tiff", gray16), ranged, []byte{0, 0, 0, 51, 51, 51, 255, 255, 255}, Content{Has16Bit: true, Low: 50, High: 1100}},
+		{encodedAs(t, "png", gray16), Conversion{}, []byte{0, 0, 0, 1, 1, 1, 4, 4, 4}, Content{Has16Bit: true, Low: 50, High: 1100}},
 		{[]byte("P6 # a comment\n1 1\n255\n\n\x02\x03"), ranged, []byte{10, 2, 3}, Content{}},
 		{[]byte("P3\n1 1\n15\n0 5 15"), blue, []byte{0, 85, 255}, Content{}},
 		{[]byte("P5\n1 1\n4095\n\x01\x2c"), ranged, []byte{51, 51, 51}, Content{Has16Bit: true, Low: 300, High: 300}},

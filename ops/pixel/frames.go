@@ -62,13 +62,13 @@ func hasSecondGIFFrame(file []byte) bool {
 		return false
 	}
 	hasFrame := false
-	for pos := gifScreenDescriptorEnd + gifColourTableSize(file[10]); pos+10 < len(file); {
+	for pos := gifScreenDescriptorEnd + gifColorTableSize(file[10]); pos+10 < len(file); {
 		switch {
 		case file[pos] == gifExtensionIntroducer:
 			pos = skipGIFBlocks(file, pos+2)
 		case file[pos] == gifImageSeparator && !hasFrame:
 			hasFrame = true
-			pos = skipGIFBlocks(file, pos+10+gifColourTableSize(file[pos+9])+1) // descriptor, colours and LZW code size
+			pos = skipGIFBlocks(file, pos+10+gifColorTableSize(file[pos+9])+1) // descriptor, colours and LZW code size
 		default:
 			return file[pos] == gifImageSeparator
 		}

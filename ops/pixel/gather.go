@@ -54,11 +54,11 @@ func Mean() []float64 { return []float64{0.485, 0.456, 0.406} }
 func Std() []float64 { return []float64{0.229, 0.224, 0.225} }
 
 // ImageNet returns s with ImageNet's mean and standard deviation.
-func (s OutSpec) ImageNet() OutSpec { return s.Normalised(Mean(), Std()) }
+func (s OutSpec) ImageNet() OutSpec { return s.Normalized(Mean(), Std()) }
 
-// Normalised returns s with the given mean and standard deviation, each per channel or a single
+// Normalized returns s with the given mean and standard deviation, each per channel or a single
 // value.
-func (s OutSpec) Normalised(mean, std []float64) OutSpec {
+func (s OutSpec) Normalized(mean, std []float64) OutSpec {
 	for c := range 3 {
 		s.Mean[c], s.Std[c] = float32(mean[c%len(mean)]), float32(std[c%len(std)])
 	}

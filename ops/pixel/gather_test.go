@@ -276,7 +276,7 @@ func TestScaleGolden(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if m, err = CropCentre(m, DefaultSize, DefaultSize); err != nil {
+		if m, err = CropCenter(m, DefaultSize, DefaultSize); err != nil {
 			t.Fatal(err)
 		}
 		resized = append(resized, m.Pix...)

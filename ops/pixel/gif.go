@@ -70,7 +70,7 @@ func readGIFHeader(file []byte) (gifHeader, error) {
 	}
 	var h gifHeader
 	transparencyFlagPos := -1
-	pos := gifScreenDescriptorEnd + gifColourTableSize(file[10])
+	pos := gifScreenDescriptorEnd + gifColorTableSize(file[10])
 	for pos < len(file) && file[pos] == gifExtensionIntroducer {
 		isGraphicControl := pos+8 <= len(file) && file[pos+1] == graphicControlLabel && file[pos+2] == graphicControlSize
 		if isGraphicControl && file[pos+3]&1 != 0 {
@@ -82,9 +82,9 @@ func readGIFHeader(file []byte) (gifHeader, error) {
 		return gifHeader{}, errTruncated
 	}
 	h.raw = bytes.Clone(file[:pos])
-	tableBytes := gifColourTableSize(file[pos+9])
+	tableBytes := gifColorTableSize(file[pos+9])
 	if file[pos] != gifImageSeparator || tableBytes == 0 {
-		tableBytes = gifColourTableSize(file[10])
+		tableBytes = gifColorTableSize(file[10])
 	}
 	// The decoder accepts an index beyond the colour table only if it stays marked as transparent.
 	if transparencyFlagPos >= 0 && 3*int(h.background) < tableBytes {
@@ -110,8 +110,8 @@ func skipGIFBlocks(file []byte, pos int) int {
 	return pos + 1
 }
 
-// gifColourTableSize returns the size in bytes of the colour table that flags describe.
-func gifColourTableSize(flags byte) int {
+// gifColorTableSize returns the size in bytes of the colour table that flags describe.
+func gifColorTableSize(flags byte) int {
 	if flags&0x80 == 0 {
 		return 0
 	}

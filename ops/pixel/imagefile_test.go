@@ -114,15 +114,15 @@ func TestFitPillow(t *testing.T) {
 // 16-bit values keep their high byte, and premultiplied colours are divided by alpha.
 func TestDecodeFileDepths(t *testing.T) {
 	box := image.Rect(0, 0, 5, 3)
-	grey, deep, multiplied := image.NewGray16(box), image.NewNRGBA64(box), image.NewRGBA(box)
-	var wantGrey, wantDeep, wantMultiplied []byte
+	gray, deep, multiplied := image.NewGray16(box), image.NewNRGBA64(box), image.NewRGBA(box)
+	var wantGray, wantDeep, wantMultiplied []byte
 	for y := range 3 {
 		for x := range 5 {
 			v := uint16(x*9000 + y*5000 + 77)
-			grey.SetGray16(x, y, color.Gray16{v})
+			gray.SetGray16(x, y, color.Gray16{v})
 			deep.SetNRGBA64(x, y, color.NRGBA64{v, v + 3000, 65535 - v, 40000})
 			multiplied.SetRGBA(x, y, color.RGBA{byte(10 * x), 50, byte(20 * y), 100})
-			wantGrey = append(wantGrey, byte(v>>8), byte(v>>8), byte(v>>8))
+			wantGray = append(wantGray, byte(v>>8), byte(v>>8), byte(v>>8))
 			wantDeep = append(wantDeep, byte(v>>8), byte((v+3000)>>8), byte((65535-v)>>8))
 			wantMultiplied = append(wantMultiplied, byte(10*x*255/100), 127, byte(20*y*255/100))
 		}
@@ -132,7 +132,7 @@ func TestDecodeFileDepths(t *testing.T) {
 		encode func(io.Writer, image.Image) error
 		want   []byte
 	}{
-		"grey PNG":           {grey, png.Encode, wantGrey},
+		"grey PNG":           {gray, png.Encode, wantGray},
 		"16-bit PNG":         {deep, png.Encode, wantDeep},
 		"16-bit TIFF":        {deep, func(w io.Writer, m image.Image) error { return tiff.Encode(w, m, nil) }, wantDeep},
 		"premultiplied TIFF": {multiplied, func(w io.Writer, m image.Image) error { return tiff.Encode(w, m, nil) }, wantMultiplied},

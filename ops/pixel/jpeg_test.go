@@ -143,7 +143,7 @@ func TestDecodeAgainstGo(t *testing.T) {
 	}
 }
 
-func TestDecodeGrey(t *testing.T) {
+func TestDecodeGray(t *testing.T) {
 	g := image.NewGray(image.Rect(0, 0, DefaultSize, DefaultSize))
 	for i := range g.Pix {
 		g.Pix[i] = byte(i / DefaultSize)

@@ -110,7 +110,7 @@ func (t Conversion) decodeNetpbm(file []byte) (Image, error) {
 		case 3:
 			return Image{Pix: h.rest[: 3*n : 3*n], W: h.width, H: h.height}, nil
 		case 1:
-			return fromGrey(h.rest, h.width, image.Pt(h.width, h.height), 1), nil
+			return fromGray(h.rest, h.width, image.Pt(h.width, h.height), 1), nil
 		}
 	}
 	m := image.NewNRGBA64(image.Rect(0, 0, h.width, h.height))

@@ -104,19 +104,19 @@ func (t *referenceWarp) sample(u, v int) [3]int {
 }
 
 // filter returns the antialiasing weights of the pixels around centre, for one row of the map.
-func (t *referenceWarp) filter(along []int32, centre int) map[int]int {
+func (t *referenceWarp) filter(along []int32, center int) map[int]int {
 	width, cubic := int(max(One, along[0], -along[0], along[1], -along[1])), t.w.Interpolation == SmoothBicubic
 	all := map[int]int{}
-	for at := (centre - 2*width) >> 20; at*One <= centre+2*width; at++ {
-		switch x := float64(max(at*One-centre, centre-at*One)*(One*One/width)>>29) / 2048; {
-		case !cubic && x < 1 && max(at*One-centre, centre-at*One) <= width:
+	for at := (center - 2*width) >> 20; at*One <= center+2*width; at++ {
+		switch x := float64(max(at*One-center, center-at*One)*(One*One/width)>>29) / 2048; {
+		case !cubic && x < 1 && max(at*One-center, center-at*One) <= width:
 			all[at] = int(2048 * (1 - x))
 		case cubic && x < 1:
 			all[at] = int(math.Floor(2048*((1.5*x-2.5)*x*x+1) + 0.5))
 		case cubic && x < 2:
 			all[at] = int(math.Floor(2048*(((x-5)*x+8)*x-4)*-0.5 + 0.5))
 		}
-		if !cubic && centre-at*One == width { // the support is open on the left
+		if !cubic && center-at*One == width { // the support is open on the left
 			delete(all, at)
 		}
 	}

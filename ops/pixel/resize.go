@@ -43,9 +43,9 @@ func ScaleShort(m Image, size int, method Interpolation) (Image, error) {
 	return Resize(m, w, h, method)
 }
 
-// CropCentre returns the central w x h pixels of m. An odd margin has its extra pixel at the right
+// CropCenter returns the central w x h pixels of m. An odd margin has its extra pixel at the right
 // or bottom.
-func CropCentre(m Image, w, h int) (Image, error) {
+func CropCenter(m Image, w, h int) (Image, error) {
 	if min(w, h) < 1 || w > m.W || h > m.H {
 		return Image{}, fmt.Errorf("crop: %w: %d x %d pixels out of %d x %d", ErrArgument, w, h, m.W, m.H)
 	}

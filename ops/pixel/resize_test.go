@@ -83,7 +83,7 @@ func TestResizeRejectsInvalidArguments(t *testing.T) {
 		"empty output":  func() error { _, err := Resize(m, 0, 3, Bilinear); return err },
 		"huge output":   func() error { _, err := Resize(m, 1<<20, 1<<20, Bilinear); return err },
 		"interpolation": func() error { _, err := Resize(m, 3, 3, 7); return err },
-		"crop":          func() error { _, err := CropCentre(m, 5, 4); return err },
+		"crop":          func() error { _, err := CropCenter(m, 5, 4); return err },
 	} {
 		if err := f(); !errors.Is(err, ErrArgument) {
 			t.Errorf("%s: error %v, want ErrArgument", name, err)

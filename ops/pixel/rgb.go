@@ -26,10 +26,10 @@ func (t Conversion) toRGB(m image.Image) Image {
 		t.scaleTo8Bit(m.Pix, 8)
 		return t.packRGB(m.Pix, m.Stride, size, 8, 2)
 	case *image.Gray:
-		return fromGrey(m.Pix, m.Stride, size, 1)
+		return fromGray(m.Pix, m.Stride, size, 1)
 	case *image.Gray16:
 		t.scaleTo8Bit(m.Pix, 2)
-		return fromGrey(m.Pix, m.Stride, size, 2)
+		return fromGray(m.Pix, m.Stride, size, 2)
 	case *image.Paletted:
 		return t.fromPalette(m, size)
 	}
@@ -68,8 +68,8 @@ func (t Conversion) packRGB(pix []byte, stride int, size image.Point, pixelBytes
 	return Image{Pix: pix[:to:to], W: size.X, H: size.Y}
 }
 
-// fromGrey converts greyscale to RGB, using the first byte of each pixel.
-func fromGrey(pix []byte, stride int, size image.Point, pixelBytes int) Image {
+// fromGray converts greyscale to RGB, using the first byte of each pixel.
+func fromGray(pix []byte, stride int, size image.Point, pixelBytes int) Image {
 	to := Image{Pix: make([]byte, size.X*size.Y*3), W: size.X, H: size.Y}
 	pos := 0
 	for y := range size.Y {
@@ -84,16 +84,16 @@ func fromGrey(pix []byte, stride int, size image.Point, pixelBytes int) Image {
 
 // fromPalette converts a paletted image to RGB, and composites its transparent pixels.
 func (t Conversion) fromPalette(m *image.Paletted, size image.Point) Image {
-	colours := slices.Repeat([][4]byte{{3: 255}}, 256) // indices beyond the palette are black
-	for i, c := range m.Palette[:min(len(m.Palette), len(colours))] {
-		colours[i] = toNRGBA(c)
+	colors := slices.Repeat([][4]byte{{3: 255}}, 256) // indices beyond the palette are black
+	for i, c := range m.Palette[:min(len(m.Palette), len(colors))] {
+		colors[i] = toNRGBA(c)
 	}
 	to := Image{Pix: make([]byte, size.X*size.Y*3), W: size.X, H: size.Y}
 	pos := 0
 	for y := range size.Y {
 		for _, i := range m.Pix[y*m.Stride : y*m.Stride+size.X] {
-			copy(to.Pix[pos:pos+3], colours[i][:])
-			if alpha := colours[i][3]; alpha < 255 {
+			copy(to.Pix[pos:pos+3], colors[i][:])
+			if alpha := colors[i][3]; alpha < 255 {
 				t.blend(to.Pix[pos:], alpha)
 			}
 			pos += 3

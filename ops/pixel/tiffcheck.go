@@ -74,7 +74,7 @@ func readTIFFPage(file []byte) (tiffPage, error) {
 	if err := checkSize("TIFF", p.width, p.height); err != nil {
 		return p, err
 	}
-	if feature := cmp.Or(p.unsupportedCompression(), p.unsupportedSamples(), p.unsupportedColours(), p.unsupportedStorage()); feature != "" {
+	if feature := cmp.Or(p.unsupportedCompression(), p.unsupportedSamples(), p.unsupportedColors(), p.unsupportedStorage()); feature != "" {
 		return p, unsupportedError("TIFF", feature)
 	}
 	return p, nil
@@ -128,8 +128,8 @@ func (p tiffPage) unsupportedSamples() string {
 	return fmt.Sprintf("%d-bit samples", p.bits)
 }
 
-// unsupportedColours names the colour space or the extra channels that are not implemented, if there are any.
-func (p tiffPage) unsupportedColours() string {
+// unsupportedColors names the colour space or the extra channels that are not implemented, if there are any.
+func (p tiffPage) unsupportedColors() string {
 	channels := map[int]int{tiffWhiteIsZero: 1, tiffBlackIsZero: 1, tiffPalette: 1, tiffRGB: 3, tiffYCbCr: 3, tiffCMYK: 4}[p.photometric]
 	extra := p.tags.first(tiffExtraSamples, 0)
 	hasAlpha := p.samples == channels+1 && (extra == tiffAssociated || extra == tiffUnassociated)

@@ -12,7 +12,7 @@ import (
 func TestReadTorchCommonLayouts(t *testing.T) {
 	weight := FromFloat32s("fc.weight", []int64{2, 3}, []float32{1, 2, 3, 4, 5, 6})
 	bias := FromFloat32s("fc.bias", []int64{2}, []float32{7, 7})
-	colour := func(name string, v ...float32) Tensor { return FromFloat32s(name, []int64{1, 3, 1, 1}, v) }
+	color := func(name string, v ...float32) Tensor { return FromFloat32s(name, []int64{1, 3, 1, 1}, v) }
 	// weights writes a state dict; more is raw pickle data that follows its tensors.
 	weights := func(p *pickler, prefix, more string) {
 		p.writeRaw("}(")
@@ -101,16 +101,16 @@ func TestReadTorchCommonLayouts(t *testing.T) {
 	t.Run("normalization layer", func(t *testing.T) {
 		inner := weight
 		inner.Name = "1.module.fc.weight"
-		got, mean, std := stripWrappers([]Tensor{colour("0.mean", .485, .456, .406), colour("0.std", .5, .5, .25), inner})
+		got, mean, std := stripWrappers([]Tensor{color("0.mean", .485, .456, .406), color("0.std", .5, .5, .25), inner})
 		compareTensors(t, got, []Tensor{weight})
 		if !slices.Equal(mean, []float64{.485, .456, .406}) || !slices.Equal(std, []float64{.5, .5, .25}) {
 			t.Errorf("got mean %v, std %v", mean, std)
 		}
 		named := func(name string) Tensor { t := weight; t.Name = name; return t }
 		for _, tensors := range [][]Tensor{
-			{colour("mu", .5, .5, .5), colour("sigma", .2, .2, .2), weight},
-			{colour("module.normalizer.new_mean", .5, .5, .5), colour("module.normalizer.new_std", .2, .2, .2), named("module.model.fc.weight"),
-				named("module.attacker.model.fc.weight"), colour("module.attacker.normalize.new_mean", .5, .5, .5)},
+			{color("mu", .5, .5, .5), color("sigma", .2, .2, .2), weight},
+			{color("module.normalizer.new_mean", .5, .5, .5), color("module.normalizer.new_std", .2, .2, .2), named("module.model.fc.weight"),
+				named("module.attacker.model.fc.weight"), color("module.attacker.normalize.new_mean", .5, .5, .5)},
 		} {
 			got, mean, std := stripWrappers(tensors)
 			compareTensors(t, got, []Tensor{weight})

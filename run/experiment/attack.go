@@ -58,7 +58,7 @@ type attackRow struct {
 	Warnings    []string                   `json:"warnings"`
 	Settings    map[string]json.RawMessage `json:"settings"`
 	Diagnostics struct {
-		Randomised bool `json:"randomised"`
+		Randomized bool `json:"randomised"`
 	} `json:"diagnostics"`
 }
 
@@ -79,7 +79,7 @@ func parseAttack(recorded RecordedAttack) (Attack, error) {
 		return Attack{}, errors.New("it does not identify its images and weights")
 	}
 	a := Attack{
-		name: row.Attack, seed: all["seed"], digest: all["checkpoint_sha256"], isRandom: row.Diagnostics.Randomised || all["smoothing"] != "",
+		name: row.Attack, seed: all["seed"], digest: all["checkpoint_sha256"], isRandom: row.Diagnostics.Randomized || all["smoothing"] != "",
 		images: row.Images, clean: recorded.Clean, attacked: recorded.Attacked,
 		settings:   values{"steps": strconv.Itoa(row.Steps)},
 		conditions: values{imagesKey: describeImages(row.Images, all["split"]), threatKey: describeThreat(row.AttackRow, all)},

@@ -20,7 +20,7 @@ import (
 const (
 	stateDone       = "done"
 	stateFailed     = "failed"
-	stateCancelled  = "cancelled"
+	stateCanceled   = "cancelled"
 	stateStopped    = "stopped" // unfinished, and no process trains it
 	stateUnreadable = "unreadable"
 	stateDuplicate  = "duplicate" // a newer run has the same options and seed
@@ -135,7 +135,7 @@ func (r *Run) readLogs(files fs.FS) (starts []*metrics.Start) {
 }
 
 func (r *Run) resolveState(s Source) {
-	hasEnded := r.state == stateDone || r.state == stateFailed || r.state == stateCancelled
+	hasEnded := r.state == stateDone || r.state == stateFailed || r.state == stateCanceled
 	switch {
 	case s.State == "copying": // its weights are final
 		r.state = stateDone

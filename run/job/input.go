@@ -56,7 +56,7 @@ func (s Spec) ForPack(packed input.Conversion) (Spec, error) {
 	return s, nil
 }
 
-func (s *Spec) setNormalisation(in input.Spec) {
+func (s *Spec) setNormalization(in input.Spec) {
 	s.Channels, s.Mean, s.Std = in.Channels, input.FormatValues(in.Mean), input.FormatValues(in.Std)
 }
 
@@ -64,7 +64,7 @@ func (s *Spec) setNormalisation(in input.Spec) {
 // the first layer. explicit holds the values that the other layers set.
 func ForModel(in input.Spec, explicit Spec) Layer {
 	return func(s *Spec) error {
-		s.setNormalisation(in.WithDefaults(s.Input()))
+		s.setNormalization(in.WithDefaults(s.Input()))
 		s.Interpolation, s.Preprocessor = cmp.Or(in.Interpolation, s.Interpolation), in.Preprocessor
 		s.Fit, s.Background = cmp.Or(in.Fit, s.Fit), cmp.Or(in.Background, s.Background) // the pixel range belongs to a dataset
 		if in.Size == 0 {

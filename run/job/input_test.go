@@ -75,7 +75,7 @@ func TestSizesComeFromOptionsThenModelThenData(t *testing.T) {
 	}
 }
 
-func TestNormalisation(t *testing.T) {
+func TestNormalization(t *testing.T) {
 	half := input.Spec{Mean: []float64{.5, .5, .5}, Std: []float64{.25, .25, .25}}
 	for options, want := range map[string]string{
 		"":                                 "mean 0.5,0.5,0.5, std 0.25,0.25,0.25",

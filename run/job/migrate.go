@@ -43,7 +43,7 @@ func (s *Spec) UnmarshalJSON(text []byte) error {
 	f.StoreSize, f.Store = cmp.Or(f.StoreSize, StoreAuto), cmp.Or(f.Store, StoreAuto)
 	f.SkipBad, f.ValSplit = cmp.Or(f.SkipBad, DefaultSkipBad), cmp.Or(f.ValSplit, "0.1")
 	if f.Channels == 0 {
-		(*Spec)(&f).setNormalisation(input.Default(0))
+		(*Spec)(&f).setNormalization(input.Default(0))
 	}
 	f.ValFrom, f.Fit, f.Flip = cmp.Or(f.ValFrom, ValFromPack), cmp.Or(f.Fit, input.Crop), true
 	if err := json.Unmarshal(text, &f); err != nil {
@@ -89,7 +89,7 @@ func (s *Spec) fillMissingKeys(hasValSize bool) {
 	}
 	if !hasValSize {
 		s.ValSize, s.ValFrom, s.Antialias = "", ValFromPack, false
-		s.setNormalisation(input.Default(0))
+		s.setNormalization(input.Default(0))
 	}
 }
 

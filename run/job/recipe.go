@@ -90,7 +90,7 @@ func Default(s Spec) (Spec, error) {
 	d.ValSize, d.ValFrom, d.Flip = Auto, ValFromFiles, true
 	d.Antialias = true
 	d.Fit, d.Background, d.PixelRange = input.Crop, input.White, Auto
-	d.setNormalisation(input.Default(0))
+	d.setNormalization(input.Default(0))
 	d.Model, d.Graph, d.Conv, d.Epochs = s.Model, s.Graph, s.Conv, hyper.epochs
 	if IsExported(m.Name) {
 		d.Layers = cmp.Or(d.Layers, LayersPacked)

@@ -157,7 +157,7 @@ func (s Spec) metricOptions() Spec {
 	if s.BestMetric == MetricTop1 && s.Recipe != RecipeFinetune { // the default
 		m.BestMetric = ""
 	}
-	m.setNormalisation(s.Input())
+	m.setNormalization(s.Input())
 	c := s.Input().Conversion
 	m.Fit, m.Background, m.PixelRange = c.Fit, c.Background, c.PixelRange
 	if eps, err := ParseDistance(s.AdvEps); err == nil {

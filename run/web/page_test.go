@@ -47,8 +47,8 @@ const findLowContrastJS = `(() => {
   return bad;
 })()`
 
-// findUnlabelledJS finds elements without an accessible name, and skipped heading levels.
-const findUnlabelledJS = `(() => {
+// findUnlabeledJS finds elements without an accessible name, and skipped heading levels.
+const findUnlabeledJS = `(() => {
   const bad = [];
   for (const e of document.querySelectorAll('img')) if (!e.alt) bad.push('no alt: ' + e.outerHTML);
   for (const e of document.querySelectorAll('button, a')) if (e.checkVisibility() && !e.textContent.trim() && !e.getAttribute('aria-label') && !e.querySelector('img[alt]')) bad.push('no name: ' + e.outerHTML);
@@ -79,7 +79,7 @@ func checkAccessibility(t *testing.T, p *browser.Page, name string) {
 		p.Screenshot(name + "-" + look.name)
 	}
 	p.SetViewport(browser.Desktop(false))
-	for _, what := range browser.Eval[[]string](p, findUnlabelledJS) {
+	for _, what := range browser.Eval[[]string](p, findUnlabeledJS) {
 		t.Errorf("%s: %s", name, what)
 	}
 	for _, what := range p.Errors() {

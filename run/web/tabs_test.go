@@ -42,11 +42,11 @@ func TestResultsTab(t *testing.T) {
 	checkAccessibility(t, p, "fixture-results")
 
 	// A model that has memorised all labels contradicts none.
-	memorised := newTestResults(4)
-	for i, m := range memorised.Images {
-		memorised.Images[i].Predicted = m.Label
+	memorized := newTestResults(4)
+	for i, m := range memorized.Images {
+		memorized.Images[i].Predicted = m.Label
 	}
-	_, address = serveResultsOf(t, &fakeEvaluator{results: memorised})
+	_, address = serveResultsOf(t, &fakeEvaluator{results: memorized})
 	p = browser.Visit(t, b, address+"/runs/run#suspects", browser.Desktop(false))
 	waitForTexts(p, "#suspects-train p, #uncertain li:first-child .file", "No training image is misclassified.|c3/<b>159</b>.jpg")
 

@@ -154,7 +154,7 @@ class Family:
     def measure_attack(self) -> Result:
         count, steps, peer = self.options.batch_size, self.options.steps, self.load_peer("attack.py")
         inputs.write_batch(self.folder, count)
-        net = peer["Normalised"](self.load_module(), 3, torch.float32).requires_grad_(False)
+        net = peer["Normalized"](self.load_module(), 3, torch.float32).requires_grad_(False)
         victims = {"eager NHWC": peer["Victim"](net, torch.channels_last), "eager NCHW": peer["Victim"](net, torch.contiguous_format)}
         if "attack" in self.options.compile:
             victims["torch.compile"] = peer["Victim"](net, torch.channels_last, compiled=True)

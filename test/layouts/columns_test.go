@@ -41,7 +41,7 @@ func (d *dataset) labelColumn(title, encoding string) column {
 		d.labels[i] = append(d.labels[i], d.labels[i][0]+".0")
 	}
 	return column{title, func(s *sample) any {
-		if s.unlabelled {
+		if s.unlabeled {
 			return nil
 		}
 		return map[string]any{"name": d.classes[s.class], "index": s.class, "index from 1": s.class + 1, "float": float64(s.class)}[encoding]
@@ -132,7 +132,7 @@ func (d *dataset) rivalColumns(label column) []column {
 		switch {
 		case title == "fold": // of cross-validation
 			return s.group % 5
-		case s.unlabelled:
+		case s.unlabeled:
 			return nil
 		case title == "label_name":
 			return d.classes[s.class]
@@ -146,7 +146,7 @@ func (d *dataset) rivalColumns(label column) []column {
 // splitColumn returns a column that assigns the splits.
 func (d *dataset) splitColumn() column {
 	titles := []string{"set", "subset", "Split", "partition", "phase", "Usage", "data set", "dataset", "stage", "split as 0, 1, 2"}
-	if len(d.splits) == 2 && !d.hasUnlabelled() {
+	if len(d.splits) == 2 && !d.hasUnlabeled() {
 		titles = append(titles, "is_train", "is_training_image", "is_"+map[data.Split]string{data.Val: "valid", data.Test: "test"}[d.splits[1]])
 	}
 	switch title := d.pick("split column", 60, "split", titles...); {
@@ -176,7 +176,7 @@ func (d *dataset) spoilLabels(separators ...string) []column {
 		d.mustStop = true
 		d.allowRefusal("(?i)several|multi|more than one|combin")
 		return []column{{"labels", func(s *sample) any {
-			if s.unlabelled {
+			if s.unlabeled {
 				return nil
 			} else if s.rank%4 == 2 {
 				return d.labels[s.class][0] + how + d.labels[(s.class+1)%len(d.classes)][0]

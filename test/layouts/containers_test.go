@@ -158,7 +158,7 @@ func (d *dataset) writeArrays() {
 			if c.title == "label" || c.title == "labels" {
 				name = names[1]
 			}
-			if word == "" || !rows[0].unlabelled {
+			if word == "" || !rows[0].unlabeled {
 				add(word, name, columnArray(c, rows))
 			}
 		}
@@ -264,10 +264,10 @@ func (d *dataset) writeShards() {
 				if members[key+ext] = imageFile(s.id, original, ext); maskSuffix != "" {
 					members[key+maskSuffix] = imageFile(s.id, mask, ".png")
 				}
-				if inCls && !s.unlabelled {
+				if inCls && !s.unlabeled {
 					members[key+".cls"] = []byte(label.text(s))
 				}
-				if len(columns) > 0 && (!perSplit || !s.unlabelled) {
+				if len(columns) > 0 && (!perSplit || !s.unlabeled) {
 					members[key+".json"] = jsonObject(columns, s)
 				}
 			}

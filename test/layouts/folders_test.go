@@ -53,7 +53,7 @@ func (d *dataset) chooseStems(perClass bool) func(*sample) string {
 			return fmt.Sprintf("1.2.840.%d.%d", s.group, s.id)
 		case style == "roboflow":
 			return fmt.Sprintf("%d_jpg.rf.%016x", s.id, hash)
-		case s.unlabelled:
+		case s.unlabeled:
 		case style == "rank":
 			return fmt.Sprint(s.rank)
 		case style == "class and rank":
@@ -77,7 +77,7 @@ func (d *dataset) chooseSplitFolders() func(*sample) string {
 // writeClassFolders stores each class in a folder.
 func (d *dataset) writeClassFolders() {
 	splitBy := "folder"
-	if d.hasSplits() && !d.hasUnlabelled() {
+	if d.hasSplits() && !d.hasUnlabeled() {
 		splitBy = d.pick("split by", 45, "folder", "folder in class", "lists", "lists", "table", "table", "name prefix", "name suffix",
 			"training folders and table", "side file", "patient")
 	}
@@ -99,7 +99,7 @@ func (d *dataset) writeClassFolders() {
 		case "name suffix":
 			name, d.mayAsk = name+"_"+d.words[s.split], true
 		}
-		if s.unlabelled || splitBy == "training folders and table" && s.split != data.Train {
+		if s.unlabeled || splitBy == "training folders and table" && s.split != data.Train {
 			d.addImage(s, path.Join(splitFolder(s), name+d.ext))
 		} else {
 			d.addImage(s, path.Join(splitFolder(s), outer(s), class, inner(s), name+d.ext))
@@ -127,7 +127,7 @@ func (d *dataset) writeClassFolders() {
 	default:
 		d.addTableToFolders(file)
 	}
-	d.addUnlabelledFolder()
+	d.addUnlabeledFolder()
 	d.addMasks(true)
 	d.addThumbnails()
 	d.addCopy()
@@ -193,21 +193,21 @@ func (d *dataset) addTableToFolders(file column) {
 	case "same labels":
 		if d.hasSplits() && d.chance("redundant split column", 50) {
 			columns := []column{file, label, {"split", func(s *sample) any { return d.words[s.split] }}}
-			d.files["metadata.csv"] = formatTable("csv", columns, d.labelledSamples())
+			d.files["metadata.csv"] = formatTable("csv", columns, d.labeledSamples())
 			break
 		}
-		d.files["metadata.csv"] = formatTable("csv", append([]column{file, label}, d.metadataColumns()...), d.labelledSamples())
+		d.files["metadata.csv"] = formatTable("csv", append([]column{file, label}, d.metadataColumns()...), d.labeledSamples())
 	case "metadata":
 		columns := []column{file, d.metadataColumn("sex"), d.metadataColumn("camera"), d.metadataColumn("age")}
-		d.files["metadata.csv"] = formatTable("csv", columns, d.labelledSamples())
+		d.files["metadata.csv"] = formatTable("csv", columns, d.labeledSamples())
 	case "stale labels":
 		label.value, d.mayAsk = func(s *sample) any { return d.classes[d.noisyClass(s)] }, true
-		d.files["labels.csv"] = formatTable("csv", []column{file, label}, d.labelledSamples())
+		d.files["labels.csv"] = formatTable("csv", []column{file, label}, d.labeledSamples())
 	case "corrected labels":
 		for _, s := range d.samples {
 			s.class = d.noisyClass(s)
 		}
-		d.files["labels.csv"], d.mayAsk = formatTable("csv", []column{file, label}, d.labelledSamples()), true
+		d.files["labels.csv"], d.mayAsk = formatTable("csv", []column{file, label}, d.labeledSamples()), true
 	}
 }
 
@@ -219,13 +219,13 @@ func (d *dataset) noisyClass(s *sample) int {
 	return s.class
 }
 
-// writeLabelledNames stores the labels in the file names, as Dogs vs. Cats and Oxford-IIIT Pet do.
-func (d *dataset) writeLabelledNames() {
+// writeLabeledNames stores the labels in the file names, as Dogs vs. Cats and Oxford-IIIT Pet do.
+func (d *dataset) writeLabeledNames() {
 	format := d.pick("label in name", 70, "%s.%d", "%s_%d", "%s-%03d", "%s (%d)", "%[2]d_%[1]s")
 	folder := d.chooseSplitFolders()
 	for _, s := range d.samples {
 		name := fmt.Sprintf(format, d.classes[s.class], s.id)
-		if s.unlabelled {
+		if s.unlabeled {
 			name = fmt.Sprint(s.id)
 		}
 		d.addImage(s, path.Join(folder(s), name+d.ext))
@@ -248,15 +248,15 @@ func (d *dataset) writeLabelsPerImage() {
 // addJSONPerImage stores a field in a file next to each labelled image. Such files need not be read, but
 // an error must then name them.
 func (d *dataset) addJSONPerImage(field column) {
-	for _, s := range d.labelledSamples() {
+	for _, s := range d.labeledSamples() {
 		d.files[strings.TrimSuffix(s.path, d.ext)+".json"] = jsonObject([]column{field, d.metadataColumn("width")}, s)
 	}
 	d.mayAsk = true
 	d.allowRefusal("(?i)json")
 }
 
-// addUnlabelledFolder adds images without labels next to the class folders, as in STL-10.
-func (d *dataset) addUnlabelledFolder() {
+// addUnlabeledFolder adds images without labels next to the class folders, as in STL-10.
+func (d *dataset) addUnlabeledFolder() {
 	name := d.pick("unlabelled folder", 4, "", "unlabeled", "unlabelled_images", "unsorted")
 	for i := 0; name != "" && i < 12; i++ {
 		d.files[fmt.Sprintf("%s/new%d%s", name, i, d.ext)], d.mayAsk = imageFile(i, unrelated, d.ext), true
@@ -280,7 +280,7 @@ func (d *dataset) addMasks(inClassFolders bool) {
 	}
 	skipFirstClass := d.chance("no masks for one class", 25)
 	ext := d.pick("mask extension", 50, d.ext, ".png")
-	for _, s := range d.labelledSamples() {
+	for _, s := range d.labeledSamples() {
 		if skipFirstClass && s.class == 0 {
 			continue
 		}

@@ -229,13 +229,13 @@ func (d *dataset) compare(root *layout.Root) error {
 			switch {
 			case !ok:
 				return fmt.Errorf("%s has the wrong pixels", e.Name)
-			case e.Label < 0 && split == data.Test && (kind != original || s.unlabelled || s.excluded):
+			case e.Label < 0 && split == data.Test && (kind != original || s.unlabeled || s.excluded):
 				continue // only predicted
 			case kind != original:
 				return fmt.Errorf("the %s %s is a %s image", kind, e.Name, split)
 			case found[id] != "":
 				return fmt.Errorf("%s and its copy %s are both used", found[id], e.Name)
-			case s.excluded || s.unlabelled:
+			case s.excluded || s.unlabeled:
 				return fmt.Errorf("%s has no label, but is a labelled %s image", e.Name, split)
 			case !slices.Contains(d.acceptableSplits(s), split):
 				return fmt.Errorf("the %s image %s is used for %s", s.split, e.Name, split)
@@ -254,7 +254,7 @@ func (d *dataset) compare(root *layout.Root) error {
 		}
 	}
 	for _, s := range d.samples {
-		if found[s.id] == "" && !s.unlabelled && !s.excluded {
+		if found[s.id] == "" && !s.unlabeled && !s.excluded {
 			return fmt.Errorf("the %s image %d (%s) is not used", s.split, s.id, s.path)
 		}
 	}
@@ -275,7 +275,7 @@ func (d *dataset) acceptableSplits(s *sample) []data.Split {
 		return []data.Split{s.split}
 	case s.split == data.Test:
 		return []data.Split{data.Val}
-	case d.hasSplits() && !d.hasUnlabelled():
+	case d.hasSplits() && !d.hasUnlabeled():
 		return []data.Split{data.Train}
 	}
 	return []data.Split{data.Train, data.Val}

@@ -18,7 +18,7 @@ import (
 // writeImagesWithTable stores image files, and their labels in tables.
 func (d *dataset) writeImagesWithTable() {
 	splitBy := ""
-	if d.hasUnlabelled() {
+	if d.hasUnlabeled() {
 		splitBy = d.pick("split by", 50, "tables and folders", "column", "table in folder")
 	} else if d.hasSplits() {
 		splitBy = d.pick("split by", 70, "column", "tables", "tables and folders", "table in folder", "folders", "second table", "lists")
@@ -29,7 +29,7 @@ func (d *dataset) writeImagesWithTable() {
 		d.addImage(s, path.Join(folder(s), stem(s)+d.ext))
 	}
 	format := d.pick("table format", 45, "csv", "tsv", "semicolon", "jsonl", "json", "list", "headerless csv")
-	if format == "list" && splitBy == "column" && d.hasUnlabelled() {
+	if format == "list" && splitBy == "column" && d.hasUnlabeled() {
 		format = "csv" // a list cannot have an empty cell
 	}
 	file, columns := d.fileColumn(splitBy == "table in folder"), d.chooseLabelColumns(format)
@@ -45,7 +45,7 @@ func (d *dataset) writeImagesWithTable() {
 	}
 	if strings.HasPrefix(splitBy, "table") {
 		d.writeTablePerSplit(splitBy == "table in folder", rows, func(name string, rows []*sample) {
-			if rows[0].unlabelled {
+			if rows[0].unlabeled {
 				write(name, []column{file}, rows)
 			} else {
 				write(name, all, rows)
@@ -66,7 +66,7 @@ func (d *dataset) writeImagesWithTable() {
 			d.files[d.words[split]+".txt"] = formatTable("list", []column{file}, d.samplesOf(split))
 		}
 	}
-	if d.hasUnlabelled() && d.chance("sample submission", 60) {
+	if d.hasUnlabeled() && d.chance("sample submission", 60) {
 		placeholder := column{columns[0].title, func(*sample) any { return columns[0].value(d.samplesOf(data.Train)[0]) }}
 		d.files["sample_submission.csv"] = formatTable("csv", []column{file, placeholder}, d.samplesOf(data.Test))
 	}
@@ -131,7 +131,7 @@ func (d *dataset) chooseLabelColumns(format string) []column {
 		encoding = "index" // with spaces in both cells, their boundary is undecidable
 	}
 	title := d.pick("label column", 50, "label", "class", "Label", "category", "target", "diagnosis", "dx", "breed", "species", "level")
-	if encoding == "one-hot" && hasHeader(format) && !d.hasUnlabelled() {
+	if encoding == "one-hot" && hasHeader(format) && !d.hasUnlabeled() {
 		var columns []column
 		for class, name := range d.classes {
 			columns = append(columns, column{name, func(s *sample) any { return map[bool]int{true: 1}[s.class == class] }})

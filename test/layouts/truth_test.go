@@ -12,13 +12,13 @@ import (
 
 // sample is one image of the ground truth.
 type sample struct {
-	id, class  int
-	group      int        // a patient; all images of a group have one class and one split
-	rank       int        // position within its class and split
-	split      data.Split // Train if the dataset has no splits
-	unlabelled bool       // a test image whose label is not stored
-	excluded   bool       // the dataset does not label or list it, so it must not be used
-	path       string     // of its image file, if it has one
+	id, class int
+	group     int        // a patient; all images of a group have one class and one split
+	rank      int        // position within its class and split
+	split     data.Split // Train if the dataset has no splits
+	unlabeled bool       // a test image whose label is not stored
+	excluded  bool       // the dataset does not label or list it, so it must not be used
+	path      string     // of its image file, if it has one
 }
 
 // dataset is a ground truth and the files that store it.
@@ -59,7 +59,7 @@ func generate(seed uint64, reset []string) *dataset {
 	case "table":
 		d.writeImagesWithTable()
 	case "file names":
-		d.writeLabelledNames()
+		d.writeLabeledNames()
 	case "side files":
 		d.writeLabelsPerImage()
 	case "parquet":
@@ -118,7 +118,7 @@ func (d *dataset) createSamples() {
 			for range 3 {
 				s := &sample{class: class, group: group, split: split}
 				if split == "unlabelled" {
-					s.split, s.unlabelled = data.Test, true
+					s.split, s.unlabeled = data.Test, true
 				}
 				d.samples = append(d.samples, s)
 			}
@@ -144,16 +144,16 @@ func (d *dataset) allowRefusal(pattern string) {
 
 func (d *dataset) hasSplits() bool { return len(d.splits) > 1 }
 
-func (d *dataset) hasUnlabelled() bool {
-	return slices.ContainsFunc(d.samples, func(s *sample) bool { return s.unlabelled })
+func (d *dataset) hasUnlabeled() bool {
+	return slices.ContainsFunc(d.samples, func(s *sample) bool { return s.unlabeled })
 }
 
 func (d *dataset) samplesOf(split data.Split) []*sample {
 	return slices.DeleteFunc(slices.Clone(d.samples), func(s *sample) bool { return s.split != split })
 }
 
-func (d *dataset) labelledSamples() []*sample {
-	return slices.DeleteFunc(slices.Clone(d.samples), func(s *sample) bool { return s.unlabelled })
+func (d *dataset) labeledSamples() []*sample {
+	return slices.DeleteFunc(slices.Clone(d.samples), func(s *sample) bool { return s.unlabeled })
 }
 
 // useNumbers records that classes are stored only as numbers, counted from first.

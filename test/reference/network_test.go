@@ -122,7 +122,7 @@ func (m explainedModel) Logits(s *ops.Scope, x torch.Tensor, p *explain.Probe) t
 func TestSaliencyMatchesPyTorch(t *testing.T) {
 	pixels := decodeImages(t)
 	compareWithPyTorch(t, "saliency", ops.Float64, func(s *ops.Scope, m *model.Model) torch.Tensor {
-		images := newVictim(m).Normalise(s, cropImages(s, pixels, corner))
+		images := newVictim(m).Normalize(s, cropImages(s, pixels, corner))
 		return explain.Saliency{}.Attribute(s, explainedModel{m}, explain.Batch{Images: images, Labels: labels()})
 	})
 }
@@ -143,7 +143,7 @@ func TestCourseAttackMatchesPyTorch(t *testing.T) {
 					s.Fail(err)
 					return torch.Tensor{}
 				}
-				return net.Normalise(s, result.X)
+				return net.Normalize(s, result.X)
 			})
 		})
 	}

@@ -48,7 +48,7 @@ func resizeImages(t *testing.T, method pixel.Interpolation) (resized []byte) {
 	for record := range slices.Chunk(decodeImages(t), pixel.RecordBytes) {
 		m, err := pixel.ScaleShort(pixel.Image{Pix: record, W: size, H: size}, scale, method)
 		check(t, err)
-		m, err = pixel.CropCentre(m, size, size)
+		m, err = pixel.CropCenter(m, size, size)
 		check(t, err)
 		resized = append(resized, m.Pix...)
 	}

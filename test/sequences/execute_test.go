@@ -28,7 +28,7 @@ type modelJob struct {
 	pictures      int                      // that addPictures wrote
 	options       options
 	firstStep     int  // of the checkpoint that it resumes
-	cancelled     bool // a cancel was requested; the job may have finished first
+	canceled      bool // a cancel was requested; the job may have finished first
 	restored      bool // from a backup
 	filesLost     bool // its directory was deleted after the backup, which omits the files of finished jobs
 }

@@ -21,7 +21,7 @@ const (
 	submitted stage = iota
 	saved           // it has a checkpoint
 	finished
-	cancelled
+	canceled
 )
 
 // plannedJob is a job as the generator expects it. The real one may be ahead, because jobs run
@@ -203,7 +203,7 @@ func (g *generator) pause(j *plannedJob) {
 func (g *generator) controlJob(j *plannedJob, verb action) {
 	g.add(operation{action: verb, job: j.number})
 	if j.paused = verb == pauseJob || verb == drainJob; verb == cancelJob {
-		j.stage = cancelled
+		j.stage = canceled
 	}
 }
 

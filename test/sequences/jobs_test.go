@@ -103,7 +103,7 @@ func checkResubmission(result commandResult, op operation, opts options, earlier
 // may change state at any time.
 func (x *execution) controlJob(j modelJob, verb action) error {
 	if verb == cancelJob {
-		j.cancelled = true
+		j.canceled = true
 		x.jobs[j.submission.job] = j
 	}
 	if result := x.run(x.clientArgs("jobs", string(verb), j.id)...); !result.isRejected() {

@@ -21,7 +21,7 @@ func isTrained(info server.JobInfo) bool { return info.State == "done" || info.S
 
 func (x *execution) checkResult(j modelJob, info server.JobInfo) error {
 	switch {
-	case info.State == "failed" && !j.mayFail(info.Reason), info.State == "cancelled" && !j.cancelled:
+	case info.State == "failed" && !j.mayFail(info.Reason), info.State == "cancelled" && !j.canceled:
 		return fmt.Errorf("%s is %s: %s", j.id, info.State, info.Reason)
 	case !isTrained(info):
 		return nil

@@ -177,7 +177,7 @@ func (a *adversary) perturbImages(ctx context.Context, s *ops.Scope, in shardInp
 	if st.scaler != nil { // Match the logit gradient of a misclassified sample in the training pass.
 		net.Scaling.Scale = s.Scale(st.scaler.DeviceScale(), 1/float64(spec.BatchSize))
 	}
-	batch := attack.StaticBatch{X: net.Denormalise(s, selectRows(in.images)), Labels: selectRows(in.labels), Keys: selectRows(in.attack.keys), EpsAndStepSize: in.attack.epsAndStepSize}
+	batch := attack.StaticBatch{X: net.Denormalize(s, selectRows(in.images)), Labels: selectRows(in.labels), Keys: selectRows(in.attack.keys), EpsAndStepSize: in.attack.epsAndStepSize}
 	mixesLabels := spec.Mixup > 0 || spec.Cutmix > 0 // With class weights alone, an image still has one label.
 	if in.classes > 0 && mixesLabels {
 		batch.Soft, batch.Smoothing = selectRows(in.targets), st.Job.lossSmoothing()
@@ -196,7 +196,7 @@ func (a *adversary) perturbImages(ctx context.Context, s *ops.Scope, in shardInp
 	if spec.AdvBatchNorm == job.NormTrain {
 		s.CopyInto(st.Model.Buffers.Buffer(), a.backup.statistics)
 	}
-	attacked := net.Normalise(s, result.X)
+	attacked := net.Normalize(s, result.X)
 	if !ops.Defined(index) {
 		return attacked
 	}

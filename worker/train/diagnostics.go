@@ -47,7 +47,7 @@ func PackDiagnostics(j *Job, d Diagnostics) []int32 {
 		out = append(out, int32(*n))
 	}
 	for class := range j.Data.Train.Classes() {
-		out = append(out, int32(d.Clean.Predicted[class]), int32(d.Clean.Labelled[class]))
+		out = append(out, int32(d.Clean.Predicted[class]), int32(d.Clean.Labeled[class]))
 	}
 	return out
 }
@@ -62,9 +62,9 @@ func UnpackDiagnostics(sum []int32) (d Diagnostics) {
 		*n = int(sum[1+i])
 	}
 	d.Clean.Probabilities = sum[0] > 0 && int(sum[0]) == d.Clean.Images
-	d.Clean.Predicted, d.Clean.Labelled = map[int]int{}, map[int]int{}
+	d.Clean.Predicted, d.Clean.Labeled = map[int]int{}, map[int]int{}
 	for class, n := range slices.Collect(slices.Chunk(sum[1+len(counters):], 2)) {
-		d.Clean.Predicted[class], d.Clean.Labelled[class] = int(n[0]), int(n[1])
+		d.Clean.Predicted[class], d.Clean.Labeled[class] = int(n[0]), int(n[1])
 	}
 	return d
 }

@@ -40,7 +40,7 @@ func (r *Replica) Float64Update(ctx context.Context, b *loader.Batch) (loss floa
 		}
 		batch = map[string]Array{}
 		tensors := map[string]torch.Tensor{
-			"x": r.State.AttackTarget(model.Mode{}).Denormalise(s, in.images), "y": in.targets, "uniform": s.Uniform(in.images, keys), "normal": s.Normal(in.images, keys),
+			"x": r.State.AttackTarget(model.Mode{}).Denormalize(s, in.images), "y": in.targets, "uniform": s.Uniform(in.images, keys), "normal": s.Normal(in.images, keys),
 			"radius": s.Abs(s.Uniform(s.Zeros(ops.Float64, int64(in.n), 1, 1, 1), s.Call("bitwise_not", keys))),
 		}
 		if r.Job.method != nil { // It draws from the samples' keys, whose bits are passed as they are.
@@ -48,7 +48,7 @@ func (r *Replica) Float64Update(ctx context.Context, b *loader.Batch) (loss floa
 			batch["keys"] = Array{[]int64{int64(in.n)}, bytes.Clone(ops.BytesOf(b.Keys))}
 			for i, view := range b.Views {
 				in.method.views = append(in.method.views, s.To(Images(s, view), ops.Float64))
-				tensors[fmt.Sprint("view", i+1)] = r.State.AttackTarget(model.Mode{}).Denormalise(s, in.method.views[i])
+				tensors[fmt.Sprint("view", i+1)] = r.State.AttackTarget(model.Mode{}).Denormalize(s, in.method.views[i])
 			}
 		}
 		for name, t := range tensors {

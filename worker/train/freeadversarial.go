@@ -62,8 +62,8 @@ func (a *adversary) applyFreePerturbation(s *ops.Scope, in shardInputs) (images,
 	images = in.images
 	if in.phase.perturbsImages {
 		net := attack.Net{Mean: j.Input.Mean, Std: j.Input.Std}
-		perturbed := s.Add(net.Denormalise(s, images), s.Mul(signs, s.To(free.eps, ops.Float32)))
-		images = net.Normalise(s, s.Clamp(perturbed, 0, 1))
+		perturbed := s.Add(net.Denormalize(s, images), s.Mul(signs, s.To(free.eps, ops.Float32)))
+		images = net.Normalize(s, s.Clamp(perturbed, 0, 1))
 	}
 	return s.Leaf(images), signs
 }

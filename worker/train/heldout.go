@@ -80,7 +80,7 @@ func (v *Validator) evalRobustBatch(ctx context.Context, b *loader.Batch) (EvalR
 	var out EvalResult
 	err = st.env.Device.Do(ctx, func(s *ops.Scope) error {
 		st.keyNoise(s, batch.Keys)
-		batch.X = net.Denormalise(s, Images(s, b))
+		batch.X = net.Denormalize(s, Images(s, b))
 		result, err := pgd.Perturb(ctx, s, net, batch)
 		if err != nil {
 			return err

@@ -53,7 +53,7 @@ func TestImagesAreTheSameInEveryForm(t *testing.T) {
 		}
 		return all
 	}
-	want := seen(loader.FormNormalised)
+	want := seen(loader.FormNormalized)
 	for _, form := range []loader.Form{loader.FormRecords, loader.FormIndices} {
 		if got := seen(form); len(want) == 0 || !bytes.Equal(got, want) {
 			t.Errorf("form %d: the images differ from those of loader.Finished", form)

@@ -156,7 +156,7 @@ func (m *methodRunner) forward(ctx context.Context, s *ops.Scope, in shardInputs
 			images = s.To(images, ops.Float64)
 		}
 		inputs.Views = append(inputs.Views, s.Run(func(c *ops.Scope) torch.Tensor {
-			return c.Clamp(net.Denormalise(c, images), 0, 1) // Rounding and random erasing leave the range.
+			return c.Clamp(net.Denormalize(c, images), 0, 1) // Rounding and random erasing leave the range.
 		}))
 	}
 	out := m.runner.Run(ctx, s, inputs, sums)

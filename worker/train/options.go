@@ -157,9 +157,9 @@ func newAugmentation(s job.Spec, in input.Spec, images storedImages) (augment.Re
 	r.Mixup, r.Cutmix, r.NoFlip = s.Mixup, s.Cutmix, !s.Flip
 	r.PadCrop, r.Reflect, r.CropScale = s.PadCrop, s.PadMode == job.PadReflect, s.CropScale
 	r.RandAugment, r.Erase = s.RandAugment, cmp.Or(s.Erase, r.Erase)
-	r.ColourJitter, r.Lighting, r.MixPerShard = s.ColorJitter, s.Lighting, s.MixMode == job.MixShard
+	r.ColorJitter, r.Lighting, r.MixPerShard = s.ColorJitter, s.Lighting, s.MixMode == job.MixShard
 	if s.EraseMode == job.EraseNoise && r.Erase > 0 {
-		r.EraseNoise = new(pixel.OutSpec{}.Normalised(in.Mean, in.Std))
+		r.EraseNoise = new(pixel.OutSpec{}.Normalized(in.Mean, in.Std))
 	}
 	r.Bicubic = s.Augment == job.AugmentCrop && s.Interpolation == input.Bicubic
 	if images.HasWholeImages() || s.Antialiases(images.ImageSize()) {

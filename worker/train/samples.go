@@ -66,7 +66,7 @@ func ComputeSamples(ctx context.Context, st *State) (*Samples, error) {
 	err = st.env.Device.DoWithOOMRetry(ctx, func(s *ops.Scope) error {
 		net, target := st.AttackTarget(model.Mode{}), explainTarget{st}
 		pixels := tilesToTensor(s, j, out.tiles)
-		x := net.Normalise(s, pixels)
+		x := net.Normalize(s, pixels)
 		s.NoGrad(func() {
 			confidences, predictions := s.TopK(s.Softmax(target.Logits(s, x, nil), 1), 1)
 			out.predictions, out.confidences = ops.Values[int64](s, predictions), ops.Values[float64](s, confidences)
@@ -99,7 +99,7 @@ func (m *Samples) runAttack(ctx context.Context, s *ops.Scope, net *attack.Net, 
 		return err
 	}
 	s.NoGrad(func() { // Classify the quantized images, which are the ones that are displayed.
-		_, predictions := s.TopK(s.To(net.Logits(s, attack.QuantiseTo8Bit(s, result.X)), ops.Float32), 1)
+		_, predictions := s.TopK(s.To(net.Logits(s, attack.QuantizeTo8Bit(s, result.X)), ops.Float32), 1)
 		m.attackedPredictions = ops.Values[int64](s, predictions)
 	})
 	m.attacked = ops.Values[float32](s, result.X)
@@ -230,7 +230,7 @@ func (m *Samples) attackTiles() []preview.Tile {
 	for i, prediction := range m.attackedPredictions {
 		t := m.tiles[i]
 		values := m.job.Input.Channels * t.Size * t.Size
-		c := attack.Visualise(t.Pixels, m.attacked[i*values:(i+1)*values])
+		c := attack.Visualize(t.Pixels, m.attacked[i*values:(i+1)*values])
 		out = append(out,
 			preview.Tile{Pixels: t.Pixels, Size: t.Size, Title: t.Title, Note: "predicts " + m.className(m.predictions[i])},
 			preview.Tile{Pixels: c.Adversarial, Size: t.Size, Title: "attacked", Note: "predicts " + m.className(prediction)},

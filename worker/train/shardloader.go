@@ -187,7 +187,7 @@ func (l *ShardLoader) Close() {
 func batchForm(d *ops.Device, images loader.Images) loader.Form {
 	switch {
 	case d == nil || d.IsCPU() || !d.CanGather():
-		return loader.FormNormalised // batches have preprocessed images
+		return loader.FormNormalized // batches have preprocessed images
 	case d.IsResident(residentKey(images)):
 		return loader.FormIndices // batches have indices into the pack on the GPU
 	}

@@ -45,7 +45,7 @@ func TeacherUseOf(m *method.Method, spec job.Spec, classes []string) TeacherUse 
 // had to assume. It fails if n does not suit the use.
 func AdaptTeacher(n network.Network, use TeacherUse) (t network.Network, err error) {
 	switch t = n; {
-	case network.CheckNormalisation(n.Path, n.Arch, n.Input) != nil:
+	case network.CheckNormalization(n.Path, n.Arch, n.Input) != nil:
 		err = fmt.Errorf("%w: it records no normalization: add the authors' with `mp export FILE teacher.safetensors --mean M --std S`", job.ErrConfig)
 	case n.Graph.Channels() != use.Channels:
 		err = fmt.Errorf("%w: it takes %d channels, and the job has %d", job.ErrConfig, n.Graph.Channels(), use.Channels)
@@ -55,8 +55,8 @@ func AdaptTeacher(n network.Network, use TeacherUse) (t network.Network, err err
 	if err != nil {
 		return t, fmt.Errorf("--teacher %s: %w", n.Path, err)
 	}
-	if n.LacksNormalisation() {
-		t.Warnings = append(t.Warnings, n.DescribeDefaultNormalisation())
+	if n.LacksNormalization() {
+		t.Warnings = append(t.Warnings, n.DescribeDefaultNormalization())
 	}
 	if !n.HasClasses() && use.Logits {
 		t.Warnings = append(t.Warnings, n.DescribeMissingClasses())

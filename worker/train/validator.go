@@ -151,7 +151,7 @@ func (v *Validator) LastResult() metrics.Validation {
 
 // keyNoise makes a randomised network's noise on a batch the same on every worker.
 func (st *State) keyNoise(s *ops.Scope, keys []uint64) {
-	if st.Model.Graph().IsRandomised() {
+	if st.Model.Graph().IsRandomized() {
 		s.KeyNoise(s.Keys(keys))
 	}
 }

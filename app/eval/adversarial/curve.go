@@ -19,7 +19,7 @@ func curveCharts(points []Row, curve string) map[string]chart.Lines {
 		key := ""
 		if curve == CurveEps {
 			// Scripts rely on these file names, so they do not follow the wording of NormText.
-			key = p.Norm + map[string]string{unitNormalised: "-normalised", unitArea: "-share"}[p.Unit]
+			key = p.Norm + map[string]string{unitNormalized: "-normalised", unitArea: "-share"}[p.Unit]
 		}
 		if groups[key] == nil {
 			order = append(order, key)
@@ -50,7 +50,7 @@ func curveChart(points []Row, curve string) chart.Lines {
 	scale := 1.
 	if curve != CurveSteps {
 		switch {
-		case points[0].Unit == unitNormalised:
+		case points[0].Unit == unitNormalized:
 			c.XLabel = "eps, normalized units"
 		case points[0].Norm != attack.Linf.String():
 			c.XLabel = "eps, " + strings.ToUpper(points[0].Norm) + " norm of the perturbation"

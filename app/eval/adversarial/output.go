@@ -71,11 +71,11 @@ func (ev *evaluation) contactSheet(row Row, p plan, o *outcome) preview.Sheet {
 	}
 	for k, i := range o.Kept[:min(shownImages, len(o.Kept))] {
 		clean, adversarial := o.keptImage(k)
-		vis := attack.Visualise(clean, adversarial)
+		vis := attack.Visualize(clean, adversarial)
 		sheet.Tiles = append(sheet.Tiles,
 			preview.Tile{Pixels: clean, Size: size, Title: s.ClassName(int(o.labels[i])), Note: "predicted " + s.ClassName(o.Clean[i][0])},
 			preview.Tile{
-				Pixels: ev.quantisedImage(p, o, k), Size: size, Title: "predicted " + s.ClassName(o.Quantised[i]),
+				Pixels: ev.quantizedImage(p, o, k), Size: size, Title: "predicted " + s.ClassName(o.Quantized[i]),
 				Note: filepath.Base(s.Images[i].Name),
 			},
 			preview.Tile{Pixels: vis.Difference, Size: size, Title: "perturbation", Note: vis.String()})
@@ -88,10 +88,10 @@ func (o *outcome) keptImage(k int) (clean []byte, adversarial []float32) {
 	return eval.Row(o.clean, len(o.Kept), k), eval.Row(o.Images, len(o.Kept), k)
 }
 
-// quantisedImage returns kept adversarial image k after 8-bit quantisation, as RGB [S S 3].
-func (ev *evaluation) quantisedImage(p plan, o *outcome, k int) []byte {
+// quantizedImage returns kept adversarial image k after 8-bit quantisation, as RGB [S S 3].
+func (ev *evaluation) quantizedImage(p plan, o *outcome, k int) []byte {
 	clean, adversarial := o.keptImage(k)
-	return attack.Visualise(clean, ev.measureConfig(p).Quantise(clean, adversarial)).Adversarial
+	return attack.Visualize(clean, ev.measureConfig(p).Quantize(clean, adversarial)).Adversarial
 }
 
 // Details holds the per-image results of one attack. It is an element of images.json.
@@ -142,7 +142,7 @@ func (ev *evaluation) writeDetails(rows []Row) error {
 		for i, image := range ev.session.Images {
 			m := ImageResult{
 				Image: image.Name, Class: classes[o.labels[i]],
-				Before: classes[o.Clean[i][0]], After: classes[o.Attacked[i][0]], Rounded: classes[o.Quantised[i]],
+				Before: classes[o.Clean[i][0]], After: classes[o.Attacked[i][0]], Rounded: classes[o.Quantized[i]],
 				Linf: o.Linf[i], L2: o.L2[i], L1: o.L1[i],
 			}
 			if len(o.Targets) > 0 {

@@ -28,7 +28,7 @@ type planner struct {
 	trainingThreats    []threatModel // the norm and eps that each adversarially trained network was trained against
 	pixelsPerUnit      float64       // the pixel change that one normalised unit of the attacked network allows
 	comparesWithCourse bool          // the attacks are the default ones
-	isRandomised       bool          // the attacked network draws random numbers in each pass
+	isRandomized       bool          // the attacked network draws random numbers in each pass
 	usesOwnLoss        bool          // an attack maximises the function of Config.Loss
 	notes              []string      // messages for the user on how ambiguous values were interpreted
 }
@@ -139,7 +139,7 @@ func (c *planner) options(name string) (attack.Options, error) {
 // applyRandomness adapts the options of the named attack to Config.EOT, Config.Smoothing and a randomised
 // network. One pass of a random classifier does not show that an image is fooled, so each disables early stopping.
 func (c *planner) applyRandomness(name string, a *attack.Options) error {
-	a.EarlyStop = a.EarlyStop && !c.isRandomised
+	a.EarlyStop = a.EarlyStop && !c.isRandomized
 	switch {
 	case c.Smoothing == 0 && (c.EOT == nil || c.comparesWithCourse && name == course):
 		return nil

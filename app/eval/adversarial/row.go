@@ -35,7 +35,7 @@ type Row struct {
 // Units of eps.
 const (
 	unitPixel      = "pixel"      // values from 0 to 1
-	unitNormalised = "normalised" // the network's input
+	unitNormalized = "normalised" // the network's input
 	unitArea       = "area"       // the fraction of an image that a patch covers
 )
 
@@ -139,7 +139,7 @@ func (o *outcome) summary(p plan) Row {
 	}
 	switch p.name {
 	case course:
-		row.Unit = unitNormalised
+		row.Unit = unitNormalized
 	case attack.Patch:
 		row.Norm, row.Unit = "l0", unitArea
 	}
@@ -160,8 +160,8 @@ func (o *outcome) summary(p plan) Row {
 	if !p.options.EarlyStop {
 		row.Top5 = new(percent(n, func(i, label int) bool { return slices.Contains(o.Attacked[i], label) }))
 	}
-	if len(o.Quantised) > 0 {
-		row.Rounded = new(percent(n, func(i, label int) bool { return o.Quantised[i] == label }))
+	if len(o.Quantized) > 0 {
+		row.Rounded = new(percent(n, func(i, label int) bool { return o.Quantized[i] == label }))
 	}
 	if len(o.Targets) > 0 {
 		other := func(i, label int) bool { return int(o.Targets[i]) != label }
@@ -199,7 +199,7 @@ func medianEps(minimal []float64) *float64 {
 // NormText returns the norm and unit of the row's eps.
 func (r Row) NormText() string {
 	switch r.Unit {
-	case unitNormalised:
+	case unitNormalized:
 		return r.Norm + ", normalized"
 	case unitArea:
 		return r.Norm + ", area fraction"

@@ -12,12 +12,12 @@ import (
 )
 
 // The caption of an 8-bit image shows the prediction for that image, not for the unquantised one.
-func TestCaptionShowsPredictionForQuantisedImage(t *testing.T) {
+func TestCaptionShowsPredictionForQuantizedImage(t *testing.T) {
 	ev := &evaluation{session: &eval.Session{Images: []eval.Image{{Name: "0.jpg", Label: 2}}}}
 	o := &outcome{
 		labels: []int64{2}, clean: make([]byte, 3*8*8),
 		Result: measure.Result{
-			Kept: []int{0}, Images: make([]float32, 3*8*8), Clean: [][]int{{2}}, Attacked: [][]int{{1}}, Quantised: []int{2},
+			Kept: []int{0}, Images: make([]float32, 3*8*8), Clean: [][]int{{2}}, Attacked: [][]int{{1}}, Quantized: []int{2},
 		},
 	}
 	sheet := ev.contactSheet(Row{AttackRow: result.AttackRow{Attack: "deepfool", Images: 1, Rounded: new(100.)}}, plan{}, o)

@@ -52,7 +52,7 @@ func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
 		attacked := s.Networks[group[len(group)-1]]
 		p := planner{
 			Config: &ev.Config, trainingThreats: trainingThreatModels(s.Networks[:len(c.Checkpoints)]),
-			pixelsPerUnit: pixelsPerUnit(attacked.Transform.Input), notes: notes, isRandomised: attacked.Graph.IsRandomised(),
+			pixelsPerUnit: pixelsPerUnit(attacked.Transform.Input), notes: notes, isRandomized: attacked.Graph.IsRandomized(),
 		}
 		if ev.plans, err = p.plans(); err != nil {
 			return nil, err
@@ -281,7 +281,7 @@ func (ev *evaluation) mergePart(ctx context.Context, part int, f measure.Result)
 	}
 	o.labels = append(o.labels, f.Labels(measure.Batch{Labels: eval.Batch{Images: images}.Labels()})...)
 	o.Clean, o.Attacked = append(o.Clean, f.Clean...), append(o.Attacked, f.Attacked...)
-	o.Quantised, o.Targets = append(o.Quantised, f.Quantised...), append(o.Targets, f.Targets...)
+	o.Quantized, o.Targets = append(o.Quantized, f.Quantized...), append(o.Targets, f.Targets...)
 	o.MinimalEps = append(o.MinimalEps, f.MinimalEps...)
 	o.Linf, o.L2, o.L1 = append(o.Linf, f.Linf...), append(o.L2, f.L2...), append(o.L1, f.L1...)
 	o.Queries += f.Queries

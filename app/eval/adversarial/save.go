@@ -72,7 +72,7 @@ func (ev *evaluation) savePNGs() (err error) {
 	o, in := ev.outcomes[0], ev.measureConfig(ev.plans[0]).Images()
 	classes := ev.session.ClassNames()
 	for i, m := range ev.session.Images {
-		file, err := encodePNG(ev.quantisedImage(ev.plans[0], o, i), in.Size, in.Channels)
+		file, err := encodePNG(ev.quantizedImage(ev.plans[0], o, i), in.Size, in.Channels)
 		if err != nil {
 			return err
 		}

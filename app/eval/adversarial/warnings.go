@@ -24,7 +24,7 @@ func (ev *evaluation) addDiagnostics(row *Row, p plan, d attack.Diagnostics) {
 			"and leaves misclassified images unchanged, so other models appear more robust than they are; use pgd or mifgsm")
 	}
 	row.FooledBy = d.FooledBy
-	d.FooledBy, d.Predicted, d.Labelled = nil, nil, nil // the histograms have an entry per class, too many for a row
+	d.FooledBy, d.Predicted, d.Labeled = nil, nil, nil // the histograms have an entry per class, too many for a row
 	row.Diagnostics = d
 }
 

@@ -42,7 +42,7 @@ func combineAttacks(rows []Row, outcomes []*outcome) (all []WorstCase) {
 }
 
 func (r Row) hasRandomPredictions() bool {
-	return r.Diagnostics.Randomised || r.Settings.Smoothing != nil
+	return r.Diagnostics.Randomized || r.Settings.Smoothing != nil
 }
 
 func countRobustImages(outcomes []*outcome) (n int) {

@@ -18,7 +18,7 @@ func TestWorstCaseCountsImagesThatResistEveryAttack(t *testing.T) {
 	rows := []Row{
 		{AttackRow: result.AttackRow{Attack: "apgd-ce", Norm: "linf", Unit: unitPixel, Eps: .1, Images: 5}},
 		{AttackRow: result.AttackRow{Attack: "cw", Norm: "l2", Unit: unitPixel, Eps: .1, Images: 5}},
-		{AttackRow: result.AttackRow{Attack: "course", Norm: "linf", Unit: unitNormalised, Eps: .1, Images: 5}},
+		{AttackRow: result.AttackRow{Attack: "course", Norm: "linf", Unit: unitNormalized, Eps: .1, Images: 5}},
 		{AttackRow: result.AttackRow{Attack: "pgd", Norm: "linf", Unit: unitPixel, Eps: .2, Images: 5}},
 		{AttackRow: result.AttackRow{Attack: "apgd-t", Norm: "linf", Unit: unitPixel, Eps: .1, Images: 5}},
 	}
@@ -32,12 +32,12 @@ func TestWorstCaseCountsImagesThatResistEveryAttack(t *testing.T) {
 		t.Errorf("top-1 = %g ± %g, want 40 ± 21.909", w.Top1, w.StandardError)
 	}
 
-	for name, randomise := range map[string]func(*Row){
-		"randomised": func(r *Row) { r.Diagnostics.Randomised = true },
+	for name, randomize := range map[string]func(*Row){
+		"randomised": func(r *Row) { r.Diagnostics.Randomized = true },
 		"smoothed":   func(r *Row) { r.Settings.Smoothing = &measure.Smoothing{} },
 	} {
 		rows := slices.Clone(rows)
-		randomise(&rows[0])
+		randomize(&rows[0])
 		if got := combineAttacks(rows, outcomes); got != nil {
 			t.Errorf("%s network: got %+v, want none", name, got)
 		}

@@ -43,7 +43,7 @@ type probedNetwork struct {
 	model      *model.Model
 	traits     explain.Traits
 	methods    []*method
-	randomiser *randomiser // for the model randomisation test; nil without Config.Scores
+	randomizer *randomizer // for the model randomisation test; nil without Config.Scores
 }
 
 // method is an attribution method with its accumulated time and scores.
@@ -98,7 +98,7 @@ func NewExplainer(ctx context.Context, s *eval.Session, c Config) (x *Explainer,
 				return fmt.Errorf("run a test forward pass of %s: %w", from.Path, scope.Err())
 			}
 			if c.Scores {
-				if n.randomiser, err = newRandomiser(scope, n.model, options(from)); err != nil {
+				if n.randomizer, err = newRandomizer(scope, n.model, options(from)); err != nil {
 					return err
 				}
 			}
@@ -172,7 +172,7 @@ func (x *Explainer) checkResolution(n *probedNetwork, m explain.Method, size int
 func (x *Explainer) Close() {
 	_ = x.Device.Do(context.Background(), func(*ops.Scope) error { // on an error, closing the device frees the models
 		for _, n := range x.networks {
-			n.randomiser.free()
+			n.randomizer.free()
 		}
 		return nil
 	})
@@ -211,8 +211,8 @@ func (m Map) Overlay(i int, image []byte) []byte {
 func (x *Explainer) ForEachBatch(ctx context.Context, title string, visit func(eval.Batch, []Explanation) error) error {
 	maps := 0 // per image
 	for _, n := range x.networks {
-		if maps += len(n.methods); n.randomiser != nil {
-			maps += len(n.methods) * (1 + len(n.randomiser.stages))
+		if maps += len(n.methods); n.randomizer != nil {
+			maps += len(n.methods) * (1 + len(n.randomizer.stages))
 		}
 	}
 	bar := x.session.Progress(title, int64(maps*len(x.session.Images)))
@@ -233,9 +233,9 @@ func (x *Explainer) ForEachBatch(ctx context.Context, title string, visit func(e
 	})
 }
 
-// normalisedInput converts RGB bytes [N S S 3] to the network input [N C S S], computing in
+// normalizedInput converts RGB bytes [N S S 3] to the network input [N C S S], computing in
 // float64.
-func normalisedInput(s *ops.Scope, rgb []byte, in input.Spec, d ops.DType) torch.Tensor {
+func normalizedInput(s *ops.Scope, rgb []byte, in input.Spec, d ops.DType) torch.Tensor {
 	bytes, size := measure.SelectChannels(rgb, in.Channels), int64(in.Size)
 	values := make([]float64, len(bytes))
 	for i, b := range bytes {
@@ -251,7 +251,7 @@ func (x *Explainer) explainBatch(parent *ops.Scope, network int, images eval.Bat
 	s := parent.Child()
 	defer s.Close()
 	n, in, count := x.networks[network], x.session.Networks[network].Transform.Input, len(images.Images)
-	b, size := explain.Batch{Images: normalisedInput(s, images.Pixels[network], in, x.dtype)}, int64(in.Size)
+	b, size := explain.Batch{Images: normalizedInput(s, images.Pixels[network], in, x.dtype)}, int64(in.Size)
 	for _, m := range images.Images {
 		b.Keys = append(b.Keys, explain.Key(x.config.MethodSeed, uint64(m.ID)))
 	}
@@ -294,14 +294,14 @@ func (x *Explainer) explainBatch(parent *ops.Scope, network int, images eval.Bat
 		}
 		f.Maps, maps = append(f.Maps, Map{m.Name, m.Coarse, values, rangesOf(signed, count)}), append(maps, heat)
 		x.appendFloats(prefix+m.Name, x.dtype, attribution.Shape(), signed)
-		if x.progress(int64(count)); n.randomiser != nil {
+		if x.progress(int64(count)); n.randomizer != nil {
 			infidelity := m.scores.addFaithfulness(x.config.Scoring, faithfulnessInput{s, n, b, attribution, heat})
 			x.appendFloats(prefix+"infidelity."+m.Name, ops.Float64, []int64{int64(len(infidelity))}, infidelity)
 			x.progress(int64(count))
 		}
 	}
-	if n.randomiser != nil {
-		n.randomisationTest(s, b, maps, func() { x.progress(int64(count)) })
+	if n.randomizer != nil {
+		n.randomizationTest(s, b, maps, func() { x.progress(int64(count)) })
 	}
 	return f, s.Err()
 }

@@ -91,13 +91,13 @@ type Prediction struct {
 // Row is the result of one method on one network.
 type Row struct {
 	result.ExplainRow
-	Randomised []RandomisedLayer `json:"randomised,omitempty"`
+	Randomized []RandomizedLayer `json:"randomised,omitempty"`
 	eval.NetworkInfo
 }
 
-// RandomisedLayer is the similarity of the maps before and after a layer and all later ones are
+// RandomizedLayer is the similarity of the maps before and after a layer and all later ones are
 // reinitialised.
-type RandomisedLayer struct {
+type RandomizedLayer struct {
 	Layer       string   `json:"layer"`
 	Correlation *float64 `json:"rank_correlation"` // null if a map is constant
 }
@@ -181,7 +181,7 @@ func runOne(ctx context.Context, s *eval.Session, c Config, out string) (*Result
 			if cam, ok := m.Method.(explain.GradCAM); ok {
 				row.Layer = cam.TargetLayer(n)
 			}
-			m.scores.fillRow(&row, n.randomiser)
+			m.scores.fillRow(&row, n.randomizer)
 			r.Rows = append(r.Rows, row)
 		}
 	}

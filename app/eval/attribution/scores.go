@@ -47,15 +47,15 @@ func (a *runningMean) mean() *float64 {
 // scores accumulates the metrics of one method.
 type scores struct {
 	completeness, deletion, insertion, infidelity runningMean
-	randomised                                    []runningMean // by stage
+	randomized                                    []runningMean // by stage
 }
 
 // fillRow sets the scores of row to the accumulated means.
-func (c *scores) fillRow(row *Row, r *randomiser) {
+func (c *scores) fillRow(row *Row, r *randomizer) {
 	row.Completeness, row.Infidelity = c.completeness.mean(), c.infidelity.mean()
 	row.Deletion, row.Insertion = c.deletion.mean(), c.insertion.mean()
-	for i := range c.randomised {
-		row.Randomised = append(row.Randomised, RandomisedLayer{r.stages[i].layer, c.randomised[i].mean()})
+	for i := range c.randomized {
+		row.Randomized = append(row.Randomized, RandomizedLayer{r.stages[i].layer, c.randomized[i].mean()})
 	}
 }
 
@@ -81,22 +81,22 @@ func (c *scores) addFaithfulness(scoring Scoring, f faithfulnessInput) []float64
 	return values
 }
 
-// randomisationTest compares each method's maps with those after cascading randomisation (Adebayo
+// randomizationTest compares each method's maps with those after cascading randomisation (Adebayo
 // et al., 2018, section 3.1), and adds the similarities to that method's scores. It calls done
 // after each method of each stage.
-func (n *probedNetwork) randomisationTest(s *ops.Scope, b explain.Batch, maps []torch.Tensor, done func()) {
-	n.randomiser.restore(s, n.model)
-	randomised := &probedNetwork{ctx: n.ctx, name: n.name, model: n.randomiser.scratch, traits: n.traits}
-	for stage := range n.randomiser.stages {
-		n.randomiser.randomise(s, stage)
+func (n *probedNetwork) randomizationTest(s *ops.Scope, b explain.Batch, maps []torch.Tensor, done func()) {
+	n.randomizer.restore(s, n.model)
+	randomized := &probedNetwork{ctx: n.ctx, name: n.name, model: n.randomizer.scratch, traits: n.traits}
+	for stage := range n.randomizer.stages {
+		n.randomizer.randomize(s, stage)
 		for i, m := range n.methods {
-			if m.scores.randomised == nil {
-				m.scores.randomised = make([]runningMean, len(n.randomiser.stages))
+			if m.scores.randomized == nil {
+				m.scores.randomized = make([]runningMean, len(n.randomizer.stages))
 			}
 			c, shape := s.Child(), maps[i].Shape()
-			randomisedMap := explain.Map(c, m.Attribute(c, randomised, b), [2]int64{shape[2], shape[3]})
-			for _, v := range explain.Similarity(c, maps[i], randomisedMap) {
-				m.scores.randomised[stage].add(v)
+			randomizedMap := explain.Map(c, m.Attribute(c, randomized, b), [2]int64{shape[2], shape[3]})
+			for _, v := range explain.Similarity(c, maps[i], randomizedMap) {
+				m.scores.randomized[stage].add(v)
 			}
 			c.Close()
 			done()
@@ -104,8 +104,8 @@ func (n *probedNetwork) randomisationTest(s *ops.Scope, b explain.Batch, maps []
 	}
 }
 
-// randomiser reinitialises a copy of a network, from the last layer to the first.
-type randomiser struct {
+// randomizer reinitialises a copy of a network, from the last layer to the first.
+type randomizer struct {
 	scratch *model.Model
 	stages  []stage
 }
@@ -117,14 +117,14 @@ type stage struct {
 	writes []func(s *ops.Scope)
 }
 
-// newRandomiser builds the copy and samples its random weights. The caller must free it.
-func newRandomiser(s *ops.Scope, m *model.Model, o model.Options) (*randomiser, error) {
+// newRandomizer builds the copy and samples its random weights. The caller must free it.
+func newRandomizer(s *ops.Scope, m *model.Model, o model.Options) (*randomizer, error) {
 	o.Seed = explain.Key(o.Seed, 1) // differs from the run's initial weights
 	scratch, err := model.New(s, m.Arch, o)
 	if err != nil {
 		return nil, err
 	}
-	r := &randomiser{scratch: scratch}
+	r := &randomizer{scratch: scratch}
 	offset := func(p *ops.Param) int64 { at, _ := scratch.Params.Span(p); return at }
 	var next stage
 	lastFirst := func(a, b *ops.Param) int { return cmp.Compare(offset(b), offset(a)) }
@@ -154,20 +154,20 @@ func newRandomiser(s *ops.Scope, m *model.Model, o model.Options) (*randomiser, 
 }
 
 // restore resets the copy to the weights of m.
-func (r *randomiser) restore(s *ops.Scope, m *model.Model) {
+func (r *randomizer) restore(s *ops.Scope, m *model.Model) {
 	r.scratch.Params.CopyFrom(s, m.Params.Buffer())
 	r.scratch.Buffers.CopyFrom(s, m.Buffers.Buffer())
 }
 
-// randomise reinitialises one more stage.
-func (r *randomiser) randomise(s *ops.Scope, stage int) {
+// randomize reinitialises one more stage.
+func (r *randomizer) randomize(s *ops.Scope, stage int) {
 	for _, write := range r.stages[stage].writes {
 		write(s)
 	}
 }
 
 // free releases the copy. r may be nil.
-func (r *randomiser) free() {
+func (r *randomizer) free() {
 	if r != nil {
 		r.scratch.Free()
 	}

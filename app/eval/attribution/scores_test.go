@@ -11,7 +11,7 @@ import (
 )
 
 // Weights are reinitialised from the last layer to the first, each with its normalisation layers.
-func TestRandomiserStartsAtLastLayer(t *testing.T) {
+func TestRandomizerStartsAtLastLayer(t *testing.T) {
 	t.Parallel()
 	d, err := ops.OpenDevice(ops.DeviceConfig{GPU: ops.CPU, Threads: 1})
 	if err != nil {
@@ -31,7 +31,7 @@ func TestRandomiserStartsAtLastLayer(t *testing.T) {
 				f.WriteParam(s, p, bytes.Repeat(sentinel, int(ops.Numel(p.Shape))))
 			}
 		}
-		r, err := newRandomiser(s, m, o)
+		r, err := newRandomizer(s, m, o)
 		if err != nil {
 			return err
 		}
@@ -48,14 +48,14 @@ func TestRandomiserStartsAtLastLayer(t *testing.T) {
 			return names
 		}
 		all := unchanged()
-		r.randomise(s, 0)
+		r.randomize(s, 0)
 		want := slices.DeleteFunc(slices.Clone(all), func(name string) bool { return strings.HasPrefix(name, "fc.") })
 		if got := unchanged(); r.stages[0].layer != "fc" || len(want) != len(all)-2 || !slices.Equal(got, want) {
 			t.Errorf("after randomising %s, %d of %d tensors are unchanged, want all but the two of fc",
 				r.stages[0].layer, len(got), len(all))
 		}
 		for stage := range r.stages {
-			r.randomise(s, stage)
+			r.randomize(s, stage)
 		}
 		if got := unchanged(); len(r.stages) < 10 || len(got) > 0 {
 			t.Errorf("after %d stages %v are unchanged, want none", len(r.stages), got)

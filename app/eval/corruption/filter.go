@@ -91,8 +91,8 @@ func boxFilter(n, m int) filter1D {
 	half := max(scale, 1) / 2
 	out := make(filter1D, m)
 	for i := range out {
-		centre := (float64(i) + .5) * scale
-		from, to := max(int(centre-half+.5), 0), min(int(centre+half+.5), n)
+		center := (float64(i) + .5) * scale
+		from, to := max(int(center-half+.5), 0), min(int(center+half+.5), n)
 		s := weightedSum{from: from}
 		for range to - from {
 			s.weights = append(s.weights, 1/float64(to-from))

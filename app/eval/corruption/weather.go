@@ -27,11 +27,11 @@ func snow(img floatImage, severityIndex int, rng *generator) (floatImage, error)
 	}
 	flakes = flakes.motionBlurred(c.radius, c.sigma, rng.uniform(-135, -45))
 	for i, v := range flakes.v {
-		colour := img.v[3*i : 3*i+3]
-		white := 1.5*(.299*colour[0]+.587*colour[1]+.114*colour[2]) + .5
+		color := img.v[3*i : 3*i+3]
+		white := 1.5*(.299*color[0]+.587*color[1]+.114*color[2]) + .5
 		both := v + flakes.v[len(flakes.v)-1-i] // plus the same layer rotated by 180 degrees
-		for k, x := range colour {
-			colour[k] = c.clear*x + (1-c.clear)*max(x, white) + both
+		for k, x := range color {
+			color[k] = c.clear*x + (1-c.clear)*max(x, white) + both
 		}
 	}
 	return img, nil

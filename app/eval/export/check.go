@@ -32,7 +32,7 @@ type Check struct {
 // writeReference writes test images, and the inputs and outputs that `mp predict` computes for them. It sets
 // w.skipReason if the model's outputs are random or not finite.
 func (w *writer) writeReference(ctx context.Context) error {
-	if w.network.Graph.IsRandomised() {
+	if w.network.Graph.IsRandomized() {
 		w.skipReason = "the network is randomised"
 		return nil
 	}

@@ -58,7 +58,7 @@ func compareWithPack(p *pack.Pack, source *imageSource) string {
 	for _, skipped := range p.Skipped() {
 		trained[skipped.Name] = p.Classes()[skipped.Label]
 	}
-	added, relabelled, kept := 0, 0, map[string]bool{}
+	added, relabeled, kept := 0, 0, map[string]bool{}
 	for _, m := range source.images {
 		class, ok := trained[m.Name]
 		if !ok {
@@ -66,11 +66,11 @@ func compareWithPack(p *pack.Pack, source *imageSource) string {
 			continue
 		}
 		if kept[m.Name] = true; class != source.session.Classes[m.Label] {
-			relabelled++
+			relabeled++
 		}
 	}
 	var parts []string
-	for i, n := range []int{added, len(trained) - len(kept), relabelled} {
+	for i, n := range []int{added, len(trained) - len(kept), relabeled} {
 		if n > 0 {
 			parts = append(parts, fmt.Sprintf("%d %s", n, []string{"added", "removed", "relabelled"}[i]))
 		}

@@ -100,7 +100,7 @@ func (s *imageSource) Attack(ctx context.Context, ids []int) ([]web.AttackedImag
 	}
 	var all []web.AttackedImage
 	for i, m := range images {
-		shown, size := attack.Visualise(clean.Image(0, i), eval.Row(result.Images, len(images), i)), config.Inputs[0].Size
+		shown, size := attack.Visualize(clean.Image(0, i), eval.Row(result.Images, len(images), i)), config.Inputs[0].Size
 		all = append(all, web.AttackedImage{
 			Name: m.DisplayName(), Label: m.Label, Before: result.Clean[i][0], After: result.Attacked[i][0], Gain: shown.String(),
 			Clean: encodePNG(clean.Image(0, i), size), Attacked: encodePNG(shown.Adversarial, size), Perturbation: encodePNG(shown.Difference, size),

@@ -113,7 +113,7 @@ func (c *checker) explainNonClassName(f filetree.Node) string {
 	case len(c.classes) <= 2:
 	case isEvaluationSplit:
 		return "it is named like a split"
-	case naming.UnlabelledName.MatchString(words):
+	case naming.UnlabeledName.MatchString(words):
 		return "it seems to hold images without a label"
 	case naming.DiscardedName.MatchString(words) || strings.HasPrefix(name, "_") && naming.HasWord(name, "rejected", "trash", "old", "bad"):
 		return "it seems to hold discarded images"

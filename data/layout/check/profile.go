@@ -125,8 +125,8 @@ func (p *profile) followsFromLabel() bool {
 
 // equalsLabel reports whether the values correspond one to one to the labels.
 func (p *profile) equalsLabel() bool {
-	isLabelled := p.countImages(func(v *valueStats) bool { return len(v.labels) > 0 }) > 0
-	return len(p.values) > 1 && isLabelled && p.determinesLabel() && p.followsFromLabel()
+	isLabeled := p.countImages(func(v *valueStats) bool { return len(v.labels) > 0 }) > 0
+	return len(p.values) > 1 && isLabeled && p.determinesLabel() && p.followsFromLabel()
 }
 
 // measureAgreement returns the fraction of the images that have the most frequent label of their

@@ -27,8 +27,8 @@ func TestExternalValidationData(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		layouttest.WantStrings(t, name, layouttest.LabelledNames(t, r, data.Val), want...)
-		layouttest.WantStrings(t, name, layouttest.LabelledNames(t, r, data.Train), "cat: cat/1.jpg", "dog: dog/1.jpg")
+		layouttest.WantStrings(t, name, layouttest.LabeledNames(t, r, data.Val), want...)
+		layouttest.WantStrings(t, name, layouttest.LabeledNames(t, r, data.Train), "cat: cat/1.jpg", "dog: dog/1.jpg")
 	}
 }
 

@@ -39,7 +39,7 @@ func Describe(r *dataset.Reader, chain []filetree.Node) (_ reading.Description, 
 	if err == nil && r.LayoutRule == "" {
 		err = noLabelsError(r, g.root)
 	}
-	if _, isUnlabelled := errors.AsType[UnlabelledError](err); isUnlabelled && r.Options.IsForEvaluation() && g.describeTestSet() {
+	if _, isUnlabeled := errors.AsType[UnlabeledError](err); isUnlabeled && r.Options.IsForEvaluation() && g.describeTestSet() {
 		return g.d, nil
 	}
 	return g.d, err

@@ -18,7 +18,7 @@ func TestFolderForEachClass(t *testing.T) {
 		"runs/20260102-first/job.yaml", "runs/20260102-first/metrics.jsonl", "runs/20260102-first/pictures/1.png")
 	r := layouttest.MustOpen(t, dir, "none")
 	layouttest.WantStrings(t, "classes", r.Classes(), "Zebra", "cat", "dog")
-	layouttest.WantStrings(t, "training images", layouttest.LabelledNames(t, r, data.Train),
+	layouttest.WantStrings(t, "training images", layouttest.LabeledNames(t, r, data.Train),
 		"Zebra: Zebra/1.tiff", "Zebra: Zebra/2.gif", "cat: cat/a.jpeg", "cat: cat/deep/b.webp", "dog: dog/10.png", "dog: dog/2.JPG")
 	summary := strings.Join(r.Summary(), "\n")
 	for _, part := range []string{
@@ -36,16 +36,16 @@ func TestFoldersOfSplits(t *testing.T) {
 	for _, val := range []string{"val", "valid", "Validation", "test"} {
 		dir := layouttest.WriteEmptyFiles(t, "set/training/cat/1.jpg", "set/training/dog/2.jpg", "set/"+val+"/dog/3.jpg", "set/"+val+"/dog/4.jpg")
 		r := layouttest.MustOpen(t, dir, "")
-		layouttest.WantStrings(t, val, layouttest.LabelledNames(t, r, data.Val), "dog: set/"+val+"/dog/3.jpg", "dog: set/"+val+"/dog/4.jpg")
-		layouttest.WantStrings(t, "training images", layouttest.LabelledNames(t, r, data.Train), "cat: set/training/cat/1.jpg", "dog: set/training/dog/2.jpg")
+		layouttest.WantStrings(t, val, layouttest.LabeledNames(t, r, data.Val), "dog: set/"+val+"/dog/3.jpg", "dog: set/"+val+"/dog/4.jpg")
+		layouttest.WantStrings(t, "training images", layouttest.LabeledNames(t, r, data.Train), "cat: set/training/cat/1.jpg", "dog: set/training/dog/2.jpg")
 	}
 	dir := layouttest.WriteEmptyFiles(t, "train/cat/1.jpg", "train/dog/2.jpg", "val/val/cat/3.jpg", "val/val/dog/4.jpg", "test/5.jpg", "test/6.jpg")
 	r := layouttest.MustOpen(t, dir, "")
-	layouttest.WantStrings(t, "images of val/val", layouttest.LabelledNames(t, r, data.Val), "cat: val/val/cat/3.jpg", "dog: val/val/dog/4.jpg")
-	layouttest.WantStrings(t, "test images", layouttest.LabelledNames(t, r, data.Test), "?: test/5.jpg", "?: test/6.jpg")
+	layouttest.WantStrings(t, "images of val/val", layouttest.LabeledNames(t, r, data.Val), "cat: val/val/cat/3.jpg", "dog: val/val/dog/4.jpg")
+	layouttest.WantStrings(t, "test images", layouttest.LabeledNames(t, r, data.Test), "?: test/5.jpg", "?: test/6.jpg")
 
 	valOnly := layouttest.MustOpen(t, layouttest.WriteEmptyFiles(t, "val/cat/1.png", "val/dog/2.png"), "")
-	layouttest.WantStrings(t, "validation-only dataset", layouttest.LabelledNames(t, valOnly, data.Val), "cat: val/cat/1.png", "dog: val/dog/2.png")
+	layouttest.WantStrings(t, "validation-only dataset", layouttest.LabeledNames(t, valOnly, data.Val), "cat: val/cat/1.png", "dog: val/dog/2.png")
 	if _, err := valOnly.Entries(data.Train); err == nil || !strings.Contains(err.Error(), "no train images") {
 		t.Errorf("training split of a validation-only dataset: got %v, want no train images", err)
 	}
@@ -61,7 +61,7 @@ func TestClassNamesOfAnyScript(t *testing.T) {
 	dir := layouttest.WriteEmptyFiles(t, "train/猫/1.jpg", "train/كلب/1.jpg", "train/"+decomposed+"/1.jpg", "val/"+composed+"/2.jpg")
 	r := layouttest.MustOpen(t, dir, "")
 	layouttest.WantStrings(t, "classes", r.Classes(), composed, "كلب", "猫")
-	layouttest.WantStrings(t, "validation images", layouttest.LabelledNames(t, r, data.Val), composed+": val/"+composed+"/2.jpg")
+	layouttest.WantStrings(t, "validation images", layouttest.LabeledNames(t, r, data.Val), composed+": val/"+composed+"/2.jpg")
 }
 
 func TestSuggestedCommandsAreQuoted(t *testing.T) {

@@ -193,8 +193,8 @@ func (p *proposal) matchOtherClassFolders() (bool, error) {
 	return true, nil
 }
 
-// matchUnlabelled matches test images. Validation images need labels.
-func (p *proposal) matchUnlabelled() (bool, error) {
+// matchUnlabeled matches test images. Validation images need labels.
+func (p *proposal) matchUnlabeled() (bool, error) {
 	if p.source.Labels = reading.None; p.split != data.Val {
 		return true, nil
 	}

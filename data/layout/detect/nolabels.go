@@ -16,13 +16,13 @@ import (
 	"mp/internal/shell"
 )
 
-// UnlabelledError is the error for a folder without any labels.
-type UnlabelledError struct {
+// UnlabeledError is the error for a folder without any labels.
+type UnlabeledError struct {
 	error
 	Images int
 }
 
-func (e UnlabelledError) Unwrap() error { return e.error }
+func (e UnlabeledError) Unwrap() error { return e.error }
 
 // noLabelsError returns the error for images in p that have no labels. That is r.TableErr if a
 // likely label file was unusable, or a suggestion if the file names seem to contain labels.
@@ -39,7 +39,7 @@ func noLabelsError(r *dataset.Reader, p filetree.Node) error {
 	}
 	if options != nil {
 		reason := fmt.Sprintf("found %s, but neither class folders nor a label file", naming.Pluralize(p.Total, "image"))
-		return UnlabelledError{r.AmbiguityError(reason, options), p.Total}
+		return UnlabeledError{r.AmbiguityError(reason, options), p.Total}
 	}
 	where := r.Path(p.RelPath)
 	var found string
@@ -69,7 +69,7 @@ func noLabelsError(r *dataset.Reader, p filetree.Node) error {
 	if l := r.Tree.Skipped[naming.SystemFile]; l.Files > 0 {
 		found += fmt.Sprintf("; skipped %s, such as %s", naming.Pluralize(l.Files, "hidden or system item"), l.Example)
 	}
-	return UnlabelledError{data.Errorf("open dataset %s: %s\n%s", plain.Escape(where), plain.Escape(found), exampleLayouts(r.Dir)), p.Total}
+	return UnlabeledError{data.Errorf("open dataset %s: %s\n%s", plain.Escape(where), plain.Escape(found), exampleLayouts(r.Dir)), p.Total}
 }
 
 // nameUnsupportedFormat returns the name of a common format for images that is not read, or "".

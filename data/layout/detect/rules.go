@@ -77,7 +77,7 @@ func otherLabelRules() []rule[*proposal] {
 		{"label-table", (*proposal).matchLabelTable},
 		{"labelled-like-training", (*proposal).matchTrainingLabels},
 		{"class-folders", (*proposal).matchOtherClassFolders},
-		{"unlabelled", (*proposal).matchUnlabelled},
+		{"unlabelled", (*proposal).matchUnlabeled},
 	}
 }
 

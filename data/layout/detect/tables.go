@@ -216,12 +216,12 @@ func refersOnlyTo(t *tables.Table, r *dataset.Reader, p filetree.Node) bool {
 // selects them. Either may be nil. train is the source of the training split, or nil if that is not
 // known yet.
 func (g *detector) selectTables(split data.Split, p filetree.Node, train *reading.Source) (labels, list *tables.Table, err error) {
-	var labelled, lists, shared []*tables.Table
+	var labeled, lists, shared []*tables.Table
 	for _, t := range g.tablesBySplit[split] {
 		if ok, err := g.providesLabels(t, p, train); err != nil {
 			return nil, nil, err
 		} else if ok {
-			labelled = append(labelled, t)
+			labeled = append(labeled, t)
 		} else if g.isSplitList(t, split) {
 			lists = append(lists, t)
 			if train == nil && t.EmptyLabelColumn() >= 0 {
@@ -229,7 +229,7 @@ func (g *detector) selectTables(split data.Split, p filetree.Node, train *readin
 			}
 		}
 	}
-	if train != nil && reading.IsTable(train.Labels) && labelled == nil {
+	if train != nil && reading.IsTable(train.Labels) && labeled == nil {
 		t, err := g.OpenTable(train.Labels, train)
 		if err != nil {
 			return nil, nil, err
@@ -239,16 +239,16 @@ func (g *detector) selectTables(split data.Split, p filetree.Node, train *readin
 		}
 	}
 	hasEvalTables := len(g.tablesBySplit[data.Val])+len(g.tablesBySplit[data.Test]) > 0
-	if train == nil && labelled != nil && !hasEvalTables {
+	if train == nil && labeled != nil && !hasEvalTables {
 		// A table of all images competes with the training table.
 		for _, t := range g.tablesBySplit[""] {
 			if _, titled := t.LabelColumns(&reading.Source{}); titled || naming.HasWord(naming.Stem(t.Name), "labels") {
 				if only, _, _ := coverage(t, g.Reader, p); only > 0 {
-					labelled = append(labelled, t)
+					labeled = append(labeled, t)
 				}
 			}
 		}
-	} else if labelled == nil && shared == nil {
+	} else if labeled == nil && shared == nil {
 		for _, t := range g.tablesBySplit[""] {
 			only, both, _ := coverage(t, g.Reader, p)
 			applies := only > 0 || both > 0
@@ -274,10 +274,10 @@ func (g *detector) selectTables(split data.Split, p filetree.Node, train *readin
 			}
 		}
 	}
-	if labelled == nil {
-		labelled = shared
+	if labeled == nil {
+		labeled = shared
 	}
-	if labels, err = g.chooseTable(labelled, split); err == nil {
+	if labels, err = g.chooseTable(labeled, split); err == nil {
 		list, err = g.chooseTable(lists, split)
 	}
 	if labels != nil && list != nil {

@@ -23,7 +23,7 @@ func TestLinksAreFollowedOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	layouttest.WantStrings(t, "images", layouttest.LabelledNames(t, layouttest.MustOpen(t, dir, "none"), data.Train), "cat: cat/1.jpg", "cat: cat/2.jpg", "dog: dog/1.jpg")
+	layouttest.WantStrings(t, "images", layouttest.LabeledNames(t, layouttest.MustOpen(t, dir, "none"), data.Train), "cat: cat/1.jpg", "cat: cat/2.jpg", "dog: dog/1.jpg")
 }
 
 // The listing includes unsupported HEIC files, but not hidden or system files.

@@ -15,16 +15,16 @@ const ValDataPrefix = "val-data/"
 // labelEmbedded gives the embedded images of s their split and their own labels.
 func (m *Labeler) labelEmbedded(assigned []Assignment, split data.Split, s *reading.Source) {
 	e := s.Embedded
-	ids := slices.Repeat([]int32{unlabelled}, len(e.Classes))
+	ids := slices.Repeat([]int32{unlabeled}, len(e.Classes))
 	for at := e.First; at < e.First+e.Total; at++ {
 		if m.Exclusions[at] != Included {
 			continue
 		}
 		class := m.Finder.Images[at].Label
-		if assigned[at] = (Assignment{Split: split, Label: unlabelled}); class < 0 {
+		if assigned[at] = (Assignment{Split: split, Label: unlabeled}); class < 0 {
 			continue
 		}
-		if ids[class] == unlabelled { // not internLabel: two classes may have the same name
+		if ids[class] == unlabeled { // not internLabel: two classes may have the same name
 			ids[class] = int32(len(m.Labels))
 			m.Labels = append(m.Labels, label{Text: e.Classes[class], From: s, FirstUse: s.Images[0], class: class})
 		}

@@ -110,7 +110,7 @@ func TestFolderLevelIsAGroup(t *testing.T) {
 	}
 	splitOf := map[string]data.Split{}
 	for _, split := range []data.Split{data.Train, data.Val} {
-		for _, name := range layouttest.LabelledNames(t, r, split) {
+		for _, name := range layouttest.LabeledNames(t, r, split) {
 			patient := strings.Split(name, "/")[1]
 			if other, ok := splitOf[patient]; ok && other != split {
 				t.Errorf("%s is in both splits", patient)

@@ -20,7 +20,7 @@ import (
 
 // Values of Assignment.Label other than an index into Labeler.Labels.
 const (
-	unlabelled  = -1
+	unlabeled   = -1
 	Conflicting = -2 // the image has two labels and is skipped
 )
 
@@ -181,18 +181,18 @@ func (m *Labeler) labelImages(assigned []Assignment, split data.Split, s *readin
 
 // labelListedImages is like labelImages, for the images that the list of s selects.
 func (m *Labeler) labelListedImages(assigned []Assignment, split data.Split, s *reading.Source) error {
-	labelled := make([]Assignment, len(assigned))
-	if err := m.labelImages(labelled, split, s); err != nil {
+	labeled := make([]Assignment, len(assigned))
+	if err := m.labelImages(labeled, split, s); err != nil {
 		return err
 	}
 	return m.readRows(s.List, split, s, func(at int, k Assignment) {
-		k.Label, k.Group = labelled[at].Label, cmp.Or(labelled[at].Group, k.Group)
-		switch isUnlabelled := labelled[at].Split == ""; {
-		case isUnlabelled && m.Exclusions[at] != Included:
+		k.Label, k.Group = labeled[at].Label, cmp.Or(labeled[at].Group, k.Group)
+		switch isUnlabeled := labeled[at].Split == ""; {
+		case isUnlabeled && m.Exclusions[at] != Included:
 			return
-		case isUnlabelled && k.Split == data.Test:
-			k.Label = unlabelled
-		case isUnlabelled:
+		case isUnlabeled && k.Split == data.Test:
+			k.Label = unlabeled
+		case isUnlabeled:
 			m.NoLabel.Add("%s in line %d of %s", m.Finder.Images[at].Name, k.line, s.List)
 			return
 		}
@@ -204,11 +204,11 @@ func (m *Labeler) labelListedImages(assigned []Assignment, split data.Split, s *
 // over training, except that a missing label never replaces a listed one. Two different labels in
 // one split mark the image as conflicting. merge counts such cases in m.Conflicts and m.Overlaps.
 func (m *Labeler) merge(old *Assignment, k Assignment, name, file string) {
-	if old.Split == "" || old.Label == unlabelled && k.Label != unlabelled {
+	if old.Split == "" || old.Label == unlabeled && k.Label != unlabeled {
 		*old = k
 		return
 	}
-	if k.Label == unlabelled && old.listed {
+	if k.Label == unlabeled && old.listed {
 		return
 	}
 	if old.Split != k.Split {
@@ -275,7 +275,7 @@ func (m *Labeler) labelByPath(assigned []Assignment, split data.Split, s *readin
 					continue
 				}
 				name, text := m.Finder.Images[at].Name, c.Name
-				assigned[at] = Assignment{Split: split, Label: unlabelled}
+				assigned[at] = Assignment{Split: split, Label: unlabeled}
 				switch {
 				case s.Labels == reading.None || listed != nil && !listed[at]:
 					continue

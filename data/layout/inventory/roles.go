@@ -44,7 +44,7 @@ func (m *Labeler) labelByField(assigned []Assignment, split data.Split, s *readi
 	}
 	for at := range assigned {
 		if split == data.Test && in[at] && m.Exclusions[at] == Included && assigned[at].Split == "" {
-			assigned[at] = Assignment{Split: split, Label: unlabelled}
+			assigned[at] = Assignment{Split: split, Label: unlabeled}
 		}
 	}
 	return nil

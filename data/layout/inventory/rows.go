@@ -75,7 +75,7 @@ func (m *Labeler) readRows(name string, split data.Split, s *reading.Source, fou
 			}
 			return nil
 		}
-		k := Assignment{Split: split, line: int32(line), Label: unlabelled, listed: true, Group: tables.GroupHash(tables.CellAt(cells, group))}
+		k := Assignment{Split: split, line: int32(line), Label: unlabeled, listed: true, Group: tables.GroupHash(tables.CellAt(cells, group))}
 		if err := t.CheckRow(cells, image); err != nil {
 			return fmt.Errorf("line %d: %w", line, err)
 		}

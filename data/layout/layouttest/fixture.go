@@ -77,7 +77,7 @@ func (m *Fixture) Check(t *testing.T, dir string) *layout.Root {
 	}
 	got := map[string]string{}
 	for _, split := range r.Splits() {
-		for _, line := range LabelledNames(t, r, split) {
+		for _, line := range LabeledNames(t, r, split) {
 			class, name, _ := strings.Cut(line, ": ")
 			if got[name] = string(split) + " " + class; !r.HasValidation() && split != data.Test {
 				got[name] = "any " + class

@@ -24,8 +24,8 @@ func MustOpen(t testing.TB, dir string, valSplit string) *layout.Root {
 	return r
 }
 
-// LabelledNames returns "class: name" for each image of a split, and checks that its file exists.
-func LabelledNames(t testing.TB, r *layout.Root, split data.Split) []string {
+// LabeledNames returns "class: name" for each image of a split, and checks that its file exists.
+func LabeledNames(t testing.TB, r *layout.Root, split data.Split) []string {
 	t.Helper()
 	entries, err := r.Entries(split)
 	if err != nil {

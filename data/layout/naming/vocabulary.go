@@ -33,8 +33,8 @@ var (
 	PlaceholderLabel = regexp.MustCompile(`(?i)^(\?+|-+|unlabell?ed|not[ _]labell?ed|no[ _]label|tbd|todo)$`)
 	// DocumentationName: folders with illustrations of a dataset.
 	DocumentationName = regexp.MustCompile(`(?i)^(docs?|documentation|assets|figures?|figs|examples?|samples?|previews?|screenshots|plots|media|static|readme|runs|logs|outputs?|checkpoints|wandb|venv)$`)
-	// UnlabelledName: folders of images that have no class yet.
-	UnlabelledName = regexp.MustCompile(`^(unlabell?ed|unseen|unsorted|unclassified|uncategori[sz]ed|to ?(sort|label|predict|classify|review|check)|pred|predict|predictions?|inference|` +
+	// UnlabeledName: folders of images that have no class yet.
+	UnlabeledName = regexp.MustCompile(`^(unlabell?ed|unseen|unsorted|unclassified|uncategori[sz]ed|to ?(sort|label|predict|classify|review|check)|pred|predict|predictions?|inference|` +
 		`not (yet )?(labell?ed|sorted|classified)( yet)?|no labels?|needs? (review|label(l?ing)?)|(new|untitled) folder|neuer ordner|nueva carpeta|nouveau dossier|新建文件夹)( (images?|imgs|data|set|photos))?$`)
 	// DiscardedName: folders and cells that set images aside. Rejects and trash are also classes.
 	DiscardedName = regexp.MustCompile(`^(to ?(delete|remove)|deleted|discarded|excluded?|do ?not ?use|dont use|unused|duplicates)( (images?|imgs|files|photos))?$`)

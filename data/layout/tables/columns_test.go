@@ -54,7 +54,7 @@ func TestLabelTableFormats(t *testing.T) {
 			datatest.WriteFile(t, dir, "labels.csv", []byte(text))
 			r := layouttest.MustOpen(t, dir, "none")
 			layouttest.WantStrings(t, "classes", r.Classes(), "cat", "dog")
-			layouttest.WantStrings(t, "training images", layouttest.LabelledNames(t, r, data.Train), "dog: a beach.jpg", "cat: café.png", "dog: sub/3.JPG")
+			layouttest.WantStrings(t, "training images", layouttest.LabeledNames(t, r, data.Train), "dog: a beach.jpg", "cat: café.png", "dog: sub/3.JPG")
 			if summary := strings.Join(r.Summary(), "\n"); !strings.Contains(summary, "1 image not in any list, such as sub/not listed.jpg") {
 				t.Errorf("summary lacks the unlisted image:\n%s", summary)
 			}
@@ -68,16 +68,16 @@ func TestListsOfSplits(t *testing.T) {
 	datatest.WriteFile(t, dir, "val.csv", []byte("1.jpg,dog\n"))
 	datatest.WriteFile(t, dir, "sample_submission.csv", []byte("id,label\n1.jpg,cat\n2.jpg,cat\n"))
 	r := layouttest.MustOpen(t, dir, "")
-	layouttest.WantStrings(t, "training images", layouttest.LabelledNames(t, r, data.Train), "cat: train/1.jpg", "dog: train/2.jpg")
-	layouttest.WantStrings(t, "validation images", layouttest.LabelledNames(t, r, data.Val), "dog: val/1.jpg")
-	layouttest.WantStrings(t, "test images", layouttest.LabelledNames(t, r, data.Test), "?: test/1.jpg", "?: test/2.jpg")
+	layouttest.WantStrings(t, "training images", layouttest.LabeledNames(t, r, data.Train), "cat: train/1.jpg", "dog: train/2.jpg")
+	layouttest.WantStrings(t, "validation images", layouttest.LabeledNames(t, r, data.Val), "dog: val/1.jpg")
+	layouttest.WantStrings(t, "test images", layouttest.LabeledNames(t, r, data.Test), "?: test/1.jpg", "?: test/2.jpg")
 
 	dir = layouttest.WriteEmptyFiles(t, "images/1.jpg", "images/2.jpg", "images/3.jpg")
 	datatest.WriteFile(t, dir, "list.txt", []byte("image label split\n"))
 	datatest.WriteFile(t, dir, "metadata.csv", []byte("file,label,is_valid\n1.jpg,cat,False\n2.jpg,dog,False\n3.jpg,dog,True\n"))
 	r = layouttest.MustOpen(t, dir, "")
-	layouttest.WantStrings(t, "training images", layouttest.LabelledNames(t, r, data.Train), "cat: images/1.jpg", "dog: images/2.jpg")
-	layouttest.WantStrings(t, "validation images", layouttest.LabelledNames(t, r, data.Val), "dog: images/3.jpg")
+	layouttest.WantStrings(t, "training images", layouttest.LabeledNames(t, r, data.Train), "cat: images/1.jpg", "dog: images/2.jpg")
+	layouttest.WantStrings(t, "validation images", layouttest.LabeledNames(t, r, data.Val), "dog: images/3.jpg")
 }
 
 func TestNumericLabels(t *testing.T) {
@@ -93,7 +93,7 @@ func TestNumericLabels(t *testing.T) {
 	}
 	dir := layouttest.WriteEmptyFiles(t, "images/1.jpg", "images/2.jpg", "images/3.jpg")
 	datatest.WriteFile(t, dir, "labels.csv", []byte("C:\\Users\\Anna\\Photos\\1.jpg,cat\nC:\\Users\\Anna\\Photos\\3.jpg,dog\n"))
-	layouttest.WantStrings(t, "other folders", layouttest.LabelledNames(t, layouttest.MustOpen(t, dir, "none"), data.Train), "cat: images/1.jpg", "dog: images/3.jpg")
+	layouttest.WantStrings(t, "other folders", layouttest.LabeledNames(t, layouttest.MustOpen(t, dir, "none"), data.Train), "cat: images/1.jpg", "dog: images/3.jpg")
 	dir = layouttest.WriteEmptyFiles(t, "cat/1.jpg", "dog/1.jpg", "dog/2.jpg")
 	datatest.WriteFile(t, dir, "labels.csv", []byte("cat/1.jpg,cat\ncat/2.jpg,cat\ndog/1.jpg,dog\n"))
 	if entries, err := layouttest.MustOpen(t, dir, "none").Entries(data.Train); err != nil || len(entries) != 3 || entries[2].Name != "cat/2.jpg" {
@@ -109,7 +109,7 @@ func TestNumericLabels(t *testing.T) {
 		datatest.WriteFile(t, dir, "classes.txt", []byte(names))
 		r := layouttest.MustOpen(t, dir, "none")
 		layouttest.WantStrings(t, names, r.Classes(), "cat", "hot dog", "owl")
-		layouttest.WantStrings(t, names, layouttest.LabelledNames(t, r, data.Train), "cat: 1.jpg", "owl: 2.jpg", "hot dog: 3.jpg")
+		layouttest.WantStrings(t, names, layouttest.LabeledNames(t, r, data.Train), "cat: 1.jpg", "owl: 2.jpg", "hot dog: 3.jpg")
 	}
 }
 

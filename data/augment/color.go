@@ -7,16 +7,16 @@ import (
 	"mp/ops/pixel"
 )
 
-// colourJitter holds the ranges of colour jitter. A value v allows factors from 1-v to 1+v for
+// colorJitter holds the ranges of colour jitter. A value v allows factors from 1-v to 1+v for
 // brightness, contrast and saturation, and a rotation of up to v turns in either direction for hue.
-type colourJitter struct{ brightness, contrast, saturation, hue float64 }
+type colorJitter struct{ brightness, contrast, saturation, hue float64 }
 
-// colourTransform holds three factors (identity: 1) and a hue rotation in turns (identity: 0).
-type colourTransform struct{ brightness, contrast, saturation, hue float64 }
+// colorTransform holds three factors (identity: 1) and a hue rotation in turns (identity: 0).
+type colorTransform struct{ brightness, contrast, saturation, hue float64 }
 
-func (j colourJitter) sample(r *data.Rand) colourTransform {
+func (j colorJitter) sample(r *data.Rand) colorTransform {
 	sampleFactor := func(v float64) float64 { return 1 + v*(2*r.Float64()-1) }
-	return colourTransform{sampleFactor(j.brightness), sampleFactor(j.contrast), sampleFactor(j.saturation), sampleFactor(j.hue) - 1}
+	return colorTransform{sampleFactor(j.brightness), sampleFactor(j.contrast), sampleFactor(j.saturation), sampleFactor(j.hue) - 1}
 }
 
 // lumaWeights returns the RGB-to-grey weights of ITU-R BT.601.
@@ -39,15 +39,15 @@ func (a matrix3) mul(b matrix3) (c matrix3) {
 // applyTo stores the transform in w as one matrix: brightness, contrast about the record's mean
 // grey, saturation, then hue. All four are linear, so they compose. Unlike Pillow, it does not clip
 // between them.
-func (l colourTransform) applyTo(w *pixel.Warp) {
-	if l == (colourTransform{1, 1, 1, 0}) {
+func (l colorTransform) applyTo(w *pixel.Warp) {
+	if l == (colorTransform{1, 1, 1, 0}) {
 		return
 	}
 	var m matrix3 // saturation: extrapolate from grey
-	grey := lumaWeights()
+	gray := lumaWeights()
 	for i := range m {
 		for j := range m[i] {
-			m[i][j] = (1 - l.saturation) * grey[j]
+			m[i][j] = (1 - l.saturation) * gray[j]
 		}
 		m[i][i] += l.saturation
 	}

@@ -9,13 +9,13 @@ import (
 	"mp/ops"
 )
 
-// QuantiseTo8Bit clips images to [0, 1] and rounds them to the 256 levels of an 8-bit image file.
-func QuantiseTo8Bit(s *ops.Scope, x torch.Tensor) torch.Tensor {
+// QuantizeTo8Bit clips images to [0, 1] and rounds them to the 256 levels of an 8-bit image file.
+func QuantizeTo8Bit(s *ops.Scope, x torch.Tensor) torch.Tensor {
 	return s.Div(s.Round(s.Scale(s.Clamp(x, 0, 1), 255)), ops.From(s, []float32{255}, 1))
 }
 
-// Visualisation shows an attacked image and its perturbation, each as H x W x 3 RGB bytes.
-type Visualisation struct {
+// Visualization shows an attacked image and its perturbation, each as H x W x 3 RGB bytes.
+type Visualization struct {
 	Adversarial []byte  // the attacked image
 	Difference  []byte  // the perturbation, amplified to fill the value range; grey is zero
 	Gain        float64 // amplification factor of Difference
@@ -25,10 +25,10 @@ type Visualisation struct {
 // float32Tolerance is the largest pixel difference that is attributed to float32 rounding.
 const float32Tolerance = 1e-6
 
-// Visualise compares a clean image, H x W x 3 bytes, with the attacked one, C x H x W values in
+// Visualize compares a clean image, H x W x 3 bytes, with the attacked one, C x H x W values in
 // [0, 1] with one or three channels.
-func Visualise(clean []byte, planes []float32) Visualisation {
-	vis := Visualisation{Adversarial: make([]byte, len(clean)), Difference: make([]byte, len(clean))}
+func Visualize(clean []byte, planes []float32) Visualization {
+	vis := Visualization{Adversarial: make([]byte, len(clean)), Difference: make([]byte, len(clean))}
 	pixels, delta := len(clean)/3, make([]float64, len(clean))
 	for p := range pixels {
 		for k := range 3 {
@@ -49,7 +49,7 @@ func Visualise(clean []byte, planes []float32) Visualisation {
 }
 
 // String returns a caption with the amplification factor and the size of the perturbation.
-func (vis Visualisation) String() string {
+func (vis Visualization) String() string {
 	if vis.MaxDelta == 0 {
 		return "no perturbation"
 	}

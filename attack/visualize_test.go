@@ -5,20 +5,20 @@ import (
 	"testing"
 )
 
-func TestVisualisationAmplifiesPerturbation(t *testing.T) {
+func TestVisualizationAmplifiesPerturbation(t *testing.T) {
 	before := []byte{0, 100, 255, 50, 100, 200} // two pixels
 	planes := make([]float32, 6)
 	for i, b := range before {
 		planes[i%3*2+i/3] = float32(b) / 255
 	}
-	grey := bytes.Repeat([]byte{128}, 6)
-	if c := Visualise(before, planes); !bytes.Equal(c.Adversarial, before) || c.String() != "no perturbation" || !bytes.Equal(c.Difference, grey) {
+	gray := bytes.Repeat([]byte{128}, 6)
+	if c := Visualize(before, planes); !bytes.Equal(c.Adversarial, before) || c.String() != "no perturbation" || !bytes.Equal(c.Difference, gray) {
 		t.Errorf("no perturbation: got %+v, %s", c, c)
 	}
 	planes[0] += 4. / 255  // red of the first
 	planes[3] -= 2. / 255  // green of the second
 	planes[4] += 10. / 255 // blue of the first, beyond white
-	c := Visualise(before, planes)
+	c := Visualize(before, planes)
 	if want := []byte{4, 100, 255, 50, 98, 200}; !bytes.Equal(c.Adversarial, want) {
 		t.Errorf("after: got %v, want %v", c.Adversarial, want)
 	}
@@ -27,8 +27,8 @@ func TestVisualisationAmplifiesPerturbation(t *testing.T) {
 	}
 }
 
-func TestVisualisationOfOneChannelIsGrey(t *testing.T) {
-	c := Visualise([]byte{10, 10, 10, 50, 50, 50}, []float32{14. / 255, 48. / 255})
+func TestVisualizationOfOneChannelIsGray(t *testing.T) {
+	c := Visualize([]byte{10, 10, 10, 50, 50, 50}, []float32{14. / 255, 48. / 255})
 	if want := []byte{14, 14, 14, 48, 48, 48}; !bytes.Equal(c.Adversarial, want) {
 		t.Errorf("got %v, want %v", c.Adversarial, want)
 	}

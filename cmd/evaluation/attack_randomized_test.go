@@ -75,7 +75,7 @@ func TestEOTAveragesNoiseOfExportedNetwork(t *testing.T) {
 	}
 }
 
-func TestRandomisedAttacksAreIndependentOfBatchesAndWorkers(t *testing.T) {
+func TestRandomizedAttacksAreIndependentOfBatchesAndWorkers(t *testing.T) {
 	t.Parallel()
 	k := testcluster.New(t, testcluster.Config{Version: cli.Version()})
 	k.StartWorker("1")
