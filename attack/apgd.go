@@ -64,6 +64,14 @@ func newTargetedAPGD(o Options) Attack {
 	return a
 }
 
+func apgdCost(o Options) Cost {
+	return Cost{Forwards: 2, Gradients: ascentCost(o).Gradients}
+}
+
+func targetedAPGDCost(o Options) Cost {
+	return Cost{Forwards: 2, Gradients: max(o.Classes, 1) * apgdCost(o).Gradients}
+}
+
 // Perturb implements Attack.
 func (a apgd) Perturb(ctx context.Context, s *ops.Scope, v Victim, b Batch) (Result, error) {
 	return runOnBatch(ctx, s, v, b, a.goal, a.run)

@@ -37,7 +37,7 @@ func allCases(t *testing.T) []attacktest.Case {
 		o.Classes = min(o.Classes, 3)
 		if o.Norm == attack.L2 {
 			o.Eps = 3
-		} else if name != "course" {
+		} else if !attack.HasNormalizedEps(name) {
 			o.Eps, o.StepSize = .1, o.StepSize*255/8*.1
 		}
 		for _, norm := range []attack.Norm{attack.Linf, attack.L2, attack.L1} {
@@ -56,7 +56,7 @@ func allCases(t *testing.T) []attacktest.Case {
 				if norm == attack.L1 {
 					c.Options.Eps = 30
 				}
-				if name == "nfgsm" {
+				if attack.ExceedsEps(name) {
 					c.MaxEpsMultiple = 3
 				}
 				if _, err := attack.New(name, c.Options); err == nil {

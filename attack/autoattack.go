@@ -25,6 +25,9 @@ type stage struct {
 	attack  Attack
 }
 
+// blackBoxStage is the name of the stage that uses no gradient.
+const blackBoxStage = "square"
+
 func newAutoAttack(o Options) Attack {
 	return autoattack{earlyStop: o.EarlyStop, stages: selectStages(o)}
 }
@@ -54,8 +57,18 @@ func standardStages(o Options) []stage {
 		{"apgd-ce", ce, newAPGD(ce)},
 		{"apgd-t", targeted, newTargetedAPGD(targeted)},
 		{"fab-t", base, newTargetedFAB(base)},
-		{"square", blackBox, newSquare(blackBox)},
+		{blackBoxStage, blackBox, newSquare(blackBox)},
 	}
+}
+
+func autoAttackCost(o Options) Cost {
+	sum := Cost{Forwards: 1}
+	for _, g := range selectStages(o) {
+		c := MaxCost(g.name, g.options)
+		sum.Forwards += c.Forwards + 1
+		sum.Gradients += c.Gradients
+	}
+	return sum
 }
 
 // Perturb implements Attack.

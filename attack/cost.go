@@ -9,28 +9,14 @@ type Cost struct {
 // MaxCost returns an upper bound on the cost of the named attack. With early stopping, fooled
 // samples cost less.
 func MaxCost(name string, o Options) Cost {
-	restarts, classes, eot := max(o.Restarts, 1), max(o.Classes, 1), max(o.EOT, 1)
-	gradients := restarts * eot * (o.Steps + 1)
-	switch name {
-	case "fgsm", "rfgsm", "fgsm-rs", "nfgsm":
-		return Cost{Forwards: 2 + restarts, Gradients: restarts * eot}
-	case "apgd-ce", "apgd-dlr":
-		return Cost{Forwards: 2, Gradients: gradients}
-	case "apgd-t":
-		return Cost{Forwards: 2, Gradients: classes * gradients}
-	case "fab-t":
-		return Cost{Forwards: 2 + classes*restarts*o.Steps, Gradients: classes * restarts * o.Steps}
-	case "deepfool":
-		return Cost{Forwards: 2 + o.Steps, Gradients: o.Steps * (classes + 1)}
-	case "square":
-		return Cost{Forwards: 2 + o.Steps}
-	case "autoattack":
-		sum := Cost{Forwards: 1}
-		for _, g := range selectStages(o) {
-			c := MaxCost(g.name, g.options)
-			sum.Forwards, sum.Gradients = sum.Forwards+c.Forwards+1, sum.Gradients+c.Gradients
-		}
-		return sum
+	if cost := propertiesOf(name).cost; cost != nil {
+		return cost(o)
 	}
-	return Cost{Forwards: 2 + restarts, Gradients: gradients}
+	return Cost{} // an unknown attack cannot run
+}
+
+// ascentCost is the cost of an attack that computes one averaged gradient per iterate.
+func ascentCost(o Options) Cost {
+	restarts := max(o.Restarts, 1)
+	return Cost{Forwards: 2 + restarts, Gradients: restarts * max(o.EOT, 1) * (o.Steps + 1)}
 }

@@ -67,12 +67,6 @@ func (in FunctionInput) RecordGradient(s *ops.Scope, grad torch.Tensor) {
 	}
 }
 
-// SupportsCustomLoss reports whether the named attack can maximise a Function.
-func SupportsCustomLoss(name string) bool {
-	transformsInput := name == "difgsm" || name == "tifgsm"
-	return SupportsEOT(name) && !transformsInput && name != "autoattack"
-}
-
 // WithFunction returns an attack from New with f as its loss or, for Custom, as its code. See SupportsCustomLoss.
 func WithFunction(a Attack, f Function) (Attack, error) {
 	switch a := a.(type) {

@@ -30,6 +30,10 @@ func newDeepFool(o Options) Attack {
 	return deepfool{ball: ball{o.Norm, o.Eps}, steps: o.Steps, classes: max(o.Classes, 1)}
 }
 
+func deepFoolCost(o Options) Cost {
+	return Cost{Forwards: 2 + o.Steps, Gradients: o.Steps * (max(o.Classes, 1) + 1)}
+}
+
 // Perturb implements Attack.
 func (a deepfool) Perturb(ctx context.Context, s *ops.Scope, v Victim, b Batch) (Result, error) {
 	return runOnBatch(ctx, s, v, b, Untargeted, a.run)

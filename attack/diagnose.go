@@ -61,7 +61,7 @@ func (t Trial) readEvidence(s *ops.Scope, x torch.Tensor) *Evidence {
 // pixelBall returns the perturbations, in pixel values, that the attack was allowed to make.
 func (t Trial) pixelBall() ball {
 	b := ball{t.Options.Norm, t.Options.Eps}
-	if net, ok := t.Victim.(*Net); ok && t.Name == "course" && len(net.Std) > 0 {
+	if net, ok := t.Victim.(*Net); ok && HasNormalizedEps(t.Name) && len(net.Std) > 0 {
 		b.eps *= slices.Min(net.Std)
 	}
 	return b
@@ -85,7 +85,9 @@ func Diagnose(ctx context.Context, s *ops.Scope, t Trial) (Diagnostics, error) {
 	if err := c.Err(); err != nil {
 		return Diagnostics{}, err
 	}
-	d, traits := DiagnosePredictions(slices.Concat(clean...), bs.labels), traitsOf(t.Name)
+
+	props := propertiesOf(t.Name)
+	d := DiagnosePredictions(slices.Concat(clean...), bs.labels)
 	d.FooledBy, d.UsedEOT = t.Result.FooledBy, t.Options.EOT > 1
 	var pending, resisted []int // samples that were not fooled before the attack; those still not fooled after it
 	for i, label := range bs.labels {
@@ -98,7 +100,7 @@ func Diagnose(ctx context.Context, s *ops.Scope, t Trial) (Diagnostics, error) {
 		}
 		if pending = append(pending, i); !bs.isFooled(i, attacked[i]) {
 			resisted = append(resisted, i)
-			d.Unperturbed += boolToInt(e.Distances[i] == 0 && !traits.returnsCleanOnFailure(t.Options))
+			d.Unperturbed += boolToInt(e.Distances[i] == 0 && !props.onFailure.isClean(t.Options))
 		}
 	}
 	logitsOr := func(known []float64, compute func() [][]float64) [][]float64 {
@@ -112,11 +114,11 @@ func Diagnose(ctx context.Context, s *ops.Scope, t Trial) (Diagnostics, error) {
 		d.Randomized = logitsDiffer(clean, logitsOr(e.Repeated, func() [][]float64 { return bs.forward(c, bs.x) }))
 		isDirectUntargeted := !t.Transfer && bs.targets == nil
 		switch {
-		case (t.Name == Universal || t.Name == Patch) && !t.Transfer: // trained earlier, so sample comparable gradients now
+		case props.search == trainedInAdvance && !t.Transfer: // it computed no gradients, so sample comparable ones
 			bs.lossAndGrad(c, bs.x, runnerUpGap(c, bs.labels, clean))
 			peaks = ops.Values[float64](c, bs.gradPeak.tensor)
 		case d.Randomized || t.Batch.Randomized: // other noise alone fools some of the samples that resisted
-		case traits.whiteBox && isDirectUntargeted && len(resisted) > 0:
+		case props.search.isWhiteBox() && isDirectUntargeted && len(resisted) > 0:
 			stepped := logitsOr(e.Stepped, func() [][]float64 { return logitsAfterLinearStep(c, bs, t.pixelBall(), resisted, clean) })
 			for _, i := range resisted {
 				d.Missed += boolToInt(c.Err() == nil && bs.isFooled(i, stepped[i]))

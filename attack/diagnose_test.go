@@ -208,8 +208,16 @@ func TestWarnsIfStepsCannotReachEps(t *testing.T) {
 		if got := o.Warnings(name); got != nil {
 			t.Errorf("%s at its defaults warns %q", name, got)
 		}
+	}
+
+	stepping := []string{"course", "fgsm-rs", "nfgsm", "bim", "pgd", "mifgsm", "difgsm", "tifgsm", "eotpgd"}
+	others := []string{"fgsm", "rfgsm", "cw", "deepfool", "apgd-ce", "apgd-dlr", "apgd-t", "fab-t", "square", "autoattack"}
+	for _, name := range slices.Concat(stepping, others) {
+		o, err := attack.Defaults(name)
+		if err != nil {
+			t.Fatal(err)
+		}
 		o.StepSize = o.Eps / float64(o.Steps) / 2
-		stepping := []string{"course", "fgsm-rs", "nfgsm", "bim", "pgd", "mifgsm", "difgsm", "tifgsm", "eotpgd"}
 		if got := strings.Join(o.Warnings(name), ""); strings.Contains(got, "only 50 % of eps") != slices.Contains(stepping, name) {
 			t.Errorf("%s with half the steps it needs warns %q", name, got)
 		}

@@ -108,8 +108,8 @@ func (d Diagnostics) Warnings(class func(int) string) []string {
 	warn(d.Missed >= minEvidence && float64(d.Missed) > allowed+math.Sqrt(allowed),
 		WeakAttack+": a single step on the logit margin fools %d of %d images that resisted it; measure with apgd-t or autoattack",
 		d.Missed, d.Images)
-	warn(float64(d.FooledBy["square"]) > maskingThreshold*float64(d.Images),
-		"gradient masking: square, which uses no gradient, fooled %d images that resisted the gradient attacks", d.FooledBy["square"])
+	warn(float64(d.FooledBy[blackBoxStage]) > maskingThreshold*float64(d.Images),
+		"gradient masking: square, which uses no gradient, fooled %d images that resisted the gradient attacks", d.FooledBy[blackBoxStage])
 	return out
 }
 
@@ -127,12 +127,16 @@ func (d Diagnostics) collapsedClass() (class int, ok bool) {
 // Warnings reports options with which the named attack cannot reach eps, in the format of
 // Diagnostics.Warnings.
 func (o Options) Warnings(name string) []string {
-	reach := float64(o.Steps) * o.stepSize() / o.Eps
-	if name == "fgsm-rs" || name == "nfgsm" { // these take one step regardless of Steps
+	var reach float64
+	switch propertiesOf(name).steps {
+	case fixedSteps:
+		reach = float64(o.Steps) * o.stepSize() / o.Eps
+	case oneFixedStep:
 		reach = o.stepSize() / o.Eps
+	default:
+		return nil
 	}
-	// A fixedStep attack moves at most Steps times StepSize from its start.
-	if !traitsOf(name).fixedStep || reach > 1-1e-3 { // step sizes are often rounded
+	if reach > 1-1e-3 { // step sizes are often rounded
 		return nil
 	}
 	return []string{fmt.Sprintf("eps out of reach: steps times step size is only %.3g %% of eps, so the attack is one of a smaller eps; "+

@@ -32,6 +32,11 @@ func newTargetedFAB(o Options) Attack {
 	return fab{ball: ball{o.Norm, o.Eps}, steps: o.Steps, restarts: max(o.Restarts, 1), numTargets: max(o.Classes, 1)}
 }
 
+func targetedFABCost(o Options) Cost {
+	steps := max(o.Classes, 1) * max(o.Restarts, 1) * o.Steps
+	return Cost{Forwards: 2 + steps, Gradients: steps}
+}
+
 // Perturb implements Attack.
 func (a fab) Perturb(ctx context.Context, s *ops.Scope, v Victim, b Batch) (Result, error) {
 	return runOnBatch(ctx, s, v, b, Untargeted, a.run)

@@ -42,3 +42,8 @@ func newNFGSM(o Options) Attack {
 	a.start = ball{Linf, 2 * o.Eps}.randomStart
 	return a
 }
+
+func singleStepCost(o Options) Cost {
+	restarts := max(o.Restarts, 1)
+	return Cost{Forwards: 2 + restarts, Gradients: restarts * max(o.EOT, 1)}
+}

@@ -202,7 +202,7 @@ func TestAttacksReachTheExactRobustAccuracyOrWarn(t *testing.T) {
 						standard := slices.Contains([]string{"fgsm", "bim", "pgd", "mifgsm", "eotpgd", "apgd-ce", "apgd-dlr", "cw"}, c.Name)
 						strong := triesAllClasses || classes == 2 && standard
 						switch near := d.CorrectAttacked <= robust+slack; {
-						case d.CorrectAttacked < robust && c.Name != "nfgsm": // nfgsm may exceed eps
+						case d.CorrectAttacked < robust && !attack.ExceedsEps(c.Name):
 							t.Errorf("%s: the perturbations must exceed eps", summary)
 						case strong && (!near || warnings != ""):
 							t.Errorf("%s; warnings: %q", summary, warnings)

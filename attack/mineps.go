@@ -18,18 +18,14 @@ func EpsilonGrid(maxEps float64) []float64 {
 }
 
 // WithEps returns the named attack's options for another radius. An explicit step size is scaled
-// with eps, except for cw, where it is a learning rate.
+// with eps, unless it is a learning rate.
 func (o Options) WithEps(name string, eps float64) Options {
-	if o.StepSize > 0 && name != "cw" {
+	if o.StepSize > 0 && !HasLearningRate(name) {
 		o.StepSize *= eps / o.Eps
 	}
 	o.Eps = eps
 	return o
 }
-
-// IsMinimumNorm reports whether the named attack minimises the perturbation's norm itself, so that
-// no search over eps is needed.
-func IsMinimumNorm(name string) bool { return name == "cw" || name == "deepfool" }
 
 // MinimalEpsilon finds by bisection, for each of n samples, the smallest radius at which an attack
 // succeeds. radii must be ascending, and the attack must succeed at the last one. try attacks the

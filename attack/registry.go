@@ -1,183 +1,286 @@
 package attack
 
-import (
-	"fmt"
-	"math"
-	"slices"
-	"strings"
-)
-
-// definition describes one attack.
+// definition describes one attack. No field has a default: TestEveryAttackStatesEveryProperty fails on a zero value.
 type definition struct {
 	name        string
 	description string
+	build       func(Options) Attack
 	defaults    Options
 	norms       []Norm // the supported norms
 	goals       []Goal // the supported goals
-	build       func(Options) Attack
+	properties
 }
 
 // defaultEps is the customary l-infinity radius for images.
 const defaultEps = 8. / 255
 
-// table returns the definitions of all attacks.
+// table returns the definitions of the built-in attacks.
 func table() []definition {
 	const eps = defaultEps
-	linf, linfL2, allNorms := []Norm{Linf}, []Norm{Linf, L2}, []Norm{Linf, L2, L1}
-	untargeted, allGoals := []Goal{Untargeted}, []Goal{Untargeted, LeastLikely, Targeted, RandomTarget}
+	var (
+		linf     = []Norm{Linf}
+		linfL2   = []Norm{Linf, L2}
+		allNorms = []Norm{Linf, L2, L1}
+
+		untargeted = []Goal{Untargeted}
+		allGoals   = []Goal{Untargeted, LeastLikely, Targeted, RandomTarget}
+
+		ownLoss   = []Loss{}
+		allButKL  = []Loss{CrossEntropy, DLR, Margin}
+		allLosses = []Loss{CrossEntropy, DLR, KL, Margin}
+	)
 	return []definition{
-		{"course", "the MiniPlaces course's PGD, in normalised units",
-			Options{Eps: .1, Steps: 10, StepSize: .01}, linf, untargeted, newCourse},
-		{"fgsm", "one step along the sign of the gradient",
-			Options{Eps: eps, Steps: 1}, linfL2, allGoals, newFGSM},
-		{"rfgsm", "a random step, then one along the sign of the gradient",
-			Options{Eps: eps, Steps: 1, StepSize: eps / 2}, linf, allGoals, newRFGSM},
-		{"fgsm-rs", "a uniform random start, then a step of 1.25 eps along the sign of the gradient",
-			Options{Eps: eps, Steps: 1, StepSize: 1.25 * eps, Start: StartUniform}, linf, allGoals, newFGSMRS},
-		{"nfgsm", "noise of up to 2 eps, then a step of eps along the sign of the gradient; the result may lie outside eps",
-			Options{Eps: eps, Steps: 1, StepSize: eps}, linf, allGoals, newNFGSM},
-		{"bim", "several small steps along the sign of the gradient",
-			Options{Eps: eps, Steps: 10, EarlyStop: true}, linfL2, allGoals, newPGD},
-		{"pgd", "bim from a random start",
-			Options{Eps: eps, Steps: 20, Start: StartUniform, EarlyStop: true}, linfL2, allGoals, newPGD},
-		{"mifgsm", "bim with momentum",
-			Options{Eps: eps, Steps: 10, Decay: 1}, linf, allGoals, newMIFGSM},
-		{"difgsm", "bim on randomly resized and shifted images",
-			Options{Eps: eps, Steps: 10}, linf, allGoals, newDIFGSM},
-		{"tifgsm", "difgsm with blurred gradients",
-			Options{Eps: eps, Steps: 10}, linf, allGoals, newTIFGSM},
-		{"cw", "minimal L2 perturbation, by Adam in tanh space (Carlini & Wagner); --restarts searches for its constant",
-			Options{Norm: L2, Eps: 3, Steps: 100, Restarts: 5}, []Norm{L2}, allGoals, newCW},
-		{"deepfool", "shortest steps across linearised decision boundaries",
-			Options{Norm: L2, Eps: 3, Steps: 50, Classes: 9}, linfL2, untargeted, newDeepFool},
-		{"apgd-ce", "Auto-PGD, which adapts its step size, on the cross-entropy",
-			Options{Eps: eps, Steps: 100, EarlyStop: true}, allNorms, allGoals, newAPGD},
-		{"apgd-dlr", "Auto-PGD on the difference of logits ratio",
-			Options{Eps: eps, Steps: 100, Loss: DLR, EarlyStop: true}, allNorms, allGoals, newAPGD},
-		{"apgd-t", "Auto-PGD towards each of the most likely wrong classes",
-			Options{Eps: eps, Steps: 100, Classes: 9, EarlyStop: true}, allNorms, untargeted, newTargetedAPGD},
-		{"fab-t", "FAB: steps to the decision boundary of each of the most likely wrong classes",
-			Options{Eps: eps, Steps: 100, Classes: 9, EarlyStop: true}, allNorms, untargeted, newTargetedFAB},
-		{"square", "random squares, without gradients; --steps counts queries",
-			Options{Eps: eps, Steps: 5000, EarlyStop: true}, allNorms, allGoals, newSquare},
-		{"autoattack", "apgd-ce, apgd-t, fab-t and square, one after another",
-			Options{Eps: eps, Steps: 100, Classes: 9, EarlyStop: true}, allNorms, untargeted, newAutoAttack},
-		{"eotpgd", "PGD with the gradient averaged over several passes, for networks with random operations",
-			Options{Eps: eps, Steps: 10, EOT: 2, Start: StartUniform}, linfL2, allGoals, newEOTPGD},
+		{
+			name:        "course",
+			description: "the MiniPlaces course's PGD, in normalised units",
+			build:       newCourse,
+			defaults:    Options{Eps: .1, Steps: 10, StepSize: .01},
+			norms:       linf,
+			goals:       untargeted,
+			properties: properties{
+				cost: ascentCost, bound: withinNormalizedEps, search: gradientSearch, steps: fixedSteps, onFailure: returnsIterate,
+				eot: noEOT, losses: ownLoss, customLoss: noCustomLoss, static: noStaticForm,
+			},
+		},
+		{
+			name:        "fgsm",
+			description: "one step along the sign of the gradient",
+			build:       newFGSM,
+			defaults:    Options{Eps: eps, Steps: 1},
+			norms:       linfL2,
+			goals:       allGoals,
+			properties: properties{
+				cost: singleStepCost, bound: withinEps, search: gradientSearch, steps: stepsSumToEps, onFailure: returnsIterate,
+				eot: eotAndSmoothing, losses: allLosses, customLoss: takesCustomLoss, static: noStaticForm,
+			},
+		},
+		{
+			name:        "rfgsm",
+			description: "a random step, then one along the sign of the gradient",
+			build:       newRFGSM,
+			defaults:    Options{Eps: eps, Steps: 1, StepSize: eps / 2},
+			norms:       linf,
+			goals:       allGoals,
+			properties: properties{
+				cost: singleStepCost, bound: withinEps, search: gradientSearch, steps: stepsSumToEps, onFailure: returnsIterate,
+				eot: eotAndSmoothing, losses: allLosses, customLoss: takesCustomLoss, static: noStaticForm,
+			},
+		},
+		{
+			name:        "fgsm-rs",
+			description: "a uniform random start, then a step of 1.25 eps along the sign of the gradient",
+			build:       newFGSMRS,
+			defaults:    Options{Eps: eps, Steps: 1, StepSize: 1.25 * eps, Start: StartUniform},
+			norms:       linf,
+			goals:       allGoals,
+			properties: properties{
+				cost: singleStepCost, bound: withinEps, search: gradientSearch, steps: oneFixedStep, onFailure: returnsIterate,
+				eot: eotAndSmoothing, losses: allLosses, customLoss: takesCustomLoss, static: staticAscent,
+			},
+		},
+		{
+			name:        "nfgsm",
+			description: "noise of up to 2 eps, then a step of eps along the sign of the gradient; the result may lie outside eps",
+			build:       newNFGSM,
+			defaults:    Options{Eps: eps, Steps: 1, StepSize: eps},
+			norms:       linf,
+			goals:       allGoals,
+			properties: properties{
+				cost: singleStepCost, bound: exceedsEps, search: gradientSearch, steps: oneFixedStep, onFailure: returnsIterate,
+				eot: eotAndSmoothing, losses: allLosses, customLoss: takesCustomLoss, static: staticAscent,
+			},
+		},
+		{
+			name:        "bim",
+			description: "several small steps along the sign of the gradient",
+			build:       newPGD,
+			defaults:    Options{Eps: eps, Steps: 10, EarlyStop: true},
+			norms:       linfL2,
+			goals:       allGoals,
+			properties: properties{
+				cost: ascentCost, bound: withinEps, search: gradientSearch, steps: fixedSteps, onFailure: returnsIterate,
+				eot: eotAndSmoothing, losses: allLosses, customLoss: takesCustomLoss, static: noStaticForm,
+			},
+		},
+		{
+			name:        "pgd",
+			description: "bim from a random start",
+			build:       newPGD,
+			defaults:    Options{Eps: eps, Steps: 20, Start: StartUniform, EarlyStop: true},
+			norms:       linfL2,
+			goals:       allGoals,
+			properties: properties{
+				cost: ascentCost, bound: withinEps, search: gradientSearch, steps: fixedSteps, onFailure: returnsIterate,
+				eot: eotAndSmoothing, losses: allLosses, customLoss: takesCustomLoss, static: staticAscent,
+			},
+		},
+		{
+			name:        "mifgsm",
+			description: "bim with momentum",
+			build:       newMIFGSM,
+			defaults:    Options{Eps: eps, Steps: 10, Decay: 1},
+			norms:       linf,
+			goals:       allGoals,
+			properties: properties{
+				cost: ascentCost, bound: withinEps, search: gradientSearch, steps: fixedSteps, onFailure: returnsIterate,
+				eot: eotAndSmoothing, losses: allLosses, customLoss: takesCustomLoss, static: noStaticForm,
+			},
+		},
+		{
+			name:        "difgsm",
+			description: "bim on randomly resized and shifted images",
+			build:       newDIFGSM,
+			defaults:    Options{Eps: eps, Steps: 10},
+			norms:       linf,
+			goals:       allGoals,
+			properties: properties{
+				cost: ascentCost, bound: withinEps, search: gradientSearch, steps: fixedSteps, onFailure: returnsIterate,
+				eot: eotAndSmoothing, losses: allLosses, customLoss: noCustomLoss, static: noStaticForm,
+			},
+		},
+		{
+			name:        "tifgsm",
+			description: "difgsm with blurred gradients",
+			build:       newTIFGSM,
+			defaults:    Options{Eps: eps, Steps: 10},
+			norms:       linf,
+			goals:       allGoals,
+			properties: properties{
+				cost: ascentCost, bound: withinEps, search: gradientSearch, steps: fixedSteps, onFailure: returnsIterate,
+				eot: eotAndSmoothing, losses: allLosses, customLoss: noCustomLoss, static: noStaticForm,
+			},
+		},
+		{
+			name:        "cw",
+			description: "minimal L2 perturbation, by Adam in tanh space (Carlini & Wagner); --restarts searches for its constant",
+			build:       newCW,
+			defaults:    Options{Norm: L2, Eps: 3, Steps: 100, Restarts: 5},
+			norms:       []Norm{L2},
+			goals:       allGoals,
+			properties: properties{
+				cost: ascentCost, bound: withinEps, search: minimumNormSearch, steps: optimizerSteps, onFailure: returnsClean,
+				eot: noEOT, losses: ownLoss, customLoss: noCustomLoss, static: noStaticForm,
+			},
+		},
+		{
+			name:        "deepfool",
+			description: "shortest steps across linearised decision boundaries",
+			build:       newDeepFool,
+			defaults:    Options{Norm: L2, Eps: 3, Steps: 50, Classes: 9},
+			norms:       linfL2,
+			goals:       untargeted,
+			properties: properties{
+				cost: deepFoolCost, bound: withinEps, search: minimumNormSearch, steps: ownSteps, onFailure: returnsClean,
+				eot: noEOT, losses: ownLoss, customLoss: noCustomLoss, static: noStaticForm,
+			},
+		},
+		{
+			name:        "apgd-ce",
+			description: "Auto-PGD, which adapts its step size, on the cross-entropy",
+			build:       newAPGD,
+			defaults:    Options{Eps: eps, Steps: 100, EarlyStop: true},
+			norms:       allNorms,
+			goals:       allGoals,
+			properties: properties{
+				cost: apgdCost, bound: withinEps, search: gradientSearch, steps: apgdSteps, onFailure: returnsCleanOnEarlyStop,
+				eot: eotAndSmoothing, losses: allButKL, customLoss: takesCustomLoss, static: staticAPGD,
+			},
+		},
+		{
+			name:        "apgd-dlr",
+			description: "Auto-PGD on the difference of logits ratio",
+			build:       newAPGD,
+			defaults:    Options{Eps: eps, Steps: 100, Loss: DLR, EarlyStop: true},
+			norms:       allNorms,
+			goals:       allGoals,
+			properties: properties{
+				cost: apgdCost, bound: withinEps, search: gradientSearch, steps: apgdSteps, onFailure: returnsCleanOnEarlyStop,
+				eot: eotAndSmoothing, losses: allButKL, customLoss: takesCustomLoss, static: noStaticForm,
+			},
+		},
+		{
+			name:        "apgd-t",
+			description: "Auto-PGD towards each of the most likely wrong classes",
+			build:       newTargetedAPGD,
+			defaults:    Options{Eps: eps, Steps: 100, Classes: 9, EarlyStop: true},
+			norms:       allNorms,
+			goals:       untargeted,
+			properties: properties{
+				cost: targetedAPGDCost, bound: withinEps, search: gradientSearch, steps: apgdSteps, onFailure: returnsCleanOnEarlyStop,
+				eot: eotAndSmoothing, losses: ownLoss, customLoss: takesTargetedCustomLoss, static: noStaticForm,
+			},
+		},
+		{
+			name:        "fab-t",
+			description: "FAB: steps to the decision boundary of each of the most likely wrong classes",
+			build:       newTargetedFAB,
+			defaults:    Options{Eps: eps, Steps: 100, Classes: 9, EarlyStop: true},
+			norms:       allNorms,
+			goals:       untargeted,
+			properties: properties{
+				cost: targetedFABCost, bound: withinEps, search: boundarySearch, steps: ownSteps, onFailure: returnsClean,
+				eot: noEOT, losses: ownLoss, customLoss: noCustomLoss, static: noStaticForm,
+			},
+		},
+		{
+			name:        "square",
+			description: "random squares, without gradients; --steps counts queries",
+			build:       newSquare,
+			defaults:    Options{Eps: eps, Steps: 5000, EarlyStop: true},
+			norms:       allNorms,
+			goals:       allGoals,
+			properties: properties{
+				cost: squareCost, bound: withinEps, search: blackBoxSearch, steps: ownSteps, onFailure: returnsIterate,
+				eot: noEOT, losses: ownLoss, customLoss: noCustomLoss, static: noStaticForm,
+			},
+		},
+		{
+			name:        "autoattack",
+			description: "apgd-ce, apgd-t, fab-t and square, one after another",
+			build:       newAutoAttack,
+			defaults:    Options{Eps: eps, Steps: 100, Classes: 9, EarlyStop: true},
+			norms:       allNorms,
+			goals:       untargeted,
+			properties: properties{
+				cost: autoAttackCost, bound: withinEps, search: gradientSearch, steps: apgdSteps, onFailure: returnsCleanOnEarlyStop,
+				eot: eotWithoutSmoothing, losses: ownLoss, customLoss: noCustomLoss, static: noStaticForm,
+			},
+		},
+		{
+			name:        "eotpgd",
+			description: "PGD with the gradient averaged over several passes, for networks with random operations",
+			build:       newEOTPGD,
+			defaults:    Options{Eps: eps, Steps: 10, EOT: 2, Start: StartUniform},
+			norms:       linfL2,
+			goals:       allGoals,
+			properties: properties{
+				cost: ascentCost, bound: withinEps, search: gradientSearch, steps: fixedSteps, onFailure: returnsIterate,
+				eot: eotAndSmoothing, losses: allLosses, customLoss: takesCustomLoss, static: noStaticForm,
+			},
+		},
 	}
 }
 
-// traits are the properties of an attack that the diagnostics rely on.
-type traits struct {
-	fixedStep bool // it moves at most Steps times StepSize from its start
-	whiteBox  bool // it follows gradients to find any misclassification within eps
-	// On failure it returns the clean image: always, or only with Options.EarlyStop.
-	cleanAlways, cleanOnEarlyStop bool
-}
-
-// traitsOf returns the properties of the named attack.
-func traitsOf(name string) traits {
-	switch name {
-	case "fgsm", "rfgsm": // their steps add up to eps by construction
-		return traits{whiteBox: true}
-	case "course", "fgsm-rs", "nfgsm", "bim", "pgd", "mifgsm", "difgsm", "tifgsm", "eotpgd":
-		return traits{fixedStep: true, whiteBox: true}
-	case "cw", "deepfool", "fab-t", Custom:
-		return traits{whiteBox: true, cleanAlways: true}
-	case "apgd-ce", "apgd-dlr", "apgd-t", "autoattack":
-		return traits{whiteBox: true, cleanOnEarlyStop: true}
+// customDefinition returns the definition of Custom, which Names does not list.
+func customDefinition() definition {
+	return definition{
+		name:        Custom,
+		description: "the user's function",
+		build:       newCustom,
+		defaults:    Options{Eps: defaultEps, Steps: 1},
+		norms:       []Norm{Linf, L2, L1},
+		goals:       []Goal{Untargeted, LeastLikely, Targeted, RandomTarget},
+		properties: properties{
+			cost: ascentCost, bound: withinEps, search: gradientSearch, steps: ownSteps, onFailure: returnsClean,
+			eot: noEOT, losses: []Loss{}, customLoss: noCustomLoss, static: noStaticForm,
+		},
 	}
-	return traits{}
 }
 
-func (t traits) returnsCleanOnFailure(o Options) bool {
-	return t.cleanAlways || t.cleanOnEarlyStop && o.EarlyStop
-}
-
-// StopsAtBoundary reports whether the named attack stops at the victim's decision boundary. Such
-// images rarely transfer to other networks.
-func StopsAtBoundary(name string) bool { return IsMinimumNorm(name) || name == "fab-t" }
-
-// SupportsEOT reports whether the named attack uses Options.EOT.
-func SupportsEOT(name string) bool {
-	return !StopsAtBoundary(name) && name != "course" && name != "square" && name != Custom
-}
-
-// SupportsLoss reports whether the named attack maximises the given Options.Loss.
-func SupportsLoss(name string, l Loss) bool {
-	if name == "apgd-ce" || name == "apgd-dlr" {
-		return l != KL
+// universalProperties returns the properties of a UniversalPerturbation, which is trained instead of built by New.
+func universalProperties(bound boundKind) properties {
+	return properties{
+		cost: ascentCost, bound: bound, search: trainedInAdvance, steps: ownSteps, onFailure: returnsIterate,
+		eot: noEOT, losses: []Loss{}, customLoss: noCustomLoss, static: noStaticForm,
 	}
-	return SupportsEOT(name) && name != "apgd-t" && name != "autoattack"
-}
-
-// Names returns the names that New accepts.
-func Names() []string {
-	var names []string
-	for _, def := range table() {
-		names = append(names, def.name)
-	}
-	return names
-}
-
-// Descriptions returns a one-line description of each attack, in the order of Names.
-func Descriptions() []string {
-	var lines []string
-	for _, def := range table() {
-		lines = append(lines, def.description)
-	}
-	return lines
-}
-
-func lookup(name string) (definition, error) {
-	if name == Custom {
-		goals := []Goal{Untargeted, LeastLikely, Targeted, RandomTarget}
-		return definition{name: name, defaults: Options{Eps: defaultEps, Steps: 1}, norms: []Norm{Linf, L2, L1}, goals: goals, build: newCustom}, nil
-	}
-	i := slices.IndexFunc(table(), func(def definition) bool { return def.name == name })
-	if i < 0 {
-		return definition{}, fmt.Errorf("%w: unknown attack %q: choose one of %s", ErrConfig, name, strings.Join(Names(), ", "))
-	}
-	return table()[i], nil
-}
-
-// Defaults returns the named attack's published options. The l-infinity radius is 8/255.
-func Defaults(name string) (Options, error) {
-	def, err := lookup(name)
-	return def.defaults, err
-}
-
-// New validates o and returns the named attack.
-func New(name string, o Options) (Attack, error) {
-	def, err := lookup(name)
-	if err != nil {
-		return nil, err
-	}
-	if err := def.validate(o); err != nil {
-		return nil, fmt.Errorf("%s: %w", name, err)
-	}
-	return def.build(o), nil
-}
-
-// validate returns an error for options that the attack does not support.
-func (def definition) validate(o Options) error {
-	positive := func(v float64) bool { return v > 0 && !math.IsInf(v, 0) }
-	switch {
-	case !positive(o.Eps):
-		return fmt.Errorf("%w: eps %g: want a positive number such as 8/255", ErrConfig, o.Eps)
-	case o.Steps < 1:
-		return fmt.Errorf("%w: %d steps: want at least 1", ErrConfig, o.Steps)
-	case o.StepSize < 0 || math.IsInf(o.StepSize, 0) || math.IsNaN(o.StepSize):
-		return fmt.Errorf("%w: step size %g: want a positive number, or 0 for 2.5 eps / steps", ErrConfig, o.StepSize)
-	case o.Restarts < 0 || o.EOT < 0 || o.Classes < 0:
-		return fmt.Errorf("%w: %d restarts, %d averaged gradients, %d classes: none may be negative",
-			ErrConfig, o.Restarts, o.EOT, o.Classes)
-	case !slices.Contains(def.norms, o.Norm):
-		return fmt.Errorf("%w: norm %s is not supported", ErrConfig, o.Norm)
-	case !slices.Contains(def.goals, o.Goal):
-		return fmt.Errorf("%w: goal %s is not supported: the attack cannot be targeted", ErrConfig, o.Goal)
-	case o.Loss == KL && o.Goal != Untargeted:
-		return fmt.Errorf("%w: loss kl cannot be targeted", ErrConfig)
-	}
-	return nil
 }

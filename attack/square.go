@@ -25,6 +25,8 @@ func newSquare(o Options) Attack {
 	return square{ball: ball{o.Norm, o.Eps}, queries: o.Steps, initialFraction: .8, goal: o.Goal, earlyStop: o.EarlyStop}
 }
 
+func squareCost(o Options) Cost { return Cost{Forwards: 2 + o.Steps} }
+
 // Perturb implements Attack.
 func (a square) Perturb(ctx context.Context, s *ops.Scope, v Victim, b Batch) (Result, error) {
 	return runOnBatch(ctx, s, v, b, a.goal, a.run)

@@ -4,18 +4,17 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"slices"
 
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/ops"
 )
 
-// Static is pgd, fgsm-rs, nfgsm or apgd-ce in a form that a CUDA graph can capture: everything that
+// Static is an attack in a form that a CUDA graph can capture: everything that
 // varies between batches is a tensor, and nothing is read back from a GPU. It is therefore
 // untargeted, has no restarts and never stops early.
 //
-// In l-infinity the first three produce the same images as the attacks from New. apgd-ce is the
+// In l-infinity staticAscent produces the same images as the attack from New. staticAPGD is the
 // training variant (Singh et al., "Revisiting Adversarial Training for ImageNet", 2023): it takes
 // its start and initial step size from the options, and ignores whether a sample is fooled.
 type Static struct {
@@ -50,13 +49,15 @@ func NewStatic(name string, o Options) (*Static, error) {
 	if !ok {
 		a = ascentFromOptions(o)
 	}
-	hasStaticForm := slices.Contains([]string{"pgd", "fgsm-rs", "nfgsm", "apgd-ce"}, name)
+
+	form := propertiesOf(name).static
+	hasStaticForm := form == staticAscent || form == staticAPGD
 	supportedObjective := o.Norm != L1 && o.Goal == Untargeted && (o.Loss == CrossEntropy || o.Loss == KL)
 	singleFullRun := !a.earlyStop && a.restarts <= 1 && a.eot <= 1
 	if !hasStaticForm || !supportedObjective || !singleFullRun {
 		return nil, fmt.Errorf("%s: %w: these options cannot be captured in a CUDA graph", name, ErrConfig)
 	}
-	return &Static{ascent: a, start: o.Start, isAPGD: name == "apgd-ce"}, nil
+	return &Static{ascent: a, start: o.Start, isAPGD: form == staticAPGD}, nil
 }
 
 // EpsAndStepSize returns eps and the step size.

@@ -84,8 +84,7 @@ func (o Config) Quantize(clean []byte, adversarial []float32) []float32 {
 	pixels, out := len(clean)/3, make([]float32, len(adversarial))
 	const slack = 1e-4 // in 8-bit levels, because eps is rounded too
 	budget, limit := 255*o.Options.Eps+slack, 255.
-	ignoresEps := o.Attack == "course" || o.Attack == "nfgsm" || o.Attack == attack.Patch // eps does not bound their pixel values
-	if ignoresEps || o.Options.Eps == 0 {
+	if attack.MayLeavePixelBall(o.Attack) || o.Options.Eps == 0 {
 		budget = math.Inf(1)
 	} else if o.Options.Norm == attack.Linf {
 		limit = math.Floor(budget)

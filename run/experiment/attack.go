@@ -125,7 +125,7 @@ func describeThreat(row result.AttackRow, settings values) string {
 	if settings["original_pixels"] != "" {
 		text += ", original pixels"
 	}
-	if row.Attack == "nfgsm" {
+	if row.ExceedsEps() {
 		text += ", not projected"
 	}
 	return text

@@ -29,6 +29,7 @@ type AttackRow struct {
 }
 
 // ExceedsEps reports whether the attack may leave its threat model, so that no WorstCase includes it.
+// It repeats attack.ExceedsEps, which this package cannot import; a test there compares the two.
 func (r AttackRow) ExceedsEps() bool { return r.Attack == "nfgsm" }
 
 // WorstCase is the accuracy of one network under several attacks with the same threat model.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"strings"
 
 	torch "github.com/wangkuiyi/gotorch"
 
@@ -37,7 +36,7 @@ func (c *suite) checkAttacks(ctx context.Context) error {
 			return fmt.Errorf("attack with %s on the CPU: %w", name, err)
 		}
 		limit := .02
-		if strings.HasPrefix(name, "apgd") || name == "autoattack" { // their step size schedule depends on the last bits of the loss
+		if attack.UsesAPGDSchedule(name) { // the schedule depends on the last bits of the loss
 			limit = .1
 		}
 		err = c.runCheck(ctx, "attacks, float32", name, limit, func() (float64, error) {
@@ -93,10 +92,9 @@ func (c *suite) adversarialLoss(ctx context.Context, d *ops.Device, dtype ops.DT
 	return loss, err
 }
 
-// checkEpsBall returns an error if a perturbation exceeds eps. It skips the course attack, whose
-// eps is in normalized units, and nfgsm, which does not project.
+// checkEpsBall returns an error if a perturbation exceeds eps, unless the attack allows that.
 func checkEpsBall(adversarial, clean []float64, name string, o attack.Options) error {
-	if name == "course" || name == "nfgsm" {
+	if attack.MayLeavePixelBall(name) {
 		return nil
 	}
 	for i, n := 0, len(clean)/batchSize; i < batchSize; i++ {

@@ -37,6 +37,9 @@ type ModelCard struct {
 	Settings Settings `json:"settings"`
 }
 
+// hasModelCard reports whether p is the attack that RobustBench ranks by.
+func (p plan) hasModelCard() bool { return p.name == "autoattack" }
+
 // modelCard returns the card of the network that ev attacks, the first of its session. row is the
 // summarised result of AutoAttack, in which Clean1 and Top1 are the top-1 accuracies before and after
 // the attack. The footnote lists the deviations from AutoAttack's standard protocol, and all warnings.

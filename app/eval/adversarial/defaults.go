@@ -67,16 +67,17 @@ func (c *planner) parseDistance(name, flag, text string) (float64, error) {
 		return 0, err
 	}
 	isFraction := strings.Contains(text, "/")
-	isAmbiguous := !isFraction && c.pixelsPerUnit != 1 && slices.Contains(c.Attacks, course)
+	isNormalized := attack.HasNormalizedEps(name)
+	isAmbiguous := !isFraction && c.pixelsPerUnit != 1 && slices.ContainsFunc(c.Attacks, attack.HasNormalizedEps)
 	switch {
-	case isFraction && name == course:
+	case isFraction && isNormalized:
 		v /= c.pixelsPerUnit
-		c.addNote("course uses normalized units, in which %s is %s", text, EpsText(v))
-	case isAmbiguous && name != course && c.comparesWithCourse:
+		c.addNote("%s uses normalized units, in which %s is %s", name, text, EpsText(v))
+	case isAmbiguous && !isNormalized && c.comparesWithCourse:
 		v *= c.pixelsPerUnit
 		c.addNote("--%s %s is in the normalized units of course, so both attacks use %.3g/255 in pixel values; for pixel values, pass a fraction such as 8/255, or --attack pgd",
 			flag, text, 255*v)
-	case isAmbiguous && name != course:
+	case isAmbiguous && !isNormalized:
 		c.addNote("--%s %s is %.3g/255 for course, which uses normalized units, but %.3g/255 for the other attacks; a fraction such as 8/255 means the same to all",
 			flag, text, 255*v*c.pixelsPerUnit, 255*v)
 	}

@@ -150,7 +150,8 @@ func (ev *evaluation) loadFunction(ctx context.Context, p plan) (err error) {
 // checkFunctionOptions fails if the loaded function of p does not suit the options.
 func (c *Config) checkFunctionOptions(p plan) error {
 	f := p.function
-	switch hasTargets := p.options.Goal != attack.Untargeted || p.name == "apgd-t"; {
+	hasTargets := p.options.Goal != attack.Untargeted || attack.NeedsTargetedLoss(p.name)
+	switch {
 	case hasTargets && !f.UsesTargetClass():
 		return eval.Invalid("%s is targeted, but %s never reads s.target_class", p.label(), f.name())
 	case !hasTargets && f.UsesTargetClass():

@@ -15,8 +15,19 @@ import (
 
 // This file parses the user's own attacks and losses in Config.Attacks and Config.Loss. function.go loads them.
 
-// apgd stands for apgd-ce with the user's loss.
+// apgd is the alias of apgdVariants once the user's loss replaces theirs.
 const apgd = "apgd"
+
+// apgdVariants returns the attacks that differ only in their loss.
+func apgdVariants() []string { return []string{"apgd-ce", "apgd-dlr"} }
+
+// resolveAlias returns the name under which package attack knows an attack.
+func resolveAlias(name string) string {
+	if name == apgd {
+		return apgdVariants()[0]
+	}
+	return name
+}
 
 // function is the user's own attack or loss. The points of a curve share it with their attack.
 type function struct {
@@ -35,7 +46,7 @@ func (p plan) label() string {
 	switch {
 	case p.function == nil:
 		return p.name
-	case p.name == "apgd-ce" || p.name == "apgd-dlr":
+	case slices.Contains(apgdVariants(), p.name):
 		return apgd + "+" + p.function.name()
 	case p.name != attack.Custom:
 		return p.name + "+" + p.function.name()
@@ -49,22 +60,22 @@ func (p plan) label() string {
 func (c *planner) parseAttack(item string) (plan, error) {
 	name, file, hasLoss := strings.Cut(item, "+")
 	isBuiltIn := name == apgd || slices.Contains(attack.Names(), name)
+	withLoss := resolveAlias(name)
 	switch {
 	case !isBuiltIn && namesFile(item):
 		name, file = attack.Custom, item
 	case !isBuiltIn:
 		return plan{name: item}, nil // Its options report the unknown name.
-	case hasLoss && !attack.SupportsCustomLoss(name):
+	case hasLoss && !attack.SupportsCustomLoss(withLoss):
 		return plan{}, eval.Invalid("--attack %s: %s cannot maximize your loss: use pgd or %s", item, name, apgd)
 	case hasLoss:
-	case namesFile(c.Loss) && attack.SupportsCustomLoss(name) && name != "apgd-t": // which ignores every --loss
+	case namesFile(c.Loss) && attack.SupportsCustomLoss(withLoss) && !attack.NeedsTargetedLoss(withLoss):
 		file, c.usesOwnLoss = c.Loss, true
 	default:
 		return plan{name: name}, nil
 	}
-	if name == apgd {
-		name = "apgd-ce"
-	}
+
+	name = resolveAlias(name)
 	source := method.Source{Kind: measure.FunctionKind(name)}
 	source.Path, source.Function = job.MethodOptions{TrainingMethod: file}.MethodFile()
 	switch {
@@ -89,8 +100,9 @@ func (c *planner) applyLoss(p *plan) error {
 		if err != nil {
 			return err
 		}
-		// The model card of autoattack has the deviation.
-		if usesLoss = p.function == nil && attack.SupportsLoss(p.name, loss) || p.name == "autoattack"; usesLoss {
+		isSupported := p.function == nil && attack.SupportsLoss(p.name, loss)
+		usesLoss = isSupported || p.hasModelCard() // the card reports the deviation instead of a note
+		if usesLoss {
 			p.options.Loss = loss
 		}
 	}
@@ -110,7 +122,7 @@ func (c *planner) planAttack(item string) (plan, error) {
 		return p, err
 	}
 	// With an arbitrary loss, a fooled image need not stay fooled, so early stopping would change the accuracy. APGD keeps its best iterate.
-	if p.function != nil && !strings.HasPrefix(p.name, apgd) && c.EveryStep == nil {
+	if p.function != nil && !attack.UsesAPGDSchedule(p.name) && c.EveryStep == nil {
 		p.options.EarlyStop = false
 	}
 	err = c.applyLoss(&p)

@@ -97,7 +97,7 @@ func (c *planner) options(name string) (attack.Options, error) {
 		if err := c.setEps(name, "eps", c.Eps, &a); err != nil {
 			return a, err
 		}
-		if a.StepSize > 0 && name != "cw" { // scale the step size with eps
+		if a.StepSize > 0 && !attack.HasLearningRate(name) { // scale the step size with eps
 			a.StepSize *= a.Eps / defaultEps
 		}
 	}
@@ -147,12 +147,10 @@ func (c *planner) applyRandomness(name string, a *attack.Options) error {
 		if c.Smoothing == 0 {
 			c.addNote("--eot does not apply to your own attack: average several calls of s.net in it")
 		}
-	case !attack.SupportsEOT(name) || c.Smoothing > 0 && name == "autoattack":
-		flag := "--eot"
-		if c.Smoothing > 0 {
-			flag = "--smoothing"
-		}
-		return eval.Invalid("%s does not support %s: use an attack such as pgd or apgd-ce", name, flag)
+	case c.Smoothing > 0 && !attack.SupportsSmoothing(name):
+		return eval.Invalid("%s does not support --smoothing: use an attack such as pgd or apgd-ce", name)
+	case !attack.SupportsEOT(name):
+		return eval.Invalid("%s does not support --eot: use an attack such as pgd or apgd-ce", name)
 	case c.Smoothing > 0: // the smoothed classifier averages the copies itself
 		a.EOT, a.EarlyStop = 0, false
 	default:

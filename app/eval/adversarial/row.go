@@ -137,10 +137,10 @@ func (o *outcome) summary(p plan) Row {
 		},
 		Queries: float64(o.Queries) / float64(n), Median: medianEps(o.MinimalEps),
 	}
-	switch p.name {
-	case course:
+	switch {
+	case attack.HasNormalizedEps(p.name):
 		row.Unit = unitNormalized
-	case attack.Patch:
+	case p.name == attack.Patch:
 		row.Norm, row.Unit = "l0", unitArea
 	}
 	count := func(matches func(i, label int) bool) (images int) {

@@ -309,7 +309,8 @@ func (ev *evaluation) buildResult() *Result {
 			result.Curve = append(result.Curve, row)
 			continue
 		}
-		if result.Rows = append(result.Rows, row); p.name == "autoattack" && ev.Surrogate == "" {
+		result.Rows = append(result.Rows, row)
+		if p.hasModelCard() && ev.Surrogate == "" {
 			result.Cards = append(result.Cards, ev.modelCard(row))
 		}
 	}

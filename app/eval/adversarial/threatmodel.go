@@ -46,7 +46,7 @@ func trainingThreatModels(networks []eval.Network) (all []threatModel) {
 // attack does not support them.
 func (c *planner) withTrainingThreat(name string, a attack.Options) (*attack.Options, error) {
 	bothExplicit := c.Norm != "" && c.Eps != ""
-	if len(c.trainingThreats) == 0 || name == course || bothExplicit {
+	if len(c.trainingThreats) == 0 || attack.HasNormalizedEps(name) || bothExplicit {
 		return nil, nil
 	}
 	t := c.trainingThreats[0]

@@ -1,0 +1,149 @@
+package attack
+
+import "slices"
+
+// properties are the facts about an attack that other code depends on. Each zero value means "unstated", so no field is a
+// Boolean and the constants start at 1.
+type properties struct {
+	cost       func(Options) Cost // see MaxCost
+	bound      boundKind
+	search     searchKind
+	steps      stepKind
+	onFailure  failureResult
+	eot        eotSupport
+	losses     []Loss // the values of Options.Loss that it maximizes; empty, but not nil, if it ignores that option
+	customLoss customLossSupport
+	static     staticForm
+}
+
+// boundKind is how Options.Eps limits the perturbation.
+type boundKind int
+
+const (
+	withinEps           boundKind = iota + 1 // its norm in pixel values is at most eps
+	withinNormalizedEps                      // its norm in the network's normalized input is at most eps
+	withinArea                               // eps is the fraction of the image that may change
+	exceedsEps                               // it is not projected; result.AttackRow.ExceedsEps must list the attack too
+)
+
+// ExceedsEps reports whether the named attack may leave its threat model.
+func ExceedsEps(name string) bool { return propertiesOf(name).bound == exceedsEps }
+
+// HasNormalizedEps reports whether the named attack's eps is in the network's normalized units instead of pixel values.
+func HasNormalizedEps(name string) bool { return propertiesOf(name).bound == withinNormalizedEps }
+
+// MayLeavePixelBall reports whether the norm of the named attack's perturbation, in pixel values, may be above Options.Eps.
+func MayLeavePixelBall(name string) bool {
+	bound := propertiesOf(name).bound
+	return bound == exceedsEps || bound == withinNormalizedEps || bound == withinArea
+}
+
+// searchKind is how an attack finds its perturbation.
+type searchKind int
+
+const (
+	gradientSearch    searchKind = iota + 1 // it follows gradients to any misclassification
+	boundarySearch                          // it follows gradients to a point of the decision boundary within eps
+	minimumNormSearch                       // it follows gradients to the nearest point of the decision boundary
+	blackBoxSearch                          // it uses only logits
+	trainedInAdvance                        // it applies a perturbation that was trained on other images
+)
+
+func (k searchKind) isWhiteBox() bool {
+	return k == gradientSearch || k == boundarySearch || k == minimumNormSearch
+}
+
+// StopsAtBoundary reports whether the named attack stops at the victim's decision boundary. Such
+// images rarely transfer to other networks.
+func StopsAtBoundary(name string) bool {
+	search := propertiesOf(name).search
+	return search == boundarySearch || search == minimumNormSearch
+}
+
+// IsMinimumNorm reports whether the named attack minimizes the perturbation's norm itself, so that
+// no search over eps is needed.
+func IsMinimumNorm(name string) bool { return propertiesOf(name).search == minimumNormSearch }
+
+// stepKind is how an attack uses Options.Steps and Options.StepSize.
+type stepKind int
+
+const (
+	fixedSteps     stepKind = iota + 1 // it moves at most Steps times StepSize from its start
+	oneFixedStep                       // it takes one step of StepSize, regardless of Steps
+	stepsSumToEps                      // it reaches eps by construction
+	apgdSteps                          // see UsesAPGDSchedule
+	optimizerSteps                     // StepSize is a learning rate
+	ownSteps                           // it chooses the size of its steps in another way
+)
+
+// UsesAPGDSchedule reports whether the named attack keeps its best iterate, and reduces its step size when the loss stalls.
+func UsesAPGDSchedule(name string) bool { return propertiesOf(name).steps == apgdSteps }
+
+// HasLearningRate reports whether the named attack's Options.StepSize is a learning rate, which does not scale with eps.
+func HasLearningRate(name string) bool { return propertiesOf(name).steps == optimizerSteps }
+
+// failureResult is what an attack returns for a sample that it did not fool.
+type failureResult int
+
+const (
+	returnsIterate          failureResult = iota + 1 // its last or best iterate
+	returnsClean                                     // the clean image
+	returnsCleanOnEarlyStop                          // the clean image with Options.EarlyStop, and otherwise an iterate
+)
+
+func (r failureResult) isClean(o Options) bool {
+	if r == returnsCleanOnEarlyStop {
+		return o.EarlyStop
+	}
+	return r == returnsClean
+}
+
+// eotSupport is which random classifiers an attack can handle.
+type eotSupport int
+
+const (
+	noEOT eotSupport = iota + 1
+	eotWithoutSmoothing
+	eotAndSmoothing
+)
+
+// SupportsEOT reports whether the named attack uses Options.EOT.
+func SupportsEOT(name string) bool {
+	eot := propertiesOf(name).eot
+	return eot == eotWithoutSmoothing || eot == eotAndSmoothing
+}
+
+// SupportsSmoothing reports whether the named attack suits a smoothed classifier, which averages noisy copies itself.
+func SupportsSmoothing(name string) bool { return propertiesOf(name).eot == eotAndSmoothing }
+
+// SupportsLoss reports whether the named attack maximizes the given Options.Loss.
+func SupportsLoss(name string, l Loss) bool { return slices.Contains(propertiesOf(name).losses, l) }
+
+// customLossSupport is whether WithFunction can replace an attack's loss.
+type customLossSupport int
+
+const (
+	noCustomLoss customLossSupport = iota + 1
+	takesCustomLoss
+	takesTargetedCustomLoss
+)
+
+// SupportsCustomLoss reports whether the named attack can maximize a Function.
+func SupportsCustomLoss(name string) bool {
+	support := propertiesOf(name).customLoss
+	return support == takesCustomLoss || support == takesTargetedCustomLoss
+}
+
+// NeedsTargetedLoss reports whether the named attack selects target classes itself and passes them to a Function.
+func NeedsTargetedLoss(name string) bool {
+	return propertiesOf(name).customLoss == takesTargetedCustomLoss
+}
+
+// staticForm is the step that Static takes for an attack.
+type staticForm int
+
+const (
+	noStaticForm staticForm = iota + 1
+	staticAscent
+	staticAPGD
+)
