@@ -60,7 +60,8 @@ func newAPGD(o Options) Attack { return apgdFromOptions(o) }
 // wrong classes in turn.
 func newTargetedAPGD(o Options) Attack {
 	a := apgdFromOptions(o)
-	a.loss, a.numTargets = DLR, max(o.Classes, 1)
+	a.loss = DLR
+	a.numTargets = max(o.Classes, 1)
 	return a
 }
 
@@ -83,17 +84,20 @@ func (a apgd) Perturb(ctx context.Context, s *ops.Scope, v Victim, b Batch) (Res
 func (a apgd) run(s *ops.Scope, bs *batchState) torch.Tensor {
 	var result resultBuffer
 	defer result.free()
+
 	logits := bs.forward(s, bs.x)
 	remaining := indexRange(len(bs.labels))
 	if a.earlyStop {
 		remaining = slices.DeleteFunc(remaining, func(i int) bool { return s.Err() == nil && bs.isFooled(i, logits[i]) })
 	}
+
 	best := make([]candidateScore, len(bs.labels))
 	first := true
 	numTargets := a.numTargets
 	if len(logits) > 0 {
 		numTargets = min(numTargets, len(logits[0])-1)
 	}
+
 	for _, rank := range targetRanks(numTargets) {
 		if rank > 0 && s.Err() == nil {
 			bs.guideClasses = wrongClassAtRank(logits, bs.labels, rank)
@@ -102,6 +106,7 @@ func (a apgd) run(s *ops.Scope, bs *batchState) torch.Tensor {
 			c := s.Child()
 			sub := bs.subset(c, remaining)
 			x, fooled, score := a.runRestart(c, sub, rank*1000+restart)
+
 			var improved, unfinished []int
 			for i, row := range remaining {
 				switch {
@@ -112,14 +117,17 @@ func (a apgd) run(s *ops.Scope, bs *batchState) torch.Tensor {
 				default:
 					unfinished = append(unfinished, row)
 					if m := (candidateScore{fooled[i], score[i]}); first || m.isBetterThan(best[row]) {
-						improved, best[row] = append(improved, i), m
+						improved = append(improved, i)
+						best[row] = m
 					}
 				}
 			}
 			if len(improved) > 0 && c.Err() == nil {
 				result.store(c, bs, gather(remaining, improved), selectRows(c, x, improved))
 			}
-			remaining, first = unfinished, false
+
+			remaining = unfinished
+			first = false
 			sub.free()
 			c.Close()
 		}
@@ -183,20 +191,26 @@ func (a apgd) runRestart(s *ops.Scope, bs *batchState, restart int) (torch.Tenso
 	if a.ball.norm == L1 {
 		return a.runRestartL1(s, bs, restart)
 	}
+
 	c := s.Child()
 	defer c.Close()
 	n := len(bs.labels)
 	st := &apgdState{apgd: a, full: bs, active: bs, activeRows: indexRange(n), fooled: make([]bool, n), finalLoss: make([]float64, n)}
 	defer st.free()
 	st.initialize(c, restart)
-	interval, since := firstCheckInterval(a.steps), 0
+
+	interval := firstCheckInterval(a.steps)
+	since := 0
 	for i := 0; i < a.steps && len(st.activeRows) > 0 && c.Err() == nil; i++ {
 		st.takeStep(c, i)
-		if since++; since == interval && len(st.activeRows) > 0 && c.Err() == nil {
+		since++
+		if since == interval && len(st.activeRows) > 0 && c.Err() == nil {
 			st.checkProgress(c, i, interval)
-			interval, since = nextCheckInterval(interval, a.steps), 0
+			interval = nextCheckInterval(interval, a.steps)
+			since = 0
 		}
 	}
+
 	for i, row := range st.activeRows {
 		st.finalLoss[row] = st.bestLoss[i]
 	}
@@ -254,12 +268,16 @@ func (st *apgdState) initialize(c *ops.Scope, restart int) {
 	st.x.set(d, d.Clamp(d.Add(st.active.x, d.Scale(t, st.ball.eps)), 0, 1))
 	st.prevX.set(d, st.x.tensor)
 	st.bestX.set(d, st.x.tensor)
-	st.stepSize, st.history, st.halved = make([]float64, n), make([][]float64, n), make([]bool, n)
+	st.stepSize = make([]float64, n)
+	st.history = make([][]float64, n)
+	st.halved = make([]bool, n)
 	for i := range st.stepSize {
-		st.stepSize[i], st.halved[i] = apgdInitialStep*st.ball.eps, true
+		st.stepSize[i] = apgdInitialStep * st.ball.eps
+		st.halved[i] = true
 	}
 	loss := st.evaluate(d)
-	st.bestLoss, st.checkedLoss = slices.Clone(loss), slices.Clone(loss)
+	st.bestLoss = slices.Clone(loss)
+	st.checkedLoss = slices.Clone(loss)
 	st.bestGrad.set(d, st.grad.tensor)
 }
 
@@ -301,7 +319,8 @@ func (st *apgdState) recordFooled(d *ops.Scope, rows []int, loss []float64) {
 	var better []int
 	for _, i := range rows {
 		if loss[i] > st.fooledLoss[i] {
-			better, st.fooledLoss[i] = append(better, i), loss[i]
+			better = append(better, i)
+			st.fooledLoss[i] = loss[i]
 		}
 	}
 	st.overwriteRows(d, &st.fooledX, st.x.tensor, better)
@@ -313,7 +332,8 @@ func (st *apgdState) preferFooled(c *ops.Scope) {
 	var rows []int
 	for i := range st.activeRows {
 		if st.fooled[st.activeRows[i]] {
-			rows, st.finalLoss[st.activeRows[i]] = append(rows, i), st.fooledLoss[i]
+			rows = append(rows, i)
+			st.finalLoss[st.activeRows[i]] = st.fooledLoss[i]
 		}
 	}
 	if len(rows) > 0 && c.Err() == nil {
@@ -340,8 +360,11 @@ func (st *apgdState) removeFooled(d *ops.Scope, finished, remaining []int, loss 
 	for _, h := range []*ownedTensor{&st.x, &st.prevX, &st.bestX, &st.grad, &st.bestGrad} {
 		h.keepRows(d, remaining)
 	}
-	st.stepSize, st.halved, st.history = gather(st.stepSize, remaining), gather(st.halved, remaining), gather(st.history, remaining)
-	st.bestLoss, st.checkedLoss = gather(st.bestLoss, remaining), gather(st.checkedLoss, remaining)
+	st.stepSize = gather(st.stepSize, remaining)
+	st.halved = gather(st.halved, remaining)
+	st.history = gather(st.history, remaining)
+	st.bestLoss = gather(st.bestLoss, remaining)
+	st.checkedLoss = gather(st.checkedLoss, remaining)
 	return gather(loss, remaining)
 }
 
@@ -361,7 +384,9 @@ func gather[T any](v []T, indices []int) []T {
 func (st *apgdState) takeStep(c *ops.Scope, i int) {
 	d := c.Child()
 	defer d.Close()
-	x, x0 := st.x.tensor, st.active.x
+
+	x := st.x.tensor
+	x0 := st.active.x
 	weight := apgdMomentum
 	if i == 0 {
 		weight = 1
@@ -371,6 +396,7 @@ func (st *apgdState) takeStep(c *ops.Scope, i int) {
 	next = st.ball.project(d, withMomentum(d, st.prevX.tensor, x, next, weight), x0)
 	st.prevX.set(d, x)
 	st.x.set(d, next)
+
 	loss := st.evaluate(d)
 	if len(st.activeRows) == 0 || d.Err() != nil {
 		return
@@ -379,7 +405,8 @@ func (st *apgdState) takeStep(c *ops.Scope, i int) {
 	for j, l := range loss {
 		st.history[j] = append(st.history[j], l)
 		if l > st.bestLoss[j] {
-			better, st.bestLoss[j] = append(better, j), l
+			better = append(better, j)
+			st.bestLoss[j] = l
 		}
 	}
 	st.overwriteRows(d, &st.bestX, st.x.tensor, better)
@@ -409,7 +436,8 @@ func (st *apgdState) checkProgress(c *ops.Scope, i, interval int) {
 	for j := range st.activeRows {
 		stalled := !st.halved[j] && st.checkedLoss[j] >= st.bestLoss[j]
 		halve := !isImproving(st.history[j], i, interval) || stalled
-		st.halved[j], st.checkedLoss[j] = halve, st.bestLoss[j]
+		st.halved[j] = halve
+		st.checkedLoss[j] = st.bestLoss[j]
 		if halve {
 			st.stepSize[j] /= 2
 			reset = append(reset, j)

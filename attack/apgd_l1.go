@@ -40,7 +40,8 @@ func (a apgd) runRestartL1(s *ops.Scope, bs *batchState, restart int) (torch.Ten
 	var rows []int
 	for i, fooled := range st.fooled {
 		if fooled {
-			rows, st.bestLoss[i] = append(rows, i), st.fooledLoss[i]
+			rows = append(rows, i)
+			st.bestLoss[i] = st.fooledLoss[i]
 		}
 	}
 	if len(rows) > 0 {
@@ -80,10 +81,13 @@ func (st *apgdL1State) runStage(c *ops.Scope, b ball, steps int, isLastStage boo
 	if c.Err() != nil {
 		return
 	}
-	topK, step := make([]int, len(perturbed)), slices.Repeat([]float64{b.eps}, len(perturbed))
+
+	topK := make([]int, len(perturbed))
+	step := slices.Repeat([]float64{b.eps}, len(perturbed))
 	for i, v := range perturbed {
 		topK[i] = nextSparsity(v, values)
 	}
+
 	interval := max(int(l1CheckFraction*float64(steps)), 1)
 	for i := 0; i < steps && c.Err() == nil; i++ {
 		if isLastStage && st.earlyStop && !slices.Contains(st.fooled, false) {
@@ -91,23 +95,28 @@ func (st *apgdL1State) runStage(c *ops.Scope, b ball, steps int, isLastStage boo
 		}
 		d := c.Child()
 		st.x.set(d, b.project(d, d.Add(st.x.tensor, st.sparseStep(d, topK, step)), st.batch.x))
+
 		var better []int
 		for j, l := range st.evaluate(d, isLastStage) {
 			if l > st.bestLoss[j] {
-				better, st.bestLoss[j] = append(better, j), l
+				better = append(better, j)
+				st.bestLoss[j] = l
 			}
 		}
 		st.overwriteRows(d, &st.bestX, st.x.tensor, better)
 		st.overwriteRows(d, &st.bestGrad, st.grad.tensor, better)
+
 		if (i+1)%interval == 0 && d.Err() == nil {
 			var reset []int
 			for j, count := range st.countPerturbed(d, st.bestX.tensor) {
 				if count < .95*perturbed[j] { // still getting sparser: restart from the best iterate with the full step size
-					reset, step[j] = append(reset, j), b.eps
+					reset = append(reset, j)
+					step[j] = b.eps
 				} else {
 					step[j] = max(step[j]/l1Decay, l1MinStepFraction*b.eps)
 				}
-				perturbed[j], topK[j] = count, nextSparsity(count, values)
+				perturbed[j] = count
+				topK[j] = nextSparsity(count, values)
 			}
 			st.overwriteRows(d, &st.x, st.bestX.tensor, reset)
 			st.overwriteRows(d, &st.grad, st.bestGrad.tensor, reset)
@@ -164,7 +173,9 @@ func (st *apgdL1State) evaluate(d *ops.Scope, isLastStage bool) []float64 {
 	var rows []int
 	for i, row := range logits {
 		if st.batch.isFooled(i, row) && loss[i] > st.fooledLoss[i] {
-			rows, st.fooled[i], st.fooledLoss[i] = append(rows, i), true, loss[i]
+			rows = append(rows, i)
+			st.fooled[i] = true
+			st.fooledLoss[i] = loss[i]
 		}
 	}
 	st.overwriteRows(d, &st.fooledX, st.x.tensor, rows)

@@ -72,7 +72,8 @@ func (a ascent) runRestarts(s *ops.Scope, bs *batchState) torch.Tensor {
 	var result resultBuffer
 	defer result.free()
 	n := len(bs.labels)
-	remaining, best := indexRange(n), make([]candidateScore, n)
+	remaining := indexRange(n)
+	best := make([]candidateScore, n)
 	for restart := 0; restart < a.restarts && len(remaining) > 0 && s.Err() == nil; restart++ {
 		c := s.Child()
 		sub := bs.subset(c, remaining)
@@ -81,7 +82,8 @@ func (a ascent) runRestarts(s *ops.Scope, bs *batchState) torch.Tensor {
 		for i, m := range a.scoreCandidates(c, sub, x) {
 			row := remaining[i]
 			if restart == 0 || m.isBetterThan(best[row]) {
-				better, best[row] = append(better, i), m
+				better = append(better, i)
+				best[row] = m
 			}
 		}
 		if len(better) > 0 && c.Err() == nil {

@@ -48,9 +48,12 @@ func selectStages(o Options) []stage {
 // implementation.
 func standardStages(o Options) []stage {
 	base := Options{Norm: o.Norm, Eps: o.Eps, Steps: o.Steps, Restarts: 1, Classes: o.Classes, EOT: 1, EarlyStop: o.EarlyStop}
-	ce, targeted, blackBox := base, base, base
+	ce := base
+	targeted := base
+	blackBox := base
 	if o.Norm == L1 {
-		ce.Restarts, targeted.Classes = 5, min(o.Classes, 5)
+		ce.Restarts = 5
+		targeted.Classes = min(o.Classes, 5)
 	}
 	blackBox.Steps = 50 * o.Steps // 5000 for the standard 100
 	return []stage{
@@ -111,12 +114,14 @@ func (a autoattack) runStage(
 	defer c.Close()
 	sub := bs.subset(c, remaining)
 	defer sub.free()
+
 	batch := Batch{X: sub.x, Labels: sub.labels, Keys: deriveKeys(sub.keys, streamStage, 0, len(g.name)), Randomized: bs.randomized}
 	res, err := g.attack.Perturb(bs.ctx, c, bs.victim, batch)
 	if err != nil {
 		c.Fail(fmt.Errorf("%s: %w", g.name, err))
 		return nil
 	}
+
 	for i, n := range res.Queries {
 		bs.queries[remaining[i]] += n
 	}
@@ -126,6 +131,7 @@ func (a autoattack) runStage(
 	if !a.earlyStop && g.name == a.stages[0].name && c.Err() == nil {
 		result.store(c, bs, remaining, res.X) // the image of highest loss transfers to other networks better than the clean one
 	}
+
 	var fooled, unfooled []int
 	for i, row := range sub.forward(c, res.X) {
 		if sub.isFooled(i, row) {

@@ -46,10 +46,12 @@ func newBatchState(ctx context.Context, s *ops.Scope, v Victim, b Batch, g Goal)
 	if keysMismatch || targetsMismatch {
 		return nil, fmt.Errorf("attack: %d keys and %d targets for %d images: %w", len(b.Keys), len(b.Targets), n, ErrConfig)
 	}
+
 	bs := &batchState{ctx: ctx, victim: v, x: atLeastFloat32(s, b.X), labels: b.Labels, keys: b.Keys, randomized: b.Randomized, queries: make([]int, n)}
 	if bs.keys == nil {
 		bs.keys = make([]uint64, n)
 	}
+
 	switch g {
 	case Targeted:
 		if b.Targets == nil {
@@ -70,7 +72,8 @@ func newBatchState(ctx context.Context, s *ops.Scope, v Victim, b Batch, g Goal)
 				break
 			}
 			rng := generator{key: key}
-			if bs.targets[i] = int64(rng.intn(len(logits[i]) - 1)); bs.targets[i] >= bs.labels[i] { // skip the true class
+			bs.targets[i] = int64(rng.intn(len(logits[i]) - 1))
+			if bs.targets[i] >= bs.labels[i] { // skip the true class
 				bs.targets[i]++
 			}
 		}
@@ -84,7 +87,8 @@ func (bs *batchState) subset(s *ops.Scope, rows []int) *batchState {
 	t.ownedX.set(s, selectRows(s, bs.x, rows))
 	t.x = t.ownedX.tensor
 	for _, i := range rows {
-		t.labels, t.keys = append(t.labels, bs.labels[i]), append(t.keys, bs.keys[i])
+		t.labels = append(t.labels, bs.labels[i])
+		t.keys = append(t.keys, bs.keys[i])
 		if bs.targets != nil {
 			t.targets = append(t.targets, bs.targets[i])
 		}
@@ -115,7 +119,8 @@ func (bs *batchState) sanitizeGradient(s *ops.Scope, grad torch.Tensor) torch.Te
 
 // recordGradPeaks merges the gradient peaks [N 1 1 1] of the samples into those of the full batch.
 func (bs *batchState) recordGradPeaks(s *ops.Scope, peaks torch.Tensor) {
-	root, rows := bs, indexRange(len(bs.labels))
+	root := bs
+	rows := indexRange(len(bs.labels))
 	for ; root.parent != nil; root = root.parent {
 		rows = gather(root.parentRows, rows)
 	}
@@ -143,7 +148,8 @@ func (bs *batchState) query(s *ops.Scope, x torch.Tensor) torch.Tensor {
 
 // addQueries counts n passes of a sample, here and in all parents.
 func (bs *batchState) addQueries(row, n int) {
-	if bs.queries[row] += n; bs.parent != nil {
+	bs.queries[row] += n
+	if bs.parent != nil {
 		bs.parent.addQueries(bs.parentRows[row], n)
 	}
 }
@@ -213,6 +219,7 @@ func (bs *batchState) splitLogits(s *ops.Scope, flat []float64) [][]float64 {
 		s.Fail(fmt.Errorf("attack: the model returned %d logits for %d images", len(flat), n))
 		return nil
 	}
+
 	k := len(flat) / n
 	isClass := func(c int64) bool { return c >= 0 && c < int64(k) }
 	out := make([][]float64, n)
@@ -225,7 +232,8 @@ func (bs *batchState) splitLogits(s *ops.Scope, flat []float64) [][]float64 {
 			}
 		}
 		label := bs.labels[i]
-		if !isClass(label) || bs.targets != nil && !isClass(bs.targets[i]) {
+		hasValidTarget := bs.targets == nil || isClass(bs.targets[i])
+		if !isClass(label) || !hasValidTarget {
 			s.Fail(fmt.Errorf("attack: sample %d: label %d or its target is out of range for a model with %d classes: %w",
 				i, label, k, ErrConfig))
 			return nil

@@ -38,11 +38,13 @@ func (a course) Perturb(ctx context.Context, s *ops.Scope, v Victim, b Batch) (R
 	if net.Resize != nil {
 		backbone = func(s *ops.Scope, z torch.Tensor) torch.Tensor { return net.Logits(s, net.Denormalize(s, z)) }
 	}
+
 	return runOnBatch(ctx, s, backbone, b, Untargeted, func(c *ops.Scope, bs *batchState) torch.Tensor {
 		start := net.Normalize(c, bs.x)
 		var z ownedTensor
 		defer z.free()
 		z.set(c, cloneTensor(c, start))
+
 		var labels []int64
 		var lossFn lossFunc = func(s *ops.Scope, logits torch.Tensor) torch.Tensor {
 			if labels == nil || !a.fixedLabel {
@@ -53,6 +55,7 @@ func (a course) Perturb(ctx context.Context, s *ops.Scope, v Victim, b Batch) (R
 			}
 			return crossEntropy(labels, !a.ascend)(s, logits)
 		}
+
 		box := ops.SignBall{Eps: a.eps, Lo: math.Inf(-1), Hi: math.Inf(1)}
 		for range a.steps {
 			d := c.Child()

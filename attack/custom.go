@@ -177,15 +177,21 @@ const (
 
 // checkImages returns an error unless the images x are finite, in [0, 1], and in the ball around x0.
 func (b ball) checkImages(s *ops.Scope, x, x0 torch.Tensor) error {
-	x, x0 = s.To(x, ops.Float64), s.To(x0, ops.Float64)
-	distances, overshoots := b.distance(s, x, x0), ball{norm: Linf}.distance(s, x, s.Clamp(x, 0, 1))
+	x = s.To(x, ops.Float64)
+	x0 = s.To(x0, ops.Float64)
+	distances := b.distance(s, x, x0)
+	overshoots := ball{norm: Linf}.distance(s, x, s.Clamp(x, 0, 1))
 	if err := s.Err(); err != nil {
 		return err
 	}
+
 	values := valuesPerImage(x)
 	limit := b.eps*(1+normTolerance) + pixelTolerance*map[Norm]float64{Linf: 1, L2: math.Sqrt(values), L1: values}[b.norm]
+
 	var problem string
-	switch distance, overshoot := slices.Max(distances), slices.Max(overshoots); {
+	distance := slices.Max(distances)
+	overshoot := slices.Max(overshoots)
+	switch {
 	case math.IsNaN(distance) || math.IsInf(distance, 0):
 		problem = "a pixel is NaN or infinite: look for a division by a zero gradient"
 	case distance > limit:

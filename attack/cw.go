@@ -55,6 +55,7 @@ func (a cw) run(s *ops.Scope, bs *batchState) torch.Tensor {
 	if s.Err() != nil {
 		return torch.Tensor{}
 	}
+
 	state := make([]cwSearch, n)
 	var rows []int
 	for i := range state {
@@ -66,6 +67,7 @@ func (a cw) run(s *ops.Scope, bs *batchState) torch.Tensor {
 	if len(rows) == 0 {
 		return result.release(s, bs)
 	}
+
 	active := bs.subset(s, rows)
 	defer active.free()
 	activeState := gather(state, rows)
@@ -73,6 +75,7 @@ func (a cw) run(s *ops.Scope, bs *batchState) torch.Tensor {
 	defer nearest.free()
 	slope := active.lossAndGrad(s, active.x, a.marginLoss(active)).grad
 	slope = s.SumKeep(s.Mul(slope, scaleToUnitL2(s, slope)), imageDims...) // l2 norm, computed without squares that could underflow
+
 	for range a.searches {
 		if s.Err() != nil {
 			break
@@ -92,9 +95,12 @@ func (a cw) run(s *ops.Scope, bs *batchState) torch.Tensor {
 			} else {
 				q.c *= 10
 			}
-			q.succeeded, q.stalled, q.cost = false, false, math.Inf(1)
+			q.succeeded = false
+			q.stalled = false
+			q.cost = math.Inf(1)
 		}
 	}
+
 	var kept []int
 	for i, q := range activeState {
 		if q.distance <= a.ball.eps {
@@ -123,6 +129,7 @@ func (a cw) optimize(s *ops.Scope, bs *batchState, slope torch.Tensor, state []c
 		weights[i] = q.c
 	}
 	c := safeDivide(s, perImageTensor(s, weights, dtypeOf(bs.x)), slope)
+
 	var w, m, v ownedTensor
 	defer func() {
 		w.free()
@@ -132,20 +139,24 @@ func (a cw) optimize(s *ops.Scope, bs *batchState, slope torch.Tensor, state []c
 	w.set(s, s.Atanh(s.Scale(s.Offset(s.Scale(bs.x, 2), -1), tanhLimit)))
 	m.set(s, s.Scale(bs.x, 0))
 	v.set(s, s.Scale(bs.x, 0))
+
 	for step := range a.steps {
 		if bs.checkErr(s) != nil {
 			return
 		}
 		b := s.Child()
 		x := b.Scale(b.Offset(b.Tanh(w.tensor), 1), .5)
-		eval, delta := bs.lossAndGrad(b, x, a.marginLoss(bs)), b.Sub(x, bs.x)
+		eval := bs.lossAndGrad(b, x, a.marginLoss(bs))
+		delta := b.Sub(x, bs.x)
 		squaredNorm := b.SumKeep(b.Mul(delta, delta), imageDims...)
 		costs := b.Add(squaredNorm, b.Mul(c, b.Reshape(eval.loss, -1, 1, 1, 1)))
 		logits := bs.readLogits(b, eval.logits)
-		distance, cost := ops.Values[float64](b, squaredNorm), ops.Values[float64](b, costs)
+		distance := ops.Values[float64](b, squaredNorm)
+		cost := ops.Values[float64](b, costs)
 		if b.Err() == nil {
 			a.recordSuccesses(b, bs, state, nearest, cwIterate{x, logits, distance})
 		}
+
 		grad := b.Clamp(b.Add(b.Scale(delta, 2), b.Mul(c, eval.grad)), -maxCostGradient, maxCostGradient)
 		grad = b.Mul(grad, b.Scale(b.Mul(x, b.Offset(x, -1)), -2)) // dx/dw = 2 x (1 - x)
 		m.set(b, b.Add(b.Scale(m.tensor, adamBeta1), b.Scale(grad, 1-adamBeta1)))
@@ -154,6 +165,7 @@ func (a cw) optimize(s *ops.Scope, bs *batchState, slope torch.Tensor, state []c
 		root := b.Offset(b.Sqrt(b.Scale(v.tensor, 1/(1-math.Pow(adamBeta2, t)))), adamEps)
 		w.set(b, b.Sub(w.tensor, b.Scale(b.Div(m.tensor, root), a.lr/(1-math.Pow(adamBeta1, t)))))
 		b.Close()
+
 		if (step+1)%max(a.steps/10, 1) == 0 && s.Err() == nil && markStalled(state, cost) {
 			return
 		}
@@ -202,7 +214,8 @@ func (a cw) recordSuccesses(s *ops.Scope, bs *batchState, state []cwSearch, near
 		}
 		state[i].succeeded = true
 		if d := math.Sqrt(p.squaredDistance[i]); d < state[i].distance {
-			rows, state[i].distance = append(rows, i), d
+			rows = append(rows, i)
+			state[i].distance = d
 		}
 	}
 	if len(rows) > 0 {

@@ -46,6 +46,7 @@ func (a deepfool) run(s *ops.Scope, bs *batchState) torch.Tensor {
 	var x ownedTensor
 	defer result.free()
 	defer x.free()
+
 	logits := bs.forward(s, bs.x)
 	if s.Err() != nil {
 		return torch.Tensor{}
@@ -54,6 +55,7 @@ func (a deepfool) run(s *ops.Scope, bs *batchState) torch.Tensor {
 	if len(rows) == 0 {
 		return result.release(s, bs)
 	}
+
 	candidates := make([][]int64, min(a.classes, len(logits[0])-1)) // indexed by rank, then by sample
 	for rank := range candidates {
 		candidates[rank] = gather(wrongClassAtRank(logits, bs.labels, rank+1), rows)
@@ -61,6 +63,7 @@ func (a deepfool) run(s *ops.Scope, bs *batchState) torch.Tensor {
 	active := bs.subset(s, rows)
 	defer func() { active.free() }()
 	x.set(s, active.x)
+
 	for step := 0; step < a.steps && len(rows) > 0 && s.Err() == nil; step++ {
 		d := s.Child()
 		// x accumulates the minimal steps. The point that is evaluated and returned includes the
@@ -68,16 +71,19 @@ func (a deepfool) run(s *ops.Scope, bs *batchState) torch.Tensor {
 		x.set(d, d.Clamp(d.Add(x.tensor, a.shortestStep(d, active, x.tensor, candidates)), 0, 1))
 		overshot := d.Clamp(d.Add(active.x, d.Scale(d.Sub(x.tensor, active.x), 1+overshoot)), 0, 1)
 		distance := a.ball.distance(d, overshot, active.x)
+
 		var finished, withinEps, remaining []int
 		for i, row := range active.forward(d, overshot) {
 			if !active.isFooled(i, row) {
 				remaining = append(remaining, i)
 				continue
 			}
-			if finished = append(finished, i); distance[i] <= a.ball.eps {
+			finished = append(finished, i)
+			if distance[i] <= a.ball.eps {
 				withinEps = append(withinEps, i)
 			}
 		}
+
 		if len(finished) > 0 && d.Err() == nil {
 			result.store(d, bs, gather(rows, withinEps), selectRowsIfAny(d, overshot, withinEps))
 			rows = gather(rows, remaining)
@@ -119,8 +125,10 @@ func (a deepfool) shortestStep(s *ops.Scope, bs *batchState, x torch.Tensor, can
 	if c.Err() != nil {
 		return torch.Tensor{}
 	}
+
 	k := len(hostLogits[0])
-	dys, gaps := make([]torch.Tensor, len(candidates)), make([][]float64, len(candidates))
+	dys := make([]torch.Tensor, len(candidates))
+	gaps := make([][]float64, len(candidates))
 	for j, classes := range candidates {
 		dy := make([]float64, int(n)*k)
 		for i, class := range classes {
@@ -130,15 +138,18 @@ func (a deepfool) shortestStep(s *ops.Scope, bs *batchState, x torch.Tensor, can
 		}
 		dys[j] = c.To(ops.From(c, dy, n, int64(k)), dtypeOf(logits))
 	}
+
 	var nearest, bestStep ownedTensor
 	defer nearest.free()
 	defer bestStep.free()
 	for j, w := range c.Jacobian(logits, leaf, dys) {
 		d := c.Child()
 		w, gap := rescaleHyperplane(d, bs.sanitizeGradient(d, w), perImageTensor(d, gaps[j], dtypeOf(x)))
-		direction, extra := scaleToUnitL2(d, w), minExtraStep
+		direction := scaleToUnitL2(d, w)
+		extra := minExtraStep
 		if a.ball.norm == Linf {
-			direction, extra = d.Sign(w), minExtraStep/math.Sqrt(valuesPerImage(x))
+			direction = d.Sign(w)
+			extra = minExtraStep / math.Sqrt(valuesPerImage(x))
 		}
 		slope := d.SumKeep(d.Mul(w, direction), imageDims...)
 		step := d.Mul(direction, d.Offset(safeDivide(d, gap, slope), extra))
@@ -153,6 +164,7 @@ func (a deepfool) shortestStep(s *ops.Scope, bs *batchState, x torch.Tensor, can
 		}
 		d.Close()
 	}
+
 	if c.Err() != nil {
 		return torch.Tensor{}
 	}

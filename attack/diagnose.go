@@ -77,18 +77,21 @@ func Diagnose(ctx context.Context, s *ops.Scope, t Trial) (Diagnostics, error) {
 	}
 	defer bs.free()
 	bs.targets = t.Result.Targets
+
 	e := t.Evidence
 	if e == nil {
 		e = t.readEvidence(c, bs.x)
 	}
-	clean, attacked := bs.splitLogits(c, e.Clean), bs.splitLogits(c, e.Attacked)
+	clean := bs.splitLogits(c, e.Clean)
+	attacked := bs.splitLogits(c, e.Attacked)
 	if err := c.Err(); err != nil {
 		return Diagnostics{}, err
 	}
 
 	props := propertiesOf(t.Name)
 	d := DiagnosePredictions(slices.Concat(clean...), bs.labels)
-	d.FooledBy, d.UsedEOT = t.Result.FooledBy, t.Options.EOT > 1
+	d.FooledBy = t.Result.FooledBy
+	d.UsedEOT = t.Options.EOT > 1
 	var pending, resisted []int // samples that were not fooled before the attack; those still not fooled after it
 	for i, label := range bs.labels {
 		if bs.targets == nil || bs.targets[i] != label {
@@ -98,11 +101,13 @@ func Diagnose(ctx context.Context, s *ops.Scope, t Trial) (Diagnostics, error) {
 		if bs.isFooled(i, clean[i]) {
 			continue
 		}
-		if pending = append(pending, i); !bs.isFooled(i, attacked[i]) {
+		pending = append(pending, i)
+		if !bs.isFooled(i, attacked[i]) {
 			resisted = append(resisted, i)
 			d.Unperturbed += boolToInt(e.Distances[i] == 0 && !props.onFailure.isClean(t.Options))
 		}
 	}
+
 	logitsOr := func(known []float64, compute func() [][]float64) [][]float64 {
 		if known == nil {
 			return compute()
@@ -125,6 +130,7 @@ func Diagnose(ctx context.Context, s *ops.Scope, t Trial) (Diagnostics, error) {
 			}
 		}
 	}
+
 	if peaks != nil && c.Err() == nil {
 		for _, peak := range gather(peaks, pending) {
 			d.NonFinite += boolToInt(math.IsNaN(peak) || math.IsInf(peak, 0))
@@ -164,10 +170,12 @@ func CountGradients(s *ops.Scope, peaks torch.Tensor) torch.Tensor {
 
 // AddGradients reads a result of CountGradients, and adds it to d.
 func (d *Diagnostics) AddGradients(s *ops.Scope, counts torch.Tensor) {
-	if n := ops.Values[float64](s, counts); s.Err() == nil {
-		d.NonFinite += int(n[0])
-		d.ZeroGradient += int(n[1])
+	n := ops.Values[float64](s, counts)
+	if s.Err() != nil {
+		return
 	}
+	d.NonFinite += int(n[0])
+	d.ZeroGradient += int(n[1])
 }
 
 // runnerUpGap returns the loss z_other - z_label, where other is the most likely wrong class in the clean logits.
@@ -191,7 +199,8 @@ func logitsAfterLinearStep(s *ops.Scope, bs *batchState, b ball, rows []int, cle
 	if s.Err() != nil {
 		return nil
 	}
-	sub, all := bs.subset(s, rows), make([][]float64, len(clean))
+	sub := bs.subset(s, rows)
+	all := make([][]float64, len(clean))
 	defer sub.free()
 	for i, row := range sub.forward(s, linearStep(s, sub, b, runnerUpGap(s, sub.labels, gather(clean, rows)))) {
 		all[rows[i]] = row

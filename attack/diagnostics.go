@@ -34,7 +34,8 @@ type Diagnostics struct {
 // Add accumulates the diagnostics of other images into d.
 func (d *Diagnostics) Add(o Diagnostics) {
 	if o.Images > 0 {
-		d.Probabilities = o.Probabilities && (d.Probabilities || d.Images == 0)
+		allSoFar := d.Probabilities || d.Images == 0
+		d.Probabilities = allSoFar && o.Probabilities
 	}
 	d.Images += o.Images
 	d.Correct += o.Correct
@@ -85,6 +86,7 @@ func (d Diagnostics) Warnings(class func(int) string) []string {
 			out = append(out, fmt.Sprintf(format, args...))
 		}
 	}
+
 	warn(d.NonFinite > 0,
 		"non-finite gradients: the input gradient of %d of %d images contains NaN or infinity, so the attack cannot follow it; "+
 			"look for a square root, logarithm or division at zero in the network, or measure with square, which needs no gradient",
@@ -93,6 +95,7 @@ func (d Diagnostics) Warnings(class func(int) string) []string {
 		"zero gradients: the input gradient of %d of %d images is zero at every step, so the attack has no direction; "+
 			"measure with square, which needs no gradient", d.ZeroGradient, d.Images)
 	warn(d.Unperturbed > 0, "no perturbation: the attack did not move %d of %d images", d.Unperturbed, d.Images)
+
 	if c, ok := d.collapsedClass(); ok {
 		warn(true, "constant predictions: the network predicts one class, %s, for %d of %d clean images, of which %d belong to it; "+
 			"its accuracy under attack is the frequency of that class, not robustness", class(c), d.Predicted[c], d.Images, d.Labeled[c])
@@ -101,6 +104,7 @@ func (d Diagnostics) Warnings(class func(int) string) []string {
 		"outputs are probabilities: the network returns probabilities, not logits, so gradients vanish; remove its final softmax")
 	warn(d.Randomized && !d.UsedEOT,
 		"randomised network: the same images got different logits, so single gradients are noisy; average them with --eot, such as --attack pgd --eot 20")
+
 	warn(d.CorrectAttacked > d.Correct,
 		"attacked accuracy above clean accuracy: %d of %d images are classified correctly after the attack and %d before it, "+
 			"so the attack is ineffective", d.CorrectAttacked, d.Images, d.Correct)

@@ -98,7 +98,8 @@ func (st *fabState) runRestart(c *ops.Scope, restart, rank int) {
 // takeStep performs one step. Samples that it fools within eps are finished; those that it fools
 // beyond eps step back towards the clean image.
 func (st *fabState) takeStep(s *ops.Scope) {
-	x, x0 := st.x.tensor, st.active.x
+	x := st.x.tensor
+	x0 := st.active.x
 	eval := st.active.lossAndGrad(s, x, logitGap(classTensor(s, st.active.labels), classTensor(s, st.active.guideClasses)))
 	w, offset := rescaleHyperplane(s, eval.grad, s.Reshape(eval.loss, int64(len(st.activeRows)), 1, 1, 1))
 	d1 := st.projectOntoHyperplane(s, x, w, offset)
@@ -106,12 +107,15 @@ func (st *fabState) takeStep(s *ops.Scope) {
 	// linear.
 	offsetAtClean := s.Add(offset, s.SumKeep(s.Mul(w, s.Sub(x0, x)), imageDims...))
 	d2 := st.projectOntoHyperplane(s, x0, w, offsetAtClean)
-	a1, a2 := s.Clamp(st.ball.normOf(s, d1), 1e-8, math.Inf(1)), s.Clamp(st.ball.normOf(s, d2), 1e-8, math.Inf(1))
+
+	a1 := s.Clamp(st.ball.normOf(s, d1), 1e-8, math.Inf(1))
+	a2 := s.Clamp(st.ball.normOf(s, d2), 1e-8, math.Inf(1))
 	alpha := s.Clamp(s.Div(a1, s.Add(a1, a2)), 0, fabAlpha)
 	from := s.Mul(s.Add(x, s.Scale(d1, fabEta)), s.Offset(s.Scale(alpha, -1), 1))
 	pull := s.Mul(s.Add(x0, s.Scale(d2, fabEta)), alpha)
 	x = s.Clamp(s.Add(from, pull), 0, 1)
 	st.x.set(s, x)
+
 	logits := st.active.forward(s, x)
 	if s.Err() != nil {
 		return
@@ -128,14 +132,17 @@ func (st *fabState) takeStep(s *ops.Scope) {
 		}
 		remaining = append(remaining, i)
 		if crossed {
-			backwardScale, anyCrossed = append(backwardScale, fabBeta), true
+			backwardScale = append(backwardScale, fabBeta)
+			anyCrossed = true
 		} else {
 			backwardScale = append(backwardScale, 1)
 		}
 	}
+
 	st.removeFooled(s, finished, remaining)
 	if anyCrossed && len(remaining) > 0 {
-		x, x0 = st.x.tensor, st.active.x
+		x = st.x.tensor
+		x0 = st.active.x
 		st.x.set(s, s.Add(x0, s.Mul(s.Sub(x, x0), perImageTensor(s, backwardScale, dtypeOf(x)))))
 	}
 }
@@ -161,7 +168,8 @@ func (st *fabState) removeFooled(s *ops.Scope, finished, remaining []int) {
 // so that the largest |w| is 1 at any logit scale. To keep offset finite, it is clamped to a value
 // that no perturbation within [0, 1] can cancel.
 func rescaleHyperplane(s *ops.Scope, w, offset torch.Tensor) (torch.Tensor, torch.Tensor) {
-	scale, limit := maxAbs(s, w), 2*valuesPerImage(w)
+	scale := maxAbs(s, w)
+	limit := 2 * valuesPerImage(w)
 	return safeDivide(s, w, scale), s.Clamp(safeDivide(s, offset, scale), -limit, limit)
 }
 
@@ -182,10 +190,12 @@ func (a fab) projectOntoHyperplane(s *ops.Scope, x, w, offset torch.Tensor) torc
 		direction := s.Mul(s.Sign(w), s.Scale(s.Sign(offset), -1))
 		zero := s.Scale(x, 0)
 		room := s.Where(s.Less(zero, direction), s.Offset(s.Scale(x, -1), 1), s.Where(s.Less(direction, zero), x, zero))
-		required, weight := s.Abs(offset), s.Abs(w)
+		required := s.Abs(offset)
+		weight := s.Abs(w)
 		if a.ball.norm == L1 {
 			return s.Mul(direction, minimalL1Step(s, weight, room, required))
 		}
+
 		speed := weight
 		if a.ball.norm == Linf {
 			speed = s.Offset(zero, 1)
@@ -194,6 +204,7 @@ func (a fab) projectOntoHyperplane(s *ops.Scope, x, w, offset torch.Tensor) torc
 		var lambda ownedTensor
 		defer lambda.free()
 		lambda.set(s, s.Scale(required, 0))
+
 		for range fabNewtonIterations {
 			c := s.Child()
 			unsaturated := c.Less(c.Mul(speed, lambda.tensor), room)

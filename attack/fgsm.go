@@ -10,7 +10,9 @@ import (
 // one step of size eps along the gradient's sign, or along its direction in l2.
 func newFGSM(o Options) Attack {
 	a := ascentFromOptions(o)
-	a.steps, a.stepSize, a.earlyStop = 1, o.Eps, false
+	a.steps = 1
+	a.stepSize = o.Eps
+	a.earlyStop = false
 	return a
 }
 
@@ -30,7 +32,8 @@ func newRFGSM(o Options) Attack {
 // uniform start in the ball, then a step of 1.25 eps.
 func newFGSMRS(o Options) Attack {
 	a := ascentFromOptions(o)
-	a.steps, a.earlyStop = 1, false
+	a.steps = 1
+	a.earlyStop = false
 	return a
 }
 
@@ -38,7 +41,9 @@ func newFGSMRS(o Options) Attack {
 // then an FGSM step without projection. Its result is within 3 eps.
 func newNFGSM(o Options) Attack {
 	a := ascentFromOptions(o)
-	a.steps, a.earlyStop, a.unbounded = 1, false, true
+	a.steps = 1
+	a.earlyStop = false
+	a.unbounded = true
 	a.start = ball{Linf, 2 * o.Eps}.randomStart
 	return a
 }

@@ -23,7 +23,8 @@ func (b ball) projectL1(s *ops.Scope, x, x0 torch.Tensor) torch.Tensor {
 	return s.Run(func(s *ops.Scope) torch.Tensor {
 		d := s.Sub(x, x0)
 		zero := s.Scale(d, 0)
-		size, sign := s.Abs(d), s.Sign(d)
+		size := s.Abs(d)
+		sign := s.Sign(d)
 		room := s.Where(s.Less(zero, d), s.Offset(s.Scale(x0, -1), 1), x0)
 		shrink := func(c *ops.Scope, threshold torch.Tensor) torch.Tensor {
 			return c.Minimum(c.Clamp(c.Sub(size, threshold), 0, math.Inf(1)), room)
@@ -46,7 +47,8 @@ func (b ball) projectL1(s *ops.Scope, x, x0 torch.Tensor) torch.Tensor {
 func solveDecreasing(s *ops.Scope, low, high, goal torch.Tensor, f func(c *ops.Scope, at torch.Tensor) torch.Tensor) torch.Tensor {
 	return s.Run(func(s *ops.Scope) torch.Tensor {
 		lo, hi := bisect(s, low, high, goal, f)
-		above, below := f(s, lo), f(s, hi)
+		above := f(s, lo)
+		below := f(s, hi)
 		fraction := s.Clamp(safeDivide(s, s.Sub(above, goal), s.Sub(above, below)), 0, 1)
 		return s.Add(lo, s.Mul(fraction, s.Sub(hi, lo)))
 	})
@@ -87,7 +89,8 @@ func minimalL1Step(s *ops.Scope, weight, room, required torch.Tensor) torch.Tens
 	}
 	gainAbove := func(c *ops.Scope, threshold torch.Tensor) torch.Tensor { return gain(c, above(c, threshold)) }
 	lo, hi := bisect(s, s.Scale(required, 0), s.Largest(weight, imageDims...), required, gainAbove)
-	under, over := above(s, hi), above(s, lo)
+	under := above(s, hi)
+	over := above(s, lo)
 	underGain := gain(s, under)
 	fraction := s.Clamp(safeDivide(s, s.Sub(required, underGain), s.Sub(gain(s, over), underGain)), 0, 1)
 	return s.Add(under, s.Mul(fraction, s.Sub(over, under)))

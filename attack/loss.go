@@ -20,7 +20,8 @@ func classTensor(s *ops.Scope, classes []int64) torch.Tensor {
 // objective returns the loss l, other than KL, that moves images away from their labels or, if targets is defined,
 // towards those. plain is Options.PlainLoss.
 func objective(l Loss, labels, targets torch.Tensor, plain bool) lossFunc {
-	classes, targeted := labels, ops.Defined(targets)
+	classes := labels
+	targeted := ops.Defined(targets)
 	if targeted {
 		classes = targets
 	}

@@ -38,12 +38,14 @@ func MinimalEpsilon(n int, radii []float64, try func(radius float64, samples []i
 		next := map[int][]int{} // samples by the radius to try
 		for i, s := range intervals {
 			if s.from < s.to {
-				next[(s.from+s.to)/2] = append(next[(s.from+s.to)/2], i)
+				middle := (s.from + s.to) / 2
+				next[middle] = append(next[middle], i)
 			}
 		}
 		if len(next) == 0 {
 			break
 		}
+
 		for _, middle := range slices.Sorted(maps.Keys(next)) {
 			succeeds, err := try(radii[middle], next[middle])
 			if err != nil {
@@ -58,6 +60,7 @@ func MinimalEpsilon(n int, radii []float64, try func(radius float64, samples []i
 			}
 		}
 	}
+
 	out := make([]float64, n)
 	for i, s := range intervals {
 		out[i] = radii[s.to]

@@ -126,6 +126,7 @@ func (st *squareState) initialize(s *ops.Scope) {
 		st.evaluate(d, st.initialGrid(d, keys))
 		return
 	}
+
 	n, c, w := shape[0], shape[1], shape[3]
 	signs := make([]float64, 0, n*c*w)
 	for _, key := range keys {
@@ -142,17 +143,22 @@ func (st *squareState) initialize(s *ops.Scope) {
 // sign per channel, to one square of each image and projects the result onto the ball.
 func (st *squareState) proposeSquares(s *ops.Scope, query int) torch.Tensor {
 	shape := st.active.x.Shape()
-	n, c, h, w := shape[0], shape[1], shape[2], shape[3]
+	n := shape[0]
+	c := shape[1]
+	h := shape[2]
+	w := shape[3]
 	size := min(st.windowSize(query, min(h, w)), h, w)
 	var top, left, signs []float64
 	for _, key := range deriveKeys(st.active.keys, streamSquare, 0, query) {
 		rng := generator{key: key}
-		top, left = append(top, float64(rng.intn(int(h-size)))), append(left, float64(rng.intn(int(w-size))))
+		top = append(top, float64(rng.intn(int(h-size))))
+		left = append(left, float64(rng.intn(int(w-size))))
 		for range c {
 			signs = append(signs, 2*st.ball.eps*rng.sign())
 		}
 	}
-	rows, columns := st.rangeMask(s, top, h, size, 2), st.rangeMask(s, left, w, size, 3)
+	rows := st.rangeMask(s, top, h, size, 2)
+	columns := st.rangeMask(s, left, w, size, 3)
 	delta := s.Mul(s.To(ops.From(s, signs, n, c, 1, 1), dtypeOf(st.active.x)), s.Mul(rows, columns))
 	return st.ball.project(s, s.Add(st.x.tensor, delta), st.active.x)
 }
@@ -185,7 +191,8 @@ func (st *squareState) evaluate(s *ops.Scope, x torch.Tensor) {
 	var better, finished, remaining []int
 	for i, m := range st.active.margins(logits) {
 		if m < st.margin[i] {
-			better, st.margin[i] = append(better, i), m
+			better = append(better, i)
+			st.margin[i] = m
 		}
 		if m <= 0 && st.earlyStop {
 			finished = append(finished, i)
@@ -193,6 +200,7 @@ func (st *squareState) evaluate(s *ops.Scope, x torch.Tensor) {
 			remaining = append(remaining, i)
 		}
 	}
+
 	if len(better) == len(st.activeRows) {
 		st.x.set(s, x)
 	} else if len(better) > 0 {
@@ -200,6 +208,7 @@ func (st *squareState) evaluate(s *ops.Scope, x torch.Tensor) {
 		s.PutRows(next, indexTensor(s, better), selectRows(s, x, better))
 		st.x.set(s, next)
 	}
+
 	if len(finished) == 0 {
 		return
 	}

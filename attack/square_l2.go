@@ -44,7 +44,8 @@ func bumpPattern(norm Norm, size int, transpose bool) []float64 {
 func pyramidPattern(norm Norm, rows, columns int) []float64 {
 	v := make([]float64, rows*columns)
 	rc, cc := rows/2+1, columns/2+1
-	top, left := rc-1, cc-1
+	top := rc - 1
+	left := cc - 1
 	for k := range max(rc, cc) {
 		height := 1 / float64((k+1)*(k+1))
 		if norm == L1 {
@@ -55,7 +56,8 @@ func pyramidPattern(norm Norm, rows, columns int) []float64 {
 				v[i*columns+j] += height
 			}
 		}
-		top, left = top-1, left-1
+		top--
+		left--
 	}
 	normalize(norm, v)
 	return v
@@ -88,7 +90,10 @@ func vectorNorm(norm Norm, v []float64) float64 {
 // signs, scaled to eps.
 func (st *squareState) initialGrid(s *ops.Scope, keys []uint64) torch.Tensor {
 	shape := st.active.x.Shape()
-	n, c, h, w := int(shape[0]), int(shape[1]), int(shape[2]), int(shape[3])
+	n := int(shape[0])
+	c := int(shape[1])
+	h := int(shape[2])
+	w := int(shape[3])
 	size := max(min(h, w)/5, 1)
 	v := make([]float64, n*c*h*w)
 	for i, key := range keys {
@@ -130,7 +135,10 @@ func writeWindow(plane []float64, w int, win window, pattern []float64, scale fl
 // are random per image.
 func (st *squareState) proposeBumps(s *ops.Scope, query int) torch.Tensor {
 	shape := st.active.x.Shape()
-	n, c, h, w := int(shape[0]), int(shape[1]), int(shape[2]), int(shape[3])
+	n := int(shape[0])
+	c := int(shape[1])
+	h := int(shape[2])
+	w := int(shape[3])
 	windowSize := int(max(st.windowSize(query, int64(min(h, w))), 3))
 	windowSize = min(windowSize+1-windowSize%2, h, w)
 	delta := ops.Values[float64](s, s.Sub(st.x.tensor, st.active.x))
@@ -151,8 +159,10 @@ func (st *squareState) moveMass(delta []float64, shape [3]int, windowSize int, r
 	to := window{rng.intn(h - windowSize), rng.intn(w - windowSize), windowSize}
 	from := window{rng.intn(h - windowSize), rng.intn(w - windowSize), windowSize}
 	pattern := bumpPattern(st.ball.norm, windowSize, rng.sign() > 0)
-	norm, eps := st.ball.norm, st.ball.eps
+	norm := st.ball.norm
+	eps := st.ball.eps
 	unused := max(mass(norm, eps)-mass(norm, vectorNorm(norm, delta)), 0) / float64(c) // remaining budget per channel
+
 	for channel := range c {
 		plane := delta[channel*h*w : (channel+1)*h*w]
 		old := to.read(plane, w)
@@ -163,6 +173,7 @@ func (st *squareState) moveMass(delta []float64, shape [3]int, windowSize int, r
 		if norm == L1 {
 			size = budget * float64(c) // Croce & Hein overshoot and then project
 		}
+
 		normalize(norm, old)
 		sign := rng.sign()
 		for i := range old {

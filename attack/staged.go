@@ -80,7 +80,9 @@ func (a *Staged) stepsPerStage() int {
 
 // runRestart is ascent.runRestart.
 func (a *Staged) runRestart(s *ops.Scope, bs *batchState, restart int) torch.Tensor {
-	w, steps, targets := a.workspace, a.ascent.steps, bs.targets
+	w := a.workspace
+	steps := a.ascent.steps
+	targets := bs.targets
 	if targets == nil {
 		targets = bs.labels // unused
 	}
@@ -104,7 +106,9 @@ func (a *Staged) runRestart(s *ops.Scope, bs *batchState, restart int) torch.Ten
 
 // runStages runs the stages of a restart, and returns the number of steps that each sample has taken.
 func (a *Staged) runStages(s *ops.Scope, bs *batchState) (moves []int64) {
-	w, steps, done := a.workspace, a.ascent.steps, 0
+	w := a.workspace
+	steps := a.ascent.steps
+	done := 0
 	if a.ascent.earlyStop && a.samples > minPartSize {
 		done = min(1, steps) // The first step finds the samples that are misclassified from the start.
 	}
@@ -124,7 +128,8 @@ func (a *Staged) runStages(s *ops.Scope, bs *batchState) (moves []int64) {
 		if done == steps || active == 0 {
 			break
 		}
-		count, size := a.stepsPerStage()-done%a.stepsPerStage(), a.partSize(active)
+		count := a.stepsPerStage() - done%a.stepsPerStage()
+		size := a.partSize(active)
 		w.Run(s, fmt.Sprintf("%d steps of %d samples", count, size), func(c *ops.Scope) { a.takeSteps(c, bs, count, size) })
 		done += count
 	}
@@ -146,11 +151,15 @@ func (a *Staged) takeSteps(s *ops.Scope, host *batchState, count, size int) {
 		}
 		return
 	}
-	w, part := a.workspace, &Staged{ascent: a.ascent, workspace: &Workspace{}, samples: size}
+
+	w := a.workspace
+	part := &Staged{ascent: a.ascent, workspace: &Workspace{}, samples: size}
 	defer part.workspace.Free()
 	argsort := func(x torch.Tensor) torch.Tensor { return s.Call("argsort.stable", x, true) }
 	order := argsort(s.To(s.Call("logical_not", s.Reshape(w.Get(stagedActive), -1)), ops.Int64))
-	selected, others := s.Narrow(order, 0, 0, int64(size)), s.Narrow(order, 0, int64(size), int64(a.samples-size))
+	selected := s.Narrow(order, 0, 0, int64(size))
+	others := s.Narrow(order, 0, int64(size), int64(a.samples-size))
+
 	changing := []string{AdversarialImages, GradientPeaks, stagedMoves, stagedActive, stagedNoise, stagedGradSum}
 	for _, name := range append([]string{CleanImages, stagedKLTarget}, changing...) {
 		if t := w.Get(name); ops.Defined(t) {
@@ -162,6 +171,7 @@ func (a *Staged) takeSteps(s *ops.Scope, host *batchState, count, size int) {
 	if s.Err() != nil {
 		return
 	}
+
 	part.takeSteps(s, host, count, size)
 	inverse := argsort(order) // libtorch's deterministic scatter is slower than a gather
 	for _, name := range changing {
@@ -200,12 +210,14 @@ func (a *Staged) onDevice(bs *batchState) *batchState {
 
 // start initializes the workspace for a restart.
 func (a *Staged) start(s *ops.Scope, host *batchState) {
-	w, bs := a.workspace, a.onDevice(host)
+	w := a.workspace
+	bs := a.onDevice(host)
 	defer bs.free()
 	x := bs.x
 	if a.ascent.start != nil {
 		x = a.ascent.start(s, x, startDraws{a.input(s, inputStartKeys, ops.Int64), a.input(s, inputStartFractions, ops.Float64)})
 	}
+
 	zeros := s.Zeros(ops.Int64, int64(a.samples), 1, 1, 1)
 	w.Set(s, AdversarialImages, x)
 	w.Set(s, GradientPeaks, s.Offset(s.To(zeros, dtypeOf(x)), -1))
@@ -224,10 +236,13 @@ func (a *Staged) start(s *ops.Scope, host *batchState) {
 func (a *Staged) takeStep(parent *ops.Scope, host *batchState) {
 	s := parent.Child()
 	defer s.Close()
-	w, bs := a.workspace, a.onDevice(host)
+	w := a.workspace
+	bs := a.onDevice(host)
 	defer bs.free()
+
 	var targets torch.Tensor
-	labels, x := a.input(s, inputLabels, ops.Int64), w.Get(AdversarialImages)
+	labels := a.input(s, inputLabels, ops.Int64)
+	x := w.Get(AdversarialImages)
 	if host.targets != nil {
 		targets = a.input(s, inputTargets, ops.Int64)
 	}
@@ -236,6 +251,7 @@ func (a *Staged) takeStep(parent *ops.Scope, host *batchState) {
 		loss = a.ascent.divergenceFrom(w.Get(stagedKLTarget))
 	}
 	eval := bs.lossAndGradEOT(s, x, bs.ofLogits(loss), a.ascent.eot)
+
 	var gradSum ownedTensor
 	defer gradSum.free()
 	if a.ascent.momentum {
@@ -245,6 +261,7 @@ func (a *Staged) takeStep(parent *ops.Scope, host *batchState) {
 	if a.ascent.momentum {
 		w.Set(s, stagedGradSum, gradSum.tensor)
 	}
+
 	peaks := s.Call("maximum", w.Get(GradientPeaks), bs.gradPeak.tensor)
 	if a.ascent.earlyStop {
 		predicted := s.Call("argmax", eval.logits, 1)
@@ -254,10 +271,12 @@ func (a *Staged) takeStep(parent *ops.Scope, host *batchState) {
 		}
 		wasActive := w.Get(stagedActive)
 		isActive := s.Call("logical_and", wasActive, s.Reshape(resists, -1, 1, 1, 1))
-		next, peaks = s.Where(isActive, next, x), s.Where(wasActive, peaks, w.Get(GradientPeaks))
+		next = s.Where(isActive, next, x)
+		peaks = s.Where(wasActive, peaks, w.Get(GradientPeaks))
 		w.Set(s, stagedActive, isActive)
 		w.Set(s, stagedMoves, s.Call("add.Tensor", w.Get(stagedMoves), isActive))
 	}
+
 	w.Set(s, GradientPeaks, peaks)
 	w.Set(s, AdversarialImages, next)
 }

@@ -52,7 +52,8 @@ func NewStatic(name string, o Options) (*Static, error) {
 
 	form := propertiesOf(name).static
 	hasStaticForm := form == staticAscent || form == staticAPGD
-	supportedObjective := o.Norm != L1 && o.Goal == Untargeted && (o.Loss == CrossEntropy || o.Loss == KL)
+	supportedLoss := o.Loss == CrossEntropy || o.Loss == KL
+	supportedObjective := o.Norm != L1 && o.Goal == Untargeted && supportedLoss
 	singleFullRun := !a.earlyStop && a.restarts <= 1 && a.eot <= 1
 	if !hasStaticForm || !supportedObjective || !singleFullRun {
 		return nil, fmt.Errorf("%s: %w: these options cannot be captured in a CUDA graph", name, ErrConfig)
@@ -135,7 +136,9 @@ func (st *staticState) free() {
 // initialPoint returns the first iterate.
 func (st *staticState) initialPoint(s *ops.Scope, keys torch.Tensor) torch.Tensor {
 	var d torch.Tensor
-	switch x, l2 := st.clean, st.ascent.ball.norm == L2; {
+	x := st.clean
+	l2 := st.ascent.ball.norm == L2
+	switch {
 	case st.ascent.unbounded:
 		d = s.Mul(s.Uniform(x, keys), s.Scale(st.eps, 2))
 	case st.start == StartClean:
@@ -206,7 +209,8 @@ type staticAPGDState struct {
 
 // stepAPGD performs step i of Auto-PGD. eval is the evaluation at the current iterate.
 func (st *staticState) stepAPGD(s *ops.Scope, eval evaluation, i int) {
-	grad, loss := eval.grad, s.Reshape(s.Call("detach", eval.loss), -1, 1, 1, 1)
+	grad := eval.grad
+	loss := s.Reshape(s.Call("detach", eval.loss), -1, 1, 1, 1)
 	st.bestGrad.setWhere(s, st.updateBest(s, eval.loss), s.Share(grad))
 	if i == 0 {
 		zero := s.Call("zeros_like", loss)
@@ -218,13 +222,15 @@ func (st *staticState) stepAPGD(s *ops.Scope, eval evaluation, i int) {
 	} else {
 		st.rises.set(s, s.Add(st.rises.tensor, s.Less(st.prevLoss.tensor, loss)))
 		st.prevLoss.set(s, loss)
-		if st.since++; st.since == st.interval {
+		st.since++
+		if st.since == st.interval {
 			grad = st.checkProgress(s, grad)
 		}
 	}
+
 	next := st.project(s, st.moveAlong(s, grad, st.adaptiveStep.tensor))
-	if x := st.x.tensor; i > 0 {
-		next = st.project(s, withMomentum(s, st.prevX.tensor, x, next, apgdMomentum))
+	if i > 0 {
+		next = st.project(s, withMomentum(s, st.prevX.tensor, st.x.tensor, next, apgdMomentum))
 	}
 	st.prevX.set(s, st.x.tensor)
 	st.x.set(s, next)
@@ -240,6 +246,7 @@ func (st *staticState) checkProgress(s *ops.Scope, grad torch.Tensor) torch.Tens
 	st.adaptiveStep.setWhere(s, halve, s.Scale(st.adaptiveStep.tensor, .5))
 	st.x.setWhere(s, halve, st.bestX.tensor)
 	st.rises.set(s, s.Call("zeros_like", st.rises.tensor))
-	st.interval, st.since = nextCheckInterval(st.interval, st.ascent.steps), 0
+	st.interval = nextCheckInterval(st.interval, st.ascent.steps)
+	st.since = 0
 	return s.Where(halve, st.bestGrad.tensor, grad)
 }

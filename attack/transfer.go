@@ -14,7 +14,8 @@ import (
 // Momentum", 2018).
 func newMIFGSM(o Options) Attack {
 	a := ascentFromOptions(o)
-	a.momentum, a.earlyStop = true, false
+	a.momentum = true
+	a.earlyStop = false
 	return a
 }
 
@@ -23,7 +24,9 @@ func newMIFGSM(o Options) Attack {
 // o.Decay.
 func newDIFGSM(o Options) Attack {
 	a := ascentFromOptions(o)
-	a.momentum, a.earlyStop, a.diversity = true, false, &inputDiversity{probability: .5, minScale: .9}
+	a.momentum = true
+	a.earlyStop = false
+	a.diversity = &inputDiversity{probability: .5, minScale: .9}
 	return a
 }
 
@@ -32,8 +35,10 @@ func newDIFGSM(o Options) Attack {
 // Attacks", 2019). It also transforms the input as DI-FGSM does.
 func newTIFGSM(o Options) Attack {
 	a := ascentFromOptions(o)
-	a.momentum, a.earlyStop = true, false
-	a.diversity, a.blurKernel = &inputDiversity{probability: .5, minScale: .9}, gaussianKernel(15, 3)
+	a.momentum = true
+	a.earlyStop = false
+	a.diversity = &inputDiversity{probability: .5, minScale: .9}
+	a.blurKernel = gaussianKernel(15, 3)
 	return a
 }
 
@@ -50,10 +55,13 @@ func (d *inputDiversity) wrap(v Victim, keys []uint64) Victim {
 		var horizontal, vertical []ops.AxisMap
 		for _, key := range keys {
 			rng := generator{key: key}
-			size, dx, dy := 1.0, 0.0, 0.0
+			size := 1.0
+			dx := 0.0
+			dy := 0.0
 			if rng.float() < d.probability {
 				size = d.minScale + (1-d.minScale)*rng.float()
-				dx, dy = (1-size)*(2*rng.float()-1), (1-size)*(2*rng.float()-1)
+				dx = (1 - size) * (2*rng.float() - 1)
+				dy = (1 - size) * (2*rng.float() - 1)
 			}
 			horizontal = append(horizontal, ops.AxisMap{Scale: 1 / size, Shift: -dx / size})
 			vertical = append(vertical, ops.AxisMap{Scale: 1 / size, Shift: -dy / size})
@@ -84,7 +92,8 @@ type kernel struct {
 // gaussianKernel returns a normalised size x size Gaussian kernel that extends the given number of
 // standard deviations from its centre.
 func gaussianKernel(size int64, deviations float64) *kernel {
-	line, sum := make([]float64, size), 0.0
+	line := make([]float64, size)
+	sum := 0.0
 	for i := range line {
 		z := deviations * (2*float64(i)/float64(size-1) - 1)
 		line[i] = math.Exp(-z * z / 2)

@@ -60,12 +60,14 @@ func (p UniversalPerturbation) apply(s *ops.Scope, x, perturbation torch.Tensor,
 		return torch.Tensor{}
 	}
 	shape := x.Shape()
-	h, w, size := int(shape[2]), int(shape[3]), p.Size
+	h, w := int(shape[2]), int(shape[3])
+	size := p.Size
 	if int(shape[1]) != p.Channels() {
 		s.Fail(fmt.Errorf("attack: a %d-channel perturbation for %d-channel images: learn one on these images: %w",
 			p.Channels(), shape[1], ErrConfig))
 		return torch.Tensor{}
 	}
+
 	if !p.Patch {
 		if h != size || w != size {
 			s.Fail(fmt.Errorf("attack: a perturbation of %d x %d pixels for images of %d x %d: %w", size, size, w, h, ErrConfig))
@@ -73,6 +75,7 @@ func (p UniversalPerturbation) apply(s *ops.Scope, x, perturbation torch.Tensor,
 		}
 		return s.Clamp(s.Add(x, perturbation), 0, 1)
 	}
+
 	if h < size || w < size {
 		s.Fail(fmt.Errorf("attack: a patch of %d x %d pixels for images of %d x %d: %w", size, size, w, h, ErrConfig))
 		return torch.Tensor{}
@@ -81,9 +84,11 @@ func (p UniversalPerturbation) apply(s *ops.Scope, x, perturbation torch.Tensor,
 	var patches, masks []torch.Tensor
 	for _, key := range deriveKeys(keys, streamPatchPosition, 0, 0) {
 		rng := generator{key: key}
-		top, left := int64(rng.intn(h-size+1)), int64(rng.intn(w-size+1))
+		top := int64(rng.intn(h - size + 1))
+		left := int64(rng.intn(w - size + 1))
 		widths := []int64{left, int64(w-size) - left, top, int64(h-size) - top}
-		patches, masks = append(patches, s.Pad(perturbation, widths...)), append(masks, s.Pad(ones, widths...))
+		patches = append(patches, s.Pad(perturbation, widths...))
+		masks = append(masks, s.Pad(ones, widths...))
 	}
 	mask := s.Concat(0, masks...)
 	return s.Add(s.Mul(x, s.Offset(s.Scale(mask, -1), 1)), s.Concat(0, patches...))
@@ -111,7 +116,8 @@ func (p UniversalPerturbation) TrainStep(s *ops.Scope, v Victim, b Batch, cfg Tr
 	perturbed := p.apply(d, x, leaf, b.Keys)
 	input := d.Leaf(perturbed) // one image's NaN must not reach the sum over the batch
 	logits := v.Logits(d, input)
-	labels, targeted := b.Labels, cfg.Target >= 0
+	labels := b.Labels
+	targeted := cfg.Target >= 0
 	if targeted {
 		labels = make([]int64, len(b.Labels))
 		for i := range labels {

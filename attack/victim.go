@@ -49,12 +49,14 @@ func (n *Net) Normalize(s *ops.Scope, x torch.Tensor) torch.Tensor {
 	if len(n.Std) == 0 || s.Err() != nil || !ops.Defined(x) {
 		return x
 	}
-	mean, std := n.perChannelTensor(s, n.Mean, x.Dtype()), n.perChannelTensor(s, n.Std, x.Dtype())
+	mean := n.perChannelTensor(s, n.Mean, x.Dtype())
+	std := n.perChannelTensor(s, n.Std, x.Dtype())
 	isRGBOnCPU := len(n.Std) == 3 && s.Device().IsCPU()
 	if info, err := ops.Describe(x); err == nil && info.ChannelsLast && isRGBOnCPU {
 		// Whole rows, because libtorch does not vectorize a loop over three channels.
 		row := []int64{1, -1, 1, info.Shape[3]}
-		mean, std = s.ChannelsLast(s.Call("expand", mean, row)), s.ChannelsLast(s.Call("expand", std, row))
+		mean = s.ChannelsLast(s.Call("expand", mean, row))
+		std = s.ChannelsLast(s.Call("expand", std, row))
 	}
 	return s.Div(s.Sub(x, mean), std)
 }
@@ -66,7 +68,8 @@ func (n *Net) Denormalize(s *ops.Scope, z torch.Tensor) torch.Tensor {
 	if len(n.Std) == 0 || s.Err() != nil || !ops.Defined(z) {
 		return z
 	}
-	mean, std := n.perChannelTensor(s, n.Mean, z.Dtype()), n.perChannelTensor(s, n.Std, z.Dtype())
+	mean := n.perChannelTensor(s, n.Mean, z.Dtype())
+	std := n.perChannelTensor(s, n.Std, z.Dtype())
 	return s.Add(s.Mul(z, std), mean)
 }
 

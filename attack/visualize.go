@@ -29,7 +29,8 @@ const float32Tolerance = 1e-6
 // [0, 1] with one or three channels.
 func Visualize(clean []byte, planes []float32) Visualization {
 	vis := Visualization{Adversarial: make([]byte, len(clean)), Difference: make([]byte, len(clean))}
-	pixels, delta := len(clean)/3, make([]float64, len(clean))
+	pixels := len(clean) / 3
+	delta := make([]float64, len(clean))
 	for p := range pixels {
 		for k := range 3 {
 			v := float64(planes[(k*pixels+p)%len(planes)])
@@ -39,7 +40,8 @@ func Visualize(clean []byte, planes []float32) Visualization {
 		}
 	}
 	if vis.MaxDelta < float32Tolerance {
-		vis.MaxDelta, delta = 0, make([]float64, len(clean))
+		vis.MaxDelta = 0
+		delta = make([]float64, len(clean))
 	}
 	vis.Gain = .5 / max(vis.MaxDelta, float32Tolerance)
 	for i, v := range delta {

@@ -57,12 +57,14 @@ func (w *Workspace) Set(s *ops.Scope, name string, t torch.Tensor) {
 		s.CopyInto(to, t) // does nothing if t is that tensor
 		return
 	}
-	if copied := s.Call("clone", s.Call("detach", t)); s.Err() == nil {
-		if w.tensors == nil {
-			w.tensors = map[string]torch.Tensor{}
-		}
-		w.tensors[name] = s.Release(copied)
+	copied := s.Call("clone", s.Call("detach", t))
+	if s.Err() != nil {
+		return
 	}
+	if w.tensors == nil {
+		w.tensors = map[string]torch.Tensor{}
+	}
+	w.tensors[name] = s.Release(copied)
 }
 
 // Upload is Set for bytes of the host, which become uint8 [len(b)].
@@ -98,10 +100,12 @@ func (w *Workspace) Run(s *ops.Scope, name string, f func(c *ops.Scope)) {
 		timeStage(s, func(c *ops.Scope) { c.Replay(g.Graph) })
 		return
 	}
+
 	timeStage(s, f)
 	device := s.Device()
 	isSlow := g != nil && g.isSlow
-	if w.Capture && !isSlow && s.Err() == nil && device.GraphsEnabled() && device.HasRoomForGraph() {
+	wantsGraph := w.Capture && !isSlow && s.Err() == nil
+	if wantsGraph && device.GraphsEnabled() && device.HasRoomForGraph() {
 		w.capture(s, name, f)
 	}
 }
@@ -133,6 +137,7 @@ func (w *Workspace) capture(s *ops.Scope, name string, f func(c *ops.Scope)) {
 		}
 	}
 	defer restore()
+
 	g := &stageGraph{isInput: map[string]bool{}}
 	w.recording = g
 	defer func() { w.recording = nil }()
@@ -144,20 +149,26 @@ func (w *Workspace) capture(s *ops.Scope, name string, f func(c *ops.Scope)) {
 			c.Call("fill_.Scalar", w.tensors[name], 77)
 		}
 	}
+
 	var err error
 	g.passes = 0
-	if g.Graph, err = c.CaptureTimed(eagerTime, w.OnProgress, f); err == nil && !maps.EqualFunc(w.readAll(c), want, bytes.Equal) {
+	g.Graph, err = c.CaptureTimed(eagerTime, w.OnProgress, f)
+	if err == nil && !maps.EqualFunc(w.readAll(c), want, bytes.Equal) {
 		err = errors.New("its result differs from eager execution")
 	}
-	if g.isSlow = err == nil && w.OnProgress != nil && g.CheckReplayTime() != nil; g.isSlow {
+	g.isSlow = err == nil && w.OnProgress != nil && g.CheckReplayTime() != nil
+	if g.isSlow {
 		g.Free()
 	}
+
 	if w.graphs == nil {
 		w.graphs = map[string]*stageGraph{}
 	}
-	if w.graphs[name] = g; err == nil || c.Err() != nil {
+	w.graphs[name] = g
+	if err == nil || c.Err() != nil {
 		return
 	}
+
 	w.freeGraphs()
 	reason := err.Error()
 	if deviceErr, ok := errors.AsType[*ops.DeviceError](err); ok {
@@ -170,7 +181,8 @@ func (w *Workspace) capture(s *ops.Scope, name string, f func(c *ops.Scope)) {
 func (w *Workspace) readAll(s *ops.Scope) map[string][]byte {
 	all := map[string][]byte{}
 	for name, t := range w.tensors {
-		if all[name] = make([]byte, ops.Numel(t.Shape())*int64(ops.SizeOf(t.Dtype()))); s.Err() == nil {
+		all[name] = make([]byte, ops.Numel(t.Shape())*int64(ops.SizeOf(t.Dtype())))
+		if s.Err() == nil {
 			s.Fail(ops.Read(t, all[name]))
 		}
 	}

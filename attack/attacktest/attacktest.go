@@ -95,9 +95,11 @@ func NewNetwork(s *ops.Scope, d ops.DType) (*Network, error) {
 		return nil, err
 	}
 	for i, p := range n.params {
-		scale, offset := .4, 0.0
+		scale := .4
+		offset := 0.0
 		if p.Name == "norm.weight" {
-			scale, offset = .2, 1
+			scale = .2
+			offset = 1
 		}
 		s.CopyInto(p.Tensor(), s.Offset(s.Scale(noise(s, p.Shape, i), scale), offset))
 	}
@@ -159,7 +161,9 @@ func selectSamples(s *ops.Scope, b attack.Batch, at []int) attack.Batch {
 	out := attack.Batch{}
 	for i, r := range at {
 		index[i] = int64(r)
-		out.Labels, out.Targets, out.Keys = append(out.Labels, b.Labels[r]), append(out.Targets, b.Targets[r]), append(out.Keys, b.Keys[r])
+		out.Labels = append(out.Labels, b.Labels[r])
+		out.Targets = append(out.Targets, b.Targets[r])
+		out.Keys = append(out.Keys, b.Keys[r])
 	}
 	out.X = s.Rows(b.X, ops.From(s, index, int64(len(index))))
 	return out
@@ -220,9 +224,14 @@ func (c Case) runBaseline(t *testing.T) baseline {
 			}
 			return append(out, fmt.Append(nil, ops.Values[float64](s, b.X), b.Labels, b.Targets, b.Keys))
 		}
-		a.clean, a.before = ops.Values[float64](s, b.X), read()
+
+		a.clean = ops.Values[float64](s, b.X)
+		a.before = read()
 		res, images := c.run(t, s, n.Net(0), b)
-		a.images, a.queries, a.after = images, res.Queries, read()
+		a.images = images
+		a.queries = res.Queries
+		a.after = read()
+
 		for _, p := range n.Params.Params() {
 			// A missing gradient has no valid dtype.
 			if info, err := ops.Describe(p.Tensor().Grad()); err == nil && info.DType == n.dtype {
@@ -236,7 +245,7 @@ func (c Case) runBaseline(t *testing.T) baseline {
 func (a baseline) checkWithinBall(t *testing.T, c Case) {
 	moved := false
 	for i := range samples {
-		distance, squares, sum := 0.0, 0.0, 0.0
+		var distance, squares, sum float64
 		for j := i * len(a.images) / samples; j < (i+1)*len(a.images)/samples; j++ {
 			d := a.images[j] - a.clean[j]
 			if c.Unclipped {
@@ -244,8 +253,11 @@ func (a baseline) checkWithinBall(t *testing.T, c Case) {
 			} else if !(a.images[j] >= 0 && a.images[j] <= 1) {
 				t.Fatalf("sample %d has the value %g, want one in [0, 1]", i, a.images[j])
 			}
-			distance, squares, sum = max(distance, math.Abs(d)), squares+d*d, sum+math.Abs(d)
+			distance = max(distance, math.Abs(d))
+			squares += d * d
+			sum += math.Abs(d)
 		}
+
 		moved = moved || squares > 0
 		switch c.Options.Norm {
 		case attack.L2:
@@ -277,7 +289,8 @@ func (c Case) tolerance() float64 {
 // checkBatchIndependent repeats the attack, and runs it on subsets and permutations of the batch.
 func (a baseline) checkBatchIndependent(t *testing.T, c Case) {
 	withNetwork(t, ops.Float64, func(s *ops.Scope, n *Network) {
-		b, want := n.Batch(s), a.images
+		b := n.Batch(s)
+		want := a.images
 		_, again := c.run(t, s, n.Net(0), b)
 		if !slices.Equal(want, again) {
 			t.Error("a second run produced different images")
@@ -331,6 +344,7 @@ func checkPrecisions(t *testing.T, c Case) {
 			if info.DType != ops.Float32 {
 				t.Errorf("%s: the result is of type %d, want float32", p.name, info.DType)
 			}
+
 			clean := ops.Values[float64](s, b.X)
 			for i := range got {
 				d := math.Abs(got[i] - clean[i])
@@ -338,7 +352,8 @@ func checkPrecisions(t *testing.T, c Case) {
 					d /= .3
 				}
 				withinEps := d <= max(c.MaxEpsMultiple, 1)*c.Options.Eps*1.001+1e-6
-				inRange := c.Unclipped || got[i] >= 0 && got[i] <= 1
+				isPixel := got[i] >= 0 && got[i] <= 1
+				inRange := c.Unclipped || isPixel
 				if !withinEps || !inRange {
 					t.Fatalf("%s: value %d went from %g to %g", p.name, i, clean[i], got[i])
 				}
@@ -360,10 +375,12 @@ func checkCancellation(t *testing.T, c Case) {
 		b := n.Batch(s)
 		for cancelAt := range 40 {
 			ctx, cancel := context.WithCancel(context.Background())
-			net, passes := n.Net(0), 0
+			net := n.Net(0)
+			passes := 0
 			forward := net.Forward
 			net.Forward = func(s *ops.Scope, z torch.Tensor) torch.Tensor {
-				if passes++; passes == cancelAt {
+				passes++
+				if passes == cancelAt {
 					cancel()
 				}
 				return forward(s, z)
@@ -371,11 +388,13 @@ func checkCancellation(t *testing.T, c Case) {
 			if cancelAt == 0 {
 				cancel()
 			}
+
 			d := s.Child() // FreeExcept, unlike Close, does not pass the expected error to s
 			_, err := a.Perturb(ctx, d, net, b)
 			d.FreeExcept()
 			canceled := ctx.Err() != nil
 			cancel()
+
 			unexpectedErr := err != nil && !(canceled && errors.Is(err, context.Canceled))
 			ignoredCancel := cancelAt == 0 && err == nil
 			if unexpectedErr || ignoredCancel {

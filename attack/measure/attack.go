@@ -68,7 +68,9 @@ func (n Networks) Attack(ctx context.Context, s *ops.Scope, o Config, b Batch, w
 	if err != nil {
 		return Result{}, err
 	}
-	start, pausedBefore := time.Now(), run.paused
+
+	start := time.Now()
+	pausedBefore := run.paused
 	res, err := attacker.Perturb(ctx, s, run.victim, in)
 	if err != nil {
 		return Result{}, err
@@ -76,6 +78,7 @@ func (n Networks) Attack(ctx context.Context, s *ops.Scope, o Config, b Batch, w
 	run.workspace.Set(s, attack.AdversarialImages, res.X)
 	synchronize(s)
 	seconds := (time.Since(start) - run.paused + pausedBefore).Seconds()
+
 	if out, err = run.evaluate(ctx, s, in, res); err != nil {
 		return Result{}, err
 	}
@@ -111,7 +114,8 @@ func (n Networks) attacked() *model.Model { return n.Models[len(n.Models)-1] }
 
 // newVictims returns the classifier to attack and the one to evaluate. beforeForward may be nil.
 func (n Networks) newVictims(o Config, beforeForward func()) (attacked, evaluated attack.Victim) {
-	attacked, evaluated = n.net(n.attacked(), model.Mode{}, o, beforeForward), n.net(n.Models[0], model.Mode{}, o, beforeForward)
+	attacked = n.net(n.attacked(), model.Mode{}, o, beforeForward)
+	evaluated = n.net(n.Models[0], model.Mode{}, o, beforeForward)
 	if o.Smoothing == nil {
 		return attacked, evaluated
 	}
@@ -133,7 +137,9 @@ func (n Networks) net(m *model.Model, mode model.Mode, o Config, beforeForward f
 	if o.OriginalSize > 0 {
 		net.Resize = func(s *ops.Scope, x torch.Tensor) torch.Tensor { return ResizeOriginals(s, x, in) }
 	}
-	if forward := net.Forward; !o.LibraryGPULayers && !mode.DoubleBackward {
+
+	if !o.LibraryGPULayers && !mode.DoubleBackward {
+		forward := net.Forward
 		net.Forward = func(s *ops.Scope, z torch.Tensor) torch.Tensor {
 			withLayers := s.WithTunedGPULayers
 			if o.UntunedGPULayers {
@@ -142,7 +148,8 @@ func (n Networks) net(m *model.Model, mode model.Mode, o Config, beforeForward f
 			return withLayers(func(c *ops.Scope) torch.Tensor { return forward(c, z) })
 		}
 	}
-	if forward := net.Forward; beforeForward != nil {
+	if beforeForward != nil {
+		forward := net.Forward
 		net.Forward = func(s *ops.Scope, z torch.Tensor) torch.Tensor {
 			beforeForward()
 			return forward(s, z)
@@ -155,8 +162,10 @@ func (n Networks) net(m *model.Model, mode model.Mode, o Config, beforeForward f
 func (f *Result) keepImages(adversarial []float32, labels []int64, want ImageSelection) {
 	size := len(adversarial) / len(labels) // 0 if the scope has failed, which the caller reports
 	for i, label := range labels {
-		if want.All || len(f.Kept) < want.First && f.Clean[i][0] == int(label) {
-			f.Kept, f.Images = append(f.Kept, i), append(f.Images, adversarial[i*size:(i+1)*size]...)
+		isAmongFirst := !want.All && len(f.Kept) < want.First && f.Clean[i][0] == int(label)
+		if want.All || isAmongFirst {
+			f.Kept = append(f.Kept, i)
+			f.Images = append(f.Images, adversarial[i*size:(i+1)*size]...)
 		}
 	}
 }

@@ -54,7 +54,8 @@ func (r *batchRun) prepare(s *ops.Scope, general attack.Attack) attack.Attack {
 		general = attack.NewStaged(general, r.workspace, images)
 	}
 	r.workspace.OnPass = func() {
-		if start := time.Now(); r.BeforeForward != nil {
+		if r.BeforeForward != nil {
+			start := time.Now()
 			r.BeforeForward()
 			r.paused += time.Since(start)
 		}
@@ -95,7 +96,8 @@ const (
 
 // uploaded returns a row of batchBytes: int64 [N], or for rowPixels all remaining bytes.
 func (r *batchRun) uploaded(s *ops.Scope, row int64) torch.Tensor {
-	all, size := r.workspace.Get(batchBytes), 8*int64(len(r.batch.IDs))
+	all := r.workspace.Get(batchBytes)
+	size := 8 * int64(len(r.batch.IDs))
 	if row == rowPixels {
 		return s.Call("slice.Tensor", all, 0, row*size)
 	}
@@ -104,7 +106,9 @@ func (r *batchRun) uploaded(s *ops.Scope, row int64) torch.Tensor {
 
 // classifyClean uploads and classifies the clean images, and returns the input of the attack.
 func (r *batchRun) classifyClean(s *ops.Scope) (attack.Batch, error) {
-	o, b, w := r.config, r.batch, r.workspace
+	o := r.config
+	b := r.batch
+	w := r.workspace
 	in := attack.Batch{Keys: attack.Keys(o.Seed, 0, b.IDs), Randomized: o.Smoothing != nil || r.isRandomized()}
 	w.Upload(s, batchBytes, slices.Concat(ops.BytesOf(in.Keys), ops.BytesOf(b.Labels), SelectChannels(b.Pixels, o.Inputs[0].Channels)))
 	w.Run(s, "clean", func(c *ops.Scope) {
@@ -112,10 +116,13 @@ func (r *batchRun) classifyClean(s *ops.Scope) (attack.Batch, error) {
 		w.Set(c, attack.CleanImages, x)
 		w.Set(c, cleanLogits, r.classify(c, x, r.uploaded(c, rowKeys)))
 	})
-	if r.clean = ops.Values[float64](s, w.Get(cleanLogits)); s.Err() != nil {
+	r.clean = ops.Values[float64](s, w.Get(cleanLogits))
+	if s.Err() != nil {
 		return in, s.Err()
 	}
-	in.X, in.Labels = w.Get(attack.CleanImages), Result{Clean: topClasses(r.clean, len(b.IDs))}.Labels(b)
+
+	in.X = w.Get(attack.CleanImages)
+	in.Labels = Result{Clean: topClasses(r.clean, len(b.IDs))}.Labels(b)
 	if o.Options.Goal == attack.Targeted {
 		in.Targets = slices.Repeat([]int64{int64(o.Target)}, len(b.IDs))
 	}
@@ -124,15 +131,19 @@ func (r *batchRun) classifyClean(s *ops.Scope) (attack.Batch, error) {
 
 // evaluate measures and diagnoses the attack's result, whose images are in the workspace.
 func (r *batchRun) evaluate(ctx context.Context, s *ops.Scope, in attack.Batch, res attack.Result) (Result, error) {
-	o, w, images := r.config, r.workspace, len(in.Labels)
+	o := r.config
+	w := r.workspace
+	images := len(in.Labels)
 	trial := attack.Trial{Name: o.Attack, Options: o.Options, Batch: in, Result: res, Transfer: len(r.Models) > 1}
 	if o.Inspect && o.Smoothing == nil { // a majority vote has no gradient to check
 		trial.Victim = r.evaluated
 	}
-	hasPeaks, probes := ops.Defined(res.GradientPeak), r.isStaged && trial.Victim != nil
+	hasPeaks := ops.Defined(res.GradientPeak)
+	probes := r.isStaged && trial.Victim != nil
 	if hasPeaks {
 		w.Set(s, attack.GradientPeaks, res.GradientPeak)
 	}
+
 	w.Run(s, "evaluate", func(c *ops.Scope) {
 		x := w.Get(attack.AdversarialImages)
 		delta := c.Sub(x, w.Get(attack.CleanImages))
@@ -155,30 +166,39 @@ func (r *batchRun) evaluate(ctx context.Context, s *ops.Scope, in attack.Batch, 
 		w.Set(c, float32Images, c.Contiguous(c.To(x, ops.Float32)))
 		w.Set(c, measurements, c.Concat(0, values...))
 	})
+
 	values := ops.Values[float64](s, w.Get(measurements))
 	if err := s.Err(); err != nil {
 		return Result{}, err
 	}
 	take := func(n int) (first []float64) {
-		first, values = values[:n:n], values[n:]
+		first = values[:n:n]
+		values = values[n:]
 		return first
 	}
+
 	out := Result{Targets: res.Targets, Linf: take(images), L2: take(images), L1: take(images)}
 	e := &attack.Evidence{Clean: r.clean, Attacked: take(len(r.clean)), Distances: out.Linf}
 	if hasPeaks {
 		e.GradientPeaks = take(images)
 	}
 	if probes {
-		e.Repeated, e.Stepped = take(len(r.clean)), take(len(r.clean))
+		e.Repeated = take(len(r.clean))
+		e.Stepped = take(len(r.clean))
 	}
-	out.Clean, out.Attacked, trial.Evidence = topClasses(e.Clean, images), topClasses(e.Attacked, images), e
+	out.Clean = topClasses(e.Clean, images)
+	out.Attacked = topClasses(e.Attacked, images)
+	trial.Evidence = e
 	for _, q := range res.Queries {
 		out.Queries += q
 	}
+
 	var err error
 	out.Diagnostics, err = attack.Diagnose(ctx, s, trial)
 	// Comparing two passes misses faint noise and that of a surrogate. A smoothed classifier averages its copies itself.
-	out.Diagnostics.Randomized = out.Diagnostics.Randomized || r.isRandomized() && o.Smoothing == nil
+	if r.isRandomized() && o.Smoothing == nil {
+		out.Diagnostics.Randomized = true
+	}
 	if o.IsClean() {
 		out.Diagnostics = attack.Diagnostics{Images: images}
 	}
@@ -190,12 +210,15 @@ func (r *batchRun) classifyQuantized(s *ops.Scope, images []float32) (classes []
 	if s.Err() != nil {
 		return nil
 	}
-	w, n := r.workspace, len(r.batch.IDs)
-	size, bytesPerImage := len(images)/n, len(r.batch.Pixels)/n
+	w := r.workspace
+	n := len(r.batch.IDs)
+	size := len(images) / n
+	bytesPerImage := len(r.batch.Pixels) / n
 	quantized := make([]float32, 0, len(images))
 	for i := range n {
 		quantized = append(quantized, r.config.Quantize(r.batch.Pixels[i*bytesPerImage:(i+1)*bytesPerImage], images[i*size:(i+1)*size])...)
 	}
+
 	w.Upload(s, quantizedBytes, ops.BytesOf(quantized))
 	w.Run(s, "quantised", func(c *ops.Scope) {
 		x := c.Reshape(c.ViewAs(w.Get(quantizedBytes), ops.Float32), w.Get(float32Images).Shape()...)

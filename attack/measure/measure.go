@@ -52,12 +52,14 @@ func (o Config) Images() input.Spec {
 
 // SetGPULayers selects the kernels of a value of --gpu-layers. An empty one means tuned.
 func (o *Config) SetGPULayers(name string) {
-	o.LibraryGPULayers, o.UntunedGPULayers = name == job.LayersLibrary, name == job.LayersFused
+	o.LibraryGPULayers = name == job.LayersLibrary
+	o.UntunedGPULayers = name == job.LayersFused
 }
 
 // IsClean reports whether o leaves the images unchanged, as at the origin of a curve.
 func (o Config) IsClean() bool {
-	return o.Universal == nil && (o.Options.Eps == 0 || o.Options.Steps == 0)
+	hasNoBudget := o.Options.Eps == 0 || o.Options.Steps == 0
+	return o.Universal == nil && hasNoBudget
 }
 
 // FP64 selects float64, for investigating rounding errors. Package job defines the other

@@ -42,6 +42,7 @@ func (r *batchRun) searchMinimalEps(ctx context.Context, s *ops.Scope, in attack
 	if len(pending) == 0 {
 		return out, nil
 	}
+
 	tryRadius := func(radius float64, samples []int) ([]bool, error) {
 		options := o.Options.WithEps(o.Attack, radius)
 		options.EarlyStop = len(r.Models) == 1 && o.Options.EOT <= 1 && !in.Randomized // valid only if one pass decides
@@ -49,18 +50,22 @@ func (r *batchRun) searchMinimalEps(ctx context.Context, s *ops.Scope, in attack
 		if err != nil {
 			return nil, err
 		}
+
 		c := s.Child()
 		defer c.Close()
 		var rows []int64
 		b := attack.Batch{Randomized: in.Randomized}
 		for _, k := range samples {
 			i := pending[k]
-			rows, b.Labels, b.Keys = append(rows, int64(i)), append(b.Labels, in.Labels[i]), append(b.Keys, in.Keys[i])
+			rows = append(rows, int64(i))
+			b.Labels = append(b.Labels, in.Labels[i])
+			b.Keys = append(b.Keys, in.Keys[i])
 			if in.Targets != nil {
 				b.Targets = append(b.Targets, in.Targets[i])
 			}
 		}
 		b.X = c.Rows(in.X, ops.From(c, rows, int64(len(rows))))
+
 		res, err := attacker.Perturb(ctx, c, r.victim, b)
 		if err != nil {
 			return nil, err
@@ -71,6 +76,7 @@ func (r *batchRun) searchMinimalEps(ctx context.Context, s *ops.Scope, in attack
 		}
 		return fooled, c.Err()
 	}
+
 	radii, err := attack.MinimalEpsilon(len(pending), attack.EpsilonGrid(o.Options.Eps), tryRadius)
 	if err != nil {
 		return nil, err

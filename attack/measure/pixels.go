@@ -54,7 +54,8 @@ func netInMode(m *model.Model, mode model.Mode, in input.Spec, channels int, pre
 		n.DType = ops.Float16
 	}
 	if channels != in.Channels {
-		n.Mean, n.Std = in.Mean[:1], in.Std[:1]
+		n.Mean = in.Mean[:1]
+		n.Std = in.Std[:1]
 	}
 	n.Forward = func(s *ops.Scope, z torch.Tensor) torch.Tensor {
 		if s.Err() != nil {
@@ -81,22 +82,29 @@ func netInMode(m *model.Model, mode model.Mode, in input.Spec, channels int, pre
 // original, as RGB bytes [S S 3]. If rounding would leave the eps ball, it scales the perturbation
 // down until the result fits.
 func (o Config) Quantize(clean []byte, adversarial []float32) []float32 {
-	pixels, out := len(clean)/3, make([]float32, len(adversarial))
+	pixels := len(clean) / 3
+	out := make([]float32, len(adversarial))
 	const slack = 1e-4 // in 8-bit levels, because eps is rounded too
-	budget, limit := 255*o.Options.Eps+slack, 255.
+	budget := 255*o.Options.Eps + slack
+	limit := 255.
 	if attack.MayLeavePixelBall(o.Attack) || o.Options.Eps == 0 {
 		budget = math.Inf(1)
 	} else if o.Options.Norm == attack.Linf {
 		limit = math.Floor(budget)
 	}
+
 	// fits writes the image with its perturbation multiplied by scale to out, and reports whether
 	// it is within the budget.
 	fits := func(scale float64) bool {
 		var l1, l2 float64
 		for i, v := range adversarial {
 			original := float64(clean[3*(i%pixels)+i/pixels])
-			delta := min(max(math.Round(original+scale*(255*min(max(float64(v), 0), 1)-original))-original, -limit), limit)
-			out[i], l1, l2 = float32(original+delta)/255, l1+math.Abs(delta), l2+delta*delta
+			clipped := min(max(float64(v), 0), 1)
+			level := math.Round(original + scale*(255*clipped-original))
+			delta := min(max(level-original, -limit), limit)
+			out[i] = float32(original+delta) / 255
+			l1 += math.Abs(delta)
+			l2 += delta * delta
 		}
 		switch o.Options.Norm {
 		case attack.L1:
@@ -106,6 +114,7 @@ func (o Config) Quantize(clean []byte, adversarial []float32) []float32 {
 		}
 		return true
 	}
+
 	if !fits(1) {
 		low, high := 0., 1.
 		for range 12 {

@@ -15,7 +15,8 @@ func ResizeOriginals(s *ops.Scope, x torch.Tensor, in input.Spec) torch.Tensor {
 	if s.Err() != nil {
 		return torch.Tensor{}
 	}
-	from, margin := int(x.Shape()[3]), in.ShortSide()-in.Size
+	from := int(x.Shape()[3])
+	margin := in.ShortSide() - in.Size
 	first := int(math.RoundToEven(float64(margin) / 2))
 	if in.Preprocessor == input.Transformers && in.Canonical().Fit == "" {
 		first = margin / 2
@@ -38,17 +39,21 @@ func resizeWeights(from, to int, interpolation string) []float64 {
 	weights := make([]float64, to*from)
 	if interpolation == input.Nearest {
 		// The position is accumulated, since Pillow's rounding errors decide between two pixels.
-		for i, position := 0, scale/2; i < to; i, position = i+1, position+scale {
+		position := scale / 2
+		for i := range to {
 			weights[i*from+min(int(position), from-1)] = 1
+			position += scale
 		}
 		return weights
 	}
+
 	filter := func(distance float64) float64 { return max(0, 1-distance) }
 	if interpolation == input.Bicubic {
 		filter = cubicFilter
 	}
 	for i := range to {
-		row, sum := weights[i*from:(i+1)*from], 0.
+		row := weights[i*from : (i+1)*from]
+		sum := 0.
 		for j := range row {
 			row[j] = filter(math.Abs(float64(j)+.5-(float64(i)+.5)*scale) / max(scale, 1))
 			sum += row[j]

@@ -58,7 +58,8 @@ func (v majorityVote) Logits(s *ops.Scope, x torch.Tensor) (scores torch.Tensor)
 		scores = s.Run(func(c *ops.Scope) torch.Tensor {
 			p := c.To(c.Softmax(v.noisyLogits(c, v.net, x), 1), ops.Float64)
 			vote := c.Call("scatter.value", c.Call("zeros_like", p), 1, c.Call("argmax", p, 1, true), 1.)
-			if vote = c.Add(vote, c.Scale(p, .5/float64(v.Votes))); ops.Defined(before) {
+			vote = c.Add(vote, c.Scale(p, .5/float64(v.Votes)))
+			if ops.Defined(before) {
 				return c.Add(before, vote)
 			}
 			return vote

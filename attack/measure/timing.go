@@ -19,7 +19,8 @@ func (n Networks) MeasureTiming(_ context.Context, s *ops.Scope, o Config, b Bat
 	n.setTF32(s)
 	x := ImageTensor(s, b.Pixels, o.Images(), dtype(n.Precision))
 	victim, _ := n.newVictims(o, nil)
-	p, images := Timing{}, time.Duration(len(b.IDs))
+	p := Timing{}
+	images := time.Duration(len(b.IDs))
 	s.NoGrad(func() {
 		for i, row := range topClasses(ops.Values[float64](s, victim.Logits(s, x)), len(b.IDs)) { // warm-up pass, not timed
 			if b.Labels[i] == NoLabel || int64(row[0]) == b.Labels[i] {

@@ -54,12 +54,14 @@ func (r *run) queryVictim(s *ops.Scope, i int, x torch.Tensor, mode model.Mode) 
 func (r *run) finishAttack(s *ops.Scope, y torch.Tensor) {
 	want := r.attack.Clean.Shape()
 	if r.method.Kind == Loss {
-		want, y = want[:1], s.Reshape(y, -1) // squeeze() gives a scalar for the last unfooled sample
+		want = want[:1]
+		y = s.Reshape(y, -1) // squeeze() gives a scalar for the last unfooled sample
 	}
 	if s.Err() == nil && !slices.Equal(y.Shape(), want) {
 		s.Fail(fmt.Errorf("%w: %s returns the shape %v, want %v", r.method.errInvalid(), r.method.Name, y.Shape(), want))
 	}
-	if y = s.To(y, r.dtype); r.method.Kind == Attack {
+	y = s.To(y, r.dtype)
+	if r.method.Kind == Attack {
 		y = s.ChannelsLast(s.Call("detach", y))
 	}
 	r.output = r.scope.Share(y)

@@ -33,7 +33,8 @@ func (st *State) entries(s *ops.Scope) (groups [][]entry) {
 		})
 	}
 	for _, m := range st.tables {
-		name, shape := "method.table."+m.name, append([]int64{int64(st.classes)}, m.shape...)
+		name := "method.table." + m.name
+		shape := append([]int64{int64(st.classes)}, m.shape...)
 		sums, counts := m.parts(s, st.epoch)
 		groups = append(groups, []entry{
 			onDevice(name, m.values, shape...), onDevice(name+".count", m.samples, shape[0]),
@@ -41,7 +42,8 @@ func (st *State) entries(s *ops.Scope) (groups [][]entry) {
 		})
 	}
 	for _, r := range st.rows {
-		name, shape := "method.rows."+r.name, append([]int64{int64(len(r.isStored))}, r.shape...)
+		name := "method.rows." + r.name
+		shape := append([]int64{int64(len(r.isStored))}, r.shape...)
 		groups = append(groups, []entry{
 			{Tensor: checkpoint.Tensor{Name: name, DType: checkpoint.F32, Shape: shape, Data: ops.BytesOf(r.values)}},
 			{Tensor: checkpoint.Tensor{Name: name + ".stored", DType: checkpoint.U8, Shape: shape[:1], Data: r.isStored}},

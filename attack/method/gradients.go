@@ -62,14 +62,16 @@ func (m *Method) isDifferentiated(op string, use gradientUse) bool {
 // gradients returns the gradients of the sum of losses. In fp16 it scales the loss as the update does, and an
 // overflow makes the loss scaler skip the update.
 func (r *run) gradients(s *ops.Scope, losses torch.Tensor, inputs []torch.Tensor, differentiable bool) []torch.Tensor {
-	loss, scaler := s.Sum(losses), r.Scaler
+	loss := s.Sum(losses)
+	scaler := r.Scaler
 	if scaler == nil {
 		return s.RetainedGrad(loss, differentiable, inputs...)
 	}
 	scale := s.Reshape(r.sampleScale(s))
 	grads := s.RetainedGrad(s.Mul(loss, scale), differentiable, inputs...)
 	for i, g := range grads {
-		if finite := scaler.Check(s, g, 0); !differentiable {
+		finite := scaler.Check(s, g, 0)
+		if !differentiable {
 			g = finite
 		}
 		grads[i] = s.Div(g, scale)

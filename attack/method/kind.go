@@ -73,9 +73,12 @@ type Sizes struct {
 // CheckSizes fails if m was traced for other sizes, or reads features that a network lacks. A number of features of 0
 // means that there are none.
 func (m *Method) CheckSizes(actual Sizes) error {
-	if m.readsFeaturesOf(opNet, opEMA) && actual.Features == 0 || m.readsFeaturesOf(opTeacher) && actual.TeacherFeatures == 0 {
+	netLacksHead := m.readsFeaturesOf(opNet, opEMA) && actual.Features == 0
+	teacherLacksHead := m.readsFeaturesOf(opTeacher) && actual.TeacherFeatures == 0
+	if netLacksHead || teacherLacksHead {
 		return fmt.Errorf("%w: %s reads the features of a network that has no head: it must end with a linear layer or convolution", m.errInvalid(), m.Name)
 	}
+
 	for _, size := range []struct {
 		name           string
 		traced, actual any

@@ -162,6 +162,7 @@ func read(text string, kind Kind) (*Method, error) {
 	if header.Version > formatVersion {
 		return nil, fmt.Errorf("unsupported format version %d, this mp reads up to %d: upgrade mp", header.Version, formatVersion)
 	}
+
 	var f file
 	d := json.NewDecoder(strings.NewReader(text))
 	d.UseNumber()
@@ -175,6 +176,7 @@ func read(text string, kind Kind) (*Method, error) {
 	if len(f.Values) > maxValues {
 		return nil, fmt.Errorf("%d operations exceed the limit of %d: loops are unrolled, so use fewer iterations", len(f.Values), maxValues)
 	}
+
 	m := &Method{
 		Name: f.Name, Hyperparameters: f.Hyperparameters, Warnings: f.Warnings,
 		Kind: f.Kind, Sizes: f.Sizes, Views: 1, keyRows: map[int]int{}, hasFeatures: map[int]bool{},
@@ -185,7 +187,9 @@ func read(text string, kind Kind) (*Method, error) {
 		return nil, err
 	}
 	operations, _ := json.Marshal([]any{f.Constants, f.Values}) // they are part of f
-	m.Text, m.OperationsSHA256 = string(canonical), Digest(string(operations))
+	m.Text = string(canonical)
+	m.OperationsSHA256 = Digest(string(operations))
+
 	if m.program, err = model.ReadProgram(f.Constants, f.Values, signatures()); err != nil {
 		return nil, err
 	}
@@ -202,7 +206,9 @@ func read(text string, kind Kind) (*Method, error) {
 			}
 		}
 	}
-	if m.uses = gradientUses(m.program.Nodes, kind); kind == Training && !m.isDifferentiated(opNet, forUpdate) {
+
+	m.uses = gradientUses(m.program.Nodes, kind)
+	if kind == Training && !m.isDifferentiated(opNet, forUpdate) {
 		return nil, errors.New("its loss does not depend on the network")
 	}
 	if kind == Loss && !m.isDifferentiated(opAdversarial, forInputs) {
@@ -225,8 +231,12 @@ func (m *Method) addNode(i int, written map[[2]string]bool) error {
 	if isLast := i == len(nodes)-1; isLast != (n.Op == m.lastOp()) {
 		return fmt.Errorf("the last value, and no other, must be %s", m.lastOp())
 	}
-	needsTraining := n.Op == opNet && n.Args[1] != modeEval || n.Op == opImages && n.Args[0] != int64(0)
-	if !m.allows(n.Op) || needsTraining && m.Kind != Training {
+
+	usesTrainingMode := n.Op == opNet && n.Args[1] != modeEval
+	readsExtraView := n.Op == opImages && n.Args[0] != int64(0)
+	needsTraining := usesTrainingMode || readsExtraView
+	suitsKind := m.Kind == Training || !needsTraining
+	if !m.allows(n.Op) || !suitsKind {
 		return fmt.Errorf("not available in %s", m.describe())
 	}
 	for k, input := range n.Inputs {
@@ -235,6 +245,7 @@ func (m *Method) addNode(i int, written map[[2]string]bool) error {
 			return fmt.Errorf("only the last argument of %s takes the result of %s", opNet, opAscend)
 		}
 	}
+
 	switch n.Op {
 	case opImages:
 		view, ok := n.Args[0].(int64)
@@ -286,7 +297,8 @@ func (m *Method) addNode(i int, written map[[2]string]bool) error {
 }
 
 func (m *Method) addStream(node int, stream uint64) {
-	m.keyRows[node], m.streams = len(m.streams), append(m.streams, stream)
+	m.keyRows[node] = len(m.streams)
+	m.streams = append(m.streams, stream)
 }
 
 var validName = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9_]{0,31}$`)
@@ -296,11 +308,14 @@ func declareField(fields *[]field, name string, shape []any) error {
 	f := field{name: name, width: 1}
 	for _, a := range shape {
 		size, ok := a.(int64)
-		if !ok || size < 1 || size > maxRowElements || f.width*int(size) > maxRowElements || len(shape) > 8 {
+		isValidSize := ok && size >= 1 && size <= maxRowElements
+		if !isValidSize || f.width*int(size) > maxRowElements || len(shape) > 8 {
 			return fmt.Errorf("%q has rows of shape %v: the limits are 8 dimensions and %d elements", name, shape, maxRowElements)
 		}
-		f.shape, f.width = append(f.shape, size), f.width*int(size)
+		f.shape = append(f.shape, size)
+		f.width *= int(size)
 	}
+
 	switch i := findField(*fields, name); {
 	case !validName.MatchString(name):
 		return fmt.Errorf("invalid name %q", name)

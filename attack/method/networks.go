@@ -23,7 +23,8 @@ type weights struct{ params, buffers []torch.Tensor }
 
 // callNetwork computes node i, a call of a network on pixels x [M C H W]. It returns the logits [M K] in x's dtype.
 func (r *run) callNetwork(s *ops.Scope, i int, x torch.Tensor) (y torch.Tensor) {
-	op, m := r.method.program.Nodes[i].Op, r.modelOf(i)
+	op := r.method.program.Nodes[i].Op
+	m := r.modelOf(i)
 	if shape := x.Shape(); len(shape) != 4 || shape[0] == 0 || shape[0]%r.samples != 0 {
 		s.Fail(fmt.Errorf("%w: %s of shape %v: want images, a multiple of the shard's %d", r.method.errInvalid(), op, shape, r.samples))
 		return torch.Tensor{}
@@ -73,10 +74,13 @@ func (r *Runner) checkFeatures() error {
 // No call modifies a tensor that an earlier one has used, because that call's backward pass may still need it: one
 // with batch statistics works on a copy of the running statistics, which mode "train" passes on to later calls.
 func (r *run) callInTraining(s *ops.Scope, i int, x torch.Tensor, mode model.Mode) torch.Tensor {
-	n, use := r.method.program.Nodes[i], r.method.uses[i]
+	n := r.method.program.Nodes[i]
+	use := r.method.uses[i]
 	s.Fail(r.ctx.Err())
 	r.OnProgress()
-	net, w := r.Net, weights{}
+
+	net := r.Net
+	w := weights{}
 	switch n.Op {
 	case opTeacher:
 		net = r.Teacher
@@ -85,20 +89,25 @@ func (r *run) callInTraining(s *ops.Scope, i int, x torch.Tensor, mode model.Mod
 		w = weights{r.viewsOf(net.Model.Params, r.EMA.Weights()), r.viewsOf(net.Model.Buffers, r.EMA.Statistics())}
 	default:
 		statistics := r.out.Statistics
-		if mode.Train = n.Args[1] != modeEval; mode.Train {
-			mode.Keys, statistics = r.imageKeys(s, i, x.Shape()[0]), r.scope.Scale(statistics, 1)
+		mode.Train = n.Args[1] != modeEval
+		if mode.Train {
+			mode.Keys = r.imageKeys(s, i, x.Shape()[0])
+			statistics = r.scope.Scale(statistics, 1)
 		}
 		if n.Args[1] == modeTrain {
 			r.out.Statistics = statistics
 		}
 		w = weights{r.paramsOf(s, n, use), r.viewsOf(net.Model.Buffers, statistics)}
 	}
-	if s.Fail(r.scope.Err()); s.Err() != nil {
+	s.Fail(r.scope.Err())
+	if s.Err() != nil {
 		return torch.Tensor{}
 	}
+
 	defer net.Model.Params.Substitute(w.params)()
 	defer net.Model.Buffers.Substitute(w.buffers)()
-	onlyInputGradient := use&twice == 0 && (n.Op != opNet || use&forWeights == 0)
+	needsWeightGradient := n.Op == opNet && use&forWeights != 0
+	onlyInputGradient := use&twice == 0 && !needsWeightGradient
 	return s.To(r.forward(s, net, x, mode, onlyInputGradient), r.dtype)
 }
 

@@ -138,9 +138,14 @@ func (r *Runner) start(s *ops.Scope, current *run) Outputs {
 		return Outputs{}
 	}
 	images := current.in.Views[0]
-	current.Runner, current.scope, current.samples, current.dtype = r, s, images.Shape()[0], images.Dtype()
-	current.perturbations, current.views = map[int][]torch.Tensor{}, map[torch.Tensor][]torch.Tensor{}
-	current.stored, current.out.Statistics = make([]torch.Tensor, len(r.method.rows)), r.Net.Model.Buffers.Buffer()
+	current.Runner = r
+	current.scope = s
+	current.samples = images.Shape()[0]
+	current.dtype = images.Dtype()
+	current.perturbations = map[int][]torch.Tensor{}
+	current.views = map[torch.Tensor][]torch.Tensor{}
+	current.stored = make([]torch.Tensor, len(r.method.rows))
+	current.out.Statistics = r.Net.Model.Buffers.Buffer()
 	current.features = map[int]torch.Tensor{}
 	r.program.Run(s, images, current)
 	if len(current.stored) > 0 {
@@ -166,6 +171,7 @@ func (r *run) Call(s *ops.Scope, i int, value func(int) torch.Tensor) torch.Tens
 		s.Fail(fmt.Errorf("%w: %s: its argument has no value", r.method.errInvalid(), n.Op))
 		return x
 	}
+
 	switch n.Op {
 	case opImages:
 		return r.in.Views[n.Args[0].(int64)]
@@ -227,7 +233,8 @@ func (r *run) finish(s *ops.Scope, losses, logits torch.Tensor) {
 		s.Fail(fmt.Errorf("%w: it must return losses [%d] and logits [%[2]d %d]", ErrInvalid, r.samples, r.state.classes))
 		return
 	}
-	r.out.Loss, r.out.Logits = r.scope.Share(s.Mean(losses)), r.scope.Share(logits)
+	r.out.Loss = r.scope.Share(s.Mean(losses))
+	r.out.Logits = r.scope.Share(logits)
 }
 
 // oneHot returns the labels as [N K].
@@ -242,7 +249,8 @@ func (r *run) targets(s *ops.Scope) torch.Tensor {
 	if !ops.Defined(t) {
 		t = r.oneHot(s, r.dtype)
 	}
-	if t = s.To(t, r.dtype); r.in.Smoothing == 0 {
+	t = s.To(t, r.dtype)
+	if r.in.Smoothing == 0 {
 		return t
 	}
 	return s.Offset(s.Scale(t, 1-r.in.Smoothing), r.in.Smoothing/float64(r.state.classes))
@@ -256,7 +264,8 @@ func (r *run) keysOf(s *ops.Scope, i int) torch.Tensor {
 // draw returns the random numbers of node i in the shape of like [R*N ...]. Row r*N+n belongs to sample n, as in a
 // concatenation of R copies of the shard.
 func (r *run) draw(s *ops.Scope, i int, like torch.Tensor) torch.Tensor {
-	sample, shape := s.Normal, like.Shape()
+	sample := s.Normal
+	shape := like.Shape()
 	if r.method.program.Nodes[i].Op == opUniform {
 		sample = s.Uniform
 	}
@@ -273,7 +282,8 @@ func (r *run) draw(s *ops.Scope, i int, like torch.Tensor) torch.Tensor {
 
 // readRows returns the samples' stored rows of a name, and those of initial [N ...] for samples that have none.
 func (r *run) readRows(s *ops.Scope, name string, initial torch.Tensor) torch.Tensor {
-	k, offset := findField(r.method.rows, name), 0
+	k := findField(r.method.rows, name)
+	offset := 0
 	for _, f := range r.method.rows[:k] {
 		offset += f.width
 	}

@@ -52,7 +52,8 @@ func NewState(s *ops.Scope, m *Method, classes, samples int) *State {
 	st := &State{method: m, classes: classes}
 	// Each part has blocks of its own, because the elements of a block share an exponent in the all-reduce.
 	reserve := func(n int) (offset int) {
-		offset, st.sumsLen = st.sumsLen, st.sumsLen+(n+allreduce.Block-1)/allreduce.Block*allreduce.Block
+		offset = st.sumsLen
+		st.sumsLen += (n + allreduce.Block - 1) / allreduce.Block * allreduce.Block
 		return offset
 	}
 	zeros := func(shape ...int64) torch.Tensor { return s.Release(s.Zeros(ops.Float64, shape...)) }
@@ -66,7 +67,8 @@ func NewState(s *ops.Scope, m *Method, classes, samples int) *State {
 			values: zeros(int64(classes), int64(f.width)), samples: zeros(int64(classes), 1),
 		})
 	}
-	st.epoch, st.interval = zeros(int64(st.sumsLen)), zeros(int64(st.scalarsLen))
+	st.epoch = zeros(int64(st.sumsLen))
+	st.interval = zeros(int64(st.scalarsLen))
 	for _, f := range m.rows {
 		st.rows = append(st.rows, &sampleRows{field: f, values: make([]float32, samples*f.width), isStored: make([]byte, samples)})
 	}
@@ -206,7 +208,8 @@ func (st *State) StoreRows(ids []int32, rows []float32) {
 	for _, id := range ids {
 		for _, r := range st.rows {
 			row := rows[:r.width]
-			if rows = rows[r.width:]; !slices.ContainsFunc(row, isNonFinite) {
+			rows = rows[r.width:]
+			if !slices.ContainsFunc(row, isNonFinite) {
 				copy(r.values[int(id)*r.width:], row)
 				r.isStored[id] = 1
 			}

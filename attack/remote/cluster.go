@@ -86,11 +86,13 @@ func (c *Cluster) Run(ctx context.Context, t Task) (err error) {
 	} else if err != nil {
 		return fmt.Errorf("submit the attack: %w", err)
 	}
+
 	r := &submission{
 		Cluster: c, Task: t, files: jobFiles{c.Client, reply.Job.GetId()}, uid: reply.Job.GetUid(),
 		sent: map[uint64]measure.Part{}, pending: map[uint64]*measure.Result{}, warned: map[string]bool{}, usableAt: time.Now(),
 	}
 	r.request.Store(&mppb.AttendRequest{Job: r.files.job, JobUid: r.uid})
+
 	leaseCtx, cancel := context.WithCancel(ctx)
 	var renewing sync.WaitGroup
 	renewing.Go(func() {
@@ -101,11 +103,15 @@ func (c *Cluster) Run(ctx context.Context, t Task) (err error) {
 	err = r.poll(ctx)
 	cancel()
 	renewing.Wait()
+
 	last := &mppb.AttendRequest{Job: r.files.job, JobUid: r.uid, Done: r.delivered, End: mppb.Job_DONE, Reason: "all batches completed"}
 	if err != nil && ctx.Err() != nil {
-		err, last.End, last.Reason = ctx.Err(), mppb.Job_CANCELLED, "its client was interrupted"
+		err = ctx.Err()
+		last.End = mppb.Job_CANCELLED
+		last.Reason = "its client was interrupted"
 	} else if err != nil {
-		last.End, last.Reason = mppb.Job_FAILED, strings.ToValidUTF8(err.Error(), "?")
+		last.End = mppb.Job_FAILED
+		last.Reason = strings.ToValidUTF8(err.Error(), "?")
 	}
 	_, _ = c.attend(context.WithoutCancel(ctx), min(c.Wait, 5*time.Second), last) // otherwise the lease expires
 	return err
@@ -128,7 +134,8 @@ func (c *Cluster) attend(ctx context.Context, wait time.Duration, request *mppb.
 func (r *submission) poll(ctx context.Context) error {
 	const maxMisses = 20 // files go missing when the leader changes or the job ends, which the next reply reveals
 	const maxPause = 250 * time.Millisecond
-	for pause, misses := time.Duration(0), 0; r.delivered < uint64(r.Parts); pause = min(2*pause+time.Millisecond, maxPause) {
+	misses := 0
+	for pause := time.Duration(0); r.delivered < uint64(r.Parts); pause = min(2*pause+time.Millisecond, maxPause) {
 		if err := ctxtime.Sleep(ctx, pause); err != nil {
 			return err
 		}
@@ -137,11 +144,13 @@ func (r *submission) poll(ctx context.Context) error {
 		if isPermanent(err) {
 			return errors.New(errorMessage(err))
 		} else if err != nil {
-			if r.usableAt = time.Now(); ctx.Err() == nil {
+			r.usableAt = time.Now()
+			if ctx.Err() == nil {
 				r.warnOnce("no coordinator is reachable; the attack waits for one", "")
 			}
 			continue
 		}
+
 		if err := r.checkJob(reply); err != nil {
 			return err
 		}
@@ -150,7 +159,8 @@ func (r *submission) poll(ctx context.Context) error {
 		} else if err != nil {
 			return err
 		} else if len(reply.Wanted)+len(reply.Ready) > 0 {
-			pause, misses = 0, 0
+			pause = 0
+			misses = 0
 		}
 	}
 	return nil

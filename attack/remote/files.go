@@ -94,7 +94,9 @@ func checkPart(p measure.Part, networks int) error {
 	if size := p.Config.OriginalSize; size < 0 || size > input.MaxSize {
 		return fmt.Errorf("original images of %d px", size)
 	}
-	if n, size := len(p.IDs), p.Config.Images().Size; n == 0 || len(p.Labels) != n || len(p.Pixels) != 3*n*size*size {
+	n := len(p.IDs)
+	size := p.Config.Images().Size
+	if n == 0 || len(p.Labels) != n || len(p.Pixels) != 3*n*size*size {
 		return fmt.Errorf("a batch of %d images of %d px has %d labels and %d bytes", n, size, len(p.Labels), len(p.Pixels))
 	}
 	return nil

@@ -82,9 +82,11 @@ func (r *Runner) SetAssignments(needs []*mppb.Need) {
 			delete(r.jobs, id)
 		}
 	}
+
 	for _, n := range needs {
 		t := r.jobs[n.Job]
-		closed, unchanged := r.jobs == nil, t != nil && t.part == uint64(n.Part)
+		closed := r.jobs == nil
+		unchanged := t != nil && t.part == uint64(n.Part)
 		if closed || n.Part < 0 || unchanged {
 			continue
 		}
@@ -94,6 +96,7 @@ func (r *Runner) SetAssignments(needs []*mppb.Need) {
 			r.jobs[n.Job] = t
 			r.running.Go(func() { r.runJob(jobCtx, t) })
 		}
+
 		t.cancel()
 		t.part = uint64(n.Part)
 		t.ctx, t.cancel = context.WithCancel(context.Background())
@@ -135,6 +138,7 @@ func (r *Runner) runJob(jobCtx context.Context, t *runnerJob) {
 		s.FreeConstants()
 		return nil
 	})
+
 	for {
 		select {
 		case <-t.wake:
@@ -142,12 +146,15 @@ func (r *Runner) runJob(jobCtx context.Context, t *runnerJob) {
 			return
 		}
 		r.mu.Lock()
-		ctx, part := transfer.WithProgress(t.ctx, r.c.OnProgress), t.part
+		ctx := transfer.WithProgress(t.ctx, r.c.OnProgress)
+		part := t.part
 		r.mu.Unlock()
 		if part == 0 {
 			continue
 		}
-		if err := r.computeAndUpload(ctx, t, part); ctx.Err() == nil {
+
+		err := r.computeAndUpload(ctx, t, part)
+		if ctx.Err() == nil {
 			r.c.Logger.Warn("remote attack failed", "job", t.files.job, "reason", err)
 			r.mu.Lock()
 			t.failure = errorMessage(err)
@@ -165,7 +172,8 @@ func (r *Runner) computeAndUpload(ctx context.Context, t *runnerJob, part uint64
 	var out result
 	out.Found, err = r.compute(ctx, t, part)
 	if errors.Is(err, attack.ErrConfig) || errors.Is(err, job.ErrConfig) || errors.Is(err, model.ErrConfig) {
-		out, err = result{Invalid: err.Error()}, nil
+		out = result{Invalid: err.Error()}
+		err = nil
 	}
 	for err == nil {
 		err = r.retry(ctx, func(ctx context.Context) error {
@@ -233,7 +241,8 @@ func (r *Runner) loadNetworks(ctx context.Context, t *runnerJob) error {
 		return fmt.Errorf("%w: a worker runs mp %s and you are mp %s: use the same on both sides", job.ErrConfig, r.c.Version, c.Version)
 	}
 	n := len(c.Networks)
-	validNetworks, validThreads := n == 1 || n == 2, c.Threads >= 1 && c.Threads <= 4096
+	validNetworks := n == 1 || n == 2
+	validThreads := c.Threads >= 1 && c.Threads <= 4096
 	if !validNetworks || !validThreads {
 		return fmt.Errorf("%w: a remote attack needs one or two networks and 1 to 4096 threads, not %d and %d", job.ErrConfig, n, c.Threads)
 	}

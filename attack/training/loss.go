@@ -18,7 +18,8 @@ func atLeastFloat32(s *ops.Scope, x torch.Tensor) torch.Tensor {
 // 2019, equation 5). As in the reference implementation, the gradient flows through both sets of
 // logits.
 func tradesLoss(s *ops.Scope, z Logits, classes torch.Tensor, beta, smoothing float64) torch.Tensor {
-	clean, attacked := atLeastFloat32(s, z.Clean), atLeastFloat32(s, z.Attacked)
+	clean := atLeastFloat32(s, z.Clean)
+	attacked := atLeastFloat32(s, z.Attacked)
 	natural := s.CrossEntropy(clean, classes, smoothing, ops.ReduceMean)
 	logRatio := s.Sub(s.LogSoftmax(clean, 1), s.LogSoftmax(attacked, 1))
 	kl := s.Sum(s.Mul(s.Softmax(clean, 1), logRatio), 1) // [N]
@@ -37,11 +38,13 @@ const (
 // p_y(clean)), where BCE is -log p_y - log(1 - max_{k != y} p_k). It follows Wang et al., 2020,
 // equations 8 and 12, and their reference implementation.
 func martLoss(s *ops.Scope, z Logits, classes torch.Tensor, lambda float64) torch.Tensor {
-	clean, attacked := atLeastFloat32(s, z.Clean), atLeastFloat32(s, z.Attacked)
+	clean := atLeastFloat32(s, z.Clean)
+	attacked := atLeastFloat32(s, z.Attacked)
 	column := s.Reshape(classes, -1, 1)
 	p := s.Softmax(attacked, 1)
 	top, _ := s.TopK(p, 2)
-	first, second := s.Narrow(top, 1, 0, 1), s.Narrow(top, 1, 1, 1)
+	first := s.Narrow(top, 1, 0, 1)
+	second := s.Narrow(top, 1, 1, 1)
 	bestWrong := s.Where(s.Less(s.Pick(p, column), first), first, second) // [N 1]
 	margin := s.Log(s.Offset(s.Scale(bestWrong, -1), martMarginOffset+martLogEps))
 	boosted := s.Sub(s.CrossEntropy(attacked, classes, 0, ops.ReduceMean), s.Mean(margin))

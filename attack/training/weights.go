@@ -21,7 +21,8 @@ func PerturbWeights(s *ops.Scope, params *ops.Flat, grads torch.Tensor, gamma fl
 				continue
 			}
 			offset, n := params.Span(p)
-			w, g := c.Narrow(params.Buffer(), 0, offset, n), c.Narrow(grads, 0, offset, n)
+			w := c.Narrow(params.Buffer(), 0, offset, n)
+			g := c.Narrow(grads, 0, offset, n)
 			scale := c.Scale(c.Div(norm(w), c.Offset(norm(g), normEps)), gamma)
 			c.AddInPlace(w, c.Mul(g, scale))
 		}
