@@ -56,7 +56,8 @@ func RanksByMachine(names []string) (machines [][]int) {
 	index := map[string]int{}
 	for rank, name := range names {
 		if _, known := index[name]; !known || name == "" {
-			index[name], machines = len(machines), append(machines, nil)
+			index[name] = len(machines)
+			machines = append(machines, nil)
 		}
 		machines[index[name]] = append(machines[index[name]], rank)
 	}
@@ -82,7 +83,8 @@ func NewHierarchy(machines [][]int, rank, length int) *Hierarchy {
 		var owners []int
 		for _, ranks := range machines {
 			part := ceilDiv(h.BucketBlocks, len(ranks))
-			owners, hi = append(owners, ranks[lo/part]), min(hi, (lo/part+1)*part)
+			owners = append(owners, ranks[lo/part])
+			hi = min(hi, (lo/part+1)*part)
 		}
 		h.Lanes = append(h.Lanes, Lane{Name: fmt.Sprint("lane ", lo), Lo: lo - start, Hi: hi - start, Ranks: owners})
 		lo = hi
@@ -119,7 +121,8 @@ func (h *Hierarchy) forEachLane(ctx context.Context, f func(context.Context, *La
 // To interrupt it, cancel ctx and abort the machine's collectives.
 func (h *Hierarchy) Sum(ctx context.Context, m Machine) error {
 	stages, ctx := errgroup.WithContext(ctx)
-	scattered, summed := make(chan []int32, h.Buckets), make(chan struct{}, h.Buckets)
+	scattered := make(chan []int32, h.Buckets)
+	summed := make(chan struct{}, h.Buckets)
 	stages.Go(func() error {
 		for part := range scattered {
 			if err := h.forEachLane(ctx, func(ctx context.Context, l *Lane) error { return l.Ring.Sum(ctx, part[l.Lo*Block:l.Hi*Block]) }); err != nil {

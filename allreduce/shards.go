@@ -95,12 +95,15 @@ func SumShards(ctx context.Context, g Group, t Terms, out []float32) error {
 	}
 	s := shardSum{Terms: t, group: g, out: out, format: NewFormat(t.Total, t.Coarse),
 		exponents: make([]byte, numBlocks(len(out))), readyFrom: len(out)}
-	if s.Kernels = t.Kernels.WithDefaults(); s.Source == nil {
+	s.Kernels = t.Kernels.WithDefaults()
+	if s.Source == nil {
 		s.Source = hostSource{&s.Terms}
 	}
 	bucketScale := max(1, g.Size()/8) // A bucket's Max takes one sequential message per member, so larger groups use larger buckets.
-	if s.firstBucket = s.Bucket; s.Bucket == 0 {
-		s.Bucket, s.firstBucket = defaultBucket*bucketScale, firstBucket*bucketScale
+	s.firstBucket = s.Bucket
+	if s.Bucket == 0 {
+		s.Bucket = defaultBucket * bucketScale
+		s.firstBucket = firstBucket * bucketScale
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -136,13 +139,15 @@ const quantizeStride = 16 * Block
 
 // validate checks t against the length of the result.
 func (t Terms) validate(length int) error {
+	suitsSource := len(t.Vectors) == 0 && len(t.Shards) <= t.Total
+	hasVectorPerShard := len(t.Vectors) == len(t.Shards) && len(t.Shards) <= t.Total
 	switch {
 	case t.Total < 1 || t.Total > MaxShards:
 		return fmt.Errorf("sum %d shards: want 1 to %d", t.Total, MaxShards)
-	case t.Source != nil && (len(t.Vectors) > 0 || len(t.Shards) > t.Total):
+	case t.Source != nil && !suitsSource:
 		return fmt.Errorf("sum %d shards from a source with %d vectors in a step of %d shards: want no vectors and no extra shards",
 			len(t.Shards), len(t.Vectors), t.Total)
-	case t.Source == nil && (len(t.Vectors) > t.Total || len(t.Vectors) != len(t.Shards)):
+	case t.Source == nil && !hasVectorPerShard:
 		return fmt.Errorf("sum %d vectors with %d shard indices in a step of %d shards", len(t.Vectors), len(t.Shards), t.Total)
 	case t.Bucket < 0 || t.Bucket%Block != 0:
 		return fmt.Errorf("sum in buckets of %d elements: want a multiple of %d", t.Bucket, Block)
@@ -308,7 +313,8 @@ func (s *shardSum) checkFinite(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	first, rank := valuePosition{element: math.MaxUint64}, 0
+	first := valuePosition{element: math.MaxUint64}
+	rank := 0
 	for r, m := range all {
 		p, ok := decodePosition(m)
 		if !ok {
@@ -317,7 +323,8 @@ func (s *shardSum) checkFinite(ctx context.Context) error {
 			return fmt.Errorf("%w: %w", ErrBroken, &PeerError{Rank: r, Kind: KindProtocol, Err: cause})
 		}
 		if p.before(first) {
-			first, rank = p, r
+			first = p
+			rank = r
 		}
 	}
 	if first.element == math.MaxUint64 { // all inputs are finite, so the sum overflowed
@@ -376,7 +383,10 @@ func (s *shardSum) checkOverflow() error {
 type valuePosition struct{ element, shard uint64 }
 
 func (p valuePosition) before(o valuePosition) bool {
-	return p.element < o.element || p.element == o.element && p.shard < o.shard
+	if p.element != o.element {
+		return p.element < o.element
+	}
+	return p.shard < o.shard
 }
 
 func (p valuePosition) encode() []byte {

@@ -26,7 +26,8 @@ func TestVector(ctx context.Context, d *ops.Device) (string, error) {
 	if err := d.SetThreads(ctx, 1); err != nil {
 		return "", err
 	}
-	hash, seed := sha256.New(), uint32(1)
+	hash := sha256.New()
+	seed := uint32(1)
 	err := d.Do(ctx, func(s *ops.Scope) error {
 		random := func(dtype ops.DType, shape ...int64) torch.Tensor {
 			values := make([]float32, ops.Numel(shape))

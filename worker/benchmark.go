@@ -69,7 +69,9 @@ func (w *Worker) Step(ctx context.Context) (StepTimes, error) {
 		r.State.Position.Epoch++
 		v.meter.startEpoch(time.Now())
 	}
-	v.meter.exposed, v.meter.reduce = movingMean{}, movingMean{} // The mean of one step is that step's time.
+	// The mean of one step is that step's time.
+	v.meter.exposed = movingMean{}
+	v.meter.reduce = movingMean{}
 	if err := v.runUpdate(ctx); err != nil {
 		return StepTimes{}, err
 	}

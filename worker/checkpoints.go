@@ -56,7 +56,8 @@ func (e *engine) saveBest(view *mppb.View) error {
 	if err != nil {
 		return err
 	}
-	meta.Epoch, meta.Step = best.Epoch, best.Step
+	meta.Epoch = best.Epoch
+	meta.Step = best.Step
 	e.savedBestStep = best.Step
 	state := &checkpoint.State{Model: best.Weights, Meta: meta}
 	e.saver.enqueue(e.saveCtx, saveRequest{view: view, name: bestName(*e.spec(), best.Step), best: true, state: state})
@@ -138,7 +139,8 @@ func (v *viewRun) saveDurably(ctx context.Context) error {
 				Advice: "retrying until it is saved",
 			})
 		}
-		v.savedPos, v.savedBestStep = train.NoPosition, 0
+		v.savedPos = train.NoPosition
+		v.savedBestStep = 0
 		select {
 		case <-time.After(saveRetryDelay):
 		case <-ctx.Done():

@@ -59,14 +59,18 @@ func (w *Worker) setUpCluster(context.Context) (err error) {
 	}
 	// The peer key is the secret with which workers authenticate each other. A probe is a link or
 	// speed measurement for `mp doctor`.
-	w.session, w.server.peerKey, s.runDoctorProbe = s, s.peerKey, w.serveProbe
+	w.session = s
+	w.server.peerKey = s.peerKey
+	s.runDoctorProbe = w.serveProbe
 	cache := cmp.Or(w.Cache, &packs.Cache{Dir: filepath.Join(w.Scratch, "datasets")})
 	w.library = packs.NewLibrary(packs.Config{
 		Peers: w.packPeers(w.leader, w.server), Cache: cache, Catalog: w.Catalog, Source: w.Source, LocalOnly: w.LocalPaths, Logger: w.Logger,
 	}, w.Data, w.preparedSetter(fromLibrary))
 	// The leader may announce upcoming jobs, request another arithmetic, or turn out to have lost
 	// or restored its state, which cancels the attack jobs.
-	s.onNeeds, s.onSwitch, s.onNewCluster = w.handleNeeds, w.switchArithmetic, func() { w.attacks.SetAssignments(nil) }
+	s.onNeeds = w.handleNeeds
+	s.onSwitch = w.switchArithmetic
+	s.onNewCluster = func() { w.attacks.SetAssignments(nil) }
 	downloads := newDownloads(w.Scratch)
 	// Groups are gRPC rings, and checkpoints are stored on the coordinators.
 	w.startEngine(engineConfig{
@@ -105,7 +109,9 @@ func (w *Worker) Ready() error {
 // error. It reports a drain request or an engine failure to the leader. If the leader ends the
 // session to complete a drain, supervise first waits for a running checkpoint upload.
 func (w *Worker) supervise(ctx context.Context, engineDone, sessionDone <-chan error) error {
-	s, drain, since := w.session, w.drain, time.Now()
+	s := w.session
+	drain := w.drain
+	since := time.Now()
 	var timeout <-chan time.Time
 	for {
 		select {
@@ -115,7 +121,8 @@ func (w *Worker) supervise(ctx context.Context, engineDone, sessionDone <-chan e
 			}
 			return exitReason(ctx, err)
 		case err := <-engineDone:
-			if engineDone = nil; err == nil { // The session has ended, and sessionDone delivers the reason.
+			engineDone = nil
+			if err == nil { // The session has ended, and sessionDone delivers the reason.
 				continue
 			}
 			if ctx.Err() != nil {
@@ -126,7 +133,8 @@ func (w *Worker) supervise(ctx context.Context, engineDone, sessionDone <-chan e
 			cancel()
 			return fmt.Errorf("run worker %s: %w", w.Name, err)
 		case <-drain:
-			drain, since = nil, time.Now()
+			drain = nil
+			since = time.Now()
 			if s.workerID() == 0 {
 				return fmt.Errorf("stopped before joining a cluster: %w", ErrDrained)
 			}

@@ -25,7 +25,8 @@ func FetchStored(ctx context.Context, c ClusterConfig, fetch packs.Config) (fold
 		return "", nil, fmt.Errorf("fetch images: %w: %w", job.ErrConfig, err)
 	}
 	defer leader.Close()
-	fetch.Logger, fetch.Peers = c.Logger, c.packPeers(leader, &peerServer{token: c.Token, peerKey: func() string { return "" }})
+	fetch.Logger = c.Logger
+	fetch.Peers = c.packPeers(leader, &peerServer{token: c.Token, peerKey: func() string { return "" }})
 	return packs.Fetch(ctx, fetch)
 }
 
@@ -58,7 +59,8 @@ func (c ClusterConfig) packPeers(leader *client.Client, self *peerServer) func(c
 			peers = append(peers, peer(address, trust.Coordinator))
 		}
 		// Each worker starts with its successor, which spreads the requests.
-		all, first := workers.GetWorkers(), 0
+		all := workers.GetWorkers()
+		first := 0
 		for i, w := range all {
 			if w.Address == self.address {
 				first = i

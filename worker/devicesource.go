@@ -96,7 +96,8 @@ func (d *deviceSource) waitForCopies(lo, hi int) error {
 			continue
 		}
 		if !b.arrived {
-			b.err, b.arrived = b.reading.Wait(), true
+			b.err = b.reading.Wait()
+			b.arrived = true
 		}
 		if b.err != nil {
 			return b.err

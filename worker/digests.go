@@ -75,7 +75,8 @@ func (v *viewRun) digestForVerify(ctx context.Context) error {
 	if v.spec().Replay == "" {
 		return nil
 	}
-	pos, positions := v.position(), strings.Fields(v.spec().Replay)
+	pos := v.position()
+	positions := strings.Fields(v.spec().Replay)
 	i := slices.Index(positions, metrics.State{Epoch: pos.Epoch, Update: pos.Step, Replay: pos.Replay}.Position())
 	switch {
 	case i < 0:
@@ -98,12 +99,14 @@ func (v *viewRun) reportReplicaDigest() error {
 	if !v.view.MixedDevices || len(v.memberStates) == 1 {
 		return nil
 	}
-	j, pos := v.replica.Job, v.position()
+	j := v.replica.Job
+	pos := v.position()
 	// Skip positions within a batch, and those just before a validation or the linear probe.
 	if pos.Replay > 0 || j.ValidationDue(pos) || j.ProbeDue(pos) {
 		return nil
 	}
-	every, step := j.Spec.CheckpointEvery, v.stepInEpoch()
+	every := j.Spec.CheckpointEvery
+	step := v.stepInEpoch()
 	atCheckpoint := every != 0 && step%every == 0
 	if step%digestEvery != 0 && !atCheckpoint {
 		return nil

@@ -71,7 +71,8 @@ func (e *engine) watchDisk(ctx context.Context) {
 			delay = minDiskProbeDelay
 			continue
 		}
-		if delay = min(2*delay, maxDiskProbeDelay); probeDisk(ctx, fault.dir, fault.bytes) != nil {
+		delay = min(2*delay, maxDiskProbeDelay)
+		if probeDisk(ctx, fault.dir, fault.bytes) != nil {
 			continue
 		}
 		e.control.updateStatus(func(s *mppb.Status) {

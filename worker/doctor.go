@@ -29,7 +29,8 @@ func probeDuration(r *mppb.ProbeRequest) time.Duration {
 // serveProbe measures the link from the requested peer or, without one, this worker's training
 // speed.
 func (w *Worker) serveProbe(ctx context.Context, r *mppb.ProbeRequest) *mppb.ProbeReply {
-	reply, measure := &mppb.ProbeReply{Id: r.Id}, w.probeLink
+	reply := &mppb.ProbeReply{Id: r.Id}
+	measure := w.probeLink
 	if r.Peer == 0 {
 		measure = w.probeSpeed
 	}
@@ -63,7 +64,9 @@ func (w *Worker) probeLink(ctx context.Context, r *mppb.ProbeRequest, reply *mpp
 		reply.RoundTripSeconds = time.Since(sent).Seconds()
 	}
 	start := time.Now()
-	for from, bytes := start, 0; time.Since(start) < probeDuration(r); {
+	from := start
+	bytes := 0
+	for time.Since(start) < probeDuration(r) {
 		part, err := stream.Recv()
 		if errors.Is(err, io.EOF) {
 			break
@@ -73,7 +76,8 @@ func (w *Worker) probeLink(ctx context.Context, r *mppb.ProbeRequest, reply *mpp
 		bytes += len(part.Data)
 		reply.BytesPerSecond = float64(bytes) / time.Since(from).Seconds()
 		if time.Since(start) < probeDuration(r)/3 { // Skip TCP slow start and a rate limiter's initial burst.
-			from, bytes = time.Now(), 0
+			from = time.Now()
+			bytes = 0
 		}
 	}
 	return nil
@@ -83,11 +87,16 @@ func (w *Worker) probeLink(ctx context.Context, r *mppb.ProbeRequest, reply *mpp
 // message. Messages grow with the bytes sent, so that slow links deliver many and fast ones are
 // saturated.
 func (*stateServer) Fill(r *mppb.ProbeRequest, stream mppb.Peer_FillServer) error {
-	zeros, end := make([]byte, 256<<10), time.Now().Add(probeDuration(r))
-	for sent, n := 0, 0; ; sent, n = sent+n, min(4096+sent/64, len(zeros)) {
+	zeros := make([]byte, 256<<10)
+	end := time.Now().Add(probeDuration(r))
+	var sent, n int
+	for {
 		if err := stream.Send(&mppb.FilePart{Data: zeros[:n]}); err != nil || !time.Now().Before(end) {
 			return err
 		}
+		next := min(4096+sent/64, len(zeros))
+		sent += n
+		n = next
 	}
 }
 
@@ -108,9 +117,12 @@ func (w *Worker) probeSpeed(ctx context.Context, _ *mppb.ProbeRequest, reply *mp
 		if id := w.Facts().Job; id != "" {
 			return fmt.Errorf("it has not computed a step of %s yet", id)
 		}
-		size, classes, batch := int64(data.ImageSize), 100, int64(64)
+		size := int64(data.ImageSize)
+		classes := 100
+		batch := int64(64)
 		if w.Data.Train != nil {
-			size, classes = int64(w.Data.Train.ImageSize()), len(w.Data.Train.Classes())
+			size = int64(w.Data.Train.ImageSize())
+			classes = len(w.Data.Train.Classes())
 		}
 		if w.Device.IsCPU() {
 			batch = 8
@@ -128,11 +140,14 @@ func (w *Worker) probeSpeed(ctx context.Context, _ *mppb.ProbeRequest, reply *mp
 				for _, g := range s.Grad(s.Sum(logits), m.Params.Leaves()...) {
 					s.Item(s.Sum(g))
 				}
-				load.gradients, load.imageSeconds = m.Params.Len(), time.Since(start).Seconds()/float64(batch)
+				load.gradients = m.Params.Len()
+				load.imageSeconds = time.Since(start).Seconds() / float64(batch)
 			}
 			return s.Err()
 		})
 	}
-	reply.Workload, reply.GradientBytes, reply.ImageSeconds = load.job, 4*uint64(load.gradients), load.imageSeconds
+	reply.Workload = load.job
+	reply.GradientBytes = 4 * uint64(load.gradients)
+	reply.ImageSeconds = load.imageSeconds
 	return err
 }

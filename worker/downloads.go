@@ -38,7 +38,8 @@ func (d *downloads) verifyPending() {
 // takeDamage returns a *diskError if a file that was downloaded since the last call is damaged.
 func (d *downloads) takeDamage() (damage error) {
 	d.verifyPending()
-	damage, d.damage = d.damage, nil
+	damage = d.damage
+	d.damage = nil
 	return damage
 }
 

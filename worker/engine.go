@@ -201,9 +201,14 @@ func (e *engine) runView(ctx context.Context, a assignment) error {
 		e.closeJob()
 	}
 	e.control.updateStatus(func(s *mppb.Status) {
-		s.View, s.Fault, s.Phase = a.view.Number, nil, mppb.Phase_READY
+		s.View = a.view.Number
+		s.Fault = nil
+		s.Phase = mppb.Phase_READY
 		s.Finished = s.Finished && a.rank < 0 // A member finishes again.
-		s.StepTime, s.InboundDelay, s.ArrivalSkew, s.ImagesPerSecond = nil, 0, 0, 0
+		s.StepTime = nil
+		s.InboundDelay = 0
+		s.ArrivalSkew = 0
+		s.ImagesPerSecond = 0
 	})
 	if len(a.view.Members) == 0 {
 		return e.savePausedJob(a.view)
@@ -225,7 +230,8 @@ func (e *engine) reportViewResult(ctx context.Context, a assignment, err error) 
 	var notFinite *allreduce.NotFiniteError
 	var peer *allreduce.PeerError
 	groupBroken := errors.Is(err, allreduce.ErrBroken) || errors.As(err, &peer)
-	superseded := ctx.Err() != nil && (groupBroken || errors.Is(err, context.Canceled))
+	interrupted := groupBroken || errors.Is(err, context.Canceled)
+	superseded := ctx.Err() != nil && interrupted
 	if err == nil || superseded {
 		return nil
 	}
@@ -264,7 +270,10 @@ func (e *engine) divergedError(a assignment, n *allreduce.NotFiniteError) error 
 
 // failJob reports that the job cannot continue. A standalone engine returns err; one in a cluster waits for another job.
 func (e *engine) failJob(err error) error {
-	e.control.updateStatus(func(s *mppb.Status) { s.Failure, s.Phase = err.Error(), mppb.Phase_READY })
+	e.control.updateStatus(func(s *mppb.Status) {
+		s.Failure = err.Error()
+		s.Phase = mppb.Phase_READY
+	})
 	e.log.Warn("job failed", "job", e.job, "reason", err)
 	if e.standalone {
 		return err
@@ -286,7 +295,10 @@ func (e *engine) reportFault(a assignment, err error) {
 }
 
 func (e *engine) sendFault(f *mppb.Fault) {
-	e.control.updateStatus(func(s *mppb.Status) { s.Fault, s.Phase = f, mppb.Phase_READY })
+	e.control.updateStatus(func(s *mppb.Status) {
+		s.Fault = f
+		s.Phase = mppb.Phase_READY
+	})
 	e.log.Info("the view failed", "view", f.View, "kind", f.Kind, "suspect", f.Suspect, "reason", f.Text)
 }
 
@@ -319,7 +331,10 @@ func (e *engine) switchJob(ctx context.Context, v *mppb.View) error {
 		return nil
 	}
 	e.closeReplica()
-	e.control.updateStatus(func(s *mppb.Status) { s.Job, s.JobUid = v.Job, v.JobUid })
+	e.control.updateStatus(func(s *mppb.Status) {
+		s.Job = v.Job
+		s.JobUid = v.JobUid
+	})
 	if e.library != nil {
 		var err error
 		if e.lease, err = e.library.Acquire(ctx, v.Job, v.Data); err != nil {
@@ -336,7 +351,9 @@ func (e *engine) switchJob(ctx context.Context, v *mppb.View) error {
 
 // buildReplica creates the event sink and the replica of a job. The replica's state is not initialized yet.
 func (e *engine) buildReplica(ctx context.Context, v *mppb.View, spec job.Spec) error {
-	e.job, e.jobView, e.events = v.Job, v, e.newSink(v.Job, e.events)
+	e.job = v.Job
+	e.jobView = v
+	e.events = e.newSink(v.Job, e.events)
 	e.device.FastPaths().BeginJob(jobKey(v))
 	e.reportFallbacks()
 	if spec.Threads > 0 {
@@ -365,8 +382,12 @@ func (e *engine) buildReplica(ctx context.Context, v *mppb.View, spec job.Spec) 
 		}
 		return asJobFailure(err)
 	}
-	e.loggedWarnings, e.transportReported, e.loggedShardChanges = nil, "", ""
-	e.savedPos, e.savedBestStep, e.saves = train.NoPosition, 0, newSavePolicy(time.Now())
+	e.loggedWarnings = nil
+	e.transportReported = ""
+	e.loggedShardChanges = ""
+	e.savedPos = train.NoPosition
+	e.savedBestStep = 0
+	e.saves = newSavePolicy(time.Now())
 	e.saver.cost.Store(0)
 	return nil
 }
@@ -377,7 +398,8 @@ func (e *engine) closeJob() {
 	e.closeReplica()
 	if e.lease != nil {
 		e.library.Release()
-		e.lease, e.data = nil, pack.Dataset{}
+		e.lease = nil
+		e.data = pack.Dataset{}
 	}
 	if hadReplica { // The next job's tensors have different sizes, so the allocator's cached memory is useless.
 		ops.TrimMemory()
@@ -393,14 +415,28 @@ func (e *engine) closeReplica() {
 	if e.replica != nil {
 		e.replica.Close()
 	}
-	e.replica, e.loader, e.meter, e.transfer = nil, nil, nil, nil
-	e.isWriter, e.result, e.evalCache = false, nil, evalCache{}
+	e.replica = nil
+	e.loader = nil
+	e.meter = nil
+	e.transfer = nil
+	e.isWriter = false
+	e.result = nil
+	e.evalCache = evalCache{}
 	e.snapshots.retain("", func(train.Position) bool { return false })
 	e.control.updateStatus(func(s *mppb.Status) {
-		s.Job, s.JobUid, s.Failure = "", "", ""
-		s.Update, s.Validated, s.Ledger, s.CaughtUp = 0, 0, nil, false
-		s.Finished, s.Outcome, s.Replica = false, nil, nil
-		s.ShardSeconds, s.StepSeconds, s.MemoryBytes = 0, 0, 0
+		s.Job = ""
+		s.JobUid = ""
+		s.Failure = ""
+		s.Update = 0
+		s.Validated = 0
+		s.Ledger = nil
+		s.CaughtUp = false
+		s.Finished = false
+		s.Outcome = nil
+		s.Replica = nil
+		s.ShardSeconds = 0
+		s.StepSeconds = 0
+		s.MemoryBytes = 0
 	})
 }
 

@@ -12,7 +12,8 @@ import (
 
 // emit stamps an event with the time and the job's unique ID, and passes it to the job's sink.
 func (e *engine) emit(event metrics.Event) {
-	event.Time, event.JobUID = time.Now(), e.jobView.GetJobUid()
+	event.Time = time.Now()
+	event.JobUID = e.jobView.GetJobUid()
 	e.events.Emit(event)
 }
 
@@ -73,16 +74,22 @@ func (v *viewRun) emitStep(now time.Time) {
 
 // workerEvent returns this worker's timings and resource use.
 func (v *viewRun) workerEvent() metrics.Event {
-	m, self := v.meter, v.self()
+	m := v.meter
+	self := v.self()
 	w := &metrics.Worker{Worker: self.Worker, Name: self.Name, View: v.view.Number, Update: v.position().Step}
 	for _, s := range self.Shards {
 		w.Shards = append(w.Shards, int(s))
 	}
 	// ReduceHidden is the fraction of the all-reduce that overlapped computation. ArrivalSkew is
 	// the time per step that the group waits for this worker.
-	w.ShardSeconds, w.ReduceSeconds, w.ReduceHidden = m.shard.seconds, m.reduce.seconds, m.overlapFraction()
-	w.ImagesPerSecond, w.MemoryBytes, w.ArrivalSkew = v.localThroughput(), v.replica.MemoryInUse(), v.group.arrivalSkew.seconds
-	w.GPU, w.StepTime = gpuUsage(v.device), v.timer.breakdown()
+	w.ShardSeconds = m.shard.seconds
+	w.ReduceSeconds = m.reduce.seconds
+	w.ReduceHidden = m.overlapFraction()
+	w.ImagesPerSecond = v.localThroughput()
+	w.MemoryBytes = v.replica.MemoryInUse()
+	w.ArrivalSkew = v.group.arrivalSkew.seconds
+	w.GPU = gpuUsage(v.device)
+	w.StepTime = v.timer.breakdown()
 	return metrics.Event{Kind: metrics.KindWorker, Worker: w}
 }
 
@@ -113,7 +120,8 @@ func (v *viewRun) describeStart() (*metrics.Start, error) {
 	if n := v.device.Threads(); n > 1 {
 		threads = fmt.Sprintf("%d threads", n)
 	}
-	trainHash, valHash := v.data.Train.Hash(), v.data.Val.Hash()
+	trainHash := v.data.Train.Hash()
+	valHash := v.data.Val.Hash()
 	start := &metrics.Start{
 		Directory: v.view.Directory, Device: fmt.Sprintf("%s, %s", v.device, threads),
 		From: st.Origin.Checkpoint, Update: st.Position.Step, Updates: st.Job.TotalSteps(), Job: meta.Job,
@@ -143,7 +151,8 @@ func (v *viewRun) emitRecap(current metrics.Start) {
 	start := &current
 	switch {
 	case v.spec().Resume == "":
-		start.From, start.Update = nil, 0
+		start.From = nil
+		start.Update = 0
 	case origin.Checkpoint != nil && origin.Advanced:
 		start.Update = origin.Step
 	default: // Either the start event follows, or the state came from a peer and its origin is unknown.

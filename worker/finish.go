@@ -31,11 +31,13 @@ type finalDigests struct{ Weights, Optimizer string }
 
 // finishRun saves the final state, compares it between the members, and reports the result.
 func (v *viewRun) finishRun(ctx context.Context) error {
-	history, epochs := &v.replica.State.History, v.position().Epoch
+	history := &v.replica.State.History
+	epochs := v.position().Epoch
 	best := history.Best
 	v.setPhase(mppb.Phase_SAVING)
 	if v.result != nil { // The job was not done after the previous view, so a file may have been lost.
-		v.savedPos, v.savedBestStep = train.NoPosition, 0
+		v.savedPos = train.NoPosition
+		v.savedBestStep = 0
 	}
 	if v.isWriter {
 		if err := v.saveDurably(ctx); err != nil {
@@ -65,7 +67,9 @@ func (v *viewRun) finishRun(ctx context.Context) error {
 	metrics.Tee{v.events}.Flush() // The metrics must be complete before the job is reported as finished.
 	ledger := statusLedger(history.Ledger, true)
 	v.control.updateStatus(func(s *mppb.Status) {
-		s.Phase, s.Finished, s.Ledger = mppb.Phase_READY, true, ledger
+		s.Phase = mppb.Phase_READY
+		s.Finished = true
+		s.Ledger = ledger
 		s.Outcome = &mppb.Outcome{
 			BestTop1: best.Top1, BestTop5: best.Top5, BestEpoch: uint32(best.Epoch), Epochs: uint32(epochs),
 			Checkpoint: v.result.Checkpoint, Sha256: digests.Weights, OptimizerSha256: digests.Optimizer,

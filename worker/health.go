@@ -71,7 +71,8 @@ func (d *stallDetector) check(current activity, phase mppb.Phase, now time.Time)
 	defer d.mu.Unlock()
 	waiting := phase == mppb.Phase_LOADING || phase == mppb.Phase_READY || phase == mppb.Phase_PAUSED
 	if waiting || current != d.last || d.changedAt.IsZero() {
-		d.last, d.changedAt = current, now
+		d.last = current
+		d.changedAt = now
 		return nil
 	}
 	if stalled := now.Sub(d.changedAt); stalled > stallTimeout {

@@ -10,7 +10,8 @@ import (
 
 // emitHistograms emits histograms of the weights and gradients every --histograms epochs. An error does not stop training.
 func (v *viewRun) emitHistograms(ctx context.Context) {
-	st, pos := v.replica.State, v.position()
+	st := v.replica.State
+	pos := v.position()
 	if every := v.spec().Histograms; every == 0 || pos.Epoch%every != 0 {
 		return
 	}

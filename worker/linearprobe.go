@@ -14,13 +14,17 @@ import (
 // commit, like a step. A joining member queues steps while it downloads the state, but cannot queue
 // this commit, so it finishes the download first.
 func (v *viewRun) runLinearProbe(ctx context.Context) error {
-	r, spec, shards := v.replica, v.spec(), v.evalShards()
+	r := v.replica
+	spec := v.spec()
+	shards := v.evalShards()
 	v.setPhase(mppb.Phase_VALIDATING)
 	// ProbeSteps is the number of initial training steps that the linear probe replaces.
-	done, total := 0, min(spec.ProbeSteps(r.Job.StepsPerEpoch())*spec.BatchSize, r.Job.Sampler.Images())
+	done := 0
+	total := min(spec.ProbeSteps(r.Job.StepsPerEpoch())*spec.BatchSize, r.Job.Sampler.Images())
 	onShard := func(images int) {
 		v.control.reportProgress()
-		if done += images; v.isWriter {
+		done += images
+		if v.isWriter {
 			v.emitProgress("features", int64(min(done*spec.Shards/len(shards), total)), int64(total))
 		}
 	}

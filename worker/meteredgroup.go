@@ -38,7 +38,8 @@ type meteredGroup struct {
 func (g *meteredGroup) maxWithWaitCode(ctx context.Context, over allreduce.Voter, data []byte) error {
 	both := slices.Concat(data, g.ownWait[:])
 	err := over.Max(ctx, both)
-	copy(g.minWait[:], both[copy(data, both):])
+	copy(data, both)
+	copy(g.minWait[:], both[len(data):])
 	return err
 }
 
@@ -121,7 +122,8 @@ func (g *meteredGroup) takeTimings() (skew, delay, busy time.Duration) {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	busy, g.busy = g.busy, 0
+	busy = g.busy
+	g.busy = 0
 	return skew, delay, busy
 }
 
@@ -171,7 +173,8 @@ func (g meteredStreamer) Exchange(ctx context.Context, message []byte) ([][]byte
 // for each chunk.
 func (g meteredStreamer) SumStream(ctx context.Context, n int, s allreduce.Stream) error {
 	defer g.beginOp()()
-	load, store := s.Load, s.Store
+	load := s.Load
+	store := s.Store
 	s.Load = func(q []int32, offset int) error {
 		g.addActive(-1)
 		defer g.addActive(1)

@@ -54,7 +54,8 @@ func assignMuonShare(members []*mppb.Member, states []memberState, rank int) opt
 // sharesUpdate reports whether the members divide the update at pos. All must call it once for
 // each update, after its gradients are summed.
 func (v *viewRun) sharesUpdate(ctx context.Context, pos train.Position) (bool, error) {
-	m, j := &v.muon, v.replica.Job
+	m := &v.muon
+	j := v.replica.Job
 	// Sharing overwrites the gradients, and those of an epoch's last update go into its histograms.
 	if m.share.Count == 0 || !v.nccl.isActive() || j.ValidationDue(j.NextPosition(pos)) {
 		return false, nil
@@ -67,7 +68,8 @@ func (v *viewRun) sharesUpdate(ctx context.Context, pos train.Position) (bool, e
 	if update > 0 {
 		m.stepTimes = append(m.stepTimes, now.Sub(m.last))
 	}
-	m.updates, m.last = update+1, now
+	m.updates = update + 1
+	m.last = now
 	if update < 2*muonTrialUpdates {
 		return update < muonTrialUpdates, nil
 	}
@@ -77,7 +79,8 @@ func (v *viewRun) sharesUpdate(ctx context.Context, pos train.Position) (bool, e
 // endMuonTrial makes all members adopt the way that rank 0 measured as faster, and reports whether that is sharing.
 func (v *viewRun) endMuonTrial(ctx context.Context) (bool, error) {
 	m := &v.muon
-	shared, repeated := median.Lower(m.stepTimes[:muonTrialUpdates]), median.Lower(m.stepTimes[muonTrialUpdates:])
+	shared := median.Lower(m.stepTimes[:muonTrialUpdates])
+	repeated := median.Lower(m.stepTimes[muonTrialUpdates:])
 	var vote []byte
 	if shared < repeated {
 		vote = []byte{1}
@@ -88,7 +91,8 @@ func (v *viewRun) endMuonTrial(ctx context.Context) (bool, error) {
 	}
 	choice := fmt.Sprintf("%d workers divide Muon's matrices", m.share.Count)
 	if len(votes[0]) == 0 {
-		choice, m.share = "every worker computes all of Muon's matrices", optim.Share{}
+		choice = "every worker computes all of Muon's matrices"
+		m.share = optim.Share{}
 	}
 	if v.isWriter {
 		v.emitMessage(metrics.Message{Topic: "muon", Text: fmt.Sprintf("%s: a step takes %.1f ms if they are divided, and %.1f ms if not",

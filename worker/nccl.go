@@ -104,7 +104,9 @@ func (n *ncclGroup) run(ctx context.Context) {
 		comm, err = n.createCommunicator(ctx)
 	}
 	n.mu.Lock()
-	n.comm, n.voter, n.status = comm, voter, ncclStatus{Ready: err == nil, Error: errorText(err)}
+	n.comm = comm
+	n.voter = voter
+	n.status = ncclStatus{Ready: err == nil, Error: errorText(err)}
 	n.mu.Unlock()
 	if comm != nil {
 		<-ctx.Done()
@@ -135,13 +137,16 @@ func (n *ncclGroup) createCommunicator(ctx context.Context) (comm *ops.Communica
 	case <-ctx.Done():
 		err = ctx.Err()
 	}
-	for start, ready := time.Now(), false; err == nil && ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
+	start := time.Now()
+	for err == nil && ctx.Err() == nil {
+		var ready bool
 		if ready, err = comm.Ready(); ready {
 			break
 		}
 		if err == nil && time.Since(start) > ncclInitTimeout {
 			err = fmt.Errorf("initialisation did not complete within %s", ncclInitTimeout)
 		}
+		time.Sleep(10 * time.Millisecond)
 	}
 	return comm, errors.Join(err, ctx.Err())
 }
@@ -165,7 +170,8 @@ func (n *ncclGroup) reduce(ctx context.Context, readyEvents *ops.ReadyEvents, ri
 			return false, err
 		}
 	}
-	if n != nil && (n.phase == ncclUnchecked || n.phase == ncclActive) {
+	isUnchecked := n != nil && n.phase == ncclUnchecked
+	if isUnchecked || n.isActive() {
 		if onDevice, err = n.sum(ctx, readyEvents); err != nil {
 			return onDevice, err
 		}
@@ -236,7 +242,8 @@ func (n *ncclGroup) isActive() bool { return n != nil && n.phase == ncclActive }
 
 // sum all-reduces the gradient vectors with runCollective.
 func (n *ncclGroup) sum(ctx context.Context, readyEvents *ops.ReadyEvents) (summed bool, err error) {
-	buffers, shards := n.v.buffers(), n.v.computedShards()
+	buffers := n.v.buffers()
+	shards := n.v.computedShards()
 	return n.runCollective(ctx, func(ctx context.Context) (finite bool, busy time.Duration, err error) {
 		finite, err = buffers.SumWithNCCL(shards, readyEvents, func(s ops.CollectiveSum) (finite bool, err error) {
 			if n.hierarchy != nil {
@@ -273,14 +280,17 @@ func (n *ncclGroup) runCollective(ctx context.Context, allReduce collective) (su
 		result.finite, result.busy, result.err = allReduce(sumCtx)
 	}()
 
-	ownVote, decision := voteRunning, []byte{voteRunning}
+	ownVote := voteRunning
+	decision := []byte{voteRunning}
 	var failure error
 	var lastProgress time.Time // zero until all members have started
 	for decision[0] == voteRunning && err == nil {
 		if ownVote == voteRunning {
 			select {
 			case <-returned:
-				if ownVote, failure = voteSummed, result.err; !result.finite {
+				ownVote = voteSummed
+				failure = result.err
+				if !result.finite {
 					ownVote = voteNotFinite
 				}
 			case <-time.After(ncclVoteInterval):
@@ -291,7 +301,8 @@ func (n *ncclGroup) runCollective(ctx context.Context, allReduce collective) (su
 				failure = ctx.Err()
 			}
 		}
-		if decision[0] = ownVote; failure != nil {
+		decision[0] = ownVote
+		if failure != nil {
 			decision[0] = voteFailed
 		}
 		if err = ctx.Err(); err == nil {

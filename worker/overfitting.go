@@ -19,7 +19,8 @@ func (v *viewRun) logCollapse() {
 	if !v.replica.Validator.JustCollapsed() {
 		return
 	}
-	history, epoch := &v.replica.State.History, v.position().Epoch
+	history := &v.replica.State.History
+	epoch := v.position().Epoch
 	e := history.Ledger[len(history.Ledger)-1]
 	text := fmt.Sprintf("catastrophic overfitting in epoch %d: PGD-%d accuracy is %.1f %% on %d held-out images "+
 		"(%.1f %% without attack), while accuracy under the training attack is %.1f %%",

@@ -72,7 +72,8 @@ func newPeerServer(c ClusterConfig) (*peerServer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen for other workers at %s: %w; choose another --listen: %w", c.Listen, err, job.ErrConfig)
 	}
-	if s.address = c.Advertise; s.address == "" {
+	s.address = c.Advertise
+	if s.address == "" {
 		s.address = advertisedAddress(l.Addr(), c.Host)
 	}
 	if c.Trust != nil {

@@ -72,7 +72,8 @@ func (v *viewRun) initializeGroup(ctx context.Context) error {
 	if err := v.exchangeStates(ctx, initError); err != nil {
 		return err
 	}
-	if v.plan = planRecovery(v.memberStates, 0, -1); v.plan.initialize { // Any initialized state is usable.
+	v.plan = planRecovery(v.memberStates, 0, -1)
+	if v.plan.initialize { // Any initialized state is usable.
 		return v.initFailedError()
 	}
 	return nil
@@ -108,7 +109,9 @@ func (v *viewRun) localState(initError string) (s memberState, err error) {
 		Snapshots: v.snapshots.positions(jobKey(v.view)), TransferPos: train.NoPosition,
 	}
 	if t := v.transfer; t != nil {
-		s.HasState, s.TransferPos, s.QueuedPos = false, t.snapshotPos, t.queuedPos
+		s.HasState = false
+		s.TransferPos = t.snapshotPos
+		s.QueuedPos = t.queuedPos
 	}
 	if len(v.view.Members) == 1 { // The remaining fields are only compared between members.
 		return s, nil
@@ -137,12 +140,17 @@ func (v *viewRun) initializeState(ctx context.Context) error {
 	} else if v.replica.State.Origin.WeightsModified { // Only a new replica has the seeded initial weights.
 		spec := *v.spec()
 		v.closeReplica()
-		v.control.updateStatus(func(s *mppb.Status) { s.Job, s.JobUid = v.view.Job, v.view.JobUid })
+		v.control.updateStatus(func(s *mppb.Status) {
+			s.Job = v.view.Job
+			s.JobUid = v.view.JobUid
+		})
 		if err := v.buildReplica(ctx, v.view, spec); err != nil {
 			return err
 		}
 	}
-	v.meter, v.savedPos, v.savedBestStep = nil, train.NoPosition, 0
+	v.meter = nil
+	v.savedPos = train.NoPosition
+	v.savedBestStep = 0
 	inRunDir, err := v.replica.Initialize(ctx, path)
 	if inRunDir {
 		v.savedPos = v.position()
@@ -173,7 +181,8 @@ func (v *viewRun) initMismatchError(a, b int) error {
 	case spec.Init != "":
 		cause = "--init " + spec.Init + " differs between their machines: copy the same file to all of them"
 	}
-	x, y := v.memberStates[a], v.memberStates[b]
+	x := v.memberStates[a]
+	y := v.memberStates[b]
 	return fmt.Errorf("%s and %s start from different states (after update %d, CRC-64 %s, and after update %d, CRC-64 %s): %s: %w",
 		v.view.Members[a].Name, v.view.Members[b].Name, x.Position.Step, x.InitChecksum, y.Position.Step, y.InitChecksum, cause, errJobFailed)
 }
@@ -294,7 +303,8 @@ func (v *viewRun) awaitState(ctx context.Context) error {
 
 // needsStateNow reports whether this worker must finish its download before the group's next operation.
 func (v *viewRun) needsStateNow() bool {
-	r, pos := v.replica, v.transfer.queuedPos
+	r := v.replica
+	pos := v.transfer.queuedPos
 	hasShards := len(v.self().Shards) > 0 || len(v.self().ValShards) > 0
 	runMayEnd := r.State.Finished(pos) || r.Job.MayStopEarly(pos)
 	cannotQueue := v.transfer.isQueueFull(v.buffers().Layout.Length) || r.Job.ProbeDue(pos)
@@ -306,7 +316,8 @@ func (v *viewRun) installState(ctx context.Context, result downloadResult) error
 	if result.err != nil {
 		return result.err
 	}
-	t, r := v.transfer, v.replica
+	t := v.transfer
+	r := v.replica
 	if err := r.LoadSnapshot(ctx, result.snapshot); err != nil {
 		return err
 	}

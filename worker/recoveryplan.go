@@ -78,8 +78,10 @@ func planRecovery(members []memberState, committed, checkpointStep int) recovery
 	usable := func(m memberState) bool { return m.HasState && m.Position.Step >= committed }
 	found := false
 	for _, m := range members {
-		if usable(m) && (!found || p.target.Before(m.Position)) {
-			p.target, found = m.Position, true
+		isNewest := !found || p.target.Before(m.Position)
+		if usable(m) && isNewest {
+			p.target = m.Position
+			found = true
 		}
 	}
 	if !found || p.target.Step < checkpointStep {
@@ -91,7 +93,8 @@ func planRecovery(members []memberState, committed, checkpointStep int) recovery
 		}
 	}
 	n := len(members)
-	p.adoptsValidation, p.restartsTransfer = make([]bool, n), make([]bool, n)
+	p.adoptsValidation = make([]bool, n)
+	p.restartsTransfer = make([]bool, n)
 	p.transferPos = slices.Repeat([]train.Position{train.NoPosition}, n)
 	beforeValidation := p.target
 	beforeValidation.Epoch--
@@ -106,7 +109,8 @@ func planRecovery(members []memberState, committed, checkpointStep int) recovery
 		case hasAllCommits && len(p.sources(members, m.TransferPos)) > 0:
 			p.transferPos[rank] = m.TransferPos
 		default:
-			p.transferPos[rank], p.restartsTransfer[rank] = p.target, true
+			p.transferPos[rank] = p.target
+			p.restartsTransfer[rank] = true
 		}
 	}
 	return p

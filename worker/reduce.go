@@ -87,7 +87,8 @@ type hostReducer struct {
 
 // beginShard starts the all-reduce in the background at the last shard.
 func (h *hostReducer) beginShard(ctx context.Context, shard int, last bool) (*train.ReadySignal, error) {
-	v, buffers := h.v, h.v.buffers()
+	v := h.v
+	buffers := h.v.buffers()
 	h.recordShardTime()
 	if err := ctx.Err(); err != nil || !last {
 		return nil, err
@@ -95,7 +96,8 @@ func (h *hostReducer) beginShard(ctx context.Context, shard int, last bool) (*tr
 	if _, err := buffers.Reserve(ctx, shard); err != nil {
 		return nil, err
 	}
-	ready, done := train.NewReadySignal(buffers.Layout), make(chan error, 1)
+	ready := train.NewReadySignal(buffers.Layout)
+	done := make(chan error, 1)
 	terms := v.ringTerms(append(v.computedShards(), shard))
 	terms.Ready = ready.Wait
 	ctx, h.cancel = context.WithCancel(ctx)
@@ -106,16 +108,19 @@ func (h *hostReducer) beginShard(ctx context.Context, shard int, last bool) (*tr
 
 // recordShardTime records the compute time of the shard that has just finished, if any.
 func (h *hostReducer) recordShardTime() {
-	now, meter := time.Now(), h.v.meter
+	now := time.Now()
+	meter := h.v.meter
 	if !h.shardStart.IsZero() {
 		meter.shard.add(now.Sub(h.shardStart) - (meter.dataWait - h.dataWait))
 	}
-	h.shardStart, h.dataWait = now, meter.dataWait
+	h.shardStart = now
+	h.dataWait = meter.dataWait
 }
 
 // wait blocks until the all-reduce is complete, and runs it if no shard has started it.
 func (h *hostReducer) wait(ctx context.Context) error {
-	v, done := h.v, h.done
+	v := h.v
+	done := h.done
 	h.recordShardTime()
 	if done == nil { // No shard was computed in this attempt, so the sum has not started.
 		return v.timeExposed(func() error { return v.sumOverRing(ctx, v.ringTerms(v.computedShards()), v.buffers().Sum.Host) })
@@ -156,7 +161,8 @@ func (d *deviceReducer) beginShard(ctx context.Context, _ int, last bool) (*trai
 
 // wait runs the all-reduce, and records the compute time and the time that did not overlap it.
 func (d *deviceReducer) wait(ctx context.Context) error {
-	v, readyEvents := d.v, d.ready.Events
+	v := d.v
+	readyEvents := d.ready.Events
 	if d.clock != nil {
 		d.runClockOp(d.clock.Stop)
 	} else if err := v.device.Synchronize(ctx); err != nil { // The device may still be reading the previous sum from the host.
@@ -219,7 +225,8 @@ func (v *viewRun) sumWithoutShards(ctx context.Context) ([]float32, error) {
 // sumFromDevice all-reduces vectors in device memory over the ring into Sum.Host, and uploads the result.
 func (v *viewRun) sumFromDevice(ctx context.Context, readyEvents *ops.ReadyEvents) error {
 	shards := v.computedShards()
-	buffers, terms := v.buffers(), v.ringTerms(shards)
+	buffers := v.buffers()
+	terms := v.ringTerms(shards)
 	fixedPoint, err := buffers.FixedPointBuffer()
 	if err != nil {
 		return err
@@ -229,7 +236,8 @@ func (v *viewRun) sumFromDevice(ctx context.Context, readyEvents *ops.ReadyEvent
 		readyEvents: readyEvents, addActive: v.group.addActive, fixedPoint: fixedPoint,
 	}
 	defer source.close()
-	terms.Source, terms.OnSummed = source, buffers.BeginUpload(readyEvents, terms.Bucket).AddRange
+	terms.Source = source
+	terms.OnSummed = buffers.BeginUpload(readyEvents, terms.Bucket).AddRange
 	return v.sumOverRing(ctx, terms, buffers.Sum.Host)
 }
 
@@ -247,7 +255,8 @@ func (v *viewRun) sumOverRing(ctx context.Context, terms allreduce.Terms, out []
 // ringTerms returns this member's contribution to a sum over the ring; see train.Buffers.Terms.
 func (v *viewRun) ringTerms(shards []int) allreduce.Terms {
 	terms := v.buffers().Terms(shards)
-	terms.Kernels, terms.Bucket = v.group.meterKernels(v.kernels), v.ringBucketSize()
+	terms.Kernels = v.group.meterKernels(v.kernels)
+	terms.Bucket = v.ringBucketSize()
 	return terms
 }
 

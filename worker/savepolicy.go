@@ -64,7 +64,8 @@ func (p *savePolicy) record(r saveRecord) {
 // canAfford reports whether another checkpoint fits the budgets for stalls and uploads.
 func (p *savePolicy) canAfford(progress float64, now time.Time) bool {
 	uploadFits := math.Abs(progress-p.last.progress)*uploadBudget >= float64(p.last.bytes) // a rollback reduces the progress
-	return p.checkpoints.isAvailable(now) && (uploadFits || now.Sub(p.last.at) >= maxUploadPause)
+	mayUpload := uploadFits || now.Sub(p.last.at) >= maxUploadPause
+	return p.checkpoints.isAvailable(now) && mayUpload
 }
 
 // uploadSize returns the bytes of a checkpoint and of the best weights that may precede it.
@@ -92,7 +93,8 @@ func (e *engine) isSaveIntervalElapsed() bool {
 
 // isCheckpointDue reports whether this worker saves a mid-epoch checkpoint after the last step.
 func (v *viewRun) isCheckpointDue() bool {
-	every, step := v.spec().CheckpointEvery, v.stepInEpoch()
+	every := v.spec().CheckpointEvery
+	step := v.stepInEpoch()
 	if !v.isWriter || step == 0 {
 		return false
 	}

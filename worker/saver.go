@@ -81,7 +81,8 @@ func (s *saver) enqueue(ctx context.Context, req saveRequest) {
 	if s.busy {
 		return
 	}
-	s.busy, s.idle = true, make(chan struct{})
+	s.busy = true
+	s.idle = make(chan struct{})
 	s.running.Go(func() { s.run(ctx) })
 }
 
@@ -136,11 +137,13 @@ func (s *saver) save(ctx context.Context, req saveRequest) (err error) {
 		default:
 		}
 	})
-	start, stop := time.Now(), transfer.KeepAlive(ctx)
+	start := time.Now()
+	stop := transfer.KeepAlive(ctx)
 	state := *req.state
 	state.Meta.JobUID = req.view.JobUid
 	path, err := checkpoint.Write(s.store.writeDir(req.view), req.name, &state)
-	if stop(); err != nil {
+	stop()
+	if err != nil {
 		return err
 	}
 	if !req.best {

@@ -155,14 +155,19 @@ func (s *session) urgentStatusLocked() urgentStatus {
 // Welcome.PauseAfterMs, until it reconnects.
 func (s *session) waitForCoordinator(ctx context.Context) error {
 	s.mu.Lock()
-	connected, lost, welcome := s.connected, s.disconnectedAt, s.welcome
+	connected := s.connected
+	lost := s.disconnectedAt
+	welcome := s.welcome
 	s.mu.Unlock()
 	if lost.IsZero() || time.Since(lost) < time.Duration(welcome.GetPauseAfterMs())*time.Millisecond {
 		return ctx.Err()
 	}
 	s.log.Warn("no coordinator is reachable: training is paused", "for", time.Since(lost).Round(time.Millisecond))
 	var before mppb.Phase
-	s.updateStatus(func(st *mppb.Status) { before, st.Phase = st.Phase, mppb.Phase_PAUSED })
+	s.updateStatus(func(st *mppb.Status) {
+		before = st.Phase
+		st.Phase = mppb.Phase_PAUSED
+	})
 	defer s.updateStatus(func(st *mppb.Status) { st.Phase = before })
 	select {
 	case <-connected:
@@ -199,7 +204,8 @@ func (s *session) run(ctx context.Context) error {
 	connect := func(ctx context.Context, conn grpc.ClientConnInterface) error {
 		return markRetryable(s.runStream(ctx, conn))
 	}
-	lastWarning, fencedAs := "", uint64(0)
+	lastWarning := ""
+	fencedAs := uint64(0)
 	for {
 		err := s.client.Do(ctx, connect)
 		fencedAgain := errors.Is(err, errFenced) && s.workerID() == fencedAs
@@ -248,7 +254,8 @@ func (s *session) runStream(ctx context.Context, conn grpc.ClientConnInterface) 
 	}
 	hello := proto.CloneOf(s.hello)
 	s.mu.Lock()
-	hello.Previous, hello.Pass = s.id, s.welcome.GetPass()
+	hello.Previous = s.id
+	hello.Pass = s.welcome.GetPass()
 	s.mu.Unlock()
 	if err := stream.Send(&mppb.FromWorker{Message: &mppb.FromWorker_Hello{Hello: hello}}); err != nil {
 		_, err = stream.Recv() // Recv returns the actual cause.
@@ -264,7 +271,8 @@ func (s *session) runStream(ctx context.Context, conn grpc.ClientConnInterface) 
 	s.moveTunnel(ctx, conn)
 	s.markConnected(m.GetWelcome())
 	defer s.markDisconnected()
-	ended, probed := make(chan error, 1), make(chan *mppb.ProbeReply)
+	ended := make(chan error, 1)
+	probed := make(chan *mppb.ProbeReply)
 	go func() {
 		for {
 			m, err := stream.Recv()
@@ -308,7 +316,10 @@ func (s *session) markConnected(w *mppb.Welcome) {
 	if otherCluster {
 		s.latestView = nil
 	}
-	s.id, s.welcome, s.disconnectedAt, s.streamView = w.Worker, w, time.Time{}, nil
+	s.id = w.Worker
+	s.welcome = w
+	s.disconnectedAt = time.Time{}
+	s.streamView = nil
 	s.heartbeat = time.Duration(max(w.HeartbeatMs, 1)) * time.Millisecond
 	close(s.connected)
 	s.mu.Unlock()
@@ -394,7 +405,8 @@ func (s *session) peerTimeout() time.Duration {
 func (s *session) markDisconnected() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.disconnectedAt, s.connected = time.Now(), make(chan struct{})
+	s.disconnectedAt = time.Now()
+	s.connected = make(chan struct{})
 }
 
 // sendStatuses sends the status after each urgent change, and at least once per heartbeat interval.
@@ -501,7 +513,8 @@ func (s *session) receiveView(v *mppb.View) {
 		v.JobUid = s.latestView.GetJobUid()
 	}
 	known := v.Number <= s.maxViewNumber
-	s.maxViewNumber, s.latestView = max(s.maxViewNumber, v.Number), v
+	s.maxViewNumber = max(s.maxViewNumber, v.Number)
+	s.latestView = v
 	if v.HeartbeatMs > 0 {
 		s.heartbeat = time.Duration(v.HeartbeatMs) * time.Millisecond
 	}

@@ -26,7 +26,9 @@ func (v *viewRun) evalShards() []int { return v.selectShards((*mppb.Member).GetV
 // selectShards returns the shards that the view assigns to this worker. For a few steps around a change, the view is for
 // another number of shards; the members that have any then divide them evenly.
 func (v *viewRun) selectShards(shardsOf func(*mppb.Member) []uint32) (shards []int) {
-	assigned, owners, index := 0, 0, 0
+	assigned := 0
+	owners := 0
+	index := 0
 	for rank, m := range v.view.Members {
 		if rank == v.rank {
 			index = owners
@@ -34,7 +36,8 @@ func (v *viewRun) selectShards(shardsOf func(*mppb.Member) []uint32) (shards []i
 		assigned += len(shardsOf(m))
 		owners += min(len(shardsOf(m)), 1)
 	}
-	own, total := shardsOf(v.self()), v.totalShards()
+	own := shardsOf(v.self())
+	total := v.totalShards()
 	if assigned != total && len(own) > 0 && v.spec().ShardChanges != "" {
 		for s := total * index / owners; s < total*(index+1)/owners; s++ {
 			shards = append(shards, s)
@@ -55,7 +58,8 @@ func (v *viewRun) applyShardChange() error {
 	changed, err := v.replica.Reshard(v.groupPosition())
 	if changed {
 		v.loader.Close()
-		v.loader, v.meter.shard = nil, movingMean{}
+		v.loader = nil
+		v.meter.shard = movingMean{}
 	}
 	return err
 }
@@ -77,7 +81,8 @@ func (e *engine) adoptShardChanges(v *mppb.View) {
 		reached = e.transfer.queuedPos.Step
 	}
 	inFuture := changes.FirstDifference(old.RecordedShardChanges()) > reached
-	if old.ShardChanges = next.ShardChanges; err == nil && old == next && inFuture {
+	old.ShardChanges = next.ShardChanges
+	if err == nil && old == next && inFuture {
 		e.replica.Job.SetShardChanges(changes)
 		e.jobView = v
 	}

@@ -35,7 +35,8 @@ func (w *Worker) setUpStandalone(ctx context.Context) (err error) {
 		if w.server, err = newPeerServer(ClusterConfig{Listen: "127.0.0.1:0", Scratch: w.Directory, Logger: w.Logger}); err != nil {
 			return err
 		}
-		c.groups, c.peers = ringFactory{w.server, func() time.Duration { return groupPeerTimeout }}, w.server
+		c.groups = ringFactory{w.server, func() time.Duration { return groupPeerTimeout }}
+		c.peers = w.server
 	}
 	w.startEngine(c)
 	e := w.engine
@@ -57,7 +58,8 @@ func (w *Worker) setUpStandalone(ctx context.Context) (err error) {
 func (w *Worker) finishStandalone(ctx context.Context, err error) (Result, error) {
 	e := w.engine
 	if err == nil || err == ctx.Err() {
-		if err = nil; e.result == nil {
+		err = nil
+		if e.result == nil {
 			err = w.saveBeforeStop()
 		}
 	}
@@ -109,7 +111,8 @@ func (*fixedView) waitForCoordinator(ctx context.Context) error { return ctx.Err
 // updateStatus discards the status, but closes the channel of views when the job has finished.
 func (f *fixedView) updateStatus(change func(*mppb.Status)) {
 	var s mppb.Status
-	if change(&s); s.Finished {
+	change(&s)
+	if s.Finished {
 		close(f.views)
 	}
 }

@@ -90,7 +90,9 @@ func (s *stateServer) waitFor(ctx context.Context, job string, pos train.Positio
 	defer cancel()
 	for {
 		s.mu.Lock()
-		file, currentJob, changed := s.files[pos], s.job, s.changed
+		file := s.files[pos]
+		currentJob := s.job
+		changed := s.changed
 		s.mu.Unlock()
 		if file != nil && currentJob == job {
 			return file, nil
@@ -110,7 +112,9 @@ func (s *stateServer) State(r *mppb.StateRequest, stream grpc.ServerStreamingSer
 	if err != nil {
 		return err
 	}
-	first, end, parts := int(r.First), int(r.Last), file.numParts()
+	first := int(r.First)
+	end := int(r.Last)
+	parts := file.numParts()
 	if end == 0 {
 		end = parts
 	}

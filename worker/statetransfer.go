@@ -118,7 +118,8 @@ func (t *stateTransfer) fetch(ctx context.Context, dialer peerDialer, job string
 
 // verifyAndDecode returns the downloaded snapshot. After a checksum mismatch it discards the download.
 func (t *stateTransfer) verifyAndDecode() (*train.Snapshot, error) {
-	step, hash := t.snapshotPos.Step, sha256.New()
+	step := t.snapshotPos.Step
+	hash := sha256.New()
 	_, _ = t.data.WriteTo(hash) // Writing to a hash cannot fail.
 	if got := hash.Sum(nil); !bytes.Equal(got, t.digest) {
 		defer t.discardParts()
@@ -150,7 +151,8 @@ func (t *stateTransfer) fetchFrom(ctx context.Context, dialer peerDialer, job st
 	defer closeConn()
 	pos := t.snapshotPos
 	for {
-		first, end := 0, 1
+		first := 0
+		end := 1
 		if !onlyFirst {
 			if first, end = t.claimRange(); first == end {
 				return nil
@@ -209,8 +211,11 @@ func (t *stateTransfer) storePart(p *mppb.StatePart) (kind string, err error) {
 		if !validSize || !validCount || len(p.Sha256) != sha256.Size {
 			return allreduce.KindProtocol, fmt.Errorf("invalid state: %d bytes in %d parts with a hash of %d bytes", p.Size, p.Parts, len(p.Sha256))
 		}
-		t.digest, t.size, t.data = bytes.Clone(p.Sha256), p.Size, t.spool.NewBuffer(int64(p.Size))
-		t.parts, t.remaining = make([]partState, p.Parts), int(p.Parts)
+		t.digest = bytes.Clone(p.Sha256)
+		t.size = p.Size
+		t.data = t.spool.NewBuffer(int64(p.Size))
+		t.parts = make([]partState, p.Parts)
+		t.remaining = int(p.Parts)
 	}
 	if !bytes.Equal(t.digest, p.Sha256) || p.Size != t.size {
 		return allreduce.KindChecksum, fmt.Errorf("its state has SHA-256 %x, but other workers' has %x", p.Sha256, t.digest)
@@ -267,7 +272,10 @@ func (t *stateTransfer) isComplete() bool {
 func (t *stateTransfer) discardParts() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.digest, t.data, t.parts, t.remaining = nil, nil, nil, 0
+	t.digest = nil
+	t.data = nil
+	t.parts = nil
+	t.remaining = 0
 }
 
 // isQueueFull reports whether another sum of n elements would exceed maxQueueBytes. Four commits always fit.

@@ -13,22 +13,33 @@ func (v *viewRun) setPhase(p mppb.Phase) {
 // reportPosition reports this worker's committed position, speed and memory use to the coordinator.
 // While the state is being downloaded, it reports only that the worker has not caught up.
 func (v *viewRun) reportPosition() {
-	r, m := v.replica, v.meter
-	pos, caughtUp := r.Stepper.CommittedPosition(), v.transfer == nil
+	r := v.replica
+	m := v.meter
+	pos := r.Stepper.CommittedPosition()
+	caughtUp := v.transfer == nil
 	ledger := statusLedger(r.State.History.Ledger, false)
 	// Per step: how long the group waits for this worker, and the network delay from the previous
 	// rank.
-	skew, delay := v.group.arrivalSkew.seconds, v.group.inboundDelay.seconds
-	throughput, memory, stepTime := v.localThroughput(), uint64(r.MemoryInUse()), v.timer.status()
+	skew := v.group.arrivalSkew.seconds
+	delay := v.group.inboundDelay.seconds
+	throughput := v.localThroughput()
+	memory := uint64(r.MemoryInUse())
+	stepTime := v.timer.status()
 	v.control.updateStatus(func(s *mppb.Status) {
 		s.CaughtUp = caughtUp
 		if !caughtUp {
 			return
 		}
-		s.Update, s.Validated, s.Ledger = uint64(pos.Step), uint32(pos.Epoch), ledger
-		s.ShardSeconds, s.StepSeconds, s.StepTime = m.shard.seconds, m.step.seconds, stepTime
-		s.ArrivalSkew, s.InboundDelay = skew, delay
-		s.ImagesPerSecond, s.MemoryBytes = throughput, memory
+		s.Update = uint64(pos.Step)
+		s.Validated = uint32(pos.Epoch)
+		s.Ledger = ledger
+		s.ShardSeconds = m.shard.seconds
+		s.StepSeconds = m.step.seconds
+		s.StepTime = stepTime
+		s.ArrivalSkew = skew
+		s.InboundDelay = delay
+		s.ImagesPerSecond = throughput
+		s.MemoryBytes = memory
 	})
 }
 

@@ -22,7 +22,8 @@ type stepTimer struct {
 // minimum wait from g, and gives g this member's wait to send during the next step.
 func (t *stepTimer) endStep(g *meteredGroup, total, data time.Duration) {
 	wait := min(t.exposed, total)
-	if t.exposed = 0; g.Size() == 1 { // Summing a worker's own shards is computation.
+	t.exposed = 0
+	if g.Size() == 1 { // Summing a worker's own shards is computation.
 		wait = 0
 	}
 	t.total.add(total)
@@ -43,7 +44,8 @@ func (t *stepTimer) breakdown() *metrics.StepTime {
 	if t.minWait.n > 0 {
 		s.Communication = min(s.Communication, t.minWait.seconds)
 	}
-	s.Stragglers, s.Compute = t.wait.seconds-s.Communication, max(0, s.Step-s.Data-t.wait.seconds)
+	s.Stragglers = t.wait.seconds - s.Communication
+	s.Compute = max(0, s.Step-s.Data-t.wait.seconds)
 	return s
 }
 

@@ -69,8 +69,10 @@ func (m *movingMean) add(d time.Duration) {
 
 // startEpoch resets the per-epoch measurements.
 func (m *throughputMeter) startEpoch(now time.Time) {
-	m.epochTally, m.dataWait = score.BatchMetrics{}, 0
-	m.lastLog, m.epochStart = now, now
+	m.epochTally = score.BatchMetrics{}
+	m.dataWait = 0
+	m.lastLog = now
+	m.epochStart = now
 	m.pause(now)
 }
 
@@ -105,11 +107,13 @@ func (m *throughputMeter) meanThroughput() float64 {
 
 // endLogInterval returns the event for the steps since the last call, and starts the next interval.
 func (m *throughputMeter) endLogInterval(r *train.Replica, now time.Time) metrics.Event {
-	j, pos := r.Job, r.State.Position
+	j := r.Job
+	pos := r.State.Position
 	// The ledger has the loss and accuracy of all workers. Report sums them since the last logged
 	// step.
 	sinceLastLog := r.State.History.Ledger.TrainingMetrics().Report.Score()
-	lastStep, stepsPerEpoch := pos.Step-1, j.StepsPerEpoch()
+	lastStep := pos.Step - 1
+	stepsPerEpoch := j.StepsPerEpoch()
 	// Step counts within the epoch. Update, despite its name, counts the steps of the entire run.
 	step := &metrics.Step{
 		Epoch: lastStep/stepsPerEpoch + 1, Epochs: j.Spec.Epochs, Step: lastStep%stepsPerEpoch + 1, Steps: stepsPerEpoch, Update: pos.Step,
@@ -123,13 +127,15 @@ func (m *throughputMeter) endLogInterval(r *train.Replica, now time.Time) metric
 		Scalars:         r.State.MethodScalars(false),
 	}
 	step.LossScale, step.SkippedSteps = r.Stepper.LossScale()
-	m.dataWait, m.lastLog = 0, now
+	m.dataWait = 0
+	m.lastLog = now
 	return metrics.Event{Time: now, Kind: metrics.KindStep, Step: step}
 }
 
 // endEpoch adds the epoch whose last step has just completed to the totals, and returns its event.
 func (m *throughputMeter) endEpoch(r *train.Replica, now time.Time) metrics.Event {
-	elapsed, pos := now.Sub(m.epochStart), r.State.Position
+	elapsed := now.Sub(m.epochStart)
+	pos := r.State.Position
 	m.totalTime += elapsed
 	m.totalImages += float64(m.epochTally.Images)
 	allSteps := r.State.History.Ledger.TrainingMetrics().Epoch

@@ -39,7 +39,8 @@ type transportSupport struct {
 
 // wantsNCCL reports whether this worker has a GPU and its --allreduce allows NCCL.
 func (e *engine) wantsNCCL() bool {
-	return !e.device.IsCPU() && (e.allReduce.Mode == AllReduceAuto || e.allReduce.Mode == AllReduceNCCL)
+	isAllowed := e.allReduce.Mode == AllReduceAuto || e.allReduce.Mode == AllReduceNCCL
+	return !e.device.IsCPU() && isAllowed
 }
 
 // supportedTransports returns what this worker tells the other members about its NCCL support, or
@@ -69,7 +70,8 @@ func planNCCL(members []*mppb.Member, states []memberState) (domains [][]int, re
 		if s.Transport.NoNCCL != "" {
 			return nil, fmt.Sprintf("%s cannot use NCCL: %s", members[rank].Name, s.Transport.NoNCCL)
 		}
-		all, names = append(all, rank), append(names, members[rank].Machine)
+		all = append(all, rank)
+		names = append(names, members[rank].Machine)
 	}
 	machines := allreduce.RanksByMachine(names)
 	confined := slices.IndexFunc(states, func(s memberState) bool { return !s.Transport.Remote })

@@ -42,7 +42,7 @@ func TestCommunicatorsFollowMachines(t *testing.T) {
 	const (
 		local    = `{"transport":{"subrings":true}}`
 		remote   = `{"transport":{"subrings":true,"remote":true}}`
-		released = `{"transport":{"shares_muon":true}}` // sent by a GPU worker of release cba7b475
+		released = `{"transport":{"shares_muon":true}}` // sent by a GPU worker without subrings
 	)
 	for _, c := range []struct {
 		name, machines string // one letter per member

@@ -103,7 +103,8 @@ func (v *viewRun) publishValidation(ctx context.Context, diagnostics train.Diagn
 		return v.saveAfterEpoch()
 	}
 	result := v.replica.Validator.LastResult()
-	result.Seconds, result.ImagesPerSecond = elapsed.Seconds(), float64(result.Images)/max(elapsed.Seconds(), 1e-9)
+	result.Seconds = elapsed.Seconds()
+	result.ImagesPerSecond = float64(result.Images) / max(elapsed.Seconds(), 1e-9)
 	result.Warnings = train.EpochWarnings(v.replica.State, diagnostics)
 	v.emit(metrics.Event{Kind: metrics.KindValidation, Validation: &result}) // First, so that no checkpoint is ahead of the log.
 	if err := v.saveAfterEpoch(); err != nil {
@@ -159,7 +160,8 @@ func (v *viewRun) evaluatePass(ctx context.Context, pass train.EvalPass) error {
 	if err != nil || len(shards) == 0 {
 		return err
 	}
-	pass.Loader.Shards, pass.Loader.FirstStep = shards, firstStep
+	pass.Loader.Shards = shards
+	pass.Loader.FirstStep = firstStep
 	l, err := train.NewEvalLoader(pass.Images, pass.Loader)
 	if err != nil {
 		return err
@@ -195,7 +197,8 @@ func (v *viewRun) incompleteShards(pass train.EvalPass) (shards []int, firstStep
 		for step := range sampler.Steps() {
 			_, cached := v.evalCache.results[evalBatchID{pass.HeldOut, shard, step}]
 			if !cached && sampler.Size(step, shard, v.totalShards()) > 0 {
-				shards, firstStep = append(shards, shard), min(firstStep, step)
+				shards = append(shards, shard)
+				firstStep = min(firstStep, step)
 				break
 			}
 		}
@@ -205,7 +208,8 @@ func (v *viewRun) incompleteShards(pass train.EvalPass) (shards []int, firstStep
 
 // emitEvalProgress emits the group's progress, extrapolated from this worker's.
 func (v *viewRun) emitEvalProgress() {
-	r, local := v.replica, v.localEvalResult()
+	r := v.replica
+	local := v.localEvalResult()
 	done := int64(local.Val.Images+local.HeldOut.Robust.Images) * int64(v.totalShards()) / int64(len(v.evalShards()))
 	v.emitProgress("validate", done, int64(r.Job.Data.Val.Len()+len(r.Validator.HeldOutImages())))
 }

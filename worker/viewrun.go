@@ -84,7 +84,8 @@ func (v *viewRun) joinGroup(ctx context.Context) error {
 		return fmt.Errorf("form view %d: %w: %w", v.view.Number, allreduce.ErrBroken, err)
 	}
 	v.group = &meteredGroup{Group: g, onProgress: v.control.reportProgress}
-	if v.commitsOnDevice = g.Size() == 1 && v.replica.Stepper.CanCommitLocal(); v.commitsOnDevice {
+	v.commitsOnDevice = g.Size() == 1 && v.replica.Stepper.CanCommitLocal()
+	if v.commitsOnDevice {
 		v.replica.Stepper.DiscardShards()
 	}
 	return nil
@@ -163,13 +164,15 @@ func (v *viewRun) runUpdate(ctx context.Context) error {
 	if v.transfer != nil {
 		return v.queueUpdate(ctx)
 	}
-	r, m := v.replica, v.meter
+	r := v.replica
+	m := v.meter
 	v.setPhase(mppb.Phase_COMPUTING)
 	v.saveIntervalElapsed = v.isSaveIntervalElapsed() // Decided before the step, which synchronizes a GPU only if needed.
 	if m.lastUpdate.IsZero() {
 		v.group.endPause()
 	}
-	start, dataWait := cmp.Or(m.lastUpdate, time.Now()), m.dataWait
+	start := cmp.Or(m.lastUpdate, time.Now())
+	dataWait := m.dataWait
 	tally, err := v.step(ctx)
 	if err != nil {
 		return err

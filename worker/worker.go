@@ -79,8 +79,13 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 
 // startEngine fills in the fields of c that are common to all workers, and creates the engine.
 func (w *Worker) startEngine(c engineConfig) {
-	c.device, c.data, c.allReduce = w.Device, w.Data, w.AllReduce
-	c.version, c.kernels, c.log, c.injectedFault = w.Version, fixedPointKernels(), w.Logger, w.Fault
+	c.device = w.Device
+	c.data = w.Data
+	c.allReduce = w.AllReduce
+	c.version = w.Version
+	c.kernels = fixedPointKernels()
+	c.log = w.Logger
+	c.injectedFault = w.Fault
 	c.spool = newSpool(cmp.Or(w.Scratch, w.Directory))
 	var background context.Context
 	background, w.cancelSaves = context.WithCancel(context.Background())
@@ -104,7 +109,8 @@ func (w *Worker) Run(ctx context.Context) (Result, error) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
-	if joined := w.session.connected; w.OnJoin != nil {
+	if w.OnJoin != nil {
+		joined := w.session.connected
 		running.Go(func() {
 			select {
 			case <-joined:
@@ -113,7 +119,8 @@ func (w *Worker) Run(ctx context.Context) (Result, error) {
 			}
 		})
 	}
-	engineDone, sessionDone := make(chan error, 1), make(chan error, 1)
+	engineDone := make(chan error, 1)
+	sessionDone := make(chan error, 1)
 	running.Go(func() { engineDone <- w.engine.run(ctx) })
 	running.Go(func() { sessionDone <- w.session.run(ctx) })
 	running.Go(func() { w.library.Run(ctx) })

@@ -24,9 +24,11 @@ type Factory func(t testing.TB, n int) []allreduce.Group
 // Run tests the groups that newGroup creates. A transport that splits vectors into chunks should
 // also run it with tiny chunks.
 func Run(t *testing.T, newGroup Factory) {
-	sizes, closeRuns := []int{1, 2, 3, 4, 7}, 20
+	sizes := []int{1, 2, 3, 4, 7}
+	closeRuns := 20
 	if testenv.Race { // the race detector is slow, and four members are enough
-		sizes, closeRuns = sizes[:4], 5
+		sizes = sizes[:4]
+		closeRuns = 5
 	}
 	for _, n := range sizes {
 		t.Run(fmt.Sprint(n, " members"), func(t *testing.T) {

@@ -15,7 +15,8 @@ import (
 // New returns the members of a new group of size n, which must be positive.
 func New(n int) []allreduce.Group {
 	g := &group{n: n, done: make(chan struct{}), skew: make([]time.Duration, n)}
-	g.max, g.sum = newCollective[byte](g), newCollective[int32](g)
+	g.max = newCollective[byte](g)
+	g.sum = newCollective[int32](g)
 	g.exchange = newCollective[byte](g)
 	members := make([]allreduce.Group, n)
 	for i := range members {
@@ -121,7 +122,8 @@ func (c *collective[T]) reduce(ctx context.Context, m *member, data []T, combine
 		m.Close()
 		return fmt.Errorf("%w: reduce %d elements: %w", allreduce.ErrBroken, len(data), allreduce.ErrLength)
 	}
-	begin, end := len(data)*m.rank/m.n, len(data)*(m.rank+1)/m.n
+	begin := len(data) * m.rank / m.n
+	end := len(data) * (m.rank + 1) / m.n
 	local := c.result[begin:end]
 	copy(local, c.data[0][begin:end])
 	for _, d := range c.data[1:] {
@@ -140,7 +142,8 @@ func (c *collective[T]) publish(ctx context.Context, m *member, data []T) error 
 		now := time.Now()
 		c.data[m.rank] = data
 		if c.arrived == 1 {
-			c.firstArrival, c.lengthMismatch = now, false
+			c.firstArrival = now
+			c.lengthMismatch = false
 			if cap(c.result) < len(data) {
 				c.result = make([]T, len(data))
 			}

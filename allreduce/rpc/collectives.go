@@ -66,7 +66,8 @@ func (o *operation) sendCredits() error {
 func (o *operation) send(h header, p sendBuffer) error { return o.sendOn(o.stream, h, p) }
 
 func (o *operation) sendOn(ds *dataStream, h header, p sendBuffer) error {
-	h.op, h.seq = o.op, o.seq
+	h.op = o.op
+	h.seq = o.seq
 	if o.op != opExchange {
 		h.total = uint64(o.total)
 	}
@@ -85,7 +86,8 @@ func (o *operation) recvOn(ds *dataStream, want header) (*inFrame, error) {
 	if err != nil {
 		return nil, err
 	}
-	if g := ds.group; ds == o.stream {
+	if ds == o.stream {
+		g := ds.group
 		if o.received == 0 {
 			o.lead[g.Rank()] = o.start.Sub(frame.at)
 		}
@@ -104,14 +106,25 @@ func (o *operation) recvOn(ds *dataStream, want header) (*inFrame, error) {
 
 // checkHeader returns an error unless got is the expected header.
 func (o *operation) checkHeader(ds *dataStream, got *header, want header) error {
-	want.op, want.seq, want.total = o.op, o.seq, uint64(o.total)
+	want.op = o.op
+	want.seq = o.seq
+	want.total = uint64(o.total)
 	if o.op == opExchange { // each sender chooses its own length
-		want.total, want.length = got.total, got.length
+		want.total = got.total
+		want.length = got.length
 		if got.total > allreduce.MaxMessageBytes || uint64(got.length) != got.total {
 			return ds.protocolError("message of %d bytes (limit %d) in a frame of %d", got.total, allreduce.MaxMessageBytes, got.length)
 		}
 	}
-	want.kind, want.crc, want.lead, want.shared, want.slot, want.sent = got.kind, got.crc, got.lead, got.shared, got.slot, got.sent
+	want.kind = got.kind
+	want.crc = got.crc
+	want.lead = got.lead
+	want.shared = got.shared
+	want.slot = got.slot
+	want.sent = got.sent
+
+	shmBytes := uint64(len(ds.peerShm))
+	exceedsShm := got.slot > shmBytes || uint64(got.length) > shmBytes-got.slot
 	switch {
 	case got.kind != frameData || got.op != want.op || got.seq != want.seq:
 		return ds.protocolError("frame %q of operation %d %q, expected operation %d %q", got.kind, got.seq, got.op, want.seq, want.op)
@@ -120,7 +133,7 @@ func (o *operation) checkHeader(ds *dataStream, got *header, want header) error 
 	case *got != want:
 		return ds.protocolError("chunk of %d bytes at %d in step %d, expected %d at %d in step %d",
 			got.length, got.offset, got.step, want.length, want.offset, want.step)
-	case got.shared && (got.slot > uint64(len(ds.peerShm)) || uint64(got.length) > uint64(len(ds.peerShm))-got.slot):
+	case got.shared && exceedsShm:
 		return ds.protocolError("chunk of %d bytes at %d exceeds %d bytes of shared memory", got.length, got.slot, len(ds.peerShm))
 	}
 	return nil
@@ -187,7 +200,10 @@ func (g *group) Max(ctx context.Context, data []byte) error {
 		return err
 	}
 	defer end()
-	for lo := 0; g.Size() > 1 && (lo == 0 || lo < len(data)); lo += maxCirculateBytes {
+	if g.Size() == 1 {
+		return nil
+	}
+	for lo := 0; lo == 0 || lo < len(data); lo += maxCirculateBytes {
 		batch := data[lo:min(lo+maxCirculateBytes, len(data))]
 		if err := g.max.circulate(opMax, batch, func(offset int, received []byte) {
 			own := batch[offset:][:len(received)]
@@ -244,11 +260,13 @@ func (ds *dataStream) circulate(op byte, data []byte, merge func(offset int, rec
 
 // circulate is the body of dataStream.circulate. It also collects all members' lead times.
 func (o *operation) circulate(data []byte, merge func(offset int, received []byte)) error {
-	g, size := o.stream.group, circulateChunkBytes
+	g := o.stream.group
+	size := circulateChunkBytes
 	if g.chunkBytes != 0 && o.op != opExchange {
 		size = max(g.chunkBytes, (len(data)+allreduce.MaxInFlight-1)/allreduce.MaxInFlight)
 	}
-	n, rank := g.Size(), g.Rank()
+	n := g.Size()
+	rank := g.Rank()
 	for lo := 0; lo == 0 || lo < len(data); lo += size {
 		h := header{offset: uint64(lo), total: uint64(len(data))}
 		if err := o.sendCopy(h, data[lo:min(lo+size, len(data))]); err != nil {
@@ -264,7 +282,8 @@ func (o *operation) circulate(data []byte, merge func(offset int, received []byt
 			if step > 0 {
 				o.lead[(rank+n-step)%n] = time.Duration(f.lead)
 			}
-			received, total := f.copyBody(), f.total
+			received := f.copyBody()
+			total := f.total
 			if g.checksum(0, received) != f.crc {
 				err = o.stream.checksumError()
 			}
@@ -323,7 +342,8 @@ func (ds *dataStream) ringAllReduce(n int, s allreduce.Stream) error {
 	g := ds.group
 	o := ds.newOperation(opSum, 4*n)
 	r := ringSum{operation: o, Plan: g.plan, Stream: s}
-	r.Length, r.ChunkSize = n, g.chunkSize(n)
+	r.Length = n
+	r.ChunkSize = g.chunkSize(n)
 	err := r.run()
 	if r.Rounds() < r.MaxMachineSize() { // too few rounds for every rank to report its lead time
 		clear(o.lead)
@@ -376,7 +396,8 @@ func (r *ringSum) run() error {
 // startRound sends this member's segment of the round that starts in the given tick, if there is
 // one.
 func (r *ringSum) startRound(tick int) error {
-	round, segment := r.RoundStartingAt(tick), r.OwnSegment()
+	round := r.RoundStartingAt(tick)
+	segment := r.OwnSegment()
 	if round < 0 || segment < 0 {
 		return nil
 	}
@@ -404,9 +425,12 @@ func (r *ringSum) runStep(round, step int) error {
 		return nil
 	}
 	lo, hi := r.Bounds(round, segment)
-	g, from, want := r.stream.group, r.stream, header{step: uint32(step), offset: uint64(4 * lo), length: uint32(4 * (hi - lo))}
+	g := r.stream.group
+	from := r.stream
+	want := header{step: uint32(step), offset: uint64(4 * lo), length: uint32(4 * (hi - lo))}
 	if r.RecvsFromLast(step) {
-		from, want.step = g.shortcut, uint32(r.Size-1)
+		from = g.shortcut
+		want.step = uint32(r.Size - 1)
 	}
 	f, err := r.recvOn(from, want)
 	if err != nil {

@@ -187,7 +187,8 @@ func (g *group) openDataStream(client *grpc.ClientConn, ds *dataStream, name str
 		}
 	}
 	s, resp, err := g.openWithRetry(client, ds.to, h)
-	if shm != nil && (err != nil || !resp.Shared) {
+	isMapped := err == nil && resp.Shared
+	if shm != nil && !isMapped {
 		shm.close()
 		shm = nil
 	}
@@ -248,7 +249,8 @@ var errBroken = errors.New("the group is broken")
 func (g *group) setPendingPeer(to *peer, lastErr string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.pendingPeer, g.pendingErr = to, lastErr
+	g.pendingPeer = to
+	g.pendingErr = lastErr
 }
 
 // dialFailures returns the time since the last successful dial, or since start if that is later,
@@ -264,8 +266,14 @@ func (g *group) dialFailures(start time.Time) (time.Duration, int) {
 
 // openStream opens a stream, sends hello and waits for the peer's welcome.
 func (g *group) openStream(client *grpc.ClientConn, h hello) (grpc.ClientStream, welcome, error) {
-	h.Protocol, h.Job, h.View, h.Rank, h.Size = protocolVersion, g.Job, g.View, g.Rank(), g.Size()
-	h.Connections, h.Piece, h.Ring = connectionsPerPeer, g.chunkBytes, g.name
+	h.Protocol = protocolVersion
+	h.Job = g.Job
+	h.View = g.View
+	h.Rank = g.Rank()
+	h.Size = g.Size()
+	h.Connections = connectionsPerPeer
+	h.Piece = g.chunkBytes
+	h.Ring = g.name
 	var resp welcome
 	s, err := client.NewStream(g.streamCtx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, LinkMethod)
 	if err != nil {
@@ -276,7 +284,8 @@ func (g *group) openStream(client *grpc.ClientConn, h hello) (grpc.ClientStream,
 	if err := s.RecvMsg(&f); err != nil {
 		return nil, resp, err
 	}
-	kind, text := f.kind, f.copyBody()
+	kind := f.kind
+	text := f.copyBody()
 	f.free()
 	if kind != frameWelcome {
 		return nil, resp, status.Errorf(codes.Internal, "frame of kind %q where a welcome is expected", kind)
@@ -322,7 +331,9 @@ func (g *group) dial(to *peer) (*grpc.ClientConn, error) {
 				s.Close()
 				return nil, errBroken
 			}
-			g.sockets, g.lastDial, g.failedDials = append(g.sockets, s), time.Now(), 0
+			g.sockets = append(g.sockets, s)
+			g.lastDial = time.Now()
+			g.failedDials = 0
 			g.enableKeepalive(s)
 			return s, nil
 		}),

@@ -52,7 +52,8 @@ type header struct {
 }
 
 func (h *header) encode(b *[headerSize]byte) {
-	b[0], b[1] = h.kind, h.op
+	b[0] = h.kind
+	b[1] = h.op
 	if h.shared {
 		b[2] = 1
 	}

@@ -68,8 +68,11 @@ func newGroup(c Config) *group {
 		subrings: map[string]*group{}, subringAdded: make(chan struct{}),
 	}
 	g.unreferenced = sync.NewCond(&g.mu)
-	g.left, g.right = newPeer(g, (c.Rank+n-1)%n), newPeer(g, (c.Rank+1)%n)
-	g.max, g.sum, g.shortcut = newDataStream(g, g.left, g.right), newDataStream(g, g.left, g.right), newDataStream(g, nil, nil)
+	g.left = newPeer(g, (c.Rank+n-1)%n)
+	g.right = newPeer(g, (c.Rank+1)%n)
+	g.max = newDataStream(g, g.left, g.right)
+	g.sum = newDataStream(g, g.left, g.right)
+	g.shortcut = newDataStream(g, nil, nil)
 	g.missing = map[string]*peer{streamControl: g.left, streamMax: g.left, streamSum: g.left}
 	machines := make([]string, n)
 	for r, m := range c.Members {
@@ -118,7 +121,8 @@ func (g *group) Skew() []time.Duration {
 // then waits for all goroutines to exit.
 func (g *group) Close() error {
 	g.mu.Lock()
-	first, active := g.err == nil, g.active
+	first := g.err == nil
+	active := g.active
 	if first {
 		g.err = fmt.Errorf("%w: closed by this member", allreduce.ErrBroken)
 		close(g.done)
@@ -222,7 +226,8 @@ func (g *group) acquire() bool {
 func (g *group) release() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.refs--; g.refs == 0 {
+	g.refs--
+	if g.refs == 0 {
 		g.unreferenced.Broadcast()
 	}
 }
@@ -280,7 +285,8 @@ func (g *group) tearDown(kind byte, reason closeReason) {
 	}
 	g.cancel()
 	g.mu.Lock()
-	sockets, clients := g.sockets, g.clients
+	sockets := g.sockets
+	clients := g.clients
 	g.mu.Unlock()
 	for _, s := range sockets {
 		if t, ok := s.(interface{ NetConn() net.Conn }); ok {

@@ -126,7 +126,8 @@ func (p *peer) readControl() {
 			return
 		}
 		p.markAlive()
-		kind, text := f.kind, f.copyBody()
+		kind := f.kind
+		text := f.copyBody()
 		f.free()
 		p.handleControlFrame(kind, text)
 	}
@@ -178,7 +179,8 @@ func (p *peer) streamError(err error) *allreduce.PeerError {
 	case errors.Is(err, io.EOF):
 		e.Err = errors.New("it closed its stream unexpectedly")
 	case s.Code() == codes.Internal || s.Code() == codes.ResourceExhausted || s.Code() == codes.Unimplemented:
-		e.Kind, e.Err = allreduce.KindProtocol, errors.New(s.Message())
+		e.Kind = allreduce.KindProtocol
+		e.Err = errors.New(s.Message())
 	case s.Code() == codes.Canceled:
 		e.Err = errors.New("connection reset")
 		if alert := tlsAlert(p.control); alert != nil {

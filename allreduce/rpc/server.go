@@ -65,7 +65,8 @@ func (s *Server) Close() error {
 func (g *group) supersedes(job string, view uint64) bool {
 	isOlder := view < g.View
 	isOtherJob := view == g.View && job != g.Job
-	return !g.isBroken() && (isOlder || isOtherJob)
+	isStale := isOlder || isOtherJob
+	return isStale && !g.isBroken()
 }
 
 // setGroup makes g the current group and closes the previous one. It fails if the previous one supersedes g.
@@ -93,7 +94,8 @@ func (s *Server) handle(stream grpc.ServerStream) error {
 		return err
 	}
 	var h hello
-	kind, text := f.kind, f.copyBody()
+	kind := f.kind
+	text := f.copyBody()
 	f.free()
 	if kind != frameHello {
 		return status.Errorf(codes.InvalidArgument, "expected hello as the first frame, got kind %q", kind)
@@ -125,7 +127,8 @@ func (s *Server) handle(stream grpc.ServerStream) error {
 func (s *Server) waitForGroup(stream grpc.ServerStream, h hello) (*group, error) {
 	for {
 		s.mu.Lock()
-		g, changed := s.group, s.changed
+		g := s.group
+		changed := s.changed
 		s.mu.Unlock()
 		if g != nil && g.supersedes(h.Job, h.View) {
 			return nil, status.Errorf(codes.FailedPrecondition, "the receiver is in view %d of job %q, not %d of %q",
@@ -198,7 +201,8 @@ func (g *group) attachStream(h hello, ds *dataStream, stream grpc.ServerStream) 
 	}
 	defer g.release()
 	g.mu.Lock()
-	from, duplicate := g.missing[h.Stream], g.accepted[h.Stream]
+	from := g.missing[h.Stream]
+	duplicate := g.accepted[h.Stream]
 	g.accepted[h.Stream] = true
 	g.mu.Unlock()
 	if duplicate {
@@ -210,7 +214,8 @@ func (g *group) attachStream(h hello, ds *dataStream, stream grpc.ServerStream) 
 		if err != nil && g.Logger != nil {
 			g.Logger.Debug("shared memory is unavailable; the ring uses TCP", "why", err)
 		}
-		ds.peerShm, resp.Shared = shm, err == nil
+		ds.peerShm = shm
+		resp.Shared = err == nil
 	}
 	if err := stream.SendMsg(newJSONFrame(frameWelcome, resp)); err != nil {
 		g.fail(from.streamError(err))
@@ -227,7 +232,8 @@ func (g *group) attachStream(h hello, ds *dataStream, stream grpc.ServerStream) 
 		ds.credits = stream
 		g.wg.Go(func() { ds.readFrames(stream) })
 	}
-	if delete(g.missing, h.Stream); len(g.missing) == 0 {
+	delete(g.missing, h.Stream)
+	if len(g.missing) == 0 {
 		close(g.formed)
 	}
 	return nil

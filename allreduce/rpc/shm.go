@@ -98,7 +98,8 @@ func (s *slotPool) acquire(length int) ([]byte, uint64, error) {
 	for {
 		select {
 		case <-s.released:
-			s.free, s.sent = append(s.free, s.sent[0]), s.sent[1:]
+			s.free = append(s.free, s.sent[0])
+			s.sent = s.sent[1:]
 			continue
 		default:
 		}
@@ -107,13 +108,15 @@ func (s *slotPool) acquire(length int) ([]byte, uint64, error) {
 		}
 		select {
 		case <-s.released:
-			s.free, s.sent = append(s.free, s.sent[0]), s.sent[1:]
+			s.free = append(s.free, s.sent[0])
+			s.sent = s.sent[1:]
 		case <-s.group.done:
 			return nil, 0, s.group.waitErr()
 		}
 	}
 	i := s.free[len(s.free)-1]
-	s.free, s.sent = s.free[:len(s.free)-1], append(s.sent, i)
+	s.free = s.free[:len(s.free)-1]
+	s.sent = append(s.sent, i)
 	offset := slotsOffset + i*s.slotBytes
 	return s.mem[offset:][:length], uint64(offset), nil
 }

@@ -156,8 +156,11 @@ func (ds *dataStream) allocBuffer(length int) (sendBuffer, error) {
 
 // send completes the header and sends a chunk.
 func (ds *dataStream) send(h header, p sendBuffer) error {
-	h.kind, h.length = frameData, uint32(len(p.data))
-	h.shared, h.slot, h.sent = len(p.data) > 0 && p.body == nil, p.slot, int64(time.Since(ds.group.created))
+	h.kind = frameData
+	h.length = uint32(len(p.data))
+	h.shared = len(p.data) > 0 && p.body == nil
+	h.slot = p.slot
+	h.sent = int64(time.Since(ds.group.created))
 	if err := ds.out.SendMsg(&outFrame{header: h, body: p.body}); err != nil {
 		return ds.group.failOnStreamError(ds.to, err)
 	}
@@ -182,7 +185,8 @@ const strideBytes = 4 * 16 * allreduce.Block
 // consumeFrame passes the frame's integers to fn in strides, with the element offset of each in the
 // chunk. It then verifies the checksum and frees the frame.
 func (ds *dataStream) consumeFrame(f *inFrame, fn func(q []int32, at int) error) error {
-	crc, err := uint32(0), error(nil)
+	crc := uint32(0)
+	err := error(nil)
 	if f.shared {
 		body := ds.peerShm[f.slot:][:f.length]
 		for lo := 0; lo < len(body) && err == nil; lo += strideBytes {
@@ -193,18 +197,23 @@ func (ds *dataStream) consumeFrame(f *inFrame, fn func(q []int32, at int) error)
 		ds.pendingCredits++
 	} else {
 		stride := make([]int32, min(strideBytes, (int(f.length)+3)&^3)/4)
-		scratch, n, at := asBytes(stride), 0, 0
+		scratch := asBytes(stride)
+		n := 0
+		at := 0
 		flush := func() {
 			if n > 0 && err == nil {
 				crc = ds.group.checksum(crc, scratch[:n])
 				err = fn(stride[:n/4], at)
-				at, n = at+n/4, 0
+				at += n / 4
+				n = 0
 			}
 		}
 		f.forEachBuffer(func(b []byte) {
 			for len(b) > 0 && err == nil {
 				k := copy(scratch[n:], b)
-				if b, n = b[k:], n+k; n == len(scratch) {
+				b = b[k:]
+				n += k
+				if n == len(scratch) {
 					flush()
 				}
 			}

@@ -25,7 +25,8 @@ func (g *group) FormSubring(ctx context.Context, name string, ranks []int) (allr
 
 func (g *group) formSubring(ctx context.Context, name string, ranks []int) (*group, error) {
 	c := g.Config
-	c.Rank, c.Members = slices.Index(ranks, g.Rank()), nil
+	c.Rank = slices.Index(ranks, g.Rank())
+	c.Members = nil
 	for _, rank := range ranks {
 		c.Members = append(c.Members, g.Members[rank])
 	}
@@ -69,9 +70,11 @@ func (g *group) addSubring(sub *group) error {
 func (g *group) waitForSubring(ctx context.Context, name string) (*group, error) {
 	for {
 		g.mu.Lock()
-		sub, added := g.subrings[name], g.subringAdded
+		sub := g.subrings[name]
+		added := g.subringAdded
 		g.mu.Unlock()
-		if g.isBroken() || sub != nil && sub.isBroken() {
+		isClosed := sub != nil && sub.isBroken()
+		if g.isBroken() || isClosed {
 			return nil, status.Errorf(codes.Aborted, "the receiver has closed %s", name)
 		}
 		if sub != nil {

@@ -195,7 +195,8 @@ func (c *Cache) pin(name string) (release func(), err error) {
 
 // evictFor removes other entries until the named entry fits with the given size.
 func (c *Cache) evictFor(name string, size int64) error {
-	if _, shortage := transfer.Evict(c.Dir, nil, size, c.Limit); c.Limit > 0 && size > c.Limit {
+	if c.Limit > 0 && size > c.Limit {
+		_, shortage := transfer.Evict(c.Dir, nil, size, c.Limit)
 		return fmt.Errorf("%w: %s", errNeverFits, shortage)
 	}
 	all, err := c.List()
@@ -205,7 +206,8 @@ func (c *Cache) evictFor(name string, size int64) error {
 	neededBytes := size
 	for i, e := range all {
 		if e.Name == name {
-			all[i].InUse, neededBytes = true, neededBytes-e.Bytes
+			all[i].InUse = true
+			neededBytes -= e.Bytes
 		} else if e.InUse {
 			text, _ := os.ReadFile(filepath.Join(c.Dir, e.Name, lockName)) // empty if an older release wrote it
 			reserved, _ := strconv.ParseInt(string(text), 10, 64)

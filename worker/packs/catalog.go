@@ -58,7 +58,8 @@ type searchBackoff struct {
 // until the backoff has passed. If the dataset is not found, the error wraps errNoSource.
 func (c *Catalog) find(ctx context.Context, want Hashes) (*Stored, error) {
 	if c.misses == nil {
-		c.indexes, c.misses = map[string]listedIndex{}, map[string]searchBackoff{}
+		c.indexes = map[string]listedIndex{}
+		c.misses = map[string]searchBackoff{}
 	}
 	maps.DeleteFunc(c.misses, func(_ string, m searchBackoff) bool { return time.Since(m.lastRequest) > maxSearchBackoff })
 	name := entryName(want)
@@ -75,7 +76,9 @@ func (c *Catalog) find(ctx context.Context, want Hashes) (*Stored, error) {
 			delete(c.misses, name)
 			return found, ctx.Err()
 		}
-		c.lastSearch, c.lastFolderCount, c.err = time.Now(), folders, err
+		c.lastSearch = time.Now()
+		c.lastFolderCount = folders
+		c.err = err
 		m.delay = min(max(2*m.delay, minSearchBackoff), maxSearchBackoff)
 	}
 	m.lastRequest = time.Now()
@@ -123,8 +126,9 @@ func (c *Catalog) notFoundError() error {
 // changed.
 func (c *Catalog) search(ctx context.Context, want Hashes) (found *Stored, listed int, failure error) {
 	seen := map[string]bool{}
-	for queue := []string{"."}; len(queue) > 0; queue, listed = queue[1:], listed+1 {
+	for queue := []string{"."}; len(queue) > 0; listed++ {
 		dir := queue[0]
+		queue = queue[1:]
 		folders, objects, err := c.Store.ListFolder(ctx, dir)
 		if err != nil {
 			return nil, listed, err
@@ -140,7 +144,10 @@ func (c *Catalog) search(ctx context.Context, want Hashes) (found *Stored, liste
 		}
 		if err := c.readIndex(ctx, dir, version); err != nil {
 			failure = err
-		} else if seen[dir] = true; c.indexes[dir].matches(want) {
+			continue
+		}
+		seen[dir] = true
+		if c.indexes[dir].matches(want) {
 			return c.indexes[dir].stored, listed, nil
 		}
 	}
@@ -154,7 +161,8 @@ func (c *Catalog) readIndex(ctx context.Context, dir, version string) error {
 	x := c.indexes[dir]
 	if version == "" || version != x.version {
 		stored, err := openStored(ctx, c.Store, dir)
-		if x = (listedIndex{version: version, stored: stored}); errors.Is(err, data.ErrData) {
+		x = listedIndex{version: version, stored: stored}
+		if errors.Is(err, data.ErrData) {
 			x.invalid = fmt.Errorf("skipped %s: %w", path.Join(dir, indexKey), err)
 		} else if err != nil {
 			return err

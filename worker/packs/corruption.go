@@ -70,7 +70,9 @@ func (c Config) fetchFromSingleSource(ctx context.Context) (folder string, relea
 		single := c
 		// Stored (a dataset in the object store) and Catalog (the search for one) would add a
 		// second source.
-		single.Peers, single.Stored, single.Catalog = fixedPeers(p), nil, nil
+		single.Peers = fixedPeers(p)
+		single.Stored = nil
+		single.Catalog = nil
 		if c.Stored != nil {
 			// Ask the peer for the packs that the object store has.
 			single.WantedHashes = c.Stored.describe().hashes()

@@ -30,7 +30,8 @@ func Describe(d pack.Dataset) *mppb.Dataset {
 		Directory: filepath.Dir(d.Train.Path()), LeftOut: uint32(len(d.Train.Skipped())),
 	}
 	if d.Extra != nil {
-		m.ExtraSha256, m.ExtraImages = fmt.Sprintf("%x", d.Extra.Hash()), uint32(d.Extra.Len())
+		m.ExtraSha256 = fmt.Sprintf("%x", d.Extra.Hash())
+		m.ExtraImages = uint32(d.Extra.Len())
 	}
 	return m
 }
@@ -53,7 +54,8 @@ var errNotCached = errors.New("not in the cache")
 // the cache. If c.Peers is set, it downloads or builds the missing ones; otherwise it returns
 // errNotCached.
 func (c Config) openDataset(ctx context.Context, local pack.Dataset, need *mppb.Need) (*openedDataset, error) {
-	d, m := &openedDataset{}, need.Data
+	d := &openedDataset{}
+	m := need.Data
 	type packTarget struct {
 		to    **pack.Pack
 		split data.Split
@@ -111,7 +113,8 @@ func (c Config) openDataset(ctx context.Context, local pack.Dataset, need *mppb.
 // takes ownership of them.
 func (c Config) openWanted(ctx context.Context, d *openedDataset, need *mppb.Need) (map[data.Split]*pack.Pack, error) {
 	// name is that of the cache entry. Pinning an entry protects it from eviction.
-	want, name := c.WantedHashes, entryName(c.WantedHashes)
+	want := c.WantedHashes
+	name := entryName(c.WantedHashes)
 	folder := filepath.Join(c.Cache.Dir, name)
 	if name == "" {
 		c.WantedHashes = nil
@@ -157,14 +160,16 @@ func (c Config) obtain(ctx context.Context, need *mppb.Need) (folder string, rel
 // openAll opens the wanted packs in folder and adds them and release to d's closers. If a pack is
 // missing, it calls release and returns nil.
 func openAll(folder string, want Hashes, d *openedDataset, release func()) map[data.Split]*pack.Pack {
-	opened, set := map[data.Split]*pack.Pack{}, openedDataset{closers: []func(){release}}
+	opened := map[data.Split]*pack.Pack{}
+	set := openedDataset{closers: []func(){release}}
 	for split, hash := range want {
 		p := openMatching(folder, &mppb.PackRequest{Split: string(split), Sha256: hash})
 		if p == nil {
 			set.close()
 			return nil
 		}
-		opened[split], set.closers = p, append(set.closers, func() { p.Close() })
+		opened[split] = p
+		set.closers = append(set.closers, func() { p.Close() })
 	}
 	d.closers = append(d.closers, set.close)
 	return opened

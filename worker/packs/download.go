@@ -90,7 +90,9 @@ func (d *download) isDownloaded(ctx context.Context, path string) bool {
 // downloadAndVerify downloads the missing pieces of the partial file a, verifies it, and renames it
 // to its final path. It returns errCorruptDownload if the verification fails.
 func (d *download) downloadAndVerify(ctx context.Context, a *transfer.ChunkedFile) error {
-	d.missing, d.received, d.lastReceived = a.Missing(), int64(d.file.Size), time.Now()
+	d.missing = a.Missing()
+	d.received = int64(d.file.Size)
+	d.lastReceived = time.Now()
 	for _, i := range d.missing {
 		from, to := a.Bounds(i)
 		d.received -= to - from
@@ -136,7 +138,8 @@ func (d *download) downloadPieces(ctx context.Context, a *transfer.ChunkedFile) 
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer fail(nil)
-	ended, found := make(chan string, maxConcurrentPieces), make(chan []pieceSource)
+	ended := make(chan string, maxConcurrentPieces)
+	found := make(chan []pieceSource)
 	wg.Go(func() { d.pollPeers(ctx, found) })
 	var stored, peers []pieceSource
 	if d.Stored != nil {
@@ -256,8 +259,10 @@ func (d *download) backOff(s pieceSource, err error, piece ...int) {
 	d.mu.Lock()
 	d.retryAt[s.name] = time.Now().Add(delay)
 	log := d.Logger.Debug
-	if (s.warnAtOnce || time.Since(d.lastReceived) >= warnInterval) && time.Since(d.lastWarning) >= warnInterval {
-		log, d.lastWarning = d.Logger.Warn, time.Now()
+	deservesWarning := s.warnAtOnce || time.Since(d.lastReceived) >= warnInterval
+	if deservesWarning && time.Since(d.lastWarning) >= warnInterval {
+		log = d.Logger.Warn
+		d.lastWarning = time.Now()
 	}
 	d.mu.Unlock()
 	log("dataset download failed; retrying", "from", s.name, "reason", err)
@@ -277,7 +282,8 @@ func (d *download) nextPiece(available transfer.ChunkSet) (piece int, ok bool) {
 	if i < 0 {
 		return 0, false
 	}
-	piece, d.missing[i] = d.missing[i], d.missing[0]
+	piece = d.missing[i]
+	d.missing[i] = d.missing[0]
 	d.missing = d.missing[1:]
 	return piece, true
 }
@@ -286,7 +292,8 @@ func (d *download) nextPiece(available transfer.ChunkSet) (piece int, ok bool) {
 func (d *download) recordProgress(bytes int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.received, d.lastReceived = d.received+bytes, time.Now()
+	d.received += bytes
+	d.lastReceived = time.Now()
 	if d.Progress != nil {
 		d.Progress(d.completed+d.received, d.total)
 	}

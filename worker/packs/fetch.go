@@ -95,7 +95,9 @@ func (c Config) fetchFromAllSources(ctx context.Context) (folder string, release
 		return "", nil, err
 	}
 	for _, split := range slices.Sorted(maps.Keys(dataset.files)) {
-		d.split, d.file, d.retryAt = split, dataset.files[split], map[string]time.Time{}
+		d.split = split
+		d.file = dataset.files[split]
+		d.retryAt = map[string]time.Time{}
 		if err := d.run(ctx, pack.PathForSize(folder, split, int(d.file.Side))); err != nil {
 			release()
 			return "", nil, fmt.Errorf("fetch %s images: %w", split, err)
@@ -170,12 +172,14 @@ func (c Config) locateDataset(ctx context.Context) (datasetDescription, error) {
 				return
 			}
 			o.numPeers = found[o.id()].numPeers + 1
-			if found[o.id()] = o; c.WantedHashes != nil {
+			found[o.id()] = o
+			if c.WantedHashes != nil {
 				cancel()
 			}
 		})
 	}
-	if wg.Wait(); len(found) == 0 && len(statuses) > 0 {
+	wg.Wait()
+	if len(found) == 0 && len(statuses) > 0 {
 		return datasetDescription{}, fmt.Errorf("%w (%s)", errNoSource, slices.Min(statuses))
 	} else if len(found) == 0 {
 		return datasetDescription{}, cmp.Or(ctx.Err(), errNoSource)

@@ -111,7 +111,10 @@ func (x *Lease) revoke() {
 // Acquire leases a job's dataset, replacing any current lease. It blocks until the dataset is open.
 func (l *Library) Acquire(ctx context.Context, job string, data *mppb.Dataset) (*Lease, error) {
 	x := &Lease{Revoked: make(chan struct{}), need: &mppb.Need{Job: job, Data: data}, ready: make(chan struct{})}
-	l.update(func() { l.lease, l.idleTimeout = x, initialIdleTimeout })
+	l.update(func() {
+		l.lease = x
+		l.idleTimeout = initialIdleTimeout
+	})
 	select {
 	case <-x.ready:
 		return x, nil
@@ -211,7 +214,9 @@ func (l *Library) reconcile(ctx context.Context) (tasks []func()) {
 			x.revoke()
 		} else if s.evict {
 			s.close()
-			s.evict, s.retryAt, s.waitReason = false, time.Now().Add(evictionBackoff), "another job's dataset needs the space in the cache"
+			s.evict = false
+			s.retryAt = time.Now().Add(evictionBackoff)
+			s.waitReason = "another job's dataset needs the space in the cache"
 			s.delay = mppb.Prepared_DECLINED
 		}
 		if s.dataset != nil && !l.isLeased(s) && l.discardIfCorrupt(s, s.dataset) {
@@ -250,7 +255,8 @@ func (l *Library) reconcile(ctx context.Context) (tasks []func()) {
 		tasks = append(tasks, l.downloadTask(ctx, next))
 	}
 	if x := l.lease; x != nil && x.opened == nil {
-		if x.opened = l.datasets[datasetID(x.need.Data)].dataset; x.opened != nil {
+		x.opened = l.datasets[datasetID(x.need.Data)].dataset
+		if x.opened != nil {
 			x.Dataset = x.opened.Dataset
 			close(x.ready)
 		}
@@ -277,8 +283,10 @@ func (l *Library) verifyTask(ctx context.Context, s *datasetState, d *openedData
 		err := d.verify(ctx, l.config.Cache)
 		l.update(func() {
 			s.cancelVerify()
-			if s.cancelVerify = nil; err == nil {
-				s.dataset, s.corruption = d, nil
+			s.cancelVerify = nil
+			if err == nil {
+				s.dataset = d
+				s.corruption = nil
 			} else if !l.discardIfCorrupt(s, d) {
 				d.close()
 			}
@@ -300,7 +308,8 @@ func (l *Library) discardIfCorrupt(s *datasetState, d *openedDataset) bool {
 	if s.corruption != nil { // twice in a row
 		s.retryAt = time.Now().Add(pollInterval)
 	}
-	s.corruption, s.waitReason = corruption, ""
+	s.corruption = corruption
+	s.waitReason = ""
 	return true
 }
 
@@ -330,11 +339,13 @@ func (l *Library) reportStatus() {
 func (l *Library) downloadTask(ctx context.Context, s *datasetState) func() {
 	ctx, s.cancel = context.WithCancel(ctx)
 	l.loading = s
-	c, need := l.config, s.need
+	c := l.config
+	need := s.need
 	progress := func(text string) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		s.waitReason, s.delay = text, mppb.Prepared_DATASET_PENDING
+		s.waitReason = text
+		s.delay = mppb.Prepared_DATASET_PENDING
 	}
 	c.Progress = func(_, _ int64) { progress("downloading the dataset") }
 	c.onPackProgress = func(_, _ int) { progress("packing the dataset") }
@@ -347,7 +358,8 @@ func (l *Library) downloadTask(ctx context.Context, s *datasetState) func() {
 			switch {
 			case err == nil:
 				c.Logger.Info("added a dataset to the cache", "cache", c.Cache.Dir)
-				s.dataset, s.corruption = d, nil
+				s.dataset = d
+				s.corruption = nil
 			case d == nil && ctx.Err() == nil:
 				l.handleDownloadError(s, err)
 			case d != nil && !l.discardIfCorrupt(s, d):
@@ -362,7 +374,8 @@ func (l *Library) downloadTask(ctx context.Context, s *datasetState) func() {
 // handleDownloadError schedules another attempt. If the cache is full, it marks lower-priority
 // datasets for eviction, or all datasets if the worker has been idle for too long.
 func (l *Library) handleDownloadError(s *datasetState, err error) {
-	if s.retryAt = time.Now().Add(pollInterval); errors.Is(err, errCorruptDownload) {
+	s.retryAt = time.Now().Add(pollInterval)
+	if errors.Is(err, errCorruptDownload) {
 		s.retryAt = time.Now().Add(corruptionBackoff)
 	}
 	text := "cannot get the dataset: " + err.Error()
@@ -373,7 +386,8 @@ func (l *Library) handleDownloadError(s *datasetState, err error) {
 		text += " (" + s.corruption.Error() + ", and restart this worker)"
 	}
 	if text != s.waitReason {
-		s.waitReason, s.delay = text, mppb.Prepared_DATASET_FAILED
+		s.waitReason = text
+		s.delay = mppb.Prepared_DATASET_FAILED
 		l.config.Logger.Warn(text)
 	}
 	wanted := l.wantedDatasets()
@@ -382,7 +396,9 @@ func (l *Library) handleDownloadError(s *datasetState, err error) {
 		return
 	}
 	if !l.idleSince.IsZero() && time.Since(l.idleSince) > l.idleTimeout {
-		priority, l.idleSince, l.idleTimeout = -1, time.Now(), 2*l.idleTimeout
+		priority = -1
+		l.idleSince = time.Now()
+		l.idleTimeout = 2 * l.idleTimeout
 	}
 	for _, other := range wanted[priority+1:] {
 		other.evict = other.dataset != nil && len(other.dataset.closers) > 0 // local packs take no space in the cache

@@ -41,7 +41,8 @@ func (p Peer) requestDescription(ctx context.Context, want Hashes) (datasetDescr
 		if err != nil {
 			return o, err
 		}
-		if !isValidPackFile(part.File) || hash != nil && !bytes.Equal(hash, part.File.Sha256) { // older releases ignore the requested hash
+		isOtherPack := hash != nil && !bytes.Equal(hash, part.File.GetSha256()) // older releases ignore the requested hash
+		if !isValidPackFile(part.File) || isOtherPack {
 			return o, fmt.Errorf("invalid description of the %s pack: %v", split, part.File)
 		}
 		o.files[split] = part.File

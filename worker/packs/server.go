@@ -164,7 +164,8 @@ func matchesRequest(p *pack.Pack, r *mppb.PackRequest) bool {
 	if p == nil || p.Damage() != nil {
 		return false
 	}
-	hash, head := p.Hash(), p.HeaderHash()
+	hash := p.Hash()
+	head := p.HeaderHash()
 	hashMatches := len(r.Sha256) == 0 || bytes.Equal(r.Sha256, hash[:])
 	headMatches := len(r.HeadSha256) == 0 || bytes.Equal(r.HeadSha256, head[:])
 	return string(p.Split()) == r.Split && hashMatches && headMatches
@@ -173,6 +174,7 @@ func matchesRequest(p *pack.Pack, r *mppb.PackRequest) bool {
 // describePack returns the hashes of a pack's content and header, and its sizes. Side is the image
 // size.
 func describePack(p *pack.Pack) *mppb.PackFile {
-	hash, head := p.Hash(), p.HeaderHash()
+	hash := p.Hash()
+	head := p.HeaderHash()
 	return &mppb.PackFile{Sha256: hash[:], HeadSha256: head[:], Size: uint64(p.Size()), Images: uint32(p.Len()), Side: uint32(p.ImageSize())}
 }

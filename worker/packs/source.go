@@ -111,7 +111,9 @@ func (s *Source) findExisting(ctx context.Context, d deriveRequest) (found map[d
 	all := s.openExisting()
 	found = map[data.Split]*pack.Pack{}
 	for _, p := range slices.Concat(all, s.replaced) {
-		if hash := p.Hash(); found[p.Split()] == nil && bytes.Equal(d.want[p.Split()], hash[:]) && d.cache.verifyOnce(ctx, p, p.CheckAll) == nil {
+		hash := p.Hash()
+		isWanted := found[p.Split()] == nil && bytes.Equal(d.want[p.Split()], hash[:])
+		if isWanted && d.cache.verifyOnce(ctx, p, p.CheckAll) == nil {
 			found[p.Split()] = p
 		}
 	}
@@ -160,8 +162,9 @@ func (s *Source) derive(ctx context.Context, d deriveRequest, mayPack bool) (fol
 // machine does the packing.
 func (s *Source) fillEntry(ctx context.Context, d deriveRequest, folder string, existing map[data.Split]*pack.Pack) error {
 	unlock, err := atomicfile.LockDir(folder)
-	for ; errors.Is(err, atomicfile.ErrBusy) && ctx.Err() == nil; unlock, err = atomicfile.LockDir(folder) {
+	for errors.Is(err, atomicfile.ErrBusy) && ctx.Err() == nil {
 		time.Sleep(100 * time.Millisecond)
+		unlock, err = atomicfile.LockDir(folder)
 	}
 	if err != nil {
 		return err
@@ -238,7 +241,10 @@ func (d deriveRequest) packFrom(ctx context.Context, packs pack.Packs, split dat
 			os.RemoveAll(scratch)
 		}
 	}()
-	packs.Folders, packs.Rebuild, packs.Log, packs.StartProgress = []string{scratch}, true, nil, nil
+	packs.Folders = []string{scratch}
+	packs.Rebuild = true
+	packs.Log = nil
+	packs.StartProgress = nil
 	if d.progress != nil {
 		packs.StartProgress = func(string) (func(done, total int), func()) { return d.progress, func() {} }
 	}
@@ -247,7 +253,8 @@ func (d deriveRequest) packFrom(ctx context.Context, packs pack.Packs, split dat
 		if err != nil {
 			return err
 		}
-		hash, encoding := p.Hash(), p.Encoding()
+		hash := p.Hash()
+		encoding := p.Encoding()
 		p.Close()
 		switch {
 		case bytes.Equal(hash[:], d.want[split]):

@@ -122,7 +122,8 @@ func Push(ctx context.Context, to Store, all []*pack.Pack, progress func(done, t
 				}
 				mu.Lock()
 				defer mu.Unlock()
-				if done += size; !known {
+				done += size
+				if !known {
 					sent += size
 				}
 				progress(done, total)

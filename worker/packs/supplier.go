@@ -92,7 +92,8 @@ func hasPack(d *mppb.Dataset, hash string) bool {
 func (s *Supplier) setStatus(unfinished []*mppb.Need, d *mppb.Dataset, text string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.status[d.TrainSha256], s.status[d.ValSha256] = text, text
+	s.status[d.TrainSha256] = text
+	s.status[d.ValSha256] = text
 	for hash := range s.status {
 		if !slices.ContainsFunc(unfinished, func(n *mppb.Need) bool { return hasPack(n.Data, hash) }) {
 			delete(s.status, hash)

@@ -31,7 +31,8 @@ type Config struct {
 // exitcode.ErrDrained.
 func Run(ctx context.Context, config Config) error {
 	c := config.Worker
-	c.Host, c.Machine = client.HostName(), machineID()
+	c.Host = client.HostName()
+	c.Machine = machineID()
 	exporter := newMetricsExporter(c.Version)
 	tunnel := func(ctx context.Context, address string) (net.Conn, error) {
 		return exporter.node.DialNATS(ctx, address)

@@ -24,7 +24,8 @@ func (c ChildExit) Error() string { return fmt.Sprint("exit status ", int(c)) }
 // Supervise runs each child as a process of this executable, restarts it after a failure, and returns once all have exited. A failure takes
 // precedence over a drain in the result.
 func Supervise(ctx context.Context, children []process.Config, log *slog.Logger) error {
-	failures, drained := make([]error, len(children)), make([]error, len(children))
+	failures := make([]error, len(children))
+	drained := make([]error, len(children))
 	var running sync.WaitGroup
 	for i, c := range children {
 		running.Go(func() {

@@ -62,7 +62,8 @@ func (w Watchdog) probeCoordinators(ctx context.Context, addresses []string) err
 		case <-ctx.Done():
 		case <-tick.C:
 		}
-		if failed++; slices.ContainsFunc(addresses, isReachable) {
+		failed++
+		if slices.ContainsFunc(addresses, isReachable) {
 			failed = 0
 		}
 		if ctx.Err() != nil {
@@ -72,7 +73,8 @@ func (w Watchdog) probeCoordinators(ctx context.Context, addresses []string) err
 	err := fmt.Errorf("no coordinator was reachable for %s (--coordinator-timeout)", w.Timeout)
 	if w.Command != "" {
 		c := exec.Command("/bin/sh", "-c", "trap '' PIPE; "+w.Command) // Output may be a closed pipe
-		c.Stdout, c.Stderr = w.Output, w.Output
+		c.Stdout = w.Output
+		c.Stderr = w.Output
 		if runErr := c.Run(); runErr != nil {
 			return fmt.Errorf("%w; run --on-coordinator-timeout: %w", err, runErr)
 		}

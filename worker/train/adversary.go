@@ -60,7 +60,8 @@ func (a *adversary) updatesSinceStart() int {
 // eps returns the next update's epsilon: 0 before --adv-start, then rising linearly during --adv-warmup.
 func (a *adversary) eps() float64 {
 	j := a.state.Job
-	eps, updates := j.attackMethod.Eps, float64(a.updatesSinceStart())
+	eps := j.attackMethod.Eps
+	updates := float64(a.updatesSinceStart())
 	if updates < 0 {
 		return 0
 	}
@@ -75,7 +76,8 @@ func (a *adversary) phase() attackPhase {
 	if a == nil {
 		return attackPhase{}
 	}
-	st, j := a.state, a.state.Job
+	st := a.state
+	j := a.state.Job
 	started := a.updatesSinceStart() >= 0
 	awpStarted := j.Spec.AdvAWP > 0 && st.Position.Step >= j.Spec.AdvAWPStart*j.StepsPerEpoch()
 	return attackPhase{method: st.currentAttack(), started: started, perturbsImages: a.eps() > 0, perturbsWeights: started && awpStarted}
@@ -121,7 +123,8 @@ func (a *adversary) forward(ctx context.Context, s *ops.Scope, in shardInputs) (
 // computeLoss runs the model in training mode on the attacked images, and on the clean ones if the
 // training method's loss uses both. It returns the logits of the attacked images, and the loss.
 func (a *adversary) computeLoss(s *ops.Scope, in shardInputs, attacked torch.Tensor) (logits, loss torch.Tensor) {
-	st, mode := a.state, model.Mode{Train: true, Keys: in.keys}
+	st := a.state
+	mode := model.Mode{Train: true, Keys: in.keys}
 	if !in.phase.started || !in.phase.method.NeedsCleanLogits() {
 		logits = st.forward(s, attacked, mode)
 		return logits, s.CrossEntropy(logits, in.targets, st.Job.lossSmoothing(), ops.ReduceMean)
@@ -148,7 +151,9 @@ func (a *adversary) attackedRows(b *loader.Batch) (rows []int64) {
 // selects the model's mode during the attack, and whether the attack's passes update the running
 // statistics. It also counts zero and non-finite gradients for the diagnostics.
 func (a *adversary) perturbImages(ctx context.Context, s *ops.Scope, in shardInputs) torch.Tensor {
-	st, spec, n := a.state, &a.state.Job.Spec, in.n
+	st := a.state
+	spec := &a.state.Job.Spec
+	n := in.n
 	static, err := in.phase.method.Attack(a.eps())
 	if err != nil {
 		s.Fail(err)
@@ -180,7 +185,8 @@ func (a *adversary) perturbImages(ctx context.Context, s *ops.Scope, in shardInp
 	batch := attack.StaticBatch{X: net.Denormalize(s, selectRows(in.images)), Labels: selectRows(in.labels), Keys: selectRows(in.attack.keys), EpsAndStepSize: in.attack.epsAndStepSize}
 	mixesLabels := spec.Mixup > 0 || spec.Cutmix > 0 // With class weights alone, an image still has one label.
 	if in.classes > 0 && mixesLabels {
-		batch.Soft, batch.Smoothing = selectRows(in.targets), st.Job.lossSmoothing()
+		batch.Soft = selectRows(in.targets)
+		batch.Smoothing = st.Job.lossSmoothing()
 	}
 	result, err := static.Perturb(ctx, s, net, batch)
 	if err != nil {
@@ -207,10 +213,12 @@ func (a *adversary) perturbImages(ctx context.Context, s *ops.Scope, in shardInp
 
 // perturbWeights applies AWP: it moves the weights along the gradient of this shard's loss, until the backup is restored.
 func (a *adversary) perturbWeights(s *ops.Scope, in shardInputs, attacked torch.Tensor) {
-	st, spec := a.state, &a.state.Job.Spec
+	st := a.state
+	spec := &a.state.Job.Spec
 	c := s.Child()
 	defer c.Close()
-	grads, statistics := c.Call("zeros_like", st.Model.Params.Buffer()), a.backup.statistics
+	grads := c.Call("zeros_like", st.Model.Params.Buffer())
+	statistics := a.backup.statistics
 	if spec.AdvBatchNorm == job.NormUpdate {
 		statistics = c.Scale(st.Model.Buffers.Buffer(), 1)
 	}

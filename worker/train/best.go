@@ -15,7 +15,8 @@ const lossTolerance = 0.5
 // images if there is one and it differs, and otherwise --best-metric: by default the top-1 accuracy or, with few
 // images, the loss. History.LastClassMetric must be that of this validation.
 func (v *Validator) isBest(val score.Score, robust score.BatchMetrics) bool {
-	j, history := v.state.Job, &v.state.History
+	j := v.state.Job
+	history := &v.state.History
 	if !j.canBeBest(v.state.Position.Epoch + 1) {
 		return j.usesLegacyBest() // That rule keeps the latest non-adversarial epoch until there is an adversarial one.
 	}
@@ -105,14 +106,6 @@ func (j *Job) canBeBest(epochs int) bool {
 	}
 	updatesPerEpoch := j.StepsPerEpoch() * j.Spec.Replays()
 	return float64((epochs-j.Spec.AdvStart)*updatesPerEpoch-1) >= j.Spec.AdvWarmup*float64(updatesPerEpoch)
-}
-
-// usesLegacyBest reports whether the job is from an earlier release, in which epochs of the eps
-// warm-up could be the best, and its weights depend on which epoch is the best. Such a job keeps
-// that rule, so that mp verify still reproduces it.
-func (j *Job) usesLegacyBest() bool {
-	bestAffectsWeights := j.Spec.AdvWatch == job.WatchRollback || j.Spec.EarlyStop > 0
-	return j.Spec.Legacy().BestOfAnyEpsilon && bestAffectsWeights
 }
 
 // hasBest reports whether there is an eligible best result. A resumed run may have one that canBeBest rejects.

@@ -100,7 +100,8 @@ type Buffers struct {
 
 // allocate sets the layout and creates the report.
 func (b *Buffers) allocate(s *ops.Scope, st *State) {
-	b.Layout, b.coarse = newLayout(st), st.Job.Spec.CoarseSum
+	b.Layout = newLayout(st)
+	b.coarse = st.Job.Spec.CoarseSum
 	b.report = s.Release(s.Zeros(ops.Float64, int64(reportOffset(b.totalShards))))
 }
 
@@ -138,7 +139,8 @@ func (b *Buffers) free() {
 	b.freeSpare(0)
 	b.memory.free()
 	ops.Free(b.report)
-	b.Sum, b.report = nil, torch.Tensor{}
+	b.Sum = nil
+	b.report = torch.Tensor{}
 }
 
 // freeSpare frees all but keep of the spare vectors. It must run on the device's thread.

@@ -24,7 +24,8 @@ func readCarriedBest(ctx context.Context, env *Env, resumed string) (_ *Best, er
 	if env.LocalPath != nil {
 		path, err = env.LocalPath(ctx, path)
 	}
-	if errors.Is(err, ErrNoInput) || err == nil && !fspath.Exists(path) {
+	isMissing := err == nil && !fspath.Exists(path)
+	if errors.Is(err, ErrNoInput) || isMissing {
 		return nil, nil
 	}
 	if err != nil {

@@ -30,7 +30,8 @@ func (j *Job) applyClassWeights(b *loader.Batch) {
 	if j.classWeights == nil || len(b.IDs) == 0 {
 		return
 	}
-	k, scale := len(j.classWeights), 1.0
+	k := len(j.classWeights)
+	scale := 1.0
 	if b.Soft == nil {
 		b.Soft = make([]float32, len(b.IDs)*k)
 		for i, label := range b.Labels {
@@ -46,7 +47,8 @@ func (j *Job) applyClassWeights(b *loader.Batch) {
 
 // classWeightScale returns the reciprocal of a batch's mean class weight, or 0 if all its weights are 0.
 func (j *Job) classWeightScale(epoch, step int) float64 {
-	ids, sum := j.Sampler.Batch(epoch, step), 0.0
+	ids := j.Sampler.Batch(epoch, step)
+	sum := 0.0
 	for _, id := range ids {
 		sum += float64(j.classWeights[j.Data.Train.Label(int(id))])
 	}

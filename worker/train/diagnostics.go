@@ -29,7 +29,8 @@ func (d *Diagnostics) Add(o Diagnostics) {
 
 // counters lists the scalar fields in their packed order.
 func (d *Diagnostics) counters() []*int {
-	h, t := &d.HeldOut, &d.Training
+	h := &d.HeldOut
+	t := &d.Training
 	return []*int{&d.Clean.Images, &h.Images, &h.Correct, &h.CorrectAttacked, &h.NonFinite, &h.ZeroGradient, &h.Unperturbed, &t.Images, &t.NonFinite, &t.ZeroGradient}
 }
 
@@ -62,9 +63,11 @@ func UnpackDiagnostics(sum []int32) (d Diagnostics) {
 		*n = int(sum[1+i])
 	}
 	d.Clean.Probabilities = sum[0] > 0 && int(sum[0]) == d.Clean.Images
-	d.Clean.Predicted, d.Clean.Labeled = map[int]int{}, map[int]int{}
+	d.Clean.Predicted = map[int]int{}
+	d.Clean.Labeled = map[int]int{}
 	for class, n := range slices.Collect(slices.Chunk(sum[1+len(counters):], 2)) {
-		d.Clean.Predicted[class], d.Clean.Labeled[class] = int(n[0]), int(n[1])
+		d.Clean.Predicted[class] = int(n[0])
+		d.Clean.Labeled[class] = int(n[1])
 	}
 	return d
 }

@@ -28,9 +28,11 @@ type freeInputs struct {
 func (a *adversary) packFreeInputs(b *loader.Batch) []byte {
 	st := a.state
 	from, to, _ := st.Job.SampleStateRange(st.Position, b.Shard)
-	isFirst, signs := []float32{1}, make([]int32, to-from)
+	isFirst := []float32{1}
+	signs := make([]int32, to-from)
 	if st.Position.Replay > 0 {
-		isFirst[0], signs = 0, st.signs[from:to]
+		isFirst[0] = 0
+		signs = st.signs[from:to]
 	}
 	mask := make([]float32, len(b.IDs))
 	for _, i := range a.attackedRows(b) {
@@ -43,7 +45,8 @@ func (a *adversary) packFreeInputs(b *loader.Batch) []byte {
 // applyFreePerturbation returns a shard's perturbed, normalized images as an autograd leaf, and the perturbation's signs.
 // Both are [N C S S].
 func (a *adversary) applyFreePerturbation(s *ops.Scope, in shardInputs) (images, signs torch.Tensor) {
-	j, free := a.state.Job, in.attack.free
+	j := a.state.Job
+	free := in.attack.free
 	inGraph := in.batch == nil // This is a CUDA graph, and one serves all replays.
 	signs = s.Run(func(c *ops.Scope) torch.Tensor {
 		signs := training.UnpackSigns(c, free.signs, in.images.Shape())
@@ -75,7 +78,8 @@ func (a *adversary) nextSigns(s *ops.Scope, in shardInputs, signs, grad torch.Te
 	if !ops.Defined(signs) || s.Err() != nil {
 		return torch.Tensor{}
 	}
-	st, inGraph := a.state, in.batch == nil
+	st := a.state
+	inGraph := in.batch == nil
 	a.countGradients(s, s.Largest(s.Abs(grad), 1, 2, 3), in.n)
 	if st.Job.IsLastReplay(st.Position) && !inGraph {
 		return torch.Tensor{}

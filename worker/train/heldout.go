@@ -27,7 +27,8 @@ type HeldOutMetrics struct{ Clean, Robust score.BatchMetrics }
 
 // event returns m for a validation event, or nil if no image was attacked.
 func (m HeldOutMetrics) event(spec *job.Spec) *metrics.Robust {
-	clean, robust := m.Clean.Score(), m.Robust.Score()
+	clean := m.Clean.Score()
+	robust := m.Robust.Score()
 	if robust.Images == 0 {
 		return nil
 	}
@@ -70,7 +71,8 @@ func (j *Job) heldOutAttackOptions() attack.Options {
 
 // evalRobustBatch evaluates a batch of held-out images, without and with the attack.
 func (v *Validator) evalRobustBatch(ctx context.Context, b *loader.Batch) (EvalResult, error) {
-	st, options := v.state, v.state.Job.heldOutAttackOptions()
+	st := v.state
+	options := v.state.Job.heldOutAttackOptions()
 	pgd, err := attack.New("pgd", options)
 	if err != nil {
 		return EvalResult{}, err
@@ -86,7 +88,10 @@ func (v *Validator) evalRobustBatch(ctx context.Context, b *loader.Batch) (EvalR
 			return err
 		}
 		trial := attack.Trial{Name: "pgd", Options: options, Batch: batch, Result: result}
-		s.NoGrad(func() { trial.Clean, trial.Attacked = net.Logits(s, batch.X), net.Logits(s, result.X) })
+		s.NoGrad(func() {
+			trial.Clean = net.Logits(s, batch.X)
+			trial.Attacked = net.Logits(s, result.X)
+		})
 		if out.Diagnostics.HeldOut, err = attack.Diagnose(ctx, s, trial); err != nil {
 			return err
 		}
@@ -107,7 +112,8 @@ func (j *Job) checkHeldOutUnseen(ledger Ledger) error {
 	if j.HeldOut == nil {
 		return nil
 	}
-	images, hash := uint64(j.Sampler.Images()-len(j.Sampler.DroppedDraws(0))), j.Sampler.Hash()
+	images := uint64(j.Sampler.Images() - len(j.Sampler.DroppedDraws(0)))
+	hash := j.Sampler.Hash()
 	for _, e := range ledger {
 		differentImages := e.Images == images && e.Hash != hash
 		if e.Images > images || differentImages {

@@ -77,7 +77,8 @@ func (l Ledger) current(epoch int) *LedgerEntry {
 // addUpdate records the metrics of the update at p. All updates count toward the running metrics.
 // In the entry's other counts a replayed batch counts once, with its last update.
 func (l *Ledger) addUpdate(j *Job, p Position, t score.BatchMetrics) {
-	epoch, step := p.Step/j.StepsPerEpoch(), p.Step%j.StepsPerEpoch()
+	epoch := p.Step / j.StepsPerEpoch()
+	step := p.Step % j.StepsPerEpoch()
 	if l.current(epoch) == nil {
 		if n := len(*l); n > 0 {
 			(*l)[n-1].Running = RunningMetrics{}

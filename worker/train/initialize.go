@@ -20,9 +20,12 @@ import (
 // still have their seeded initial values. inRunDir reports whether the checkpoint is in this run's
 // directory.
 func (r *Replica) Initialize(ctx context.Context, path string) (inRunDir bool, err error) {
-	st, spec := r.State, &r.Job.Spec
+	st := r.State
+	spec := &r.Job.Spec
 	st.Valid = false
-	st.Origin.Advanced, st.Origin.Checkpoint, st.Origin.checksum = false, nil, ""
+	st.Origin.Advanced = false
+	st.Origin.Checkpoint = nil
+	st.Origin.checksum = ""
 	inRunDir = path != "" || isRunDir(spec.Resume, r.Env.RunDir)
 	resumePath := cmp.Or(path, spec.Resume)
 	var carried *Best

@@ -47,7 +47,8 @@ type shardKind struct {
 func (r *shardRunner) kindOf(b *loader.Batch) shardKind {
 	n := len(b.IDs)
 	k := shardKind{n: n, classes: len(b.Soft) / n, weight: float64(n) / float64(r.state.Job.BatchSize(b.Step)), phase: r.adversary.phase()}
-	if k.trainingMethod = r.state.Job.method; k.phase.isFree() || k.trainingMethod != nil {
+	k.trainingMethod = r.state.Job.method
+	if k.phase.isFree() || k.trainingMethod != nil {
 		k.sampleStateBytes = 4 * r.state.Job.sampleStateWords(n, b.Size)
 	}
 	return k
@@ -76,7 +77,8 @@ func unpackInputs(s *ops.Scope, k shardKind, packed torch.Tensor) shardInputs {
 			mask: next(ops.Float32, k.n), signs: next(ops.Uint8, k.sampleStateBytes),
 		}
 	} else if k.phase.perturbsImages {
-		in.attack.epsAndStepSize, in.attack.keys = next(ops.Float64, 2), next(ops.Int64, k.n)
+		in.attack.epsAndStepSize = next(ops.Float64, 2)
+		in.attack.keys = next(ops.Int64, k.n)
 	}
 	if m := k.trainingMethod; m != nil {
 		in.method = methodInputs{position: next(ops.Float64, 3), keys: next(ops.Int64, m.Streams()*k.n), rows: next(ops.Float32, k.n*m.RowWidth())}
@@ -116,7 +118,9 @@ func convertChannels(s *ops.Scope, x torch.Tensor, channels int) torch.Tensor {
 		return x
 	}
 	return s.Run(func(c *ops.Scope) torch.Tensor {
-		r, g, b := c.Narrow(x, 1, 0, 1), c.Narrow(x, 1, 1, 1), c.Narrow(x, 1, 2, 1)
+		r := c.Narrow(x, 1, 0, 1)
+		g := c.Narrow(x, 1, 1, 1)
+		b := c.Narrow(x, 1, 2, 1)
 		return c.Add(r, c.Add(c.Scale(c.Sub(g, r), 0.587), c.Scale(c.Sub(b, r), 0.114)))
 	})
 }

@@ -27,7 +27,8 @@ func (p *LinearProbe) steps() int { return p.state.Job.Spec.ProbeSteps(p.state.J
 
 // images returns the number of images that the head is fitted to.
 func (p *LinearProbe) images() int {
-	j, last := p.state.Job, p.steps()-1
+	j := p.state.Job
+	last := p.steps() - 1
 	return last*j.Spec.BatchSize + j.BatchSize(last)
 }
 
@@ -56,13 +57,15 @@ func (p *LinearProbe) Features(ctx context.Context, shards []int, onShard func(i
 	if head == nil {
 		return nil, fmt.Errorf("%s has no trainable linear head: use --linear-probe=false: %w", j.Spec.Model, model.ErrConfig)
 	}
-	width, steps := int(ops.Numel(head.Shape[1:])), p.steps()
+	width := int(ops.Numel(head.Shape[1:]))
+	steps := p.steps()
 	bits := make([]int32, width*p.images())
 	if len(shards) == 0 {
 		return bits, nil
 	}
 	c := evalLoaderConfig(p.state)
-	c.sampler, c.Shards = j.Sampler, shards
+	c.sampler = j.Sampler
+	c.Shards = shards
 	l, err := NewEvalLoader(j.Data.Train, c)
 	if err != nil {
 		return nil, err
@@ -140,13 +143,17 @@ func (p *LinearProbe) labels() (labels []int64, hash uint64) {
 // that the probe replaces. It returns the head's metrics on those images. It also restarts the EMA,
 // and starts the ledger with those steps.
 func (p *LinearProbe) Commit(features []int32) (score.BatchMetrics, error) {
-	st, j := p.state, p.state.Job
+	st := p.state
+	j := p.state.Job
 	labels, hash := p.labels()
-	n, k := int64(len(labels)), int64(len(j.Data.Train.Classes()))
-	targets, weights := make([]float32, n*k), make([]float32, n)
+	n := int64(len(labels))
+	k := int64(len(j.Data.Train.Classes()))
+	targets := make([]float32, n*k)
+	weights := make([]float32, n)
 	var weightSum float32
 	for i, label := range labels {
-		targets[int64(i)*k+label], weights[i] = 1, 1
+		targets[int64(i)*k+label] = 1
+		weights[i] = 1
 		if j.classWeights != nil {
 			weights[i] = j.classWeights[label]
 		}
@@ -188,9 +195,12 @@ func (p *LinearProbe) Commit(features []int32) (score.BatchMetrics, error) {
 	if err != nil {
 		return tally, WithAdvice(err)
 	}
-	tally.Hash, p.cache = hash, nil
+	tally.Hash = hash
+	p.cache = nil
 	// Origin records that the state has changed since it was initialized.
-	st.Valid, st.Origin.Advanced, st.Origin.WeightsModified = true, true, true
+	st.Valid = true
+	st.Origin.Advanced = true
+	st.Origin.WeightsModified = true
 	st.Position.Step = p.steps()
 	st.History.Ledger = Ledger{{To: p.steps(), Images: tally.Images, Hash: hash, Running: RunningMetrics{Epoch: tally}}}
 	return tally, nil

@@ -20,9 +20,11 @@ import (
 // invalid and its weights as modified, and discards its History and any progress within a replayed
 // batch: the replay count and the perturbation. The caller sets Valid on success.
 func (st *State) overwrite(ctx context.Context, load func(s *ops.Scope) error) error {
-	st.Valid, st.Origin.WeightsModified = false, true
+	st.Valid = false
+	st.Origin.WeightsModified = true
 	st.History = History{}
-	st.Position.Replay, st.signs = 0, nil
+	st.Position.Replay = 0
+	st.signs = nil
 	return WithAdvice(st.env.Device.Do(ctx, load))
 }
 
@@ -32,10 +34,12 @@ func (st *State) loadSnapshot(ctx context.Context, from *Snapshot) error {
 	if err != nil {
 		return err
 	}
-	st.Position, st.History = from.Position, from.History
+	st.Position = from.Position
+	st.History = from.History
 	st.History.Ledger = slices.Clone(from.History.Ledger)
 	st.History.Best.Weights = st.env.Spool.Copy(from.History.Best.Weights) // The copy lets the snapshot be freed.
-	st.Valid, st.Origin.Advanced = true, true
+	st.Valid = true
+	st.Origin.Advanced = true
 	return nil
 }
 

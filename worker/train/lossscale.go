@@ -19,7 +19,8 @@ const overflowedLoss = 1 << 32
 // scaleLoss returns the loss and running statistics to record for a shard of n images, and the objective of its backward
 // pass.
 func (r *shardRunner) scaleLoss(s *ops.Scope, result forwardResult, n int) (recorded, statistics, objective torch.Tensor) {
-	scaler, loss := r.state.scaler, result.loss
+	scaler := r.state.scaler
+	loss := result.loss
 	if statistics = result.statistics; !ops.Defined(statistics) {
 		statistics = r.state.Model.Buffers.Buffer()
 	}
@@ -36,7 +37,8 @@ func (r *shardRunner) scaleLoss(s *ops.Scope, result forwardResult, n int) (reco
 // maskOverflowedLoss marks a step's loss as unknown if it includes an overflowedLoss.
 func (st *State) maskOverflowedLoss(t score.BatchMetrics) score.BatchMetrics {
 	if st.scaler != nil && t.LossSum() >= overflowedLoss/2 {
-		t.Loss, t.NonFinite = 0, t.Images
+		t.Loss = 0
+		t.NonFinite = t.Images
 	}
 	return t
 }

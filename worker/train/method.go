@@ -32,7 +32,8 @@ func EmbedMethod(spec *job.Spec, m *method.Method) (err error) {
 		return fmt.Errorf("%w: --training-method %s has %d KiB compressed, and the limit is %d KiB: use fewer loop iterations or smaller constant tensors",
 			job.ErrConfig, spec.TrainingMethod, len(spec.MethodGraph)>>10, maxMethodBytes>>10)
 	}
-	spec.MethodSHA256, spec.MethodSource = method.Digest(m.Text), spec.MethodRequest()
+	spec.MethodSHA256 = method.Digest(m.Text)
+	spec.MethodSource = spec.MethodRequest()
 	return nil
 }
 
@@ -64,6 +65,7 @@ func methodConflict(m *method.Method, spec job.Spec, classes int) string {
 	const again = ": pass --training-method FILE.py:NAME again, or export it for this job"
 	sizes, _ := job.ParseSizes(spec.ImageSize) // nil for auto
 	mixes := spec.Mixup > 0 || spec.Cutmix > 0
+	changesTargets := mixes || spec.LabelSmoothing > 0 || spec.ClassWeights != ""
 	switch {
 	case m.UsesTeacher() && spec.Teacher == "":
 		return "calls s.teacher: add --teacher RUN"
@@ -71,7 +73,7 @@ func methodConflict(m *method.Method, spec job.Spec, classes int) string {
 		return "never calls s.teacher: remove --teacher"
 	case m.UsesEMA() && spec.EMA == 0:
 		return "calls s.ema: add --ema, such as --ema 0.995"
-	case !m.UsesTargets() && (mixes || spec.LabelSmoothing > 0 || spec.ClassWeights != ""):
+	case !m.UsesTargets() && changesTargets:
 		return "never reads s.targets, through which --mixup, --cutmix, --label-smoothing and --class-weights act: remove these, or use s.targets for s.y"
 	case m.Views > 1 && mixes:
 		return "has several views, which --mixup and --cutmix would give different targets: remove these"
@@ -108,7 +110,8 @@ type methodInputs struct {
 
 // allocate builds the teacher, if source is not nil, and checks the method with a dry run.
 func (m *methodRunner) allocate(s *ops.Scope, source *teacher) (err error) {
-	st, j := m.state, m.state.Job
+	st := m.state
+	j := m.state.Job
 	c := method.Config{
 		Net: method.Network{Model: st.Model, Mean: j.Input.Mean, Std: j.Input.Std}, EMA: st.ema, Scaler: st.scaler,
 		DType: st.dtype(), ChannelsLast: j.Spec.ChannelsLast, BatchSize: j.Spec.BatchSize, OnProgress: func() { st.env.OnProgress() },
@@ -138,14 +141,16 @@ func (m *methodRunner) packInputs(b *loader.Batch) []byte {
 	if m == nil {
 		return nil
 	}
-	j, step := m.state.Job, m.state.Position.Step
+	j := m.state.Job
+	step := m.state.Position.Step
 	position := []float64{float64(step) / float64(j.TotalSteps()), float64(step), float64(step / j.StepsPerEpoch())}
 	return slices.Concat(ops.BytesOf(position), ops.BytesOf(j.method.Keys(b.Keys)), ops.BytesOf(m.state.method.ReadRows(b.IDs)))
 }
 
 // forward computes a shard's logits and loss, and writes its part of the method's scalars and tables to sums.
 func (m *methodRunner) forward(ctx context.Context, s *ops.Scope, in shardInputs, sums torch.Tensor) forwardResult {
-	st, j := m.state, m.state.Job
+	st := m.state
+	j := m.state.Job
 	inputs := method.Inputs{Labels: in.labels, Position: in.method.position, Keys: in.method.keys, Rows: in.method.rows, Smoothing: j.lossSmoothing()}
 	if in.classes > 0 {
 		inputs.Targets = in.targets

@@ -21,7 +21,8 @@ func (st *State) CanShareUpdate() bool { return st.optimizer.CanShare() }
 // sumWords fails, this worker computes the other shares too, so the update is never partial. It
 // overwrites the gradients in Buffers.Sum.Tensor.
 func (sp *Stepper) CommitShared(sampleState []int32, share optim.Share, sumWords WordSum) (score.BatchMetrics, error) {
-	st, buffers := sp.state, sp.Buffers
+	st := sp.state
+	buffers := sp.Buffers
 	return sp.commit(buffers.Sum.Host, sampleState, func() error {
 		var norm torch.Tensor
 		err := st.env.Device.Do(context.Background(), func(s *ops.Scope) error {

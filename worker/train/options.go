@@ -122,12 +122,16 @@ const layerDecayGroups = 12
 // parameter.
 func optimizerConfig(s job.Spec, m *model.Model) optim.Config {
 	c := optim.DefaultConfig(s.Optimizer)
-	c.Momentum, c.Nesterov, c.WeightDecay = s.Momentum, s.Nesterov, s.WeightDecay
+	c.Momentum = s.Momentum
+	c.Nesterov = s.Nesterov
+	c.WeightDecay = s.WeightDecay
 	c.Beta1, c.Beta2, _ = s.AdamBetas() // The job has been validated.
 	// Settings of Muon: Newton-Schulz iterations, the learning rate factor of the parameters that
 	// use SGD instead, and custom CPU kernels. Matrix selects the parameters that Muon
 	// orthogonalizes.
-	c.Iterations, c.AuxFactor, c.Tuned = s.NSSteps, s.AuxLRFactor, m.Kernels().TunedProducts
+	c.Iterations = s.NSSteps
+	c.AuxFactor = s.AuxLRFactor
+	c.Tuned = m.Kernels().TunedProducts
 	c.Matrix = func(name string) bool { return !m.NoDecay(name) && !m.InHead(name) }
 	if s.HeadLRFactor != 1 || s.LayerDecay != 0 {
 		c.Factor = func(name string) float64 {
@@ -154,10 +158,17 @@ type storedImages interface {
 // newAugmentation returns the preset of --augment, adjusted by the other options.
 func newAugmentation(s job.Spec, in input.Spec, images storedImages) (augment.Recipe, error) {
 	r, err := augment.NewRecipe(s.Augment)
-	r.Mixup, r.Cutmix, r.NoFlip = s.Mixup, s.Cutmix, !s.Flip
-	r.PadCrop, r.Reflect, r.CropScale = s.PadCrop, s.PadMode == job.PadReflect, s.CropScale
-	r.RandAugment, r.Erase = s.RandAugment, cmp.Or(s.Erase, r.Erase)
-	r.ColorJitter, r.Lighting, r.MixPerShard = s.ColorJitter, s.Lighting, s.MixMode == job.MixShard
+	r.Mixup = s.Mixup
+	r.Cutmix = s.Cutmix
+	r.NoFlip = !s.Flip
+	r.PadCrop = s.PadCrop
+	r.Reflect = s.PadMode == job.PadReflect
+	r.CropScale = s.CropScale
+	r.RandAugment = s.RandAugment
+	r.Erase = cmp.Or(s.Erase, r.Erase)
+	r.ColorJitter = s.ColorJitter
+	r.Lighting = s.Lighting
+	r.MixPerShard = s.MixMode == job.MixShard
 	if s.EraseMode == job.EraseNoise && r.Erase > 0 {
 		r.EraseNoise = new(pixel.OutSpec{}.Normalized(in.Mean, in.Std))
 	}

@@ -38,15 +38,18 @@ func (l Ledger) Collapsed() bool {
 
 // hasCollapsed compares a validated epoch with the most robust one before it.
 func hasCollapsed(peak, last *LedgerEntry) bool {
-	p, q := peak.RobustAccuracy(), last.RobustAccuracy()
+	p := peak.RobustAccuracy()
+	q := last.RobustAccuracy()
 	standardError := math.Sqrt(p * (1 - p) / math.Max(float64(peak.HeldOut), 1))
-	halved, significant := 2*q < p, p-q > 3*standardError
+	halved := 2*q < p
+	significant := p-q > 3*standardError
 	return halved && significant && last.TrainAccuracy() >= peak.TrainAccuracy()
 }
 
 // EverCollapsed reports whether any epoch collapsed. It runs in every step, so it makes a single pass.
 func (l Ledger) EverCollapsed() bool {
-	for n, peak := 1, 0; n < len(l); n++ {
+	peak := 0
+	for n := 1; n < len(l); n++ {
 		if l[n].HeldOut > 0 && hasCollapsed(&l[peak], &l[n]) {
 			return true
 		}
@@ -59,7 +62,8 @@ func (l Ledger) EverCollapsed() bool {
 
 // JustCollapsed reports whether the last commit was the validation of an epoch that collapsed.
 func (v *Validator) JustCollapsed() bool {
-	pos, ledger := v.state.Position, v.state.History.Ledger
+	pos := v.state.Position
+	ledger := v.state.History.Ledger
 	justValidated := v.state.Job.isEpochStart(pos) && ledger.current(pos.Epoch-1) != nil
 	return justValidated && ledger.Collapsed()
 }
@@ -68,7 +72,8 @@ func (v *Validator) JustCollapsed() bool {
 // resets the optimizer and EMA. The position does not change, so training continues with new batches.
 // It does nothing if there are no best weights.
 func (v *Validator) rollBackAfterCollapse() error {
-	st, best := v.state, &v.state.History.Best
+	st := v.state
+	best := &v.state.History.Best
 	wanted := st.Job.Spec.AdvWatch == job.WatchRollback && v.JustCollapsed()
 	possible := best.Weights != nil && st.hasBest()
 	if !wanted || !possible {

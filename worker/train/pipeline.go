@@ -80,7 +80,8 @@ func (sp *Stepper) CommitLocal(sampleState []int32) (err error) {
 	if err := sp.checkLossScale(); err != nil {
 		return err
 	}
-	p, buffers := &sp.pipeline, sp.Buffers
+	p := &sp.pipeline
+	buffers := sp.Buffers
 	step := pendingStep{pos: sp.state.Position, shards: buffers.computed, sampleState: sampleState, backupIndex: p.nextBackup}
 	if !sp.graph.sumEnqueued {
 		err = sp.runner.enqueue(func(s *ops.Scope) { buffers.sumOnDevice(s, buffers.vectorsOf(buffers.computed)) })
@@ -91,13 +92,16 @@ func (sp *Stepper) CommitLocal(sampleState []int32) (err error) {
 	if err := sp.finishUpdate(err); err != nil {
 		return err
 	}
-	p.pending, p.nextBackup = append(p.pending, step), 1-p.nextBackup
+	p.pending = append(p.pending, step)
+	p.nextBackup = 1 - p.nextBackup
 	return nil
 }
 
 // enqueueUpdate enqueues the backup of the statistics, the update, and the read of the report.
 func (sp *Stepper) enqueueUpdate(s *ops.Scope, step *pendingStep) error {
-	st, report, backup := sp.state, sp.Buffers.report, sp.pipeline.backups[step.backupIndex]
+	st := sp.state
+	report := sp.Buffers.report
+	backup := sp.pipeline.backups[step.backupIndex]
 	s.CopyInto(backup.model, st.Model.Buffers.Buffer())
 	if st.ema != nil {
 		s.CopyInto(backup.ema, st.ema.Statistics())
@@ -113,7 +117,8 @@ func (sp *Stepper) enqueueUpdate(s *ops.Scope, step *pendingStep) error {
 // ledger, the loss scale and the sample state. If a step had a non-finite value, it rolls the state back to
 // before that step and returns an *allreduce.NotFiniteError.
 func (sp *Stepper) Synchronize(maxPending int) error {
-	p, st := &sp.pipeline, sp.state
+	p := &sp.pipeline
+	st := sp.state
 	for len(p.pending) > maxPending {
 		step := p.pending[0]
 		report, err := step.report.Values(reportOffset(sp.Buffers.totalShards))
@@ -148,12 +153,14 @@ func (step *pendingStep) tally(report []float64) (sum score.BatchMetrics) {
 // rollBack restores the state before the oldest pending step, whose report shows a non-finite value.
 // It discards all pending steps, and always returns an *allreduce.NotFiniteError.
 func (sp *Stepper) rollBack(report []float64) error {
-	p, st := &sp.pipeline, sp.state
+	p := &sp.pipeline
+	st := sp.state
 	failed := p.pending[0]
 	cause := &allreduce.NotFiniteError{Rank: -1, Element: sp.Buffers.Layout.Tally}
 	for i, info := range failed.shards {
 		if loss := readShardReport(report, i).meanLoss; math.IsNaN(loss) || math.IsInf(loss, 0) {
-			cause.Rank, cause.Shard = 0, info.shard
+			cause.Rank = 0
+			cause.Shard = info.shard
 			break
 		}
 	}
@@ -170,7 +177,9 @@ func (sp *Stepper) rollBack(report []float64) error {
 	for _, step := range p.pending[1:] {
 		step.report.Free()
 	}
-	st.Position, p.pending, p.nextBackup = failed.pos, nil, failed.backupIndex
+	st.Position = failed.pos
+	p.pending = nil
+	p.nextBackup = failed.backupIndex
 	sp.Buffers.releaseShards()
 	if err != nil {
 		st.Valid = false

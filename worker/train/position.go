@@ -23,8 +23,10 @@ func (j *Job) Updates(p Position) int { return p.Step*j.Spec.Replays() + p.Repla
 
 // NextPosition returns the position one update after p.
 func (j *Job) NextPosition(p Position) Position {
-	if p.Replay++; p.Replay >= j.Spec.Replays() {
-		p.Step, p.Replay = p.Step+1, 0
+	p.Replay++
+	if p.Replay >= j.Spec.Replays() {
+		p.Step++
+		p.Replay = 0
 	}
 	return p
 }

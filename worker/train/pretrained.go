@@ -104,7 +104,8 @@ func (st *State) warnOfMissingHead(saved, current []string) {
 // remapHead reorders the rows of the head in n.Arrays to match the dataset's classes, current, by name. Classes that n
 // lacks keep the model's initial values. It returns a message for the log, or "" if nothing was remapped.
 func (st *State) remapHead(n network.Network, current []string) (string, error) {
-	head, saved := network.HeadArrays(st.Model.HeadLayers(), n.Arrays), n.Classes
+	head := network.HeadArrays(st.Model.HeadLayers(), n.Arrays)
+	saved := n.Classes
 	if len(head) == 0 || saved == nil || slices.Equal(saved, current) {
 		return "", nil
 	}

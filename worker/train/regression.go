@@ -39,10 +39,14 @@ func fitLinear(s *ops.Scope, p regression, onProgress func()) (weight, bias torc
 	if s.Err() != nil {
 		return weight, bias
 	}
-	n, d, k := p.x.Shape()[0], p.x.Shape()[1], p.targets.Shape()[1]
-	mean, constant := s.Zeros(ops.Float32, d), 0.0
+	n := p.x.Shape()[0]
+	d := p.x.Shape()[1]
+	k := p.targets.Shape()[1]
+	mean := s.Zeros(ops.Float32, d)
+	constant := 0.0
 	if p.hasBias {
-		mean, constant = s.Mean(p.x, 0), probeBias
+		mean = s.Mean(p.x, 0)
+		constant = probeBias
 	}
 	p.x = s.Sub(p.x, mean)
 	scale := math.Sqrt(float64(n)) / max(frobeniusNorm(s, p.x), 1e-12)
@@ -79,9 +83,11 @@ func fitLogitScale(s *ops.Scope, logits torch.Tensor, p regression) float64 {
 		return 1
 	}
 	targets := s.Offset(s.Scale(p.targets, 1-p.smoothing), p.smoothing/float64(p.targets.Shape()[1]))
-	low, high := 0.0, 1.0
+	low := 0.0
+	high := 1.0
 	for range 10 { // The loss is convex in the factor, so bisect on its derivative.
-		c, middle := s.Child(), (low+high)/2
+		c := s.Child()
+		middle := (low + high) / 2
 		slopes := c.Mul(c.Mul(c.Sub(c.Softmax(c.Scale(logits, middle), 1), targets), logits), p.weights)
 		if c.Item(c.Sum(c.To(c.Sum(slopes, 1), ops.Float64))) > 0 {
 			high = middle
@@ -100,7 +106,9 @@ func fitDiscriminant(s *ops.Scope, p regression, onProgress func()) torch.Tensor
 	if s.Err() != nil {
 		return torch.Tensor{}
 	}
-	n, d, k := p.x.Shape()[0], p.x.Shape()[1], p.targets.Shape()[1]
+	n := p.x.Shape()[0]
+	d := p.x.Shape()[1]
+	k := p.targets.Shape()[1]
 	members := s.Call("t", s.Mul(p.targets, p.weights))
 	mass := s.SumKeep(members, 1) // [K 1]; 0 for a class without images
 	means := s.Div(s.MatMul(members, p.x), s.Clamp(mass, 1e-20, 1))
@@ -137,11 +145,13 @@ func minimize(s *ops.Scope, f convexObjective, onProgress func()) torch.Tensor {
 	momentum := (1 - root) / (1 + root)
 	c := s.Child()
 	defer c.Close()
-	w, lookahead := f.center, f.center
+	w := f.center
+	lookahead := f.center
 	for range probeIterations {
 		gradient := c.Add(f.gradient(c, lookahead), c.Scale(c.Sub(lookahead, f.center), f.penalty))
 		next := c.Sub(lookahead, c.Scale(gradient, step))
-		w, lookahead = next, c.Add(next, c.Scale(c.Sub(next, w), momentum))
+		lookahead = c.Add(next, c.Scale(c.Sub(next, w), momentum))
+		w = next
 		c.FreeExcept(w, lookahead)
 		onProgress()
 	}

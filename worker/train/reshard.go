@@ -12,13 +12,16 @@ func (j *Job) ShardsAt(p Position) int { return j.shardChanges.At(p.Step, j.Spec
 
 // SetShardChanges replaces the job's changes to its number of shards. They must differ only in future steps.
 func (j *Job) SetShardChanges(c sharding.Changes) {
-	j.shardChanges, j.Spec.ShardChanges = c, c.String()
+	j.shardChanges = c
+	j.Spec.ShardChanges = c.String()
 }
 
 // Reshard prepares the replica for the number of shards that follows p, and reports whether that has changed. A
 // ShardLoader must then be replaced.
 func (r *Replica) Reshard(p Position) (changed bool, err error) {
-	sp, b, shards := r.Stepper, r.Stepper.Buffers, r.Job.ShardsAt(p)
+	sp := r.Stepper
+	b := r.Stepper.Buffers
+	shards := r.Job.ShardsAt(p)
 	if shards == b.totalShards {
 		return false, nil
 	}
@@ -31,7 +34,8 @@ func (r *Replica) Reshard(p Position) (changed bool, err error) {
 		report := s.Zeros(ops.Float64, int64(reportOffset(shards)))
 		if s.Err() == nil {
 			ops.Free(b.report)
-			b.report, b.totalShards = s.Release(report), shards
+			b.report = s.Release(report)
+			b.totalShards = shards
 		}
 		return s.Err()
 	})

@@ -21,7 +21,9 @@ import (
 
 // resume continues from a checkpoint written by mp or PyTorch. inRunDir reports whether it is in this run's directory.
 func (st *State) resume(ctx context.Context, r resumer, inRunDir bool) error {
-	r.state, r.job, r.saved = st, st.Job, savedSpec(r.ckpt, st.Job.Spec)
+	r.state = st
+	r.job = st.Job
+	r.saved = savedSpec(r.ckpt, st.Job.Spec)
 	err := st.overwrite(ctx, func(s *ops.Scope) error {
 		if err := r.restore(s); err != nil {
 			return fmt.Errorf("resume %s: %w", r.path, err)
@@ -52,7 +54,8 @@ type resumer struct {
 // restore loads the tensors, ledger and position. It fails if the checkpoint's model or classes differ
 // from the job's.
 func (r *resumer) restore(s *ops.Scope) error {
-	st, meta := r.state, r.ckpt.Meta
+	st := r.state
+	meta := r.ckpt.Meta
 	if err := r.checkModel(); err != nil {
 		return err
 	}
@@ -108,7 +111,9 @@ func checkSameClasses(saved, current []string) error {
 
 // restorePosition sets the position, and checks that it is consistent with the job and the dataset.
 func (r *resumer) restorePosition() error {
-	st, meta, steps := r.state, r.ckpt.Meta, r.job.StepsPerEpoch()
+	st := r.state
+	meta := r.ckpt.Meta
+	steps := r.job.StepsPerEpoch()
 	st.Position = Position{Step: cmp.Or(meta.Step, meta.Epoch*steps), Epoch: meta.Epoch}
 	if !r.saved.SameBatches(r.job.Spec) {
 		r.renumberSteps()
@@ -130,13 +135,16 @@ func (r *resumer) restorePosition() error {
 // renumberSteps converts the position and ledger of a job with different batches, as if all epochs had had the new number
 // of steps. An incomplete epoch restarts, because its remaining images cannot be divided into the new batches.
 func (r *resumer) renumberSteps() {
-	st, meta, steps := r.state, r.ckpt.Meta, r.job.StepsPerEpoch()
+	st := r.state
+	meta := r.ckpt.Meta
+	steps := r.job.StepsPerEpoch()
 	heldOutChanged := r.saved.AdvWatchImages != r.job.Spec.AdvWatchImages
 	imagesChanged := heldOutChanged || r.saved.DropLast || r.job.Spec.DropLast
 	st.Position = Position{Step: meta.Epoch * steps, Epoch: meta.Epoch}
 	ledger := slices.DeleteFunc(st.History.Ledger, func(e LedgerEntry) bool { return e.Epoch >= meta.Epoch || imagesChanged })
 	for i, e := range ledger {
-		ledger[i].From, ledger[i].To = e.Epoch*steps, (e.Epoch+1)*steps
+		ledger[i].From = e.Epoch * steps
+		ledger[i].To = (e.Epoch + 1) * steps
 	}
 	st.History.Ledger = ledger
 	st.env.Log("resume", fmt.Sprintf("an epoch now has %d steps: epoch %d starts at its first image with the weights of update %d, which is renumbered %d",
@@ -149,7 +157,8 @@ func (r *resumer) renumberSteps() {
 
 // restoreReplay continues within a batch of free adversarial training, if the checkpoint was saved there.
 func (r *resumer) restoreReplay() error {
-	pos, replays := r.state.Position, r.job.Spec.Replays()
+	pos := r.state.Position
+	replays := r.job.Spec.Replays()
 	pos.Replay = savedReplay(r.ckpt)
 	if pos.Replay == 0 || replays == 1 { // It was saved between batches, or the new job does not replay.
 		return nil
@@ -160,7 +169,8 @@ func (r *resumer) restoreReplay() error {
 	if !found || !replayInRange || len(signs.Data) != 4*words {
 		return fmt.Errorf("it was saved during the replays of a batch of free adversarial training; specify the --batch-size, --shards, --image-size and --adv-steps that it was trained with: %w", job.ErrConfig)
 	}
-	r.state.Position, r.state.signs = pos, decodeSigns(signs.Data)
+	r.state.Position = pos
+	r.state.signs = decodeSigns(signs.Data)
 	return nil
 }
 
@@ -168,17 +178,21 @@ func (r *resumer) restoreReplay() error {
 // If the new job measures differently, it discards the earlier validation metrics instead.
 // That is an error if this run had a best result and has no epoch left to validate.
 func (r *resumer) restoreBest(inRunDir bool) error {
-	history, meta := &r.state.History, r.ckpt.Meta
+	history := &r.state.History
+	meta := r.ckpt.Meta
 	// Jobs of earlier releases have no ValSize, so compare the effective sizes.
-	saved, current := r.saved, r.job.Spec
-	saved.ValSize, current.ValSize = strconv.Itoa(cmp.Or(meta.Images.Size, input.MiniPlacesSize)), strconv.Itoa(r.job.Input.Size)
+	saved := r.saved
+	current := r.job.Spec
+	saved.ValSize = strconv.Itoa(cmp.Or(meta.Images.Size, input.MiniPlacesSize))
+	current.ValSize = strconv.Itoa(r.job.Input.Size)
 	isCarried := r.carried != nil && r.carried.Epoch == meta.BestEpoch
+	hasBestCheckpoint := inRunDir || isCarried
 	if isCarried { // A cluster always validates on a pack, which mp submit fills with the same images.
 		current.ValFrom = saved.ValFrom
 	}
 	changes := strings.Join(saved.MetricChanges(current), ", ")
 	if len(meta.Job) == 0 || changes == "" {
-		if inRunDir || isCarried {
+		if hasBestCheckpoint {
 			history.Best = Best{
 				Score: score.Score{Top1: meta.BestTop1, Top5: meta.BestTop5},
 				Epoch: meta.BestEpoch, Step: meta.BestEpoch * r.job.StepsPerEpoch(), Weights: r.bestWeights(),
@@ -191,9 +205,12 @@ func (r *resumer) restoreBest(inRunDir bool) error {
 	}
 	for i := range history.Ledger {
 		e := &history.Ledger[i]
-		e.HeldOut, e.Clean, e.Robust, e.ValLoss = 0, 0, 0, 0
+		e.HeldOut = 0
+		e.Clean = 0
+		e.Robust = 0
+		e.ValLoss = 0
 	}
-	if !inRunDir && !isCarried || meta.BestEpoch == 0 {
+	if !hasBestCheckpoint || meta.BestEpoch == 0 {
 		return nil
 	}
 	if inRunDir && meta.Epoch >= current.Epochs {

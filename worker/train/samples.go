@@ -47,7 +47,8 @@ type Samples struct {
 
 // ComputeSamples evaluates the sample images of the epoch that was just validated. It does not change the state.
 func ComputeSamples(ctx context.Context, st *State) (*Samples, error) {
-	j, epoch := st.Job, st.Position.Epoch-1
+	j := st.Job
+	epoch := st.Position.Epoch - 1
 	recipe, err := augmentationRecipe(j)
 	if err != nil {
 		return nil, err
@@ -64,12 +65,14 @@ func ComputeSamples(ctx context.Context, st *State) (*Samples, error) {
 		}
 	}
 	err = st.env.Device.DoWithOOMRetry(ctx, func(s *ops.Scope) error {
-		net, target := st.AttackTarget(model.Mode{}), explainTarget{st}
+		net := st.AttackTarget(model.Mode{})
+		target := explainTarget{st}
 		pixels := tilesToTensor(s, j, out.tiles)
 		x := net.Normalize(s, pixels)
 		s.NoGrad(func() {
 			confidences, predictions := s.TopK(s.Softmax(target.Logits(s, x, nil), 1), 1)
-			out.predictions, out.confidences = ops.Values[int64](s, predictions), ops.Values[float64](s, confidences)
+			out.predictions = ops.Values[int64](s, predictions)
+			out.confidences = ops.Values[float64](s, confidences)
 		})
 		if err := s.Err(); err != nil {
 			return err
@@ -121,7 +124,8 @@ func chooseSamples(images int, heldOut []int32) []int32 {
 		ids = append(ids, id)
 		slices.SortFunc(ids, func(a, b int32) int { return cmp.Compare(data.Fingerprint(a), data.Fingerprint(b)) })
 		if len(ids) >= sampleImages {
-			ids, limit = ids[:sampleImages], data.Fingerprint(ids[sampleImages-1])
+			ids = ids[:sampleImages]
+			limit = data.Fingerprint(ids[sampleImages-1])
 		}
 	}
 	return ids
@@ -202,7 +206,8 @@ func (m *Samples) renderSheet(s sampleSheet) (metrics.SampleImage, error) {
 		if err != nil {
 			return metrics.SampleImage{}, err
 		}
-		sheet.Tiles[i].Pixels, sheet.Tiles[i].Size = resized.Pix, resized.W
+		sheet.Tiles[i].Pixels = resized.Pix
+		sheet.Tiles[i].Size = resized.W
 	}
 	png, err := encodeSheet(sheet, s.tilesPerImage, metrics.MaxSampleImageBytes)
 	return metrics.SampleImage{

@@ -20,7 +20,8 @@ func (j *Job) SampleStateRange(p Position, shard int) (first, end, total int) {
 	for i := range j.ShardsAt(p) {
 		n := j.sampleStateWords(j.ShardSize(p, i), size)
 		if i == shard {
-			first, end = total, total+n
+			first = total
+			end = total + n
 		}
 		total += n
 	}

@@ -84,7 +84,8 @@ func (r *shardRunner) runEager(ctx context.Context, b *loader.Batch, packed []by
 		}
 		s.SetWeightCache(r.weights)
 		in := unpackInputs(s, r.kindOf(b), ops.From(s, packed, int64(len(packed))))
-		in.images, in.batch = Images(s, b), b
+		in.images = Images(s, b)
+		in.batch = b
 		for _, view := range b.Views {
 			in.method.views = append(in.method.views, Images(s, view))
 		}
@@ -104,7 +105,9 @@ func (r *shardRunner) compute(ctx context.Context, s *ops.Scope, in shardInputs,
 	if s.Err() != nil { // An earlier shard of the step failed. Keep its backup, which has not been restored yet.
 		return torch.Tensor{}
 	}
-	st, layout, vector := r.state, r.buffers.Layout, out.vector.Tensor
+	st := r.state
+	layout := r.buffers.Layout
+	vector := out.vector.Tensor
 	if st.scaler != nil {
 		st.scaler.ResetChecks(s)
 	}
@@ -123,7 +126,8 @@ func (r *shardRunner) compute(ctx context.Context, s *ops.Scope, in shardInputs,
 	signals := out.ready.beginBackward()
 	signals.Overflow = st.scaler != nil
 	imageGrad := s.GradIntoWithInput(s.Scale(objective, in.weight), st.Model.Params, vector, signals, result.images)
-	if sampleState = result.rows; r.adversary != nil {
+	sampleState = result.rows
+	if r.adversary != nil {
 		sampleState = r.adversary.nextSigns(s, in, result.signs, imageGrad)
 	}
 	r.backup.restore(s) // The backward pass needs the model as the forward pass left it.
@@ -218,6 +222,7 @@ func (b *modelBackup) restore(s *ops.Scope) {
 		s.CopyInto(b.model.Buffers.Buffer(), b.statistics)
 	}
 	if s.Err() == nil {
-		b.weightsDirty, b.statisticsDirty = false, false
+		b.weightsDirty = false
+		b.statisticsDirty = false
 	}
 }

@@ -30,7 +30,9 @@ type ShardLoader struct {
 
 // NewShardLoader starts to prefetch the given shards, from the current step to the end of the run. The caller must close it.
 func NewShardLoader(sp *Stepper, shards []int) (*ShardLoader, error) {
-	j, device, step := sp.state.Job, sp.state.env.Device, sp.state.Position.Step
+	j := sp.state.Job
+	device := sp.state.env.Device
+	step := sp.state.Position.Step
 	l := &ShardLoader{state: sp.state, stepper: sp, shards: shards, step: step}
 	if len(shards) == 0 || step == j.TotalSteps() {
 		return l, nil
@@ -74,7 +76,8 @@ func (l *ShardLoader) load(ctx context.Context) (*loader.Batch, error) {
 		l.loading = append(l.loading, b)
 	}
 	b := l.loading[0]
-	b.Views, l.loading = l.loading[1:], nil
+	b.Views = l.loading[1:]
+	l.loading = nil
 	return b, nil
 }
 
@@ -129,7 +132,8 @@ func (l *ShardLoader) Next(ctx context.Context) (*loader.Batch, error) {
 		for _, b := range l.cached {
 			b.Release()
 		}
-		l.cached, l.cachedStep = nil, current
+		l.cached = nil
+		l.cachedStep = current
 	}
 	for _, b := range l.cached {
 		// A staged shard has been handed to the CUDA graph, which launches it with the step's last
@@ -144,7 +148,8 @@ func (l *ShardLoader) Next(ctx context.Context) (*loader.Batch, error) {
 			return nil, fmt.Errorf("load update %d: %w", l.step+1, err)
 		}
 		isCurrent := l.step == current && len(b.IDs) > 0
-		if l.loaded++; l.loaded == len(l.shards) {
+		l.loaded++
+		if l.loaded == len(l.shards) {
 			l.loaded = 0
 			l.step++
 		}

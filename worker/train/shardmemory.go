@@ -80,7 +80,8 @@ func (m *shardMemory) tensorsOf(vectors []*Vector) (tensors []torch.Tensor) {
 // AssignShards prepares the buffers for steps with the given shards. Of an interrupted step, it keeps the
 // results that are still usable.
 func (sp *Stepper) AssignShards(a Assignment) error {
-	b, storage := sp.Buffers, a.chooseStorage(sp)
+	b := sp.Buffers
+	storage := a.chooseStorage(sp)
 	m := &b.memory
 	if slices.Equal(a.Shards, m.shards) && storage == m.storage && b.Format() == m.format {
 		return nil
@@ -109,13 +110,15 @@ func (sp *Stepper) AssignShards(a Assignment) error {
 		m.shards = nil // The next call starts over.
 		return fmt.Errorf("allocate memory for the gradients of %d shards: %w", len(a.Shards), WithAdvice(err))
 	}
-	m.shards, m.format = a.Shards, b.Format()
+	m.shards = a.Shards
+	m.format = b.Format()
 	return nil
 }
 
 func (a Assignment) chooseStorage(sp *Stepper) shardStorage {
 	// A sum with other members must leave its terms intact, because the ring may have to repeat it.
-	canSumInPlace := a.Alone && (!sp.state.env.DeviceBuffers || sp.CanCommitLocal())
+	sumsWithoutCopy := !sp.state.env.DeviceBuffers || sp.CanCommitLocal()
+	canSumInPlace := a.Alone && sumsWithoutCopy
 	switch n := len(a.Shards); {
 	case n > maxShardVectors && sp.Buffers.Format().CanAccumulate():
 		return accumulated
@@ -127,7 +130,8 @@ func (a Assignment) chooseStorage(sp *Stepper) shardStorage {
 
 // allocateViews creates what b.memory.storage needs besides separate vectors.
 func (b *Buffers) allocateViews(shards []int) (err error) {
-	m, ctx := &b.memory, context.Background()
+	m := &b.memory
+	ctx := context.Background()
 	m.views = map[int]*Vector{}
 	switch m.storage {
 	case firstInSum:
@@ -145,8 +149,10 @@ func (b *Buffers) allocateViews(shards []int) (err error) {
 			m.views[shard] = &Vector{Tensor: m.shared.Tensor, Host: m.shared.Host}
 		}
 		return b.env.Device.DoWithOOMRetry(ctx, func(s *ops.Scope) error {
-			if a := ops.NewAccumulator(s, b.Layout.Length, ops.FixedFormat(b.Format())); s.Err() == nil {
-				a.Tensor, m.accumulator = s.Release(a.Tensor), a
+			a := ops.NewAccumulator(s, b.Layout.Length, ops.FixedFormat(b.Format()))
+			if s.Err() == nil {
+				a.Tensor = s.Release(a.Tensor)
+				m.accumulator = a
 			}
 			return s.Err()
 		})
@@ -170,7 +176,8 @@ func (b *Buffers) releaseShardsIf(selected func(shard int) bool) {
 			continue
 		}
 		v := b.shards[shard]
-		if v.computed = false; v != b.memory.views[shard] {
+		v.computed = false
+		if v != b.memory.views[shard] {
 			b.spare = append(b.spare, v)
 		}
 		delete(b.shards, shard)
@@ -197,7 +204,8 @@ func (b *Buffers) Tensors(shards []int) []torch.Tensor {
 func (b *Buffers) Terms(shards []int) allreduce.Terms {
 	terms := allreduce.Terms{Total: b.totalShards, Coarse: b.coarse, Shards: shards}
 	if last := len(shards) - 1; b.memory.storage == accumulated && last > 0 {
-		terms.Shards, terms.Accumulator = shards[last:], accumulatedShards{b.memory.accumulator, b.env.Device, shards[:last]}
+		terms.Shards = shards[last:]
+		terms.Accumulator = accumulatedShards{b.memory.accumulator, b.env.Device, shards[:last]}
 	}
 	if !b.env.DeviceBuffers {
 		for _, shard := range terms.Shards {

@@ -192,7 +192,8 @@ func (st *State) optimizerTensors(s *ops.Scope, read optim.Reader) ([]checkpoint
 
 // Meta returns the metadata for a checkpoint of the current state.
 func (st *State) Meta() (checkpoint.Meta, error) {
-	j, best := st.Job, &st.History.Best
+	j := st.Job
+	best := &st.History.Best
 	spec, err := json.Marshal(j.Spec)
 	if err != nil {
 		return checkpoint.Meta{}, fmt.Errorf("encode the job: %w", err)

@@ -58,7 +58,8 @@ func (a *stagingArea) replaceSlots(s *ops.Scope, index int, k slotKind) {
 	if k.sampleStateBytes > 0 {
 		slot.sampleState = allocate(k.sampleStateBytes)
 	}
-	a.slots, a.host = append(a.slots, slot), append(a.host, make([]byte, k.stagedBytes())...)
+	a.slots = append(a.slots, slot)
+	a.host = append(a.host, make([]byte, k.stagedBytes())...)
 	if len(a.slots) == k.shards {
 		a.device = allocate(len(a.host))
 	}

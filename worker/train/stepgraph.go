@@ -52,13 +52,16 @@ type stepShape struct {
 }
 
 func (g *stepGraph) beginStep(shape stepShape) {
-	g.shape, g.staged, g.sumEnqueued = shape, nil, false
+	g.shape = shape
+	g.staged = nil
+	g.sumEnqueued = false
 }
 
 // canCapture reports whether the step of b can run as a graph. Partial batches and the rest of an interrupted step run
 // eagerly, and do not invalidate the graph.
 func (g *stepGraph) canCapture(b *loader.Batch) bool {
-	device, j := g.runner.state.env.Device, g.runner.state.Job
+	device := g.runner.state.env.Device
+	j := g.runner.state.Job
 	if device.IsCPU() {
 		return false
 	}
@@ -123,7 +126,8 @@ func (g *stepGraph) stageShard(ctx context.Context, b *loader.Batch, packed []by
 	for i, v := range views {
 		copy(dst[kind.gatherArgsOf(i):], ops.AppendGatherArgs(nil, v.Index, v.Warps))
 	}
-	if g.staged = append(g.staged, shardInfoOf(b)); len(g.staged) < kind.shards {
+	g.staged = append(g.staged, shardInfoOf(b))
+	if len(g.staged) < kind.shards {
 		return nil
 	}
 	err = g.runner.enqueue(func(s *ops.Scope) {
@@ -174,10 +178,12 @@ func (g *stepGraph) computeAndCapture(ctx context.Context, s *ops.Scope, vectors
 	g.computeStaged(ctx, s, vectors, nil)
 	clock.Stop(s)
 	eagerTime, err := clock.Read()
-	if s.Fail(err); s.Err() != nil {
+	s.Fail(err)
+	if s.Err() != nil {
 		return
 	}
-	if g.capture(s, vectors, eagerTime); !g.graph.IsValid() {
+	g.capture(s, vectors, eagerTime)
+	if !g.graph.IsValid() {
 		return
 	}
 	if reason := g.graph.CheckReplayTime(); reason != nil {
@@ -189,10 +195,12 @@ func (g *stepGraph) computeAndCapture(ctx context.Context, s *ops.Scope, vectors
 
 // computeStaged enqueues the work that a graph contains. ready applies to the last shard.
 func (g *stepGraph) computeStaged(ctx context.Context, s *ops.Scope, vectors []*Vector, ready *ReadySignal) {
-	j, weights := g.runner.state.Job, g.runner.state.Model.NewWeightCache(s.Device())
+	j := g.runner.state.Job
+	weights := g.runner.state.Model.NewWeightCache(s.Device())
 	defer weights.Free()
 	for i, v := range vectors {
-		c, slot := s.Child(), &g.inputs.slots[i]
+		c := s.Child()
+		slot := &g.inputs.slots[i]
 		c.SetWeightCache(weights)
 		k := slot.kind
 		staged := c.Narrow(g.inputs.device, 0, int64(slot.offset), int64(k.stagedBytes()))
@@ -207,8 +215,10 @@ func (g *stepGraph) computeStaged(ctx context.Context, s *ops.Scope, vectors []*
 			gatherArgs := c.Narrow(staged, 0, int64(k.gatherArgsOf(view)), int64(k.n*ops.GatherArgBytes))
 			views[view] = convertChannels(c, c.GatherOnDevice(records, gatherArgs, k.n, k.spec), j.Input.Channels)
 		}
-		in, out := unpackInputs(c, k.shardKind, staged), shardOutput{vector: v, index: i}
-		in.images, in.method.views = views[0], views[1:]
+		in := unpackInputs(c, k.shardKind, staged)
+		out := shardOutput{vector: v, index: i}
+		in.images = views[0]
+		in.method.views = views[1:]
 		if i == len(vectors)-1 {
 			out.ready = ready
 		}
@@ -227,7 +237,9 @@ func (g *stepGraph) computeStaged(ctx context.Context, s *ops.Scope, vectors []*
 // first replay reproduces their results bit for bit, and otherwise disables capturing for this
 // job. In either case the results are correct afterwards.
 func (g *stepGraph) capture(s *ops.Scope, vectors []*Vector, eagerTime time.Duration) {
-	st, report, layout := g.runner.state, g.buffers.report, g.buffers.Layout
+	st := g.runner.state
+	report := g.buffers.report
+	layout := g.buffers.Layout
 	outputs := append([]torch.Tensor{s.Narrow(report, 0, reportShards, int64(ops.MetricsSize*len(vectors)))}, g.inputs.sampleStates()...)
 	outputs = append(outputs, g.buffers.memory.tensorsOf(vectors)...)
 	var ready *ReadySignal
@@ -238,7 +250,8 @@ func (g *stepGraph) capture(s *ops.Scope, vectors []*Vector, eagerTime time.Dura
 		ready = &ReadySignal{Events: g.readyEvents}
 	}
 	// report is the tensor with the step's metrics. stopped is its flag for non-finite values.
-	stopped, statistics := s.Narrow(report, 0, reportStopped, 1), st.Model.Buffers.Buffer()
+	stopped := s.Narrow(report, 0, reportStopped, 1)
+	statistics := st.Model.Buffers.Buffer()
 	compared := append([]torch.Tensor{stopped, statistics, st.Model.Params.Buffer()}, outputs...)
 	want := checksumTensors(s, compared)
 	restore := backUpTensors(s, stopped, statistics, g.runner.adversary.deviceCounts())
@@ -247,7 +260,8 @@ func (g *stepGraph) capture(s *ops.Scope, vectors []*Vector, eagerTime time.Dura
 		s.CopyInto(t, zero)
 	}
 	graph, err := s.CaptureTimed(eagerTime, st.env.OnProgress, func(c *ops.Scope) { g.computeStaged(context.Background(), c, vectors, ready) })
-	g.graph, g.vectors = graph, vectors
+	g.graph = graph
+	g.vectors = vectors
 	if err == nil && checksumTensors(s, compared) == want && s.Err() == nil {
 		restore()
 		return
@@ -274,7 +288,10 @@ func (g *stepGraph) capture(s *ops.Scope, vectors []*Vector, eagerTime time.Dura
 func (g *stepGraph) freeGraph() {
 	g.graph.Free()
 	g.readyEvents.Free()
-	g.graph, g.vectors, g.readyEvents, g.eagerSteps = nil, nil, nil, 0
+	g.graph = nil
+	g.vectors = nil
+	g.readyEvents = nil
+	g.eagerSteps = 0
 }
 
 // free frees the graph and the staging area. It must run on the device's thread.

@@ -136,7 +136,8 @@ func (sp *Stepper) finishUpdate(err error) error {
 		st.Valid = false
 		return fmt.Errorf("update the weights: %w", WithAdvice(err))
 	}
-	st.Position, st.Origin.Advanced = st.Job.NextPosition(st.Position), true
+	st.Position = st.Job.NextPosition(st.Position)
+	st.Origin.Advanced = true
 	sp.Buffers.releaseShards()
 	return nil
 }

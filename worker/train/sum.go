@@ -92,10 +92,12 @@ func (b *Buffers) BeginUpload(readyEvents *ops.ReadyEvents, chunkSize int) *SumU
 func (u *SumUpload) AddRange(lo, hi int) {
 	for lo < hi && u.err == nil {
 		chunk := lo / u.chunkSize
-		from, to := chunk*u.chunkSize, min((chunk+1)*u.chunkSize, len(u.sum.Host))
+		from := chunk * u.chunkSize
+		to := min((chunk+1)*u.chunkSize, len(u.sum.Host))
 		n := min(hi, to) - lo
 		lo += n
-		if u.received[chunk] += n; u.received[chunk] < to-from {
+		u.received[chunk] += n
+		if u.received[chunk] < to-from {
 			continue
 		}
 		u.remaining--

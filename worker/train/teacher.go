@@ -44,7 +44,8 @@ func TeacherUseOf(m *method.Method, spec job.Spec, classes []string) TeacherUse 
 // AdaptTeacher returns n with its outputs in the order of the classes, defaults in its Input, and Warnings about what it
 // had to assume. It fails if n does not suit the use.
 func AdaptTeacher(n network.Network, use TeacherUse) (t network.Network, err error) {
-	switch t = n; {
+	t = n
+	switch {
 	case network.CheckNormalization(n.Path, n.Arch, n.Input) != nil:
 		err = fmt.Errorf("%w: it records no normalization: add the authors' with `mp export FILE teacher.safetensors --mean M --std S`", job.ErrConfig)
 	case n.Graph.Channels() != use.Channels:
@@ -64,7 +65,8 @@ func AdaptTeacher(n network.Network, use TeacherUse) (t network.Network, err err
 	if t.Outputs() < n.Outputs() {
 		t.Warnings = append(t.Warnings, fmt.Sprintf("using only the %d of its %d logits that belong to the dataset's classes", t.Outputs(), n.Outputs()))
 	}
-	t.Input.Channels, t.Input.Size = use.Channels, cmp.Or(t.Input.Size, use.Size)
+	t.Input.Channels = use.Channels
+	t.Input.Size = cmp.Or(t.Input.Size, use.Size)
 	t.Input = t.Input.WithDefaults(input.Default(0))
 	return t, nil
 }

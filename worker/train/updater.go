@@ -34,13 +34,16 @@ func (u updater) computeNorm(s *ops.Scope) torch.Tensor {
 
 // newUpdate returns the optimizer's arguments for the current step; see apply.
 func (u updater) newUpdate(s *ops.Scope, report, norm torch.Tensor) optim.Update {
-	st, j, layout := u.state, u.state.Job, u.buffers.Layout
+	st := u.state
+	j := u.state.Job
+	layout := u.buffers.Layout
 	update := optim.Update{
 		LR: j.Schedule.LR(st.updates()), Momentum: j.Schedule.Momentum(st.updates()),
 		Scale: 1, Norm: norm, MaxNorm: j.Spec.ClipGrad, EMA: st.ema, StopFlag: report, Scaler: st.scaler,
 	}
 	if layout.Stats > 0 {
-		update.Buffers, update.Statistics = st.Model.Buffers.Buffer(), s.Narrow(u.buffers.Sum.Tensor, 0, int64(layout.Grads), int64(layout.Stats))
+		update.Buffers = st.Model.Buffers.Buffer()
+		update.Statistics = s.Narrow(u.buffers.Sum.Tensor, 0, int64(layout.Grads), int64(layout.Stats))
 	}
 	return update
 }

@@ -47,12 +47,14 @@ type EvalPass struct {
 
 // Passes returns the passes of the validation that is due.
 func (v *Validator) Passes() []EvalPass {
-	j, c := v.state.Job, evalLoaderConfig(v.state)
+	j := v.state.Job
+	c := evalLoaderConfig(v.state)
 	passes := []EvalPass{{Images: j.Data.Val, Loader: c, Eval: v.evalBatch}}
 	if ids := v.HeldOutImages(); ids != nil {
 		// The attack stores activations, so its batches must not exceed a training shard.
 		c.BatchSize = min(j.Spec.ValBatch, max(j.Spec.BatchSize/c.totalShards, 1))
-		c.ids, c.BFloat16 = ids, false
+		c.ids = ids
+		c.BFloat16 = false
 		passes = append(passes, EvalPass{HeldOut: true, Images: j.Data.Train, Loader: c, Eval: v.evalRobustBatch})
 	}
 	return passes
@@ -102,13 +104,17 @@ func (v *Validator) scoreLogits(logits []float32, labels []int64) score.BatchMet
 // commit records a validation, advances the epoch and updates the best result. After catastrophic
 // overfitting it may restore the best weights. The Stepper must have no pending updates.
 func (v *Validator) commit(val score.BatchMetrics, heldOut HeldOutMetrics, classMetric float64) error {
-	st, history, result := v.state, &v.state.History, val.Score()
+	st := v.state
+	history := &v.state.History
+	result := val.Score()
 	if !st.Job.Spec.ValidatesAfter(st.Position.Epoch + 1) {
 		st.Position.Epoch++
 		st.Origin.Advanced = true
 		return nil
 	}
-	history.LastVal, history.LastHeldOut, history.LastClassMetric = val, heldOut, classMetric
+	history.LastVal = val
+	history.LastHeldOut = heldOut
+	history.LastClassMetric = classMetric
 	isBest := v.isBest(result, heldOut.Robust)
 	entry := history.Ledger.current(st.Position.Epoch)
 	st.Position.Epoch++
@@ -130,8 +136,11 @@ func (v *Validator) commit(val score.BatchMetrics, heldOut HeldOutMetrics, class
 
 // recordIn writes the last validation into its epoch's ledger entry.
 func (v *Validator) recordIn(e *LedgerEntry) {
-	heldOut, result := v.state.History.LastHeldOut, v.state.History.LastVal.Score()
-	e.HeldOut, e.Clean, e.Robust = heldOut.Robust.Images, heldOut.Clean.Top1, heldOut.Robust.Top1
+	heldOut := v.state.History.LastHeldOut
+	result := v.state.History.LastVal.Score()
+	e.HeldOut = heldOut.Robust.Images
+	e.Clean = heldOut.Clean.Top1
+	e.Robust = heldOut.Robust.Top1
 	if v.state.Job.Spec.SelectsByLoss(result.Images) && !math.IsNaN(result.Loss) {
 		e.ValLoss = max(result.Loss, score.LossUnit) // LossUnit is the smallest positive loss; 0 would mean that none is recorded.
 	}
@@ -142,9 +151,11 @@ func (v *Validator) recordIn(e *LedgerEntry) {
 
 // LastResult returns the event for the validation that was just committed, without timings and warnings.
 func (v *Validator) LastResult() metrics.Validation {
-	history, pos := &v.state.History, v.state.Position
+	history := &v.state.History
+	pos := v.state.Position
 	event := history.LastVal.Score().Validation(pos.Epoch, v.state.Job.Spec.Epochs, pos.Step)
-	event.Best, event.Robust = history.Best.Epoch == pos.Epoch, history.LastHeldOut.event(&v.state.Job.Spec)
+	event.Best = history.Best.Epoch == pos.Epoch
+	event.Robust = history.LastHeldOut.event(&v.state.Job.Spec)
 	event.ClassMetric = classMetricEvent(&v.state.Job.Spec, history.LastClassMetric)
 	return event
 }
