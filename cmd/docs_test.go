@@ -236,6 +236,39 @@ func TestPagesAreTopics(t *testing.T) {
 	}
 }
 
+func TestFormerTopicsPrintTheirSubject(t *testing.T) {
+	headings := map[string]string{
+		"adaptive-attacks":     "Write an adaptive attack",
+		"adversarial-training": "Adversarial training",
+		"drills":               "Inject faults",
+		"error-analysis":       "Find wrong labels",
+		"exporting":            "Export a model",
+		"extending":            "Extending mp",
+		"failures":             "Exit codes",
+		"fault-injection":      "Inject faults",
+		"files":                "Packs",
+		"fine-tuning":          "Fine-tune a pretrained model",
+		"gpus":                 "GPUs",
+		"images":               "Correct the detection",
+		"method-reference":     "What a function can use",
+		"precision":            "Precision",
+		"step":                 "The path of a batch",
+		"training-methods":     "Write a training method",
+		"verifying":            "Verify a run",
+	}
+	for name, heading := range headings {
+		t.Run(name, func(t *testing.T) {
+			code, stdout, stderr := cmdtest.Run("help", name)
+			if code != 0 {
+				t.Fatalf("exited with %d: %s", code, stderr)
+			}
+			if !strings.Contains(stdout, "\n"+heading+"\n") {
+				t.Errorf("the page has no section %q", heading)
+			}
+		})
+	}
+}
+
 func TestHelpPrintsPages(t *testing.T) {
 	for _, topic := range topics() {
 		code, stdout, stderr := cmdtest.Run("help", topic.name)
@@ -299,7 +332,7 @@ func TestManualPages(t *testing.T) {
 func TestDocumentedErrorMessagesExist(t *testing.T) {
 	var source strings.Builder
 	for _, pattern := range []string{
-		"*.go", "*/*.go", "../coordinator/*.go", "../coordinator/membership/*.go", "../coordinator/server/*.go", "../worker/*.go",
+		"*.go", "*/*.go", "../coordinator/*.go", "../coordinator/*/*.go", "../worker/*.go",
 		"../worker/*/*.go", "../app/admin/*/*.go", "../protocol/*/*.go", "../app/localcluster/*.go", "../internal/process/*.go",
 		"../internal/exitcode/*.go", "../ops/*.go", "../python/mp_trainer/*.py",
 		"../app/bench/*.go", "../app/doctor/*.go", "../app/drill/*.go", "../app/faultcluster/*.go", "../app/verify/*.go",
