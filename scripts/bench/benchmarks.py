@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures the speed tables of docs/benchmarks.md on this machine, which must be idle, and rewrites them.
+"""Measures the speed tables of RESULTS.md on this machine, which must be idle, and rewrites them.
 
 With --check it writes nothing, and fails if a ratio of the training, inference or attack tables has dropped by more than a tenth.
 """
@@ -183,7 +183,7 @@ def main() -> int:
     parser.add_argument("--only", default=".", metavar="PATTERN", help="measure only the tables that match")
     parser.add_argument("--mp", type=os.path.abspath, default=ROOT / "mp")
     parser.add_argument("--python", default=ROOT / "build/pretrained/bin/python", help="interpreter that exports the timm networks")
-    parser.add_argument("--page", type=pathlib.Path, default=ROOT / "docs/benchmarks.md")
+    parser.add_argument("--page", type=pathlib.Path, default=ROOT / "scripts/bench/RESULTS.md")
     parser.add_argument("--max-load", type=float, default=0.25, help="cores that other processes may use")
     args = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="mp-benchmarks-") as folder:

@@ -13,8 +13,8 @@ import (
 // regression.
 func TestBenchmarksAreRegeneratedAndChecked(t *testing.T) {
 	dir := t.TempDir()
-	page, mp, python := filepath.Join(dir, "benchmarks.md"), filepath.Join(dir, "mp"), filepath.Join(dir, "python")
-	text, err := os.ReadFile("../../docs/benchmarks.md")
+	page, mp, python := filepath.Join(dir, "RESULTS.md"), filepath.Join(dir, "mp"), filepath.Join(dir, "python")
+	text, err := os.ReadFile("RESULTS.md")
 	// The stub prints the rows of mp bench for each model, and fails if an exported network is missing.
 	const stub = `#!/usr/bin/env python3
 import json, os, sys
