@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Measures the speed tables of RESULTS.md on this machine, which must be idle, and rewrites them.
 
-With --check it writes nothing, and fails if a ratio of the training, inference or attack tables has dropped by more than a tenth.
+With --check it writes nothing, and fails if a ratio of the training, inference or attack tables has dropped by more
+than a tenth.
 """
 
 import argparse
@@ -31,8 +32,13 @@ def cpu() -> tuple[str, bool]:
     lines = pathlib.Path("/proc/cpuinfo").read_text().split("\n\n")[0].splitlines()
     info = {key.strip(): value.strip() for key, _, value in (line.partition(":") for line in lines)}
     flags = info["flags"].split()
-    features = [name for flag, name in (("avx2", "AVX2"), ("avx512f", "AVX-512"), ("avx512_bf16", "bfloat16"), ("amx_bf16", "AMX")) if flag in flags]
-    return f"{info['model name']} (family {info['cpu family']}; {', '.join(features)}), {len(os.sched_getaffinity(0))} cores", "bfloat16" in features
+    features = [
+        name
+        for flag, name in (("avx2", "AVX2"), ("avx512f", "AVX-512"), ("avx512_bf16", "bfloat16"), ("amx_bf16", "AMX"))
+        if flag in flags
+    ]
+    model = f"{info['model name']} (family {info['cpu family']}; {', '.join(features)})"
+    return f"{model}, {len(os.sched_getaffinity(0))} cores", "bfloat16" in features
 
 
 def tables(bf16: bool) -> dict[str, Table]:
@@ -44,24 +50,42 @@ def tables(bf16: bool) -> dict[str, Table]:
     return {
         "exported": Table([f"step --compile --model {timm} --mode {fast_modes} --seconds 2"], FASTEST),
         "inference": Table([f"predict --model {timm} --mode {fast_modes}"]),
-        "attack": Table([f"{attack} --model preactresnet18 --image-size 32 --batch-size 32", f"{attack} --model resnet50{SUFFIX} --batch-size 16"]),
+        "attack": Table(
+            [
+                f"{attack} --model preactresnet18 --image-size 32 --batch-size 32",
+                f"{attack} --model resnet50{SUFFIX} --batch-size 16",
+            ]
+        ),
         "step": Table([f"step --mode {modes} --seconds 2"]),
         "small": Table(
             [
-                f"step --model preactresnet18,resnet110,wrn-28-4,dm-wrn-28-4-silu --image-size 32 --mode {fast_modes} --seconds 1",
-                "attack --training --pytorch --model preactresnet18,wrn-34-1 --strategy pgd --image-size 32 --batch-size 16 --seconds 1",
+                (
+                    "step --model preactresnet18,resnet110,wrn-28-4,dm-wrn-28-4-silu "
+                    f"--image-size 32 --mode {fast_modes} --seconds 1"
+                ),
+                (
+                    "attack --training --pytorch --model preactresnet18,wrn-34-1 --strategy pgd "
+                    "--image-size 32 --batch-size 16 --seconds 1"
+                ),
             ],
             r"(channels_last|bf16|pgd)$",
         ),
         "fast": Table(
-            [f"step --model {name} --image-size {size} --batch-size 64 --mode {fast_modes} --seconds 1" for name, size in (("scenenet", 64), ("smallnet", 32))]
+            [
+                f"step --model {name} --image-size {size} --batch-size 64 --mode {fast_modes} --seconds 1"
+                for name, size in (("scenenet", 64), ("smallnet", 32))
+            ]
         ),
         "workers": Table(["step --workers 2 --data-path --model simplenet,scenenet --seconds 2"], r"workers$|hidden"),
         "ring": Table(["ring --workers 2 --size 1.4,44"]),
         "conv": Table(["conv --batch-size 32 --repetitions 3"], r"^all|^training step$"),
         "data": Table(["decode", "loader"], r"^decode|^loader (flip|course|best)"),
-        "adversarial": Table(["attack --training --model scenenet --workers 1 --batch-size 32 --seconds 1"], "by the clock"),
-        "control": Table(["control --live 1000 --rounds 8"], r"a death: next view at all|processor in a step|memory at most"),
+        "adversarial": Table(
+            ["attack --training --model scenenet --workers 1 --batch-size 32 --seconds 1"], "by the clock"
+        ),
+        "control": Table(
+            ["control --live 1000 --rounds 8"], r"a death: next view at all|processor in a step|memory at most"
+        ),
     }
 
 
@@ -72,10 +96,17 @@ class Bench(NamedTuple):
 
     def run(self, command: str) -> list[dict[str, Any]]:
         """Exports the networks that a command names, runs it, and returns its rows."""
-        if missing := [name for name in re.findall(rf"(\w+){SUFFIX}", command) if not (self.folder / (name + SUFFIX)).exists()]:
+        if missing := [
+            name for name in re.findall(rf"(\w+){SUFFIX}", command) if not (self.folder / (name + SUFFIX)).exists()
+        ]:
             subprocess.run([self.python, ROOT / "scripts/benchnetworks.py", self.folder, *missing], check=True)
         print("mp bench", command, file=sys.stderr)
-        done = subprocess.run([self.mp, "bench", *command.split(), "--json", "--quiet"], check=True, stdout=subprocess.PIPE, cwd=self.folder)
+        done = subprocess.run(
+            [self.mp, "bench", *command.split(), "--json", "--quiet"],
+            check=True,
+            stdout=subprocess.PIPE,
+            cwd=self.folder,
+        )
         return [row | {"name": row["name"].replace(SUFFIX, "")} for row in json.loads(done.stdout)["rows"]]
 
 
@@ -84,7 +115,12 @@ def measure(bench: Bench, table: Table) -> str:
     rows = [row for command in table.commands for row in bench.run(command)]
     peaks = {row["name"].removesuffix(OF_PEAK): row for row in rows if row["name"].endswith(OF_PEAK)}
     header = ["measurement", "`mp`", "compared with", "ratio", *(["of the peak"] if peaks else [])]
-    lines = [*(f"    mp bench {command}" for command in table.commands), "", f"| {' | '.join(header)} |", "|---" * len(header) + "|"]
+    lines = [
+        *(f"    mp bench {command}" for command in table.commands),
+        "",
+        f"| {' | '.join(header)} |",
+        "|---" * len(header) + "|",
+    ]
     for row in rows:
         is_kept = re.search(table.rows, row["name"]) or re.search(table.rows, row["unit"])
         if not is_kept or row["name"].endswith(OF_PEAK):
@@ -117,7 +153,10 @@ def recorded(page: str, name: str) -> str:
 
 
 def ratios(markdown: str) -> dict[str, float]:
-    return {name: float(ratio) for name, ratio in re.findall(r"^\| ([^|]+) \|[^|]*\|[^|]*\| ([\d.]+) \|", markdown, re.MULTILINE)}
+    return {
+        name: float(ratio)
+        for name, ratio in re.findall(r"^\| ([^|]+) \|[^|]*\|[^|]*\| ([\d.]+) \|", markdown, re.MULTILINE)
+    }
 
 
 def select_models(table: Table, wanted: set[str]) -> Table:
@@ -125,7 +164,9 @@ def select_models(table: Table, wanted: set[str]) -> Table:
     commands = []
     for command in table.commands:
         listed = re.search(r" --model (\S+)", command)
-        models = [name for name in listed[1].split(",") if name.removesuffix(SUFFIX) in wanted] if listed else sorted(wanted)
+        models = (
+            [name for name in listed[1].split(",") if name.removesuffix(SUFFIX) in wanted] if listed else sorted(wanted)
+        )
         if models:
             commands.append(f"{command.replace(listed[0], '') if listed else command} --model {','.join(models)}")
     return table._replace(commands=commands)
@@ -134,17 +175,26 @@ def select_models(table: Table, wanted: set[str]) -> Table:
 def check(bench: Bench, page: str, pattern: str) -> int:
     machine, bf16 = cpu()
     if recorded(page, "machine") != machine:
-        print(f"skipped: the figures are for {recorded(page, 'machine')}; run make benchmarks to record a baseline for this machine")
+        print(
+            f"skipped: the figures are for {recorded(page, 'machine')}; "
+            "run make benchmarks to record a baseline for this machine"
+        )
         return 0
     failures = []
     for table in GUARDED:
-        stated = {name: ratio for name, ratio in ratios(recorded(page, table)).items() if re.search(pattern, name) or re.search(pattern, table)}
+        stated = {
+            name: ratio
+            for name, ratio in ratios(recorded(page, table)).items()
+            if re.search(pattern, name) or re.search(pattern, table)
+        }
         if not stated:
             continue
         got = ratios(measure(bench, select_models(tables(bf16)[table], {name.split()[0] for name in stated})))
         for name, want in stated.items():
             failures.append(got[name] < 0.9 * want)
-            print(f"{table + ': ' + name:48} {got[name]:.2f}, documented {want:.2f}{': FAILED' if failures[-1] else ''}")
+            print(
+                f"{table + ': ' + name:48} {got[name]:.2f}, documented {want:.2f}{': FAILED' if failures[-1] else ''}"
+            )
     if not failures:
         sys.exit(f"{pattern!r} matches none of the tables {', '.join(GUARDED)}, and none of their rows")
     return 1 if any(failures) else 0
@@ -182,7 +232,9 @@ def main() -> int:
     parser.add_argument("--check", metavar="PATTERN", help="check the tables or rows that match")
     parser.add_argument("--only", default=".", metavar="PATTERN", help="measure only the tables that match")
     parser.add_argument("--mp", type=os.path.abspath, default=ROOT / "mp")
-    parser.add_argument("--python", default=ROOT / "build/pretrained/bin/python", help="interpreter that exports the timm networks")
+    parser.add_argument(
+        "--python", default=ROOT / "build/pretrained/bin/python", help="interpreter that exports the timm networks"
+    )
     parser.add_argument("--page", type=pathlib.Path, default=ROOT / "scripts/bench/RESULTS.md")
     parser.add_argument("--max-load", type=float, default=0.25, help="cores that other processes may use")
     args = parser.parse_args()

@@ -1,6 +1,7 @@
 """Measures one network for ratios.py, which passes its options as JSON. Prints a line of JSON per task.
 
-It runs the measuring processes of `mp bench` and the same peers. PyTorch gets the library's own module, and all its variants share this process.
+It runs the measuring processes of `mp bench` and the same peers. PyTorch gets the library's own module, and all its
+variants share this process.
 """
 
 import argparse
@@ -42,10 +43,28 @@ class Family:
         self.options, self.cache = options, pathlib.Path(options.cache)
         self.folder = inputs.cached(self.cache / "networks" / options.network, inputs.write_network)
         self.clock = read_cpu_seconds if options.cpu_time else time.perf_counter
-        self.onnx_python = ["env", "ORT_DISABLE_TELEMETRY=1", "OPENBLAS_NUM_THREADS=1", f"LD_PRELOAD={options.preload}", sys.executable]
+        self.onnx_python = [
+            "env",
+            "ORT_DISABLE_TELEMETRY=1",
+            "OPENBLAS_NUM_THREADS=1",
+            f"LD_PRELOAD={options.preload}",
+            sys.executable,
+        ]
         # The stepSpec of app/bench/harness.go.
-        self.spec = {"model": str(self.folder / "model.safetensors"), "mode": "channels_last", "size": inputs.SIZE, "channels": 3, "cuda": -1}
-        self.spec |= {"batch": options.batch_size, "threads": options.threads, "seconds": options.seconds, "resident": True, "data": str(self.folder)}
+        self.spec = {
+            "model": str(self.folder / "model.safetensors"),
+            "mode": "channels_last",
+            "size": inputs.SIZE,
+            "channels": 3,
+            "cuda": -1,
+        }
+        self.spec |= {
+            "batch": options.batch_size,
+            "threads": options.threads,
+            "seconds": options.seconds,
+            "resident": True,
+            "data": str(self.folder),
+        }
 
     def load_module(self) -> torch.nn.Module:
         return torch.load(self.folder / "module.pt", weights_only=False)
@@ -69,7 +88,9 @@ class Family:
     @contextlib.contextmanager
     def start_resident(self, command: list[str], task: str = "", **changes: object) -> Iterator[tuple[Timer, Result]]:
         """Runs a process by the protocol of app/bench/resident.go. Yields its timer and its first output."""
-        with subprocess.Popen([*command, json.dumps(self.spec | changes)], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+        with subprocess.Popen(
+            [*command, json.dumps(self.spec | changes)], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+        ) as process:
 
             def receive() -> Result:
                 assert process.stdout
@@ -81,7 +102,9 @@ class Family:
                 timings = receive()
                 # The CPU time also covers what is not timed, such as the evaluation after an attack.
                 timed_fraction = sum(timings["seconds"]) / (time.perf_counter() - start)
-                return timings["cpu"] * timed_fraction if self.options.cpu_time else statistics.median(timings["seconds"])
+                return (
+                    timings["cpu"] * timed_fraction if self.options.cpu_time else statistics.median(timings["seconds"])
+                )
 
             yield time_task, receive()
 
@@ -100,7 +123,12 @@ class Family:
             peers = {name: peers[name] for name in peers if ratios[name] < CLEARLY_SLOWER * min(ratios.values())}
             if time.perf_counter() > deadline:
                 break
-        return {"ratio": min(ratios.values()), "peer": min(ratios, key=ratios.__getitem__), "images": images, "seconds": pairs}
+        return {
+            "ratio": min(ratios.values()),
+            "peer": min(ratios, key=ratios.__getitem__),
+            "images": images,
+            "seconds": pairs,
+        }
 
     def create_step(self, **changes: bool) -> Callable[[], object]:
         peer = self.load_peer("step.py")
@@ -113,15 +141,22 @@ class Family:
         for step in steps.values():  # compiles and warms up
             step()
         packs = inputs.cached(self.cache / "packs", partial(inputs.write_packs, mp=self.options.mp))
-        with tempfile.TemporaryDirectory() as folder, self.start_resident(self.build_command("step"), data=str(packs), dir=folder) as (ours, _):
-            return self.compare(ours, {name: partial(self.time_calls, step) for name, step in steps.items()}, self.options.batch_size)
+        with (
+            tempfile.TemporaryDirectory() as folder,
+            self.start_resident(self.build_command("step"), data=str(packs), dir=folder) as (ours, _),
+        ):
+            return self.compare(
+                ours, {name: partial(self.time_calls, step) for name, step in steps.items()}, self.options.batch_size
+            )
 
     def measure_forward(self) -> Result:
         count = self.options.batch_size
         inputs.write_batch(self.folder, count)
         pixels = np.fromfile(self.folder / "pixels", np.uint8).reshape(count, inputs.SIZE, inputs.SIZE, 3)
         with torch.no_grad():
-            want = self.load_module()(torch.from_numpy((pixels / 255 - inputs.MEAN) / inputs.STD).float().permute(0, 3, 1, 2))
+            want = self.load_module()(
+                torch.from_numpy((pixels / 255 - inputs.MEAN) / inputs.STD).float().permute(0, 3, 1, 2)
+            )
         with (
             self.start_resident(self.build_command("predict")) as (ours, our_output),
             self.start_resident([*self.onnx_python, str(PEERS / "predict.py")]) as (theirs, their_output),
@@ -136,7 +171,17 @@ class Family:
         count, threads = self.options.files, str(self.options.threads)
         photos = str(inputs.cached(self.cache / f"photos-{count}", partial(inputs.write_photos, count=count)))
         commands = (
-            [self.options.mp, "predict", photos, f"--checkpoint={self.spec['model']}", "--top=1", "--device=cpu", "--quiet", "--threads", threads],
+            [
+                self.options.mp,
+                "predict",
+                photos,
+                f"--checkpoint={self.spec['model']}",
+                "--top=1",
+                "--device=cpu",
+                "--quiet",
+                "--threads",
+                threads,
+            ],
             [*self.onnx_python, str(HERE / "onnxpredict.py"), str(self.folder / "model.onnx"), photos, threads],
         )
         classes: list[list[str]] = []
@@ -155,11 +200,17 @@ class Family:
         count, steps, peer = self.options.batch_size, self.options.steps, self.load_peer("attack.py")
         inputs.write_batch(self.folder, count)
         net = peer["Normalized"](self.load_module(), 3, torch.float32).requires_grad_(False)
-        victims = {"eager NHWC": peer["Victim"](net, torch.channels_last), "eager NCHW": peer["Victim"](net, torch.contiguous_format)}
+        victims = {
+            "eager NHWC": peer["Victim"](net, torch.channels_last),
+            "eager NCHW": peer["Victim"](net, torch.contiguous_format),
+        }
         if "attack" in self.options.compile:
             victims["torch.compile"] = peer["Victim"](net, torch.channels_last, compiled=True)
         x, labels = torch.rand(count, 3, inputs.SIZE, inputs.SIZE), torch.randint(inputs.CLASSES, (count,))
-        attacks = {name: partial(peer["run_attack"], "pgd", v.eval(), x.contiguous(memory_format=v.form), labels) for name, v in victims.items()}
+        attacks = {
+            name: partial(peer["run_attack"], "pgd", v.eval(), x.contiguous(memory_format=v.form), labels)
+            for name, v in victims.items()
+        }
         fastest = self.find_fastest({name: partial(attack, 1) for name, attack in attacks.items()})
         with self.start_resident(self.build_command("attack"), "pgd", steps=steps) as (ours, _):
             return self.compare(ours, {fastest: partial(self.time_calls, partial(attacks[fastest], steps))}, count)
@@ -168,7 +219,12 @@ class Family:
 def main(options: argparse.Namespace) -> None:
     torch.set_num_threads(options.threads)
     family = Family(options)
-    measures = {"training": family.measure_training, "forward": family.measure_forward, "files": family.measure_files, "attack": family.measure_attack}
+    measures = {
+        "training": family.measure_training,
+        "forward": family.measure_forward,
+        "files": family.measure_files,
+        "attack": family.measure_attack,
+    }
     for task in options.tasks:
         is_eager_only = task in ("training", "attack") and task not in options.compile
         print(json.dumps({"task": task, "eager_only": is_eager_only} | measures[task]()), flush=True)

@@ -2,9 +2,9 @@
 
     memorybench.py MP
 
-The job has 103 million parameters, SGD with momentum, an EMA, two shards, fp32 and tiny images. A figure is the kernel's high-water mark
-(VmHWM) of a worker process, reset at the start of each phase; it includes libraries and mapped files. Needs 7 GB of memory and 15 GB in
-TMPDIR, which must not be a tmpfs. Exit status 1: a limit is exceeded.
+The job has 103 million parameters, SGD with momentum, an EMA, two shards, fp32 and tiny images. A figure is the
+kernel's high-water mark (VmHWM) of a worker process, reset at the start of each phase; it includes libraries and mapped
+files. Needs 7 GB of memory and 15 GB in TMPDIR, which must not be a tmpfs. Exit status 1: a limit is exceeded.
 """
 
 import os
@@ -24,7 +24,10 @@ from mp_trainer import export
 WIDTH, STEPS = 7168, 20  # of the hidden layers; per epoch
 STEPPING, PEAK = 7.5, 9.0
 COORDINATOR = "--data-dir state --runs runs --http none --fail-after 20s --expect-workers 1"
-JOB = "--epochs 100 --ema 0.999 --shards 2 --batch-size 4 --image-size 32 --threads 1 --precision fp32 --lr 0.001 --warmup 0 --print-freq 1"
+JOB = (
+    "--epochs 100 --ema 0.999 --shards 2 --batch-size 4 --image-size 32 --threads 1 --precision fp32 "
+    "--lr 0.001 --warmup 0 --print-freq 1"
+)
 
 
 class Cluster:
@@ -52,7 +55,9 @@ class Cluster:
         deadline = time.monotonic() + 900
         while not done():
             if time.monotonic() > deadline or any(p.poll() is not None for p in self.processes.values()):
-                sys.exit("the cluster made no progress:\n" + "".join(log.read_text()[-2000:] for log in Path().glob("*.log")))
+                sys.exit(
+                    "the cluster made no progress:\n" + "".join(log.read_text()[-2000:] for log in Path().glob("*.log"))
+                )
             time.sleep(0.1)
 
     def step(self, count: int) -> None:
@@ -68,7 +73,10 @@ class Cluster:
         (proc / "clear_refs").write_text("5")
         ratio = peak / os.path.getsize("model.safetensors")
         self.exceeded |= ratio > limit
-        print(f"{phase:36} {peak / 1e6:6.0f} MB {ratio:6.2f}x  limit {limit}  {'EXCEEDED' if ratio > limit else 'ok'}", flush=True)
+        print(
+            f"{phase:36} {peak / 1e6:6.0f} MB {ratio:6.2f}x  limit {limit}  {'EXCEEDED' if ratio > limit else 'ok'}",
+            flush=True,
+        )
 
 
 def measure(c: Cluster) -> None:

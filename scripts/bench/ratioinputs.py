@@ -35,13 +35,24 @@ def cached(folder: pathlib.Path, write: Callable[[pathlib.Path], None]) -> pathl
 
 def write_network(folder: pathlib.Path) -> None:
     """Writes the network that the folder is named after, for mp, PyTorch and onnxruntime."""
-    net: nn.Module = runpy.run_path(str(pathlib.Path(__file__).parents[1] / "benchnetworks.py"))["create_network"](folder.name, SIZE)
+    net: nn.Module = runpy.run_path(str(pathlib.Path(__file__).parents[1] / "benchnetworks.py"))["create_network"](
+        folder.name, SIZE
+    )
     torch.save(net, folder / "module.pt")
     export(net, folder / "model.safetensors", SIZE, mean=MEAN, std=STD, resize=RESIZE, interpolation="bilinear")
     path = folder / "model.onnx"
-    torch.onnx.export(net.eval(), (torch.zeros(1, 3, SIZE, SIZE),), path, input_names=["images"], dynamic_axes={"images": {0: "batch"}}, dynamo=False)
+    torch.onnx.export(
+        net.eval(),
+        (torch.zeros(1, 3, SIZE, SIZE),),
+        path,
+        input_names=["images"],
+        dynamic_axes={"images": {0: "batch"}},
+        dynamo=False,
+    )
     model = onnx.load(path)
-    onnx.helper.set_model_props(model, {"preprocessing": json.dumps({"channels": 3, "mean": MEAN, "std": STD, "size": SIZE, "resize": RESIZE})})
+    onnx.helper.set_model_props(
+        model, {"preprocessing": json.dumps({"channels": 3, "mean": MEAN, "std": STD, "size": SIZE, "resize": RESIZE})}
+    )
     onnx.save(model, path)
 
 
@@ -54,7 +65,10 @@ def write_batch(folder: pathlib.Path, count: int) -> None:
 def draw_photo(seed: int, size: tuple[int, int]) -> np.ndarray:
     """Returns RGB noise of several scales, which compresses about as well as a photo."""
     random = np.random.default_rng(seed)
-    scales = [Image.fromarray(random.integers(256, size=(n, n, 3), dtype=np.uint8)).resize(size, Image.Resampling.BILINEAR) for n in (3, 30, 400)]
+    scales = [
+        Image.fromarray(random.integers(256, size=(n, n, 3), dtype=np.uint8)).resize(size, Image.Resampling.BILINEAR)
+        for n in (3, 30, 400)
+    ]
     return np.mean([np.asarray(scale) for scale in scales], axis=0).astype(np.uint8)
 
 
@@ -65,5 +79,8 @@ def write_photos(folder: pathlib.Path, count: int) -> None:
 
 
 def write_packs(folder: pathlib.Path, mp: str) -> None:
-    for command in (["synth", str(folder), f"--classes={CLASSES}", "--train-images=512", f"--val-images={CLASSES}"], ["pack", str(folder)]):
+    for command in (
+        ["synth", str(folder), f"--classes={CLASSES}", "--train-images=512", f"--val-images={CLASSES}"],
+        ["pack", str(folder)],
+    ):
         subprocess.run([mp, "data", *command, "--quiet"], check=True, stdout=subprocess.DEVNULL)

@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
-"""Compares mp with PyTorch, onnxruntime and torchattacks on ten families of networks at 224 px, and prints a Markdown table per instruction set.
+"""Compares mp with PyTorch, onnxruntime and torchattacks on ten families of networks at 224 px.
 
-It runs on any CPU, which should be idle unless --cpu-time is given. Exit status 1: a measurement failed, or with --check a target was missed.
+It prints a Markdown table per instruction set, and runs on any CPU, which should be idle unless --cpu-time is given.
+Exit status 1: a measurement failed, or with --check a target was missed.
 """
 
 import argparse
@@ -59,7 +60,10 @@ def measure(args: argparse.Namespace, instructions: str) -> tuple[Results, bool]
     if stored["settings"] != settings:
         sys.exit(f"{path} was measured with {stored['settings']}: use these settings, or leave --resume out")
     env = {name: value for name, value in os.environ.items() if name not in AVX2_LIMITS}
-    env |= {"TORCHINDUCTOR_CACHE_DIR": str(args.cache / f"inductor-{instructions}"), "TORCHINDUCTOR_COMPILE_THREADS": str(args.threads)}
+    env |= {
+        "TORCHINDUCTOR_CACHE_DIR": str(args.cache / f"inductor-{instructions}"),
+        "TORCHINDUCTOR_COMPILE_THREADS": str(args.threads),
+    }
     env.setdefault("TORCHATTACKS", str(ROOT / "build/torchattacks"))
     tasks, preload, storing = args.tasks, "", threading.Lock()
     if instructions != list_instruction_sets()[0]:
@@ -70,7 +74,9 @@ def measure(args: argparse.Namespace, instructions: str) -> tuple[Results, bool]
     results: Results = {network: stored["results"].setdefault(network, {}) for network in args.networks}
 
     def measure_network(network: str) -> int:
-        done = [task for task, result in results[network].items() if not (result.get("eager_only") and task in args.compile)]
+        done = [
+            task for task, result in results[network].items() if not (result.get("eager_only") and task in args.compile)
+        ]
         if not (missing := [task for task in tasks if task not in done]):
             return 0
         options = json.dumps(vars(args) | {"network": network, "tasks": missing, "preload": preload}, default=str)
@@ -80,7 +86,10 @@ def measure(args: argparse.Namespace, instructions: str) -> tuple[Results, bool]
                     results[network][result["task"]] = result
                     path.with_suffix(".tmp").write_text(json.dumps(stored))
                     path.with_suffix(".tmp").replace(path)
-                    print(f"{instructions} {network} {result['task']}: {result['ratio']:.2f} times {result['peer']}", file=sys.stderr)
+                    print(
+                        f"{instructions} {network} {result['task']}: {result['ratio']:.2f} times {result['peer']}",
+                        file=sys.stderr,
+                    )
         return process.returncode
 
     with ThreadPoolExecutor(args.jobs) as pool:
@@ -104,7 +113,10 @@ def format_column(results: Results, task: str) -> list[str]:
 
 
 def format_table(results: Results, tasks: list[str]) -> str:
-    columns = [["network", *results, "**geometric mean**", "**minimum**", "target"], *(format_column(results, task) for task in tasks)]
+    columns = [
+        ["network", *results, "**geometric mean**", "**minimum**", "target"],
+        *(format_column(results, task) for task in tasks),
+    ]
     header, *rows = (f"| {' | '.join(row)} |" for row in zip(*columns, strict=True))
     return "\n".join([header, "|---" * len(columns) + "|", *rows])
 
@@ -120,8 +132,20 @@ def parse_arguments() -> argparse.Namespace:
     add, available, compilable = parser.add_argument, list_instruction_sets(), ["training", "attack"]
     add("--networks", nargs="+", default=NETWORKS, help="names in timm or torchvision")
     add("--tasks", nargs="+", choices=list(TARGETS), default=list(TARGETS), help="columns of the table")
-    add("--instructions", nargs="+", choices=available, default=available, help="instruction sets, to which every library is limited")
-    add("--compile", nargs="*", choices=compilable, default=["training"], help="tasks that also try torch.compile, for minutes per network")
+    add(
+        "--instructions",
+        nargs="+",
+        choices=available,
+        default=available,
+        help="instruction sets, to which every library is limited",
+    )
+    add(
+        "--compile",
+        nargs="*",
+        choices=compilable,
+        default=["training"],
+        help="tasks that also try torch.compile, for minutes per network",
+    )
     add("--batch-size", type=parse_count, default=8, help="images per batch")
     add("--files", type=parse_count, default=200, help="JPEG files to classify")
     add("--steps", type=parse_count, default=5, help="steps of PGD")
@@ -130,7 +154,12 @@ def parse_arguments() -> argparse.Namespace:
     add("--seconds", type=float, default=0.3, help="minimum duration of a measurement")
     add("--cpu-time", action="store_true", help="compare the CPU time of one thread, which other load affects less")
     add("--jobs", type=parse_count, default=1, help="networks to measure at once, with --cpu-time")
-    add("--cache", type=lambda path: pathlib.Path(path).resolve(), default=ROOT / "build/ratios", help="folder for networks, compiled code and results")
+    add(
+        "--cache",
+        type=lambda path: pathlib.Path(path).resolve(),
+        default=ROOT / "build/ratios",
+        help="folder for networks, compiled code and results",
+    )
     add("--resume", action="store_true", help="keep the results in the cache, and measure only the missing ones")
     add("--check", action="store_true", help="fail if a target is missed")
     add("--mp", type=os.path.abspath, default=ROOT / "mp", help="program to measure")
@@ -150,7 +179,11 @@ def main() -> int:
     for instructions in args.instructions:
         results, has_failed = measure(args, instructions)
         table = format_table(results, args.tasks)
-        print(f"Ratios with {instructions} on {cpu()[0]}, by {'CPU time' if args.cpu_time else 'elapsed time'}:\n\n{table}\n", flush=True)
+        print(
+            f"Ratios with {instructions} on {cpu()[0]}, "
+            f"by {'CPU time' if args.cpu_time else 'elapsed time'}:\n\n{table}\n",
+            flush=True,
+        )
         if has_failed or (args.check and "missed" in table):
             status = 1
     return status
