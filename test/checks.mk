@@ -61,7 +61,7 @@ sweep: all peers $(BUILD)/robustbench/installed ## a model of every family in ti
 docs-check: all gpu-pretend peers ## the commands of the README and the Quickstart, on two simulated GPUs and the CPU
 	$(LONG_TEST) -timeout 30m ./docs
 
-speed-check: all peers ## training, inference and attack speed against docs/benchmarks.md; needs an idle machine (ONLY=REGEXP)
+speed-check: all peers ## training, inference and attack speed against scripts/bench/RESULTS.md; needs an idle machine (ONLY=REGEXP)
 	scripts/bench/benchmarks.py --check '$(or $(ONLY),.)'
 
 ratios: all peers ## speed of ten families against PyTorch, onnxruntime and torchattacks, on any idle CPU (RATIOS=OPTIONS)
@@ -89,7 +89,7 @@ soak: all ## random faults every 15 s for 30 minutes, then every 60 s (MINUTES=)
 ## Measure
 .PHONY: benchmarks memory-bench
 
-benchmarks: all peers ## regenerate the speed tables of docs/benchmarks.md; 45 minutes on an idle machine (ONLY=REGEXP)
+benchmarks: all peers ## regenerate the speed tables of scripts/bench/RESULTS.md; 45 minutes on an idle machine (ONLY=REGEXP)
 	scripts/bench/benchmarks.py $(if $(ONLY),--only '$(ONLY)')
 
 memory-bench: all venv ## measure the memory of workers with 103 million parameters

@@ -1,6 +1,6 @@
 // Package method runs the training methods, attacks and attack losses that users have written as Python functions of
 // a shard. mp_trainer traces one into a list of tensor operations, which package model executes, and of calls of
-// this package's operations: networks, gradients, random numbers and state. docs/training-methods.md is the guide.
+// this package's operations: networks, gradients, random numbers and state. docs/own-functions.md is the guide.
 //
 // It knows nothing of jobs, datasets and workers. Start reading at Read, then at Runner.Run.
 //
@@ -23,7 +23,7 @@ import (
 // ErrInvalid is wrapped by the errors about a method that cannot be read, or does not suit the job.
 var ErrInvalid = badinput.New("invalid training method")
 
-// Limits of a method. docs/method-reference.md lists them.
+// Limits of a method. docs/own-functions.md lists them.
 const (
 	MaxFileBytes = 4 << 20
 

@@ -54,7 +54,7 @@ func NewAttackCommand(e *cli.Env) *cobra.Command {
 		Short: "Measure a model's accuracy under adversarial attacks",
 		Long: "Generate adversarial examples and measure a model's accuracy on them. DATA is a folder or archive of images, a pack, or a single image.\n\n" +
 			"Attacks use pixel values in [0, 1], before normalization; only course uses normalized units. Available attacks:\n" + strings.Join(lines, "\n") +
-			"\n\n`mp help adaptive-attacks` shows how to write your own attack or loss. For an unlabeled image, the model's own prediction is used as the label. " +
+			"\n\n`mp help own-functions` shows how to write your own attack or loss. For an unlabeled image, the model's own prediction is used as the label. " +
 			"Unset options use each attack's defaults; norm and eps default to those of training for a run with a published recipe or --adv-norm, and otherwise to 8/255 in linf. " +
 			"With --coordinator, the attack is a job of the cluster, whose workers share the batches; the results equal those of one device of the same type with the same --threads.",
 		Example: "  mp attack photo.jpg --checkpoint RUN --attack pgd --eps 1/255 --out attacked\n" +

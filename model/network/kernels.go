@@ -21,8 +21,8 @@ const (
 // SelectKernels is the only translation of --conv, --layers and --gpu-layers into kernels. spec is zero for a network
 // without a job.
 //
-// The exceptions to training's choice preserve released results, so they must not be made uniform; see Rounding in
-// docs/architecture.md.
+// The exceptions to training's choice preserve released results, so they must not be made uniform; see Kernels in
+// docs/reproducibility.md.
 func SelectKernels(spec job.Spec, purpose Purpose) ops.Kernels {
 	// Each value of --layers includes the one before it: fused, tuned, packed.
 	packed := spec.Layers == job.LayersPacked

@@ -10,7 +10,7 @@
 
     mp train DATA --training-method my_methods.py:trades --hyperparameters beta=3
 
-docs/training-methods.md is the guide, and docs/adaptive-attacks.md that to attacks and their losses, which have the same interface.
+docs/own-functions.md is the guide, also to attacks and their losses, which have the same interface.
 In shapes, N is the number of samples, K of classes, D of features and C of channels, and S is the image size.
 """
 

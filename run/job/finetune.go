@@ -77,7 +77,7 @@ func (s Spec) FinetuneAdvice(images int) string {
 	}
 	switch {
 	case s.Init != "":
-		return "tip: if the initial weights are pretrained, --recipe finetune preserves them better (see `mp help fine-tuning`)"
+		return "tip: if the initial weights are pretrained, --recipe finetune preserves them better (see `mp help models`)"
 	case images < SmallDataset:
 		return "tip: with so few images, a pretrained model is usually far more accurate: " +
 			"try --model timm/resnet18.a1_in1k, which uses --recipe finetune"

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// MethodOptions are the options of a training method that the user has written; see docs/training-methods.md.
+// MethodOptions are the options of a training method that the user has written; see docs/own-functions.md.
 type MethodOptions struct {
 	TrainingMethod  string `yaml:"training-method,omitempty" json:"training-method,omitempty"`
 	Hyperparameters string `yaml:"hyperparameters,omitempty" json:"hyperparameters,omitempty"`
@@ -29,7 +29,7 @@ func methodOptions() []Option {
 		{
 			Name: "training-method", Field: func(s *Spec) any { return &s.TrainingMethod }, Optional: true,
 			Help: "your own loss and attack: a Python function as FILE.py:NAME, or a file from mp_trainer.export_method (see mp help " +
-				"training-methods); default: cross-entropy",
+				"own-functions); default: cross-entropy",
 			check: checkMethodName, display: displayOwnLine, traits: NamesFile | NotInFingerprint | NotAChange | InSummary,
 		},
 		{

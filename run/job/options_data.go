@@ -246,7 +246,7 @@ func validationOptions() []Option {
 		},
 		{
 			Name: "val-size", Field: func(s *Spec) any { return &s.ValSize },
-			Help:   "validation image size in pixels; auto uses the size that the model is trained for (see mp help images)",
+			Help:   "validation image size in pixels; auto uses the size that the model is trained for (see mp help datasets)",
 			traits: DefaultFromInput | AffectsMetric | AffectsPacking,
 		},
 		{

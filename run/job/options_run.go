@@ -17,7 +17,7 @@ func runOptions() []Option {
 		{
 			Name: "model", Field: func(s *Spec) any { return &s.Model },
 			Help: "model architecture; also accepts a wide ResNet as wrn-DEPTH-WIDTH, a pretrained Hugging Face model as " +
-				"OWNER/NAME[@REVISION] or a folder (see mp help fine-tuning), or a .safetensors file exported from PyTorch (see " +
+				"OWNER/NAME[@REVISION] or a folder (see mp help models), or a .safetensors file exported from PyTorch (see " +
 				"mp help own-networks)",
 			Choices: ModelChoices(), alsoAllows: func(name string) bool { return FindModel(name).Name != "" },
 			display: displayUnmarked, traits: InSummary,
@@ -84,7 +84,7 @@ func lengthOptions() []Option {
 		{
 			Name: "image-size", Field: func(s *Spec) any { return &s.ImageSize },
 			Help: "training image size in pixels; 16 to 1024, or a schedule such as 64:0-7,96:8- (epochs count from 0); auto uses " +
-				"the model's input size, else the dataset's (see mp help images)",
+				"the model's input size, else the dataset's (see mp help datasets)",
 			traits: DefaultFromInput | AffectsPacking | InSummary,
 		},
 		{

@@ -1,7 +1,7 @@
 package job
 
 // Processor is a class of devices with the same fastest precision and memory format.
-// docs/benchmarks.md has figures for each.
+// scripts/bench/RESULTS.md has figures for some.
 type Processor string
 
 // Values of Processor.

@@ -14,7 +14,7 @@ import (
 	"mp/test/testenv"
 )
 
-// trafficCase is a row of the table of activation traffic in docs/benchmarks.md.
+// trafficCase is a row of the table of activation traffic in scripts/bench/RESULTS.md.
 type trafficCase struct {
 	arch            string
 	exported        bool

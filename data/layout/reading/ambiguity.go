@@ -44,7 +44,7 @@ const MaxAlternatives = 16
 func (e *AmbiguityError) Unwrap() error { return data.ErrData }
 
 func (e *AmbiguityError) Error() string {
-	return fmt.Sprintf("open dataset %s: %s; choose an interpretation:\n%sor describe the dataset in %s (see `mp help images`)",
+	return fmt.Sprintf("open dataset %s: %s; choose an interpretation:\n%sor describe the dataset in %s (see `mp help datasets`)",
 		plain.Escape(e.Dir), e.formatReasons(), e.formatAlternatives(Alternative.String), naming.DescriptionFile)
 }
 

@@ -13,7 +13,7 @@
 #   - Training photos whose short side exceeds 512 pixels are shrunk to that and stored as JPEG again; --store whole
 #     --store-size 1024 raises the cap. mp applies the Exif orientation of a photo, and the authors do not.
 #   - If the job has packs of squares, crops come from the center square and are not antialiased. See
-#     `mp help images` for when that happens.
+#     `mp help datasets` for when that happens.
 #   - mp holds out 1,000 training images and selects the best checkpoint by PGD-10 on them. The authors train on all
 #     images and measure their attack on the validation set; --adv-watch-images 0 trains on all.
 #   - The authors compute in fp32; mp uses bf16 where it is faster, unless you pass --precision fp32.

@@ -17,7 +17,7 @@
 #   - Training photos whose short side exceeds 512 pixels are shrunk to that and stored as JPEG again; --store whole
 #     --store-size 1024 raises the cap. mp applies the Exif orientation of a photo, and the authors do not.
 #   - If the job has packs of squares, crops come from the center square and are not antialiased. See
-#     `mp help images` for when that happens.
+#     `mp help datasets` for when that happens.
 #   - The noise of random erasing has the mean and deviation of the input normalization, and is rounded to 8-bit
 #     values and clipped; that of the authors has mean 0 and deviation 1, for pixels from 0 to 1.
 #   - Mixup and CutMix draw once per shard, which equals a batch of one of their GPUs only with --shards 8.

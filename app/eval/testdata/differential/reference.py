@@ -11,7 +11,7 @@ from torchvision.models.resnet import BasicBlock
 
 
 def input_size(case):
-    """The evaluation size by the rule in docs/images.md."""
+    """The evaluation size by the rule in docs/dataset-reference.md."""
     return case.val_size or case.image_size or case.model_size or (128 if case.shape == "non-square" else int(case.shape))
 
 
