@@ -148,13 +148,8 @@ func fromEvent(e membership.Event) *mppb.Event {
 // fromJob converts a job, and adds its current view and workers from s. The message's Files are
 // those submitted with the job; Whole marks the ones whose upload is complete.
 func fromJob(s *membership.State, j *membership.Job) *mppb.Job {
-	states := map[membership.JobState]mppb.Job_State{
-		membership.JobQueued: mppb.Job_QUEUED, membership.JobRunning: mppb.Job_RUNNING, membership.JobPaused: mppb.Job_PAUSED,
-		membership.JobDraining: mppb.Job_DRAINING, membership.JobDone: mppb.Job_DONE, membership.JobFailed: mppb.Job_FAILED,
-		membership.JobCanceled: mppb.Job_CANCELLED,
-	}
 	m := &mppb.Job{
-		Id: j.ID, State: states[j.State], Spec: j.Spec, Directory: j.Directory, Update: j.Update, Updates: j.Updates(),
+		Id: j.ID, State: mppb.JobStateOf(string(j.State)), Spec: j.Spec, Directory: j.Directory, Update: j.Update, Updates: j.Updates(),
 		EpochsDone: j.EpochsDone, Key: j.Key,
 		Submitted: j.Submitted, Started: j.Started, Ended: j.Ended, Reason: j.Reason, Outcome: fromOutcome(j.Outcome),
 		ImagesPerSecond: j.ImagesPerSecond, Decided: j.Resolution, MinWorkers: j.MinWorkers, MaxWorkers: j.MaxWorkers, Priority: j.Priority,

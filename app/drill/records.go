@@ -13,6 +13,7 @@ import (
 	"mp/app/faultcluster"
 	"mp/coordinator/membership"
 	"mp/internal/ctxtime"
+	"mp/internal/jobstate"
 	"mp/protocol/mppb"
 	"mp/run"
 	"mp/run/metrics"
@@ -63,9 +64,9 @@ func (r runLog) add(e metrics.Event) {
 		key, value = fmt.Sprint("validation ", v.Epoch), v
 	case e.State != nil: // hashes of the weights and the optimizer state at a position
 		key, value, update = "state "+e.State.Position(), e.State, e.State.Update
-	case s != nil && s.EnteredState() == string(membership.JobQueued):
+	case s != nil && s.EnteredState() == jobstate.Queued:
 		key = "job submitted"
-	case s != nil && s.EnteredState() == string(membership.JobDone):
+	case s != nil && s.EnteredState() == jobstate.Done:
 		key, value = jobDone, s.Text
 	default:
 		return

@@ -181,7 +181,7 @@ func (f *Cluster) WaitUntilFinished(ctx context.Context, limit time.Duration) (*
 	err := f.WaitFor(ctx, limit, "the job to finish", func() bool { return !client.IsActive(f.JobStatus().GetState()) })
 	j := f.JobStatus()
 	if err == nil && j.State != mppb.Job_DONE {
-		err = fmt.Errorf("the job is %s: %s", strings.ToLower(j.State.String()), j.Reason)
+		err = fmt.Errorf("the job is %s: %s", j.State.Name(), j.Reason)
 	}
 	return j, err
 }

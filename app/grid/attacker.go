@@ -13,6 +13,7 @@ import (
 
 	"mp/internal/exitcode"
 	"mp/internal/fspath"
+	"mp/internal/jobstate"
 	"mp/internal/process"
 	"mp/run/experiment"
 )
@@ -111,7 +112,7 @@ type trainedRun struct {
 // findMissingAttacks returns the attacks that a run has not recorded, and updates its status.
 func (g *Grid) findMissingAttacks(t trainedRun) []attack {
 	missing := slices.DeleteFunc(slices.Clone(g.attacks), func(a attack) bool { return experiment.HasAttack(t.dir, a.id) })
-	if t.status.State, t.status.Attacks = StateDone, len(g.attacks)-len(missing); len(missing) > 0 {
+	if t.status.State, t.status.Attacks = jobstate.Done, len(g.attacks)-len(missing); len(missing) > 0 {
 		t.status.State = StateTrained
 	}
 	return missing

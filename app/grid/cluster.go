@@ -17,6 +17,7 @@ import (
 	"mp/coordinator/membership"
 	"mp/coordinator/server"
 	"mp/internal/ctxtime"
+	"mp/internal/jobstate"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/protocol/trust"
@@ -177,14 +178,14 @@ func (s submission) queue(ctx context.Context, c *cell) error {
 	if err != nil {
 		return err
 	}
-	c.status.Job, c.status.State = result.Job.ID, "queued"
+	c.status.Job, c.status.State = result.Job.ID, jobstate.Queued
 	fmt.Fprintf(s.grid.newCellWriter(s.Out, c), "submitted %s as %s\n", c.status.Name, c.status.Job)
 	return nil
 }
 
 // watch attacks the results of the jobs as they finish, until all have ended or ctx is cancelled.
 func (s submission) watch(ctx context.Context) error {
-	pending := slices.DeleteFunc(slices.Clone(s.grid.cells), func(c *cell) bool { return c.status.State == StateDone })
+	pending := slices.DeleteFunc(slices.Clone(s.grid.cells), func(c *cell) bool { return c.status.State == jobstate.Done })
 	if len(pending) == 0 {
 		return nil
 	}

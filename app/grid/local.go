@@ -13,6 +13,7 @@ import (
 	"mp/app/localcluster"
 	"mp/coordinator/server"
 	"mp/internal/exitcode"
+	"mp/internal/jobstate"
 	"mp/protocol/health"
 	"mp/run"
 	"mp/run/experiment"
@@ -69,7 +70,7 @@ func (g *Grid) Train(ctx context.Context, c LocalConfig) (*Result, error) {
 	g.findLocalRuns(local.Runs)
 	pending := make(chan *cell, len(g.cells))
 	for _, cell := range g.cells {
-		if cell.status.State != StateDone {
+		if cell.status.State != jobstate.Done {
 			pending <- cell
 		}
 	}
@@ -130,7 +131,9 @@ func (g *Grid) findLocalRuns(runs string) {
 	}
 }
 
-func (c *cell) isTrained() bool { return c.status.State == StateTrained || c.status.State == StateDone }
+func (c *cell) isTrained() bool {
+	return c.status.State == StateTrained || c.status.State == jobstate.Done
+}
 
 // hasOptionsOf is false for a run that has kept the name of c, but was resumed or repeated with other options.
 func (c *cell) hasOptionsOf(stored job.Spec) bool {

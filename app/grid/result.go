@@ -7,15 +7,14 @@ import (
 	"strings"
 
 	"mp/internal/exitcode"
+	"mp/internal/jobstate"
 )
 
-// States of a run. On a cluster, a run that is not missing or trained has the state of its job.
+// States of a run, besides jobstate.Done and jobstate.Failed. On a cluster, a run that is not missing or trained has the state of its job.
 const (
 	StateMissing    = "missing"
 	StateUnfinished = "unfinished"
 	StateTrained    = "trained" // attacks are missing
-	StateDone       = "done"
-	StateFailed     = "failed"
 )
 
 // Result is the state of a grid.
@@ -50,7 +49,7 @@ func (g *Grid) buildResult() *Result {
 // recordError marks c as failed, unless err is nil or follows from an interruption.
 func (c *cell) recordError(ctx context.Context, out io.Writer, err error) {
 	if err != nil && ctx.Err() == nil {
-		c.status.State, c.status.Error = StateFailed, err.Error()
+		c.status.State, c.status.Error = jobstate.Failed, err.Error()
 		fmt.Fprintln(out, "failed:", err)
 	}
 }
@@ -60,7 +59,7 @@ func (g *Grid) summarizeErrors(ctx context.Context) error {
 	var failures []string
 	isComplete := true
 	for _, c := range g.cells {
-		isComplete = isComplete && c.status.State == StateDone
+		isComplete = isComplete && c.status.State == jobstate.Done
 		if c.status.Error != "" {
 			failures = append(failures, c.status.Name+": "+c.status.Error)
 		}

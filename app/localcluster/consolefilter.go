@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"mp/coordinator/membership"
+	"mp/internal/jobstate"
 	"mp/internal/rundir"
 	"mp/run/metrics"
 )
@@ -49,7 +50,7 @@ func (a *ConsoleFilter) Emit(e metrics.Event) {
 		a.checkpointWarning = e.Message.Text
 	}
 	a.findings.Add(e)
-	if e.Message != nil && e.Message.EnteredState() == string(membership.JobDone) {
+	if e.Message != nil && e.Message.EnteredState() == jobstate.Done {
 		a.jobDone = true
 	}
 	jobDone := a.jobDone

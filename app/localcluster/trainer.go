@@ -426,7 +426,7 @@ const minFreeBytes = 8 << 20
 // the job failed or was cancelled.
 func (t *Trainer) summarize(j *mppb.Job) (Result, error) {
 	if j.State != mppb.Job_DONE {
-		err := fmt.Errorf("run %s: %s", strings.ToLower(j.State.String()), j.Reason)
+		err := fmt.Errorf("run %s: %s", j.State.Name(), j.Reason)
 		if j.Update == 0 && t.Fresh {
 			return Result{}, fmt.Errorf("%w: %w", ErrNotStarted, err)
 		}

@@ -11,6 +11,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/coordinator/server"
+	"mp/internal/jobstate"
 	"mp/internal/rundir"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
@@ -44,7 +45,7 @@ func addProgress(ctx context.Context, e *cli.Env, leader *client.Client, jobs []
 		}
 		switch {
 		case err == nil:
-			j.Progress = summarizeLogs(metrics.Interleave(slices.Values(events), slices.Values(results)), j.State == "running", time.Now())
+			j.Progress = summarizeLogs(metrics.Interleave(slices.Values(events), slices.Values(results)), j.State == jobstate.Running, time.Now())
 		case !errors.Is(err, client.ErrRefused) && !e.Quiet: // refused: there is no log yet
 			fmt.Fprintf(e.Stderr, "note: the metrics of %s are not shown: %v\n", j.ID, err)
 		}

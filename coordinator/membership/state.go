@@ -7,6 +7,8 @@ import (
 	"iter"
 	"slices"
 	"strconv"
+
+	"mp/internal/jobstate"
 )
 
 // State is the replicated state of the cluster. Only Apply may modify it. Snapshots encode it as
@@ -72,22 +74,22 @@ type View struct {
 	CheckpointUpdate uint64 `json:"checkpointUpdate,omitempty"`
 }
 
-// JobState is the lifecycle state of a job.
+// JobState is the replicated state of a job, one of jobstate.Stored. A new one needs a new Level.
 type JobState string
 
 // The job states.
 const (
-	JobQueued   JobState = "queued"
-	JobRunning  JobState = "running"
-	JobPaused   JobState = "paused"
-	JobDraining JobState = "draining"
-	JobDone     JobState = "done"
-	JobFailed   JobState = "failed"
-	JobCanceled JobState = "cancelled"
+	JobQueued   JobState = jobstate.Queued
+	JobRunning  JobState = jobstate.Running
+	JobPaused   JobState = jobstate.Paused
+	JobDraining JobState = jobstate.Draining
+	JobDone     JobState = jobstate.Done
+	JobFailed   JobState = jobstate.Failed
+	JobCanceled JobState = jobstate.Canceled
 )
 
 // Ended reports whether the state is terminal.
-func (s JobState) Ended() bool { return s == JobDone || s == JobFailed || s == JobCanceled }
+func (s JobState) Ended() bool { return jobstate.HasEnded(string(s)) }
 
 // Job is a submitted job: its specification, its progress and its files.
 type Job struct {

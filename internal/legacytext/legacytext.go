@@ -7,6 +7,8 @@ package legacytext
 import (
 	"slices"
 	"strings"
+
+	"mp/internal/jobstate"
 )
 
 // JobState returns the state that a job entered according to a log message, or "" if the message is about something else. The forms are
@@ -22,17 +24,17 @@ func JobState(topic, text string) string {
 	verb, rest, _ := strings.Cut(rest, " ")
 	switch strings.TrimRight(verb, ":") {
 	case "submitted":
-		return "queued"
+		return jobstate.Queued
 	case "starts":
-		return "running"
+		return jobstate.Running
 	case "failed":
-		return "failed"
+		return jobstate.Failed
 	case "is":
 		state, _, _ := strings.Cut(rest, ":")
 		if state == "drained" {
-			return "paused"
+			return jobstate.Paused
 		}
-		if slices.Contains([]string{"queued", "running", "paused", "draining", "done", "failed", "cancelled"}, state) {
+		if slices.Contains(jobstate.Stored(), state) {
 			return state
 		}
 	}

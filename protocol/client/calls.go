@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -12,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/internal/badinput"
+	"mp/internal/jobstate"
 	"mp/protocol/mppb"
 )
 
@@ -55,19 +55,19 @@ func ShowJob(ctx context.Context, leader *Client, id string) (*mppb.JobDetail, e
 	return d, err
 }
 
-// IsActive reports whether s is a non-terminal job state.
+// IsActive reports whether s is a non-terminal job state. One that only a newer version knows counts as active.
 func IsActive(s mppb.Job_State) bool {
-	return s != mppb.Job_DONE && s != mppb.Job_FAILED && s != mppb.Job_CANCELLED
+	return !jobstate.HasEnded(s.Name())
 }
 
 // ShortTimeout is the timeout of short best-effort calls, such as polling a job or flushing the last
 // metrics of a run.
 const ShortTimeout = 5 * time.Second
 
-// FormatState returns a job's state as users see it.
+// FormatState returns a job's state as users see it, one of jobstate.All.
 func FormatState(j *mppb.Job) string {
 	if j.Uncopied {
-		return "copying"
+		return jobstate.Copying
 	}
-	return strings.ToLower(j.State.String())
+	return j.State.Name()
 }

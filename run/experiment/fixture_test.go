@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"mp/internal/jobstate"
 	"mp/internal/rundir"
 	"mp/run/checkpoint"
 	"mp/run/job"
@@ -76,7 +77,7 @@ func (r *testRun) trainSpec(update int, spec job.Spec) {
 	r.write(rundir.JobFile, string(text))
 	r.log(metrics.Event{Kind: metrics.KindStart, Start: &metrics.Start{Update: update, Job: encoded, TrainSHA256: r.data}})
 	r.validate(1, 70+float64(spec.Seed))
-	r.enter(stateDone)
+	r.enter(jobstate.Done)
 }
 
 // save makes a checkpoint, whose weights depend on its name, the best and the last.

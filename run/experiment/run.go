@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"mp/internal/jobstate"
 	"mp/internal/rundir"
 	"mp/run"
 	"mp/run/checkpoint"
@@ -16,14 +17,12 @@ import (
 	"mp/run/metrics"
 )
 
-// States of a run. The others are those of jobs.
+// States of a run. The others are in package jobstate.
 const (
-	stateDone       = "done"
-	stateFailed     = "failed"
-	stateCanceled   = "cancelled"
 	stateStopped    = "stopped" // unfinished, and no process trains it
 	stateUnreadable = "unreadable"
 	stateDuplicate  = "duplicate" // a newer run has the same options and seed
+	stateUnmeasured = "unmeasured"
 )
 
 // Source locates a run.
@@ -62,7 +61,7 @@ type savedWeights struct {
 }
 
 // IsDone reports whether the run has finished training.
-func (r *Run) IsDone() bool { return r.state == stateDone }
+func (r *Run) IsDone() bool { return r.state == jobstate.Done }
 
 // NewUnreadableRun returns a run whose directory cannot be opened.
 func NewUnreadableRun(name string, err error) *Run {
@@ -117,7 +116,7 @@ func (r *Run) readLogs(files fs.FS) (starts []*metrics.Start) {
 		case e.Message != nil && e.Message.Topic == metrics.TopicCrash:
 			r.crash = e.Message.Text
 		case e.Summary != nil:
-			r.state, headline = stateDone, e.Summary.Headline
+			r.state, headline = jobstate.Done, e.Summary.Headline
 		case e.Message != nil && e.Message.EnteredState() != "":
 			r.state, r.reason = e.Message.EnteredState(), e.Message.Text
 		}
@@ -135,15 +134,14 @@ func (r *Run) readLogs(files fs.FS) (starts []*metrics.Start) {
 }
 
 func (r *Run) resolveState(s Source) {
-	hasEnded := r.state == stateDone || r.state == stateFailed || r.state == stateCanceled
 	switch {
-	case s.State == "copying": // its weights are final
-		r.state = stateDone
+	case s.State == jobstate.Copying: // its weights are final
+		r.state = jobstate.Done
 	case s.State != "":
 		r.state, r.reason = s.State, s.Reason
-	case hasEnded:
+	case jobstate.HasEnded(r.state):
 	case r.crash != "" && !run.InUse(s.Dir):
-		r.state, r.reason = stateFailed, r.crash
+		r.state, r.reason = jobstate.Failed, r.crash
 	case r.state == "" || !run.InUse(s.Dir):
 		r.state, r.reason = stateStopped, "training has not finished"
 	default:

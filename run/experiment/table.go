@@ -209,7 +209,7 @@ func listExcluded(g group, counted []measurement) []ExcludedRun {
 		case r.IsDone() && other != nil:
 			e.State, e.Reason = stateDuplicate, fmt.Sprintf("%s also has seed %d", other.name, r.spec.Seed)
 		case r.IsDone():
-			e.State, e.Reason = "unmeasured", "it has no attack and no logged validation of these weights"
+			e.State, e.Reason = stateUnmeasured, "it has no attack and no logged validation of these weights"
 		}
 		excluded = append(excluded, e)
 	}

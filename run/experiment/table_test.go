@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"mp/internal/jobstate"
 	"mp/internal/rundir"
 	"mp/run"
 )
@@ -68,10 +69,10 @@ func TestOnlyComparableResultsAreAveraged(t *testing.T) {
 		{"extended", then(func(r *testRun) { r.train(0, "seed: 2, lr: 3"); r.train(5, "seed: 2") }), "[1 1]", "lr 3 until update 5"},
 		{"continues another run", then(func(r *testRun) { r.write(rundir.EventsFile, ""); r.train(5, "seed: 2, resume: x") }), "[1 1]", "another run until update 5"},
 		{"same seed", train("seed: 1"), "[1]", "1 duplicate"},
-		{"failed", then(func(r *testRun) { r.enter(stateFailed) }), "[1]", "(failed): it is failed"},
+		{"failed", then(func(r *testRun) { r.enter(jobstate.Failed) }), "[1]", "(failed): it is failed"},
 		{"unfinished", then(func(r *testRun) { r.enter("running") }), "[1]", "1 running"},
 		{"killed", then(func(r *testRun) { r.enter("running"); r.write("cluster/file", "") }), "[1]", "1 stopped"},
-		{"never started", func(r *testRun) { r.write(rundir.EventsFile, ""); r.enter(stateFailed) }, "[1]", "1 failed"},
+		{"never started", func(r *testRun) { r.write(rundir.EventsFile, ""); r.enter(jobstate.Failed) }, "[1]", "1 failed"},
 		{"damaged job", then(func(r *testRun) { r.write(rundir.JobFile, "[") }), "[1]", "(unreadable)"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -157,7 +158,7 @@ func TestCurvesEndWithTheShortestSeed(t *testing.T) {
 	parent := t.TempDir()
 	newTestRun(t, parent, "a", "seed: 1").validate(2, 99)
 	newTestRun(t, parent, "b", "seed: 3")
-	newTestRun(t, parent, "c", "seed: 9").enter(stateFailed)
+	newTestRun(t, parent, "c", "seed: 9").enter(jobstate.Failed)
 	got, _ := json.Marshal(readTable(t, parent, Config{}).Curves()[0].Metrics["val_top1"])
 	if want := `[{"epoch":1,"mean":72,"std":1.4142135623730951}]`; string(got) != want {
 		t.Errorf("got %s, want %s", got, want)

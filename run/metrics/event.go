@@ -228,7 +228,7 @@ type Message struct {
 	Update       int    `json:"update,omitempty"`
 }
 
-// EnteredState returns the state that the job entered: queued, running, paused, draining, done, failed or cancelled. It is empty if the
+// EnteredState returns the state that the job entered, one of jobstate.Stored. It is empty if the
 // message is about something else.
 func (s Message) EnteredState() string {
 	if s.JobState != "" || s.Waiting != "" {

@@ -44,7 +44,7 @@ const (
 // JobStats is a snapshot of one job.
 type JobStats struct {
 	ID       string
-	State    string    // queued, running, paused, draining, done, failed, cancelled
+	State    string    // one of jobstate.Stored
 	Update   uint64    // updates committed
 	Updates  uint64    // total; 0 if not known yet
 	Epochs   uint32    // completed

@@ -40,7 +40,7 @@ type Jobs interface {
 // Job is a job of a cluster.
 type Job struct {
 	ID        string `json:"id"`
-	State     string `json:"state"` // queued, running, paused, draining, done, failed, cancelled
+	State     string `json:"state"` // one of jobstate.All
 	Reason    string `json:"reason,omitempty"`
 	Directory string `json:"directory"` // name of the run directory
 	Update    uint64 `json:"update"`

@@ -8,13 +8,20 @@ import (
 	"strings"
 	"time"
 
+	"mp/internal/jobstate"
 	"mp/run/metrics"
+)
+
+// States of a run whose job no connected cluster knows.
+const (
+	stateUnknown = "unknown" // it has no events
+	stateStopped = "stopped" // it is unfinished, and its logs are stale
 )
 
 // Run is the summary of a run. Unknown values are omitted.
 type Run struct {
 	Name   string `json:"name"`  // directory name
-	State  string `json:"state"` // a Job state, "unknown", or "stopped" if the logs of a running job are stale
+	State  string `json:"state"` // one of jobstate.All, stateUnknown or stateStopped
 	Reason string `json:"reason,omitempty"`
 	Job    string `json:"job,omitempty"` // job ID in the connected cluster
 
@@ -64,7 +71,7 @@ func (r *Run) apply(e metrics.Event) {
 		}
 		r.Device, r.Updates, r.Version = e.Start.Device, e.Start.Updates, e.Start.Version
 		r.Update, r.HasFewClasses = max(r.Update, e.Start.Update), e.Start.HasFewClasses()
-		r.loggedState = "running"
+		r.loggedState = jobstate.Running
 		r.applySpec(e.Start.Job)
 	case e.Step != nil:
 		s, t := *e.Step, e.Time
@@ -85,7 +92,7 @@ func (r *Run) apply(e metrics.Event) {
 			r.loggedState = state
 		}
 	case e.Summary != nil:
-		r.loggedState, r.SHA256 = "done", e.Summary.SHA256
+		r.loggedState, r.SHA256 = jobstate.Done, e.Summary.SHA256
 	}
 }
 
@@ -116,10 +123,6 @@ func (r *Run) applySpec(job json.RawMessage) {
 	}
 }
 
-func isFinalState(state string) bool {
-	return state == "done" || state == "copying" || state == "failed" || state == "cancelled"
-}
-
 // staleAfter is how long the logs of an active run may be silent before it counts as stopped,
 // unless a cluster knows the job. It exceeds the time of a validation or a long step.
 const staleAfter = 3 * time.Minute
@@ -128,12 +131,12 @@ const staleAfter = 3 * time.Minute
 // unless the logs already record the end of the job. It also takes the job's ID, progress and digest from j.
 func (r *Run) resolveState(j Job, known bool, now time.Time) {
 	r.State, r.Reason, r.Job = r.loggedState, "", ""
-	active := r.loggedState == "running" || r.loggedState == "draining" || r.loggedState == "queued"
+	expectsOutput := jobstate.IsActive(r.loggedState) && r.loggedState != jobstate.Paused
 	stale := r.LastEventTime != nil && now.Sub(*r.LastEventTime) > staleAfter
 	switch {
 	case known:
 		r.State, r.Reason, r.Job = j.State, cmp.Or(j.Waiting, j.Reason), j.ID // Waiting: why the job has no workers
-		if !isFinalState(j.State) && isFinalState(r.loggedState) {
+		if !jobstate.HasEnded(j.State) && jobstate.HasEnded(r.loggedState) {
 			r.State, r.Reason = r.loggedState, ""
 		}
 		r.Update, r.Updates = max(r.Update, int(j.Update)), max(r.Updates, int(j.Updates))
@@ -141,12 +144,12 @@ func (r *Run) resolveState(j Job, known bool, now time.Time) {
 			r.SHA256 = j.SHA256
 		}
 	case r.loggedState == "":
-		r.State = "unknown"
+		r.State = stateUnknown
 		if r.StartTime != nil {
-			r.State = "queued"
+			r.State = jobstate.Queued
 		}
-	case active && stale:
-		r.State = "stopped"
+	case expectsOutput && stale:
+		r.State = stateStopped
 		r.Reason = "no recent output: the run was stopped, or another coordinator is recording it"
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"mp/internal/jobstate"
 	"mp/internal/rundir"
 	"mp/run/metrics"
 )
@@ -222,7 +223,7 @@ func (s *Server) listRuns(ctx context.Context) (runList, error) {
 	}
 	l := runList{Runs: runs, Version: s.cfg.Version, Folder: s.runs.parent}
 	jobs, _ := s.jobs.listJobs(ctx) // the error is reported with the runs
-	l.Jobs = slices.DeleteFunc(slices.Clone(jobs), func(j Job) bool { return isFinalState(j.State) })
+	l.Jobs = slices.DeleteFunc(slices.Clone(jobs), func(j Job) bool { return jobstate.HasEnded(j.State) })
 	for i := range l.Runs {
 		j, known, err := s.jobs.jobForRun(ctx, l.Runs[i].Name)
 		if err != nil {

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"mp/internal/jobstate"
 	"mp/internal/rundir"
 	"mp/run"
 	"mp/run/metrics"
@@ -132,7 +133,7 @@ func (b *loadedRun) read(p runLogs) error {
 func (b *loadedRun) apply(e metrics.Event) {
 	previous := b.run.loggedState // the job's state according to the logs
 	b.run.apply(e)
-	if (previous == "paused" || previous == "queued") && b.run.loggedState == "running" {
+	if (previous == jobstate.Paused || previous == jobstate.Queued) && b.run.loggedState == jobstate.Running {
 		b.tracker.Resume(e.Time) // a requested pause does not reduce goodput
 	}
 	b.tracker.Add(e)

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"strings"
 	"sync"
 	"time"
 
@@ -120,7 +119,7 @@ func (w *Watcher) Run(ctx context.Context, out metrics.Sink) error {
 	case err != nil:
 		return err
 	case last.State != mppb.Job_DONE:
-		return fmt.Errorf("%s is %s: %s", w.id, strings.ToLower(last.State.String()), last.Reason)
+		return fmt.Errorf("%s is %s: %s", w.id, last.State.Name(), last.Reason)
 	}
 	w.out.Emit(w.summaryEvent(last))
 	// Older coordinators report an incomplete copy only as an event, which says nothing about a later time.

@@ -5,6 +5,7 @@ import (
 
 	client "github.com/prometheus/client_golang/prometheus"
 
+	"mp/internal/jobstate"
 	"mp/run/metrics"
 )
 
@@ -115,7 +116,10 @@ func (c clusterCollector) Collect(to chan<- client.Metric) {
 	for _, state := range metrics.WorkerStates() {
 		to <- t.workers.withValue(float64(stats.Workers[state]), state)
 	}
-	states := map[string]int{"queued": 0, "running": 0, "paused": 0, "draining": 0, "done": 0, "failed": 0, "cancelled": 0}
+	states := map[string]int{}
+	for _, state := range jobstate.Stored() {
+		states[state] = 0
+	}
 	for _, j := range stats.Jobs {
 		states[j.State]++
 		to <- t.update.withValue(float64(j.Update), j.ID)
