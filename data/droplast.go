@@ -4,11 +4,11 @@ package data
 // only batch.
 func (s *Sampler) WithoutPartialBatch() *Sampler {
 	full := *s
-	full.dropLast = s.n >= s.batch
+	full.dropLast = true
 	return &full
 }
 
 // DroppedDraws returns the draws of an epoch that are in no batch.
 func (s *Sampler) DroppedDraws(epoch int) []int32 {
-	return s.appendDraws(nil, epoch, min(s.Steps()*s.batch, s.n), s.n)
+	return s.appendDraws(nil, epoch, s.epoch().Images(), s.n)
 }

@@ -6,6 +6,7 @@ import (
 	"math/bits"
 	"slices"
 
+	"mp/internal/sharding"
 	"mp/internal/splitmix"
 )
 
@@ -101,11 +102,10 @@ func (s *Sampler) imageAt(i uint64) int32 {
 }
 
 // Steps returns the number of batches per epoch, at least 1.
-func (s *Sampler) Steps() int {
-	if s.dropLast {
-		return s.n / s.batch
-	}
-	return (s.n-1)/s.batch + 1
+func (s *Sampler) Steps() int { return s.epoch().Updates() }
+
+func (s *Sampler) epoch() sharding.Epoch {
+	return sharding.Epoch{SplitImages: s.n, Batch: s.batch, DropLast: s.dropLast} // n excludes the held-out images
 }
 
 // At returns the image at position i of an epoch's order, 0 <= i < Images(), in constant time.

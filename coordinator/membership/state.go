@@ -9,6 +9,7 @@ import (
 	"strconv"
 
 	"mp/internal/jobstate"
+	"mp/internal/sharding"
 )
 
 // State is the replicated state of the cluster. Only Apply may modify it. Snapshots encode it as
@@ -309,20 +310,21 @@ func (v *View) findMember(id uint64) *Member {
 	return nil
 }
 
-// imagesPerEpoch returns the number of images that the job trains on, or 0 if its dataset is not
-// known yet.
-func (j *Job) imagesPerEpoch() uint64 {
-	n := j.Data.TrainImages - min(j.Data.TrainImages, j.Plan.HeldOut)
-	if j.Plan.DropLast && n > j.Plan.Batch {
-		n -= n % j.Plan.Batch
+func (j *Job) epoch() sharding.Epoch {
+	return sharding.Epoch{
+		SplitImages: int(j.Data.TrainImages),
+		HeldOut:     int(j.Plan.HeldOut),
+		Batch:       int(j.Plan.Batch),
+		DropLast:    j.Plan.DropLast,
 	}
-	return uint64(n)
 }
 
+// imagesPerEpoch returns the number of images that the job trains on, or 0 if its dataset is not
+// known yet.
+func (j *Job) imagesPerEpoch() uint64 { return uint64(j.epoch().Images()) }
+
 // updatesPerEpoch returns the number of updates in an epoch, or 0 if the dataset is not known yet.
-func (j *Job) updatesPerEpoch() uint64 {
-	return (j.imagesPerEpoch() + uint64(j.Plan.Batch) - 1) / uint64(j.Plan.Batch)
-}
+func (j *Job) updatesPerEpoch() uint64 { return uint64(j.epoch().Updates()) }
 
 // Updates returns the job's total number of updates, or 0 if its dataset is not known yet. For an
 // attack it counts parts.

@@ -1,5 +1,6 @@
-// Package sharding has the arithmetic of dividing a batch into shards: how many suit a number of workers, how busy
-// they keep those, and the record of a job's changes to that number. Jobs, coordinators and workers share it.
+// Package sharding has the arithmetic of dividing an epoch into batches, and a batch into shards: how many shards suit a
+// number of workers, how busy they keep those, and the record of a job's changes to that number.
+// Jobs, coordinators and workers share it.
 package sharding
 
 const (

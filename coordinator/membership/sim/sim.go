@@ -256,7 +256,7 @@ func newExpectedRun(w *world, s *membership.Submit, dataset int) *expectedRun {
 	if w.sharedCluster { // long enough to overlap
 		run.batch, run.epochs = 4+run.batch%4, max(run.epochs, 3)
 	}
-	run.steps = (run.images-1)/run.batch + 1
+	run.steps = (run.images-1)/run.batch + 1 // independent of sharding.Epoch, which the simulation checks
 	run.prefixSums = make([]uint64, run.images+1)
 	for id := range run.images {
 		run.prefixSums[id+1] = run.prefixSums[id] + membership.Fingerprint(int32(id))
