@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strings"
 
 	"mp/data"
 	"mp/data/augment"
@@ -217,14 +216,8 @@ func (s *Session) openContainers(ctx context.Context, o Options) error {
 
 // noteSkipped reports the files that the dataset's layout excludes.
 func (s *Session) noteSkipped(root *layout.Root) {
-	skipped := false
-	for _, line := range root.Summary() {
-		if label := strings.TrimSpace(line[:min(12, len(line))]); label != "" {
-			skipped = label == layout.LabelLeftOut
-		}
-		if skipped {
-			s.Note("skipped " + line[12:])
-		}
+	for _, text := range root.Skipped() {
+		s.Note("skipped " + text)
 	}
 }
 

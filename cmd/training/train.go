@@ -172,14 +172,10 @@ func printDataset(e *cli.Env, dir string, root *layout.Root, detailed bool) {
 		cli.PrintLayout(e, dir, root)
 		return
 	}
-	for _, line := range root.Summary() {
-		// LabelLayout and LabelSizes are the prefixes of the lines about the layout and the image
-		// sizes.
-		if kind, ok := strings.CutPrefix(line, layout.LabelLayout); ok {
-			fmt.Fprint(e.Human(), job.SummaryLine("data", dir+": "+strings.TrimSpace(kind)))
-		} else if !strings.HasPrefix(line, layout.LabelSizes) {
-			fmt.Fprintln(e.Human(), plain.Escape(line))
-		}
+	kind := strings.TrimSpace(plain.Escape(root.Layout()))
+	fmt.Fprint(e.Human(), job.SummaryLine("data", dir+": "+kind))
+	for _, line := range root.BriefSummary() {
+		fmt.Fprintln(e.Human(), plain.Escape(line))
 	}
 }
 

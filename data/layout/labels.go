@@ -1,11 +1,9 @@
 package layout
 
-// Line titles (not class labels) by which callers select lines of a dataset's summary. A line begins
-// with its title, padded to 12 columns.
+// Titles of the lines that BriefSummary omits.
 const (
-	LabelLayout  = "layout"   // where the images and labels come from
-	LabelSizes   = "sizes"    // the range of image sizes
-	LabelLeftOut = "left out" // the files and rows that are not used
+	titleLayout = "layout"
+	titleSizes  = "sizes"
 )
 
 // Descriptions of validation images that are taken from the training images.

@@ -229,23 +229,57 @@ func (r *Root) Summary() []string {
 	return lines
 }
 
-func (r *Root) formatSummary() []string {
-	existing, absent := map[data.Split][]data.Entry{}, inventory.FaultCounter{}
+// BriefSummary is Summary without the layout and the image sizes.
+func (r *Root) BriefSummary() []string {
+	return slices.DeleteFunc(r.Summary(), func(line string) bool {
+		return strings.HasPrefix(line, titleLayout) || strings.HasPrefix(line, titleSizes)
+	})
+}
+
+// Skipped describes the files and rows that are not used, in one printable line for each reason.
+func (r *Root) Skipped() []string {
+	var absent inventory.FaultCounter
+	if r.isUnscanned() || len(r.missing) > 0 { // otherwise the entries need not be loaded
+		_, absent = r.listExisting()
+	}
+	lines := r.describeSkipped(absent)
+	for i, line := range lines {
+		lines[i] = plain.Escape(line)
+	}
+	return lines
+}
+
+// describeSkipped returns a line about the absent images, if any, followed by what the layout excludes.
+func (r *Root) describeSkipped(absent inventory.FaultCounter) []string {
+	var lines []string
+	if absent.Count > 0 {
+		images := naming.Pluralize(absent.Count, "listed image")
+		lines = append(lines, fmt.Sprintf("%s missing, such as %s; each counts as unreadable (--skip-bad)", images, absent.Example))
+	}
+	return append(lines, r.summary.Skipped...)
+}
+
+// listExisting returns each split's entries whose files exist, and counts the others.
+func (r *Root) listExisting() (existing map[data.Split][]data.Entry, absent inventory.FaultCounter) {
+	existing = map[data.Split][]data.Entry{}
 	for _, split := range naming.SplitNames() {
-		if entries, err := r.Entries(split); err == nil {
-			before := absent
-			if existing[split] = r.removeMissing(entries, &absent); split == data.Val && r.summary.Validation == sampledNote {
-				absent = before // they are also training images
-			}
+		entries, err := r.Entries(split)
+		if err != nil {
+			continue
+		}
+		before := absent
+		existing[split] = r.removeMissing(entries, &absent)
+		if split == data.Val && r.summary.Validation == sampledNote {
+			absent = before // they are also training images
 		}
 	}
-	skipped := r.summary.Skipped
-	if absent.Count > 0 {
-		text := fmt.Sprintf("%s missing, such as %s; each counts as unreadable (--skip-bad)", naming.Pluralize(absent.Count, "listed image"), absent.Example)
-		skipped = append([]string{text}, skipped...)
-	}
+	return existing, absent
+}
+
+func (r *Root) formatSummary() []string {
+	existing, absent := r.listExisting()
 	lines := []string{
-		"layout      " + r.summary.Layout,
+		fmt.Sprintf("%-12s%s", titleLayout, r.summary.Layout),
 		"classes     " + fmt.Sprintf("%d: %s", len(r.classes), plain.JoinTruncated(r.classes, naming.MaxListedNames)),
 	}
 	if entries, ok := existing[data.Train]; ok {
@@ -272,13 +306,13 @@ func (r *Root) formatSummary() []string {
 	}
 	if entries, ok := existing[data.Train]; ok {
 		if sizes := r.describeSizes(entries); sizes != "" {
-			lines = append(lines, fmt.Sprintf("%-12s%s", LabelSizes, sizes))
+			lines = append(lines, fmt.Sprintf("%-12s%s", titleSizes, sizes))
 		}
 	}
 	for _, more := range []struct {
 		title string
 		lines []string
-	}{{"left out", skipped}, {"note", notes}} {
+	}{{"left out", r.describeSkipped(absent)}, {"note", notes}} {
 		for i, line := range more.lines {
 			if i > 0 {
 				more.title = ""
@@ -310,10 +344,16 @@ func (r *Root) describeTest(existing map[data.Split][]data.Entry) string {
 // some of a sample are missing.
 const maxCheckedEntries = 200_000
 
+// isUnscanned reports whether the dataset was opened without looking for its files, so that r.missing is unknown.
+func (r *Root) isUnscanned() bool {
+	_, ok := r.layout.(*miniPlaces)
+	return ok
+}
+
 // removeMissing returns the entries whose files exist, and counts the others in absent.
 func (r *Root) removeMissing(entries []data.Entry, absent *inventory.FaultCounter) []data.Entry {
 	isMissing := func(name string) bool { return r.missing[name] }
-	if _, isUnscanned := r.layout.(*miniPlaces); isUnscanned {
+	if r.isUnscanned() {
 		lacksFile := func(i int) bool { return !filetree.IsFile(r.Path(entries[i].Name)) }
 		if len(entries) > maxCheckedEntries && !slices.ContainsFunc(dataset.SampleIndices(len(entries), dataset.SampleImages), lacksFile) {
 			return entries
