@@ -19,11 +19,3 @@ func (b *builder) chooseSumFormat(context.Context) error {
 	}
 	return nil
 }
-
-// keepsLegacySum reports whether the job resumes or repeats a run that CoarseSum would change.
-func (b *builder) keepsLegacySum() bool {
-	if b.previous != nil {
-		return b.previous.spec.HasLegacySum()
-	}
-	return b.hasLegacySumFile
-}

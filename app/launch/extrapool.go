@@ -11,7 +11,6 @@ import (
 	"mp/data/layout/reading"
 	"mp/data/pack"
 	"mp/internal/fraction"
-	"mp/internal/glob"
 )
 
 // poolExtraData packs several sources of --extra-data into one pack in the user's cache, without a
@@ -95,20 +94,4 @@ func locatePool(parent string, paths []string, o PackOptions, train *pack.Pack) 
 		return folder, ""
 	}
 	return folder, filepath.Join(folder, fmt.Sprintf("%.8x.stamp", versions.Sum(nil)))
-}
-
-// openConcatenated returns the pack that an earlier release made of a resumed run's sources, or nil.
-func openConcatenated(folder string, usedBefore func(*pack.Pack) bool) *pack.Pack {
-	if usedBefore == nil {
-		return nil
-	}
-	paths, _ := glob.In(folder, "joined-*.pack")
-	for _, path := range paths {
-		if p, err := pack.Open(path); err == nil && usedBefore(p) {
-			return p
-		} else if err == nil {
-			p.Close()
-		}
-	}
-	return nil
 }

@@ -143,21 +143,6 @@ func (r resolver) mayDefaultToFast() bool {
 	return r.base == nil && len(r.jobFiles) == 0 && !r.forbidFastRecipe
 }
 
-// resolveLegacy resolves the job as the versions did that never defaulted to the recipe `fast`. It
-// returns current if that makes no difference, or if they would have rejected the job.
-func (r resolver) resolveLegacy(ctx context.Context, current job.Spec) job.Spec {
-	defaultedToFast := current.Recipe == job.RecipeFast && r.mayDefaultToFast() && r.flags.Values.Recipe == ""
-	if !defaultedToFast {
-		return current
-	}
-	r.forbidFastRecipe = true
-	legacy, err := r.resolve(ctx)
-	if err != nil {
-		return current
-	}
-	return legacy
-}
-
 // checkNewJob rejects mistakes that Spec.Validate must tolerate in stored jobs.
 func (r resolver) checkNewJob(s job.Spec) error {
 	fromScratch := s.Init == "" && s.Resume == ""

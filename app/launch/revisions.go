@@ -71,20 +71,6 @@ func (b *builder) findEarlierJob() (job.Spec, bool) {
 	return job.Spec{}, false
 }
 
-// warnOfKeptReading warns if a flag has no effect because it had none in the earlier run. root may be nil.
-func (b *builder) warnOfKeptReading(root *layout.Root) {
-	if root == nil || b.isRepacking {
-		return
-	}
-	const advice = "; it keeps its split, so start a new run from flags to change that"
-	if root.WithheldRevisions()&reading.ReservedTest != 0 && hasOwnValSplit(b.Spec) {
-		b.host.warn("--val-split has no effect, because the run has validated on the test split" + advice)
-	}
-	if root.WithheldRevisions()&reading.NamedTable != 0 {
-		b.host.warn("the run may have taken its splits from other tables than --labels, --split-column and --val-data name: " + root.Layout() + advice)
-	}
-}
-
 // wasPackUsed reports whether the resumed run, or the one that is being verified, used a pack.
 func (b *builder) wasPackUsed(p *pack.Pack) bool {
 	if hashes, err := os.ReadFile(filepath.Join(b.previous.dir, rundir.ReplayedPacksFile)); err == nil {

@@ -119,34 +119,6 @@ func (r *recording) resolveOrigin(s *segment) {
 	}
 }
 
-// resolveLegacyOrigin infers the starting position of a segment for which an earlier version logged
-// only the update. It sets s.from and s.begin, and s.rerunProblem or s.originProblem if this
-// version cannot reproduce that resume.
-func (r *recording) resolveLegacyOrigin(s *segment) {
-	p, update := s.parent, s.startEvent.Update
-	s.from.epoch = update / p.steps
-	for _, c := range p.states {
-		if c.Update == update {
-			s.from = statePosition(c.State) // the last is of a checkpoint, if there is one
-		}
-	}
-	s.begin.epoch = s.from.epoch
-	kept := slices.ContainsFunc(r.checkpoints, func(c *savedCheckpoint) bool { return c.segment == p && c.Update == update })
-	// Early stopping, and any response to catastrophic overfitting (AdvWatch) but a warning, depend
-	// on the best result.
-	usesBest := s.job.EarlyStop > 0 || s.job.AdvWatch != job.WatchWarn
-	switch {
-	case update > (s.from.epoch+1)*s.steps:
-		s.rerunProblem = withoutValidations
-	case !p.job.SameBatches(s.job) && (update != s.from.epoch*s.steps || s.from.replay > 0):
-		s.originProblem = "an earlier version changed the batches in the middle of an epoch, which this version would restart"
-	case p.job.Replays() > 1 && !kept:
-		s.originProblem = "an earlier version did not record the replay position at which free adversarial training was resumed"
-	case usesBest && len(p.job.MetricChanges(s.job)) > 0:
-		s.originProblem = "an earlier version kept the best result although its metric changed, and training depends on it"
-	}
-}
-
 // roundingChange explains why a run with a metrics.TopicRounding event may differ from its rerun.
 const roundingChange = "the run lacked GPU memory for a convolution's workspace, so cuDNN used another algorithm"
 
@@ -194,9 +166,6 @@ func (r *recording) missingEpochs() []string {
 	}
 	return []string{"the metrics of " + missing + " are missing"}
 }
-
-// withoutValidations is the rerunProblem of a segment whose missing validations are expected.
-const withoutValidations = "an earlier version resumed the run with a batch size that left it without validations"
 
 // checkLogs returns the gaps and contradictions in job.yaml and the logs.
 func (r *recording) checkLogs() (problems []string) {

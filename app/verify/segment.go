@@ -160,19 +160,6 @@ func (s *segment) add(e metrics.Event) {
 	}
 }
 
-// dropMidBatchState is called after a process's last event. Released versions recorded a stop in
-// the middle of a batch as if it were before that batch, so that state is removed.
-func (s *segment) dropMidBatchState() {
-	if !s.midBatch {
-		return
-	}
-	kept := s.states[:len(s.states)-1]
-	s.midBatch, s.states, s.logged = false, nil, map[position]recordedState{}
-	for _, c := range kept {
-		s.addState(c)
-	}
-}
-
 // addState records a state, and extends the segment to its position.
 func (s *segment) addState(c recordedState) {
 	p := statePosition(c.State)

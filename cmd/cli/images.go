@@ -7,7 +7,6 @@ import (
 	"mp/app/launch"
 	"mp/data/layout"
 	"mp/data/layout/reading"
-	"mp/data/pack"
 	"mp/internal/plain"
 )
 
@@ -26,24 +25,6 @@ func OpenDataset(ctx context.Context, e *Env, dir string, o reading.Options) (*l
 		layout.CompleteQuestion(ctx, dir, o, err)
 	}
 	return root, err
-}
-
-// OpenDatasetAsPacked is like OpenDataset, but keeps the automatic split and the classes with which an
-// earlier release has packed the dataset.
-func OpenDatasetAsPacked(ctx context.Context, e *Env, dir string, o reading.Options) (*layout.Root, error) {
-	root, err := OpenDataset(ctx, e, dir, o)
-	folders := launch.PackFolders(dir)
-	if err != nil || root.Revisions()&reading.DefaultRevisions == 0 || len(pack.ListAll(folders)) == 0 {
-		return root, err
-	}
-	if pack.HasTrainingPack(folders, root) {
-		return root, nil
-	}
-	o.Without, o.Mode = o.Without|reading.DefaultRevisions, reading.Recorded
-	if earlier, err := OpenDataset(ctx, e, dir, o); err == nil && pack.HasTrainingPack(folders, earlier) {
-		return earlier, nil
-	}
-	return root, nil
 }
 
 // WarnOfDatasetFlags prints a warning for each flag in o that does not have the expected effect on root.

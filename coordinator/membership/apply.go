@@ -94,26 +94,6 @@ func (s *State) Apply(index uint64, c Command) Result {
 	}
 }
 
-// downgrade drops the fields that older coordinators do not decode, so that all have the same
-// state: the extra data, the job's priority and limits (Sharing), and its binding. They came with
-// ConcurrentLevel, the level from which several jobs can run at once.
-func (c *Command) downgrade() {
-	switch {
-	case c.Join != nil:
-		c.Join = new(*c.Join)
-		c.Join.Hello.Data.ExtraSHA256, c.Join.Hello.Data.ExtraImages = "", 0
-	case c.Submit != nil:
-		c.Submit = new(*c.Submit)
-		c.Submit.Data.ExtraSHA256, c.Submit.Data.ExtraImages, c.Submit.Sharing = "", 0, Sharing{}
-	case c.Start != nil:
-		c.Start = new(*c.Start)
-		c.Start.Data.ExtraSHA256, c.Start.Data.ExtraImages, c.Start.Binding = "", 0, Binding{}
-	case c.SetView != nil:
-		c.SetView = new(*c.SetView)
-		c.SetView.Binding = Binding{}
-	}
-}
-
 // countSet returns how many of the command's pointers are set.
 func (c *Command) countSet() int {
 	n := 0

@@ -87,17 +87,7 @@ func (l *Leader) admitByVersion(s *State, h Hello) (a Admission, decided bool) {
 	return l.reject(h, &Refusal{Kind: RefuseConfiguration, Text: text, Advice: advice}), true
 }
 
-// isLegacy reports whether the worker's version predates the credentials that the leader issues at
-// admission, so that it cannot prove its previous ID. Such versions report no arithmetic.
-func (h *Hello) isLegacy() bool { return h.Arithmetic == "" }
-
 // hadVersion reports whether workers of the given version have run a job of this cluster.
 func (s *State) hadVersion(version string) bool {
 	return slices.ContainsFunc(s.Jobs, func(j *Job) bool { return j.Version == version || slices.Contains(j.FormerVersions, version) })
-}
-
-// HasLegacyWorkers reports whether a job's workers predate credentials, and so upload its
-// checkpoints without one.
-func (s *State) HasLegacyWorkers(j *Job) bool {
-	return j.isActive() && slices.ContainsFunc(s.Workers, func(w *Worker) bool { return w.Hello.isLegacy() && w.Hello.Version == j.Version })
 }

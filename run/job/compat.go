@@ -4,6 +4,9 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
 
 	"mp/data/input"
 )
@@ -111,3 +114,56 @@ func (s Spec) omitKeysForDowngrade(text []byte) []byte {
 	}
 	return text
 }
+
+// RecommendedValSize returns the validation size that a legacy job would get as a new job, and 0 for
+// other jobs.
+func (s Spec) RecommendedValSize(d input.DatasetInfo) int {
+	sizes, err := ParseSizes(s.ImageSize)
+	if err != nil || !s.Legacy().ValSizeFromPack { // ValSizeFromPack is true for every legacy job
+		return 0
+	}
+	return sizes.valSize(d.MiniPlaces || s.ImageSize == s.defaultImageSize(input.MiniPlacesSize))
+}
+
+// ValSizeWarning returns a warning if a legacy job was validated at a size other than RecommendedValSize.
+// Otherwise it returns "".
+func (s Spec) ValSizeWarning(validated int, d input.DatasetInfo) string {
+	recommended := s.RecommendedValSize(d)
+	if recommended == 0 || recommended == validated {
+		return ""
+	}
+	return fmt.Sprintf("the run trains at %d px but validates at %d px, so the reported accuracy may be misleading: use --val-size %[1]d",
+		recommended, validated)
+}
+
+// HasLegacySum reports whether the job of an existing run would round differently with CoarseSum.
+func (s Spec) HasLegacySum() bool { return !s.CoarseSum && s.hasManyShards() }
+
+// KeepsLegacySum reports whether one of layers is the job of a run for which HasLegacySum is true.
+func KeepsLegacySum(layers ...Layer) (bool, error) {
+	for _, layer := range layers {
+		s := Spec{CoarseSum: true} // Only a run's job resets the options that it lacks.
+		if err := layer(&s); err != nil || s.HasLegacySum() {
+			return err == nil, err
+		}
+	}
+	return false, nil
+}
+
+// lateUnguardedOptions came after release 88f985b1, but before guards. A guard would make release cba7b475 reject options that it has.
+const lateUnguardedOptions = "color-jitter erase-mode lighting mix-mode"
+
+// ListLateUnguardedFlags returns the job's flags that a cluster without guards may ignore.
+func (s Spec) ListLateUnguardedFlags() []string {
+	var flags []string
+	for _, o := range Options() {
+		if !o.IsZero(s) && slices.Contains(strings.Fields(lateUnguardedOptions), o.Name) {
+			flags = append(flags, "--"+o.Name)
+		}
+	}
+	return flags
+}
+
+// adversarialByMethod is the value of Adversarial with which a job with a training method is submitted. Unlike a guard,
+// it is accepted by all releases that have training methods.
+const adversarialByMethod = "training-method (upgrade the cluster)"

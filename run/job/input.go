@@ -187,27 +187,6 @@ func (s Spec) WithSizesOf(other Spec) Spec {
 	return s
 }
 
-// RecommendedValSize returns the validation size that a legacy job would get as a new job, and 0 for
-// other jobs.
-func (s Spec) RecommendedValSize(d input.DatasetInfo) int {
-	sizes, err := ParseSizes(s.ImageSize)
-	if err != nil || !s.Legacy().ValSizeFromPack { // ValSizeFromPack is true for every legacy job
-		return 0
-	}
-	return sizes.valSize(d.MiniPlaces || s.ImageSize == s.defaultImageSize(input.MiniPlacesSize))
-}
-
-// ValSizeWarning returns a warning if a legacy job was validated at a size other than RecommendedValSize.
-// Otherwise it returns "".
-func (s Spec) ValSizeWarning(validated int, d input.DatasetInfo) string {
-	recommended := s.RecommendedValSize(d)
-	if recommended == 0 || recommended == validated {
-		return ""
-	}
-	return fmt.Sprintf("the run trains at %d px but validates at %d px, so the reported accuracy may be misleading: use --val-size %[1]d",
-		recommended, validated)
-}
-
 // checkInput reports the first error in the resolved part of the input specification.
 func (s Spec) checkInput(report func(string, ...any)) {
 	isSize := func(text string) bool {

@@ -25,24 +25,6 @@ const unguardedOptions = `adv-awp adv-awp-start adv-batch-norm adv-beta adv-clea
 	split-column split-values std step-factor stop-on-plateau store store-size teacher teacher-sha256 threads training-method
 	val-batch val-data val-from val-size val-split warmup warmup-lr weight-decay`
 
-// lateUnguardedOptions came after release 88f985b1, but before guards. A guard would make release cba7b475 reject options that it has.
-const lateUnguardedOptions = "color-jitter erase-mode lighting mix-mode"
-
-// ListLateUnguardedFlags returns the job's flags that a cluster without guards may ignore.
-func (s Spec) ListLateUnguardedFlags() []string {
-	var flags []string
-	for _, o := range Options() {
-		if !o.IsZero(s) && slices.Contains(strings.Fields(lateUnguardedOptions), o.Name) {
-			flags = append(flags, "--"+o.Name)
-		}
-	}
-	return flags
-}
-
-// adversarialByMethod is the value of Adversarial with which a job with a training method is submitted. Unlike a guard,
-// it is accepted by all releases that have training methods.
-const adversarialByMethod = "training-method (upgrade the cluster)"
-
 // ForSubmission returns the job as it is sent to a coordinator. UnmarshalJSON reverses that.
 func (s Spec) ForSubmission() Spec {
 	unguarded := strings.Fields(unguardedOptions + " " + lateUnguardedOptions)

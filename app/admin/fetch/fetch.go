@@ -107,18 +107,6 @@ func (d download) listFiles(ctx context.Context) (list *mppb.FileList, err error
 	return list, err
 }
 
-// jobDetail returns the job of a file list. Older coordinators do not include it.
-func (d download) jobDetail(ctx context.Context, list *mppb.FileList) (detail *mppb.JobDetail, err error) {
-	if list.Job != nil {
-		return list.Job, nil
-	}
-	err = d.Cluster.Ask(ctx, func(ctx context.Context, c mppb.ClusterClient) error {
-		detail, err = c.Show(ctx, &mppb.JobName{Id: d.Job})
-		return err
-	})
-	return detail, err
-}
-
 // removeAbandonedCheckpoints deletes from dir the incomplete downloads of checkpoints that are in
 // the earlier file list, but not in the current one.
 func removeAbandonedCheckpoints(dir string, earlier, current *mppb.FileList) error {

@@ -10,13 +10,11 @@ import (
 	"slices"
 	"strings"
 
-	"mp/coordinator/membership"
 	"mp/coordinator/server"
 	"mp/internal/rundir"
 	"mp/internal/transfer"
 	"mp/protocol/mppb"
 	"mp/run/checkpoint"
-	"mp/run/metrics"
 )
 
 // claimOutput creates and locks the destination directory for the job d, whose files are listed. It
@@ -61,17 +59,6 @@ func hasFile(ctx context.Context, dir string, f *mppb.FileState) bool {
 	defer file.Close()
 	_, sum, err := transfer.Sum(ctx, io.LimitReader(file, limit))
 	return err == nil && sum == f.Sha256
-}
-
-// logsSubmission reports whether the event log in dir records the submission of j. This identifies
-// directories that earlier versions fetched, which do not record the job's unique ID.
-func logsSubmission(dir string, j *mppb.Job) (found bool) {
-	_ = (&metrics.Tail{Dir: dir}).Read(func(e metrics.Event) error { // an unreadable log counts as no match
-		isJobMessage := e.Message != nil && e.Message.Topic == membership.TopicJob
-		found = found || isJobMessage && e.Time.UnixNano() == j.Submitted
-		return nil
-	})
-	return found
 }
 
 // findForeignFile returns a file in dir that the download would overwrite, or a run file that the job

@@ -3,7 +3,6 @@
 package submit
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -20,13 +19,6 @@ import (
 	"mp/protocol/mppb"
 	"mp/run/job"
 	"mp/run/metrics"
-)
-
-var (
-	errOldScheduler = fmt.Errorf("%w: this version of the coordinator does not support --max-workers, --priority and --mixed-devices: "+
-		"upgrade the coordinators", job.ErrConfig)
-	errOldCoordinator = fmt.Errorf("%w: this version of the coordinator does not accept uploads for --init and --resume: "+
-		"upgrade the coordinators, or submit with their version of mp", job.ErrConfig)
 )
 
 // Config configures a submission.
@@ -171,24 +163,6 @@ func (s *submission) send(ctx context.Context, dataset []inputFile) (created *mp
 		return nil, fmt.Errorf("submit job: %w", err)
 	}
 	return created, nil
-}
-
-// checkAccepted returns an error if the coordinator dropped a part of the request. A job that may
-// have existed before is left to checkSameJob, because it must not be cancelled.
-func (s *submission) checkAccepted(j *mppb.Job) error {
-	r := s.request
-	mayBeNew := j.Uid == "" && j.Started == 0 && bytes.Equal(j.Spec, r.Spec) // only old coordinators report no UID
-	if s.Key != "" && !mayBeNew {
-		return nil
-	}
-	if len(j.Files) < len(s.checkpoint) {
-		return errOldCoordinator
-	}
-	sameScheduling := j.MaxWorkers == r.MaxWorkers && j.Priority == r.Priority && j.MixedDevices == r.MixedDevices
-	if s.Key == "" && !sameScheduling {
-		return errOldScheduler
-	}
-	return nil
 }
 
 // fetchJob returns the job's current state from the leader.
