@@ -118,7 +118,7 @@ func TestJobCannotReadOutsideDataSource(t *testing.T) {
 	}
 }
 
-// A job of release 108791f8 names its packs by their hashes, and continues on upgraded workers.
+// A job of a version before release b4f0a12 names its packs by their hashes, and continues on upgraded workers.
 func TestDataSourceProvidesReleasedPacks(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -136,7 +136,7 @@ func TestDataSourceProvidesReleasedPacks(t *testing.T) {
 			defer own.Close()
 			defer source.Close()
 			if isKept, hadPacks := fmt.Sprintf("%x", own.Train.Hash()) == want, name == "automatic"; isKept != hadPacks {
-				t.Errorf("the worker's own pack is the release's: got %t, want %t", isKept, hadPacks)
+				t.Errorf("the worker's own pack is the earlier version's: got %t, want %t", isKept, hadPacks)
 			}
 			withJobOptions := func(ctx context.Context) (pack.Packs, error) { return source.Open(ctx, []byte("{}")) }
 			for _, open := range []func(context.Context) (pack.Packs, error){withJobOptions, source.Fallbacks[1]} {

@@ -15,6 +15,7 @@ import (
 )
 
 // If the hash of a run or of an attack changed, an upgrade would repeat a finished grid.
+// This one is of a version before release b4f0a12.
 func TestReleasedGridStaysDone(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

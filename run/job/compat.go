@@ -150,7 +150,8 @@ func KeepsLegacySum(layers ...Layer) (bool, error) {
 	return false, nil
 }
 
-// lateUnguardedOptions came after release 88f985b1, but before guards. A guard would make release cba7b475 reject options that it has.
+// lateUnguardedOptions came after release 88f985b, but before guards. A guard would make the versions in between
+// reject options that they have.
 const lateUnguardedOptions = "color-jitter erase-mode lighting mix-mode"
 
 // ListLateUnguardedFlags returns the job's flags that a cluster without guards may ignore.

@@ -12,7 +12,7 @@ const guardPrefix = " (upgrade the cluster for "
 
 var guardPattern = regexp.MustCompile(regexp.QuoteMeta(guardPrefix) + `([a-z0-9 -]+)\)`)
 
-// unguardedOptions are those of release 88f985b1. Never add to them.
+// unguardedOptions are those of release 88f985b. Never add to them.
 const unguardedOptions = `adv-awp adv-awp-start adv-batch-norm adv-beta adv-clean adv-eps adv-init adv-keep adv-norm adv-precision adv-start
 	adv-step-size adv-steps adv-warmup adv-watch adv-watch-images adversarial antialias augment aux-lr-factor background
 	batch-size best-metric betas bn-momentum channels channels-last checkpoint-every checkpoint-interval class-weights clip-grad

@@ -3,6 +3,7 @@ package submit
 import (
 	"bytes"
 	"fmt"
+	"strings"
 
 	"mp/protocol/mppb"
 	"mp/run/job"
@@ -31,4 +32,17 @@ func (s *submission) checkAccepted(j *mppb.Job) error {
 		return errOldScheduler
 	}
 	return nil
+}
+
+// warnOfIgnoredOptions warns if the cluster that created j may lack options that Spec.ForSubmission does not guard.
+func (s *submission) warnOfIgnoredOptions(j *mppb.Job) {
+	if j.Uid == "" {
+		fmt.Fprintln(s.Host.Out, "warning: this cluster runs an earlier version, which ignores the options that it lacks: "+
+			"upgrade it, or submit with its version of mp")
+		return
+	}
+	if flags := s.spec.ListLateUnguardedFlags(); j.CoordinatorLevel == 0 && flags != nil {
+		fmt.Fprintf(s.Host.Out, "warning: this cluster runs an earlier version, which may ignore %s: "+
+			"check the run's job.yaml, or upgrade the cluster\n", strings.Join(flags, ", "))
+	}
 }

@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"mp/app/launch"
 	"mp/coordinator/server"
@@ -68,11 +67,7 @@ func Run(ctx context.Context, c Config, plan launch.Plan) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	if created.Uid == "" { // such versions lack some of the options that Spec.ForSubmission does not guard
-		fmt.Fprintln(c.Host.Out, "warning: this cluster is older than release 88f985b1, and ignores the options that it lacks: upgrade it, or submit with its version of mp")
-	} else if flags := s.spec.ListLateUnguardedFlags(); created.CoordinatorLevel == 0 && flags != nil {
-		fmt.Fprintf(c.Host.Out, "warning: this cluster runs an earlier version, which ignores %s unless it is release cba7b475: check the run's job.yaml, or upgrade it\n", strings.Join(flags, ", "))
-	}
+	s.warnOfIgnoredOptions(created)
 	result := Result{Job: server.NewJobInfo(created), Spec: s.spec, Open: s.open}
 	if c.Key != "" {
 		if err := s.checkSameJob(ctx, created); err != nil {

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// Revisions is a set of corrections to the way in which release 108791f8 read datasets. A job records
-// those that applied to its dataset, and its run is always read without the others.
+// Revisions is a set of corrections to the way in which versions before release b4f0a12 read datasets.
+// A job records those that applied to its dataset, and its run is always read without the others.
 type Revisions uint8
 
 const (
