@@ -17,8 +17,15 @@ func toDataset(d *mppb.Dataset) membership.Dataset {
 		return membership.Dataset{}
 	}
 	return membership.Dataset{
-		TrainSHA256: d.TrainSha256, ValSHA256: d.ValSha256, TrainImages: d.TrainImages, ValImages: d.ValImages, Classes: d.Classes,
-		Directory: d.Directory, LeftOut: d.LeftOut, ExtraSHA256: d.ExtraSha256, ExtraImages: d.ExtraImages,
+		TrainSHA256: d.TrainSha256,
+		ValSHA256:   d.ValSha256,
+		TrainImages: d.TrainImages,
+		ValImages:   d.ValImages,
+		Classes:     d.Classes,
+		Directory:   d.Directory,
+		LeftOut:     d.LeftOut,
+		ExtraSHA256: d.ExtraSha256,
+		ExtraImages: d.ExtraImages,
 	}
 }
 
@@ -27,8 +34,15 @@ func fromDataset(d membership.Dataset) *mppb.Dataset {
 		return nil
 	}
 	return &mppb.Dataset{
-		TrainSha256: d.TrainSHA256, ValSha256: d.ValSHA256, TrainImages: d.TrainImages, ValImages: d.ValImages, Classes: d.Classes,
-		Directory: d.Directory, LeftOut: d.LeftOut, ExtraSha256: d.ExtraSHA256, ExtraImages: d.ExtraImages,
+		TrainSha256: d.TrainSHA256,
+		ValSha256:   d.ValSHA256,
+		TrainImages: d.TrainImages,
+		ValImages:   d.ValImages,
+		Classes:     d.Classes,
+		Directory:   d.Directory,
+		LeftOut:     d.LeftOut,
+		ExtraSha256: d.ExtraSHA256,
+		ExtraImages: d.ExtraImages,
 	}
 }
 
@@ -38,8 +52,13 @@ func fromNeeds(needs []membership.Need, packing func(job string) []byte) *mppb.N
 	m := &mppb.Needs{}
 	for _, n := range needs {
 		m.Jobs = append(m.Jobs, &mppb.Need{
-			Job: n.Job, Data: fromDataset(n.Data), Arithmetic: n.Binding.Arithmetic, TestVector: n.Binding.TestVector,
-			Attack: n.Attack, Part: n.Part, Packing: packing(n.Job),
+			Job:        n.Job,
+			Data:       fromDataset(n.Data),
+			Arithmetic: n.Binding.Arithmetic,
+			TestVector: n.Binding.TestVector,
+			Attack:     n.Attack,
+			Part:       n.Part,
+			Packing:    packing(n.Job),
 		})
 	}
 	return m
@@ -48,25 +67,56 @@ func fromNeeds(needs []membership.Need, packing func(job string) []byte) *mppb.N
 // toHello converts the message with which a worker opens its session.
 func toHello(h *mppb.Hello) membership.Hello {
 	return membership.Hello{
-		Protocol: h.Protocol, Version: h.Version, Host: h.Host, Machine: h.Machine, Device: h.Device, Address: h.Address,
-		UnixSocket: h.UnixSocket, Data: toDataset(h.Data), Previous: h.Previous, PID: h.Pid, Name: h.Name, Arithmetic: h.Arithmetic,
-		Processor: h.Processor, Cores: h.Cores, MachineCores: h.MachineCores, DeviceUUID: h.DeviceUuid,
-		Versions: cudalibs.Versions{CuDNN: h.Cudnn, CuBLAS: h.Cublas},
+		Protocol:     h.Protocol,
+		Version:      h.Version,
+		Host:         h.Host,
+		Machine:      h.Machine,
+		Device:       h.Device,
+		Address:      h.Address,
+		UnixSocket:   h.UnixSocket,
+		Data:         toDataset(h.Data),
+		Previous:     h.Previous,
+		PID:          h.Pid,
+		Name:         h.Name,
+		Arithmetic:   h.Arithmetic,
+		Processor:    h.Processor,
+		Cores:        h.Cores,
+		MachineCores: h.MachineCores,
+		DeviceUUID:   h.DeviceUuid,
+		Versions:     cudalibs.Versions{CuDNN: h.Cudnn, CuBLAS: h.Cublas},
 	}
 }
 
 // toStatus converts a worker's heartbeat.
 func toStatus(s *mppb.Status) membership.Status {
 	st := membership.Status{
-		Job: s.Job, View: s.View, Phase: membership.Phase(s.Phase), Update: s.Update, Progress: s.Progress, CaughtUp: s.CaughtUp,
-		ShardSeconds: s.ShardSeconds, StepSeconds: s.StepSeconds, ImagesPerSecond: s.ImagesPerSecond, MemoryBytes: s.MemoryBytes,
-		Validated: s.Validated, Leaving: s.Leaving, Finished: s.Finished, Failure: s.Failure, ArrivalSkew: s.ArrivalSkew,
-		InboundDelay: s.InboundDelay, DiskFault: s.DiskFault,
-		Outcome: toOutcome(s.Outcome), Replica: membership.Replica{Update: s.Replica.GetUpdate(), SHA256: s.Replica.GetSha256()},
+		Job:             s.Job,
+		View:            s.View,
+		Phase:           membership.Phase(s.Phase),
+		Update:          s.Update,
+		Progress:        s.Progress,
+		CaughtUp:        s.CaughtUp,
+		ShardSeconds:    s.ShardSeconds,
+		StepSeconds:     s.StepSeconds,
+		ImagesPerSecond: s.ImagesPerSecond,
+		MemoryBytes:     s.MemoryBytes,
+		Validated:       s.Validated,
+		Leaving:         s.Leaving,
+		Finished:        s.Finished,
+		Failure:         s.Failure,
+		ArrivalSkew:     s.ArrivalSkew,
+		InboundDelay:    s.InboundDelay,
+		DiskFault:       s.DiskFault,
+		Outcome:         toOutcome(s.Outcome),
+		Replica:         membership.Replica{Update: s.Replica.GetUpdate(), SHA256: s.Replica.GetSha256()},
 	}
 	for _, p := range s.Prepared {
 		st.Prepared = append(st.Prepared, membership.Prepared{
-			Job: p.Job, Data: toDataset(p.Data), Waiting: p.Waiting, Delay: membership.Delay(p.Delay), Part: p.Part,
+			Job:     p.Job,
+			Data:    toDataset(p.Data),
+			Waiting: p.Waiting,
+			Delay:   membership.Delay(p.Delay),
+			Part:    p.Part,
 		})
 	}
 	if t := s.StepTime; t != nil {
@@ -87,8 +137,13 @@ func toOutcome(o *mppb.Outcome) *membership.Outcome {
 		return nil
 	}
 	return &membership.Outcome{
-		BestTop1: o.BestTop1, BestTop5: o.BestTop5, BestEpoch: o.BestEpoch, Epochs: o.Epochs, Checkpoint: o.Checkpoint,
-		SHA256: o.Sha256, OptimizerSHA256: o.OptimizerSha256,
+		BestTop1:        o.BestTop1,
+		BestTop5:        o.BestTop5,
+		BestEpoch:       o.BestEpoch,
+		Epochs:          o.Epochs,
+		Checkpoint:      o.Checkpoint,
+		SHA256:          o.Sha256,
+		OptimizerSHA256: o.OptimizerSha256,
 	}
 }
 
@@ -97,17 +152,24 @@ func fromOutcome(o *membership.Outcome) *mppb.Outcome {
 		return nil
 	}
 	return &mppb.Outcome{
-		BestTop1: o.BestTop1, BestTop5: o.BestTop5, BestEpoch: o.BestEpoch, Epochs: o.Epochs, Checkpoint: o.Checkpoint,
-		Sha256: o.SHA256, OptimizerSha256: o.OptimizerSHA256,
+		BestTop1:        o.BestTop1,
+		BestTop5:        o.BestTop5,
+		BestEpoch:       o.BestEpoch,
+		Epochs:          o.Epochs,
+		Checkpoint:      o.Checkpoint,
+		Sha256:          o.SHA256,
+		OptimizerSha256: o.OptimizerSHA256,
 	}
 }
 
 // fromRefusal converts the reason for which the leader rejects or dismisses a worker.
 func fromRefusal(r *membership.Refusal) *mppb.Refusal {
 	kinds := map[membership.RefusalKind]mppb.Refusal_Kind{
-		membership.RefuseConfiguration: mppb.Refusal_CONFIGURATION, membership.RefuseFenced: mppb.Refusal_FENCED,
-		membership.RefuseDrained: mppb.Refusal_DRAINED, membership.RefuseFinished: mppb.Refusal_FINISHED,
-		membership.RefuseRetryLater: mppb.Refusal_LATER,
+		membership.RefuseConfiguration: mppb.Refusal_CONFIGURATION,
+		membership.RefuseFenced:        mppb.Refusal_FENCED,
+		membership.RefuseDrained:       mppb.Refusal_DRAINED,
+		membership.RefuseFinished:      mppb.Refusal_FINISHED,
+		membership.RefuseRetryLater:    mppb.Refusal_LATER,
 	}
 	return &mppb.Refusal{Kind: kinds[r.Kind], Text: r.Text, Advice: r.Advice, Unsaved: r.Unsaved}
 }
@@ -116,12 +178,21 @@ func fromRefusal(r *membership.Refusal) *mppb.Refusal {
 // addresses and the heartbeat interval.
 func fromView(s *membership.State, v *membership.View, t membership.TimeoutConfig) *mppb.View {
 	m := &mppb.View{
-		Job: v.Job, Number: v.Number, Reason: v.Reason, Committed: v.Committed, Checkpoint: v.Checkpoint,
+		Job:              v.Job,
+		Number:           v.Number,
+		Reason:           v.Reason,
+		Committed:        v.Committed,
+		Checkpoint:       v.Checkpoint,
 		CheckpointUpdate: v.CheckpointUpdate,
-		Save:             v.Save, HeartbeatMs: milliseconds(t.HeartbeatInterval(len(s.Workers))),
+		Save:             v.Save,
+		HeartbeatMs:      milliseconds(t.HeartbeatInterval(len(s.Workers))),
 	}
 	if j := s.Job(v.Job); j != nil {
-		m.JobUid, m.Spec, m.Directory, m.Data, m.MixedDevices = j.UID(), j.Spec, j.Directory, fromDataset(j.Data), j.MixedDevices
+		m.JobUid = j.UID()
+		m.Spec = j.Spec
+		m.Directory = j.Directory
+		m.Data = fromDataset(j.Data)
+		m.MixedDevices = j.MixedDevices
 	}
 	for _, member := range v.Members {
 		w := s.Worker(member.Worker)
@@ -129,9 +200,13 @@ func fromView(s *membership.State, v *membership.View, t membership.TimeoutConfi
 			w = &membership.Worker{}
 		}
 		m.Members = append(m.Members, &mppb.Member{
-			Worker: member.Worker, Name: s.Name(member.Worker), Address: w.Hello.Address, Machine: w.Hello.Machine,
+			Worker:     member.Worker,
+			Name:       s.Name(member.Worker),
+			Address:    w.Hello.Address,
+			Machine:    w.Hello.Machine,
 			UnixSocket: w.Hello.UnixSocket,
-			Shards:     member.Shards, ValShards: member.ValShards,
+			Shards:     member.Shards,
+			ValShards:  member.ValShards,
 		})
 	}
 	return m
@@ -139,9 +214,21 @@ func fromView(s *membership.State, v *membership.View, t membership.TimeoutConfi
 
 func fromEvent(e membership.Event) *mppb.Event {
 	return &mppb.Event{
-		Sequence: e.Sequence, Time: e.Time, Job: e.Job, Topic: e.Topic, Text: e.Text, Advice: e.Advice, Warning: e.Warning,
-		View: e.View, Worker: e.Worker, Update: e.Update, DetectSeconds: e.DetectSeconds, RecoverSeconds: e.RecoverSeconds,
-		JobState: string(e.JobState), Waiting: string(e.Waiting), OutageSeconds: e.OutageSeconds,
+		Sequence:       e.Sequence,
+		Time:           e.Time,
+		Job:            e.Job,
+		Topic:          e.Topic,
+		Text:           e.Text,
+		Advice:         e.Advice,
+		Warning:        e.Warning,
+		View:           e.View,
+		Worker:         e.Worker,
+		Update:         e.Update,
+		DetectSeconds:  e.DetectSeconds,
+		RecoverSeconds: e.RecoverSeconds,
+		JobState:       string(e.JobState),
+		Waiting:        string(e.Waiting),
+		OutageSeconds:  e.OutageSeconds,
 	}
 }
 
@@ -149,19 +236,42 @@ func fromEvent(e membership.Event) *mppb.Event {
 // those submitted with the job; Whole marks the ones whose upload is complete.
 func fromJob(s *membership.State, j *membership.Job) *mppb.Job {
 	m := &mppb.Job{
-		Id: j.ID, State: mppb.JobStateOf(string(j.State)), Spec: j.Spec, Directory: j.Directory, Update: j.Update, Updates: j.Updates(),
-		EpochsDone: j.EpochsDone, Key: j.Key,
-		Submitted: j.Submitted, Started: j.Started, Ended: j.Ended, Reason: j.Reason, Outcome: fromOutcome(j.Outcome),
-		ImagesPerSecond: j.ImagesPerSecond, Decided: j.Resolution, MinWorkers: j.MinWorkers, MaxWorkers: j.MaxWorkers, Priority: j.Priority,
-		MixedDevices: j.MixedDevices, Arithmetic: j.Binding.Arithmetic, Data: fromDataset(j.Data), Waiting: s.Waiting(j),
-		Uid: j.UID(), Fingerprint: j.Fingerprint, Explicit: j.Explicit, Open: slices.Clone(j.AutoOptions), CoordinatorLevel: membership.Level,
+		Id:               j.ID,
+		State:            mppb.JobStateOf(string(j.State)),
+		Spec:             j.Spec,
+		Directory:        j.Directory,
+		Update:           j.Update,
+		Updates:          j.Updates(),
+		EpochsDone:       j.EpochsDone,
+		Key:              j.Key,
+		Submitted:        j.Submitted,
+		Started:          j.Started,
+		Ended:            j.Ended,
+		Reason:           j.Reason,
+		Outcome:          fromOutcome(j.Outcome),
+		ImagesPerSecond:  j.ImagesPerSecond,
+		Decided:          j.Resolution,
+		MinWorkers:       j.MinWorkers,
+		MaxWorkers:       j.MaxWorkers,
+		Priority:         j.Priority,
+		MixedDevices:     j.MixedDevices,
+		Arithmetic:       j.Binding.Arithmetic,
+		Data:             fromDataset(j.Data),
+		Waiting:          s.Waiting(j),
+		Uid:              j.UID(),
+		Fingerprint:      j.Fingerprint,
+		Explicit:         j.Explicit,
+		Open:             slices.Clone(j.AutoOptions),
+		CoordinatorLevel: membership.Level,
 	}
 	if j.Uncopied != "" {
-		m.Uncopied, m.Reason = true, j.Reason+"; "+j.Uncopied
+		m.Uncopied = true
+		m.Reason = j.Reason + "; " + j.Uncopied
 	}
 	if j.AutoShards {
 		m.Open = append(m.Open, "shards")
 	}
+
 	if v := s.ViewOf(j.ID); v != nil {
 		m.View = v.Number
 		if j.State == membership.JobRunning && v.Waiting == membership.WaitWorkers {
@@ -171,11 +281,14 @@ func fromJob(s *membership.State, j *membership.Job) *mppb.Job {
 			m.WorkerIds = append(m.WorkerIds, member.Worker)
 		}
 	} else if j.Attack != nil {
-		m.Kind, m.WorkerIds = "attack", s.AttackWorkers(j)
+		m.Kind = "attack"
+		m.WorkerIds = s.AttackWorkers(j)
 	}
 	for _, id := range m.WorkerIds {
-		m.Workers, m.WorkerNames = m.Workers+1, append(m.WorkerNames, s.Name(id))
+		m.Workers++
+		m.WorkerNames = append(m.WorkerNames, s.Name(id))
 	}
+
 	missing := j.MissingInputs()
 	for _, f := range j.Inputs {
 		complete := !slices.ContainsFunc(missing, func(o membership.FileState) bool { return o.Path == f.Path })
@@ -189,8 +302,15 @@ func fromLedger(j *membership.Job) []*mppb.Ledger {
 	var out []*mppb.Ledger
 	for _, l := range j.Ledger() {
 		out = append(out, &mppb.Ledger{
-			Epoch: l.Epoch, Images: l.Images, ExpectedImages: l.ExpectedImages, Missing: l.Missing, Repeated: l.Repeated,
-			Hash: l.Hash, ExpectedHash: l.ExpectedHash, Whole: l.Complete, LeftOut: uint64(j.Data.LeftOut),
+			Epoch:          l.Epoch,
+			Images:         l.Images,
+			ExpectedImages: l.ExpectedImages,
+			Missing:        l.Missing,
+			Repeated:       l.Repeated,
+			Hash:           l.Hash,
+			ExpectedHash:   l.ExpectedHash,
+			Whole:          l.Complete,
+			LeftOut:        uint64(j.Data.LeftOut),
 		})
 	}
 	return out
@@ -221,19 +341,35 @@ func fromCheckpoints(j *membership.Job) []*mppb.Checkpoint {
 func fromWorker(s *membership.State, w *membership.Worker, info membership.WorkerInfo) *mppb.WorkerInfo {
 	st := info.Status
 	m := &mppb.WorkerInfo{
-		Worker: w.ID, Name: s.Name(w.ID), Host: w.Hello.Host, Device: w.Hello.Device, Address: w.Hello.Address, Joined: w.Joined,
-		Phase: mppb.Phase(st.Phase), Update: st.Update, ShardSeconds: st.ShardSeconds, ImagesPerSecond: st.ImagesPerSecond,
-		MemoryBytes: st.MemoryBytes, ArrivalSkew: st.ArrivalSkew, State: info.State, Standby: info.Standby, SetAside: st.DescribeFault(),
-		Machine: w.Hello.Machine, Arithmetic: w.Hello.Arithmetic,
+		Worker:          w.ID,
+		Name:            s.Name(w.ID),
+		Host:            w.Hello.Host,
+		Device:          w.Hello.Device,
+		Address:         w.Hello.Address,
+		Joined:          w.Joined,
+		Phase:           mppb.Phase(st.Phase),
+		Update:          st.Update,
+		ShardSeconds:    st.ShardSeconds,
+		ImagesPerSecond: st.ImagesPerSecond,
+		MemoryBytes:     st.MemoryBytes,
+		ArrivalSkew:     st.ArrivalSkew,
+		State:           info.State,
+		Standby:         info.Standby,
+		SetAside:        st.DescribeFault(),
+		Machine:         w.Hello.Machine,
+		Arithmetic:      w.Hello.Arithmetic,
 	}
 	if t := st.StepTime; t.Compute > 0 {
 		m.StepTime = &mppb.StepTime{Data: t.Data, Compute: t.Compute, Communication: t.Communication, Stragglers: t.Stragglers}
 	}
 	if v := s.ViewWith(w.ID); v != nil {
 		rank := slices.IndexFunc(v.Members, func(member membership.Member) bool { return member.Worker == w.ID })
-		m.Job, m.View, m.Shards = v.Job, v.Number, v.Members[rank].Shards
+		m.Job = v.Job
+		m.View = v.Number
+		m.Shards = v.Members[rank].Shards
 	} else if j := s.AttackWith(w.ID); j != nil {
-		m.Job, m.State = j.ID, "attacking"
+		m.Job = j.ID
+		m.State = "attacking"
 	}
 	return m
 }

@@ -28,6 +28,7 @@ func (l *Leader) Admit(now time.Duration, s *State, h Hello) Admission {
 	if a, decided := l.admitByVersion(s, h); decided {
 		return a
 	}
+
 	for _, jc := range l.controllers {
 		// If the lost worker's process is still alive, only its connection failed, so reset the count of
 		// crashes at this step, which would eventually fail the job.
@@ -35,6 +36,7 @@ func (l *Leader) Admit(now time.Duration, s *State, h Hello) Admission {
 			jc.lostAttempts.attempts = 0
 		}
 	}
+
 	join := Command{Join: &Join{Hello: h}}
 	w := s.deviceOwner(h)
 	if w == nil {
@@ -43,6 +45,7 @@ func (l *Leader) Admit(now time.Duration, s *State, h Hello) Admission {
 		}
 		return Admission{Commands: []Command{join}}
 	}
+
 	p := l.ensurePeer(now, w.ID)
 	switch {
 	case h.Previous == w.ID && w.isSameProcess(h):
@@ -73,24 +76,30 @@ func (l *Leader) Admit(now time.Duration, s *State, h Hello) Admission {
 // (checkCompatible), because the logs of earlier versions contain such joins and must still apply.
 func (s *State) checkReachable(h Hello) *Refusal {
 	for _, w := range s.Workers {
-		if local := w.Hello; local.Machine != h.Machine && local.isLoopback() != h.isLoopback() {
-			name, remote := w.displayName(), h
-			if h.isLoopback() {
-				name, local, remote = h.Device+" on host "+h.Host, h, local
-			}
-			return &Refusal{
-				Kind:   RefuseConfiguration,
-				Text:   fmt.Sprintf("%s listens on %s, which workers on host %s cannot reach", name, local.Address, remote.Host),
-				Advice: "restart the workers on host " + local.Host + " with --listen ADDRESS:PORT, using an address that other machines reach",
-			}
+		if w.Hello.Machine == h.Machine || w.Hello.isLoopback() == h.isLoopback() {
+			continue
+		}
+		name := w.displayName()
+		local, remote := w.Hello, h
+		if h.isLoopback() {
+			name = h.Device + " on host " + h.Host
+			local, remote = remote, local
+		}
+		return &Refusal{
+			Kind:   RefuseConfiguration,
+			Text:   fmt.Sprintf("%s listens on %s, which workers on host %s cannot reach", name, local.Address, remote.Host),
+			Advice: "restart the workers on host " + local.Host + " with --listen ADDRESS:PORT, using an address that other machines reach",
 		}
 	}
 	return nil
 }
 
 func (h *Hello) isLoopback() bool {
+	if strings.HasPrefix(h.Address, "localhost:") {
+		return true
+	}
 	a, err := netip.ParseAddrPort(h.Address)
-	return err == nil && a.Addr().IsLoopback() || strings.HasPrefix(h.Address, "localhost:")
+	return err == nil && a.Addr().IsLoopback()
 }
 
 // reject returns the admission that rejects a worker with r, and queues a warning for the event
@@ -101,7 +110,8 @@ func (l *Leader) reject(h Hello, r *Refusal) Admission {
 		if l.deferralLogged[h.deviceKey()] { // the worker retries every second, so log only the first attempt
 			return Admission{Refusal: r}
 		}
-		prefix, l.deferralLogged[h.deviceKey()] = "not admitted yet: ", true
+		prefix = "not admitted yet: "
+		l.deferralLogged[h.deviceKey()] = true
 	}
 	if len(l.pendingNotes) < 100 {
 		l.pendingNotes = append(l.pendingNotes, Command{Note: &Note{

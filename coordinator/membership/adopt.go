@@ -41,6 +41,7 @@ func (a *applier) applyAdopt(c *Adopt) Result {
 			return Result{Err: err}
 		}
 	}
+
 	if j.Started == 0 {
 		if err := j.resolveAutoOptions(&Start{Shards: c.Shards, Options: c.Options}); err != nil {
 			return Result{Err: fmt.Errorf("adopt checkpoints: %w: %w", ErrJob, err)}
@@ -55,6 +56,7 @@ func (a *applier) applyAdopt(c *Adopt) Result {
 	if a.Level >= ReshardLevel && json.Unmarshal(c.Options[ShardChangesOption], &changes) == nil {
 		_ = j.recordShardChanges(changes) // the backup may already have them
 	}
+
 	replaced := map[string]bool{}
 	for _, saved := range j.Checkpoints {
 		for _, path := range saved.Files {
@@ -71,6 +73,7 @@ func (a *applier) applyAdopt(c *Adopt) Result {
 	}
 	slices.SortFunc(j.Files, func(x, y FileState) int { return cmp.Compare(x.Path, y.Path) })
 	j.Checkpoints = slices.SortedFunc(slices.Values(c.Checkpoints), a.compareCheckpoints)
+
 	update := j.checkpointUpdate()
 	text := fmt.Sprintf("%s continues from update %d: its run directory has newer checkpoints than the restored state", j.ID, update)
 	a.emit(Event{Topic: TopicCheckpoint, Job: j.ID, Update: update, Text: text})

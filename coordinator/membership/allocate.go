@@ -65,10 +65,16 @@ type allocation struct {
 // running jobs, up to their maximum, as hot spares: members without shards, ready to replace a lost
 // one.
 func allocate(workers int, demands []demand) []grant {
-	a := allocation{demands, make([]grant, len(demands)), slices.Repeat([]int{unassigned}, workers), make([]bool, workers)}
+	a := allocation{
+		demands:  demands,
+		grants:   make([]grant, len(demands)),
+		owner:    slices.Repeat([]int{unassigned}, workers),
+		reserved: make([]bool, workers),
+	}
 	for i, d := range demands {
 		a.assign(i, d.owned[:min(len(d.owned), d.want)])
 	}
+
 	for first, end := 0, 0; first < len(demands); first = end {
 		for end < len(demands) && demands[end].priority == demands[first].priority {
 			end++
@@ -83,6 +89,7 @@ func allocate(workers int, demands []demand) []grant {
 			a.fill(i, demands[i].want)
 		}
 	}
+
 	for i, d := range demands {
 		for _, w := range d.owned {
 			a.addSpare(i, w)
@@ -90,7 +97,8 @@ func allocate(workers int, demands []demand) []grant {
 	}
 	for i, d := range demands {
 		for w, f := range d.choices[a.grants[i].choice].fits {
-			if d.running && (f == fitReady || f == fitLastResort) {
+			isUsable := f == fitReady || f == fitLastResort
+			if d.running && isUsable {
 				a.addSpare(i, w)
 			}
 		}
@@ -123,7 +131,8 @@ func (a *allocation) assign(i int, workers []int) {
 // exist to reach it later; the workers have GPUs; more workers are picked now; more are capable, up to
 // want; fewer are preempted.
 func (a *allocation) fill(i, n int) {
-	d, g := &a.demands[i], &a.grants[i]
+	d := &a.demands[i]
+	g := &a.grants[i]
 	chosen := g.choice
 	var best, bestScore []int
 	for k := range d.choices {
@@ -138,9 +147,12 @@ func (a *allocation) fill(i, n int) {
 			len(picked), min(capable, d.want), -preempted,
 		}
 		if slices.Compare(score, bestScore) > 0 {
-			g.choice, best, bestScore = k, picked, score
+			g.choice = k
+			best = picked
+			bestScore = score
 		}
 	}
+
 	switch o := &d.choices[g.choice]; {
 	case len(g.workers)+len(best) >= d.min:
 		a.assign(i, best)
@@ -169,6 +181,7 @@ func (a *allocation) pickWorkers(i int, o *choice, n int) (picked []int, preempt
 	pickFree(fitReady, n)
 	pickFree(fitAfterRestart, n)
 	pickFree(fitPending, n)
+
 	takenFrom := map[int]int{} // by demand
 	isTaken := map[int]bool{}  // by worker
 	// The first pass leaves each lower-priority job its minimum. Only the second (displace) takes a
@@ -180,7 +193,8 @@ func (a *allocation) pickWorkers(i int, o *choice, n int) (picked []int, preempt
 				usable := o.fits[w] >= fitAfterRestart && !isTaken[w] && allowed(w)
 				canSpare := displace || len(workers)-takenFrom[victim] > a.demands[victim].min
 				if len(picked) < n && usable && canSpare {
-					picked, isTaken[w] = append(picked, w), true
+					picked = append(picked, w)
+					isTaken[w] = true
 					takenFrom[victim]++
 				}
 			}

@@ -43,6 +43,7 @@ func (s *State) Apply(index uint64, c Command) Result {
 	if n := c.countSet(); n != 1 {
 		return failf("entry %d has %d commands, expected one: %w", index, n, ErrCommand)
 	}
+
 	a := &applier{State: s, time: c.Time}
 	if s.Level < ConcurrentLevel {
 		c.downgrade()
@@ -51,6 +52,7 @@ func (s *State) Apply(index uint64, c Command) Result {
 		c.Submit = new(*c.Submit)
 		c.Submit.Identity = Identity{}
 	}
+
 	switch {
 	case c.Progress != nil:
 		return a.applyProgress(c.Progress)
@@ -121,10 +123,14 @@ func failf(format string, args ...any) Result { return Result{Err: fmt.Errorf(fo
 // emit appends an event to the event log, evicting the oldest one if the log is full.
 func (a *applier) emit(e Event) {
 	a.Sequence++
-	e.Sequence, e.Time = a.Sequence, a.time
-	e.Text, e.Advice = truncate(e.Text, maxText), truncate(e.Advice, maxText)
+	e.Sequence = a.Sequence
+	e.Time = a.time
+	e.Text = truncate(e.Text, maxText)
+	e.Advice = truncate(e.Advice, maxText)
 	if a.Level < typedLevel { // older coordinators do not store these typed fields
-		e.JobState, e.Waiting, e.OutageSeconds = "", "", 0
+		e.JobState = ""
+		e.Waiting = ""
+		e.OutageSeconds = 0
 	}
 	if len(a.Events) >= maxEvents {
 		a.Events = a.Events[len(a.Events)-maxEvents+1:]
@@ -174,7 +180,8 @@ func (a *applier) applyNote(n *Note) Result {
 		if n.Copied {
 			j.Uncopied = ""
 		}
-		e.Job, e.Update = j.ID, j.Update
+		e.Job = j.ID
+		e.Update = j.Update
 	}
 	a.emit(e)
 	return Result{Events: a.events}

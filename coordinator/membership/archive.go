@@ -67,11 +67,12 @@ func (a *applier) archiveEndedJobs() (records []JobRecord) {
 			continue
 		}
 		if j.Uncopied != "" { // nothing could clear it in a record
-			j.Reason, j.Uncopied = j.Reason+"; "+j.Uncopied, ""
+			j.Reason += "; " + j.Uncopied
+			j.Uncopied = ""
 		}
 		i, _ := a.ArchiveIndex(jobNumber(j.ID))
-		a.Archive = slices.Insert(a.Archive, i, Archived{jobNumber(j.ID), j.State, j.Directory, j.Ended / 1e9})
-		records = append(records, JobRecord{j, a.LastEvents(j.ID)})
+		a.Archive = slices.Insert(a.Archive, i, Archived{Number: jobNumber(j.ID), State: j.State, Directory: j.Directory, Ended: j.Ended / 1e9})
+		records = append(records, JobRecord{Job: j, Events: a.LastEvents(j.ID)})
 	}
 	return records
 }

@@ -27,6 +27,7 @@ func assignShards(shards int, assignees []assignee) {
 			owned[s] = true
 		}
 	}
+
 	next := 0
 	for i := range assignees {
 		a := &assignees[i]
@@ -80,8 +81,10 @@ func (q *finishTimeHeap) Less(i, j int) bool {
 	if x, y := q.nextFinishTime(a), q.nextFinishTime(b); x != y {
 		return x < y
 	}
-	if x, y := len(q.assignees[a].previous) > q.count[a], len(q.assignees[b].previous) > q.count[b]; x != y {
-		return x
+	aKeepsShard := len(q.assignees[a].previous) > q.count[a]
+	bKeepsShard := len(q.assignees[b].previous) > q.count[b]
+	if aKeepsShard != bKeepsShard {
+		return aKeepsShard
 	}
 	return a < b
 }

@@ -41,6 +41,7 @@ func (a *applier) applySetAttack(c *SetAttack) Result {
 	case c.Done > j.Attack.Parts || len(c.Workers) > maxWorkers || !validState:
 		return failf("invalid state of %s: %w", j.ID, ErrCommand)
 	}
+
 	if reason := truncate(c.Reason, maxText/2); reason != j.Reason {
 		a.setReason(j, "", reason)
 		a.emit(Event{
@@ -48,7 +49,11 @@ func (a *applier) applySetAttack(c *SetAttack) Result {
 			Text: fmt.Sprintf("%s is %s: %s", j.ID, c.State, reason),
 		})
 	}
-	j.State, j.Update, j.Attack.Workers, j.Binding = c.State, max(j.Update, c.Done), c.Workers, cmp.Or(c.Binding, j.Binding)
+
+	j.State = c.State
+	j.Update = max(j.Update, c.Done)
+	j.Attack.Workers = c.Workers
+	j.Binding = cmp.Or(c.Binding, j.Binding)
 	if c.State == JobRunning {
 		j.Started = cmp.Or(j.Started, a.time)
 	} else if c.State.Ended() {
@@ -95,7 +100,8 @@ type LeaseReply struct {
 func (l *Leader) RenewLease(now time.Duration, j *Job, done uint64, have []uint64) (reply LeaseReply) {
 	ls := l.leaseFor(now, j)
 	ls.renewedAt = now
-	reply.Downloaded, reply.Failures = ls.markDownloaded(done, have), slices.Clone(ls.failures)
+	reply.Downloaded = ls.markDownloaded(done, have)
+	reply.Failures = slices.Clone(ls.failures)
 	for _, p := range l.peerList {
 		if j.Binding.matches(p.binding()) && !l.isOtherVersion(p.worker.Hello.Version) {
 			reply.Present++
@@ -104,6 +110,7 @@ func (l *Leader) RenewLease(now time.Duration, j *Job, done uint64, have []uint6
 			}
 		}
 	}
+
 	// Request the inputs that the leader does not have (stored) yet, up to partsAhead per worker.
 	if parts, _ := ls.unfinished(partsAhead * len(j.Attack.Workers)); len(parts) > 0 {
 		reply.Wanted = slices.DeleteFunc(append([]uint64{0}, parts...), func(n uint64) bool { return ls.get(n).stored })
@@ -130,7 +137,8 @@ func (l *Leader) leaseFor(now time.Duration, j *Job) *lease {
 func (l *Leader) MarkPartStored(job string, part uint64, result bool) {
 	if ls := l.leases[job]; ls != nil {
 		p := ls.get(part)
-		p.stored, p.computed = p.stored || !result, p.computed || result
+		p.stored = p.stored || !result
+		p.computed = p.computed || result
 	}
 }
 
@@ -144,11 +152,13 @@ func (l *Leader) scheduleAttacks(now time.Duration, s *State, demands []demand, 
 		p.attackNeeds = nil
 	}
 	maps.DeleteFunc(l.leases, func(id string, _ *lease) bool { return s.Job(id) == nil || s.Job(id).State.Ended() })
+
 	for _, j := range s.Jobs {
 		if j.Attack == nil || j.State.Ended() {
 			continue
 		}
-		ls, timeout := l.leaseFor(now, j), max(10*l.config.Timeouts.FailAfter, 15*time.Second)
+		ls := l.leaseFor(now, j)
+		timeout := max(10*l.config.Timeouts.FailAfter, 15*time.Second)
 		if reason := l.reclaimFailedParts(now, j, ls); reason != "" {
 			out = append(out, Command{SetAttack: &SetAttack{Job: j.ID, State: JobFailed, Reason: reason}})
 		} else if now > ls.renewedAt+timeout {
@@ -162,8 +172,10 @@ func (l *Leader) scheduleAttacks(now time.Duration, s *State, demands []demand, 
 	if jobs == nil {
 		return out
 	}
+
 	for i, lent := range lend(len(l.peerList), demands, grants, borrowers) {
-		j, ls := jobs[i], l.leases[jobs[i].ID]
+		j := jobs[i]
+		ls := l.leases[j.ID]
 		c := &SetAttack{Job: j.ID, State: JobQueued, Done: ls.done, Reason: "waiting for workers; start one with `mp worker`"}
 		if len(borrowers[i].candidates) > 0 {
 			c.Reason = "waiting for other attacks to end"
@@ -172,11 +184,15 @@ func (l *Leader) scheduleAttacks(now time.Duration, s *State, demands []demand, 
 		var workers []*peer
 		for _, w := range slices.Sorted(slices.Values(lent)) {
 			p := l.peerList[w]
-			names, workers = append(names, p.worker.shortName()), append(workers, p)
-			c.Workers, c.Binding = append(c.Workers, p.worker.ID), j.Binding.withDefaults(p.binding())
-			c.State, c.Reason = JobRunning, "attacking on "+formatList(names)
+			names = append(names, p.worker.shortName())
+			workers = append(workers, p)
+			c.Workers = append(c.Workers, p.worker.ID)
+			c.Binding = j.Binding.withDefaults(p.binding())
+			c.State = JobRunning
+			c.Reason = "attacking on " + formatList(names)
 		}
 		ls.updateNeeds(now, j, workers)
+
 		changed := truncate(c.Reason, maxText/2) != j.Reason || !slices.Equal(c.Workers, j.Attack.Workers)
 		progressDue := ls.done > j.Update && now >= ls.recordedAt+l.config.Timeouts.Progress
 		if changed || progressDue {
@@ -197,7 +213,7 @@ func (ls *lease) updateNeeds(now time.Duration, j *Job, workers []*peer) {
 	// need.
 	for _, p := range workers {
 		if reply := p.preparedFor(j); reply != nil && reply.Part > 0 && ls.assignments[p.worker.ID].part == 0 {
-			ls.assignments[p.worker.ID] = partAssignment{reply.Part, p.worker.shortName(), now}
+			ls.assignments[p.worker.ID] = partAssignment{part: reply.Part, name: p.worker.shortName(), since: now}
 		}
 	}
 	ls.assign(now, workers)
@@ -238,7 +254,8 @@ func (l *Leader) reclaimFailedParts(now time.Duration, j *Job, ls *lease) (reaso
 // attackCandidates returns the workers that an attack job could use, as indices into peerList, best
 // first. All have the same binding: a new job takes the most common one, and prefers GPUs.
 func (l *Leader) attackCandidates(s *State, j *Job) (candidates []int) {
-	votes, cost := map[Binding]int{}, map[int]int{}
+	votes := map[Binding]int{}
+	cost := map[int]int{}
 	binding := j.Binding
 	for i, p := range l.peerList {
 		assigned := slices.Contains(j.Attack.Workers, p.worker.ID)
@@ -250,9 +267,12 @@ func (l *Leader) attackCandidates(s *State, j *Job) (candidates []int) {
 		if !compatible || slices.Contains(l.leases[j.ID].excluded, p.worker.ID) {
 			continue
 		}
+
 		candidates = append(candidates, i)
 		if !assigned {
-			training, attacking, quarantined := p.memberOf != nil, s.AttackWith(p.worker.ID) != nil, s.quarantineCount(p.worker) > 0
+			training := p.memberOf != nil
+			attacking := s.AttackWith(p.worker.ID) != nil
+			quarantined := s.quarantineCount(p.worker) > 0
 			cost[i] = 1 + boolToInt(training) + 2*boolToInt(attacking) + 4*boolToInt(quarantined)
 		}
 		votes[p.binding()] += 1 + maxWorkers*boolToInt(p.isGPU())
@@ -260,6 +280,7 @@ func (l *Leader) attackCandidates(s *State, j *Job) (candidates []int) {
 			binding = p.binding()
 		}
 	}
+
 	slices.SortStableFunc(candidates, func(x, y int) int { return cost[x] - cost[y] })
 	return slices.DeleteFunc(candidates, func(i int) bool { return !binding.matches(l.peerList[i].binding()) })
 }

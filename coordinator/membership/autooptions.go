@@ -36,7 +36,8 @@ func (l *Leader) waitForMoreWorkers(now time.Duration, j *Job, ready int, purpos
 		l.gatheringSince = max(now, 1)
 	}
 	latest := l.gatheringSince + l.config.Timeouts.Expect
-	due, reason := min(l.lastReadyAt+l.config.Timeouts.Gather, latest), "waiting briefly for more workers "
+	due := min(l.lastReadyAt+l.config.Timeouts.Gather, latest)
+	reason := "waiting briefly for more workers "
 	if n := l.countExpectedWorkers(j); n > 0 {
 		if ready >= n {
 			return ""
@@ -57,7 +58,8 @@ func (l *Leader) waitForMoreWorkers(now time.Duration, j *Job, ready int, purpos
 // job could use, not only those in g.
 func (l *Leader) buildStart(s *State, r request, o *choice, g grant) *Start {
 	l.gatheringSince = 0
-	j, first := r.job, l.peerList[g.workers[0]]
+	j := r.job
+	first := l.peerList[g.workers[0]]
 	start := &Start{Job: j.ID, Data: r.data, Version: first.worker.Hello.Version, Binding: r.bindings[g.choice]}
 	start.Data.LeftOut = max(r.data.LeftOut, first.datasetFor(j).LeftOut)
 	// Level 1 introduced automatic options.
@@ -67,7 +69,8 @@ func (l *Leader) buildStart(s *State, r request, o *choice, g grant) *Start {
 	var suitable []Hello
 	expected := l.countExpectedWorkers(j)
 	for i, p := range l.peerList {
-		if h := p.worker.Hello; o.fits[i] != fitNone {
+		h := p.worker.Hello
+		if o.fits[i] != fitNone {
 			// A worker that must restart with another instruction set may lose its processor's fast number formats.
 			if p.deviceFit(j, start.Binding) == fitAfterRestart {
 				h.Processor = start.Binding.Arithmetic
@@ -109,7 +112,9 @@ func (j *Job) resolveAutoOptions(c *Start) error {
 	if err := j.setOptions(resolved); err != nil {
 		return err
 	}
-	j.Plan.Shards, j.AutoShards, j.AutoOptions = shards, false, nil
+	j.Plan.Shards = shards
+	j.AutoShards = false
+	j.AutoOptions = nil
 	return nil
 }
 

@@ -9,13 +9,18 @@ func (c *Command) downgrade() {
 	switch {
 	case c.Join != nil:
 		c.Join = new(*c.Join)
-		c.Join.Hello.Data.ExtraSHA256, c.Join.Hello.Data.ExtraImages = "", 0
+		c.Join.Hello.Data.ExtraSHA256 = ""
+		c.Join.Hello.Data.ExtraImages = 0
 	case c.Submit != nil:
 		c.Submit = new(*c.Submit)
-		c.Submit.Data.ExtraSHA256, c.Submit.Data.ExtraImages, c.Submit.Sharing = "", 0, Sharing{}
+		c.Submit.Data.ExtraSHA256 = ""
+		c.Submit.Data.ExtraImages = 0
+		c.Submit.Sharing = Sharing{}
 	case c.Start != nil:
 		c.Start = new(*c.Start)
-		c.Start.Data.ExtraSHA256, c.Start.Data.ExtraImages, c.Start.Binding = "", 0, Binding{}
+		c.Start.Data.ExtraSHA256 = ""
+		c.Start.Data.ExtraImages = 0
+		c.Start.Binding = Binding{}
 	case c.SetView != nil:
 		c.SetView = new(*c.SetView)
 		c.SetView.Binding = Binding{}

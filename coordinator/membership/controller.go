@@ -93,15 +93,19 @@ func (jc *controller) syncView(now time.Duration, s *State, j *Job, workersChang
 			c.View.Number = s.View.Number
 		}
 	}
+
 	previous := jc.view.Number
-	jc.view, jc.memberLost, jc.verifiedEpochs = c.View, c.Failure != nil, j.JobLedger.Verified
+	jc.view = c.View
+	jc.memberLost = c.Failure != nil
+	jc.verifiedEpochs = j.JobLedger.Verified
 	if workersChanged || previous != jc.view.Number {
 		jc.releaseMembers()
 		for i := range jc.view.Members {
 			p := jc.peers[jc.view.Members[i].Worker]
 			jc.ranks = append(jc.ranks, p)
 			if p != nil {
-				p.memberOf, p.member = jc, &jc.view.Members[i]
+				p.memberOf = jc
+				p.member = &jc.view.Members[i]
 			}
 		}
 	}
@@ -109,7 +113,11 @@ func (jc *controller) syncView(now time.Duration, s *State, j *Job, workersChang
 	if previous == jc.view.Number {
 		return
 	}
-	jc.viewAt, jc.fault, jc.viewStartUpdate, jc.viewHeartbeat = now, nil, j.Update, jc.config.Timeouts.HeartbeatInterval(len(s.Workers))
+
+	jc.viewAt = now
+	jc.fault = nil
+	jc.viewStartUpdate = j.Update
+	jc.viewHeartbeat = jc.config.Timeouts.HeartbeatInterval(len(s.Workers))
 	clear(jc.accusers)
 	if previous != jc.rebalance.view {
 		jc.rebalance = rebalanceTracker{}
@@ -118,11 +126,14 @@ func (jc *controller) syncView(now time.Duration, s *State, j *Job, workersChang
 		if p == nil {
 			continue
 		}
-		p.slowChecks, p.stuckLogged, p.lastProgress = 0, false, now
+		p.slowChecks = 0
+		p.stuckLogged = false
+		p.lastProgress = now
 		if p.status.Job == j.ID {
 			jc.viewStartUpdate = max(jc.viewStartUpdate, p.status.Update)
 		} else {
-			p.shardlessSince, p.shardlessCount = 0, 0
+			p.shardlessSince = 0
+			p.shardlessCount = 0
 		}
 	}
 }
@@ -144,7 +155,8 @@ func (jc *controller) isMember(p *peer) bool { return p.memberOf == jc }
 // state has applied, so that no single failure can undo them, followed by warnings about
 // stragglers. It returns nil if there is nothing new, or if the last such command is too recent.
 func (jc *controller) proposeProgress(now time.Duration, j *Job) []Command {
-	update, validated := uint64(math.MaxUint64), uint32(math.MaxUint32)
+	update := uint64(math.MaxUint64)
+	validated := uint32(math.MaxUint32)
 	var slowest *peer
 	for i := range jc.view.Members {
 		p := jc.ranks[i]
@@ -158,13 +170,15 @@ func (jc *controller) proposeProgress(now time.Duration, j *Job) []Command {
 			continue
 		}
 		if p.status.Update < update {
-			update, slowest = p.status.Update, p
+			update = p.status.Update
+			slowest = p
 		}
 		validated = min(validated, p.status.Validated)
 	}
 	if slowest == nil || update < j.Update || update > j.Updates() {
 		return nil
 	}
+
 	completesEpoch := validated > j.EpochsDone && validated <= j.Plan.Epochs
 	if update == j.Update && !completesEpoch && !jc.hasNewLedgerEntries(&j.JobLedger, update) {
 		return nil
@@ -175,6 +189,7 @@ func (jc *controller) proposeProgress(now time.Duration, j *Job) []Command {
 		jc.scheduleWakeup(due)
 		return nil
 	}
+
 	p := &Progress{Job: j.ID, View: jc.view.Number, Update: update, Validated: min(validated, j.Plan.Epochs)}
 	if slowest.status.StepSeconds > 0 {
 		p.ImagesPerSecond = float64(j.Plan.Batch) / slowest.status.StepSeconds
@@ -196,6 +211,7 @@ func (jc *controller) proposeProgress(now time.Duration, j *Job) []Command {
 	if j.JobLedger.validate(j, p.Ledger) != nil {
 		p.Ledger = nil // an invalid report leaves a gap in the ledger, but does not stop training
 	}
+
 	if update > jc.viewStartUpdate {
 		jc.retries = 0
 	}
@@ -236,6 +252,7 @@ func (jc *controller) proposeEnd(now time.Duration, s *State, j *Job) []Command 
 		advice := "submit it without --mixed-devices, and check the memory of these GPUs"
 		return []Command{{End: &End{Job: j.ID, State: JobFailed, Reason: reason, Advice: advice}}}
 	}
+
 	if !jc.hasRankZeroFinished(j) {
 		jc.finishedAt = 0
 		return nil
@@ -243,24 +260,30 @@ func (jc *controller) proposeEnd(now time.Duration, s *State, j *Job) []Command 
 	if jc.finishedAt == 0 {
 		jc.finishedAt = now
 	}
+
 	final := &jc.ranks[0].status
-	epochs, earlyStop := j.Plan.Epochs, ""
+	epochs := j.Plan.Epochs
+	earlyStop := ""
 	if o := final.Outcome; o != nil && o.Epochs > 0 && o.Epochs < epochs {
-		epochs, earlyStop = o.Epochs, fmt.Sprintf("; stopped after epoch %d of %d", o.Epochs, epochs)
+		earlyStop = fmt.Sprintf("; stopped after epoch %d of %d", o.Epochs, epochs)
+		epochs = o.Epochs
 	}
 	// Wait a limited time for the final statuses of the other members.
 	replicaPending := j.MixedDevices && slices.ContainsFunc(jc.ranks, func(p *peer) bool {
 		return p != nil && p.status.CaughtUp && p.status.Replica.Update < final.Replica.Update
 	})
 	progressPending := j.Update < j.updatesPerEpoch()*uint64(epochs) || j.JobLedger.Verified < epochs
-	if deadline := jc.finishedAt + 5*jc.config.Timeouts.FailAfter; now < deadline && (replicaPending || progressPending) {
+	awaitsReports := replicaPending || progressPending
+	if deadline := jc.finishedAt + 5*jc.config.Timeouts.FailAfter; now < deadline && awaitsReports {
 		jc.scheduleWakeup(min(deadline, now+jc.config.Timeouts.Heartbeat))
 		return nil
 	}
 	if !jc.areResultsStored(final.Outcome) {
 		return nil
 	}
-	reason, outcome := "all epochs completed", sanitizeOutcome(final.Outcome)
+
+	reason := "all epochs completed"
+	outcome := sanitizeOutcome(final.Outcome)
 	if outcome != nil {
 		reason = fmt.Sprintf("best top-1 %.2f %%, top-5 %.2f %% in epoch %d",
 			outcome.BestTop1, outcome.BestTop5, outcome.BestEpoch) + earlyStop
@@ -273,7 +296,8 @@ func (jc *controller) proposeEnd(now time.Duration, s *State, j *Job) []Command 
 	}
 	uncopied := jc.results.findings.Uncopied
 	if uncopied != "" && s.Level < copyLevel {
-		reason, uncopied = reason+"; "+uncopied, ""
+		reason += "; " + uncopied
+		uncopied = ""
 	}
 	return []Command{{End: &End{Job: j.ID, State: JobDone, Worker: jc.view.Members[0].Worker, Outcome: outcome, Reason: reason, Uncopied: uncopied}}}
 }
@@ -296,7 +320,8 @@ func sanitizeOutcome(o *Outcome) *Outcome {
 		return nil
 	}
 	c := *o
-	c.BestTop1, c.BestTop5 = finiteOrZero(c.BestTop1), finiteOrZero(c.BestTop5)
+	c.BestTop1 = finiteOrZero(c.BestTop1)
+	c.BestTop5 = finiteOrZero(c.BestTop5)
 	return &c
 }
 

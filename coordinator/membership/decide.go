@@ -16,6 +16,7 @@ func (l *Leader) Decide(now time.Duration, s *State) []Command {
 	l.advanceClock(now)
 	l.nextWakeup = now + l.config.Timeouts.Heartbeat
 	l.syncState(now, s)
+
 	out := l.pendingNotes
 	l.pendingNotes = nil
 	if !l.announced && l.config.Node != "" {
@@ -26,17 +27,20 @@ func (l *Leader) Decide(now time.Duration, s *State) []Command {
 	if closed := l.closeViews(s); closed != nil {
 		return append(out, closed...)
 	}
+
 	scheduled := l.schedule(now, s)
 	for j, jc := range l.activeJobs() {
 		// Commit the job's updates, then look for faults and hangs of its ring.
 		out = append(out, jc.proposeProgress(now, j)...)
 		jc.checkRing(now)
 	}
+
 	removals := l.findRemovals(now, s)
 	for _, r := range removals {
 		out = append(out, Command{Leave: r.leave})
 	}
 	out = append(out, l.updateQuarantines(now, s)...)
+
 	for j, jc := range l.activeJobs() {
 		next := jc.proposeEnd(now, s, j)
 		if len(next) == 0 {
@@ -88,6 +92,7 @@ func (l *Leader) syncState(now time.Duration, s *State) {
 			delete(l.controllers, id)
 		}
 	}
+
 	l.jobs = l.jobs[:0]
 	interval := l.config.Timeouts.HeartbeatInterval(len(s.Workers))
 	for _, j := range s.Jobs {
@@ -109,6 +114,7 @@ func (l *Leader) syncState(now time.Duration, s *State) {
 		jc.syncView(now, s, j, workersChanged)
 		interval = max(interval, jc.viewHeartbeat)
 	}
+
 	// Below ConcurrentLevel the running job comes first, and all priorities are equal.
 	slices.SortStableFunc(l.jobs, func(x, y *Job) int {
 		activeFirst := 0
@@ -117,8 +123,10 @@ func (l *Leader) syncState(now time.Duration, s *State) {
 		}
 		return cmp.Or(cmp.Compare(y.Priority, x.Priority), activeFirst)
 	})
+
 	if l.newestView != s.View.Number {
-		l.newestView, l.newestViewAt = s.View.Number, now
+		l.newestView = s.View.Number
+		l.newestViewAt = now
 	}
 	// Workers learn the interval from their view, so expect a shorter one only once all have received the newest view.
 	if interval > l.heartbeatInterval || now > l.newestViewAt+l.config.Timeouts.FailAfter {
@@ -129,7 +137,8 @@ func (l *Leader) syncState(now time.Duration, s *State) {
 // syncWorkers rebuilds peerList, the leader's soft state per worker, from State.Workers, and drops
 // that of removed workers.
 func (l *Leader) syncWorkers(now time.Duration, s *State) {
-	l.workersVersion, l.peerList = s.workersVersion, l.peerList[:0]
+	l.workersVersion = s.workersVersion
+	l.peerList = l.peerList[:0]
 	for _, w := range s.Workers {
 		p := l.ensurePeer(now, w.ID)
 		p.worker = w

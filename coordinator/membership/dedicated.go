@@ -29,6 +29,7 @@ func (l *Leader) offerFinishedWorkers(s *State) {
 			hasOwnWorkers[key] = true
 		}
 	}
+
 	for _, p := range l.peerList {
 		if !p.capabilities.ThenShare {
 			continue
@@ -37,11 +38,14 @@ func (l *Leader) offerFinishedWorkers(s *State) {
 		p.offeredTo = p.offeredTo[:0]
 		for _, j := range l.jobs {
 			isMember := p.memberOf != nil && p.memberOf == l.controllers[j.ID]
-			if !isMember && (!isFinished || hasOwnWorkers[j.Key]) {
+			isShared := isFinished && !hasOwnWorkers[j.Key]
+			if !isMember && !isShared {
 				continue
 			}
 			p.offeredTo = append(p.offeredTo, j.ID)
-			if x := p.preparedFor(j); isMember || x != nil && x.delay() == DatasetPending {
+			x := p.preparedFor(j)
+			awaitsDataset := x != nil && x.delay() == DatasetPending
+			if isMember || awaitsDataset {
 				p.awaitsJobSince = 0
 			}
 		}
@@ -50,7 +54,8 @@ func (l *Leader) offerFinishedWorkers(s *State) {
 
 // countExpectedWorkers returns the number of workers that a job is expected to get, or 0 if that is unknown.
 func (l *Leader) countExpectedWorkers(j *Job) int {
-	dedicated, shared := 0, 0
+	dedicated := 0
+	shared := 0
 	for _, p := range l.peerList {
 		switch p.capabilities.JobKey {
 		case "":
@@ -66,17 +71,21 @@ func (l *Leader) countExpectedWorkers(j *Job) int {
 func (l *Leader) isSurplus(now time.Duration, s *State, p *peer, hasWork bool) bool {
 	dismiss := l.config.Dismiss && s.JobCount > 0 && !hasWork
 	key := p.capabilities.JobKey
+	servesAnyJob := key == "" || p.capabilities.ThenShare
 	switch {
 	case l.config.Embedded:
 		return dismiss
 	case !p.connected: // its key is unknown until it reconnects
 		return false
-	case (key == "" || p.capabilities.ThenShare) && l.awaitsGridAttack(now, s, hasWork):
+	case servesAnyJob && l.awaitsGridAttack(now, s, hasWork):
 		return false
 	case key != "":
 		if i := slices.IndexFunc(s.Jobs, func(j *Job) bool { return j.Key == key }); i >= 0 {
 			isFinished := s.Jobs[i].State.Ended() && s.AttackWith(p.worker.ID) == nil
-			return isFinished && (len(p.offeredTo) == 0 || l.hasWaited(now, p, sharedPatience))
+			if !isFinished {
+				return false
+			}
+			return len(p.offeredTo) == 0 || l.hasWaited(now, p, sharedPatience)
 		}
 		return l.hasWaited(now, p, dedicatedPatience)
 	case dismiss:

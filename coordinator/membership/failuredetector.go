@@ -59,12 +59,14 @@ func (l *Leader) findRemovals(now time.Duration, s *State) []pendingRemoval {
 // it has (holdForSave). upgradeSaved is true if no active job still has workers of another version,
 // and dismiss if this worker is to be released.
 func (l *Leader) orderlyLeave(p *peer, upgradeSaved, dismiss bool) *Leave {
+	isHeldForSave := p.ownedBy != nil && p.ownedBy.holdForSave
 	switch {
-	case p.status.Leaving && (p.ownedBy == nil || !p.ownedBy.holdForSave):
+	case p.status.Leaving && !isHeldForSave:
 		leave := &Leave{Cause: Drained}
 		// stateAtRisk: only departing workers have the job's newest state.
 		if p.ownedBy != nil && p.ownedBy.stateAtRisk {
-			leave.Unsaved, leave.Job = true, p.ownedBy.job
+			leave.Unsaved = true
+			leave.Job = p.ownedBy.job
 			leave.Text = fmt.Sprintf("saving has stalled, so update %d is in no checkpoint", p.status.Update)
 		}
 		return leave
@@ -89,6 +91,7 @@ func (l *liveness) detectFailure(now time.Duration, w *Worker, p *peer, s *State
 	}
 	noHeartbeat := func() string { return "no heartbeat for " + formatSeconds(silence.Seconds()) }
 	accusation := func() string { return fmt.Sprintf(", and %s reports: %s", s.Name(report.reporter), report.fault.Text) }
+
 	switch {
 	case !p.connected && p.disconnectReason != "":
 		cause, text := p.disconnectCause(s, w.ID)
@@ -110,6 +113,7 @@ func (l *liveness) detectFailure(now time.Duration, w *Worker, p *peer, s *State
 		leave := &Leave{Cause: Silent, Text: noHeartbeat() + accusation(), DetectSeconds: silence.Seconds()}
 		return pendingRemoval{detectedAt: now, leave: leave}
 	}
+
 	l.scheduleWakeup(p.lastHeartbeat + t.FailAfter + 1)
 	if len(l.accusations) > 0 {
 		if times := l.withinWindow(now, l.accusations[w.ID]); len(times) >= faultThreshold {

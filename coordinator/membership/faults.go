@@ -116,12 +116,15 @@ func (jc *controller) checkRing(now time.Duration) {
 	if uncounted && jc.isViewBroken(now) && jc.allMembersAlive(now) {
 		jc.countAccusations(now)
 	}
+
 	timeout := jc.config.Timeouts.StuckAfter
-	hung, members := 0, 0
+	hung := 0
+	members := 0
 	for _, p := range jc.ranks {
 		if p != nil {
 			members++
-			hung += boolToInt(p.status.View == jc.view.Number && p.status.Phase == Reducing && now-p.lastProgress > timeout)
+			isReducing := p.status.View == jc.view.Number && p.status.Phase == Reducing
+			hung += boolToInt(isReducing && now-p.lastProgress > timeout)
 		}
 	}
 	if members > 0 && hung == members && jc.fault == nil {
@@ -132,7 +135,8 @@ func (jc *controller) checkRing(now time.Duration) {
 
 // detectStall logs a member that makes no progress, and returns its removal once it has blocked the others for too long.
 func (jc *controller) detectStall(now time.Duration, p *peer) pendingRemoval {
-	timeout, stalled := jc.stallTimeout(p), now-p.lastProgress
+	timeout := jc.stallTimeout(p)
+	stalled := now - p.lastProgress
 	if timeout == 0 || stalled <= timeout {
 		return pendingRemoval{}
 	}

@@ -37,6 +37,7 @@ func (a *applier) applyFile(c *File) Result {
 	if err := checkPath(c.File.Path); err != nil {
 		return Result{Err: err}
 	}
+
 	i, ok := j.findFile(c.File.Path)
 	if c.Node == "" {
 		if !ok {
@@ -46,7 +47,10 @@ func (a *applier) applyFile(c *File) Result {
 		j.Checkpoints = slices.DeleteFunc(j.Checkpoints, func(s StoredCheckpoint) bool { return slices.Contains(s.Files, c.File.Path) })
 		return Result{}
 	}
-	node, sha, missingBefore := truncate(c.Node, maxName), truncate(c.File.SHA256, maxName), len(j.MissingInputs())
+
+	node := truncate(c.Node, maxName)
+	sha := truncate(c.File.SHA256, maxName)
+	missingBefore := len(j.MissingInputs())
 	switch {
 	case sha == "":
 		return failf("file %q of %s without SHA-256: %w", c.File.Path, j.ID, ErrCommand)
@@ -55,13 +59,16 @@ func (a *applier) applyFile(c *File) Result {
 	case !ok:
 		j.Files = slices.Insert(j.Files, i, FileState{Path: c.File.Path, Size: c.File.Size, SHA256: sha, Nodes: []string{node}})
 	case j.Files[i].SHA256 != sha || j.Files[i].Size != c.File.Size:
-		j.Files[i].Size, j.Files[i].SHA256, j.Files[i].Nodes = c.File.Size, sha, []string{node}
+		j.Files[i].Size = c.File.Size
+		j.Files[i].SHA256 = sha
+		j.Files[i].Nodes = []string{node}
 	default:
 		f := &j.Files[i]
 		if n, has := slices.BinarySearch(f.Nodes, node); !has && len(f.Nodes) < maxNodes {
 			f.Nodes = slices.Insert(slices.Clone(f.Nodes), n, node)
 		}
 	}
+
 	if missing := j.MissingInputs(); len(missing) < missingBefore && j.State == JobQueued {
 		if len(missing) > 0 {
 			a.setReason(j, WaitUpload, uploadWaitText(missing))
@@ -90,6 +97,7 @@ func (a *applier) applyCheckpoint(c *Checkpoint) Result {
 			return failf("checkpoint %s of %s: no coordinator has its file %q: %w", c.Name, j.ID, truncate(f, maxName), ErrUnknown)
 		}
 	}
+
 	j.Checkpoints = slices.DeleteFunc(j.Checkpoints, func(s StoredCheckpoint) bool { return s.Name == c.Name })
 	j.Checkpoints = append(j.Checkpoints, StoredCheckpoint{Name: c.Name, Update: c.Update, Time: a.time, Best: c.Best, Files: slices.Clone(c.Files)})
 	slices.SortFunc(j.Checkpoints, a.compareCheckpoints)
@@ -116,12 +124,14 @@ func (a *applier) compareCheckpoints(x, y StoredCheckpoint) int {
 // returns their paths.
 func (j *Job) pruneCheckpoints() []string {
 	var dropped []string
-	regular, seenBest := uint32(0), false
+	regular := uint32(0)
+	seenBest := false
 	for i := len(j.Checkpoints) - 1; i >= 0; i-- {
 		c := j.Checkpoints[i]
 		var keep bool
 		if c.Best {
-			keep, seenBest = !seenBest, true
+			keep = !seenBest
+			seenBest = true
 		} else {
 			keep = regular < j.Plan.Keep
 			regular++
@@ -131,6 +141,7 @@ func (j *Job) pruneCheckpoints() []string {
 			j.Checkpoints = slices.Delete(j.Checkpoints, i, i+1)
 		}
 	}
+
 	for _, c := range j.Checkpoints {
 		dropped = slices.DeleteFunc(dropped, func(f string) bool { return slices.Contains(c.Files, f) })
 	}

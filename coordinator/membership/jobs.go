@@ -46,9 +46,12 @@ func (a *applier) applySubmit(c *Submit) Result {
 	if err := json.Compact(&spec, c.Spec); err != nil {
 		return failf("submit: read specification: %w: %w", ErrJob, err)
 	}
+
 	if c.Attack != nil {
-		f.Shards, f.Epochs = 1, 1
+		f.Shards = 1
+		f.Epochs = 1
 	}
+	hasMaxBelowMin := c.MaxWorkers != 0 && c.MaxWorkers < c.MinWorkers
 	switch {
 	case f.Shards < 1 || f.Shards > maxShards:
 		return failf("submit: %d shards; must be 1 to 65536: %w", f.Shards, ErrJob)
@@ -64,7 +67,7 @@ func (a *applier) applySubmit(c *Submit) Result {
 		return failf("submit: %d automatic options; the limit is %d: %w", len(c.AutoOptions), maxAutoOptions, ErrJob)
 	case c.MinWorkers > maxWorkers:
 		return failf("submit: minimum of %d workers; must be 0 to %d: %w", c.MinWorkers, maxWorkers, ErrJob)
-	case c.MaxWorkers > maxWorkers || c.MaxWorkers != 0 && c.MaxWorkers < c.MinWorkers:
+	case c.MaxWorkers > maxWorkers || hasMaxBelowMin:
 		return failf("submit: maximum of %d workers; must be %d to %d: %w", c.MaxWorkers, max(1, c.MinWorkers), maxWorkers, ErrJob)
 	}
 	if err := checkInputs(c.Inputs); err != nil {
@@ -73,7 +76,9 @@ func (a *applier) applySubmit(c *Submit) Result {
 	if !c.Identity.isValid() {
 		return failf("submit: the unique ID, fingerprint or list of options is too long: %w", ErrJob)
 	}
-	key, unfinished := truncate(c.Key, maxName), 0
+
+	key := truncate(c.Key, maxName)
+	unfinished := 0
 	for _, j := range a.Jobs {
 		if key != "" && j.Key == key {
 			return Result{Job: j.ID} // a retry of a request whose reply was lost
@@ -85,6 +90,7 @@ func (a *applier) applySubmit(c *Submit) Result {
 	if unfinished >= maxUnfinishedJobs {
 		return failf("submit: the queue is full (%d jobs); cancel some: %w", unfinished, ErrState)
 	}
+
 	dir := c.Directory
 	if dir == "" {
 		dir = a.FreeDirectory(c.Spec, a.time, func(string) bool { return false })
@@ -96,6 +102,7 @@ func (a *applier) applySubmit(c *Submit) Result {
 	if slices.ContainsFunc(a.Jobs, func(j *Job) bool { return j.Directory == dir && !j.State.Ended() }) {
 		return failf("submit: run directory %q belongs to another job; choose another name: %w", dir, ErrJob)
 	}
+
 	a.JobCount++
 	j := &Job{
 		ID: "job-" + strconv.FormatUint(a.JobCount, 10), State: JobQueued, Reason: "submitted", Submitted: a.time, Key: key,
@@ -174,7 +181,8 @@ func (s *State) FreeDirectory(spec json.RawMessage, now int64, taken func(name s
 	var f specFields
 	_ = json.Unmarshal(spec, &f) // Apply rejects such a job
 	dir := runDirectoryName(f, now)
-	for n, name := 2, dir; ; n++ {
+	name := dir
+	for n := 2; ; n++ {
 		if !s.hasDirectory(name) && !taken(name) {
 			return name
 		}
@@ -189,31 +197,40 @@ func (a *applier) applyControlJob(c *ControlJob) Result {
 	if j == nil {
 		return failf("%s job %q: %w", c.Action, truncate(c.Job, maxName), ErrUnknown)
 	}
-	previous, topic := j.State, TopicJob
+	previous := j.State
+	topic := TopicJob
+	asksToStop := c.Action == Pause || c.Action == Drain
+	isStoppedOrStopping := j.State == JobPaused || j.State == JobDraining
 	switch {
 	case c.Action == Remove:
 		return a.removeJob(j, c.By)
 	case j.State.Ended():
 		return failf("%s %s: it is %s: %w", c.Action, j.ID, j.State, ErrState)
 	case c.Action == Cancel:
-		j.State, j.Parked, j.Ended = JobCanceled, false, a.time
+		j.State = JobCanceled
+		j.Parked = false
+		j.Ended = a.time
 	case j.Attack != nil:
 		return failf("%s %s: an attack can only be cancelled: %w", truncate(string(c.Action), maxName), j.ID, ErrState)
 	case c.Action == Pause && j.State == JobRunning:
 		j.State = JobPaused
-	case (c.Action == Pause || c.Action == Drain) && j.State == JobQueued:
-		j.State, j.Parked = JobPaused, true
+	case asksToStop && j.State == JobQueued:
+		j.State = JobPaused
+		j.Parked = true
 	case c.Action == Drain && j.isActive() && j.State != JobDraining:
-		j.State, topic = JobDraining, TopicDrain
+		j.State = JobDraining
+		topic = TopicDrain
 	case c.Action == Resume && j.State == JobPaused && j.Parked:
-		j.State, j.Parked = JobQueued, false
-	case c.Action == Resume && (j.State == JobPaused || j.State == JobDraining):
+		j.State = JobQueued
+		j.Parked = false
+	case c.Action == Resume && isStoppedOrStopping:
 		j.State = JobRunning
 	case c.Action != Pause && c.Action != Resume && c.Action != Drain:
 		return failf("%q %s: %w", truncate(string(c.Action), maxName), j.ID, ErrCommand)
 	default:
 		return failf("%s %s: it is %s: %w", c.Action, j.ID, j.State, ErrState)
 	}
+
 	a.setReason(j, "", string(c.Action)+" requested")
 	if c.By != "" {
 		j.Reason += " by " + truncate(c.By, maxName)
@@ -251,6 +268,7 @@ func (a *applier) applyStart(c *Start) Result {
 	if err := j.resolveAutoOptions(c); err != nil {
 		return Result{Err: fmt.Errorf("start: %w: %w", ErrJob, err)}
 	}
+
 	if j.Hash == 0 || j.Data.TrainImages != c.Data.TrainImages {
 		j.Hash = sumFingerprints(c.Data.TrainImages) - sumHeldOutFingerprints(c.Data.TrainImages, j.Plan.HeldOut)
 	}
@@ -260,7 +278,10 @@ func (a *applier) applyStart(c *Start) Result {
 		}
 		j.Version = version
 	}
-	j.Data, j.Binding, j.State = c.Data, c.Binding, JobRunning
+	j.Data = c.Data
+	j.Binding = c.Binding
+	j.State = JobRunning
+
 	text := j.ID + " starts"
 	if j.Started == 0 {
 		j.Started = a.time
@@ -298,6 +319,7 @@ func (a *applier) applyEnd(c *End) Result {
 	case c.State != JobPaused && c.State != JobDone && c.State != JobFailed:
 		return failf("end %s as %q: %w", j.ID, truncate(string(c.State), maxName), ErrCommand)
 	}
+
 	e := Event{
 		Topic: TopicJob, Job: j.ID, JobState: c.State, Update: j.Update, View: a.LatestView(j.ID).Number,
 		Worker: c.Worker, Advice: c.Advice,
@@ -306,7 +328,8 @@ func (a *applier) applyEnd(c *End) Result {
 	a.setReason(j, "", truncate(c.Reason, maxText/2))
 	switch c.State {
 	case JobPaused:
-		j.Parked, e.Topic = true, TopicDrain
+		j.Parked = true
+		e.Topic = TopicDrain
 		if a.Level >= typedLevel {
 			j.RequeueFor = truncate(c.RequeueFor, maxName)
 		}
@@ -317,14 +340,17 @@ func (a *applier) applyEnd(c *End) Result {
 		j.Ended = a.time
 	case JobDone:
 		e.Text = fmt.Sprintf("%s is done: %s", j.ID, j.Reason)
-		if j.Uncopied = truncate(c.Uncopied, maxText/2); j.Uncopied != "" {
+		j.Uncopied = truncate(c.Uncopied, maxText/2)
+		if j.Uncopied != "" {
 			e.Text = fmt.Sprintf("%s is trained, and releases its workers while it waits for its copy: %s", j.ID, j.Reason)
 		}
 		j.Ended = a.time
 	}
+
 	if c.Outcome != nil && c.State == JobDone {
 		o := *c.Outcome
-		o.BestTop1, o.BestTop5 = finiteOrZero(o.BestTop1), finiteOrZero(o.BestTop5)
+		o.BestTop1 = finiteOrZero(o.BestTop1)
+		o.BestTop5 = finiteOrZero(o.BestTop5)
 		for _, field := range []*string{&o.Checkpoint, &o.SHA256, &o.OptimizerSHA256} {
 			*field = truncate(*field, maxName)
 		}

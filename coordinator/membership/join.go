@@ -25,6 +25,7 @@ func (a *applier) applyJoin(j *Join) Result {
 		r := deviceInUse(w, h)
 		return Result{Refusal: r, Err: fmt.Errorf("%s: %w", r.Text, ErrRefused)}
 	}
+
 	w := &Worker{ID: a.Index, Hello: h, Joined: a.time}
 	a.Workers = append(a.Workers, w)
 	a.workersVersion++
@@ -47,6 +48,7 @@ func (s *State) checkCompatible(h Hello) *Refusal {
 		return reject("this is a bug in the worker; please report it",
 			"a worker on host %s has an empty machine ID, device or address (%q, %q, %q)", h.Host, h.Machine, h.Device, h.Address)
 	}
+
 	version := ""
 	if j := s.Running(); j != nil {
 		version = j.Version
@@ -64,6 +66,7 @@ func (s *State) checkCompatible(h Hello) *Refusal {
 		return reject("run the same version of mp on all machines; to change versions, drain the job and restart all workers",
 			"version mismatch: %s on host %s runs %s, the other workers run %s", h.Device, h.Host, h.Version, version)
 	}
+
 	if s.Level >= ConcurrentLevel {
 		return nil
 	}
@@ -79,9 +82,11 @@ func (s *State) checkCompatible(h Hello) *Refusal {
 // describeMismatch describes how a worker's arithmetic, libraries or dataset differ from the
 // cluster's, or returns "". Below ConcurrentLevel all workers must agree in them.
 func (s *State) describeMismatch(h Hello) string {
-	data, owner := Dataset{}, ""
+	data := Dataset{}
+	owner := ""
 	if j := s.Running(); j != nil {
-		data, owner = j.Data, j.ID
+		data = j.Data
+		owner = j.ID
 	}
 	for i, w := range s.Workers {
 		a, b := w.Hello.Arithmetic, h.Arithmetic
@@ -93,7 +98,8 @@ func (s *State) describeMismatch(h Hello) string {
 			return fmt.Sprintf("%s on host %s has %s, which %s has", h.Device, h.Host, d, w.shortName())
 		}
 		if i == 0 && data == (Dataset{}) {
-			data, owner = w.Hello.Data, w.shortName()
+			data = w.Hello.Data
+			owner = w.shortName()
 		}
 	}
 	if diff := data.describeDifference(h.Data); diff != "" {

@@ -77,6 +77,7 @@ func NewLeader(c LeaderConfig, s *State, now time.Duration) *Leader {
 		leases:         map[string]*lease{},
 		unschedulable:  map[string]bool{},
 	}
+
 	for _, r := range s.Quarantines {
 		timer := &quarantineTimer{releaseAt: now, forgetAt: now + forgetAfterWindows*c.Timeouts.Window}
 		if r.Active {
@@ -85,6 +86,7 @@ func NewLeader(c LeaderConfig, s *State, now time.Duration) *Leader {
 		}
 		l.quarantineTimers[deviceKey{r.Machine, r.Device}] = timer
 	}
+
 	l.syncWorkers(now, s)
 	l.syncState(now, s)
 	for j, jc := range l.activeJobs() {
@@ -102,33 +104,44 @@ func (l *Leader) HandleHeartbeat(now time.Duration, worker uint64, st Status) (u
 	if p == nil || !p.connected {
 		return false
 	}
-	prev, isFirst := &p.status, !p.hasStatus
+
+	prev := &p.status
+	isFirst := !p.hasStatus
 	urgent = isFirst || isUrgentChange(prev, &st)
 	l.queueDirty = l.queueDirty || urgent
+
 	progressed := st.Progress != prev.Progress || st.Phase != prev.Phase || st.View != prev.View
 	if isFirst || progressed {
-		p.lastProgress, p.stuckLogged = now, false
+		p.lastProgress = now
+		p.stuckLogged = false
 	}
-	if st.Phase != Loading && (isFirst || prev.Phase == Loading) {
+	wasLoading := isFirst || prev.Phase == Loading
+	if wasLoading && st.Phase != Loading {
 		l.lastReadyAt = now
 	}
+
 	if f := st.Fault; f != nil && p.memberOf != nil {
 		if f.View == p.memberOf.view.Number && st.View == f.View {
 			urgent = p.memberOf.recordFault(now, worker, *f) || urgent
 		}
 	}
 	if st.View != p.reportedView {
-		p.reportedView, p.viewStartUpdate = st.View, st.Update
+		p.reportedView = st.View
+		p.viewStartUpdate = st.Update
 	}
 	if jc := l.controllers[st.Job]; jc != nil {
 		for _, e := range st.Ledger {
 			jc.bufferLedgerEntry(e)
 		}
 	}
-	if st.Leaving && (!prev.Leaving || st.Progress != prev.Progress) {
+
+	isDrainAdvancing := !prev.Leaving || st.Progress != prev.Progress
+	if st.Leaving && isDrainAdvancing {
 		p.leavingAt = now
 	}
-	p.lastHeartbeat, p.hasStatus, p.status = now, true, st
+	p.lastHeartbeat = now
+	p.hasStatus = true
+	p.status = st
 	return urgent
 }
 
@@ -160,7 +173,8 @@ type WorkerInfo struct {
 
 // WorkerInfo returns the leader's soft state about a worker of the cluster.
 func (l *Leader) WorkerInfo(s *State, worker uint64) WorkerInfo {
-	p, w := l.peers[worker], s.Worker(worker)
+	p := l.peers[worker]
+	w := s.Worker(worker)
 	if p == nil || w == nil {
 		return WorkerInfo{State: "away"}
 	}
@@ -176,7 +190,9 @@ func (l *Leader) WorkerInfo(s *State, worker uint64) WorkerInfo {
 	case v != nil:
 		info.State = fmt.Sprintf("in view %d", v.Number)
 	case p.candidateOf != nil && p.candidateOf.isOnStandby(l.lastInput, p):
-		info.State, info.Standby, info.StandbyOf = "standby", p.candidateOf.standbys[worker].reason, p.candidateOf.job
+		info.State = "standby"
+		info.Standby = p.candidateOf.standbys[worker].reason
+		info.StandbyOf = p.candidateOf.job
 	case r != nil && r.Active:
 		info.State = "quarantined until " + time.Unix(0, r.Until).UTC().Format("15:04:05 UTC")
 	case p.status.Phase == Loading:

@@ -61,22 +61,28 @@ func (a *applier) applyLeave(l *Leave) Result {
 	if l.Cause.description() == "" {
 		return failf("remove worker %d for cause %q: %w", l.Worker, l.Cause, ErrCommand)
 	}
+
 	w := a.Workers[i]
 	current := a.findView(func(v *View) bool { return v.findMember(w.ID) != nil })
-	j, view := a.activeJob(l.Job), a.LatestView(l.Job)
+	j := a.activeJob(l.Job)
+	view := a.LatestView(l.Job)
 	if current != nil {
-		j, view = a.activeJob(current.View.Job), &current.View
+		j = a.activeJob(current.View.Job)
+		view = &current.View
 	}
 	// Below ConcurrentLevel only one job runs at a time.
 	if a.Level < ConcurrentLevel {
 		j = a.Running()
 	}
+
 	e := Event{
 		Topic: TopicLeave, Worker: w.ID, Text: w.displayName() + " " + l.Cause.description(), View: view.Number,
 		DetectSeconds: finiteOrZero(l.DetectSeconds), Warning: l.Cause.IsFault() || l.Unsaved,
 	}
-	if j != nil && (current != nil || l.Unsaved) {
-		e.Job, e.Update = j.ID, j.Update
+	affectsJob := current != nil || l.Unsaved
+	if j != nil && affectsJob {
+		e.Job = j.ID
+		e.Update = j.Update
 		if l.Cause != Failed { // a failed worker's own message has the position
 			e.Text += " " + j.describePosition()
 		}
@@ -88,6 +94,7 @@ func (a *applier) applyLeave(l *Leave) Result {
 	if l.Cause.IsFault() {
 		e.Advice = l.Cause.advice(w)
 	}
+
 	if current != nil {
 		switch failure := current.Failure; {
 		case failure != nil:
@@ -99,6 +106,7 @@ func (a *applier) applyLeave(l *Leave) Result {
 			current.Failure = &ViewFailure{Worker: w.ID, Text: e.Text, Advice: e.Advice, DetectSeconds: e.DetectSeconds, Count: 1}
 		}
 	}
+
 	a.Workers = slices.Delete(a.Workers, i, i+1)
 	a.workersVersion++
 	a.emit(e)

@@ -62,8 +62,10 @@ func (jl *JobLedger) add(j *Job, entries []LedgerEntry) {
 	// epoch.
 	if isEmpty && len(entries) > 0 && j.Plan.Resumes {
 		first := slices.MinFunc(entries, func(x, y LedgerEntry) int { return cmp.Compare(x.Epoch, y.Epoch) }).Epoch
-		jl.First, jl.Verified = first, first
+		jl.First = first
+		jl.Verified = first
 	}
+
 	for _, e := range entries {
 		if e.Epoch < jl.Verified {
 			continue
@@ -74,6 +76,7 @@ func (jl *JobLedger) add(j *Job, entries []LedgerEntry) {
 		}
 		jl.Unverified[i].add(e)
 	}
+
 	for len(jl.Unverified) > 0 && jl.Unverified[0].Epoch == jl.Verified {
 		l := jl.Unverified[0].verify(j, 0)
 		if !l.Complete || l.Missing != 0 || l.Repeated != 0 {
@@ -136,7 +139,8 @@ func (jl *JobLedger) truncate(j *Job, update uint64) {
 // countImages returns the number of samples in updates [from, to) of the epoch that begins at
 // update start.
 func (j *Job) countImages(start, from, to uint64) uint64 {
-	n, batch := j.imagesPerEpoch(), uint64(j.Plan.Batch)
+	n := j.imagesPerEpoch()
+	batch := uint64(j.Plan.Batch)
 	return min((to-start)*batch, n) - min((from-start)*batch, n)
 }
 
@@ -163,13 +167,15 @@ func (p *EpochEntries) verify(j *Job, update uint64) EpochLedger {
 		l.Missing += want - min(want, x.Images)
 		l.Repeated += x.Images - min(want, x.Images)
 	}
+
 	l.Missing += j.countImages(start, reached, end)
 	l.ExpectedImages = j.countImages(start, start, end)
 	l.Complete = end == start+steps
 	if l.Complete {
 		l.ExpectedHash = j.Hash
 		if l.Missing == 0 && l.Repeated == 0 && l.Hash != l.ExpectedHash {
-			l.Missing, l.Repeated = 1, 1
+			l.Missing = 1
+			l.Repeated = 1
 		}
 	}
 	return l
@@ -179,7 +185,8 @@ func (p *EpochEntries) verify(j *Job, update uint64) EpochLedger {
 func (j *Job) Ledger() []EpochLedger {
 	var epochs []EpochLedger
 	if j.JobLedger.Verified > j.JobLedger.First {
-		n, hash := j.imagesPerEpoch(), j.Hash
+		n := j.imagesPerEpoch()
+		hash := j.Hash
 		for e := j.JobLedger.First; e < j.JobLedger.Verified; e++ {
 			epochs = append(epochs, EpochLedger{Epoch: e, Images: n, ExpectedImages: n, Hash: hash, ExpectedHash: hash, Complete: true})
 		}
@@ -193,7 +200,8 @@ func (j *Job) Ledger() []EpochLedger {
 	for e := j.JobLedger.Verified; e < end || len(unverified) > 0; e++ {
 		p := EpochEntries{Epoch: e}
 		if len(unverified) > 0 && unverified[0].Epoch == e {
-			p, unverified = unverified[0], unverified[1:]
+			p = unverified[0]
+			unverified = unverified[1:]
 		}
 		epochs = append(epochs, p.verify(j, j.Update))
 	}

@@ -38,14 +38,21 @@ func lend(workers int, demands []demand, grants []grant, attacks []borrower) [][
 			}
 		}
 	}
-	take := func(a, w int) { lent[a], attackCount[w] = append(lent[a], w), attackCount[w]+1 }
+
+	take := func(a, w int) {
+		lent[a] = append(lent[a], w)
+		attackCount[w]++
+	}
 	isFree := func(w int) bool { return owner[w] == unassigned && attackCount[w] == 0 }
 	canBorrow := func(a, w int) bool {
 		i := owner[w]
 		if len(grants[i].workers) <= keep[i] || grants[i].workers[0] == w {
 			return false
 		}
-		return demands[i].priority <= 0 || len(lent[a]) == 0 && !slices.ContainsFunc(attacks[a].candidates, isFree)
+		if demands[i].priority <= 0 {
+			return true
+		}
+		return len(lent[a]) == 0 && !slices.ContainsFunc(attacks[a].candidates, isFree)
 	}
 
 	// Round-robin: each attack takes one worker per round.
@@ -79,7 +86,9 @@ func lend(workers int, demands []demand, grants []grant, attacks []borrower) [][
 			if attackCount[w] >= maxAttacks || len(lent[a]) >= b.want {
 				continue
 			}
-			if len(lent[a]) == 0 || owner[w] != unassigned && owner[w] == owner[lent[a][0]] {
+			isFirst := len(lent[a]) == 0
+			hasSameJob := !isFirst && owner[w] != unassigned && owner[w] == owner[lent[a][0]]
+			if isFirst || hasSameJob {
 				take(a, w)
 			}
 		}

@@ -89,7 +89,8 @@ func (l *liveness) ensurePeer(now time.Duration, worker uint64) *peer {
 func (l *liveness) advanceClock(now time.Duration) {
 	if gap := now - l.lastInput; gap > 3*l.config.Timeouts.Heartbeat {
 		for _, p := range l.peers {
-			p.lastHeartbeat, p.lastProgress = p.lastHeartbeat+gap, p.lastProgress+gap
+			p.lastHeartbeat += gap
+			p.lastProgress += gap
 		}
 	}
 	l.lastInput = now
@@ -100,7 +101,11 @@ func (l *liveness) Connected(now time.Duration, worker uint64) (session uint64) 
 	l.advanceClock(now)
 	l.lastSession++
 	p := l.ensurePeer(now, worker)
-	p.session, p.connected, p.disconnectReason, p.lastHeartbeat, p.lastProgress = l.lastSession, true, "", now, now
+	p.session = l.lastSession
+	p.connected = true
+	p.disconnectReason = ""
+	p.lastHeartbeat = now
+	p.lastProgress = now
 	return l.lastSession
 }
 
@@ -115,7 +120,10 @@ func (l *liveness) Disconnected(now time.Duration, worker, session uint64, reaso
 		reason = "its session ended"
 	}
 	l.disconnects++
-	p.connected, p.disconnectReason, p.disconnectedAt, p.disconnectOrder = false, reason, now, l.disconnects
+	p.connected = false
+	p.disconnectReason = reason
+	p.disconnectedAt = now
+	p.disconnectOrder = l.disconnects
 }
 
 // TokenRevoked is the reason to pass to Disconnected for a worker whose token was revoked.

@@ -115,7 +115,7 @@ func (l *Leader) Assignments(worker uint64) (needs []Need, switchTo string) {
 }
 
 func (p *peer) binding() Binding {
-	return Binding{p.worker.Hello.Arithmetic, p.capabilities.TestVector, p.worker.Hello.Versions}
+	return Binding{Arithmetic: p.worker.Hello.Arithmetic, TestVector: p.capabilities.TestVector, Versions: p.worker.Hello.Versions}
 }
 
 func (p *peer) isGPU() bool { return strings.HasPrefix(p.worker.Hello.Device, "cuda") }
@@ -141,8 +141,9 @@ func (l *Leader) requiredBinding(j *Job) Binding {
 // deviceFit returns a worker's fitness for a job with binding b, considering only its device. A job
 // that mixes GPU models accepts any GPU.
 func (p *peer) deviceFit(j *Job, b Binding) fitness {
+	canMix := p.isGPU() && p.capabilities.Prepares
 	switch {
-	case j.MixedDevices && (!p.isGPU() || !p.capabilities.Prepares):
+	case j.MixedDevices && !canMix:
 		return fitNone
 	case b.matches(p.binding()):
 		return fitReady
@@ -237,7 +238,8 @@ func (l *Leader) updateNeeds(now time.Duration) {
 		queued := 0
 		for _, j := range l.jobs {
 			b := l.requiredBinding(j)
-			if j.State == JobQueued && queued >= maxNeeds || !p.mayTrain(j) {
+			isBeyondLimit := j.State == JobQueued && queued >= maxNeeds
+			if isBeyondLimit || !p.mayTrain(j) {
 				continue
 			}
 			if p.deviceFit(j, b) == fitNone && p.status.Job != j.ID {
@@ -252,7 +254,8 @@ func (l *Leader) updateNeeds(now time.Duration) {
 			needs = append(needs, Need{Job: j.ID, Data: j.Data, Binding: b})
 		}
 		if !slices.Equal(needs, p.needs) {
-			p.needs, p.needsAt = slices.Clone(needs), now
+			p.needs = slices.Clone(needs)
+			p.needsAt = now
 		}
 	}
 }
@@ -269,10 +272,14 @@ type request struct {
 // fitness for it. r has those bindings and the job's dataset.
 func (l *Leader) matchWorkers(now time.Duration, s *State, j *Job) (r request, choices []choice) {
 	r = request{job: j, data: j.Data}
-	jc, fits := l.controllers[j.ID], make([]fitness, len(l.peerList))
+	jc := l.controllers[j.ID]
+	fits := make([]fitness, len(l.peerList))
 	wanted := l.findWantedDevice(j)
 	for i, p := range l.peerList {
-		if !p.isAvailable() || !p.mayTrain(j) || !wanted.accepts(p) || l.isOtherVersion(p.worker.Hello.Version) && jc == nil {
+		if !p.isAvailable() || !p.mayTrain(j) || !wanted.accepts(p) {
+			continue
+		}
+		if jc == nil && l.isOtherVersion(p.worker.Hello.Version) {
 			continue
 		}
 		fits[i] = l.dataFit(now, p, j, &r.data)
@@ -280,14 +287,17 @@ func (l *Leader) matchWorkers(now time.Duration, s *State, j *Job) (r request, c
 			r.data = *p.datasetFor(j)
 		}
 	}
+
 	// Once the job could start, workers that are downloading its dataset count for its shards and its arithmetic.
-	if len(slices.DeleteFunc(slices.Clone(fits), func(f fitness) bool { return f != fitReady })) >= l.minWorkers(j) {
+	ready := slices.DeleteFunc(slices.Clone(fits), func(f fitness) bool { return f != fitReady })
+	if len(ready) >= l.minWorkers(j) {
 		for i, p := range l.peerList {
 			if x := p.preparedFor(j); x != nil && p.isAvailable() && wanted.accepts(p) && x.delay() == DatasetPending {
 				fits[i] = fitEventually
 			}
 		}
 	}
+
 	r.bindings = l.candidateBindings(s, j, fits)
 	for _, b := range r.bindings {
 		o := choice{fits: make([]fitness, len(fits))}
@@ -302,7 +312,10 @@ func (l *Leader) matchWorkers(now time.Duration, s *State, j *Job) (r request, c
 					f = fitLastResort
 				}
 			}
-			o.fits[i], o.gpu = f, o.gpu || f != fitNone && p.isGPU()
+			o.fits[i] = f
+			if f != fitNone && p.isGPU() {
+				o.gpu = true
+			}
 		}
 		choices = append(choices, o)
 	}
@@ -354,6 +367,7 @@ func (l *Leader) candidateBindings(s *State, j *Job, fits []fitness) []Binding {
 			}
 		}
 	}
+
 	if len(bindings) == 0 {
 		return []Binding{required}
 	}
@@ -374,7 +388,8 @@ func (l *Leader) explainMismatch(j *Job, b Binding) (WaitReason, string) {
 		return WaitWorkers, "waiting for workers; those that are connected belong to other jobs (--job-key)"
 	}
 	for _, p := range l.peerList {
-		x, h := p.preparedFor(j), &p.worker.Hello
+		x := p.preparedFor(j)
+		h := &p.worker.Hello
 		if p.connected && p.isSetAside() {
 			reason = "waiting for workers that can train it; " + p.describeSetAside()
 		}

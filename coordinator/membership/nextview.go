@@ -57,9 +57,11 @@ func (jc *controller) nextView(now time.Duration, s *State, j *Job, removals []p
 
 // isDisplaced reports whether preemption leaves the job fewer workers than it needs.
 func (jc *controller) isDisplaced(j *Job) bool {
-	staying, required := 0, 1
+	staying := 0
+	required := 1
 	if j.State == JobRunning {
-		staying, required = jc.pending, jc.minWorkers(j)
+		staying = jc.pending
+		required = jc.minWorkers(j)
 	}
 	for i := range jc.candidates {
 		staying += boolToInt(!jc.candidates[i].leaving)
@@ -83,8 +85,8 @@ func (jc *controller) summarizeHolders() holderSummary {
 			h.any = true
 			h.staying = h.staying || !c.leaving
 			h.newest = max(h.newest, c.update)
-			reported := c.peer.connected && (!c.isMember || c.peer.status.View == jc.view.Number)
-			h.upToDate = h.upToDate && reported
+			isInOlderView := c.isMember && c.peer.status.View != jc.view.Number
+			h.upToDate = h.upToDate && c.peer.connected && !isInOlderView
 		}
 	}
 	return h
@@ -106,14 +108,17 @@ func isPreemptedHolder(c candidate) bool { return c.isMember && c.hasState && c.
 
 // isStopped reports whether no further step can happen, so that h.newest is final.
 func (jc *controller) isStopped(h holderSummary) bool {
-	return h.upToDate && (jc.view.Save || !jc.hasMembers())
+	isTraining := jc.hasMembers() && !jc.view.Save
+	return h.upToDate && !isTraining
 }
 
 // updateSaveHold sets stateAtRisk if only departing workers have the newest state, and holdForSave
 // if they must stay until it is saved. A save for a preempting job that has stalled for
 // Timeouts.Window is abandoned, so that it does not block that job.
 func (jc *controller) updateSaveHold(now time.Duration, j *Job) {
-	jc.holdForSave, jc.stateAtRisk = false, false
+	jc.holdForSave = false
+	jc.stateAtRisk = false
+
 	progress := uint64(0)
 	for _, p := range jc.ranks {
 		if p != nil {
@@ -121,10 +126,20 @@ func (jc *controller) updateSaveHold(now time.Duration, j *Job) {
 		}
 	}
 	if !jc.view.Save || progress != jc.progressSum {
-		jc.progressSum, jc.savingAt = progress, now
+		jc.progressSum = progress
+		jc.savingAt = now
 	}
-	jc.saveAbandoned = jc.preemptedBy != "" && (jc.saveAbandoned || now > jc.savingAt+jc.config.Timeouts.Window)
-	if slices.ContainsFunc(jc.peerList, func(p *peer) bool { return p.ownedBy == jc && (p.status.Leaving || p.preempted) }) {
+	if jc.preemptedBy == "" {
+		jc.saveAbandoned = false
+	} else if now > jc.savingAt+jc.config.Timeouts.Window {
+		jc.saveAbandoned = true
+	}
+
+	losesWorker := slices.ContainsFunc(jc.peerList, func(p *peer) bool {
+		isDeparting := p.status.Leaving || p.preempted
+		return p.ownedBy == jc && isDeparting
+	})
+	if losesWorker {
 		jc.collectCandidates(j, nil)
 		jc.stateAtRisk = jc.wouldLoseState(j, jc.summarizeHolders())
 		jc.holdForSave = jc.stateAtRisk && !jc.isSaveStalled(now)
@@ -145,8 +160,10 @@ func (jc *controller) collectCandidates(j *Job, removals []pendingRemoval) {
 			worker: p.worker, peer: p, isMember: jc.isMember(p), leaving: p.status.Leaving || p.preempted,
 			hasState: p.hasState(j), update: p.status.Update,
 		}
-		if c.isMember && (!p.connected || !p.hasStatus) { // it may still reconnect to this leader, so rely on the view
-			c.hasState, c.update = len(p.member.Shards) > 0, j.Update
+		hasReported := p.connected && p.hasStatus
+		if c.isMember && !hasReported { // it may still reconnect to this leader, so rely on the view
+			c.hasState = len(p.member.Shards) > 0
+			c.update = j.Update
 		}
 		jc.candidates = append(jc.candidates, c)
 	}
@@ -165,7 +182,8 @@ func (jc *controller) collectCandidates(j *Job, removals []pendingRemoval) {
 
 // proposeIdleView proposes a view without members, unless the current view is already idle for the same reason.
 func (jc *controller) proposeIdleView(j *Job, waiting WaitReason, reason, advice string) []Command {
-	datasetText, datasetFailed := "", false
+	datasetText := ""
+	datasetFailed := false
 	if waiting == WaitWorkers {
 		datasetText, datasetFailed = jc.describeMissingDataset(j)
 	}
@@ -174,9 +192,12 @@ func (jc *controller) proposeIdleView(j *Job, waiting WaitReason, reason, advice
 	if alreadyIdle && sameReason {
 		return nil
 	}
-	jc.awaitingJoinsSince, jc.datasetWaitText = 0, datasetText
+
+	jc.awaitingJoinsSince = 0
+	jc.datasetWaitText = datasetText
 	if datasetText != "" {
-		reason, advice = "waiting for workers that can train it; "+datasetText, ""
+		reason = "waiting for workers that can train it; " + datasetText
+		advice = ""
 	}
 	return jc.proposeView(&SetView{
 		Base: jc.view.Number, Job: j.ID, Waiting: waiting, DatasetFailed: datasetFailed, Reason: reason, Advice: advice,
@@ -186,7 +207,8 @@ func (jc *controller) proposeIdleView(j *Job, waiting WaitReason, reason, advice
 // proposeView returns the command for v. It sets v.Fault only if the current view has failed, so that a
 // join or departure during a recovery does not count as another fault. applySetView handles lost members.
 func (jc *controller) proposeView(v *SetView) []Command {
-	isRecovering, viewFailed := jc.faultAt != 0, jc.fault != nil
+	isRecovering := jc.faultAt != 0
+	viewFailed := jc.fault != nil
 	v.Fault = isRecovering && viewFailed
 	return []Command{{SetView: v}}
 }
@@ -198,7 +220,8 @@ func (jc *controller) rollBack(now time.Duration, j *Job) []Command {
 	if jc.stateLostAt == 0 {
 		jc.stateLostAt = now
 	}
-	anyStaying, target := false, j.checkpointUpdate()
+	anyStaying := false
+	target := j.checkpointUpdate()
 	for i := range jc.candidates {
 		c := &jc.candidates[i]
 		anyStaying = anyStaying || !c.leaving
@@ -206,6 +229,7 @@ func (jc *controller) rollBack(now time.Duration, j *Job) []Command {
 			target = max(target, c.peer.status.Update) // a stale state may be newer than the checkpoint
 		}
 	}
+
 	if !anyStaying {
 		return jc.proposeIdleView(j, WaitWorkers, "no workers are left", "start a worker with `mp worker`")
 	}
@@ -215,7 +239,9 @@ func (jc *controller) rollBack(now time.Duration, j *Job) []Command {
 			j.Update, formatSeconds(jc.config.Timeouts.StateWait.Seconds()))
 		return jc.proposeIdleView(j, WaitState, reason, "")
 	}
-	jc.stateLostAt, jc.pendingLedger = 0, nil
+
+	jc.stateLostAt = 0
+	jc.pendingLedger = nil
 	jc.noteRollBack(j)
 	reason := "all workers with the latest training state were lost"
 	return []Command{{RollBack: &RollBack{Job: j.ID, View: jc.view.Number, Update: target, Reason: reason}}}
@@ -254,14 +280,16 @@ func (jc *controller) proposeSaveView(now time.Duration, j *Job, reason string) 
 	}
 	jc.candidates = savers
 	v := jc.buildView(j, jc.candidates, false)
-	v.Save, v.Reason = true, reason
+	v.Save = true
+	v.Reason = reason
 	return jc.proposeView(v)
 }
 
 // hasNewerStateOutside reports whether a worker outside the view has a newer state than all
 // members. That happens if it reported the state only after the view was created.
 func (jc *controller) hasNewerStateOutside() bool {
-	inside, outside := uint64(0), uint64(0)
+	inside := uint64(0)
+	outside := uint64(0)
 	for i := range jc.candidates {
 		switch c := &jc.candidates[i]; {
 		case c.hasState && c.isMember:
@@ -320,11 +348,13 @@ func (jc *controller) checkpointAndRequeue(now time.Duration, s *State, j *Job, 
 			return nil
 		}
 	}
+
 	jc.stateLostAt = 0
 	end := &End{Job: j.ID, State: JobPaused, Reason: fmt.Sprintf("it will resume from update %d", saved)}
 	out := []Command{{ControlJob: &ControlJob{Job: j.ID, Action: Drain, By: purpose}}, {End: end}}
 	if j.State == JobRunning {
-		end.RequeueFor, end.Reason = purpose, s.requeueReason(purpose, end.Reason)
+		end.RequeueFor = purpose
+		end.Reason = s.requeueReason(purpose, end.Reason)
 		out = append(out, Command{ControlJob: &ControlJob{Job: j.ID, Action: Resume, By: purpose}})
 	}
 	return out

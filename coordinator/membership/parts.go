@@ -52,7 +52,8 @@ func newPartTracker(total uint64) partTracker {
 // get returns the state of part n, creating it if necessary. A part that is done or out of range
 // gets a temporary, finished state.
 func (pt *partTracker) get(n uint64) *part {
-	if n > pt.total || n != 0 && n <= pt.done {
+	isDone := n != 0 && n <= pt.done
+	if isDone || n > pt.total {
 		return &part{computed: true, downloaded: true}
 	}
 	if pt.state[n] == nil {
@@ -82,11 +83,13 @@ func (pt *partTracker) markDownloaded(done uint64, have []uint64) (downloaded []
 		pt.get(n)
 	}
 	for n, p := range pt.state {
-		if n == 0 || n > done && !slices.Contains(have, n) {
+		clientHasResult := n <= done || slices.Contains(have, n)
+		if n == 0 || !clientHasResult {
 			continue
 		}
 		if !p.downloaded {
-			p.computed, p.downloaded = true, true
+			p.computed = true
+			p.downloaded = true
 			downloaded = append(downloaded, n)
 		}
 		if n <= done {
@@ -118,7 +121,7 @@ func (pt *partTracker) assign(now time.Duration, workers []*peer) {
 			i = slices.IndexFunc(unfinished, func(n uint64) bool { return assignedCount[n] == 1 })
 		}
 		if i >= 0 && pt.get(unfinished[i]).stored {
-			pt.assignments[p.worker.ID] = partAssignment{unfinished[i], p.worker.shortName(), now}
+			pt.assignments[p.worker.ID] = partAssignment{part: unfinished[i], name: p.worker.shortName(), since: now}
 			assignedCount[unfinished[i]]++
 		}
 	}

@@ -6,7 +6,8 @@ import "fmt"
 // entries to its ledger. After a fault, it logs the recovery time. It fails unless p is from the
 // job's current view.
 func (a *applier) applyProgress(p *Progress) Result {
-	j, v := a.activeJob(p.Job), a.LatestView(p.Job)
+	j := a.activeJob(p.Job)
+	v := a.LatestView(p.Job)
 	switch {
 	case p.View != v.Number || p.Job != v.Job || j == nil:
 		return failf("progress of job %q in view %d while view %d is current: %w", truncate(p.Job, maxName), p.View, v.Number, ErrStale)
@@ -19,6 +20,7 @@ func (a *applier) applyProgress(p *Progress) Result {
 	if err := j.JobLedger.validate(j, p.Ledger); err != nil {
 		return Result{Err: fmt.Errorf("progress of %s: %w", j.ID, err)}
 	}
+
 	j.Update = p.Update
 	j.EpochsDone = max(j.EpochsDone, p.Validated)
 	j.ImagesPerSecond = finiteOrZero(p.ImagesPerSecond)
@@ -35,19 +37,22 @@ func (a *applier) applyProgress(p *Progress) Result {
 // applyRollBack moves a job's committed update, epochs and ledger back to r.Update, and logs a
 // warning.
 func (a *applier) applyRollBack(r *RollBack) Result {
-	j, v := a.activeJob(r.Job), a.LatestView(r.Job)
+	j := a.activeJob(r.Job)
+	v := a.LatestView(r.Job)
 	switch {
 	case r.View != v.Number || j == nil:
 		return failf("roll back job %q in view %d while view %d is current: %w", truncate(r.Job, maxName), r.View, v.Number, ErrStale)
 	case r.Update >= j.Update:
 		return failf("roll back %s from update %d to %d: %w", j.ID, j.Update, r.Update, ErrCommand)
 	}
+
 	from := j.Update
 	j.Update = r.Update
 	if steps := j.updatesPerEpoch(); steps > 0 {
 		j.EpochsDone = min(j.EpochsDone, uint32(r.Update/steps))
 	}
 	j.JobLedger.truncate(j, r.Update)
+
 	source := "initial weights"
 	if r.Update > 0 {
 		source = "state of a reconnected worker"

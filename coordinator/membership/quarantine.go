@@ -50,6 +50,7 @@ func (l *liveness) updateQuarantines(now time.Duration, s *State) []Command {
 	if len(l.deviceFailures) == 0 && len(s.Quarantines) == 0 {
 		return nil
 	}
+
 	var out []Command
 	for d, times := range l.deviceFailures {
 		times = l.withinWindow(now, times)
@@ -77,6 +78,7 @@ func (l *liveness) updateQuarantines(now time.Duration, s *State) []Command {
 	slices.SortFunc(out, func(x, y Command) int {
 		return cmp.Or(cmp.Compare(x.Quarantine.Machine, y.Quarantine.Machine), cmp.Compare(x.Quarantine.Device, y.Quarantine.Device))
 	})
+
 	for _, r := range s.Quarantines {
 		d := deviceKey{r.Machine, r.Device}
 		switch timer := l.quarantineTimers[d]; {
@@ -125,7 +127,9 @@ func (a *applier) applyQuarantine(q *Quarantine) Result {
 		return failf("quarantine device %q of machine %q for %v s: %w",
 			truncate(q.Device, maxName), truncate(q.Machine, maxName), q.Seconds, ErrCommand)
 	}
-	machine, device := truncate(q.Machine, maxName), truncate(q.Device, maxName)
+
+	machine := truncate(q.Machine, maxName)
+	device := truncate(q.Device, maxName)
 	i, ok := a.findQuarantine(machine, device)
 	if !ok {
 		if len(a.Quarantines) >= maxQuarantines {
@@ -138,9 +142,12 @@ func (a *applier) applyQuarantine(q *Quarantine) Result {
 		}
 		a.Quarantines = slices.Insert(a.Quarantines, i, &QuarantineRecord{Machine: machine, Device: device})
 	}
+
 	r := a.Quarantines[i]
 	r.Count++
-	r.Active, r.Until, r.Reason = true, a.time+int64(q.Seconds*1e9), truncate(q.Reason, maxText)
+	r.Active = true
+	r.Until = a.time + int64(q.Seconds*1e9)
+	r.Reason = truncate(q.Reason, maxText)
 	a.emit(Event{Topic: TopicQuarantine, Warning: true, View: a.View.Number,
 		Text:   fmt.Sprintf("%s: quarantined for %s, unless it is needed", r.Reason, formatSeconds(q.Seconds)),
 		Advice: "investigate the failures; other workers take over its shards meanwhile"})
@@ -150,12 +157,14 @@ func (a *applier) applyQuarantine(q *Quarantine) Result {
 // applyRelease ends a device's quarantine. With c.Forget it also deletes its history.
 func (a *applier) applyRelease(c *Release) Result {
 	i, ok := a.findQuarantine(c.Machine, c.Device)
-	if !ok || !c.Forget && !a.Quarantines[i].Active {
+	wasActive := ok && a.Quarantines[i].Active
+	canForget := ok && c.Forget
+	if !wasActive && !canForget {
 		return failf("release device %q of machine %q: %w", truncate(c.Device, maxName), truncate(c.Machine, maxName), ErrUnknown)
 	}
 	r := a.Quarantines[i]
-	wasActive := r.Active
-	r.Active, r.Until = false, 0
+	r.Active = false
+	r.Until = 0
 	if c.Forget {
 		a.Quarantines = slices.Delete(a.Quarantines, i, i+1)
 	}

@@ -24,6 +24,7 @@ func (l *Leader) scanQueue(now time.Duration, s *State, requests []request, dema
 	if c := l.finishRequeue(s); c != nil {
 		return c
 	}
+
 	clear(l.unschedulable)
 	var starved []string // jobs that could run with other jobs' workers
 	skipped := false     // an earlier job is unschedulable
@@ -31,16 +32,22 @@ func (l *Leader) scanQueue(now time.Duration, s *State, requests []request, dema
 	// No further job may start once blocked is set.
 	blocked := s.Level < ConcurrentLevel && len(l.controllers) > 0
 	for i, r := range requests {
-		j, d, g := r.job, &demands[i], grants[i]
+		j := r.job
+		d := &demands[i]
+		g := grants[i]
 		o := &d.choices[g.choice]
-		capable, wait, reason := o.countCapable(), WaitWorkers, ""
-		lacksWorkers := len(g.workers) < d.min || blocked && !d.running
+		capable := o.countCapable()
+		mustWait := blocked && !d.running
+		lacksWorkers := len(g.workers) < d.min || mustWait
 		if capable >= d.min && lacksWorkers {
 			starved = append(starved, j.ID)
 		}
 		if d.running {
 			continue
 		}
+
+		wait := WaitWorkers
+		reason := ""
 		switch {
 		case capable == 0:
 			wait, reason = l.explainMismatch(j, r.bindings[g.choice])
@@ -48,12 +55,15 @@ func (l *Leader) scanQueue(now time.Duration, s *State, requests []request, dema
 			reason = shortageText(capable, d.min) + " (--min-workers)"
 		case lacksWorkers:
 			if s.WaitOf(j) != "" && len(l.controllers) > 0 {
-				wait, reason = WaitBusy, "waiting for workers that other jobs use"
+				wait = WaitBusy
+				reason = "waiting for workers that other jobs use"
 			}
 		case slices.ContainsFunc(g.workers, func(w int) bool { return o.fits[w] == fitPending }): // a reply to its need is outstanding
-			blocked, l.queueDirty = true, true
+			blocked = true
+			l.queueDirty = true
 		default:
-			if j.hasAutoOptions() && (j.MaxWorkers == 0 || capable < d.max) {
+			canUseMore := j.MaxWorkers == 0 || capable < d.max
+			if j.hasAutoOptions() && canUseMore {
 				reason = l.waitForMoreWorkers(now, j, capable, "before choosing the automatic options")
 			} else if skipped { // a cluster that is still starting keeps the order of its jobs
 				reason = l.waitForMoreWorkers(now, j, capable, "before passing earlier jobs")
@@ -61,15 +71,21 @@ func (l *Leader) scanQueue(now time.Duration, s *State, requests []request, dema
 			if reason == "" {
 				return append(out, Command{Start: l.buildStart(s, r, o, g)})
 			}
-			wait, blocked, gathering, l.queueDirty = WaitGathering, true, true, true
+			wait = WaitGathering
+			blocked = true
+			gathering = true
+			l.queueDirty = true
 		}
+
 		if capable < d.min {
-			l.unschedulable[j.ID], skipped = true, true
+			l.unschedulable[j.ID] = true
+			skipped = true
 		}
 		if reason != "" && j.Reason != truncate(reason, maxText) {
 			out = append(out, Command{Note: &Note{Topic: TopicJob, Job: j.ID, Text: reason, Waits: true, Wait: wait}})
 		}
 	}
+
 	if !gathering {
 		l.gatheringSince = 0
 	}
@@ -99,6 +115,7 @@ func (s *State) Waiting(j *Job) string {
 	case s.WaitOf(j) != "" && s.WaitOf(j) != WaitBusy:
 		return j.Reason
 	}
+
 	var ahead []string
 	for v := range s.Views() {
 		if other := s.Job(v.Job); other != nil && other.isActive() && other.Priority >= j.Priority {

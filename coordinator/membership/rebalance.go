@@ -42,14 +42,17 @@ type rebalanceTracker struct {
 // counts as a success if it saved half of minRebalanceGain.
 func (t *rebalanceTracker) observe(now, interval time.Duration, update uint64) {
 	if t.since == 0 || update < t.from {
-		t.since, t.from = max(now, 1), update
+		t.since = max(now, 1)
+		t.from = update
 		return
 	}
 	if now < t.since+interval || update < t.from+minTimedUpdates {
 		return
 	}
+
 	t.stepSeconds = (now - t.since).Seconds() / float64(update-t.from)
-	t.since, t.from = now, update
+	t.since = now
+	t.from = update
 	if t.baseline == 0 {
 		return
 	}
@@ -62,7 +65,8 @@ func (t *rebalanceTracker) observe(now, interval time.Duration, update uint64) {
 		t.backoff = 0
 	}
 	if t.unevaluated {
-		t.unevaluated, t.baseline = false, t.stepSeconds
+		t.unevaluated = false
+		t.baseline = t.stepSeconds
 	}
 }
 
@@ -87,6 +91,7 @@ func (jc *controller) reportStragglers(j *Job, update uint64) []Command {
 		return nil
 	}
 	jc.speedCheckUpdate = update
+
 	typical := jc.medianShardSeconds()
 	earliest := jc.findEarliestArrival()
 	var out []Command
@@ -143,7 +148,8 @@ func (jc *controller) describeSlowLink(rank int, typical float64) string {
 			delays = append(delays, finiteOrZero(p.status.InboundDelay))
 		}
 	}
-	delay, others := finiteOrZero(next.status.InboundDelay), median.Lower(delays)
+	delay := finiteOrZero(next.status.InboundDelay)
+	others := median.Lower(delays)
 	significant := delay-others > slowWaitFraction*finiteOrZero(next.status.StepSeconds) && delay > 0.01
 	if delay > slowFactor*others && significant {
 		return fmt.Sprintf("its network delay is %s per step, compared with %s on other workers", formatSeconds(delay), formatSeconds(others))
@@ -179,9 +185,11 @@ type arrival struct {
 // findEarliestArrival returns the minima over the members with shards, each 0 if it has not been measured.
 // Members without shards are excluded, because they arrive a full step before the others.
 func (jc *controller) findEarliestArrival() arrival {
-	compute, skew := math.Inf(1), math.Inf(1)
+	compute := math.Inf(1)
+	skew := math.Inf(1)
 	for i := range jc.view.Members {
-		p, shards := jc.ranks[i], len(jc.view.Members[i].Shards)
+		p := jc.ranks[i]
+		shards := len(jc.view.Members[i].Shards)
 		if p == nil || shards == 0 || finiteOrZero(p.status.ShardSeconds) <= 0 {
 			continue
 		}
@@ -220,7 +228,9 @@ func (jc *controller) estimateShardSeconds(candidates []candidate, assignees []a
 	if typical <= 0 {
 		typical = 1
 	}
-	earliest, fastest := jc.findEarliestArrival(), math.Inf(1)
+
+	earliest := jc.findEarliestArrival()
+	fastest := math.Inf(1)
 	for i := range candidates {
 		p := candidates[i].peer
 		t := finiteOrZero(p.status.ShardSeconds)
@@ -243,6 +253,7 @@ func (jc *controller) estimateShardSeconds(candidates []candidate, assignees []a
 			fastest = min(fastest, t)
 		}
 	}
+
 	for i := range assignees {
 		if assignees[i].shardSeconds < sameSpeedFactor*fastest {
 			assignees[i].shardSeconds = fastest
@@ -283,20 +294,23 @@ func (jc *controller) rebalanceShards(now time.Duration, j *Job, fresh bool, cau
 
 	candidates := jc.candidates
 	assignees := make([]assignee, len(candidates))
-	stepSeconds, measured := 0.0, false
+	stepSeconds := 0.0
+	measured := false
 	for i := range candidates {
 		c := &candidates[i]
 		hasShards := len(c.shards()) > 0
 		if hasShards && !c.hasState {
 			return nil // it is still loading the state from a checkpoint or the initial weights
 		}
-		assignees[i] = assignee{previous: c.shards(), eligible: c.hasState && (c.peer.connected || hasShards)}
+		isPresent := c.peer.connected || hasShards
+		assignees[i] = assignee{previous: c.shards(), eligible: c.hasState && isPresent}
 		stepSeconds = max(stepSeconds, finiteOrZero(c.peer.status.StepSeconds))
 		measured = measured || finiteOrZero(c.peer.status.ShardSeconds) > 0
 	}
 	if bySpeed && !measured {
 		return nil
 	}
+
 	jc.estimateShardSeconds(candidates, assignees)
 	assignShards(int(j.Plan.Shards), assignees)
 	if !slices.ContainsFunc(assignees, func(a assignee) bool { return len(a.assigned) != len(a.previous) }) {
@@ -305,6 +319,7 @@ func (jc *controller) rebalanceShards(now time.Duration, j *Job, fresh bool, cau
 		}
 		return nil
 	}
+
 	before := makespan(assignees, func(a *assignee) int { return len(a.previous) })
 	after := makespan(assignees, func(a *assignee) int { return len(a.assigned) })
 	if bySpeed && before-after <= minRebalanceGain*max(before, stepSeconds) {
@@ -316,12 +331,14 @@ func (jc *controller) rebalanceShards(now time.Duration, j *Job, fresh bool, cau
 	}
 
 	var out []Command
-	typical, earliest := jc.medianShardSeconds(), jc.findEarliestArrival()
+	typical := jc.medianShardSeconds()
+	earliest := jc.findEarliestArrival()
 	for i, c := range candidates {
 		if bySpeed && len(assignees[i].previous) > len(assignees[i].assigned) {
 			out = append(out, c.peer.warnSlow(c.worker, j, jc.describeSlowCompute(c.peer, typical, earliest))...)
 		}
 	}
+
 	v := &SetView{Base: jc.view.Number, Job: j.ID, Reason: reason, Members: make([]Member, len(candidates))}
 	indexOf := make(map[uint64]int, len(candidates))
 	for i := range candidates {
@@ -347,7 +364,9 @@ func (jc *controller) rebalanceShards(now time.Duration, j *Job, fresh bool, cau
 // such member.
 func describeRebalance(candidates []candidate, assignees []assignee, caughtUp int) string {
 	for i, a := range assignees {
-		w, before, after := candidates[i].worker, len(a.previous), len(a.assigned)
+		w := candidates[i].worker
+		before := len(a.previous)
+		after := len(a.assigned)
 		if caughtUp == 0 && before > after {
 			return fmt.Sprintf("rebalanced shards by speed: %s computes %d instead of %d", w.displayName(), after, before)
 		}

@@ -35,18 +35,22 @@ func (jc *controller) countLostAttempt(j *Job, w *Worker, leave *Leave) {
 	if leave.Cause != Failed && leave.Cause != Vanished {
 		return
 	}
+
 	if r.devices == nil {
 		r.devices = map[deviceKey]bool{}
 	}
 	r.devices[w.Hello.deviceKey()] = true
 	isNewAttempt := !r.partlyLost && w.ID > r.maxWorkerID
 	if isNewAttempt {
-		r.partlyLost, r.lastError = true, ""
+		r.partlyLost = true
+		r.lastError = ""
 	}
 	if leave.Cause == Failed {
 		r.lastError = leave.Text
 	}
-	update, survivors := uint64(0), 0
+
+	update := uint64(0)
+	survivors := 0
 	for _, p := range jc.peerList {
 		if !jc.isMember(p) && p.status.Job != j.ID {
 			continue
@@ -64,12 +68,17 @@ func (jc *controller) countLostAttempt(j *Job, w *Worker, leave *Leave) {
 	if !r.partlyLost || survivors >= jc.minWorkers(j) {
 		return
 	}
+
 	// When memory is nearly sufficient, allocations fail at varying steps, so an error at an earlier step also counts.
-	if update > r.update || update < r.update && r.lastError == "" {
-		r.attempts, r.update = 0, update
+	vanishedEarlier := update < r.update && r.lastError == ""
+	if update > r.update || vanishedEarlier {
+		r.attempts = 0
+		r.update = update
 	}
-	r.partlyLost, r.lastWorker = false, w
+	r.partlyLost = false
+	r.lastWorker = w
 	r.attempts++
+
 	switch {
 	case jc.hasUntriedMachine(j, w.Hello.Machine):
 	case r.lastError != "" && r.attempts >= maxFailedAttempts:

@@ -54,7 +54,8 @@ func (o shardOptions) isFixed() bool { return o.delay <= 0 && len(o.changes) == 
 
 // MissedShardChange reports whether a state that was trained up to update with the options trained lacks one of the changes in spec.
 func MissedShardChange(spec, trained json.RawMessage, update uint64) bool {
-	recorded, known := parseShardOptions(spec).changes, parseShardOptions(trained).changes
+	recorded := parseShardOptions(spec).changes
+	known := parseShardOptions(trained).changes
 	return recorded.Extends(known) && uint64(recorded.FirstDifference(known)) <= update
 }
 
@@ -82,7 +83,8 @@ func (jc *controller) noteRollBack(j *Job) {
 func (jc *controller) trackUsableWorkers(now time.Duration, s *State, j *Job) {
 	r := &jc.resharder
 	if !bytes.Equal(r.spec, j.Spec) {
-		r.spec, r.shardOptions = j.Spec, parseShardOptions(j.Spec)
+		r.spec = j.Spec
+		r.shardOptions = parseShardOptions(j.Spec)
 	}
 	if r.delay <= 0 {
 		return
@@ -91,10 +93,14 @@ func (jc *controller) trackUsableWorkers(now time.Duration, s *State, j *Job) {
 	for _, c := range jc.candidates {
 		workers += boolToInt(c.isMember || s.quarantineCount(c.worker) == 0)
 	}
-	if workers = min(workers, int(cmp.Or(j.MaxWorkers, maxWorkers))); workers != r.workers {
-		r.workers, r.workersSince = workers, now
+	workers = min(workers, int(cmp.Or(j.MaxWorkers, maxWorkers)))
+	if workers != r.workers {
+		r.workers = workers
+		r.workersSince = now
 	}
-	if r.unevenSince = cmp.Or(r.unevenSince, max(now, 1)); !jc.hasMembers() || r.findFasterShards(j) == 0 {
+	if jc.hasMembers() && r.findFasterShards(j) != 0 {
+		r.unevenSince = cmp.Or(r.unevenSince, max(now, 1))
+	} else {
 		r.unevenSince = 0
 	}
 }
@@ -105,7 +111,8 @@ func (r *resharder) findFasterShards(j *Job) int {
 		return 0
 	}
 	split := func(shards int) sharding.Split { return sharding.Split{Batch: int(j.Plan.Batch), Shards: shards} }
-	latest, next := r.changes.At(r.changes.LastStep(), r.initial), split(r.initial).Reshard(r.workers)
+	latest := r.changes.At(r.changes.LastStep(), r.initial)
+	next := split(r.initial).Reshard(r.workers)
 	if split(next).Utilization(r.workers) > split(latest).Utilization(r.workers) {
 		return next
 	}
@@ -122,7 +129,10 @@ func (jc *controller) isReshardDue(now time.Duration, j *Job) bool {
 	isOverdue := (now-r.unevenSince)/reshardPatience >= r.delay
 	isSavedAhead := slices.ContainsFunc(j.Checkpoints, func(c StoredCheckpoint) bool { return c.Update > j.Update })
 	inNewSteps := j.Update > max(r.reached, uint64(r.changes.LastStep())) && !isSavedAhead
-	return (isStable || isOverdue) && inNewSteps
+	if !inNewSteps {
+		return false
+	}
+	return isStable || isOverdue
 }
 
 // reshard returns the next commands of a change: a save view stops the members, and the view after it records the
@@ -132,14 +142,20 @@ func (jc *controller) reshard(now time.Duration, s *State, j *Job, isIntact bool
 	r := &jc.resharder
 	wasStopping := r.stopping && jc.view.Save
 	r.stopping = false
-	lacksState := func(p *peer) bool { return !p.hasState(j) }
-	if r.isFixed() || s.Level < ReshardLevel || !isIntact || !jc.allReported || slices.ContainsFunc(jc.ranks, lacksState) {
+	if r.isFixed() || s.Level < ReshardLevel {
 		return nil, false
 	}
+	lacksState := func(p *peer) bool { return !p.hasState(j) }
+	if !isIntact || !jc.allReported || slices.ContainsFunc(jc.ranks, lacksState) {
+		return nil, false
+	}
+
 	holders := jc.summarizeHolders()
 	step := holders.newest + reshardLead
 	shards := r.changes.At(int(step), r.initial)
-	isDue := (wasStopping && r.unevenSince != 0 || jc.isReshardDue(now, j)) && step < j.Updates()
+	isUnderway := wasStopping && r.unevenSince != 0
+	wantsChange := isUnderway || jc.isReshardDue(now, j)
+	isDue := wantsChange && step < j.Updates()
 	const changeBytes = 64 // more than a change adds to the specification
 	isFull := len(r.changes) >= sharding.MaxChanges || len(j.Spec)+changeBytes > maxSpec
 	switch {

@@ -14,9 +14,14 @@ func (s *State) ResetAfterRestore(gap uint64, from string) {
 	if n := len(s.Events); n > 0 {
 		a.time = s.Events[n-1].Time
 	}
-	s.Index, s.Sequence, s.JobCount = s.Index+gap, s.Sequence+gap, (s.JobCount/1000+1)*1000
+	s.Index += gap
+	s.Sequence += gap
+	s.JobCount = (s.JobCount/1000 + 1) * 1000
 	s.View = View{Number: s.View.Number + gap, Reason: "the cluster was restored from " + from}
-	s.Failure, s.Others, s.Workers, s.CredentialKey = nil, nil, nil, nil
+	s.Failure = nil
+	s.Others = nil
+	s.Workers = nil
+	s.CredentialKey = nil
 	s.raiseLevel(Level) // this version restores every coordinator
 	s.Removals = nil    // a new data directory has no record of which were executed, and a run may have been restored since
 	a.emit(Event{

@@ -43,11 +43,13 @@ func (jc *controller) areResultsStored(o *Outcome) bool {
 // ResultsChecked answers a ResultCheck. If files are missing or damaged, the job
 // gets a new view, in which its workers save them again.
 func (l *Leader) ResultsChecked(now time.Duration, check ResultCheck, findings ResultFindings) {
-	jc, damage := l.controllers[check.Job], findings.Damage
+	jc := l.controllers[check.Job]
+	damage := findings.Damage
 	switch {
 	case jc == nil || jc.view.Number != check.View:
 	case damage == "":
-		jc.results.passed, jc.results.findings = check.View, findings
+		jc.results.passed = check.View
+		jc.results.findings = findings
 	default:
 		jc.results.failures++
 		jc.results.damage = damage

@@ -31,6 +31,7 @@ func (l *Leader) schedule(now time.Duration, s *State) []Command {
 	l.offerFinishedWorkers(s)
 	l.updateNeeds(now)
 	l.findOwningJobs(now)
+
 	// The queue can be long, so scan it only after a change (a new event, which raises Sequence, or an
 	// urgent heartbeat, which sets queueDirty), periodically, or while no job is active.
 	changed := l.queueDirty || l.queueSequence != s.Sequence
@@ -40,14 +41,18 @@ func (l *Leader) schedule(now time.Duration, s *State) []Command {
 	for _, j := range l.jobs {
 		if j.State != JobQueued || scan {
 			r, choices := l.matchWorkers(now, s, j)
-			requests, demands = append(requests, r), append(demands, l.buildDemand(now, s, j, choices))
+			requests = append(requests, r)
+			demands = append(demands, l.buildDemand(now, s, j, choices))
 		}
 	}
+
 	grants := allocate(len(l.peerList), demands)
 	out := l.scheduleAttacks(now, s, demands, grants)
 	out = append(out, l.moveWorkers(now, requests, demands, grants)...)
 	if scan {
-		l.queueDirty, l.queueSequence, l.queueScannedAt = false, s.Sequence, now
+		l.queueDirty = false
+		l.queueSequence = s.Sequence
+		l.queueScannedAt = now
 		out = append(out, l.scanQueue(now, s, requests, demands, grants)...)
 	}
 	return out
@@ -92,19 +97,29 @@ func (l *Leader) buildDemand(now time.Duration, s *State, j *Job, choices []choi
 	if jc == nil {
 		return d
 	}
-	d.running, d.owned, jc.pending = true, jc.ownedWorkers(now, s, j), 0
+
+	d.running = true
+	d.owned = jc.ownedWorkers(now, s, j)
+	jc.pending = 0
 	for _, r := range l.restarts {
 		jc.pending += boolToInt(r.job == j.ID)
 	}
 	switch {
 	case s.Level < ConcurrentLevel:
-		d.priority, d.want = math.MaxInt32, d.max
+		d.priority = math.MaxInt32
+		d.want = d.max
 	case j.State == JobDraining && len(d.owned) == 0 && jc.hasHolderSetAside(j): // another worker must save its state
-		d.min, d.want, d.max = 1, 1, 1
+		d.min = 1
+		d.want = 1
+		d.max = 1
 	case j.State != JobRunning: // a paused or draining job keeps its state, and needs no more workers
-		d.min, d.want, d.max = min(1, len(d.owned)), min(d.want, len(d.owned)), len(d.owned)
+		d.min = min(1, len(d.owned))
+		d.want = min(d.want, len(d.owned))
+		d.max = len(d.owned)
 	default:
-		d.min, d.want, d.max = max(0, d.min-jc.pending), max(0, d.want-jc.pending), d.max-jc.pending
+		d.min = max(0, d.min-jc.pending)
+		d.want = max(0, d.want-jc.pending)
+		d.max -= jc.pending
 	}
 	return d
 }
@@ -117,14 +132,16 @@ func (jc *controller) ownedWorkers(now time.Duration, s *State, j *Job) []int {
 	var ranked [4][]int
 	// Here holder is the worker with the best state, even a non-member with a stale one; -1
 	// (unassigned): none.
-	holder, best := unassigned, []uint64{0, j.checkpointUpdate()} // a stale state is still better than an older checkpoint
+	holder := unassigned
+	best := []uint64{0, j.checkpointUpdate()} // a stale state is still better than an older checkpoint
 	for i, p := range jc.peerList {
 		departing := p.status.Leaving || p.disconnectReason != ""
 		if p.ownedBy != jc || departing || p.lostDataset(j) || p.isSetAside() {
 			continue
 		}
 		if score := jc.stateScore(p, j); slices.Compare(score, best) > 0 {
-			holder, best = i, score
+			holder = i
+			best = score
 		}
 		if jc.isMember(p) {
 			k := boolToInt(len(p.member.Shards) == 0)
@@ -134,6 +151,7 @@ func (jc *controller) ownedWorkers(now time.Duration, s *State, j *Job) []int {
 			ranked[k] = append(ranked[k], i)
 		}
 	}
+
 	owned := slices.Concat(ranked[:]...)
 	if holder != unassigned {
 		owned = slices.Insert(slices.DeleteFunc(owned, func(i int) bool { return i == holder }), 0, holder)
@@ -165,24 +183,30 @@ func (p *peer) hasState(j *Job) bool { return p.isCaughtUp(j) && p.status.Update
 // preempted, its job sets a view without it, and only then it becomes a candidate for the next
 // job's view. It stays while its job must still save the state that it has (holdForSave).
 func (l *Leader) moveWorkers(now time.Duration, requests []request, demands []demand, grants []grant) (out []Command) {
-	target, fits := make([]*controller, len(l.peerList)), make([]fitness, len(l.peerList))
+	target := make([]*controller, len(l.peerList))
+	fits := make([]fitness, len(l.peerList))
 	granted := make([]bool, len(l.peerList))
 	for i, g := range grants {
 		jc := l.controllers[requests[i].job.ID]
 		if jc != nil {
-			jc.binding, jc.preemptedBy = requests[i].bindings[g.choice], ""
+			jc.binding = requests[i].bindings[g.choice]
+			jc.preemptedBy = ""
 		}
 		for _, w := range g.workers {
-			target[w], fits[w], granted[w] = jc, demands[i].choices[g.choice].fits[w], true
+			target[w] = jc
+			fits[w] = demands[i].choices[g.choice].fits[w]
+			granted[w] = true
 		}
 	}
+
 	for w, p := range l.peerList {
 		to := target[w]
 		if to != nil && to != p.ownedBy && fits[w] == fitPending { // it has not yet reported whether it has that job's dataset
 			to.pending++
 			to = nil
 		}
-		target[w], p.candidateOf = to, p.ownedBy
+		target[w] = to
+		p.candidateOf = p.ownedBy
 		reassigned := p.ownedBy != nil && to != p.ownedBy && p.isAvailable()
 		// A worker stays with its job while the job that it was granted to has not started, or cannot use it yet.
 		awaitsTarget := to == nil && granted[w]
@@ -193,11 +217,13 @@ func (l *Leader) moveWorkers(now time.Duration, requests []request, demands []de
 			p.ownedBy.preemptedBy = to.job
 		}
 	}
+
 	for _, r := range requests {
 		if jc := l.controllers[r.job.ID]; jc != nil {
 			jc.updateSaveHold(now, r.job)
 		}
 	}
+
 	for w, p := range l.peerList {
 		to := target[w]
 		released := p.preempted && p.memberOf == nil && !p.ownedBy.holdForSave
@@ -208,14 +234,17 @@ func (l *Leader) moveWorkers(now time.Duration, requests []request, demands []de
 			}
 		case to != nil && fits[w] == fitAfterRestart:
 			to.pending++
-			p.candidateOf, p.preempted, p.switchTo = nil, false, to.binding.Arithmetic
+			p.candidateOf = nil
+			p.preempted = false
+			p.switchTo = to.binding.Arithmetic
 			// Expect, the longest wait for expected workers to join, also limits the wait for the new
 			// process.
 			l.restarts[p.worker.Hello.deviceKey()] = restart{job: to.job, worker: p.worker.ID, until: now + l.config.Timeouts.Expect}
 			text := p.worker.displayName() + " restarts as " + p.switchTo + " for " + to.job
 			out = append(out, Command{Note: &Note{Topic: TopicJoin, Job: to.job, Worker: p.worker.ID, Text: text}})
 		default:
-			p.candidateOf, p.preempted = to, false
+			p.candidateOf = to
+			p.preempted = false
 		}
 	}
 	return out

@@ -30,8 +30,10 @@ func (l *liveness) logDiskFaults() (out []Command) {
 			continue
 		}
 		note := &Note{Topic: TopicDisk, Worker: p.worker.ID, Text: p.worker.displayName() + " can write to its disk again"}
-		if p.setAsideLogged = p.isSetAside(); p.setAsideLogged {
-			note.Text, note.Warning = p.describeSetAside(), true
+		p.setAsideLogged = p.isSetAside()
+		if p.isSetAside() {
+			note.Text = p.describeSetAside()
+			note.Warning = true
 			note.Advice = "free up space or repair the disk; the worker then returns automatically"
 		}
 		if p.memberOf != nil {
@@ -46,7 +48,9 @@ func (l *liveness) logDiskFaults() (out []Command) {
 func (jc *controller) dismissSetAside() {
 	hasHealthyHolder := slices.ContainsFunc(jc.candidates, func(c candidate) bool { return c.canSave() && !c.leaving })
 	for i := range jc.candidates {
-		if c := &jc.candidates[i]; c.peer.isSetAside() && (hasHealthyHolder || !c.hasState) {
+		c := &jc.candidates[i]
+		isNeeded := c.hasState && !hasHealthyHolder
+		if c.peer.isSetAside() && !isNeeded {
 			c.leaving = true
 		}
 	}
@@ -73,12 +77,17 @@ func (jc *controller) hasHolderSetAside(j *Job) bool {
 func (jc *controller) chooseSavers() (savers []candidate, isHandover bool) {
 	hasHealthyHolder := slices.ContainsFunc(jc.candidates, candidate.canSave)
 	for _, c := range jc.candidates {
-		isChosen := c.canSave() || !hasHealthyHolder && (c.hasState || !c.leaving)
+		isChosen := c.canSave()
+		if !hasHealthyHolder {
+			isChosen = c.hasState || !c.leaving
+		}
 		if isChosen {
 			savers = append(savers, c)
 		}
 		isAffected := c.peer.isSetAside() || !hasHealthyHolder
-		isHandover = isHandover || isAffected && isChosen != c.isMember
+		if isAffected && isChosen != c.isMember {
+			isHandover = true
+		}
 	}
 	return savers, isHandover
 }

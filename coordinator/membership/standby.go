@@ -66,11 +66,13 @@ func (jc *controller) restoreStandby(now time.Duration, s *State, j *Job) {
 // excludeStandby removes workers on standby from the candidates. All of them return if the others
 // are too few or lack the state.
 func (jc *controller) excludeStandby(now time.Duration, minWorkers int) {
-	active, hasState := 0, false
+	active := 0
+	hasState := false
 	for i := range jc.candidates {
 		if c := &jc.candidates[i]; c.isMember || !jc.isOnStandby(now, c.peer) {
 			jc.endStandby(c.peer)
-			active, hasState = active+1, hasState || c.hasState
+			active++
+			hasState = hasState || c.hasState
 		}
 	}
 	jc.candidates = slices.DeleteFunc(jc.candidates, func(c candidate) bool {
@@ -96,6 +98,7 @@ func (jc *controller) reviewStandby(now time.Duration, j *Job, minWorkers int) [
 	if m == nil {
 		return nil
 	}
+
 	slowerWithout := func(p *peer) bool {
 		step := jc.standbys[p.worker.ID].step
 		return step > 0 && m.step > step*(1+minRebalanceGain/2)
@@ -106,17 +109,20 @@ func (jc *controller) reviewStandby(now time.Duration, j *Job, minWorkers int) [
 	if !allowed && !r.warned && minWorkers > 1 {
 		keep, predicted = m.bestSubset(1)
 	}
+
 	switch {
 	case keep == nil && !recall:
 		r.since = 0
 		return nil
 	case r.since == 0:
-		r.since, r.from = max(now, 1), j.Update
+		r.since = max(now, 1)
+		r.from = j.Update
 	}
 	delay := jc.config.StandbyAfter << (2 * min(r.recalls, maxBackoff))
 	if now < r.since+delay || j.Update < r.from+slowCheckThreshold {
 		return nil
 	}
+
 	r.since = 0
 	if recall {
 		r.recalls++
@@ -127,6 +133,7 @@ func (jc *controller) reviewStandby(now time.Duration, j *Job, minWorkers int) [
 		}
 		return nil
 	}
+
 	var out []Command
 	var kept []candidate
 	var names []string
@@ -148,8 +155,10 @@ func (jc *controller) reviewStandby(now time.Duration, j *Job, minWorkers int) [
 			n.Topic = TopicSlow
 			n.Text = fmt.Sprintf("%s slows the job down, but --min-workers is %d: %s", c.worker.displayName(), minWorkers, detail)
 		}
-		out, names = append(out, Command{Note: n}), append(names, c.worker.shortName())
+		out = append(out, Command{Note: n})
+		names = append(names, c.worker.shortName())
 	}
+
 	r.warned = !allowed
 	if !allowed {
 		return out
@@ -181,18 +190,26 @@ func (jc *controller) newStepModel(j *Job) *stepModel {
 	m := &stepModel{members: jc.candidates, shards: int(j.Plan.Shards)}
 	typical := jc.medianShardSeconds()
 	for i, c := range m.members {
-		t, n := c.peer.status.StepTime, float64(len(c.shards()))
-		if n > 0 && (c.peer.status.View != jc.view.Number || t.Compute == 0) {
+		t := c.peer.status.StepTime
+		n := float64(len(c.shards()))
+		hasTimings := c.peer.status.View == jc.view.Number && t.Compute != 0
+		if n > 0 && !hasTimings {
 			return nil
 		}
-		if wait := t.Communication + t.Stragglers; n > 0 && (m.step == 0 || wait < m.wait) {
-			m.step, m.wait, m.communication = t.Data+t.Compute+wait, wait, t.Communication
+		ringWait := t.Communication + t.Stragglers
+		waitsLeast := m.step == 0 || ringWait < m.wait
+		if n > 0 && waitsLeast {
+			m.step = t.Data + t.Compute + ringWait
+			m.wait = ringWait
+			m.communication = t.Communication
 			m.fixed = max(0, t.Compute-n*c.peer.status.ShardSeconds)
 		}
+
 		if i == 0 || c.worker.Hello.Machine != m.members[i-1].worker.Hello.Machine {
 			m.inbound = append(m.inbound, c.peer.status.InboundDelay)
 		}
-		a, wait := assignee{shardSeconds: cmp.Or(c.peer.status.ShardSeconds, typical)}, 0.0
+		a := assignee{shardSeconds: cmp.Or(c.peer.status.ShardSeconds, typical)}
+		wait := 0.0
 		if n > 0 {
 			a.shardSeconds += t.Data / n
 		} else if c.hasState {
@@ -226,13 +243,17 @@ func (m *stepModel) predict(keep []bool) float64 {
 	total := len(m.inbound)
 	used := make([]bool, total)
 	for i := range keep {
-		m.assignees[i].eligible, used[m.machine[i]] = keep[i], used[m.machine[i]] || keep[i]
+		m.assignees[i].eligible = keep[i]
+		used[m.machine[i]] = used[m.machine[i]] || keep[i]
 	}
 	compute := 0.0
 	for i, n := range countShards(m.shards, m.assignees) {
 		compute = max(compute, float64(n)*m.assignees[i].shardSeconds)
 	}
-	machines, delay, communication := 0, 0.0, m.communication
+
+	machines := 0
+	delay := 0.0
+	communication := m.communication
 	for k := range used {
 		if used[k] {
 			machines++
@@ -256,19 +277,25 @@ func (m *stepModel) bestSubset(minWorkers int) (best []bool, step float64) {
 	step = min(m.step, m.predict(m.subset(func(int) bool { return true })))
 	step -= max(step*minRebalanceGain/2, 0.01)
 	try := func(keep []bool, saved, margin float64) {
-		n, hasState := 0, false
+		n := 0
+		hasState := false
 		for i := range keep {
 			if keep[i] {
-				n, hasState = n+1, hasState || m.members[i].hasState
+				n++
+				hasState = hasState || m.members[i].hasState
 			}
 		}
 		if n < minWorkers || n == len(keep) || !hasState {
 			return
 		}
-		if t := m.predict(keep) - saved; t < step && (best == nil || t*margin < step) {
-			best, step = keep, t
+		t := m.predict(keep) - saved
+		beatsBest := best == nil || t*margin < step
+		if t < step && beatsBest {
+			best = keep
+			step = t
 		}
 	}
+
 	if m.transient > 0 { // during a state transfer, consider only dropping the joiners
 		try(m.subset(func(i int) bool { return m.members[i].hasState }), 0, 1)
 		return best, step

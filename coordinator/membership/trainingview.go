@@ -20,6 +20,7 @@ func (jc *controller) proposeTrainingView(now time.Duration, s *State, j *Job, f
 	jc.excludeStandby(now, wanted)
 	jc.trackUsableWorkers(now, s, j)
 	jc.limitCandidates(s, j, wanted)
+
 	if n := len(jc.candidates); n < minWorkers {
 		if n+jc.pending >= minWorkers && jc.view.Job == "" {
 			return nil // the workers of its first view are still being moved
@@ -38,6 +39,7 @@ func (jc *controller) proposeTrainingView(now time.Duration, s *State, j *Job, f
 		}
 		return jc.proposeIdleView(j, WaitWorkers, reason, "start a worker with `mp worker`")
 	}
+
 	jc.belowMinSince = 0
 	hadMembers := jc.hasMembers()
 	if fresh && !hadMembers && jc.shouldWaitForJoins(now, j) {
@@ -46,13 +48,15 @@ func (jc *controller) proposeTrainingView(now time.Duration, s *State, j *Job, f
 
 	// A view is broken if a ring fault calls for its replacement.
 	broken := jc.isViewBroken(now)
-	if out, handled := jc.reshard(now, s, j, hadMembers && !broken && !jc.hasLostMembers()); handled {
+	isIntact := hadMembers && !broken && !jc.hasLostMembers()
+	if out, handled := jc.reshard(now, s, j, isIntact); handled {
 		return out
 	}
 	isTraining := hadMembers && !jc.view.Save
 	mustReplace := !isTraining || broken || jc.hasLostMembers()
-	// caughtUp counts the members that have received the training state and have no shards yet.
-	joiners, caughtUp := 0, 0
+
+	joiners := 0
+	caughtUp := 0 // members that have received the training state and have no shards yet
 	for i := range jc.candidates {
 		c := &jc.candidates[i]
 		if !c.isMember {
@@ -67,9 +71,11 @@ func (jc *controller) proposeTrainingView(now time.Duration, s *State, j *Job, f
 	if !mustReplace && joiners+caughtUp > 0 { // optional changes are rate-limited
 		if due := jc.viewAt + t.JoinEvery; now < due {
 			jc.scheduleWakeup(due)
-			joiners, caughtUp = 0, 0
+			joiners = 0
+			caughtUp = 0
 		}
 	}
+
 	if mustReplace || joiners > 0 {
 		next := jc.buildView(j, jc.candidates, fresh)
 		jc.review.since = 0
@@ -130,7 +136,10 @@ func (jc *controller) limitCandidates(s *State, j *Job, minWorkers int) {
 		}
 		return cmp.Compare(s.quarantineCount(x.worker), s.quarantineCount(y.worker))
 	})
-	n, keptHolder, droppedHolder := 0, false, -1
+
+	n := 0
+	keptHolder := false
+	droppedHolder := -1
 	for i := range jc.candidates {
 		c := jc.candidates[i]
 		hasRoom := n < limit && s.quarantineCount(c.worker) == 0
@@ -191,7 +200,8 @@ func (jc *controller) explainView(s *State, j *Job, hadMembers, isRetry bool, de
 	case isRetry && jc.fault.fault.Kind == kindDisk:
 		return jc.fault.fault.Text + "; retrying", ""
 	case isRetry:
-		report, text := jc.fault, "the ring failed"
+		report := jc.fault
+		text := "the ring failed"
 		if w := s.Worker(report.reporter); w != nil {
 			text = w.displayName() + " reported a fault"
 		}
@@ -207,6 +217,7 @@ func (jc *controller) explainView(s *State, j *Job, hadMembers, isRetry bool, de
 	case !hadMembers:
 		return fmt.Sprintf("%s resumes with %s", j.ID, plural(len(jc.candidates), "worker")), ""
 	}
+
 	var joiners []string
 	action := " returned from standby"
 	for i := range jc.candidates {
@@ -232,8 +243,10 @@ func (jc *controller) buildView(j *Job, candidates []candidate, fresh bool) *Set
 	if jc.binding != j.Binding {
 		v.Binding = jc.binding
 	}
+
 	assignees := make([]assignee, len(candidates))
-	assigned, reassign := 0, false
+	assigned := 0
+	reassign := false
 	for i := range candidates {
 		c := &candidates[i]
 		a := assignee{previous: c.shards(), eligible: fresh || c.hasState}
@@ -251,6 +264,7 @@ func (jc *controller) buildView(j *Job, candidates []candidate, fresh bool) *Set
 			assignees[i].assigned = assignees[i].previous
 		}
 	}
+
 	for i := range candidates {
 		v.Members[i] = Member{Worker: candidates[i].worker.ID, Shards: assignees[i].assigned, ValShards: assignees[i].assigned}
 		jc.trackShardless(&candidates[i], assignees[i])
@@ -265,7 +279,8 @@ func (jc *controller) sortInRingOrder(candidates []candidate, fresh bool) {
 	workerKey := make(map[uint64]int, len(candidates)) // by age, with holders of the state before all others
 	machineKey := make(map[string]int, 4)              // the lowest key of the machine's workers
 	for i := range candidates {
-		w, key := candidates[i].worker, i
+		w := candidates[i].worker
+		key := i
 		if !fresh && !candidates[i].hasState {
 			key += len(candidates)
 		}

@@ -60,12 +60,14 @@ func (l *Leader) admitByVersion(s *State, h Hello) (a Admission, decided bool) {
 	w := s.deviceOwner(h)
 	reconnects := false
 	if w != nil && w.isSameProcess(h) {
-		reconnects = h.Previous == w.ID || h.isLegacy() && w.Hello.isLegacy()
+		bothLegacy := h.isLegacy() && w.Hello.isLegacy()
+		reconnects = h.Previous == w.ID || bothLegacy
 	}
 	outdated := l.findOutdatedJob(s)
 	if !l.isOtherVersion(h.Version) {
 		hasOutdatedWorkers := slices.ContainsFunc(s.Workers, func(w *Worker) bool { return l.isOtherVersion(w.Hello.Version) })
-		if reconnects || outdated == nil && !hasOutdatedWorkers {
+		isUpgraded := outdated == nil && !hasOutdatedWorkers
+		if reconnects || isUpgraded {
 			return Admission{}, false
 		}
 		return Admission{Refusal: &Refusal{Kind: RefuseRetryLater, Text: "waiting for workers of the previous version to save the job and exit"}}, true

@@ -18,7 +18,10 @@ func (a *applier) applySetView(v *SetView) Result {
 	if replaced == nil || !a.canReplaceView(&replaced.View, v.Job) {
 		return failf("replace view %d while view %d is current: %w", v.Base, a.LatestView(v.Job).Number, ErrStale)
 	}
-	j, old, failure := a.activeJob(v.Job), replaced.View, replaced.Failure
+
+	j := a.activeJob(v.Job)
+	old := replaced.View
+	failure := replaced.Failure
 	if err := a.validateView(v, j); err != nil {
 		return Result{Err: fmt.Errorf("view %d: %w", a.View.Number+1, err)}
 	}
@@ -27,31 +30,39 @@ func (a *applier) applySetView(v *SetView) Result {
 			return Result{Err: err}
 		}
 	}
+
 	next := View{
 		Number: a.View.Number + 1, Job: v.Job, Members: v.Members, Save: v.Save, Fault: v.Fault || failure != nil,
 		Reason: a.viewReason(v, old, failure), Advice: truncate(v.Advice, maxText),
 		Waiting: WaitReason(truncate(string(v.Waiting), maxName)), DatasetFailed: v.DatasetFailed && a.Level >= typedLevel,
 	}
+	interruptsMembers := v.Fault && len(old.Members) > 0
 	e := Event{
 		Topic: TopicView, Job: v.Job, View: next.Number, Text: next.Reason, Advice: next.Advice, Waiting: next.Waiting,
-		Warning: failure != nil || v.Fault && len(old.Members) > 0,
+		Warning: failure != nil || interruptsMembers,
 	}
 	if failure != nil {
 		if next.Advice == "" {
 			next.Advice = failure.Advice
 		}
-		e.Worker, e.DetectSeconds, e.Advice = failure.Worker, failure.DetectSeconds, next.Advice
+		e.Worker = failure.Worker
+		e.DetectSeconds = failure.DetectSeconds
+		e.Advice = next.Advice
 	}
 	if j != nil {
-		j.Binding, j.Plan.Shards = cmp.Or(v.Binding, j.Binding), cmp.Or(v.Shards, j.Plan.Shards)
-		e.Update, next.Committed = j.Update, j.Update
+		j.Binding = cmp.Or(v.Binding, j.Binding)
+		j.Plan.Shards = cmp.Or(v.Shards, j.Plan.Shards)
+		e.Update = j.Update
+		next.Committed = j.Update
 		if n := j.LatestCheckpoint(); n != nil {
-			next.Checkpoint, next.CheckpointUpdate = n.Name, n.Update
+			next.Checkpoint = n.Name
+			next.CheckpointUpdate = n.Update
 		}
 	}
 	if len(v.Members) > 0 {
 		a.updateUploaders(j, v.Members)
 	}
+
 	idle := v.Job == "" && failure == nil // the job's end already has an event
 	a.Others = slices.DeleteFunc(append(a.Others, a.Current), func(c Current) bool { return c.View.Number == v.Base || c.View.Job == "" })
 	a.Current = Current{View: next}
@@ -93,9 +104,11 @@ func (a *applier) validateView(v *SetView, j *Job) error {
 	if j.State != JobRunning && !v.Save {
 		return fmt.Errorf("job %s is %s: %w", j.ID, j.State, ErrStale)
 	}
+
 	seen := make(map[uint64]bool, len(v.Members))
 	shards := cmp.Or(v.Shards, j.Plan.Shards)
-	train, val := newShardCoverage(shards), newShardCoverage(shards)
+	train := newShardCoverage(shards)
+	val := newShardCoverage(shards)
 	for _, m := range v.Members {
 		if a.Worker(m.Worker) == nil {
 			return fmt.Errorf("worker %d is not a member: %w", m.Worker, ErrStale)
@@ -108,6 +121,7 @@ func (a *applier) validateView(v *SetView, j *Job) error {
 			return fmt.Errorf("worker %d: its shards are unsorted, out of range or also assigned to another worker: %w", m.Worker, ErrCommand)
 		}
 	}
+
 	for other := range a.Views() {
 		if other.Number != v.Base && slices.ContainsFunc(other.Members, func(m Member) bool { return seen[m.Worker] }) {
 			return fmt.Errorf("a worker is still in view %d of %s: %w", other.Number, other.Job, ErrStale)
@@ -184,7 +198,9 @@ func (a *applier) describeMovedShards(v *SetView, old View) string {
 			owner[s] = m.Worker
 		}
 	}
-	lost, shards := 0, 0
+
+	lost := 0
+	shards := 0
 	receives := map[uint64]bool{}
 	for _, m := range old.Members {
 		if stays[m.Worker] {
@@ -196,6 +212,7 @@ func (a *applier) describeMovedShards(v *SetView, old View) string {
 			receives[owner[s]] = true
 		}
 	}
+
 	var names []string
 	for _, m := range v.Members {
 		if receives[m.Worker] {

@@ -62,7 +62,9 @@ func (s *State) DatasetFailed(j *Job) bool {
 
 // setReason replaces the reason of a job's state. wait is empty unless the job is queued and cannot start.
 func (a *applier) setReason(j *Job, wait WaitReason, text string) {
-	j.Reason, j.Wait, j.RequeueFor = text, "", ""
+	j.Reason = text
+	j.Wait = ""
+	j.RequeueFor = ""
 	if a.Level >= typedLevel {
 		j.Wait = wait
 	}
@@ -72,7 +74,8 @@ func (a *applier) setReason(j *Job, wait WaitReason, text string) {
 func (s *State) raiseLevel(level uint32) {
 	if s.Level < typedLevel && level >= typedLevel {
 		for _, j := range s.Jobs {
-			j.Wait, j.RequeueFor = s.WaitOf(j), s.requeueFor(j)
+			j.Wait = s.WaitOf(j)
+			j.RequeueFor = s.requeueFor(j)
 		}
 		for v := range s.Views() {
 			v.DatasetFailed = s.datasetFailed(v)

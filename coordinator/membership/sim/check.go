@@ -23,11 +23,15 @@ func (w *world) checkLiveness() {
 		return
 	}
 	for _, j := range w.state.Jobs {
-		if j.State == membership.JobPaused && (w.faultsEndedAt != 0 || w.rng.chance(50)) {
+		if j.State != membership.JobPaused {
+			continue
+		}
+		if w.faultsEndedAt != 0 || w.rng.chance(50) {
 			w.proposeAsClient(membership.Command{ControlJob: &membership.ControlJob{Job: j.ID, Action: membership.Resume}})
 		}
 	}
 	w.checkStarvation()
+
 	limit := int64(maxStall)
 	if w.result.Faults[StuckWorker] > 0 {
 		limit = maxStallIfStuck
@@ -133,15 +137,18 @@ func (w *world) checkView(v *membership.View) {
 	if j := s.Job(v.Job); len(v.Members) < int(j.MinWorkers) && !v.Save {
 		w.failf("view %d has %d workers, and %s needs %d", v.Number, len(v.Members), j.ID, j.MinWorkers)
 	}
-	run, training := w.expectedRunOf(v.Job), 0
+	run := w.expectedRunOf(v.Job)
+	training := 0
 	if run.MaxWorkers != 0 && len(v.Members) > int(run.MaxWorkers) && !v.Save {
 		w.failf("view %d has %d workers, and %s allows %d", v.Number, len(v.Members), v.Job, run.MaxWorkers)
 	}
+
 	for other := range s.Views() {
 		training += min(1, len(other.Members))
 		for _, m := range other.Members {
 			inBoth := slices.ContainsFunc(v.Members, func(o membership.Member) bool { return o.Worker == m.Worker })
-			if other != v && (other.Job == v.Job || inBoth) {
+			overlaps := other.Job == v.Job || inBoth
+			if other != v && overlaps {
 				w.failf("views %d and %d share a job or worker %d", other.Number, v.Number, m.Worker)
 			}
 		}
@@ -150,6 +157,7 @@ func (w *world) checkView(v *membership.View) {
 	if training > 1 && s.Level < membership.Level {
 		w.failf("%d jobs run before every coordinator is upgraded", training)
 	}
+
 	assigned := uint64(0) // bit set of shards
 	for _, m := range v.Members {
 		if s.Worker(m.Worker) == nil {
@@ -195,8 +203,8 @@ func (w *world) checkLedger(j *membership.Job) {
 	for _, l := range j.Ledger() {
 		// An earlier epoch may have a gap if it ended before it was committed. Workers report it again when the job ends.
 		isCurrent := uint64(l.Epoch) == (max(j.Update, 1)-1)/uint64(w.expectedRunOf(j.ID).steps)
-		hasGap := l.Images != 0 && l.Missing != 0
-		if l.Repeated != 0 || isCurrent && hasGap {
+		hasGap := isCurrent && l.Images != 0 && l.Missing != 0
+		if l.Repeated != 0 || hasGap {
 			w.failf("epoch %d of %s at update %d: %d of %d images, %d missing, %d repeated (%+v)",
 				l.Epoch, j.ID, j.Update, l.Images, l.ExpectedImages, l.Missing, l.Repeated, j.JobLedger)
 			return
@@ -227,6 +235,7 @@ func (w *world) checkFinalState() {
 	if !w.config.Replay {
 		return
 	}
+
 	replica := membership.New()
 	for i, e := range w.log {
 		text, err := json.Marshal(e.command)

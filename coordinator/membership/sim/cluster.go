@@ -112,8 +112,8 @@ func (c *Cluster) decide() error {
 
 // advanceUpdate simulates one update and adds its samples to the ledger.
 func (c *Cluster) advanceUpdate() {
-	if e := &c.ledger; c.update%c.steps == 0 {
-		*e = membership.LedgerEntry{Epoch: uint32(c.update / c.steps), From: c.update, To: c.update}
+	if c.update%c.steps == 0 {
+		c.ledger = membership.LedgerEntry{Epoch: uint32(c.update / c.steps), From: c.update, To: c.update}
 	}
 	c.update++
 	for range c.batch {
@@ -136,8 +136,11 @@ func (c *Cluster) Step() error {
 		c.now += 100 * time.Millisecond / time.Duration(len(c.members))
 		st := membership.Status{Job: v.Job, View: v.Number, Phase: membership.Ready, Progress: c.update, CaughtUp: training}
 		if training {
-			st.Phase, st.Update, st.Ledger = membership.Computing, c.update, ledger
-			st.ShardSeconds, st.StepSeconds = 0.08+0.0001*float64(i%10), 0.1
+			st.Phase = membership.Computing
+			st.Update = c.update
+			st.Ledger = ledger
+			st.ShardSeconds = 0.08 + 0.0001*float64(i%10)
+			st.StepSeconds = 0.1
 		}
 		if c.leader.HandleHeartbeat(c.now, c.members[i].id, st) && i == len(c.members)-1 {
 			break

@@ -53,7 +53,10 @@ type eventQueue struct {
 
 func (q *eventQueue) less(i, j int) bool {
 	a, b := &q.heap[i], &q.heap[j]
-	return a.at < b.at || a.at == b.at && a.seq < b.seq
+	if a.at != b.at {
+		return a.at < b.at
+	}
+	return a.seq < b.seq
 }
 
 func (q *eventQueue) push(e event) {

@@ -71,7 +71,10 @@ func (w *world) randomRunningWorker() *worker {
 // one is being timed already.
 func (w *world) startRecoveryTimer(wk *worker, kind FaultKind) {
 	if wk.ring.isWorking() && wk.ring.size > 1 && w.faultAt == 0 {
-		w.faultAt, w.faultKind, w.faultView, w.faultJob = w.now, kind, wk.ring.view, wk.expected
+		w.faultAt = w.now
+		w.faultKind = kind
+		w.faultView = wk.ring.view
+		w.faultJob = wk.expected
 	}
 }
 

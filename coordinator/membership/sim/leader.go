@@ -100,6 +100,7 @@ func (w *world) handleLeaderEvent(e event) {
 		w.events.push(e)
 		return
 	}
+
 	now := time.Duration(w.now)
 	switch e.kind {
 	case eventHello:
@@ -143,7 +144,7 @@ func (w *world) handleLeaderEvent(e event) {
 	case eventDecide:
 		// The timer's token is the term of the leader that set it. Ignore an earlier leader's timer,
 		// and one that is earlier than the pending one.
-		if e.token != leader.term || e.at != leader.timerAt && e.at < leader.timerAt {
+		if e.token != leader.term || e.at < leader.timerAt {
 			return
 		}
 		leader.timerAt = 0
@@ -173,7 +174,8 @@ func (w *world) runLeader() {
 				if i == len(a.Commands)-1 {
 					joiner = h
 				}
-				p.commands, p.hellos = append(p.commands, c), append(p.hellos, joiner)
+				p.commands = append(p.commands, c)
+				p.hellos = append(p.hellos, joiner)
 			}
 		}
 		leader.hellos = leader.hellos[:0]
@@ -189,7 +191,10 @@ func (w *world) runLeader() {
 			w.propose(p)
 		}
 	}
-	if next := int64(leader.decider.NextDeadline()); !leader.busy && (leader.timerAt == 0 || next < leader.timerAt) {
+
+	next := int64(leader.decider.NextDeadline())
+	needsTimer := leader.timerAt == 0 || next < leader.timerAt
+	if !leader.busy && needsTimer {
 		leader.timerAt = max(next, w.now+ms)
 		w.events.push(event{at: leader.timerAt, kind: eventDecide, token: leader.term})
 	}
@@ -219,7 +224,8 @@ func (w *world) openSession(h pendingHello, worker uint64) {
 		// computation, in which a job's workers must agree; the arithmetic's name stands in for it.
 		leader.decider.SetCapabilities(worker, membership.Capabilities{Prepares: true, Arithmetics: c.arithmetics, TestVector: h.hello.Arithmetic})
 	}
-	leader.sessions[worker], leader.byConn[h.conn] = s, s
+	leader.sessions[worker] = s
+	leader.byConn[h.conn] = s
 	leader.due = true
 	w.sendToWorker(s, message{welcome: worker})
 	if wk := w.workers[h.slot]; wk.conn != h.conn { // it has disconnected meanwhile
@@ -275,7 +281,7 @@ func (w *world) sendToWorker(s *session, m message) {
 	if m.refusal != "" { // the connection is closed after it
 		w.schedule(5*ms+w.networkDelay(), event{kind: eventConnectionLost, slot: s.slot, arg: s.conn})
 	}
-	if w.now < wk.cutOffUntil || w.now < wk.lossyUntil && w.rng.chance(40) {
+	if w.dropsMessage(wk) {
 		return
 	}
 	m.conn = s.conn
@@ -283,4 +289,12 @@ func (w *world) sendToWorker(s *session, m message) {
 	if w.now < w.disorderUntil && w.rng.chance(15) {
 		w.schedule(w.networkDelay(), event{kind: eventMessage, slot: s.slot, arg: w.storeMessage(m)})
 	}
+}
+
+// dropsMessage decides whether the network loses a message between wk and the leader.
+func (w *world) dropsMessage(wk *worker) bool {
+	if w.now < wk.cutOffUntil {
+		return true
+	}
+	return w.now < wk.lossyUntil && w.rng.chance(40)
 }

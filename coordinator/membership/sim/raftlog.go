@@ -43,6 +43,7 @@ func (w *world) crashLeader() {
 		return
 	}
 	w.leader = nil
+
 	total := 0
 	for _, p := range w.pending {
 		total += len(p.commands)
@@ -51,6 +52,7 @@ func (w *world) crashLeader() {
 	if w.rng.chance(40) {
 		survive = total
 	}
+
 	var kept []*proposal
 	for _, p := range w.pending {
 		p.done = true // ignore its eventCommit; the surviving entries are applied at the election
@@ -61,12 +63,14 @@ func (w *world) crashLeader() {
 		}
 		if p.term == 0 { // the client gets no reply, and retries
 			retry := *p
-			retry.number, retry.done = 0, false
+			retry.number = 0
+			retry.done = false
 			w.retryLater(&retry)
 		}
 	}
 	w.pending = kept
 	w.commitAt = w.now
+
 	silent := w.rng.chance(20) // connections are not reset, so the workers time out
 	for _, wk := range w.workers {
 		if wk.conn != 0 {

@@ -50,6 +50,7 @@ func (w *world) joinRing(wk *worker) {
 		w.schedule(w.rng.millisBetween(1, 20), event{kind: eventRingBroken, slot: wk.slot, arg: g.view})
 		return
 	}
+
 	g.joined = append(g.joined, wk.slot)
 	if len(g.joined) < g.size {
 		for _, id := range g.ids { // connecting to a dead process fails quickly
@@ -61,12 +62,14 @@ func (w *world) joinRing(wk *worker) {
 		w.schedule(int64(w.config.FailAfter), event{kind: eventRingBroken, slot: wk.slot, arg: g.view})
 		return
 	}
+
 	// The members exchange their positions, and start from the newest valid state.
 	found := false
 	for _, slot := range g.joined {
 		if m := w.workers[slot]; m.hasState && m.state.update >= v.Committed && m.state.update >= v.CheckpointUpdate {
 			if !found || m.state.update > g.initial.update {
-				found, g.initial = true, m.state
+				found = true
+				g.initial = m.state
 			}
 		}
 	}
@@ -76,6 +79,7 @@ func (w *world) joinRing(wk *worker) {
 			g.initial = wk.expected.checkpoints[v.CheckpointUpdate]
 		}
 	}
+
 	g.formed = true
 	for _, slot := range g.joined {
 		m := w.workers[slot]
@@ -102,7 +106,8 @@ func (w *world) onRingFormed(wk *worker) {
 	}
 	wk.nextUpdate = g.initial.update
 	if g.fresh {
-		wk.hasState, wk.copying = false, false
+		wk.hasState = false
+		wk.copying = false
 		wk.transfer++
 		w.schedule(w.rng.millisBetween(10, 80), event{kind: eventStateLoaded, slot: wk.slot, token: wk.taskGeneration})
 		return
@@ -119,10 +124,14 @@ func (w *world) onRingFormed(wk *worker) {
 
 // startTransfer starts copying the training state to a member of a ring.
 func (w *world) startTransfer(wk *worker) {
-	wk.hasState, wk.copying, wk.snapshot, wk.buffered = false, true, wk.ring.initial, wk.buffered[:0]
+	wk.hasState = false
+	wk.copying = true
+	wk.snapshot = wk.ring.initial
+	wk.buffered = wk.buffered[:0]
 	wk.transfer++
 	if w.config.mutation == earlyClaim { // a deliberate bug that the checks must detect
-		wk.hasState, wk.state = true, trainingState{update: wk.nextUpdate}
+		wk.hasState = true
+		wk.state = trainingState{update: wk.nextUpdate}
 	}
 	w.schedule(w.rng.millisBetween(30, 400), event{kind: eventStateCopied, slot: wk.slot, token: wk.transfer})
 }
@@ -133,7 +142,8 @@ func (w *world) onStateLoaded(wk *worker) {
 	if wk.ring == nil || wk.ring.closed {
 		return
 	}
-	wk.hasState, wk.state = true, wk.ring.initial
+	wk.hasState = true
+	wk.state = wk.ring.initial
 	wk.progress++
 	w.sendStatus(wk)
 	w.startStep(wk)
@@ -149,7 +159,9 @@ func (w *world) onStateCopied(wk *worker) {
 		w.schedule(20*ms, event{kind: eventStateCopied, slot: wk.slot, token: wk.transfer})
 		return
 	}
-	wk.copying, wk.hasState, wk.state = false, true, wk.snapshot
+	wk.copying = false
+	wk.hasState = true
+	wk.state = wk.snapshot
 	for _, s := range wk.buffered {
 		w.applySum(wk, s)
 	}
@@ -186,6 +198,7 @@ func (w *world) enterAllReduce(wk *worker, g *ring) {
 			return // its host lost power after it entered; the ring hangs until that is detected
 		}
 	}
+
 	w.result.Steps++
 	if g.view < g.job.lastSteppedView {
 		w.checkStaleStep(g)
@@ -197,7 +210,8 @@ func (w *world) enterAllReduce(wk *worker, g *ring) {
 		w.schedule(w.rng.millisBetween(0, 5)+w.linkTime(g),
 			event{kind: eventReduced, slot: slot, token: m.taskGeneration, arg: w.storeMessage(message{sum: g.sum})})
 	}
-	g.arrived, g.sum = 0, sum{}
+	g.arrived = 0
+	g.sum = sum{}
 }
 
 // linkTime returns the time that a slow link adds to each step of a ring. It applies if the ring
@@ -233,7 +247,10 @@ func (w *world) checkStaleStep(g *ring) {
 // step.
 func (w *world) onReduced(wk *worker, x uint64) {
 	m := w.takeMessage(x)
-	if wk.ring == nil || wk.ring.closed && w.rng.chance(50) {
+	if wk.ring == nil {
+		return
+	}
+	if wk.ring.closed && w.rng.chance(50) {
 		return // the ring broke before the worker had the complete result
 	}
 	switch {
@@ -268,7 +285,8 @@ func (w *world) closeRing(g *ring, suspect uint64) {
 	if g.closed {
 		return
 	}
-	g.closed, g.suspect = true, suspect
+	g.closed = true
+	g.suspect = suspect
 	for _, slot := range g.joined {
 		w.schedule(w.rng.millisBetween(1, 5), event{kind: eventRingBroken, slot: slot, arg: g.view})
 	}
@@ -301,6 +319,7 @@ func (w *world) onRingBroken(wk *worker, view uint64) {
 			return // the stopped member has resumed
 		}
 	}
+
 	wk.taskGeneration++
 	wk.ring = nil
 	wk.fault = &membership.Fault{View: g.view, Suspect: suspect, Kind: "connection", Text: "connection reset"}

@@ -28,7 +28,10 @@ func (w *world) hardwareOf(wk *worker) hardware {
 	if !w.sharedCluster {
 		return hardware{arithmetics: []string{"avx2"}, legacy: true}
 	}
-	avx512, avx2, sm86, sm89 := []string{"avx512", "avx2"}, []string{"avx2"}, []string{"sm86"}, []string{"sm89"}
+	avx512 := []string{"avx512", "avx2"}
+	avx2 := []string{"avx2"}
+	sm86 := []string{"sm86"}
+	sm89 := []string{"sm89"}
 	return [...]hardware{
 		{arithmetics: avx512, missingDataset: unobtainable},
 		{arithmetics: avx2, missingDataset: unobtainable},
@@ -62,20 +65,27 @@ func (w *world) submitJobs() {
 	}
 	for i := range jobs {
 		s := &membership.Submit{Directory: fmt.Sprintf("run-%d", i+1), MinWorkers: uint32(1 + w.rng.intN(3)/2)}
-		dataset, delay := 0, int64(0)
+		dataset := 0
+		delay := int64(0)
 		if w.sharedCluster {
-			dataset, delay = w.rng.intN(numDatasets), w.rng.millisBetween(700, 1000)*int64(i)
-			s.Priority, s.MixedDevices = int32(w.rng.intN(i+1)), w.rng.chance(15) // later jobs tend to preempt earlier ones
+			dataset = w.rng.intN(numDatasets)
+			delay = w.rng.millisBetween(700, 1000) * int64(i)
+			s.Priority = int32(w.rng.intN(i + 1)) // later jobs tend to preempt earlier ones
+			s.MixedDevices = w.rng.chance(15)
 			if i == jobs-1 {
-				dataset, s.Priority = unobtainable, int32(w.rng.intN(3))
+				dataset = unobtainable
+				s.Priority = int32(w.rng.intN(3))
 			}
 			s.Data = w.dataset(dataset)
 			if len(w.workers) == 8 { // let all five run concurrently
-				s.MinWorkers, s.MaxWorkers, delay = 1, 1+uint32(w.rng.intN(4)/3), delay/4
+				s.MinWorkers = 1
+				s.MaxWorkers = 1 + uint32(w.rng.intN(4)/3)
+				delay /= 4
 			} else if w.rng.chance(50) {
 				s.MaxWorkers = s.MinWorkers + uint32(w.rng.intN(2))
 			}
 		}
+
 		run := newExpectedRun(w, s, dataset)
 		if w.config.mutation == noPriority { // a deliberate bug that the checks must detect
 			s.Priority = 0
@@ -100,7 +110,8 @@ func (w *world) sendAssignments(s *session) {
 // handleAssignments starts the downloads for the worker's Needs, and drains the worker if it must
 // restart with another arithmetic.
 func (w *world) handleAssignments(wk *worker, m message) {
-	if w.hardwareOf(wk).legacy || m.switchTo != "" && !slices.Contains(w.hardwareOf(wk).arithmetics, m.switchTo) {
+	lacksArithmetic := m.switchTo != "" && !slices.Contains(w.hardwareOf(wk).arithmetics, m.switchTo)
+	if w.hardwareOf(wk).legacy || lacksArithmetic {
 		w.failf("worker %d got assignments that it does not support: %v %q", wk.id, m.needs, m.switchTo)
 	}
 	wk.needs = m.needs
@@ -110,15 +121,19 @@ func (w *world) handleAssignments(wk *worker, m message) {
 		}
 	}
 	if m.switchTo != "" && !wk.leaving {
-		wk.nextArithmetic, wk.leaving = m.switchTo, true
+		wk.nextArithmetic = m.switchTo
+		wk.leaving = true
 		w.result.Switches++
 	}
 }
 
 // hasData reports whether the worker has the dataset. All have dataset 0 from the start.
 func (w *world) hasData(wk *worker, dataset int) bool {
+	if dataset == 0 {
+		return true
+	}
 	downloaded := wk.downloadedAt[dataset] != 0 && w.now >= wk.downloadedAt[dataset]
-	return dataset == 0 || downloaded && w.hardwareOf(wk).canDownload(dataset)
+	return downloaded && w.hardwareOf(wk).canDownload(dataset)
 }
 
 // preparedReplies returns the worker's reply to each of its Needs: ready, or still downloading the
@@ -139,7 +154,8 @@ func (w *world) checkWorkerSuitsJob(wk *worker, run *expectedRun) {
 	if run.arithmetic == "" {
 		run.arithmetic = wk.arithmetic
 	}
-	hasData, deviceMatches := w.hasData(wk, run.dataset), wk.arithmetic == run.arithmetic
+	hasData := w.hasData(wk, run.dataset)
+	deviceMatches := wk.arithmetic == run.arithmetic
 	if run.MixedDevices {
 		deviceMatches = w.hardwareOf(wk).gpu
 	}
@@ -164,8 +180,8 @@ func (w *world) checkJobSwitch(wk *worker) {
 	}
 	w.result.Moves++
 	checkpoint := j.LatestCheckpoint()
-	isSaved := wk.state.update == 0 || checkpoint != nil && checkpoint.Update >= wk.state.update
-	if !w.isQuiet() || isSaved {
+	isSaved := checkpoint != nil && checkpoint.Update >= wk.state.update
+	if !w.isQuiet() || wk.state.update == 0 || isSaved {
 		return
 	}
 	// Another member may be one update behind, and then repeats that step.
@@ -183,9 +199,11 @@ func (w *world) checkStarvation() {
 	settled := w.sharedCluster && w.isSettled()
 	earlierWaits := map[int32]bool{} // by priority
 	for _, j := range w.state.Jobs {
-		run, v := w.expectedRunOf(j.ID), w.state.ViewOf(j.ID)
+		run := w.expectedRunOf(j.ID)
+		v := w.state.ViewOf(j.ID)
 		hasNoMembers := v == nil || len(v.Members) == 0
-		waits := j.State == membership.JobQueued || j.State == membership.JobRunning && hasNoMembers
+		isIdle := j.State == membership.JobRunning && hasNoMembers
+		waits := j.State == membership.JobQueued || isIdle
 		if waits && w.state.Waiting(j) == "" {
 			w.failf("%s waits without a reason", j.ID)
 		}
@@ -198,7 +216,9 @@ func (w *world) checkStarvation() {
 		if run.starved > 2 {
 			w.failf("%s could have had workers for %d s: %s", j.ID, run.starved-1, w.state.Waiting(j))
 		}
-		earlierWaits[run.Priority] = earlierWaits[run.Priority] || waits && run.dataset != unobtainable
+		if waits && run.dataset != unobtainable {
+			earlierWaits[run.Priority] = true
+		}
 	}
 }
 
@@ -222,9 +242,10 @@ func (w *world) couldGetWorkers(j *membership.Job) bool {
 			continue
 		}
 		for _, a := range w.hardwareOf(wk).arithmetics {
+			matchesBinding := j.Binding.Arithmetic == "" || a == j.Binding.Arithmetic
 			if run.MixedDevices && w.hardwareOf(wk).gpu {
 				available[""]++
-			} else if !run.MixedDevices && (j.Binding.Arithmetic == "" || a == j.Binding.Arithmetic) {
+			} else if !run.MixedDevices && matchesBinding {
 				available[a]++
 			}
 		}

@@ -222,20 +222,24 @@ func newWorld(seed uint64, c Config) *world {
 	w.faultsLeft = 3 + w.rng.intN(10)
 	w.flakySessions = w.rng.chance(15)
 	w.slowHost = int16(seed % 8) // at most four hosts exist
-	w.sharedCluster, w.images = seed%3 != 0, 20+w.rng.intN(60)
+	w.sharedCluster = seed%3 != 0
+	w.images = 20 + w.rng.intN(60)
+
 	level := []membership.Command{{SetLevel: &membership.SetLevel{Level: membership.Level}}}
 	workers := 1 + w.rng.intN(5)
 	if w.sharedCluster {
 		w.apply(&proposal{commands: level})
 		workers += 3
 		if w.rng.chance(20) {
-			w.faultsLeft, w.flakySessions = 0, false
+			w.faultsLeft = 0
+			w.flakySessions = false
 		}
 	} else if w.rng.chance(50) { // the last coordinator is upgraded while a job runs
 		p := &proposal{commands: level}
 		w.registerProposal(p)
 		w.schedule(w.rng.millisBetween(0, 5000), event{kind: eventClient, arg: p.number})
 	}
+
 	w.electLeader()
 	for range workers {
 		w.addWorker()
@@ -254,13 +258,16 @@ func newExpectedRun(w *world, s *membership.Submit, dataset int) *expectedRun {
 		shards: 1 + w.rng.intN(8), batch: 4 + w.rng.intN(13), epochs: 1 + w.rng.intN(maxEpochs),
 	}
 	if w.sharedCluster { // long enough to overlap
-		run.batch, run.epochs = 4+run.batch%4, max(run.epochs, 3)
+		run.batch = 4 + run.batch%4
+		run.epochs = max(run.epochs, 3)
 	}
 	run.steps = (run.images-1)/run.batch + 1 // independent of sharding.Epoch, which the simulation checks
+
 	run.prefixSums = make([]uint64, run.images+1)
 	for id := range run.images {
 		run.prefixSums[id+1] = run.prefixSums[id] + membership.Fingerprint(int32(id))
 	}
+
 	total := run.steps * run.epochs
 	run.states = make([]uint64, total+1)
 	for u := range total {
@@ -343,6 +350,7 @@ func (w *world) handle(e event) {
 			return
 		}
 	}
+
 	if wk != nil && wk.stopped {
 		switch e.kind {
 		case eventDial, eventHeartbeat, eventRingFormed, eventStateLoaded, eventComputed, eventReduced,
@@ -351,6 +359,7 @@ func (w *world) handle(e event) {
 			return
 		}
 	}
+
 	switch e.kind {
 	case eventDial:
 		w.dial(wk)

@@ -74,7 +74,9 @@ func (w *world) addWorker() {
 // heartbeat.
 func (w *world) restart(wk *worker) {
 	wk.incarnation++
-	wk.alive, wk.arithmetic, wk.nextArithmetic = true, cmp.Or(wk.nextArithmetic, w.hardwareOf(wk).arithmetics[0]), ""
+	wk.alive = true
+	wk.arithmetic = cmp.Or(wk.nextArithmetic, w.hardwareOf(wk).arithmetics[0])
+	wk.nextArithmetic = ""
 	w.schedule(w.rng.millisBetween(50, 500), event{kind: eventDial, slot: wk.slot, token: wk.incarnation})
 	w.schedule(w.rng.millisBetween(0, 100), event{kind: eventHeartbeat, slot: wk.slot, token: wk.incarnation})
 }
@@ -115,7 +117,8 @@ func (w *world) dial(wk *worker) {
 		return
 	}
 	w.lastConn++
-	wk.conn, wk.welcomedAt = w.lastConn, 0
+	wk.conn = w.lastConn
+	wk.welcomedAt = 0
 	host := string(rune('a' + wk.slot/2))
 	h := membership.Hello{
 		Protocol: 1, Version: "1", Host: host, Machine: host, Device: "cpu:" + string(rune('0'+wk.slot)), Address: host,
@@ -137,7 +140,8 @@ func (w *world) onConnectionLost(wk *worker, conn uint64) {
 	if wk.conn != conn {
 		return
 	}
-	wk.conn, wk.welcomedAt = 0, 0
+	wk.conn = 0
+	wk.welcomedAt = 0
 	w.schedule(w.networkDelay(), event{kind: eventReset, slot: wk.slot, arg: conn})
 	w.schedule(w.rng.millisBetween(20, 150), event{kind: eventDial, slot: wk.slot, token: wk.incarnation})
 }
@@ -156,7 +160,11 @@ func (w *world) onMessage(wk *worker, x uint64) {
 		}
 		if wk.id != m.welcome {
 			w.leaveRing(wk)
-			wk.id, wk.view, wk.shards, wk.phase, wk.fault = m.welcome, membership.View{}, nil, membership.Ready, nil
+			wk.id = m.welcome
+			wk.view = membership.View{}
+			wk.shards = nil
+			wk.phase = membership.Ready
+			wk.fault = nil
 		}
 		w.sendStatus(wk)
 	case m.assignments:
@@ -167,7 +175,10 @@ func (w *world) onMessage(wk *worker, x uint64) {
 		}
 	case m.refusal == membership.RefuseFenced:
 		w.leaveRing(wk)
-		wk.view, wk.shards, wk.phase, wk.fault = membership.View{}, nil, membership.Ready, nil
+		wk.view = membership.View{}
+		wk.shards = nil
+		wk.phase = membership.Ready
+		wk.fault = nil
 		if wk.stuck { // its supervisor restarts it
 			wk.stuck = false
 			wk.impairment++
@@ -188,16 +199,24 @@ func (w *world) enterView(wk *worker, v *membership.View) {
 	if w.config.mutation != noFencing || wk.ring == nil || len(v.Members) != wk.ring.size {
 		w.leaveRing(wk)
 	}
-	wk.view, wk.fault, wk.shards = *v, nil, nil
+	wk.view = *v
+	wk.fault = nil
+	wk.shards = nil
 	if wk.rank() >= 0 {
 		w.checkWorkerSuitsJob(wk, w.expectedRunOf(v.Job))
 	}
 	if wk.rank() >= 0 && v.Job != wk.job {
 		w.checkJobSwitch(wk)
-		wk.job, wk.expected = v.Job, w.expectedRunOf(v.Job)
-		wk.hasState, wk.copying, wk.finished, wk.computed, wk.uploadJob = false, false, false, 0, ""
+		wk.job = v.Job
+		wk.expected = w.expectedRunOf(v.Job)
+		wk.hasState = false
+		wk.copying = false
+		wk.finished = false
+		wk.computed = 0
+		wk.uploadJob = ""
 		wk.transfer++
 	}
+
 	for i := range v.Members {
 		if m := &v.Members[i]; m.Worker == wk.id {
 			wk.shards = m.Shards
@@ -233,10 +252,10 @@ func (w *world) onHeartbeat(wk *worker) {
 
 // sendStatus sends the worker's Status to the leader over the unreliable network.
 func (w *world) sendStatus(wk *worker) {
-	unreachable := wk.welcomedAt == 0 || w.now < wk.cutOffUntil
-	if unreachable || w.now < wk.lossyUntil && w.rng.chance(40) {
+	if wk.welcomedAt == 0 || w.dropsMessage(wk) {
 		return
 	}
+
 	st := membership.Status{
 		Job: wk.job, View: wk.view.Number, Phase: wk.phase, Progress: wk.progress, CaughtUp: wk.hasState,
 		ShardSeconds: float64(wk.shardNanos*wk.slowdown) / 1e9, StepSeconds: 0.05,
@@ -245,7 +264,8 @@ func (w *world) sendStatus(wk *worker) {
 	if wk.hasState {
 		st.StepTime.Compute = 0.001 + st.ShardSeconds*float64(len(wk.shards))
 		st.StepTime.Communication = float64(w.linkTime(wk.ring)) / 1e9
-		st.Update, st.Validated = wk.state.update, uint32(wk.state.update/uint64(wk.expected.steps))
+		st.Update = wk.state.update
+		st.Validated = uint32(wk.state.update / uint64(wk.expected.steps))
 		first := max(0, wk.state.epochs-2)
 		if wk.finished {
 			first = 0
@@ -256,6 +276,7 @@ func (w *world) sendStatus(wk *worker) {
 			st.Ledger = append(st.Ledger, membership.LedgerEntry{Epoch: uint32(e), From: p.from, To: p.to, Images: p.images, Hash: p.hash})
 		}
 	}
+
 	w.schedule(w.networkDelay(), event{kind: eventStatus, slot: wk.slot, arg: w.storeMessage(message{conn: wk.conn, status: st})})
 	if w.now < w.disorderUntil && w.rng.chance(15) {
 		w.schedule(w.networkDelay(), event{kind: eventStatus, slot: wk.slot, arg: w.storeMessage(message{conn: wk.conn, status: st})})
@@ -291,8 +312,10 @@ func (w *world) startStep(wk *worker) {
 	if !wk.hasState {
 		return // wait for the state transfer
 	}
+
 	if wk.computedFor != wk.nextUpdate {
-		wk.computedFor, wk.computed = wk.nextUpdate, 0
+		wk.computedFor = wk.nextUpdate
+		wk.computed = 0
 	}
 	todo := 0
 	for _, s := range wk.shards {
@@ -321,7 +344,8 @@ func (w *world) startUpload(wk *worker) {
 	if wk.uploadJob == wk.job {
 		return
 	}
-	wk.uploadJob, wk.upload = wk.job, wk.state
+	wk.uploadJob = wk.job
+	wk.upload = wk.state
 	wk.uploadID++
 	w.schedule(w.rng.millisBetween(30, 250), event{kind: eventUploaded, slot: wk.slot, token: wk.incarnation, arg: wk.uploadID})
 }
@@ -332,19 +356,22 @@ func (w *world) onUploaded(wk *worker, number uint64) {
 		return // the upload was superseded, or the worker has switched jobs
 	}
 	wk.uploadJob = ""
-	run, update := wk.expected, wk.upload.update
+	run := wk.expected
+	update := wk.upload.update
 	run.checkpoints[update] = wk.upload
 	name := checkpointName(update)
 	w.proposeAsClient(membership.Command{File: &membership.File{
 		Job: wk.job, Node: "a", File: membership.FileState{Path: name, Size: 1, SHA256: "s"},
 	}},
 		membership.Command{Checkpoint: &membership.Checkpoint{Job: wk.job, Name: name, Update: update, Files: []string{name}}})
+
 	if wk.hasState && wk.ring != nil && wk.rank() == 0 {
+		mustSaveLatest := wk.view.Save || wk.nextUpdate == run.lastUpdate()
 		switch {
 		case update == run.lastUpdate():
 			wk.finished = true
 			w.sendStatus(wk)
-		case (wk.view.Save || wk.nextUpdate == run.lastUpdate()) && update < wk.state.update:
+		case mustSaveLatest && update < wk.state.update:
 			w.startUpload(wk) // that upload was of an older state
 		}
 	}
@@ -362,7 +389,8 @@ func checkpointName(update uint64) string {
 // applySum applies an all-reduce's result as one update, and verifies the resulting state against
 // the reference model.
 func (w *world) applySum(wk *worker, s sum) {
-	r, run := &wk.state, wk.expected
+	r := &wk.state
+	run := wk.expected
 	r.hash = splitmix.Mix(r.hash + s.gradients)
 	steps := uint64(run.steps)
 	epoch := int(r.update / steps)
