@@ -1,6 +1,9 @@
 package membership
 
-import "slices"
+import (
+	"fmt"
+	"slices"
+)
 
 // downgrade drops the fields that older coordinators do not decode, so that all have the same
 // state: the extra data, the job's priority and limits (Sharing), and its binding. They came with
@@ -35,4 +38,34 @@ func (h *Hello) isLegacy() bool { return h.Arithmetic == "" }
 // checkpoints without one.
 func (s *State) HasLegacyWorkers(j *Job) bool {
 	return j.isActive() && slices.ContainsFunc(s.Workers, func(w *Worker) bool { return w.Hello.isLegacy() && w.Hello.Version == j.Version })
+}
+
+// describeMismatch describes how a worker's arithmetic, libraries or dataset differ from the
+// cluster's, or returns "". Below ConcurrentLevel all workers must agree in them.
+func (s *State) describeMismatch(h Hello) string {
+	data := Dataset{}
+	owner := ""
+	if j := s.Running(); j != nil {
+		data = j.Data
+		owner = j.ID
+	}
+	for i, w := range s.Workers {
+		a, b := w.Hello.Arithmetic, h.Arithmetic
+		bothKnown := a != "" && b != ""
+		if i == 0 && bothKnown && a != b {
+			return fmt.Sprintf("processor mismatch: %s on host %s uses %s, %s uses %s", h.Device, h.Host, b, w.shortName(), a)
+		}
+		if d := h.Difference(w.Hello.Versions); d != "" {
+			return fmt.Sprintf("%s on host %s has %s, which %s has", h.Device, h.Host, d, w.shortName())
+		}
+		if i == 0 && data == (Dataset{}) {
+			data = w.Hello.Data
+			owner = w.shortName()
+		}
+	}
+	if diff := data.describeDifference(h.Data); diff != "" {
+		return fmt.Sprintf("dataset mismatch: the images of %s on host %s (%s) differ from those of %s: %s",
+			h.Device, h.Host, h.Data.Directory, owner, diff)
+	}
+	return ""
 }

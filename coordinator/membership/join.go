@@ -79,36 +79,6 @@ func (s *State) checkCompatible(h Hello) *Refusal {
 	return nil
 }
 
-// describeMismatch describes how a worker's arithmetic, libraries or dataset differ from the
-// cluster's, or returns "". Below ConcurrentLevel all workers must agree in them.
-func (s *State) describeMismatch(h Hello) string {
-	data := Dataset{}
-	owner := ""
-	if j := s.Running(); j != nil {
-		data = j.Data
-		owner = j.ID
-	}
-	for i, w := range s.Workers {
-		a, b := w.Hello.Arithmetic, h.Arithmetic
-		bothKnown := a != "" && b != ""
-		if i == 0 && bothKnown && a != b {
-			return fmt.Sprintf("processor mismatch: %s on host %s uses %s, %s uses %s", h.Device, h.Host, b, w.shortName(), a)
-		}
-		if d := h.Difference(w.Hello.Versions); d != "" {
-			return fmt.Sprintf("%s on host %s has %s, which %s has", h.Device, h.Host, d, w.shortName())
-		}
-		if i == 0 && data == (Dataset{}) {
-			data = w.Hello.Data
-			owner = w.shortName()
-		}
-	}
-	if diff := data.describeDifference(h.Data); diff != "" {
-		return fmt.Sprintf("dataset mismatch: the images of %s on host %s (%s) differ from those of %s: %s",
-			h.Device, h.Host, h.Data.Directory, owner, diff)
-	}
-	return ""
-}
-
 // describeDifference describes the first difference between two datasets, or returns "". Unknown
 // (zero) fields are not compared.
 func (d Dataset) describeDifference(other Dataset) string {
