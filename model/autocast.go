@@ -37,7 +37,8 @@ func (p *graphPass) dtypeOf(i int) ops.DType {
 	if p.images.Dtype() != ops.Float16 {
 		return p.images.Dtype()
 	}
-	op, reads := p.net.graph.nodes[i].op, p.net.stepInputs[i]
+	op := p.net.graph.nodes[i].op
+	reads := p.net.stepInputs[i]
 	if d, ok := p.net.autocastDTypes[op]; ok {
 		return d
 	}

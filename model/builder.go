@@ -221,15 +221,18 @@ func (l *batchNorm) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tensor {
 // forwardFused returns out(norm(x) + residual). residual is [N C H W] or undefined. It uses one fused
 // operation unless a probe needs the intermediate results.
 func (l *batchNorm) forwardFused(s *ops.Scope, x, residual torch.Tensor, out relu, m Mode) torch.Tensor {
-	if m.isProbed() || out.silu && ops.Defined(residual) {
+	hasFusedKernel := !out.silu || !ops.Defined(residual)
+	if m.isProbed() || !hasFusedKernel {
 		y := l.forward(s, x, m)
 		if ops.Defined(residual) {
 			y = s.AddInPlace(y, residual)
 		}
 		return out.forward(s, y, m)
 	}
+
 	var y torch.Tensor
-	if training := m.Train && !l.frozen; out.silu {
+	training := m.Train && !l.frozen
+	if out.silu {
 		y = s.BatchNormSiLU(x, l.state(), training)
 	} else {
 		y = s.BatchNormReLU(x, l.state(), residual, training)

@@ -87,15 +87,18 @@ func (m *Model) poolHeadInputs(s *ops.Scope, x torch.Tensor, mode Mode) (feature
 		if !slices.Contains(m.heads, layer) {
 			return
 		}
-		if y = c.To(y, m.options.DType); c.Err() == nil && len(y.Shape()) == 4 {
+		y = c.To(y, m.options.DType)
+		if c.Err() == nil && len(y.Shape()) == 4 {
 			y = c.GlobalAvgPool(y)
 		}
 		if c.Err() == nil {
 			inputs[layer] = s.Share(c.Reshape(y, x.Shape()[0], -1))
 		}
 	}
+
 	logits = m.Forward(s, x, mode)
-	if features = inputs[m.Head()]; len(inputs) == 2 {
+	features = inputs[m.Head()]
+	if len(inputs) == 2 {
 		features = s.Scale(s.Add(features, inputs[m.heads[1]]), 0.5)
 	}
 	return features, logits

@@ -17,9 +17,11 @@ func ListLayers(arch string, o Options) (layers []string, head string, err error
 		return nil, "", fmt.Errorf("list the layers of model %q: unknown model: %w", arch, ErrConfig)
 	}
 	b := &builder{options: o, summary: &summaryRecorder{}}
-	if build(b); b.err != nil {
+	build(b)
+	if b.err != nil {
 		return nil, "", b.err
 	}
+
 	for _, p := range b.params {
 		if l := layerOf(p.Name); !slices.Contains(layers, l) {
 			layers = append(layers, l)
@@ -39,7 +41,8 @@ func layerOf(tensor string) string {
 
 // isFrozen reports whether the options freeze a tensor. A second head follows the first.
 func (b *builder) isFrozen(tensor string) bool {
-	o, layer := b.options, layerOf(tensor)
+	o := b.options
+	layer := layerOf(tensor)
 	if o.FrozenTensors[tensor] {
 		return true
 	}

@@ -101,6 +101,7 @@ func ReadGraph(text string) (*Graph, error) {
 	if len(text) > maxGraphBytes {
 		return fail(fmt.Errorf("%d bytes exceed the limit of %d", len(text), maxGraphBytes))
 	}
+
 	var version struct{ Version int }
 	if err := json.Unmarshal([]byte(text), &version); err != nil {
 		return fail(err)
@@ -109,6 +110,7 @@ func ReadGraph(text string) (*Graph, error) {
 		return fail(fmt.Errorf("unsupported format version %d, this mp reads 1 to %d: upgrade mp, or export the network again",
 			version.Version, graphVersion))
 	}
+
 	g := &Graph{Text: text}
 	d := json.NewDecoder(strings.NewReader(text))
 	d.UseNumber()
@@ -169,6 +171,7 @@ func (g *Graph) validate() error {
 	if g.signatures == nil { // a Program has more
 		g.signatures = operations()
 	}
+
 	total := 0
 	for i := range g.Constants {
 		n, err := g.Constants[i].decode(maxGraphBytes - total)
@@ -177,6 +180,7 @@ func (g *Graph) validate() error {
 		}
 		total += n
 	}
+
 	names := map[string]bool{}
 	for i, v := range g.Values {
 		n, err := readNode(v, i)
@@ -188,11 +192,14 @@ func (g *Graph) validate() error {
 		}
 		g.nodes = append(g.nodes, n)
 	}
+
 	result, ok := g.findTensorValue(g.Result)
 	if !ok {
 		return fmt.Errorf("result %q is not a value of the graph", g.Result)
 	}
-	g.result, g.layerNames = result, map[ref]string{}
+	g.result = result
+
+	g.layerNames = map[ref]string{}
 	for name, value := range g.Layers {
 		r, ok := g.findTensorValue(value)
 		if !ok {
@@ -244,6 +251,7 @@ func (g *Graph) validateNode(n node, names map[string]bool) error {
 		}
 		return checkArity(n, 2)
 	}
+
 	o, ok := g.signatures[n.op]
 	if !ok {
 		return fmt.Errorf("unsupported operation %q: upgrade mp, or export again without it", n.op)
@@ -256,6 +264,7 @@ func (g *Graph) validateNode(n node, names map[string]bool) error {
 	if len(n.args) < o.minArgs() {
 		return fmt.Errorf("operation %s has %d arguments, want %d at least", n.op, len(n.args), o.minArgs())
 	}
+
 	if n.op == "random" {
 		return validateRandom(n)
 	}

@@ -62,7 +62,8 @@ func (m *graphCompiler) findChains() {
 			continue
 		}
 		for _, r := range c.nodes {
-			m.chains[r], m.fusedAway[r] = c, r != c.last()
+			m.chains[r] = c
+			m.fusedAway[r] = r != c.last()
 		}
 	}
 }
@@ -72,7 +73,8 @@ func (c *chain) isWorthTraining() bool {
 	if c.weight == nil || c.isLinear() {
 		return c.isLinear()
 	}
-	g, shape := c.geometry, c.weight.Shape
+	g := c.geometry
+	shape := c.weight.Shape
 	if g.Groups > 1 {
 		return shape[0] == g.Groups && shape[1] == 1 // depthwise
 	}
@@ -81,7 +83,8 @@ func (c *chain) isWorthTraining() bool {
 
 // suitsWinograd reports whether c, a convolution, may use Winograd's algorithm.
 func (c *chain) suitsWinograd() bool {
-	g, shape := c.geometry, c.weight.Shape
+	g := c.geometry
+	shape := c.weight.Shape
 	return shape[2] == 3 && g.Stride == 1 && g.Padding == 1 && min(shape[0], shape[1]) >= 16
 }
 
@@ -92,16 +95,20 @@ func (m *graphCompiler) startChain(i ref) *chain {
 	if !ok || m.chains[i] != nil {
 		return nil
 	}
+
 	c := &chain{nodes: []ref{i}, input: input, residual: -1}
 	switch v.op {
 	case "conv2d":
 		if l := m.convLayer(v); l != nil && l.geometry.Stride > 0 && l.geometry.Groups > 0 {
-			c.weight, c.bias, c.geometry = l.weight, l.bias, l.geometry
+			c.weight = l.weight
+			c.bias = l.bias
+			c.geometry = l.geometry
 			c.geometry.FreeRounding = m.options.Kernels.FreeRounding
 		}
 	case "linear":
 		if w, b, ok := m.weightAndBias(v); ok && len(w.Shape) == 2 {
-			c.weight, c.bias = w, b
+			c.weight = w
+			c.bias = b
 		}
 	case "batch_norm": // a depthwise 1 x 1 convolution
 		if c.norm = m.foldableNorm(i); c.norm != nil {
@@ -109,7 +116,11 @@ func (m *graphCompiler) startChain(i ref) *chain {
 			return c
 		}
 	}
-	if c.weight == nil || c.bias != nil && !slices.Equal(c.bias.Shape, c.weight.Shape[:1]) {
+
+	if c.weight == nil {
+		return nil
+	}
+	if c.bias != nil && !slices.Equal(c.bias.Shape, c.weight.Shape[:1]) {
 		return nil
 	}
 	return c
@@ -128,7 +139,10 @@ func (m *graphCompiler) extendChain(c *chain, absorb func(c *chain, next ref) bo
 // foldableNorm returns the batch norm of value i if it always uses its running statistics, and nil otherwise.
 func (m *graphCompiler) foldableNorm(i ref) *batchNorm {
 	l := m.batchNormLayer(i)
-	if l == nil || !l.frozen && !m.packing.allFrozen || len(l.weight.Shape) != 1 {
+	if l == nil || len(l.weight.Shape) != 1 {
+		return nil
+	}
+	if !l.frozen && !m.packing.allFrozen {
 		return nil
 	}
 	for _, p := range []*ops.Param{l.bias, l.mean, l.variance} {
@@ -143,7 +157,10 @@ func (m *graphCompiler) foldableNorm(i ref) *batchNorm {
 func (m *graphCompiler) absorbDropout(_ *chain, next ref) bool {
 	v := m.net.graph.nodes[next]
 	isDropout := v.op == "dropout" || v.op == "feature_dropout" || v.op == "drop_path"
-	return isDropout && (m.packing.allFrozen || v.args[1] == any(0.0))
+	if !isDropout {
+		return false
+	}
+	return m.packing.allFrozen || v.args[1] == any(0.0)
 }
 
 func (m *graphCompiler) absorbNorm(c *chain, next ref) bool {
@@ -167,7 +184,8 @@ func (m *graphCompiler) absorbScale(c *chain, next ref) bool {
 	if v.op != "mul.Tensor" {
 		return false
 	}
-	factor, n := otherOperand(v, c.last()), c.channels()
+	factor := otherOperand(v, c.last())
+	n := c.channels()
 	param, shape := m.findShapedParam(factor)
 	scalesChannels := isPerChannelShape(shape, n)
 	if c.isLinear() && !c.permuted {

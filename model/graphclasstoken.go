@@ -29,7 +29,8 @@ func selectsClassToken(v node) bool {
 // three dimensions, since the logits have two. It returns nil unless the custom (fused) transformer kernels are
 // enabled and the network selects the class token.
 func (m *graphCompiler) classTokenOnlyValues() map[ref]bool {
-	g, found := m.net.graph, map[ref]bool{}
+	g := m.net.graph
+	found := map[ref]bool{}
 	selection := g.result
 	for isTokenwise(g.nodes[selection]) {
 		selection = g.nodes[selection].args[0].(ref)

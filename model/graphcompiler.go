@@ -31,17 +31,22 @@ type normResidual struct{ norm, residual ref }
 // compile fills in the steps of m.net and the lifetimes of its values.
 func (m *graphCompiler) compile() {
 	g := m.net.graph
-	m.stepInputs, m.fusedActivations, m.fusedAway, m.registered =
-		make([][]ref, len(g.nodes)), map[ref]normResidual{}, map[ref]bool{}, map[string]bool{}
+	m.stepInputs = make([][]ref, len(g.nodes))
+	m.fusedActivations = map[ref]normResidual{}
+	m.fusedAway = map[ref]bool{}
+	m.registered = map[string]bool{}
+
 	if m.packing != nil {
 		m.chains = map[ref]*chain{}
 		m.findChains()
 	}
 	for i, v := range g.nodes {
-		if v.op == "relu" || v.op == "silu" && m.packing != nil {
+		isPackedSiLU := v.op == "silu" && m.packing != nil
+		if v.op == "relu" || isPackedSiLU {
 			m.fuseActivation(ref(i), v.args[0].(ref))
 		}
 	}
+
 	for i, v := range g.nodes {
 		r := ref(i)
 		isLeaf := m.net.params[r] != nil || m.net.constants[r] != nil || v.op == "input"
@@ -51,6 +56,7 @@ func (m *graphCompiler) compile() {
 		m.stepInputs[i] = collectRefs(any(v.args))
 		m.net.steps[i] = m.withOutputHook(r, m.compileStep(r))
 	}
+
 	if m.packing == nil {
 		m.fuseForGPU()
 	} else if m.packing.allFrozen && m.options.Kernels.FreeRounding {
@@ -61,7 +67,9 @@ func (m *graphCompiler) compile() {
 			m.net.steps[r] = m.classTokenOnly(m.net.steps[r])
 		}
 	}
-	m.net.stepInputs, m.net.freeAfter = m.stepInputs, m.lifetimes()
+
+	m.net.stepInputs = m.stepInputs
+	m.net.freeAfter = m.lifetimes()
 	for _, lastReads := range m.net.freeAfter {
 		shared := slices.DeleteFunc(slices.Clone(lastReads), func(r ref) bool { return len(m.consumers[r]) < 2 })
 		m.net.forkBefore = append(m.net.forkBefore, shared)
@@ -75,7 +83,8 @@ func (m *graphCompiler) fuseActivation(i, from ref) {
 		return
 	}
 	if m.batchNormLayer(from) != nil {
-		m.fusedActivations[i], m.fusedAway[from] = normResidual{from, -1}, true
+		m.fusedActivations[i] = normResidual{from, -1}
+		m.fusedAway[from] = true
 		return
 	}
 	sum := m.net.graph.nodes[from]
@@ -84,7 +93,9 @@ func (m *graphCompiler) fuseActivation(i, from ref) {
 	}
 	for k, a := range sum.args {
 		if r := a.(ref); len(m.consumers[r]) == 1 && m.batchNormLayer(r) != nil && m.chains[r] == nil {
-			m.fusedActivations[i], m.fusedAway[from], m.fusedAway[r] = normResidual{r, sum.args[1-k].(ref)}, true, true
+			m.fusedActivations[i] = normResidual{r, sum.args[1-k].(ref)}
+			m.fusedAway[from] = true
+			m.fusedAway[r] = true
 			return
 		}
 	}
@@ -137,8 +148,10 @@ func (m *graphCompiler) param(v node, i int) *ops.Param {
 // weightAndBias returns the weight and bias of a convolution or linear node. ok is false unless
 // the weight is a parameter and the bias is either a parameter or absent.
 func (m *graphCompiler) weightAndBias(v node) (w, b *ops.Param, ok bool) {
-	w, b = m.param(v, 1), m.param(v, 2)
-	return w, b, w != nil && (b != nil || !hasArgument(v, 2))
+	w = m.param(v, 1)
+	b = m.param(v, 2)
+	hasUsableBias := b != nil || !hasArgument(v, 2)
+	return w, b, w != nil && hasUsableBias
 }
 
 // compileStep returns the step that computes value i.
@@ -151,6 +164,7 @@ func (m *graphCompiler) compileStep(i ref) step {
 	if t, ok := m.fusedActivations[i]; ok {
 		return m.unlessMapsAreHooked(i, t, m.fusedBatchNormStep(i, t))
 	}
+
 	v := m.net.graph.nodes[i]
 	from, _ := argument[ref](v, 0)
 	layerStep := func(l layer) step {
@@ -315,7 +329,8 @@ func (m *graphCompiler) batchNormLayer(i ref) *batchNorm {
 	if !isAffine || !hasRunningStats {
 		return nil
 	}
-	l.name, l.frozen = layerOf(l.weight.Name), m.isFrozen(l.variance.Name)
+	l.name = layerOf(l.weight.Name)
+	l.frozen = m.isFrozen(l.variance.Name)
 	l.constants = &ops.NormConstants{Momentum: cmp.Or(m.options.NormMomentum, v.args[5].(float64)), Eps: v.args[6].(float64)}
 	return l
 }
@@ -334,7 +349,8 @@ func (m *graphCompiler) genericBatchNormStep(i ref) step {
 				args[k] = w.Tensor()
 			}
 		}
-		useBatchStats := mean == nil || p.mode.Train && !frozen
+		isTraining := p.mode.Train && !frozen
+		useBatchStats := mean == nil || isTraining
 		return p.Call("batch_norm", args[0], args[1], args[2], args[3], args[4], useBatchStats, momentum, args[6], true)
 	}
 }
@@ -353,7 +369,8 @@ func (m *graphCompiler) fusedBatchNormStep(i ref, t normResidual) step {
 	}
 	m.stepInputs[i] = []ref{from, t.residual}
 	return func(p *graphPass) torch.Tensor {
-		x, residual := p.tensor(from), p.tensor(t.residual)
+		x := p.tensor(from)
+		residual := p.tensor(t.residual)
 		if p.Err() == nil && !slices.Equal(x.Shape(), residual.Shape()) { // the addition broadcasts
 			return relu{}.forward(p.Scope, p.Add(l.forward(p.Scope, x, p.mode), residual), p.mode)
 		}
@@ -377,6 +394,7 @@ func (m *graphCompiler) inPlaceAddStep(v node) step {
 	if len(v.args) > 2 || !m.canOverwrite(a) {
 		return nil
 	}
+
 	return func(p *graphPass) torch.Tensor {
 		x, y := p.tensor(a), p.tensor(b)
 		if p.Err() != nil {

@@ -15,7 +15,8 @@ func (g *Graph) dropoutIndices() map[ref]uint64 {
 	for i, v := range g.nodes {
 		p, _ := argument[float64](v, 4)
 		isDropout := v.op == "dropout" || v.op == "feature_dropout" || v.op == "drop_path"
-		if isDropout || v.op == "scaled_dot_product_attention" && p > 0 {
+		dropsAttention := v.op == "scaled_dot_product_attention" && p > 0
+		if isDropout || dropsAttention {
 			all[ref(i)] = uint64(len(all))
 		}
 	}
@@ -78,22 +79,28 @@ func (m *graphCompiler) attentionStep(i ref) step {
 	v := m.net.graph.nodes[i]
 	dropProb, _ := argument[float64](v, 4)
 	causal, _ := argument[bool](v, 5)
-	hasMask, hasScale := hasArgument(v, 3), hasArgument(v, 6)
+	hasMask := hasArgument(v, 3)
+	hasScale := hasArgument(v, 6)
 	plain := !causal && !hasMask && !hasScale
 	if causal && dropProb > 0 {
 		m.fail(fmt.Errorf("%s: causal attention with dropout is not supported: export it without one of them: %w",
 			m.net.graph.Name, ErrConfig))
 	}
+
 	qkv := m.findStackedQKV(v) // the one tensor that q, k and v were split from, or -1
 	if qkv >= 0 {
 		m.stepInputs[i] = append(m.stepInputs[i], qkv)
 	}
+
 	return func(p *graphPass) torch.Tensor {
 		args := p.resolveArguments(i)
 		if p.Err() != nil {
 			return torch.Tensor{}
 		}
-		q, k, values := args[0].(torch.Tensor), args[1].(torch.Tensor), args[2].(torch.Tensor)
+
+		q := args[0].(torch.Tensor)
+		k := args[1].(torch.Tensor)
+		values := args[2].(torch.Tensor)
 		y := torch.Tensor{}
 		switch {
 		case dropProb > 0 && p.mode.Train:
@@ -108,6 +115,7 @@ func (m *graphCompiler) attentionStep(i ref) step {
 			}
 			y = p.Call(v.op, args...)
 		}
+
 		macs := func(shape []int64) int64 { return 2 * ops.Numel(shape) * k.Shape()[len(k.Shape())-2] }
 		m.summary.addRow("attention", "attention", y, macs)
 		return y

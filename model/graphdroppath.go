@@ -20,15 +20,19 @@ type residualBranch struct {
 // already, its probabilities are scaled so that the highest is rate. The result is only for New: it has no Text or Values.
 func (g *Graph) WithDropPath(rate float64) (*Graph, error) {
 	out := *g
-	out.Text, out.Values, out.nodes = "", nil, slices.Clone(g.nodes)
+	out.Text = ""
+	out.Values = nil
+	out.nodes = slices.Clone(g.nodes)
 	if out.scaleDropPath(rate) {
 		return &out, nil
 	}
+
 	branches := g.findResidualBranches()
 	if len(branches) == 0 {
 		return nil, fmt.Errorf("--drop-path: %s has no residual blocks: remove the option: %w", g.Name, ErrConfig)
 	}
 	fractions := g.scheduleDropPath(branches)
+
 	moved := make([]ref, len(g.nodes))
 	out.nodes = nil
 	for i, v := range g.nodes {
@@ -43,8 +47,11 @@ func (g *Graph) WithDropPath(rate float64) (*Graph, error) {
 		moved[i] = ref(len(out.nodes))
 		out.nodes = append(out.nodes, v)
 	}
+
 	out.result = moved[g.result]
-	out.layerNames, out.featureMaps, out.featureAxes = renumberKeys(g.layerNames, moved), renumberKeys(g.featureMaps, moved), renumberKeys(g.featureAxes, moved)
+	out.layerNames = renumberKeys(g.layerNames, moved)
+	out.featureMaps = renumberKeys(g.featureMaps, moved)
+	out.featureAxes = renumberKeys(g.featureAxes, moved)
 	return &out, nil
 }
 
@@ -107,14 +114,16 @@ func (g *Graph) findDeepestPaths() []deepestPath {
 		}
 		for _, r := range collectRefs(v.args) {
 			if paths[r].depth > p.depth {
-				p.depth, p.parent = paths[r].depth, r
+				p.depth = paths[r].depth
+				p.parent = r
 			}
 			if paths[r].depth == 0 && weights[i] == "" {
 				weights[i] = weights[r]
 			}
 		}
 		if isLayer := v.op == "linear" || strings.HasPrefix(v.op, "conv"); isLayer && p.depth > 0 {
-			p.depth, p.layer = p.depth+1, layerOf(weights[i])
+			p.depth++
+			p.layer = layerOf(weights[i])
 		}
 	}
 	return paths
@@ -130,7 +139,8 @@ func (g *Graph) findResidualBranches() (branches []residualBranch) {
 			continue
 		}
 		deeper := max(slices.Index(operands, paths[i].parent), 0)
-		branch, shortcut := operands[deeper], operands[1-deeper]
+		branch := operands[deeper]
+		shortcut := operands[1-deeper]
 		if paths[shortcut].depth == 0 || paths[shortcut].depth == paths[branch].depth {
 			continue
 		}
@@ -191,9 +201,11 @@ func (g *Graph) scheduleDropPath(branches []residualBranch) map[string]float64 {
 		}
 		steps = len(blocks)
 	}
+
 	fractions := map[string]float64{}
 	for i, block := range blocks {
-		if fractions[block] = 1; steps > 0 && !strings.HasPrefix(block, "dinov2") {
+		fractions[block] = 1
+		if steps > 0 && !strings.HasPrefix(block, "dinov2") {
 			fractions[block] = float64(i) / float64(steps)
 		}
 	}

@@ -62,7 +62,9 @@ func (m *graphCompiler) findPipeline(first ref) *pipeline {
 	} else if v := m.net.graph.nodes[first]; v.op == "mul.Tensor" {
 		for _, maps := range collectRefs(any(v.args)) {
 			if m.isOnlySqueezedBefore(maps, first) {
-				p.steps, p.input, p.gate = []ref{first}, maps, otherOperand(v, maps)
+				p.steps = []ref{first}
+				p.input = maps
+				p.gate = otherOperand(v, maps)
 			}
 		}
 	}
@@ -88,7 +90,8 @@ func (m *graphCompiler) extendPipeline(p *pipeline) bool {
 	}
 	pooling, ok := m.parsePooling(v)
 	if ok {
-		p.steps, p.stages = append(p.steps, next), append(p.stages, stage{pooling: pooling})
+		p.steps = append(p.steps, next)
+		p.stages = append(p.stages, stage{pooling: pooling})
 	}
 	return ok
 }
@@ -99,21 +102,31 @@ func (p *pipeline) addChain(c *chain) bool {
 		return false
 	}
 	weights := p.weights + ops.Numel(c.weight.Shape)
-	hasKernel := c.canFollowInPipeline() || len(p.steps) == 0 && !c.suitsWinograd()
+	hasKernel := c.canFollowInPipeline()
+	if !hasKernel && len(p.steps) == 0 {
+		hasKernel = !c.suitsWinograd()
+	}
 	if !hasKernel || weights > maxPipelineWeights {
 		return false
 	}
-	p.steps, p.stages = append(p.steps, c.last()), append(p.stages, stage{chain: c})
-	p.weights, p.residual = weights, c.residual
+
+	p.steps = append(p.steps, c.last())
+	p.stages = append(p.stages, stage{chain: c})
+	p.weights = weights
+	p.residual = c.residual
 	return true
 }
 
 func (c *chain) canFollowInPipeline() bool {
-	g, shape := c.geometry, c.weight.Shape
+	g := c.geometry
+	shape := c.weight.Shape
 	if g.Groups > 1 {
 		return shape[1] <= maxNarrowGroup
 	}
-	return c.isLinear() || shape[2] == 1 && g.Stride == 1 && g.Padding == 0
+	if c.isLinear() {
+		return true
+	}
+	return shape[2] == 1 && g.Stride == 1 && g.Padding == 0
 }
 
 // reducesChannels reports whether c, which may be nil, has fewer outputs than inputs.
@@ -138,7 +151,8 @@ func (m *graphCompiler) fuseConcatenation(i ref, isFused map[ref]bool) {
 	if !isList(v.args[1:], 1) {
 		return
 	}
-	operands, branches := collectRefs(v.args[0]), []stage(nil)
+	operands := collectRefs(v.args[0])
+	branches := []stage(nil)
 	for _, r := range operands {
 		c := m.chains[r]
 		if c == nil || c.residual >= 0 || isFused[r] || !m.isHidden(r) {
@@ -160,7 +174,8 @@ func (k *packing) packStages(s *ops.Scope, stages []stage) []ops.PackedStage {
 	for i, stage := range stages {
 		packed[i].Pooling = stage.pooling
 		if c := stage.chain; c != nil {
-			packed[i].Layer, packed[i].Activation = k.packOnce(s, c), c.activation
+			packed[i].Layer = k.packOnce(s, c)
+			packed[i].Activation = c.activation
 		}
 	}
 	return packed
@@ -172,10 +187,14 @@ func (m *graphCompiler) replaceSteps(values []ref, fused func(p *graphPass) (tor
 	var steps []step
 	var inputs []ref
 	for _, r := range values {
-		steps, inputs = append(steps, m.net.steps[r]), append(inputs, m.stepInputs[r]...)
-		m.net.steps[r], m.stepInputs[r] = nil, nil
+		steps = append(steps, m.net.steps[r])
+		inputs = append(inputs, m.stepInputs[r]...)
+		m.net.steps[r] = nil
+		m.stepInputs[r] = nil
 	}
-	hidden, last := values[:len(values)-1], values[len(values)-1]
+
+	hidden := values[:len(values)-1]
+	last := values[len(values)-1]
 	m.stepInputs[last] = slices.DeleteFunc(inputs, func(r ref) bool { return slices.Contains(hidden, r) })
 	m.net.steps[last] = func(p *graphPass) torch.Tensor {
 		if p.mode.onInput == nil {
@@ -184,7 +203,8 @@ func (m *graphCompiler) replaceSteps(values []ref, fused func(p *graphPass) (tor
 			}
 		}
 		for i, r := range hidden {
-			if p.values[r] = steps[i](p); p.Err() != nil {
+			p.values[r] = steps[i](p)
+			if p.Err() != nil {
 				return torch.Tensor{}
 			}
 		}

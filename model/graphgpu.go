@@ -40,12 +40,14 @@ func (m *graphCompiler) findOnlyConsumer(i ref, operations ...string) (next ref,
 
 // fuseNormSiLU lets the step of a batch norm compute the SiLU that follows it.
 func (m *graphCompiler) fuseNormSiLU(norm ref) {
-	l, steps := m.batchNormLayer(norm), m.net.steps
+	l := m.batchNormLayer(norm)
+	steps := m.net.steps
 	silu, ok := m.findOnlyConsumer(norm, "silu")
 	if !ok || l == nil {
 		return
 	}
-	from, separate := m.net.graph.nodes[norm].args[0].(ref), steps[norm]
+	from := m.net.graph.nodes[norm].args[0].(ref)
+	separate := steps[norm]
 	steps[silu] = unlessComputed(silu, steps[silu])
 	steps[norm] = func(p *graphPass) torch.Tensor {
 		if !m.canFuseOnGPU(p) {
@@ -82,7 +84,8 @@ func (m *graphCompiler) findLayerScale(product ref) (l layerScale, ok bool) {
 		return l, false
 	}
 	if next, ok := m.findOnlyConsumer(l.branch, "permute"); ok && !l.scalesImages && isList(nodes[next].args[1], 0, 3, 1, 2) {
-		l.branch, l.permuted = next, true
+		l.branch = next
+		l.permuted = true
 	}
 	if next, ok := m.findOnlyConsumer(l.branch, "drop_path", "dropout"); ok {
 		l.branch = next
@@ -106,8 +109,10 @@ func (m *graphCompiler) fuseLayerScale(product ref) {
 	if !ok {
 		return
 	}
-	steps, residual := m.net.steps, otherOperand(m.net.graph.nodes[l.sum], l.branch)
-	multiply, add := steps[product], steps[l.sum]
+	steps := m.net.steps
+	residual := otherOperand(m.net.graph.nodes[l.sum], l.branch)
+	multiply := steps[product]
+	add := steps[l.sum]
 	steps[product] = func(p *graphPass) torch.Tensor {
 		_, isTaken := p.unscaled[l.sum] // by its other operand
 		if isTaken || !m.canFuseOnGPU(p) {

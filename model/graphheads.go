@@ -28,7 +28,10 @@ func HeadLayers(arch string, g *Graph) []HeadLayer {
 
 // HasLinearHead reports whether the logits are those of the head, without a further step such as logits / T.
 func HasLinearHead(arch string, g *Graph) bool {
-	return Head(arch, g) != "" && (!g.HasStructure() || g.Structure.LinearHead)
+	if Head(arch, g) == "" {
+		return false
+	}
+	return !g.HasStructure() || g.Structure.LinearHead
 }
 
 // isHeadTensor reports whether a tensor belongs to the head that g records, or else to one of the layers. g may be nil.

@@ -42,8 +42,9 @@ func (p *graphPass) takeLayerHook() {
 		return
 	}
 	probe := *p.mode.Probe
+	p.layerHook = probe.Layer
 	// The replacement is not nil, so that layers stay unfused.
-	p.layerHook, probe.Layer = probe.Layer, func(_ *ops.Scope, _ string, y torch.Tensor) torch.Tensor { return y }
+	probe.Layer = func(_ *ops.Scope, _ string, y torch.Tensor) torch.Tensor { return y }
 	p.mode.Probe = &probe
 }
 
@@ -77,7 +78,8 @@ func (f FeatureMap) extractGrid(s *ops.Scope, y torch.Tensor) torch.Tensor {
 	if !strings.Contains(f.Layout, "T") {
 		return rearrange(s, y, f.Layout, "NCHW")
 	}
-	if y = rearrange(s, y, f.Layout, "NCT"); s.Err() != nil {
+	y = rearrange(s, y, f.Layout, "NCT")
+	if s.Err() != nil {
 		return y
 	}
 	shape := y.Shape()
@@ -117,7 +119,8 @@ func (p *graphPass) hookFeatures(r ref) {
 
 // unlessMapsAreHooked wraps the fused step of the ReLU at i, so that a hook also sees the batch norm and the sum before it.
 func (m *graphCompiler) unlessMapsAreHooked(i ref, t normResidual, fused step) step {
-	nodes, norm := m.net.graph.nodes, m.batchNormLayer(t.norm)
+	nodes := m.net.graph.nodes
+	norm := m.batchNormLayer(t.norm)
 	return func(p *graphPass) torch.Tensor {
 		if p.layerHook == nil {
 			return fused(p)

@@ -65,9 +65,12 @@ func (g *Graph) CheckWeights(arrays map[string]Array) error {
 	for _, name := range slices.Sorted(maps.Keys(shapes)) {
 		want := shapes[name]
 		a, ok := arrays[name]
-		sameRank := ok && len(a.Shape) == len(want)
-		// The first dimension is not compared, because the head may have another number of classes.
-		if !sameRank || len(want) > 0 && !slices.Equal(a.Shape[1:], want[1:]) {
+		fits := ok && len(a.Shape) == len(want)
+		if fits && len(want) > 0 {
+			// The first dimension is not compared, because the head may have another number of classes.
+			fits = slices.Equal(a.Shape[1:], want[1:])
+		}
+		if !fits {
 			return fmt.Errorf("the network needs %s of shape %v, the file has %v: %w", name, want, a.Shape, ErrConfig)
 		}
 	}

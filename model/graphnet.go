@@ -79,7 +79,8 @@ func (b *builder) compileGraph(g *Graph) layer {
 			g.Name, g.Classes, k, ErrConfig))
 		return n
 	}
-	roles, running := g.roles(), g.runningStatBuffers()
+	roles := g.roles()
+	running := g.runningStatBuffers()
 	for i, v := range g.nodes {
 		switch v.op {
 		case "parameter", "buffer":
@@ -207,7 +208,8 @@ func (g *Graph) consumers() [][]ref {
 
 // checkSize rejects images [N C H W] for which the graph would differ from the module that it was traced from.
 func (g *Graph) checkSize(shape []int64) error {
-	traced, step := int64(g.ImageSize), int64(g.SizeStep)
+	traced := int64(g.ImageSize)
+	step := int64(g.SizeStep)
 	for _, size := range shape[2:] {
 		switch {
 		case !g.AnySize && size != traced:
@@ -229,6 +231,7 @@ func (n *graphNet) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tensor {
 			s.Fail(err)
 		}
 	}
+
 	return s.Run(func(c *ops.Scope) torch.Tensor {
 		if c.Err() != nil {
 			return torch.Tensor{}
@@ -238,9 +241,11 @@ func (n *graphNet) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tensor {
 			values: make([]torch.Tensor, len(n.steps)), lists: map[ref][]torch.Tensor{}, unscaled: map[ref]ref{},
 		}
 		p.takeLayerHook()
-		if p.runSteps(); c.Err() != nil {
+		p.runSteps()
+		if c.Err() != nil {
 			return torch.Tensor{}
 		}
+
 		p.dtype = x.Dtype()
 		y := p.tensor(n.graph.result)
 		// A fixed-size pool before view(-1, C) gives the wrong shape for other image sizes.
@@ -366,7 +371,8 @@ func (p *graphPass) resolveArgument(a any, kind string) any {
 // resolveArguments converts all arguments of value r for ops.Scope.Call.
 func (p *graphPass) resolveArguments(r ref) []any {
 	v := p.net.graph.nodes[r]
-	argTypes, out := p.net.graph.signatures[v.op].argTypes, make([]any, len(v.args))
+	argTypes := p.net.graph.signatures[v.op].argTypes
+	out := make([]any, len(v.args))
 	for i, a := range v.args {
 		out[i] = p.resolveArgument(a, argTypes[i])
 	}

@@ -110,6 +110,7 @@ func operations() map[string]operation {
 			all[name] = operation{argTypes: strings.Fields(signature)}
 		}
 	}
+
 	for signature, names := range map[string]string{
 		"T i i=":          "split.Tensor chunk",
 		"T i b=":          "max.dim min.dim",
@@ -142,6 +143,7 @@ func (g *Graph) matchesType(t string, a any) bool {
 		list, ok := a.([]any)
 		return ok && !slices.ContainsFunc(list, func(x any) bool { return x == nil || !g.matchesType(t, x) })
 	}
+
 	switch t[0] {
 	case 'T':
 		r, ok := a.(ref)

@@ -52,7 +52,8 @@ func validatePadSame(n node) error {
 
 // padSameStep returns the step that pads maps [N C H W] as TensorFlow's SAME does for a kernel size and stride.
 func padSameStep(v node) step {
-	kernel, stride := v.args[1].(int64), v.args[2].(int64)
+	kernel := v.args[1].(int64)
+	stride := v.args[2].(int64)
 	return func(p *graphPass) torch.Tensor {
 		x := p.tensor(v.args[0].(ref))
 		if p.Err() != nil || len(x.Shape()) != 4 {

@@ -58,7 +58,8 @@ func (m *graphCompiler) mergeSteps(nodes ...ref) {
 	var inputs []ref
 	for _, r := range nodes {
 		inputs = append(inputs, collectRefs(any(m.net.graph.nodes[r].args))...)
-		m.net.steps[r], m.stepInputs[r] = nil, nil
+		m.net.steps[r] = nil
+		m.stepInputs[r] = nil
 	}
 	m.stepInputs[nodes[len(nodes)-1]] = slices.DeleteFunc(inputs, func(r ref) bool { return slices.Contains(nodes, r) })
 }
@@ -72,7 +73,8 @@ func (m *graphCompiler) chainStep(c *chain) step {
 	m.mergeSteps(c.nodes...)
 	unfused := m.unfusedStep(c.nodes)
 	return func(p *graphPass) torch.Tensor {
-		x, residual := p.tensor(c.input), torch.Tensor{}
+		x := p.tensor(c.input)
+		residual := torch.Tensor{}
 		if c.residual >= 0 {
 			residual = p.tensor(c.residual)
 		}
@@ -120,7 +122,8 @@ func (k *packing) packOnce(s *ops.Scope, c *chain) *ops.PackedLayer {
 	}
 	s = s.Child()
 	defer s.Close()
-	if s.NoGrad(func() { l = c.pack(s) }); s.Err() == nil {
+	s.NoGrad(func() { l = c.pack(s) })
+	if s.Err() == nil {
 		k.layers[c] = l
 	}
 	return l
@@ -138,6 +141,7 @@ func (c *chain) pack(s *ops.Scope) *ops.PackedLayer {
 		}
 		b = s.Sub(tensor(n.bias), s.Mul(mean, factor))
 	}
+
 	if c.scale != nil {
 		scale := s.Reshape(tensor(c.scale), -1)
 		if ops.Defined(b) {
@@ -148,6 +152,7 @@ func (c *chain) pack(s *ops.Scope) *ops.PackedLayer {
 		}
 		factor = scale
 	}
+
 	switch {
 	case !ops.Defined(factor):
 	case c.weight == nil:
@@ -191,7 +196,8 @@ func sequenceStep(nodes []ref, steps []step) step {
 }
 
 func (m *graphCompiler) spatialMeanStep(i ref, keepDims bool) step {
-	from, unfused := m.net.graph.nodes[i].args[0].(ref), m.atenStep(i)
+	from := m.net.graph.nodes[i].args[0].(ref)
+	unfused := m.atenStep(i)
 	return func(p *graphPass) torch.Tensor {
 		y, ok := p.SpatialMean(p.tensor(from))
 		switch {
@@ -223,7 +229,8 @@ func (m *graphCompiler) parsePooling(v node) (pooling ops.Pooling, ok bool) {
 
 // poolStep returns the step of a pooling with a square window, or nil.
 func (m *graphCompiler) poolStep(i ref) step {
-	v, unfused := m.net.graph.nodes[i], m.atenStep(i)
+	v := m.net.graph.nodes[i]
+	unfused := m.atenStep(i)
 	pooling, ok := m.parsePooling(v)
 	if !ok {
 		return nil
@@ -239,7 +246,8 @@ func (m *graphCompiler) poolStep(i ref) step {
 // normActivationStep returns the step of a ReLU6 or hardswish that also computes the batch norm before it, or nil.
 func (m *graphCompiler) normActivationStep(i ref) step {
 	nodes := m.net.graph.nodes
-	norm, activation := nodes[i].args[0].(ref), activationOf(nodes[i])
+	norm := nodes[i].args[0].(ref)
+	activation := activationOf(nodes[i])
 	l := m.batchNormLayer(norm)
 	if isFusable := l != nil && m.chains[norm] == nil && m.isPrivate(norm); !isFusable || activation == ops.ActivateNone {
 		return nil
@@ -265,10 +273,13 @@ func (m *graphCompiler) isOnlySqueezedBefore(maps, gate ref) bool {
 }
 
 func (m *graphCompiler) channelGateStep(i ref) step {
-	v, unfused := m.net.graph.nodes[i], m.atenStep(i)
-	mayOverwriteA, mayOverwriteB := m.isOnlySqueezedBefore(v.args[0].(ref), i), m.isOnlySqueezedBefore(v.args[1].(ref), i)
+	v := m.net.graph.nodes[i]
+	unfused := m.atenStep(i)
+	mayOverwriteA := m.isOnlySqueezedBefore(v.args[0].(ref), i)
+	mayOverwriteB := m.isOnlySqueezedBefore(v.args[1].(ref), i)
 	return func(p *graphPass) torch.Tensor {
-		a, b := p.tensor(v.args[0].(ref)), p.tensor(v.args[1].(ref))
+		a := p.tensor(v.args[0].(ref))
+		b := p.tensor(v.args[1].(ref))
 		if y, ok := p.ChannelGate(a, b, mayOverwriteA); ok {
 			return y
 		}

@@ -27,7 +27,8 @@ func validateRandom(n node) error {
 		const limit = 1 << 52
 		low, hasLow := argument[int64](n, 3)
 		high, hasHigh := argument[int64](n, 4)
-		if hasLow && hasHigh && -limit <= low && low < high && high <= limit {
+		isValidRange := -limit <= low && low < high && high <= limit
+		if hasLow && hasHigh && isValidRange {
 			return nil
 		}
 	}
@@ -36,11 +37,14 @@ func validateRandom(n node) error {
 
 // randomStep returns the step of a random node.
 func randomStep(v node) step {
-	like, law, always := v.args[0].(ref), v.args[1].(ops.Text), v.args[2].(bool)
+	like := v.args[0].(ref)
+	law := v.args[1].(ops.Text)
+	always := v.args[2].(bool)
 	low, _ := argument[int64](v, 3)
 	high, _ := argument[int64](v, 4)
 	return func(p *graphPass) torch.Tensor {
-		x, isDrawn := p.rawValue(like), always || p.mode.Train
+		x := p.rawValue(like)
+		isDrawn := always || p.mode.Train
 		wide := ops.Float32
 		if p.dtype == ops.Float64 || law == "integer" {
 			wide = ops.Float64
@@ -49,6 +53,7 @@ func randomStep(v node) step {
 			if law == "bernoulli" && !isDrawn {
 				return c.To(c.Call("detach", x), p.dtype)
 			}
+
 			var numbers torch.Tensor // standard normal, or uniform in [-1, 1)
 			if isDrawn {
 				numbers = drawNumbers(c, law, x.Shape(), p.batchSize, wide)
@@ -58,6 +63,7 @@ func randomStep(v node) step {
 			if law == "normal" {
 				return c.To(numbers, p.dtype)
 			}
+
 			u := c.Scale(c.Offset(numbers, 1), .5)
 			switch law {
 			case "bernoulli":

@@ -18,7 +18,8 @@ type shuffle struct {
 
 // findShuffle returns the shuffle that computes value last, or nil.
 func (m *graphCompiler) findShuffle(last ref) *shuffle {
-	nodes, found := m.net.graph.nodes, []ref{last}
+	nodes := m.net.graph.nodes
+	found := []ref{last}
 	for _, op := range []string{"flatten.using_ints", "transpose.int", "unflatten.int"} {
 		v := nodes[found[0]]
 		if v.op != op || len(v.args) != 3 || !m.isPrivate(v.args[0].(ref)) {
@@ -95,5 +96,6 @@ func (c *chain) isAlwaysPacked() bool {
 	}
 	g := c.geometry
 	isDepthwise3x3 := slices.Equal(c.weight.Shape, []int64{g.Groups, 1, 3, 3})
-	return g.Stride <= 2 && g.Padding <= 1 && (g.Groups == 1 || isDepthwise3x3)
+	hasKernel := g.Groups == 1 || isDepthwise3x3
+	return hasKernel && g.Stride <= 2 && g.Padding <= 1
 }

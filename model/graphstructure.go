@@ -43,7 +43,8 @@ func (g *Graph) HasStructure() bool { return g != nil && g.Structure != nil }
 // IsDerived reports whether a name of the state dict is a constant or an alias, which a model does not store.
 func (g *Graph) IsDerived(name string) bool {
 	_, isConstant := g.NamedConstants[name]
-	return isConstant || g.HasStructure() && g.Structure.Aliases[name] != ""
+	isAlias := g.HasStructure() && g.Structure.Aliases[name] != ""
+	return isConstant || isAlias
 }
 
 // TensorInfo describes a parameter or buffer of a graph with a Structure.
@@ -79,7 +80,8 @@ func (g *Graph) validateStructure() error {
 		}
 		return nil
 	}
-	g.layerNames, g.Structure.statistics = nil, map[string]bool{}
+	g.layerNames = nil
+	g.Structure.statistics = map[string]bool{}
 	for r := range g.runningStatBuffers() {
 		if v := g.nodes[r]; v.op == "buffer" {
 			g.Structure.statistics[string(v.args[0].(ops.Text))] = true

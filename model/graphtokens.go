@@ -83,13 +83,15 @@ func (m *graphCompiler) layerNormLayer(i ref) *layerNorm {
 
 // addLayerNormStep returns the step of an addition fused with the layer norm that follows it, or nil.
 func (m *graphCompiler) addLayerNormStep(i ref) step {
-	v, norm := m.net.graph.nodes[i], m.findConsumer(i, "layer_norm")
+	v := m.net.graph.nodes[i]
+	norm := m.findConsumer(i, "layer_norm")
 	l := m.layerNormLayer(norm)
 	if l == nil || len(v.args) != 2 {
 		return nil
 	}
 	return func(p *graphPass) (sum torch.Tensor) {
-		x, residual := p.tensor(v.args[0].(ref)), p.tensor(v.args[1].(ref))
+		x := p.tensor(v.args[0].(ref))
+		residual := p.tensor(v.args[1].(ref))
 		if p.mode.isProbed() {
 			return p.Add(x, residual)
 		}
@@ -101,16 +103,23 @@ func (m *graphCompiler) addLayerNormStep(i ref) step {
 // findStackedQKV returns the value that is unbound along its first dimension into an attention's queries, keys and
 // values, or -1. It also returns -1 if the custom kernels are disabled.
 func (m *graphCompiler) findStackedQKV(attention node) ref {
-	nodes, list := m.net.graph.nodes, ref(-1)
+	nodes := m.net.graph.nodes
+	list := ref(-1)
 	for k := range 3 {
 		item := nodes[attention.args[k].(ref)]
 		isItemK := item.op == "item" && item.args[1] == any(int64(k))
-		if !isItemK || k > 0 && item.args[0] != any(list) {
+		if !isItemK {
+			return -1
+		}
+		if k > 0 && item.args[0] != any(list) {
 			return -1
 		}
 		list = item.args[0].(ref)
 	}
-	if dim, _ := argument[int64](nodes[list], 1); nodes[list].op != "unbind.int" || dim != 0 || !m.transformerOps().Fused {
+
+	dim, _ := argument[int64](nodes[list], 1)
+	unbindsFirstDim := nodes[list].op == "unbind.int" && dim == 0
+	if !unbindsFirstDim || !m.transformerOps().Fused {
 		return -1
 	}
 	return nodes[list].args[0].(ref)

@@ -37,12 +37,14 @@ func (m *Model) Load(s *ops.Scope, arrays map[string]Array, fit Fit) ([]string, 
 	var bad, allowed []string
 	mismatch := func(name, line string) {
 		inHead := m.InHead(name) || slices.ContainsFunc(m.heads, func(head string) bool { return strings.HasPrefix(name, head+".") })
-		if fit == Partial || fit == NewHead && inHead {
+		isReplaced := fit == NewHead && inHead
+		if fit == Partial || isReplaced {
 			allowed = append(allowed, line)
 		} else {
 			bad = append(bad, line)
 		}
 	}
+
 	known := map[string]bool{}
 	var load []func()
 	// The flats hold the trainable parameters, the running statistics and the frozen tensors.
@@ -70,6 +72,7 @@ func (m *Model) Load(s *ops.Scope, arrays map[string]Array, fit Fit) ([]string, 
 			mismatch(name, fmt.Sprintf("%s %v is not part of the model", name, a.Shape))
 		}
 	}
+
 	slices.Sort(bad)
 	slices.Sort(allowed)
 	if len(bad) > 0 {
@@ -79,6 +82,7 @@ func (m *Model) Load(s *ops.Scope, arrays map[string]Array, fit Fit) ([]string, 
 	if len(load) == 0 {
 		return nil, fmt.Errorf("load weights into %s: none of the %d tensors fits: %w", m.Arch, len(arrays), ErrConfig)
 	}
+
 	for _, f := range load {
 		f()
 	}

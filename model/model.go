@@ -73,7 +73,8 @@ type Architectures struct{}
 
 // architectures returns the methods of Architectures by network name.
 func architectures() map[string]func(b *builder) layer {
-	all, constructors := reflect.ValueOf(Architectures{}), map[string]func(b *builder) layer{}
+	all := reflect.ValueOf(Architectures{})
+	constructors := map[string]func(b *builder) layer{}
 	for i := range all.NumMethod() {
 		constructors[strings.ToLower(all.Type().Method(i).Name)] = all.Method(i).Interface().(func(b *builder) layer)
 	}
@@ -131,6 +132,7 @@ func New(s *ops.Scope, arch string, o Options) (*Model, error) {
 	if o.DType == 0 {
 		o.DType = ops.Float32
 	}
+
 	b := &builder{options: o, summary: &summaryRecorder{}}
 	m := &Model{
 		Arch: arch, net: build(b), heads: b.heads, featureLayers: b.featureLayers,
@@ -139,6 +141,7 @@ func New(s *ops.Scope, arch string, o Options) (*Model, error) {
 	if b.err != nil {
 		return nil, fmt.Errorf("create model %s: %w", arch, b.err)
 	}
+
 	params, frozenParams := b.splitFrozen(b.params)
 	buffers, frozenBuffers := b.splitFrozen(b.buffers)
 	var errs [3]error
@@ -149,6 +152,7 @@ func New(s *ops.Scope, arch string, o Options) (*Model, error) {
 		m.Free()
 		return nil, fmt.Errorf("create model %s: %w", arch, err)
 	}
+
 	m.frozenCount = numel(frozenParams)
 	for _, p := range b.params {
 		m.decay[p.Name] = p.decay
@@ -156,6 +160,7 @@ func New(s *ops.Scope, arch string, o Options) (*Model, error) {
 			m.backbone = append(m.backbone, l)
 		}
 	}
+
 	if !o.SkipInit {
 		for _, p := range params {
 			m.Params.WriteParam(s, p.Param, encode(p.initialValues(o.Seed), o.DType))
@@ -167,6 +172,7 @@ func New(s *ops.Scope, arch string, o Options) (*Model, error) {
 			m.Fixed.WriteParam(s, p.Param, encode(p.initialValues(o.Seed), o.DType))
 		}
 	}
+
 	m.uploadConstants(s)
 	m.packed.frozen = map[[2]int64]*packedNet{}
 	if o.Graph != nil {

@@ -42,10 +42,12 @@ type ChunkRange struct {
 // PrepareChunks packs the frozen weights for float32 images of a size. If the result is not zero, several CPU devices may then
 // call Forward at once for such images, with the zero Mode and without autograd.
 func (m *Model) PrepareChunks(s *ops.Scope, size int64) ChunkRange {
-	if x := s.Zeros(ops.Float32, 0, m.Channels(), size, size); s.Err() == nil {
-		if n, ok := m.chooseNet(s, x, Mode{}).(*packedNet); ok {
-			return n.perThread
-		}
+	x := s.Zeros(ops.Float32, 0, m.Channels(), size, size)
+	if s.Err() != nil {
+		return ChunkRange{}
+	}
+	if n, ok := m.chooseNet(s, x, Mode{}).(*packedNet); ok {
+		return n.perThread
 	}
 	return ChunkRange{}
 }
@@ -58,7 +60,8 @@ func (m *Model) FreezeWeights() (thaw func()) {
 	wasFrozen := m.packed.isFrozen
 	m.packed.isFrozen = true
 	return func() {
-		if m.packed.isFrozen = wasFrozen; !wasFrozen {
+		m.packed.isFrozen = wasFrozen
+		if !wasFrozen {
 			m.packed.freeFrozenLayers()
 			clear(m.packed.frozen) // the next chunk size must not depend on which weights this process saw first
 		}
@@ -127,9 +130,12 @@ func (m *Model) frozenWeightCache(d *ops.Device) *ops.WeightCache {
 	if d.IsCPU() {
 		return nil
 	}
-	if p, writes := &m.packed, m.countAllWrites(); p.gpuCache == nil || p.gpuWrites != writes {
+	p := &m.packed
+	writes := m.countAllWrites()
+	if p.gpuCache == nil || p.gpuWrites != writes {
 		p.gpuCache.Free()
-		p.gpuCache, p.gpuWrites = m.NewWeightCache(d), writes
+		p.gpuCache = m.NewWeightCache(d)
+		p.gpuWrites = writes
 	}
 	return m.packed.gpuCache
 }
@@ -169,7 +175,8 @@ func (m *Model) compilePacked(g *Graph, allFrozen bool) *packedNet {
 	byName := map[string]*ops.Param{}
 	for _, flat := range m.flats() {
 		for _, p := range flat.Params() {
-			byName[p.Name], n.isFixed[p] = p, flat == m.Fixed
+			byName[p.Name] = p
+			n.isFixed[p] = flat == m.Fixed
 		}
 	}
 	for i, v := range g.nodes {

@@ -31,12 +31,20 @@ func (b *builder) buildPreActResNet(a arch.Net) layer {
 		arch.DMPreAct: {"conv_2d", "layer_%d.%d", 0, ".batchnorm_0", ".conv_2d_1", ".batchnorm_1", ".conv_2d_2",
 			".shortcut", "batchnorm", "logits"},
 	}[a.Family]
-	in, widths, blocksPerStage := int64(64), []int64{64, 128, 256, 512}, int64(2)
-	declareConv, headBias := plainConv, kaimingUniform(512)
+
+	in := int64(64)
+	widths := []int64{64, 128, 256, 512}
+	blocksPerStage := int64(2)
+	declareConv := plainConv
+	headBias := kaimingUniform(512)
 	if a.Width > 0 {
-		in, widths, blocksPerStage = 16, []int64{16 * a.Width, 32 * a.Width, 64 * a.Width}, (a.Depth-4)/6
-		declareConv, headBias = resConv, constant(0)
+		in = 16
+		widths = []int64{16 * a.Width, 32 * a.Width, 64 * a.Width}
+		blocksPerStage = (a.Depth - 4) / 6
+		declareConv = resConv
+		headBias = constant(0)
 	}
+
 	isDeepMind := a.Family == arch.DMWRN || a.Family == arch.DMPreAct
 	conv3x3 := func(name string, c conv2d) layer {
 		c.Kernel = 3
@@ -46,26 +54,31 @@ func (b *builder) buildPreActResNet(a arch.Net) layer {
 		c.Padding = 1
 		return declareConv(b, name, c)
 	}
+
 	n := &resNet{stem: sequence{conv3x3(names.stem, conv2d{In: 3, Out: in})}}
 	for i, out := range widths {
 		stride := int64(min(i+1, 2))
 		for j := range blocksPerStage {
-			name, c := fmt.Sprintf(names.block, names.first+i, j), conv2d{In: in, Out: out, Kernel: 1, Stride: stride}
+			name := fmt.Sprintf(names.block, names.first+i, j)
+			c := conv2d{In: in, Out: out, Kernel: 1, Stride: stride}
 			block := &preActBlock{name: name, rawSkip: a.RawSkip, norm: b.normAct(name+names.norm1, in), branch: sequence{
 				conv3x3(name+names.conv1, c),
 				b.normAct(name+names.norm2, out),
 				conv3x3(name+names.conv2, conv2d{In: out, Out: out}),
 			}}
 			if in != out && a.Family == arch.DMPreAct {
-				block.skip, block.rawSkip = conv3x3(name+names.skip, c), true
+				block.skip = conv3x3(name+names.skip, c)
+				block.rawSkip = true
 			} else if in != out {
 				block.skip = declareConv(b, name+names.skip, c)
 			}
 			n.blocks = append(n.blocks, block)
 			b.featureLayers = append(b.featureLayers, name)
-			in, stride = out, 1
+			in = out
+			stride = 1
 		}
 	}
+
 	if !a.NoBN {
 		n.blocks = append(n.blocks, normAct{b.batchNorm(names.norm, in, 1), b.relu("relu")})
 	}

@@ -37,7 +37,12 @@ func (m *Model) DefaultLayer() string {
 
 // isProbed reports whether a probe observes or modifies intermediate results, which rules out fused
 // operations.
-func (m Mode) isProbed() bool { return m.Probe != nil && (m.Probe.Layer != nil || m.Probe.ReLU != nil) }
+func (m Mode) isProbed() bool {
+	if m.Probe == nil {
+		return false
+	}
+	return m.Probe.Layer != nil || m.Probe.ReLU != nil
+}
 
 // fork returns x for the second of two layers that read it; see ops.Scope.Fork. A probe may need x's complete gradient.
 func (m Mode) fork(s *ops.Scope, x torch.Tensor) torch.Tensor {

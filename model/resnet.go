@@ -35,21 +35,31 @@ func (Architectures) ResNet18(b *builder) layer {
 // projection shortcuts, as in locuslab/smoothing. cifar-resnet18 is ResNet-18 without downsampling
 // in the stem, as in YisenWang/MART.
 func (b *builder) buildResNet(a arch.Net) layer {
+	b.silu = a.SiLU
 	// largeTiles allows 4 x 4 Winograd tiles in more layers. They round differently, so ResNet-18 does without.
-	b.silu, b.largeTiles = a.SiLU, a != arch.Net{Family: arch.ResNet, Depth: 18}
-	widths, counts := []int64{64, 128, 256, 512}, []int64{2, 2, 2, 2}
-	style, head := blockStyle{resConv, ".downsample", a.Depth == 50}, "fc"
+	b.largeTiles = a != arch.Net{Family: arch.ResNet, Depth: 18}
+
+	widths := []int64{64, 128, 256, 512}
+	counts := []int64{2, 2, 2, 2}
+	style := blockStyle{resConv, ".downsample", a.Depth == 50}
+	head := "fc"
 	switch n := (a.Depth - 2) / 6; {
 	case a.Family == arch.CIFARResNet:
-		style.conv, style.skip, head = plainConv, ".shortcut", "linear"
+		style.conv = plainConv
+		style.skip = ".shortcut"
+		head = "linear"
 	case a.Family != arch.ResNet:
 		return b.buildPreActResNet(a)
 	case style.bottleneck:
-		widths, counts = []int64{256, 512, 1024, 2048}, []int64{3, 4, 6, 3}
+		widths = []int64{256, 512, 1024, 2048}
+		counts = []int64{3, 4, 6, 3}
 	case a.Depth != 18:
-		widths, counts = []int64{16, 32, 64}, []int64{n, n, n}
+		widths = []int64{16, 32, 64}
+		counts = []int64{n, n, n}
 	}
-	n, in := &resNet{}, min(widths[0], 64)
+
+	n := &resNet{}
+	in := min(widths[0], 64)
 	if a.Family == arch.ResNet && len(widths) == 4 {
 		n.stem = sequence{
 			resConv(b, "conv1", conv2d{In: 3, Out: in, Kernel: 7, Stride: 2, Padding: 3}),
@@ -59,11 +69,13 @@ func (b *builder) buildResNet(a arch.Net) layer {
 	} else {
 		n.stem = sequence{style.conv(b, "conv1", conv2d{In: 3, Out: in, Kernel: 3, Padding: 1}), b.normAct("bn1", in)}
 	}
+
 	for i, out := range widths {
 		stride := int64(min(i+1, 2))
 		for j := range counts[i] {
 			n.blocks = append(n.blocks, style.block(b, fmt.Sprintf("layer%d.%d", i+1, j), conv2d{In: in, Out: out, Stride: stride}))
-			in, stride = out, 1
+			in = out
+			stride = 1
 		}
 	}
 	n.fc = b.markHead(b.linear(head, in, int64(b.options.Classes)))
@@ -91,13 +103,15 @@ func (t blockStyle) block(b *builder, name string, c conv2d) *basicBlock {
 		{In: c.In, Out: c.Out, Kernel: 3, Stride: c.Stride, Padding: 1},
 		{In: c.Out, Out: c.Out, Kernel: 3, Padding: 1},
 	}
-	if mid := c.Out / 4; t.bottleneck {
+	if t.bottleneck {
+		mid := c.Out / 4
 		convs = []conv2d{
 			{In: c.In, Out: mid, Kernel: 1},
 			{In: mid, Out: mid, Kernel: 3, Stride: c.Stride, Padding: 1},
 			{In: mid, Out: c.Out, Kernel: 1},
 		}
 	}
+
 	block := &basicBlock{}
 	for i, c := range convs {
 		if i > 0 {
@@ -130,7 +144,8 @@ func (r *basicBlock) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tensor 
 
 // resConv declares a convolution without bias, with torchvision's ResNet initialisation.
 func resConv(b *builder, name string, c conv2d) *conv {
-	c.NoBias, c.Init = true, kaimingNormal(c.Out*c.Kernel*c.Kernel)
+	c.NoBias = true
+	c.Init = kaimingNormal(c.Out * c.Kernel * c.Kernel)
 	return b.conv(name, c)
 }
 

@@ -112,7 +112,8 @@ func (v *vitBlock) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tensor {
 			// Everything from here to the mean over tokens is linear. Taking the mean first saves a
 			// thirteenth of the network's multiplications.
 			mean := func(t torch.Tensor) torch.Tensor { return c.Call("mean.dim", t, []int64{1, 2}, true) }
-			x, y = mean(x), mean(y)
+			x = mean(x)
+			y = mean(y)
 		}
 		y = v.fc2.forward(c, y, m)
 		return m.hookTokenOutput(c, v.name, c.Add(x, v.dropPath(c, y, m, 1)))
@@ -136,11 +137,15 @@ func attendInWindows(s *ops.Scope, x torch.Tensor, size int64, attend func(torch
 		return torch.Tensor{}
 	}
 	shape := x.Shape()
-	n, h, w, d := shape[0], shape[1], shape[2], shape[3]
+	n := shape[0]
+	h := shape[1]
+	w := shape[2]
+	d := shape[3]
 	if size == 0 {
 		return s.Reshape(attend(s.Reshape(x, n, h*w, d)), n, h, w, d)
 	}
-	rows, columns := (h+size-1)/size, (w+size-1)/size
+	rows := (h + size - 1) / size
+	columns := (w + size - 1) / size
 	if rows*size != h || columns*size != w {
 		x = s.Pad(x, 0, 0, 0, columns*size-w, 0, rows*size-h)
 	}

@@ -67,7 +67,8 @@ const haarFilters = 24
 func haarInit(_ *randomStream, v []float32) {
 	colors := [3][3]float32{{1, 1, 1}, {1, 0, -1}, {1, -2, 1}}
 	for filter := range haarFilters {
-		wavelet, negated := filter%4, filter/12
+		wavelet := filter % 4
+		negated := filter / 12
 		for c, weight := range colors[filter%12/4] {
 			for tap := range 4 {
 				sign := 1 - 2*((bits.OnesCount(uint(wavelet&tap))+negated)%2)

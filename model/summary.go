@@ -46,10 +46,12 @@ func (m *Model) Summarize(s *ops.Scope, c SummaryConfig) (*Summary, error) {
 	if !s.Device().IsCPU() {
 		return fail(fmt.Errorf("activations are measured on the CPU, not on %s", s.Device()))
 	}
+
 	t := s.Child()
 	defer t.Close()
 	buffers := t.Scale(m.Buffers.Buffer(), 1) // a copy, to restore below
-	one, two := m.measureActivations(t, c, 1), m.measureActivations(t, c, 2)
+	one := m.measureActivations(t, c, 1)
+	two := m.measureActivations(t, c, 2)
 	m.summary.enabled = true // a separate pass, because recording rows disables some optimizations
 	m.measureActivations(t, c, 1)
 	rows := m.summary.rows
@@ -58,6 +60,7 @@ func (m *Model) Summarize(s *ops.Scope, c SummaryConfig) (*Summary, error) {
 	if err := t.Err(); err != nil {
 		return fail(err)
 	}
+
 	element := int64(ops.SizeOf(m.options.DType))
 	summary := &Summary{
 		Rows:            rows,

@@ -104,8 +104,10 @@ func markBatchMultiples(one, two any) any {
 func (m *Model) recordForward(s *ops.Scope, x torch.Tensor) (values []any) {
 	refs := map[any]string{}
 	put := func(t torch.Tensor, value ...any) {
-		refs[t.T], values = "%"+strconv.Itoa(len(values)), append(values, value)
+		refs[t.T] = "%" + strconv.Itoa(len(values))
+		values = append(values, value)
 	}
+
 	var encode func(a any) any
 	encode = func(a any) any {
 		switch a := a.(type) {
@@ -129,6 +131,7 @@ func (m *Model) recordForward(s *ops.Scope, x torch.Tensor) (values []any) {
 		}
 		return a
 	}
+
 	// The flats hold the trainable parameters, the running statistics and the frozen tensors, in that order.
 	for kind, flat := range m.flats() {
 		for _, p := range flat.Params() {
@@ -136,6 +139,7 @@ func (m *Model) recordForward(s *ops.Scope, x torch.Tensor) (values []any) {
 		}
 	}
 	put(x, "input")
+
 	// A graph has no in-place operations, and its operation names include the overload.
 	renamed := map[string]string{
 		"relu_": "relu", "add_.Tensor": "add.Tensor",

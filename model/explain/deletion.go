@@ -32,7 +32,8 @@ func (r Removal) Areas(s *ops.Scope, n Network, b Batch, maps torch.Tensor) []Ar
 	c := s.Child()
 	defer c.Close()
 	rank := pixelRanks(c, maps)
-	blurred, blank := gaussianBlur(c, b.Images), c.Scale(b.Images, 0)
+	blurred := gaussianBlur(c, b.Images)
+	blank := c.Scale(b.Images, 0)
 	out := make([]Areas, len(b.Labels))
 	for step := range r.Steps + 1 {
 		fraction := float64(step) / float64(r.Steps)

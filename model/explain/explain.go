@@ -161,6 +161,7 @@ func Find(names []string, n Network, c Config) ([]Entry, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
+
 	table := Methods()
 	var all []string
 	for _, e := range table {
@@ -172,6 +173,7 @@ func Find(names []string, n Network, c Config) ([]Entry, error) {
 			found = append(found, e)
 		}
 	}
+
 	for _, name := range names {
 		if name == "all" {
 			for _, e := range table {
@@ -190,6 +192,7 @@ func Find(names []string, n Network, c Config) ([]Entry, error) {
 		}
 		add(table[i])
 	}
+
 	if len(found) == 0 {
 		return nil, fmt.Errorf("%w: no method: choose from %s, or all", ErrConfig, strings.Join(all, ", "))
 	}

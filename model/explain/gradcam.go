@@ -24,7 +24,8 @@ const minCAMSize = 4
 // TargetLayer returns the name of the chosen layer, or else of the default. If that has no spatial
 // extent, it returns the last layer of at least minCAMSize cells a side, or the last of the largest.
 func (g GradCAM) TargetLayer(n Network) string {
-	all, sizes := n.Layers(), n.Traits().MapSizes
+	all := n.Layers()
+	sizes := n.Traits().MapSizes
 	if g.Layer != "" || len(all) == 0 {
 		return g.Layer
 	}

@@ -25,11 +25,13 @@ func (f Infidelity) Measure(s *ops.Scope, n Network, b Batch, attribution torch.
 	if c.Err() != nil {
 		return nil
 	}
+
 	shape := b.Images.Shape()
 	attribution = resizeTo(c, attribution, [2]int64{shape[2], shape[3]})
 	cleanLogits := ops.Values[float64](c, labelLogits(c, n, b.Images, b.Labels))
 	out := make([]float64, len(b.Labels))
-	predicted, actual := make([][]float64, f.Samples), make([][]float64, f.Samples)
+	predicted := make([][]float64, f.Samples)
+	actual := make([][]float64, f.Samples)
 	for i := range f.Samples {
 		predicted[i], actual[i] = f.samplePerturbation(c, n, b, attribution, i)
 		if c.Err() != nil {
@@ -39,6 +41,7 @@ func (f Infidelity) Measure(s *ops.Scope, n Network, b Batch, attribution torch.
 			actual[i][j] = cleanLogits[j] - actual[i][j]
 		}
 	}
+
 	for j := range out {
 		factor := 1.0
 		if f.Scaled {

@@ -65,7 +65,8 @@ func Completeness(s *ops.Scope, n Network, b Batch, attribution torch.Tensor) []
 // exact for polynomials of degree below 2n. It finds the roots of the Legendre polynomial by
 // Newton's method (Press et al., Numerical Recipes, 4.6).
 func gaussLegendre(n int) (points, weights []float64) {
-	points, weights = make([]float64, n), make([]float64, n)
+	points = make([]float64, n)
+	weights = make([]float64, n)
 	for i := range (n + 1) / 2 {
 		z := math.Cos(math.Pi * (float64(i) + .75) / (float64(n) + .5))
 		slope := 0.0
@@ -82,8 +83,10 @@ func gaussLegendre(n int) (points, weights []float64) {
 			}
 		}
 		w := 1 / ((1 - z*z) * slope * slope)
-		points[i], points[n-1-i] = (1-z)/2, (1+z)/2
-		weights[i], weights[n-1-i] = w, w
+		points[i] = (1 - z) / 2
+		points[n-1-i] = (1 + z) / 2
+		weights[i] = w
+		weights[n-1-i] = w
 	}
 	return points, weights
 }

@@ -19,13 +19,18 @@ func (o Occlusion) Attribute(s *ops.Scope, n Network, b Batch) torch.Tensor {
 	if s.Err() != nil {
 		return torch.Tensor{}
 	}
+
 	shape := b.Images.Shape()
-	samples, h, w := shape[0], shape[2], shape[3]
-	sum, count := make([]float64, samples*h*w), make([]float64, h*w)
+	samples := shape[0]
+	h, w := shape[2], shape[3]
+	sum := make([]float64, samples*h*w)
+	count := make([]float64, h*w)
 	cleanLogits := ops.Values[float64](s, labelLogits(s, n, b.Images, b.Labels))
+
 	for _, top := range o.windowOffsets(h) {
 		for _, left := range o.windowOffsets(w) {
-			bottom, right := min(top+o.Window, h), min(left+o.Window, w)
+			bottom := min(top+o.Window, h)
+			right := min(left+o.Window, w)
 			hidden := o.occludedLogits(s, n, b, [4]int64{top, left, bottom, right})
 			if s.Err() != nil {
 				return torch.Tensor{}
@@ -40,6 +45,7 @@ func (o Occlusion) Attribute(s *ops.Scope, n Network, b Batch) torch.Tensor {
 			}
 		}
 	}
+
 	for i := range sum {
 		sum[i] /= count[int64(i)%(h*w)]
 	}
@@ -67,7 +73,8 @@ func (o Occlusion) occludedLogits(s *ops.Scope, n Network, b Batch, box [4]int64
 	visible := make([]float32, h*w)
 	for i := range visible {
 		y, x := int64(i)/w, int64(i)%w
-		inRows, inColumns := y >= box[0] && y < box[2], x >= box[1] && x < box[3]
+		inRows := y >= box[0] && y < box[2]
+		inColumns := x >= box[1] && x < box[3]
 		if !inRows || !inColumns {
 			visible[i] = 1
 		}

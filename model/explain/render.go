@@ -65,7 +65,8 @@ func normalizeMap(m []float32) []float64 {
 	if len(m) == 0 {
 		return out
 	}
-	low, high := float64(sorted[0]), float64(sorted[int(clipQuantile*float64(len(m)-1))])
+	low := float64(sorted[0])
+	high := float64(sorted[int(clipQuantile*float64(len(m)-1))])
 	if span := high - low; span > 0 && !math.IsInf(span, 0) {
 		for i, v := range m {
 			out[i] = min((float64(v)-low)/span, 1)

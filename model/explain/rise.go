@@ -61,7 +61,8 @@ func (r RISE) Attribute(s *ops.Scope, n Network, b Batch) torch.Tensor {
 func (r RISE) sampleMasks(s *ops.Scope, rng *uniformGenerator, m int64, size [2]int64, d ops.DType) torch.Tensor {
 	g := r.Grid
 	cells := make([]float32, m*g*g)
-	rows, columns := make([]float32, m*size[0]*g), make([]float32, m*size[1]*g)
+	rows := make([]float32, m*size[0]*g)
+	columns := make([]float32, m*size[1]*g)
 	for i := range m {
 		for j := range g * g {
 			if rng.next() < r.Keep {

@@ -63,7 +63,8 @@ func expandWindows(s *ops.Scope, a torch.Tensor, samples int64) torch.Tensor {
 	if s.Err() != nil {
 		return torch.Tensor{}
 	}
-	windows, t := a.Shape()[0]/samples, a.Shape()[1]
+	windows := a.Shape()[0] / samples
+	t := a.Shape()[1]
 	if windows == 1 {
 		return a
 	}

@@ -21,7 +21,8 @@ func RankCorrelation(a, b []float64) float64 {
 
 // Similarity returns each sample's rank correlation between two sets of maps [N 1 H W].
 func Similarity(s *ops.Scope, a, b torch.Tensor) []float64 {
-	x, y := ops.Values[float64](s, a), ops.Values[float64](s, b)
+	x := ops.Values[float64](s, a)
+	y := ops.Values[float64](s, b)
 	if s.Err() != nil {
 		return nil
 	}

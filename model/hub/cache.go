@@ -98,14 +98,18 @@ func (r *repo) linkBlob(blob, path string, isNew bool) error {
 	if fspath.Exists(path) {
 		return nil
 	}
+
 	_ = os.Remove(path) // a dangling link
 	target, _ := filepath.Rel(filepath.Dir(path), blob)
-	if !r.NoSymlinks && (os.Symlink(target, path) == nil || fspath.Exists(path)) {
-		return nil
+	if !r.NoSymlinks {
+		if err := os.Symlink(target, path); err == nil || fspath.Exists(path) {
+			return nil
+		}
 	}
 	if isNew {
 		return atomicfile.Rename(blob, path)
 	}
+
 	from, err := os.Open(blob)
 	if err != nil {
 		return err

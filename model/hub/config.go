@@ -132,6 +132,7 @@ func readSource(find findFunc) (s source, err error) {
 	if err := readJSON(path, &s.config, &s.rawConfig, &config); err != nil {
 		return s, err
 	}
+
 	var in input.Spec
 	var labels any
 	switch {
@@ -143,7 +144,8 @@ func readSource(find findFunc) (s source, err error) {
 		s.library = input.Timm
 		in, labels, err = s.readTimmConfig()
 	case config.ModelType != "":
-		s.library, labels = input.Transformers, s.config["id2label"]
+		s.library = input.Transformers
+		labels = s.config["id2label"]
 		in, err = s.readProcessor(find)
 	default:
 		err = fmt.Errorf("%w: %s is neither timm's nor transformers': load the model in Python and call mp_trainer.export",
@@ -152,14 +154,17 @@ func readSource(find findFunc) (s source, err error) {
 	if err != nil {
 		return s, err
 	}
+
 	in.Preprocessor = s.library
-	if in = in.WithDefaults(input.Default(0)); in.Resize == in.Size {
+	in = in.WithDefaults(input.Default(0))
+	if in.Resize == in.Size {
 		in.Resize = 0
 	}
 	if err := in.Validate(); err != nil {
 		return s, fmt.Errorf("%w: its preprocessing is not supported (%v): export it with mp_trainer.export and other arguments",
 			ErrModel, err)
 	}
+
 	s.images = checkpoint.Images{Classes: s.readClassNames(labels)}.WithInput(in)
 	switch config.ProblemType {
 	case "", "single_label_classification":
@@ -170,6 +175,7 @@ func readSource(find findFunc) (s source, err error) {
 	default:
 		return s, fmt.Errorf("%w: problem_type %q is not supported", ErrModel, config.ProblemType)
 	}
+
 	s.weights, err = findWeights(find, config.WeightsFile)
 	return s, err
 }
@@ -186,7 +192,8 @@ func (s *source) readClassNames(labels any) (names []string) {
 			list = append(list, byIndex[strconv.Itoa(i)])
 		}
 	}
-	seen, placeholders := map[string]bool{}, 0
+	seen := map[string]bool{}
+	placeholders := 0
 	for i, label := range list {
 		if label == nil || label == "" {
 			s.warn("%s has no name for class %d: ignoring its class names", ConfigFile, i)
@@ -199,7 +206,8 @@ func (s *source) readClassNames(labels any) (names []string) {
 		for seen[name] {
 			name = fmt.Sprintf("%s (%d)", name, i)
 		}
-		names, seen[name] = append(names, name), true
+		names = append(names, name)
+		seen[name] = true
 	}
 	if placeholders == len(names) {
 		return nil

@@ -104,6 +104,7 @@ func (c Client) convertWithPython(ctx context.Context, s *source) (*checkpoint.S
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
+
 	c.Note(fmt.Sprintf("mp has no built-in graph for this architecture at %d px: exporting it with %s, once", s.images.Size, s.library))
 	out := filepath.Join(dir, weightsFile)
 	args := append([]string{filepath.Dir(s.weights[0]), strconv.Itoa(s.images.Size), out}, s.weights...)
@@ -114,6 +115,7 @@ func (c Client) convertWithPython(ctx context.Context, s *source) (*checkpoint.S
 	if err != nil {
 		return nil, err
 	}
+
 	var report struct {
 		Warnings []string
 		Keys     []string // of the library's configuration class
@@ -122,7 +124,8 @@ func (c Client) convertWithPython(ctx context.Context, s *source) (*checkpoint.S
 	if err := readJSON(out+".json", &report); err != nil {
 		return nil, err
 	}
-	if s.warnings = append(s.warnings, report.Warnings...); s.library == input.Transformers {
+	s.warnings = append(s.warnings, report.Warnings...)
+	if s.library == input.Transformers {
 		s.warnOfUnknownKeys(ConfigFile, s.config, genericKeys, strings.Join(report.Keys, " "))
 	}
 	if report.Headless {
@@ -141,15 +144,19 @@ func (s *source) combine(graph json.RawMessage, prefix string, weights []checkpo
 	if err := decoder.Decode(&fields); err != nil {
 		return nil, err
 	}
+
 	config := maps.Clone(s.rawConfig)
 	for _, key := range classConfigKeys() {
 		delete(config, key)
 	}
 	var cfg map[string]json.RawMessage
-	if json.Unmarshal(config["pretrained_cfg"], &cfg) == nil && (cfg["label_names"] != nil || cfg["label_descriptions"] != nil) {
+	err := json.Unmarshal(config["pretrained_cfg"], &cfg)
+	hasLabels := cfg["label_names"] != nil || cfg["label_descriptions"] != nil
+	if err == nil && hasLabels {
 		maps.DeleteFunc(cfg, func(key string, _ json.RawMessage) bool { return slices.Contains(classConfigKeys(), key) })
 		config["pretrained_cfg"], _ = json.Marshal(cfg) // cannot fail: the values came from JSON
 	}
+
 	fields["hub"] = config
 	text, err := json.Marshal(fields)
 	if err != nil {
@@ -159,7 +166,9 @@ func (s *source) combine(graph json.RawMessage, prefix string, weights []checkpo
 	if err != nil {
 		return nil, err
 	}
-	head, images := model.Head("", g), s.images
+
+	head := model.Head("", g)
+	images := s.images
 	if _, ok := checkpoint.Find(weights, head+".weight"); !ok && head != "" {
 		weights = slices.DeleteFunc(slices.Clone(weights), func(t checkpoint.Tensor) bool { return strings.HasPrefix(t.Name, "pooler.") })
 		for i := range weights {
@@ -170,6 +179,7 @@ func (s *source) combine(graph json.RawMessage, prefix string, weights []checkpo
 			checkpoint.FromFloat32s(head+".bias", []int64{1}, []float32{0}))
 		images.Output = checkpoint.OutputFeatures
 	}
+
 	n := network.Network{Graph: g, Arrays: network.Arrays(weights)}
 	if g, err = g.WithClasses(n.Outputs()); err != nil {
 		return nil, err
@@ -180,10 +190,13 @@ func (s *source) combine(graph json.RawMessage, prefix string, weights []checkpo
 			shapes[name] = a.Shape
 		}
 	}
-	if !maps.EqualFunc(shapes, g.Shapes(), slices.Equal) || !g.AnySize && g.ImageSize != s.images.Size {
+	acceptsSize := g.AnySize || g.ImageSize == s.images.Size
+	if !maps.EqualFunc(shapes, g.Shapes(), slices.Equal) || !acceptsSize {
 		return nil, fmt.Errorf("%w: its weights do not match the architecture in %s", ErrModel, ConfigFile)
 	}
-	if images.Channels = g.Channels(); images.Output == checkpoint.OutputFeatures {
+
+	images.Channels = g.Channels()
+	if images.Output == checkpoint.OutputFeatures {
 		images.Classes = nil
 	} else if images.Classes != nil && len(images.Classes) != g.Classes {
 		s.warn("%s names %d classes, but the model has %d: ignoring the names", ConfigFile, len(images.Classes), g.Classes)

@@ -27,7 +27,8 @@ func (r *repo) download(ctx context.Context, name string, file metadata) error {
 		return err
 	}
 	defer unlock()
-	blob, path := r.blobPath(file.etag), r.snapshotPath(file.commit, name)
+	blob := r.blobPath(file.etag)
+	path := r.snapshotPath(file.commit, name)
 	if fspath.Exists(path) { // another process has finished the download
 		return nil
 	}
@@ -54,6 +55,7 @@ func (r *repo) downloadBlob(ctx context.Context, name string, file metadata) err
 		partial.Discard()
 		return nil
 	}
+
 	download := transfer.Download{
 		To: partial, IdleTimeout: cmp.Or(r.StallTimeout, defaultStallTimeout),
 		Request: func(ctx context.Context, offset int64) (*transfer.Response, error) {
@@ -68,6 +70,7 @@ func (r *repo) downloadBlob(ctx context.Context, name string, file metadata) err
 		}
 		return errors.Join(fmt.Errorf("%w; run the command again to resume", err), partial.Close())
 	}
+
 	if err := verifyDownload(partial.File, file); err != nil {
 		partial.Discard()
 		return err
@@ -88,7 +91,9 @@ func (r *repo) requestBlob(ctx context.Context, address, name string, offset int
 	case http.StatusOK: // the server ignores ranges
 		offset = 0
 	}
-	add, finish := func(int64) {}, func() {}
+
+	add := func(int64) {}
+	finish := func() {}
 	if response.ContentLength > 1<<20 {
 		add, finish = r.Progress("download "+r.name+"/"+name, offset+response.ContentLength)
 	}

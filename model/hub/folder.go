@@ -42,12 +42,14 @@ func WriteFolder(dir string, s *checkpoint.State) (Folder, error) {
 	if err != nil {
 		return Folder{}, err
 	}
+
 	f := Folder{Library: input.Transformers, Load: fmt.Sprintf("transformers.AutoModelForImageClassification.from_pretrained(%q)", dir)}
 	files := map[string]any{}
 	if m.original["architecture"] == nil {
 		config := m.transformersConfig()
 		m.resizePositionEmbeddings(config)
-		files[ConfigFile], files[processorFile] = config, newProcessor(m.in)
+		files[ConfigFile] = config
+		files[processorFile] = newProcessor(m.in)
 		f.Warnings = cropWarnings(m.in)
 		if m.isBackbone() {
 			f.Load = fmt.Sprintf("transformers.AutoModel.from_pretrained(%q)", dir)
@@ -61,12 +63,14 @@ func WriteFolder(dir string, s *checkpoint.State) (Folder, error) {
 			return f, err
 		}
 		if isWrapper := m.original["model_type"] != nil; !isWrapper || m.outputs == 0 {
-			f.Library, f.Load = input.Timm, fmt.Sprintf("timm.create_model(%q, pretrained=True)", "local-dir:"+dir)
+			f.Library = input.Timm
+			f.Load = fmt.Sprintf("timm.create_model(%q, pretrained=True)", "local-dir:"+dir)
 		}
 	}
 	if background := m.in.Canonical().Background; background != "" && background != input.White {
 		f.Warnings = append(f.Warnings, fmt.Sprintf("%s cannot express --background %s: composite transparent images on it first", f.Library, background))
 	}
+
 	if err := os.Mkdir(dir, 0o777); err != nil {
 		return f, fmt.Errorf("%w: %w", job.ErrConfig, err)
 	}
@@ -134,24 +138,29 @@ func (m folderModel) transformersConfig() map[string]any {
 		transformers_weights image_processor_type torch_dtype use_bfloat16 torchscript return_dict`) {
 		delete(config, key)
 	}
-	labels, ids := map[string]string{}, map[string]int{}
+
+	labels := map[string]string{}
+	ids := map[string]int{}
 	for i := range m.outputs {
 		name := placeholderName(i)
 		if m.classes != nil {
 			name = m.classes[i]
 		}
-		labels[strconv.Itoa(i)], ids[name] = name, i
+		labels[strconv.Itoa(i)] = name
+		ids[name] = i
 	}
 	maps.Copy(config, withoutNulls(map[string]any{
 		"architectures": []string{m.class}, "id2label": labels, "label2id": ids, "problem_type": m.problemType(),
 		"dtype": "float32", "torch_dtype": "float32", // the name before transformers 4.56
 	}))
+
 	if config["model_type"] == "vit_mae" { // mp uses every patch
 		config["mask_ratio"] = json.Number("0.0")
 	}
 	if vision := withoutNulls(config["vision_config"]); len(vision) > 0 {
 		delete(vision, "torch_dtype")
-		vision["dtype"], config["vision_config"] = "float32", vision
+		vision["dtype"] = "float32"
+		config["vision_config"] = vision
 	}
 	return config
 }

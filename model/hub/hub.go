@@ -94,8 +94,10 @@ func (c Client) get(ctx context.Context, name string, size int) (m Model, err er
 	} else if remote, err = c.parseRepo(name); err != nil {
 		return m, err
 	} else {
-		file, name = remote.fetchFile, remote.name
+		file = remote.fetchFile
+		name = remote.name
 	}
+
 	find := func(names ...string) (path string, err error) {
 		for _, base := range names {
 			if path, err = file(ctx, base); !errors.Is(err, fs.ErrNotExist) {
@@ -119,6 +121,7 @@ func (c Client) get(ctx context.Context, name string, size int) (m Model, err er
 	if err != nil {
 		return m, err
 	}
+
 	key := sha256.New()
 	if remote != nil {
 		m.Pinned = remote.name + "@" + remote.commit
@@ -135,6 +138,7 @@ func (c Client) get(ctx context.Context, name string, size int) (m Model, err er
 			return m, err
 		}
 	}
+
 	convert := func() error {
 		m.Path = filepath.Join(c.Converted, fmt.Sprintf("%.8x", key.Sum(nil)), filepath.Base(name)+".safetensors")
 		return c.ensureConverted(ctx, s, m.Path, sourceHash)
@@ -142,13 +146,15 @@ func (c Client) get(ctx context.Context, name string, size int) (m Model, err er
 	if err := convert(); err != nil {
 		return m, err
 	}
-	if isValid := input.MinSize <= size && size <= input.MaxSize; isValid && rejectsSize(m.Path, size) { // callers report an invalid size
+	isValid := input.MinSize <= size && size <= input.MaxSize
+	if isValid && rejectsSize(m.Path, size) { // callers report an invalid size
 		s.images = s.images.WithInput(s.images.Input().WithSize(size))
 		fmt.Fprint(key, " at ", size)
 		if err := convert(); err != nil {
 			return m, fmt.Errorf("trace it for images of %d px: %w", size, err)
 		}
 	}
+
 	warnings, _ := os.ReadFile(m.Path + warningsSuffix) // most models have none
 	c.showWarnings(name, string(warnings))
 	return m, nil
@@ -196,7 +202,10 @@ func rejectsSize(path string, size int) bool {
 	if err != nil || size == g.ImageSize {
 		return false
 	}
-	return !g.AnySize || g.SizeStep > 0 && (size-g.ImageSize)%g.SizeStep != 0
+	if !g.AnySize {
+		return true
+	}
+	return g.SizeStep > 0 && (size-g.ImageSize)%g.SizeStep != 0
 }
 
 // warningsSuffix is the suffix of a file with the warnings of a conversion, one a line, which every use repeats.

@@ -21,12 +21,14 @@ func (m folderModel) resizePositionEmbeddings(config map[string]any) {
 	}
 	tokens, known := map[string]int{"vit": 1, "deit": 2}[sizes.ModelType] // that precede the patches
 	i := slices.IndexFunc(m.weights, func(t checkpoint.Tensor) bool { return strings.HasSuffix(t.Name, ".embeddings.position_embeddings") })
-	from, to := sizes.Image/sizes.Patch, m.in.Size/sizes.Patch
+	from := sizes.Image / sizes.Patch
+	to := m.in.Size / sizes.Patch
 	if !known || i < 0 || len(m.weights[i].Shape) != 3 || m.weights[i].Shape[1] != int64(tokens+from*from) {
 		return
 	}
 	t := m.weights[i]
-	values, width := t.Float32s(), int(t.Shape[2])
+	values := t.Float32s()
+	width := int(t.Shape[2])
 	resized := slices.Concat(values[:tokens*width], resizeBicubic(values[tokens*width:], from, to))
 	m.weights[i] = checkpoint.FromFloat32s(t.Name, []int64{1, int64(tokens + to*to), int64(width)}, resized)
 	config["image_size"] = m.in.Size
@@ -41,7 +43,8 @@ func resizeBicubic(grid []float32, from, to int) []float32 {
 		rows, rowWeights := cubicTaps(cell/to, from, to)
 		columns, columnWeights := cubicTaps(cell%to, from, to)
 		for tap := range 16 {
-			weight, start := rowWeights[tap/4]*columnWeights[tap%4], (rows[tap/4]*from+columns[tap%4])*width
+			weight := rowWeights[tap/4] * columnWeights[tap%4]
+			start := (rows[tap/4]*from + columns[tap%4]) * width
 			for d, v := range grid[start : start+width] {
 				out[cell*width+d] += float32(weight * float64(v))
 			}

@@ -62,17 +62,23 @@ type extent struct {
 func square(size int) extent { return extent{Height: size, Width: size} }
 
 func (e *extent) UnmarshalJSON(text []byte) error {
+	*e = extent{}
+	if json.Unmarshal(text, &e.number) == nil {
+		return nil
+	}
+
 	var pair []int
-	if *e = (extent{}); json.Unmarshal(text, &e.number) == nil {
-		return nil
-	}
 	if json.Unmarshal(text, &pair) == nil && len(pair) == 2 {
-		e.Height, e.Width = pair[0], pair[1]
+		e.Height = pair[0]
+		e.Width = pair[1]
 		return nil
 	}
+
 	var keys map[string]int
 	err := json.Unmarshal(text, &keys)
-	e.Height, e.Width, e.Shortest = keys["height"], keys["width"], keys["shortest_edge"]
+	e.Height = keys["height"]
+	e.Width = keys["width"]
+	e.Shortest = keys["shortest_edge"]
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
 		if keys[key] != 0 && !slices.Contains([]string{"height", "width", "shortest_edge"}, key) {
 			return fmt.Errorf("a size with %q is not supported", key)
@@ -114,29 +120,40 @@ func defaultProcessor(class string) (p processor, keys string, supported bool) {
 		DoRescale: true, RescaleFactor: 1. / 255, DoNormalize: true, Mean: numbers{0.5}, Std: numbers{0.5},
 	}
 	if slices.Contains([]string{"poolformer", "levit", "pvt", "segformer", "dinov3vit"}, class) {
-		p.Mean, p.Std = input.Default(0).Mean, input.Default(0).Std
+		p.Mean = input.Default(0).Mean
+		p.Std = input.Default(0).Std
 	}
+
 	resizeShortSide := func(size int, crop bool) {
-		p.Size, p.DefaultToSquare, p.DoCenterCrop = extent{Shortest: size}, false, crop
+		p.Size = extent{Shortest: size}
+		p.DefaultToSquare = false
+		p.DoCenterCrop = crop
 	}
 	switch class {
 	case "beit", "pvt":
 	case "vit", "swin", "dinov3vit":
 		p.Resample = bilinear
 	case "segformer":
-		p.Size, p.Resample = square(512), bilinear
+		p.Size = square(512)
+		p.Resample = bilinear
 	case "siglip":
 		p.DefaultToSquare = false
 	case "deit":
-		p.Size, p.DoCenterCrop = square(256), true
+		p.Size = square(256)
+		p.DoCenterCrop = true
 	case "efficientnet":
-		p.Size, p.CropSize, p.IncludeTop, keys = square(346), square(289), true, "include_top rescale_offset"
+		p.Size = square(346)
+		p.CropSize = square(289)
+		p.IncludeTop = true
+		keys = "include_top rescale_offset"
 	case "convnext":
 		resizeShortSide(384, false)
-		p.CropPct, keys = 0.875, "crop_pct"
+		p.CropPct = 0.875
+		keys = "crop_pct"
 	case "poolformer":
 		resizeShortSide(224, true)
-		p.CropPct, keys = 0.9, "crop_pct"
+		p.CropPct = 0.9
+		keys = "crop_pct"
 	case "levit":
 		resizeShortSide(224, true)
 	case "mobilenetv1", "mobilenetv2":
@@ -147,7 +164,8 @@ func defaultProcessor(class string) (p processor, keys string, supported bool) {
 		fallthrough
 	case "bit":
 		resizeShortSide(224, true)
-		p.Mean, p.Std = numbers{0.48145466, 0.4578275, 0.40821073}, numbers{0.26862954, 0.26130258, 0.27577711}
+		p.Mean = numbers{0.48145466, 0.4578275, 0.40821073}
+		p.Std = numbers{0.26862954, 0.26130258, 0.27577711}
 	default:
 		return p, "", false
 	}
@@ -208,18 +226,21 @@ func (s *source) convertGeometry(p processor, class string) (in input.Spec, err 
 	} else if p.UseSquareSize {
 		p.Size = square(224) // transformers takes the class's default size
 	}
+
 	squash := p.Size.Height != 0
 	in.Resize = cmp.Or(p.Size.Shortest, p.Size.Height, p.Size.number)
 	in.Size = in.Resize
 	cropped := p.DoCenterCrop && class != "segformer"
 	crop := cmp.Or(p.CropSize.Height, p.CropSize.number)
+	cropsToRectangle := cropped && p.CropSize.Height != p.CropSize.Width
 	switch {
-	case p.Size.Height != p.Size.Width || cropped && p.CropSize.Height != p.CropSize.Width:
+	case p.Size.Height != p.Size.Width || cropsToRectangle:
 		return in, fmt.Errorf("%w: %s needs images that are not square", ErrModel, processorFile)
 	case p.Resample < 0 || p.Resample >= len(resamplings()):
 		return in, fmt.Errorf("%w: %s has the unknown filter resample=%d", ErrModel, processorFile, p.Resample)
 	case !p.DoResize:
-		if squash = false; cropped {
+		squash = false
+		if cropped {
 			in.Resize = crop
 		}
 		s.warn("%s has do_resize=false, but mp resizes the short side to %d px: results differ for other images", processorFile, in.Resize)
@@ -228,25 +249,34 @@ func (s *source) convertGeometry(p processor, class string) (in input.Spec, err 
 	case class == "convnext":
 		squash = true
 	case class == "poolformer":
-		in.Resize, squash = int(float64(in.Size)/p.CropPct), false
+		in.Resize = int(float64(in.Size) / p.CropPct)
+		squash = false
 	case class == "levit" && !squash:
 		in.Resize = int(256. / 224 * float64(in.Size))
 	}
+
 	cropsItself := class == "convnext" && p.DoResize
+	canMergeCrops := crop <= in.Size && (in.Size-crop)%2 == 0
 	switch {
-	case cropped && cropsItself && (crop > in.Size || (in.Size-crop)%2 != 0):
+	case cropped && cropsItself && !canMergeCrops:
 		return in, fmt.Errorf("%w: %s crops twice, to %d and %d px, which is not supported", ErrModel, processorFile, in.Size, crop)
 	case cropped:
 		in.Size = crop
 	case !cropsItself:
-		if in.Size = in.Resize; !squash && p.DoResize {
+		in.Size = in.Resize
+		if !squash && p.DoResize {
 			s.warn("%s keeps the aspect ratio without a crop, but mp crops the centre square: results differ for other images", processorFile)
 		}
 	}
-	if padded := cmp.Or(p.PadSize.Height, p.PadSize.number, in.Size); p.DoPad && (padded != in.Size || p.PadSize.Height != p.PadSize.Width) {
+
+	padded := cmp.Or(p.PadSize.Height, p.PadSize.number, in.Size)
+	padChangesSize := padded != in.Size || p.PadSize.Height != p.PadSize.Width
+	if p.DoPad && padChangesSize {
 		return in, fmt.Errorf("%w: %s has do_pad with a pad_size other than the image's, which is not supported", ErrModel, processorFile)
 	}
-	if in.Interpolation = resamplings()[p.Resample]; squash {
+
+	in.Interpolation = resamplings()[p.Resample]
+	if squash {
 		in.Fit = input.Squash
 	}
 	s.warnings = append(s.warnings, cropWarnings(in)...)
@@ -264,16 +294,20 @@ func cropWarnings(in input.Spec) []string {
 
 // normalization combines p's rescaling and normalisation into a mean and standard deviation for pixel values in [0, 1].
 func (p processor) normalization(channels int) (mean, std []float64) {
-	scale, offset := 255.0, 0.0
+	scale := 255.0
+	offset := 0.0
 	if p.DoRescale {
-		if scale *= p.RescaleFactor; float32(scale) == 1 {
+		scale *= p.RescaleFactor
+		if float32(scale) == 1 {
 			scale = 1
 		}
 		if p.RescaleOffset {
 			offset = 1
 		}
 	}
-	mean, std = slices.Clone(forChannels(p.Mean, channels)), slices.Clone(forChannels(p.Std, channels))
+
+	mean = slices.Clone(forChannels(p.Mean, channels))
+	std = slices.Clone(forChannels(p.Std, channels))
 	for i, m := range mean {
 		if !p.DoNormalize {
 			m = 0

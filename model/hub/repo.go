@@ -88,6 +88,7 @@ func (r *repo) fetchFile(ctx context.Context, name string) (string, error) {
 	if !filepath.IsLocal(name) {
 		return "", fmt.Errorf("%w: it names the file %q, which is outside its repository", ErrModel, name)
 	}
+
 	if r.Offline {
 		r.commit = r.cachedCommit()
 	}
@@ -95,12 +96,14 @@ func (r *repo) fetchFile(ctx context.Context, name string) (string, error) {
 		return path, nil
 	}
 	// While the hub responds it is asked again, which corrects a marker that was written by mistake.
-	if (r.Offline || r.failure != nil) && r.commit != "" && fspath.Exists(r.markerPath(r.commit, name)) {
+	isHubUnavailable := r.Offline || r.failure != nil
+	if isHubUnavailable && r.commit != "" && fspath.Exists(r.markerPath(r.commit, name)) {
 		return "", fs.ErrNotExist
 	}
 	if r.Offline {
 		return "", r.assumeAbsent(name)
 	}
+
 	timeout := cmp.Or(r.HeadTimeout, defaultHeadTimeout)
 	for retries := 0; ; retries++ {
 		file, err := r.fetchMetadata(ctx, r.fileURL(cmp.Or(r.commit, r.revision), name), timeout)
@@ -118,7 +121,8 @@ func (r *repo) fetchFile(ctx context.Context, name string) (string, error) {
 			return "", err
 		case r.isKnownToCache(name):
 			r.Note(fmt.Sprintf("using the cached copy of %s: %v", r.name, err))
-			r.commit, r.failure = r.cachedCommit(), err
+			r.commit = r.cachedCommit()
+			r.failure = err
 			return r.fetchFile(ctx, name)
 		case response != nil && response.status == http.StatusNotFound && response.code == "":
 			// A mirror that lacks the file, or a proxy that lacks the hub.
@@ -135,7 +139,10 @@ func (r *repo) fetchFile(ctx context.Context, name string) (string, error) {
 // isKnownToCache reports whether the cache has a file, or the marker of its absence.
 func (r *repo) isKnownToCache(name string) bool {
 	commit := r.cachedCommit()
-	return commit != "" && (r.checkCached(r.snapshotPath(commit, name)) || fspath.Exists(r.markerPath(commit, name)))
+	if commit == "" {
+		return false
+	}
+	return r.checkCached(r.snapshotPath(commit, name)) || fspath.Exists(r.markerPath(commit, name))
 }
 
 // continueOffline treats a file as absent if the cache already stands in for the hub, because the
@@ -144,7 +151,8 @@ func (r *repo) continueOffline(name string, cause error) error {
 	if r.failure == nil || r.commit == "" || errors.Is(cause, context.Canceled) {
 		return cause
 	}
-	r.Offline, r.failure = true, cause
+	r.Offline = true
+	r.failure = cause
 	return r.assumeAbsent(name)
 }
 

@@ -89,6 +89,7 @@ func (r *repo) request(ctx context.Context, method, address string, offset int64
 	if err != nil || request.URL.Host == "" {
 		return nil, fmt.Errorf("%w: HF_ENDPOINT must be a URL such as %s", ErrModel, publicEndpoint)
 	}
+
 	authorize := func(next *http.Request) {
 		next.Header.Del("Authorization")
 		if r.Token != "" && isHubOrigin(next.URL, request.URL) {
@@ -100,15 +101,20 @@ func (r *repo) request(ctx context.Context, method, address string, offset int64
 	if offset > 0 {
 		request.Header.Set("Range", fmt.Sprintf("bytes=%d-", offset))
 	}
+
 	client := http.Client{CheckRedirect: func(next *http.Request, via []*http.Request) error {
 		authorize(next)
-		describesFile := next.Response.Header.Get("X-Linked-Etag") != "" ||
-			!isHubOrigin(next.URL, request.URL) && parseMetadata(next.Response).isValid()
-		if len(via) > maxRedirects || method == http.MethodHead && describesFile {
+		if len(via) > maxRedirects {
+			return http.ErrUseLastResponse
+		}
+		leavesHubWithMetadata := !isHubOrigin(next.URL, request.URL) && parseMetadata(next.Response).isValid()
+		describesFile := next.Response.Header.Get("X-Linked-Etag") != "" || leavesHubWithMetadata
+		if method == http.MethodHead && describesFile {
 			return http.ErrUseLastResponse
 		}
 		return nil
 	}}
+
 	response, err := client.Do(request)
 	if err != nil {
 		return nil, fmt.Errorf("%w at %s: %w", errUnreachable, request.URL.Host, errors.Unwrap(err))
@@ -133,7 +139,8 @@ func (r *repo) newResponseError(response *http.Response) *responseError {
 		commit:     response.Header.Get("X-Repo-Commit"),
 		retryAfter: parseRetryAfter(response),
 	}
-	host, reason := response.Request.URL.Host, response.Status
+	host := response.Request.URL.Host
+	reason := response.Status
 	if message := response.Header.Get("X-Error-Message"); message != "" {
 		reason += fmt.Sprintf(" (%.500s)", plain.Escape(message))
 	}

@@ -52,7 +52,8 @@ func pretrainedCfg(config map[string]any) map[string]any {
 
 // readTimmInput returns a configuration's preprocessing, with timm's defaults and the overrides of model_args.
 func readTimmInput(config map[string]any) (timmInput, error) {
-	c, args := timmInput{InputSize: []int{3, 224, 224}}, timmArgs{StrictImgSize: true}
+	c := timmInput{InputSize: []int{3, 224, 224}}
+	args := timmArgs{StrictImgSize: true}
 	err := cmp.Or(decodeValue("pretrained_cfg", pretrainedCfg(config), &c), decodeValue("model_args", withoutNulls(config["model_args"]), &args))
 	if err == nil && len(c.InputSize) != 3 {
 		err = fmt.Errorf("%w: input_size is %v, expected channels, height and width", ErrModel, c.InputSize)
@@ -63,7 +64,8 @@ func readTimmInput(config map[string]any) (timmInput, error) {
 	c.InputSize[0] = cmp.Or(args.InChans, c.InputSize[0])
 	acceptsAnySize := args.DynamicSize || !args.StrictImgSize || args.UseNaFlex
 	if c.FixedInputSize = c.FixedInputSize && !acceptsAnySize; c.FixedInputSize && len(args.ImgSize) > 0 {
-		c.InputSize[1], c.InputSize[2] = int(args.ImgSize[0]), int(args.ImgSize[len(args.ImgSize)-1])
+		c.InputSize[1] = int(args.ImgSize[0])
+		c.InputSize[2] = int(args.ImgSize[len(args.ImgSize)-1])
 	}
 	return c, nil
 }
@@ -71,7 +73,8 @@ func readTimmInput(config map[string]any) (timmInput, error) {
 // readTimmConfig returns the preprocessing and class labels of a timm model, which transformers may have saved as
 // a timm_wrapper. It reduces s.config to the keys that determine the graph.
 func (s *source) readTimmConfig() (in input.Spec, labels any, err error) {
-	config, cfg := s.config, pretrainedCfg(s.config)
+	config := s.config
+	cfg := pretrainedCfg(s.config)
 	if config["pretrained_cfg"] == nil {
 		s.warnOfUnknownKeys(ConfigFile, config, timmKeys, timmWrapperKeys, genericKeys, pretrainedCfgKeys, irrelevantCfgKeys)
 	} else {
@@ -113,9 +116,11 @@ func timmGraphConfig(config map[string]any, c timmInput) map[string]any {
 			out["global_pool"] = pool
 		}
 	}
+
 	delete(args, "global_pool")
 	delete(args, "num_classes") // the weights determine it
-	if delete(args, "in_chans"); c.InputSize[0] != 3 {
+	delete(args, "in_chans")
+	if c.InputSize[0] != 3 {
 		args["in_chans"] = c.InputSize[0]
 	}
 	if c.FixedInputSize { // the graph's size is compared with the input's
@@ -141,7 +146,8 @@ func (c timmInput) spec() (input.Spec, error) {
 		in.Fit = input.Squash
 	}
 	in.Resize = int(float64(in.Size) / cmp.Or(c.CropPct, 0.875))
-	in.Mean, in.Std = forChannels(c.Mean, in.Channels), forChannels(c.Std, in.Channels)
+	in.Mean = forChannels(c.Mean, in.Channels)
+	in.Std = forChannels(c.Std, in.Channels)
 	return in, nil
 }
 
@@ -159,6 +165,7 @@ func (m folderModel) timmConfig() (map[string]any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	args := withoutNulls(m.original["model_args"])
 	delete(args, "num_classes") // it would override the top-level key, and transformers would pass it twice
 	if pool := m.original["global_pool"]; pool != nil && args["global_pool"] == nil {
@@ -168,17 +175,20 @@ func (m folderModel) timmConfig() (map[string]any, error) {
 		args["in_chans"] = m.in.Channels
 	}
 	if m.fixedSize { // the position embeddings may have been resampled for it
-		original.InputSize[1], original.InputSize[2] = m.in.Size, m.in.Size
+		original.InputSize[1] = m.in.Size
+		original.InputSize[2] = m.in.Size
 	}
 	if original.FixedInputSize {
 		args["img_size"] = original.InputSize[1:]
 	}
+
 	cfg := selectKeys(pretrainedCfg(m.original), "first_conv classifier license origin_url paper_name paper_ids")
 	maps.Copy(cfg, map[string]any{
 		"num_classes": m.outputs, "input_size": []int{m.in.Channels, m.in.Size, m.in.Size}, "mean": m.in.Mean, "std": m.in.Std,
 		"fixed_input_size": original.FixedInputSize && original.InputSize[1] == m.in.Size,
 		"interpolation":    m.in.Interpolation, "crop_pct": cropPct(m.in), "crop_mode": cmp.Or(m.in.Canonical().Fit, "center"),
 	})
+
 	config := selectKeys(m.original, "architecture num_features model_type")
 	maps.Copy(config, withoutNulls(map[string]any{
 		"num_classes": m.outputs, "global_pool": args["global_pool"], "model_args": args, "pretrained_cfg": cfg, "problem_type": m.problemType(),

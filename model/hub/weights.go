@@ -25,7 +25,8 @@ const (
 func findWeights(find findFunc, named string) ([]string, error) {
 	candidates := []string{weightsFile, weightsFile + indexSuffix, pickleFile, pickleFile + indexSuffix}
 	if named != "" {
-		if candidates = []string{named}; !isFileName(named) {
+		candidates = []string{named}
+		if !isFileName(named) {
 			return nil, fmt.Errorf("%w: transformers_weights is %q, expected a file next to %s", ErrModel, named, ConfigFile)
 		}
 	}
@@ -33,6 +34,7 @@ func findWeights(find findFunc, named string) ([]string, error) {
 	if err != nil || !strings.HasSuffix(path, indexSuffix) {
 		return []string{path}, err
 	}
+
 	var index struct {
 		Shards map[string]string `json:"weight_map"`
 	}

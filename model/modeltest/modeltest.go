@@ -90,7 +90,8 @@ func Uniform(name string, n int64) []float64 {
 // New creates g's architecture with the golden initial weights. It overrides o.Classes. It is not
 // safe for concurrent use.
 func (g *Golden) New(s *ops.Scope, o model.Options) (*model.Model, error) {
-	o.Classes, o.SkipInit = g.Classes, true
+	o.Classes = g.Classes
+	o.SkipInit = true
 	m, err := model.New(s, g.Arch, o)
 	if err != nil {
 		return nil, err
@@ -114,7 +115,8 @@ func (g *Golden) New(s *ops.Scope, o model.Options) (*model.Model, error) {
 // name and shape.
 func initialValue(name string, shape []int64) model.Array {
 	n := ops.Numel(shape)
-	scale, offset := 0.1, 0.0
+	scale := 0.1
+	offset := 0.0
 	switch {
 	case name == "pos_embed":
 		scale = 0.5
@@ -123,9 +125,11 @@ func initialValue(name string, shape []int64) model.Array {
 	case len(shape) == 2:
 		scale = math.Sqrt(3 / float64(n/shape[0]))
 	case strings.HasSuffix(name, ".running_var"):
-		scale, offset = 0.5, 1
+		scale = 0.5
+		offset = 1
 	case strings.HasSuffix(name, ".weight"):
-		scale, offset = 0.25, 1
+		scale = 0.25
+		offset = 1
 	}
 	data := make([]byte, 0, 4*n)
 	for _, u := range Uniform(name, n) {
@@ -137,12 +141,15 @@ func initialValue(name string, shape []int64) model.Array {
 
 // Images returns the batch [N 3 S S] in dtype d.
 func (g *Golden) Images(s *ops.Scope, d ops.DType) torch.Tensor {
-	n, size := g.Batch, g.Size
+	n := g.Batch
+	size := g.Size
 	x := Uniform("images", n*3*size*size)
 	blocks := Uniform("blocks", n*3*(size/16)*(size/16))
 	v := make([]float32, len(x))
 	for i := range v {
-		plane, row, column := int64(i)/size/size, int64(i)/size%size, int64(i)%size
+		plane := int64(i) / size / size
+		row := int64(i) / size % size
+		column := int64(i) % size
 		v[i] = float32(x[i]*0.5 + blocks[(plane*(size/16)+row/16)*(size/16)+column/16])
 	}
 	return s.To(ops.From(s, v, n, 3, size, size), d)

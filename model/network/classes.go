@@ -45,7 +45,8 @@ func (n Network) ForSoftmax(dataset []string) (Network, error) {
 		n.warn("%s is a multi-label model, but this command assumes one class per image: losses and confidences use a softmax", n.Path)
 		return n, nil
 	}
-	classes, positive := slices.Clone(dataset), ""
+	classes := slices.Clone(dataset)
+	positive := ""
 	if n.Classes != nil {
 		positive = n.Classes[0]
 	}
@@ -118,12 +119,14 @@ func (n Network) FormatOrderWarning(dataset []string) string {
 
 // KeepOutputs returns the network with only its first count outputs, which must have names.
 func (n Network) KeepOutputs(count int) (Network, error) {
-	outputs, head := n.Outputs(), HeadArrays(model.HeadLayers(n.Arch, n.Graph), n.Arrays)
+	outputs := n.Outputs()
+	head := HeadArrays(model.HeadLayers(n.Arch, n.Graph), n.Arrays)
 	if len(head) == 0 {
 		return n, fmt.Errorf("%w: %s does not end with a linear layer, so its logits cannot be restricted to the dataset's classes: "+
 			"export it with only those", job.ErrConfig, n.Path)
 	}
-	n.Classes, n.Arrays = n.Classes[:count], maps.Clone(n.Arrays)
+	n.Classes = n.Classes[:count]
+	n.Arrays = maps.Clone(n.Arrays)
 	for name, a := range head {
 		n.Arrays[name] = model.Array{Shape: append([]int64{int64(count)}, a.Shape[1:]...), Data: a.Data[:len(a.Data)/outputs*count]}
 	}

@@ -64,7 +64,8 @@ func (n Network) DescribeDefaultNormalization() string {
 // HasNormalization reports whether the network's normalisation, or else the default, equals mean and std.
 func (n Network) HasNormalization(mean, std []float64) bool {
 	rgb := input.Default(0)
-	a, b := input.Spec{Mean: n.Input.Mean, Std: n.Input.Std}.WithDefaults(rgb), input.Spec{Mean: mean, Std: std}.WithDefaults(rgb)
+	a := input.Spec{Mean: n.Input.Mean, Std: n.Input.Std}.WithDefaults(rgb)
+	b := input.Spec{Mean: mean, Std: std}.WithDefaults(rgb)
 	return slices.Equal(a.Mean, b.Mean) && slices.Equal(a.Std, b.Std)
 }
 

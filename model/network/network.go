@@ -60,7 +60,8 @@ func (n Network) Job() (spec job.Spec, ok bool) {
 // Build creates the model, with the network's weights and number of classes. The caller must free
 // it.
 func (n Network) Build(s *ops.Scope, o model.Options) (*model.Model, error) {
-	o.SkipInit, o.Graph = true, n.Graph
+	o.SkipInit = true
+	o.Graph = n.Graph
 	o.Classes = max(n.Outputs(), 1) // without a head, Load reports that it is missing
 	m, err := model.New(s, n.Arch, o)
 	if err != nil {
@@ -93,6 +94,7 @@ func (n Network) Reorder(required, preferred []string) (Network, error) {
 	if n.Classes == nil {
 		return n, nil
 	}
+
 	index := make(map[string]int, len(n.Classes))
 	for i, name := range n.Classes {
 		index[name] = i
@@ -107,10 +109,13 @@ func (n Network) Reorder(required, preferred []string) (Network, error) {
 				unknown = append(unknown, name)
 			}
 			if ok && !taken[output] {
-				order, names, taken[output] = append(order, output), append(names, name), true
+				order = append(order, output)
+				names = append(names, name)
+				taken[output] = true
 			}
 		}
 	}
+
 	if len(unknown) > 0 {
 		return n, fmt.Errorf("%w: %s does not know %d of the %d classes of these images: %s; it knows %s: "+
 			"leave those images out, or train with --init %[2]s on all",
@@ -120,13 +125,16 @@ func (n Network) Reorder(required, preferred []string) (Network, error) {
 	if slices.Equal(names, n.Classes) {
 		return n, nil
 	}
+
 	head := HeadArrays(model.HeadLayers(n.Arch, n.Graph), n.Arrays)
 	if len(head) == 0 {
 		return n, fmt.Errorf("%w: the classes of %s are in a different order than the dataset's, "+
 			"and the model has no classifier head to reorder: "+
 			"use a dataset with its classes, %s", job.ErrConfig, n.Path, plain.JoinTruncated(n.Classes, maxListedClasses))
 	}
-	n.Classes, n.Arrays = names, maps.Clone(n.Arrays)
+
+	n.Classes = names
+	n.Arrays = maps.Clone(n.Arrays)
 	for name, a := range head {
 		size := len(a.Data) / len(order)
 		permuted := model.Array{Shape: a.Shape, Data: make([]byte, 0, len(a.Data))}
@@ -146,7 +154,9 @@ func (n Network) WithNegativeClass(classes []string) (Network, error) {
 		return n, fmt.Errorf("%w: %s has one logit and does not end with a linear layer, so only mp predict can score it: "+
 			"export it with the two logits (0, z)", job.ErrConfig, n.Path)
 	}
-	n.Classes, n.Output, n.Arrays = classes, "", maps.Clone(n.Arrays)
+	n.Classes = classes
+	n.Output = ""
+	n.Arrays = maps.Clone(n.Arrays)
 	for name, a := range head {
 		n.Arrays[name] = model.Array{Shape: append([]int64{2}, a.Shape[1:]...), Data: append(make([]byte, len(a.Data)), a.Data...)}
 	}

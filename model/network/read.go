@@ -46,6 +46,7 @@ func Read(f File) (Network, error) {
 		return Network{}, err
 	}
 	defer state.Close()
+
 	var exported Network
 	if job.IsExported(f.Arch) {
 		if exported, err = readExported(f.Arch); err != nil {
@@ -56,21 +57,25 @@ func Read(f File) (Network, error) {
 	if err != nil {
 		return Network{}, fmt.Errorf("load %s: %w", f.Path, err)
 	}
+
 	n := newNetwork(f, matched)
 	n.Selected = selected
 	if selected.Warning != "" {
 		n.Warnings = append(n.Warnings, selected.Warning)
 	}
 	if choice := state.DescribeEntries(f.Path, state.Entry); choice != "" {
-		if n.Entry = state.Entry; f.Weights == "" {
+		n.Entry = state.Entry
+		if f.Weights == "" {
 			n.Warnings = append(n.Warnings, choice+"; --weights selects another")
 		}
 	}
+
 	_, hasVariants := arch.SwapActivation(f.Arch)
 	trainedAsBuiltIn := state.Meta.Job != nil && job.IsBuiltIn(state.Meta.Arch)
 	switch {
 	case job.IsExported(f.Arch):
-		n.Graph, n.Input = exported.Graph, n.Input.WithDefaults(exported.Input)
+		n.Graph = exported.Graph
+		n.Input = n.Input.WithDefaults(exported.Input)
 		// Weights that mp trained are for a softmax, and record their job or at least their classes.
 		trainedByMP := state.Meta.Job != nil || state.Meta.Images.Classes != nil
 		if !trainedByMP && n.Outputs() == exported.Graph.Classes {
@@ -91,6 +96,7 @@ func Read(f File) (Network, error) {
 	if err != nil {
 		return Network{}, fmt.Errorf("load %s: %w", f.Path, err)
 	}
+
 	for name, a := range n.Arrays { // copy out of the mapped file, which is closed on return
 		a.Data = bytes.Clone(a.Data)
 		n.Arrays[name] = a
@@ -163,6 +169,7 @@ func GuessArch(state *checkpoint.State) (string, error) {
 	case len(found) == 1:
 		return found[0], nil
 	}
+
 	for _, m := range job.Models() {
 		if strings.EqualFold(m.Name, state.Meta.Arch) {
 			return m.Name, nil
@@ -173,6 +180,7 @@ func GuessArch(state *checkpoint.State) (string, error) {
 			return m.Name, nil
 		}
 	}
+
 	var names []string
 	for _, t := range state.Model {
 		names = append(names, t.Name)

@@ -67,7 +67,8 @@ func (a *EMA) Reset(s *ops.Scope) {
 
 // updateWeight returns 1 - decay for step t, counted from 0: the weight of the new parameters.
 func (a *EMA) updateWeight(t int) float64 {
-	if t -= a.config.Start; t < 0 {
+	t -= a.config.Start
+	if t < 0 {
 		return 1
 	}
 	decay := a.config.Decay

@@ -30,7 +30,8 @@ func (g *lazyGraph) run(s *ops.Scope, out torch.Tensor, work func(s *ops.Scope))
 	if g.graph != nil { // freed after running out of memory
 		g.free()
 	}
-	if g.eagerRuns++; g.eagerRuns == captureAfter && s.Device().GraphsEnabled() {
+	g.eagerRuns++
+	if g.eagerRuns == captureAfter && s.Device().GraphsEnabled() {
 		g.capture(s, out, work)
 	} else {
 		work(s)

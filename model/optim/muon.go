@@ -48,13 +48,19 @@ func newMuon(s *ops.Scope, c Config, params *ops.Flat) *muon {
 	for _, p := range params.Params() {
 		offset, length := params.Span(p)
 		isMatrix := len(p.Shape) >= 2 && p.Shape[0] >= 2 && length/p.Shape[0] >= 2
-		if !isMatrix || c.Matrix != nil && !c.Matrix(p.Name) {
+		if !isMatrix {
 			continue
 		}
-		rows, columns := p.Shape[0], length/p.Shape[0]
+		if c.Matrix != nil && !c.Matrix(p.Name) {
+			continue
+		}
+
+		rows := p.Shape[0]
+		columns := length / p.Shape[0]
 		i := slices.IndexFunc(m.batches, func(b matrixBatch) bool { return b.rows == rows && b.columns == columns })
 		if i < 0 {
-			i, m.batches = len(m.batches), append(m.batches, matrixBatch{rows: rows, columns: columns})
+			i = len(m.batches)
+			m.batches = append(m.batches, matrixBatch{rows: rows, columns: columns})
 		}
 		m.batches[i].offsets = append(m.batches[i].offsets, offset)
 	}
@@ -71,7 +77,9 @@ func (m *muon) free() {
 
 // updateMomentum updates the momentum in f, and sets m.direction to SGD's update direction.
 func (m *muon) updateMomentum(s *ops.Scope, r ops.UpdateRule, f ops.UpdateBuffers) {
-	r.Direction, f.Second, f.EMA = true, m.direction, torch.Tensor{}
+	r.Direction = true
+	f.Second = m.direction
+	f.EMA = torch.Tensor{}
 	s.Update(r, f)
 }
 

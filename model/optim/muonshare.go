@@ -78,7 +78,8 @@ func assignBatches(batches []matrixBatch, iterations, shares int) []int {
 		order[i] = i
 	}
 	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(batches[b].flops(iterations), batches[a].flops(iterations)) })
-	owners, work := make([]int, len(batches)), make([]int64, shares)
+	owners := make([]int, len(batches))
+	work := make([]int64, shares)
 	for _, i := range order {
 		owners[i] = slices.Index(work, slices.Min(work))
 		work[owners[i]] += batches[i].flops(iterations)
@@ -88,7 +89,8 @@ func assignBatches(batches []matrixBatch, iterations, shares int) []int {
 
 // flops returns the floating-point operations of the batch's matrix products.
 func (b matrixBatch) flops(iterations int) int64 {
-	m, n := min(b.rows, b.columns), max(b.rows, b.columns)
+	m := min(b.rows, b.columns)
+	n := max(b.rows, b.columns)
 	restarts := int64((iterations + gramIterations - 1) / gramIterations)
 	squareProducts := 4*int64(iterations) - 3*restarts
 	return int64(len(b.offsets)) * 2 * m * m * (2*restarts*n + squareProducts*m)

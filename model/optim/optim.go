@@ -60,16 +60,18 @@ func DefaultConfig(kind string) Config {
 // Validate returns an error for the first invalid setting.
 func (c Config) Validate() error {
 	isFraction := func(x float64) bool { return x >= 0 && x < 1 }
+	validMuon := c.Iterations >= 1 && c.AuxFactor > 0
+	validBetas := isFraction(c.Beta1) && isFraction(c.Beta2)
 	switch {
 	case c.Kind != SGD && c.Kind != AdamW && c.Kind != Muon:
 		return fmt.Errorf("optimizer %q: choose %s, %s or %s: %w", c.Kind, SGD, AdamW, Muon, ErrConfig)
-	case c.Kind == Muon && (c.Iterations < 1 || !(c.AuxFactor > 0)):
+	case c.Kind == Muon && !validMuon:
 		return fmt.Errorf("optimizer %s: iterations %d and factor %g must be positive: %w", c.Kind, c.Iterations, c.AuxFactor, ErrConfig)
 	case c.Kind != AdamW && !isFraction(c.Momentum):
 		return fmt.Errorf("optimizer %s: momentum %g is not in [0, 1): %w", c.Kind, c.Momentum, ErrConfig)
 	case c.Kind != AdamW && c.Nesterov && c.Momentum == 0:
 		return fmt.Errorf("optimizer %s: Nesterov requires momentum above 0: %w", c.Kind, ErrConfig)
-	case c.Kind == AdamW && (!isFraction(c.Beta1) || !isFraction(c.Beta2)):
+	case c.Kind == AdamW && !validBetas:
 		return fmt.Errorf("optimizer %s: betas %g and %g are not in [0, 1): %w", c.Kind, c.Beta1, c.Beta2, ErrConfig)
 	case c.Kind == AdamW && !(c.Eps > 0):
 		return fmt.Errorf("optimizer %s: eps %g is not above 0: %w", c.Kind, c.Eps, ErrConfig)
@@ -135,7 +137,8 @@ func (o *Optimizer) allocate(s *ops.Scope, decay func(name string) bool) (err er
 func (o *Optimizer) Free() {
 	ops.Free(o.decay)
 	o.muon.free()
-	o.decay, o.muon = torch.Tensor{}, nil
+	o.decay = torch.Tensor{}
+	o.muon = nil
 	for _, f := range []*ops.Flat{o.firstMoment, o.secondMoment} {
 		if f != nil {
 			f.Free()
@@ -194,7 +197,8 @@ func (o *Optimizer) updateBuffers(grads torch.Tensor, u Update) ops.UpdateBuffer
 
 // apply is the element-wise part of a step. For Muon, grads is the update direction, which it overwrites.
 func (o *Optimizer) apply(s *ops.Scope, grads torch.Tensor, u Update) {
-	flats, emaWeight := o.updateBuffers(grads, u), 0.0
+	flats := o.updateBuffers(grads, u)
+	emaWeight := 0.0
 	if u.EMA != nil {
 		emaWeight = u.EMA.updateWeight(o.steps)
 	}
@@ -253,13 +257,19 @@ func (o *Optimizer) updateRule(u Update, lr float64) ops.UpdateRule {
 	if u.Scaler != nil {
 		// The device skips the update if the gradient's norm reaches SkipNorm, which indicates an
 		// overflow.
-		r.Scale, r.MaxNorm, r.SkipNorm = u.Scale/u.Scaler.Scale(), cmp.Or(u.MaxNorm, math.Inf(1)), overflowNorm
+		r.Scale = u.Scale / u.Scaler.Scale()
+		r.MaxNorm = cmp.Or(u.MaxNorm, math.Inf(1))
+		r.SkipNorm = overflowNorm
 	}
 	if o.config.Kind == AdamW {
 		t := float64(o.steps + 1)
-		r.Adam, r.Nesterov = true, false
-		r.Beta1, r.Beta2, r.Eps = o.config.Beta1, o.config.Beta2, o.config.Eps
-		r.LR, r.DecayLR = lr/(1-math.Pow(o.config.Beta1, t)), lr
+		r.Adam = true
+		r.Nesterov = false
+		r.Beta1 = o.config.Beta1
+		r.Beta2 = o.config.Beta2
+		r.Eps = o.config.Eps
+		r.LR = lr / (1 - math.Pow(o.config.Beta1, t))
+		r.DecayLR = lr
 		r.BiasCorrection2Sqrt = math.Sqrt(1 - math.Pow(o.config.Beta2, t))
 	}
 	return r

@@ -110,13 +110,18 @@ func (c *Scaler) update(s *ops.Scope, norm torch.Tensor) {
 // unscaled norm, or 0 if the step was skipped. A skipped step is also subtracted from the optimizer's step count.
 func (c *Scaler) Observe(norm float64) float64 {
 	if norm >= overflowNorm {
-		c.exponent, c.growthTracker, c.skipped = c.exponent-1, 0, c.skipped+1
+		c.exponent--
+		c.growthTracker = 0
+		c.skipped++
 		c.optimizer.UncountSteps(1)
 		return 0
 	}
+
 	norm /= c.Scale()
-	if c.growthTracker++; c.growthTracker == growthInterval {
-		c.exponent, c.growthTracker = min(c.exponent+1, maxExponent), 0
+	c.growthTracker++
+	if c.growthTracker == growthInterval {
+		c.exponent = min(c.exponent+1, maxExponent)
+		c.growthTracker = 0
 	}
 	return norm
 }
@@ -142,7 +147,9 @@ func (c *Scaler) State() []Tensor {
 // Restore loads the result of State and ignores other tensors. If the scale is missing or has
 // collapsed, it starts at the initial scale.
 func (c *Scaler) Restore(s *ops.Scope, state []Tensor) error {
-	c.exponent, c.growthTracker, c.skipped = -1, 0, 0
+	c.exponent = -1
+	c.growthTracker = 0
+	c.skipped = 0
 	byName := indexByName(state)
 	for name, v := range c.fields() {
 		if t, ok := byName[name]; ok && t.DType == ops.Int64 && len(t.Data) == 8 {

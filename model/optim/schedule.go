@@ -66,13 +66,16 @@ func NewSchedule(c ScheduleConfig) (Schedule, error) {
 // After returns the schedule compressed into the updates that follow the first n, whose learning
 // rate is 0.
 func (s Schedule) After(n int) Schedule {
-	s.Start, s.Total, s.Warmup = n, s.Total-n, min(s.Warmup, s.Total-n)
+	s.Start = n
+	s.Total -= n
+	s.Warmup = min(s.Warmup, s.Total)
 	return s
 }
 
 // LR returns the learning rate of update t, counted from 0 over the entire run; t < Total.
 func (s Schedule) LR(t int) float64 {
-	if s.Start > 0 && (t < s.Start || s.Total == 0) {
+	hasStarted := t >= s.Start && s.Total != 0
+	if s.Start > 0 && !hasStarted {
 		return 0
 	}
 	return s.sample(t, s.config.lrAt)
@@ -156,9 +159,13 @@ func (c ScheduleConfig) lrAt(p point) float64 {
 // of PyTorch's CyclicLR, or follows cosines, like OneCycleLR, which reaches both points one step
 // earlier.
 func (c ScheduleConfig) cycle(p point, first, peak, last float64) float64 {
-	peakAt, end, interpolate := max(p.warmup-1, 0), p.total-1, anneal
+	peakAt := max(p.warmup-1, 0)
+	end := p.total - 1
+	interpolate := anneal
 	if c.Kind == "triangular" {
-		peakAt, end, interpolate = p.warmup, p.total, func(a, b, fraction float64) float64 { return a + (b-a)*fraction }
+		peakAt = p.warmup
+		end = p.total
+		interpolate = func(a, b, fraction float64) float64 { return a + (b-a)*fraction }
 	}
 	switch {
 	case p.t < peakAt:
