@@ -50,3 +50,15 @@ func (c Client) addStructure(ctx context.Context, s source, path, sourceHash str
 	warning := fmt.Sprintf("%s. To replace it, delete %s. A new conversion was not used: %s", keptWarning, filepath.Dir(path), reason)
 	return writeFile(path+warningsSuffix, string(warnings)+plain.Escape(warning)+"\n")
 }
+
+// adoptUncheckedConversion reports whether a conversion without a checksum file, as earlier versions wrote it, is readable.
+// If so it writes that file, because converting again might need Python.
+func adoptUncheckedConversion(ctx context.Context, path, sourceHash string) bool {
+	state, err := checkpoint.Open(path)
+	if err != nil {
+		return false
+	}
+	state.Close()
+	_ = writeFile(path+checksumSuffix, checksumFileText(ctx, path, sourceHash)) // best effort: the cache may be read-only
+	return true
+}

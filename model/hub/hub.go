@@ -234,11 +234,5 @@ func isValidConversion(ctx context.Context, path, sourceHash string) bool {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return string(checksums) == checksumFileText(ctx, path, sourceHash)
 	}
-	state, err := checkpoint.Open(path) // an earlier version wrote no checksum file; converting again might need Python
-	if err != nil {
-		return false
-	}
-	state.Close()
-	_ = writeFile(path+checksumSuffix, checksumFileText(ctx, path, sourceHash)) // best effort: the cache may be read-only
-	return true
+	return adoptUncheckedConversion(ctx, path, sourceHash)
 }

@@ -122,7 +122,7 @@ func (a attackRow) formatEpsUnit() string {
 	switch {
 	case a.Unit == "area": // eps is a fraction of the image's area
 		return text + " of the image"
-	case a.Unit == "normalised" || a.Unit == "" && a.Attack == "course": // eps applies to the network's normalized input
+	case a.Unit == "normalised" || a.impliesNormalizedUnit(): // eps applies to the network's normalized input
 		return text + ", normalised"
 	case a.Norm == "l2" || a.Norm == "l1":
 		return text + " (" + a.Norm + ")"
