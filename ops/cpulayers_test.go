@@ -24,7 +24,7 @@ func uniformTensor(s *Scope, seed uint64, shape ...int64) torch.Tensor {
 // cpuLayer is a custom CPU layer with its inputs. Its result has the shape of the first.
 type cpuLayer struct {
 	name     string
-	checksum uint32 // of the result and the gradients, as release a6c7a656 computes them
+	checksum uint32 // of the result and the gradients, as release 88f985b computes them
 	inputs   []torch.Tensor
 	apply    func() torch.Tensor
 }

@@ -158,7 +158,7 @@ func (s *Session) inferAutomaticSplit(ctx context.Context, root *layout.Root, n 
 	case spec.Data != job.WorkersDataset:
 		return root
 	}
-	s.warn("%s does not record its validation images: they are assumed to be those of this version's automatic split, which is wrong if its workers had release 108791f8 or its packs", n.Path)
+	s.warn("%s does not record its validation images: they are assumed to be those of this version's automatic split, which is wrong if its workers or their packs were from a version that did not stratify it", n.Path)
 	return stratified
 }
 
