@@ -32,10 +32,12 @@ func recordedProgress(j *membership.Job) (p checkpoint.Progress) {
 // checkpoints than the state records, and still belongs to that job (guardRun). It is always false
 // inside `mp train` (Config.Embedded).
 func (c *Coordinator) hasNewerCheckpoints(job string) bool {
-	directory, recorded := "", checkpoint.Progress{}
+	directory := ""
+	recorded := checkpoint.Progress{}
 	c.fsm.read(func(s *membership.State) {
 		if j := s.Job(job); j != nil && !j.State.Ended() {
-			directory, recorded = j.Directory, recordedProgress(j)
+			directory = j.Directory
+			recorded = recordedProgress(j)
 		}
 	})
 	if c.cfg.Embedded || directory == "" {
@@ -75,6 +77,7 @@ func (c *Coordinator) describeRun(job, directory string, open []string) (*member
 	if len(valid) == 0 {
 		return nil, fmt.Errorf("%s has no valid checkpoint", dir)
 	}
+
 	adopt := &membership.Adopt{Job: job, Node: c.cfg.ID}
 	var paths []string
 	for _, ckpt := range valid {
@@ -82,7 +85,8 @@ func (c *Coordinator) describeRun(job, directory string, open []string) (*member
 		for _, name := range ckpt.Files {
 			saved.Files = append(saved.Files, path.Join(rundir.CheckpointsFolder, ckpt.Name, name))
 		}
-		adopt.Checkpoints, paths = append(adopt.Checkpoints, saved), append(paths, saved.Files...)
+		adopt.Checkpoints = append(adopt.Checkpoints, saved)
+		paths = append(paths, saved.Files...)
 	}
 	for _, p := range append(paths, files.LatestPointer, files.BestPointer) {
 		size, sum, err := c.files.Digest(directory, p)
@@ -92,6 +96,7 @@ func (c *Coordinator) describeRun(job, directory string, open []string) (*member
 			return nil, err
 		}
 	}
+
 	var options map[string]json.RawMessage
 	if err := json.Unmarshal(valid[0].Meta.Job, &options); err != nil {
 		return nil, fmt.Errorf("read the options of checkpoint %s: %w", valid[0].Name, err)

@@ -57,7 +57,9 @@ func (c *Coordinator) archiveJob(r membership.JobRecord, replay bool) {
 func (c *Coordinator) withJob(id string, fn func(*membership.State, *membership.Job)) error {
 	var j, archived *membership.Job
 	c.fsm.read(func(s *membership.State) {
-		if j, archived = s.Job(id), s.ArchivedJob(id); j != nil {
+		j = s.Job(id)
+		archived = s.ArchivedJob(id)
+		if j != nil {
 			fn(s, j)
 		}
 	})
@@ -142,7 +144,8 @@ func (c *Coordinator) archivePage(page uint64) *mppb.JobsReply {
 		end, _ := s.ArchiveIndex(page)
 		before = slices.Clone(s.Archive[:end])
 	})
-	reply, size := &mppb.JobsReply{}, 0
+	reply := &mppb.JobsReply{}
+	size := 0
 	for _, a := range slices.Backward(before) {
 		if size > mppb.MaxMessageBytes/4 {
 			reply.NextPage = a.Number + 1
@@ -152,7 +155,8 @@ func (c *Coordinator) archivePage(page uint64) *mppb.JobsReply {
 		if r, err := c.readJobRecord(j); err == nil {
 			j = r.Job
 		}
-		reply.Jobs, size = append(reply.Jobs, fromJob(membership.New(), j)), size+len(j.Spec)+2<<10
+		reply.Jobs = append(reply.Jobs, fromJob(membership.New(), j))
+		size += len(j.Spec) + 2<<10
 	}
 	slices.Reverse(reply.Jobs)
 	return reply
@@ -182,7 +186,8 @@ func (c *Coordinator) mirrorArchive(ctx context.Context) {
 			if ctx.Err() != nil || len(c.otherPeers()) == 0 {
 				break
 			}
-			if due[a.Number] = math.MaxInt64; c.mirrorRun(ctx, a.Job()) != nil {
+			due[a.Number] = math.MaxInt64
+			if c.mirrorRun(ctx, a.Job()) != nil {
 				due[a.Number] = c.elapsed() + c.timeouts.Window
 			}
 		}

@@ -40,13 +40,16 @@ func (c *Coordinator) authorizeAttackFile(ctx context.Context, job string, f mpp
 		j := s.Job(job)
 		active := j != nil && j.Attack != nil && !j.State.Ended()
 		exists := active && f.Part <= j.Attack.Parts
-		if !exists || f.Result && f.Part == 0 {
+		isResultOfModels := f.Result && f.Part == 0
+		if !exists || isResultOfModels {
 			err = status.Errorf(codes.NotFound, "%s is not an active attack with a file %s", job, f.Path())
 			return
 		}
-		allowedAsWorker := slices.Contains(j.Attack.Workers, worker) && (f.Result || !write)
+		writesInput := write && !f.Result
+		writesResult := write && f.Result
+		allowedAsWorker := slices.Contains(j.Attack.Workers, worker) && !writesInput
 		isClient := role != trust.Viewer && role != trust.Worker
-		allowedAsClient := isClient && !(write && f.Result)
+		allowedAsClient := isClient && !writesResult
 		if !allowedAsWorker && !allowedAsClient {
 			err = status.Errorf(codes.PermissionDenied, "%s of %s is only for its client and its workers", f.Path(), job)
 		}
@@ -57,7 +60,9 @@ func (c *Coordinator) authorizeAttackFile(ctx context.Context, job string, f mpp
 // putAttackFile receives a file of an attack job, starting with the chunk first, and tells the
 // leader's scheduler (loop.decider) that it is stored.
 func (c *Coordinator) putAttackFile(stream mppb.Control_PutFileServer, loop *leaderLoop, f mppb.AttackFile, first *mppb.FilePart) error {
-	ctx, job, m := stream.Context(), first.File.Job, files.Descriptor{Path: f.Path(), Size: int64(first.File.Size), SHA256: first.File.Sha256}
+	ctx := stream.Context()
+	job := first.File.Job
+	m := files.Descriptor{Path: f.Path(), Size: int64(first.File.Size), SHA256: first.File.Sha256}
 	if err := c.authorizeAttackFile(ctx, job, f, true); err != nil {
 		return err
 	}

@@ -36,7 +36,8 @@ func (c *Coordinator) authorizeAttackRecord(ctx context.Context, job string, m f
 // putArchivedAttackRecord stores an attack record of an archived job. The replicated state lists no files of such
 // a job, so the leader itself sends the record to its peers.
 func (c *Coordinator) putArchivedAttackRecord(stream mppb.Control_PutFileServer, first *mppb.FilePart) error {
-	ctx, file := stream.Context(), first.File
+	ctx := stream.Context()
+	file := first.File
 	m := files.Descriptor{Path: file.Path, Size: int64(file.Size), SHA256: file.Sha256}
 	if err := c.authorizeAttackRecord(ctx, file.Job, m); err != nil {
 		return err

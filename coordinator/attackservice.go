@@ -33,6 +33,7 @@ func (c *attackService) Attend(ctx context.Context, req *mppb.AttendRequest) (*m
 	if j, err := c.Job(req.Job); err == nil && req.JobUid != "" && req.JobUid != j.Uid {
 		return nil, status.Errorf(codes.NotFound, "the attack job %s was lost with the coordinators' state; run the attack again", req.Job)
 	}
+
 	var command membership.Command
 	finalStates := map[mppb.Job_State]membership.JobState{
 		mppb.Job_DONE: membership.JobDone, mppb.Job_FAILED: membership.JobFailed, mppb.Job_CANCELLED: membership.JobCanceled,
@@ -62,16 +63,22 @@ func (c *attackService) Attend(ctx context.Context, req *mppb.AttendRequest) (*m
 		}
 		req.Job = result.Job
 	}
+
 	reply := &mppb.AttendReply{}
 	var a membership.LeaseReply
 	err := c.withLeaderState(ctx, func(s *membership.State, _ func(uint64) membership.WorkerInfo) {
 		if j := s.Job(req.Job); j != nil && j.Attack != nil {
-			if reply.Job = fromJob(s, j); !j.State.Ended() {
+			reply.Job = fromJob(s, j)
+			if !j.State.Ended() {
 				a = loop.decider.RenewLease(loop.now(), j, req.Done, req.Have)
 			}
 		}
 	})
-	reply.Present, reply.Usable, reply.Wanted, reply.Ready, reply.Failures = a.Present, a.Usable, a.Wanted, a.Ready, a.Failures
+	reply.Present = a.Present
+	reply.Usable = a.Usable
+	reply.Wanted = a.Wanted
+	reply.Ready = a.Ready
+	reply.Failures = a.Failures
 	for _, part := range a.Downloaded {
 		c.removeAttackFiles(req.Job, mppb.AttackFile{Part: part}.Path())
 		c.removeAttackFiles(req.Job, mppb.AttackFile{Part: part, Result: true}.Path())
@@ -101,7 +108,8 @@ func (c *attackService) checkAttackSubmission(ctx context.Context, loop *leaderL
 // attack jobs. If it does not yet, as just after startup, it tries for three seconds to raise the
 // level.
 func (loop *leaderLoop) supportsAttacks(ctx context.Context) (supported bool) {
-	if loop.c.fsm.read(func(s *membership.State) { supported = s.Level >= membership.ConcurrentLevel }); supported {
+	loop.c.fsm.read(func(s *membership.State) { supported = s.Level >= membership.ConcurrentLevel })
+	if supported {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)

@@ -95,6 +95,7 @@ func (c *clusterService) Backup(req *mppb.BackupRequest, stream mppb.Cluster_Bac
 			return err
 		}
 	}
+
 	meta := backupMetadata{
 		Format: backupFormat, Protocol: mppb.Protocol, Version: c.cfg.Version,
 		Time: time.Now().UTC(), Term: loop.raft.CurrentTerm(), MissingPacks: all.missingPacks,
@@ -144,6 +145,7 @@ func (c *Coordinator) collectBackup(ctx context.Context) (all backupContents, er
 		return all, status.Error(codes.Internal, err.Error())
 	}
 	all.decoded = s
+
 	packs := map[string]error{} // by path: the result of opening it for the first job that lists it
 	for _, j := range s.Jobs {
 		if j.State.Ended() {
@@ -177,7 +179,7 @@ func (c *Coordinator) collectBackup(ctx context.Context) (all backupContents, er
 			if err != nil {
 				return all, c.fileError(p, err)
 			}
-			all.files = append(all.files, backupFile{path.Join(backupRuns, j.Directory, p), record, file})
+			all.files = append(all.files, backupFile{name: path.Join(backupRuns, j.Directory, p), record: record, file: file})
 		}
 	}
 	return all, nil
@@ -195,11 +197,12 @@ func (c *Coordinator) addFileToBackup(ctx context.Context, all *backupContents, 
 		c.mirror.forget(j.Directory, f.Path) // another coordinator may have it
 		return c.fileError(f.Path, err)
 	}
-	if size, sum, err := transfer.Sum(ctx, io.LimitReader(file, int64(f.Size))); err != nil || uint64(size) != f.Size || sum != f.SHA256 {
+	size, sum, err := transfer.Sum(ctx, io.LimitReader(file, int64(f.Size)))
+	if err != nil || uint64(size) != f.Size || sum != f.SHA256 {
 		file.Close()
 		return status.Errorf(codes.Aborted, "%s of %s was replaced during the backup; try again", f.Path, j.ID)
 	}
-	all.files = append(all.files, backupFile{path.Join(backupRuns, j.Directory, f.Path), f, file})
+	all.files = append(all.files, backupFile{name: path.Join(backupRuns, j.Directory, f.Path), record: f, file: file})
 	return nil
 }
 

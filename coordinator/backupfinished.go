@@ -92,10 +92,12 @@ func (c *Coordinator) sendFinishedRun(stream mppb.Cluster_BackupServer, j *membe
 				omitted = append(omitted, f.Path)
 			}
 		}
-		if err = stream.Context().Err(); err == nil && len(opened.files) == len(unit) {
+		err = stream.Context().Err()
+		if err == nil && len(opened.files) == len(unit) {
 			err = c.sendFiles(stream, opened.files)
 		}
-		if closeAll(opened.files); err != nil {
+		closeAll(opened.files)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -110,7 +112,8 @@ func isRestorable(s *membership.State, j *membership.Job, dir string) bool {
 	}
 	owner := ownerOf(s, j.Directory)
 	if isArchived := s.Job(j.ID) == nil; isArchived {
-		if owner, _ = checkpoint.ReadRunInfo(dir); !fspath.Exists(filepath.Join(dir, jobRecordPath(j.ID))) {
+		owner, _ = checkpoint.ReadRunInfo(dir)
+		if !fspath.Exists(filepath.Join(dir, jobRecordPath(j.ID))) {
 			return false
 		}
 	}

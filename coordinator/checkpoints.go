@@ -36,21 +36,26 @@ func (c *controlService) recordCheckpoint(ctx context.Context, loop *leaderLoop,
 	if err := files.CheckElement(name); err != nil {
 		return c.fileError(pointer.Descriptor.Path, err)
 	}
+
 	if err := c.fetchCheckpointFiles(ctx, job, directory, name); err != nil {
 		return err
 	}
 	update, err := c.checkUploadedCheckpoint(job, directory, name)
 	if err != nil {
-		if f, _ := c.findFile(job, files.ManifestOf(name)); f.sealed && c.pointerTarget(job, pointerFile(files.LatestPointer, name)) == "" {
+		f, _ := c.findFile(job, files.ManifestOf(name))
+		if f.sealed && c.pointerTarget(job, pointerFile(files.LatestPointer, name)) == "" {
 			_ = loop.discardCheckpoint(ctx, job, name) // so that it can be uploaded again; or else the next attempt does it
 		}
 		return err
 	}
+
 	saved := &membership.Checkpoint{Job: job, Name: name, Update: update, Best: pointer.Descriptor.Path == files.BestPointer}
 	c.fsm.read(func(s *membership.State) {
 		if j := s.Job(job); j != nil {
 			for _, c := range j.Checkpoints { // both pointers may refer to the same checkpoint
-				saved.Best = saved.Best || c.Name == name && c.Best
+				if c.Name == name && c.Best {
+					saved.Best = true
+				}
 			}
 			for _, f := range j.Files {
 				if files.CheckpointOf(f.Path) == name {
@@ -75,7 +80,8 @@ func (c *Coordinator) checkUploadedCheckpoint(job, directory, name string) (upda
 			"checkpoint %s is incomplete on this coordinator; upload its manifest.json after its other files and before the pointer", name)
 	}
 	manifest, err := c.readCheckpointManifest(directory, name)
-	if err == nil && (manifest.Checksum != "" || manifest.Digest != "") { // the worker's disk may have damaged it
+	hasChecksum := manifest.Checksum != "" || manifest.Digest != ""
+	if err == nil && hasChecksum { // the worker's disk may have damaged it
 		err = checkpoint.CheckManifest(filepath.Join(c.cfg.RunsDir, directory, rundir.CheckpointsFolder, name))
 	}
 	if err != nil {
@@ -86,6 +92,7 @@ func (c *Coordinator) checkUploadedCheckpoint(job, directory, name string) (upda
 			return 0, status.Errorf(codes.DataLoss, "%s of checkpoint %s was lost or replaced during the upload; upload the checkpoint again", file, name)
 		}
 	}
+
 	j, err := c.Job(job)
 	otherJob := err == nil && manifest.JobUID != "" && manifest.JobUID != j.Uid
 	if otherJob && !c.cfg.Embedded { // the jobs of one mp train share checkpoints

@@ -52,13 +52,15 @@ func (c *clusterService) Submit(ctx context.Context, req *mppb.SubmitRequest) (*
 	if err != nil {
 		return nil, err
 	}
+
 	submit := &membership.Submit{
 		Spec: req.Spec, Directory: req.Directory, Data: toDataset(req.Data), MinWorkers: req.MinWorkers, Key: req.Key,
 		AutoShards: req.OpenShards, AutoOptions: req.Open, Inputs: inputs,
 		Sharing:  membership.Sharing{MaxWorkers: req.MaxWorkers, Priority: req.Priority, MixedDevices: req.MixedDevices},
 		Identity: membership.Identity{Fingerprint: req.Fingerprint, Explicit: req.Explicit},
 	}
-	if (submit.Sharing != membership.Sharing{} || submit.Data.ExtraSHA256 != "") && !c.awaitLevel(ctx, membership.ConcurrentLevel) {
+	needsConcurrentLevel := submit.Sharing != membership.Sharing{} || submit.Data.ExtraSHA256 != ""
+	if needsConcurrentLevel && !c.awaitLevel(ctx, membership.ConcurrentLevel) {
 		return nil, status.Error(codes.FailedPrecondition,
 			"--max-workers, --priority, --mixed-devices and --extra-data need this version on every coordinator; "+
 				"one runs an older version or has been down since the upgrade")
@@ -74,6 +76,7 @@ func (c *clusterService) Submit(ctx context.Context, req *mppb.SubmitRequest) (*
 	if c.cfg.Trust != nil { // the cluster uses certificates, which name the caller
 		submit.By = client.DescribeCaller(ctx)
 	}
+
 	var existing *mppb.Job
 	c.fsm.read(func(s *membership.State) {
 		for _, j := range s.Jobs {
@@ -81,7 +84,8 @@ func (c *clusterService) Submit(ctx context.Context, req *mppb.SubmitRequest) (*
 				continue
 			}
 			sameDirectory := req.Directory != "" && j.Directory == req.Directory
-			if sameDirectory || req.Continue && isInterruptedSubmission(j, submit) {
+			continuesUpload := req.Continue && isInterruptedSubmission(j, submit)
+			if sameDirectory || continuesUpload {
 				existing = fromJob(s, j)
 			}
 		}
@@ -89,6 +93,7 @@ func (c *clusterService) Submit(ctx context.Context, req *mppb.SubmitRequest) (*
 	if existing != nil {
 		return existing, nil
 	}
+
 	result, err := loop.submit(ctx, submit)
 	if err := c.grpcError(result, err); err != nil {
 		return nil, err
@@ -106,7 +111,8 @@ func (loop *leaderLoop) submit(ctx context.Context, s *membership.Submit) (membe
 		s.Directory = loop.c.reserveRun(s.Spec)
 	}
 	result, err := loop.propose(ctx, membership.Command{Submit: s})
-	if created := len(result.Events) > 0; reserved && !created { // rejected, or the idempotency key of an earlier job
+	created := len(result.Events) > 0
+	if reserved && !created { // rejected, or the idempotency key of an earlier job
 		_ = os.Remove(filepath.Join(loop.c.cfg.RunsDir, s.Directory)) // only if it is empty
 	}
 	return result, err
@@ -171,7 +177,9 @@ func (c *clusterService) Show(ctx context.Context, name *mppb.JobName) (*mppb.Jo
 	}
 	detail := &mppb.JobDetail{}
 	describe := func(s *membership.State, j *membership.Job) {
-		detail.Job, detail.Ledger, detail.Checkpoints = fromJob(s, j), fromLedger(j), fromCheckpoints(j)
+		detail.Job = fromJob(s, j)
+		detail.Ledger = fromLedger(j)
+		detail.Checkpoints = fromCheckpoints(j)
 		for _, e := range s.LastEvents(j.ID) {
 			detail.Events = append(detail.Events, fromEvent(e))
 		}
@@ -266,7 +274,9 @@ func (c *clusterService) Steer(ctx context.Context, req *mppb.SteerRequest) (*mp
 // requester returns the name to record for a request: by if it is set and the caller is a
 // coordinator or has no role, otherwise the caller's own name.
 func requester(ctx context.Context, by string) string {
-	if role := client.CallerFromContext(ctx).Role; by != "" && (role == "" || role == trust.Coordinator) {
+	role := client.CallerFromContext(ctx).Role
+	mayNameOthers := role == "" || role == trust.Coordinator
+	if by != "" && mayNameOthers {
 		return by
 	}
 	return client.DescribeCaller(ctx)
@@ -323,7 +333,8 @@ func (c *clusterService) Events(req *mppb.EventsRequest, stream mppb.Cluster_Eve
 			}
 			next = max(next, s.Events[0].Sequence) // older events have been discarded
 			for i := next - s.Events[0].Sequence; i < uint64(len(s.Events)); i++ {
-				if more = len(batch) == maxEventBatch; more {
+				more = len(batch) == maxEventBatch
+				if more {
 					return
 				}
 				next++

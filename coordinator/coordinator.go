@@ -107,6 +107,7 @@ func New(cfg Config) (_ *Coordinator, err error) {
 	if err := makeWritableDir(cfg.RunsDir, "runs directory", "--runs", 0o755); err != nil {
 		return nil, err
 	}
+
 	if c.listener == nil {
 		if c.listener, err = client.Listen(cfg.Listen, cfg.FailAfter); err != nil {
 			return nil, fmt.Errorf("listen on %s: %w", cfg.Listen, err)
@@ -117,9 +118,11 @@ func New(cfg Config) (_ *Coordinator, err error) {
 			c.listener.Close()
 		}
 	}()
-	if c.address = cfg.Advertised(); c.address == "" {
+	c.address = cfg.Advertised()
+	if c.address == "" {
 		c.address = c.listener.Addr().String()
 	}
+
 	inner, err := openRaftStore(cfg.DataDir)
 	if err != nil {
 		return nil, err
@@ -132,7 +135,8 @@ func New(cfg Config) (_ *Coordinator, err error) {
 	}
 	c.logs = newRetryingLog(inner, cfg)
 	c.mux = newMux(c.listener, cfg)
-	c.files, c.transient = files.New(cfg.RunsDir), files.New(c.attackDir())
+	c.files = files.New(cfg.RunsDir)
+	c.transient = files.New(c.attackDir())
 	c.files.Guard = c.guardRun // rejects directories that now belong to another run
 	c.transient.Sync = func(*os.File) error { return nil }
 	c.removeAttackFiles() // left by a crash
@@ -326,7 +330,8 @@ func (c *Coordinator) runRaft(ctx context.Context, node *raftNode, fatal <-chan 
 		c.log.Info("the number of coordinators changed; restarting raft with matching timeouts", "coordinators", len(c.peers()))
 		restart = true
 	case <-c.logs.needsRestart:
-		restart, diskFailed = true, true
+		restart = true
+		diskFailed = true
 	}
 	cancel()
 	if !diskFailed {

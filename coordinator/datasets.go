@@ -26,6 +26,7 @@ func (c *Coordinator) evictForPacks(inputs ...membership.FileState) error {
 	if !c.IsLeader() && isBehind() { // a stale state lists the wrong packs as in use
 		return status.Errorf(codes.Unavailable, "coordinator %s is still applying the log", c.cfg.ID)
 	}
+
 	c.evictMu.Lock()
 	defer c.evictMu.Unlock()
 	c.fsm.read(func(s *membership.State) {
@@ -35,18 +36,22 @@ func (c *Coordinator) evictForPacks(inputs ...membership.FileState) error {
 			}
 		}
 	})
-	sizes, neededBytes := map[string]int64{}, int64(0)
+	sizes := map[string]int64{}
+	neededBytes := int64(0)
 	for _, f := range inputs {
 		if files.IsDataset(f.Path) && sizes[f.Path] == 0 {
-			sizes[f.Path], neededBytes = int64(f.Size), neededBytes+int64(f.Size)
+			sizes[f.Path] = int64(f.Size)
+			neededBytes += int64(f.Size)
 		}
 	}
 	all := c.files.Datasets()
 	for i, e := range all {
 		if sizes[e.Name] > 0 {
-			all[i].InUse, neededBytes = true, neededBytes-e.Bytes
+			all[i].InUse = true
+			neededBytes -= e.Bytes
 		}
 	}
+
 	victims, shortage := transfer.Evict(c.cfg.RunsDir, all, neededBytes, c.cfg.DatasetBytes)
 	if shortage != "" {
 		return status.Errorf(codes.FailedPrecondition,

@@ -32,7 +32,8 @@ type dataFormat struct {
 
 // writeFormat writes formatFile, unless it is up to date.
 func writeFormat(dataDir string) error {
-	path, text := filepath.Join(dataDir, formatFile), fmt.Appendf(nil, "{\"version\": %d}\n", formatVersion)
+	path := filepath.Join(dataDir, formatFile)
+	text := fmt.Appendf(nil, "{\"version\": %d}\n", formatVersion)
 	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, text) { // skip the write, so that a node can start on a full disk
 		return nil
 	}
@@ -99,8 +100,9 @@ func levelOfLog(dataDir string) (level uint32) {
 		for i := first; i <= last && err1 == nil && err2 == nil; i++ {
 			var entry raft.Log
 			var command struct{ SetLevel membership.SetLevel }
-			if err1 = store.GetLog(i, &entry); bytes.Contains(entry.Data, []byte(`"setLevel"`)) &&
-				json.Unmarshal(entry.Data, &command) == nil {
+			err1 = store.GetLog(i, &entry)
+			setsLevel := bytes.Contains(entry.Data, []byte(`"setLevel"`))
+			if setsLevel && json.Unmarshal(entry.Data, &command) == nil {
 				level = max(level, command.SetLevel.Level)
 			}
 		}

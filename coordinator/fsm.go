@@ -71,7 +71,8 @@ func (f *fsm) Apply(l *raft.Log) any {
 		a.job = c.Checkpoint.Job
 	}
 	if c.File != nil && c.File.Node == "" && r.Err == nil {
-		a.job, a.removedFile = c.File.Job, c.File.File.Path
+		a.job = c.File.Job
+		a.removedFile = c.File.File.Path
 	}
 	if c.Leave != nil && c.Leave.Cause.IsFault() && r.Err == nil {
 		a.fault = string(c.Leave.Cause)

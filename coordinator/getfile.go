@@ -39,9 +39,11 @@ func (c *clusterService) ListFiles(ctx context.Context, name *mppb.JobName) (*mp
 		return nil, err
 	}
 	var all []membership.FileState
-	directory, list := "", &mppb.FileList{}
+	directory := ""
+	list := &mppb.FileList{}
 	err := c.withJob(name.Id, func(s *membership.State, j *membership.Job) {
-		directory, all = j.Directory, slices.Clone(j.Files)
+		directory = j.Directory
+		all = slices.Clone(j.Files)
 		list.Job = &mppb.JobDetail{Job: fromJob(s, j), Checkpoints: fromCheckpoints(j)}
 	})
 	if err != nil {
@@ -55,6 +57,7 @@ func (c *clusterService) ListFiles(ctx context.Context, name *mppb.JobName) (*mp
 		incomplete := name != "" && !slices.ContainsFunc(list.Job.Checkpoints, func(c *mppb.Checkpoint) bool { return c.Name == name })
 		return incomplete || files.IsDataset(f.Path)
 	})
+
 	local, err := c.files.List(directory)
 	if err != nil {
 		return nil, c.fileError("the run of "+name.Id, err)
@@ -82,10 +85,12 @@ func (c *clusterService) ListFiles(ctx context.Context, name *mppb.JobName) (*mp
 		if isLog(p) {
 			state.Path = fmt.Sprintf(snapshotPath, state.Size, p)
 		}
-		if all = append(all, state); i >= 0 {
+		all = append(all, state)
+		if i >= 0 {
 			all = slices.Delete(all, i, i+1)
 		}
 	}
+
 	for _, f := range all {
 		list.Files = append(list.Files, fromFile(name.Id, f))
 	}
@@ -99,15 +104,24 @@ func (c *Coordinator) redirectIfStale(ctx context.Context, job string) error {
 	if c.IsLeader() || isPeerCall(ctx) {
 		return nil
 	}
-	isKnown, isFinal := false, false
+	isKnown := false
+	isFinal := false
 	c.fsm.read(func(s *membership.State) {
-		j := s.Job(job)
-		isKnown = j != nil || s.ArchivedJob(job) != nil
-		isFinal = isKnown && (j == nil || j.State.Ended() && !hasGrowingLogs(j))
+		if j := s.Job(job); j != nil {
+			isKnown = true
+			isFinal = j.State.Ended() && !hasGrowingLogs(j)
+		} else if s.ArchivedJob(job) != nil {
+			isKnown = true
+			isFinal = true
+		}
 	})
+	if isFinal && c.Ready() == nil {
+		return nil
+	}
+
 	leader, _ := c.Leader()
 	isLeaderless := leader == "" && c.elapsed()-time.Duration(c.lastApplied.Load()) > c.timeouts.Gather
-	if isFinal && c.Ready() == nil || isKnown && isLeaderless {
+	if isKnown && isLeaderless {
 		return nil
 	}
 	return c.notLeader()
@@ -127,7 +141,8 @@ func (c *Coordinator) preferLeader(ctx context.Context) error {
 // names. The file must pass isServedUnrecorded or, for a peer, be a job record: the JSON file of an
 // archived job, which is too old to be kept in the replicated state.
 func (c *Coordinator) openUnrecorded(ctx context.Context, directory, p string) (*os.File, membership.FileState, error) {
-	name, limit := p, int64(files.MaxFileBytes)
+	name := p
+	limit := int64(files.MaxFileBytes)
 	fmt.Sscanf(p, snapshotPath, &limit, &name) // leaves both unchanged for other paths
 	peerWantsJobRecord := isPeerCall(ctx) && strings.HasPrefix(name, "job-")
 	if !isServedUnrecorded(name) && !peerWantsJobRecord {

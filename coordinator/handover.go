@@ -107,7 +107,8 @@ func (h handover) isAtRisk(ctx context.Context, job string, f membership.FileSta
 		return replicas == 0 && slices.Contains(f.Nodes, h.leaving.ID)
 	}
 	intact, err := h.verifyReplica(ctx, h.leaving, job, f)
-	return intact || err != nil && slices.Contains(f.Nodes, h.leaving.ID)
+	mayBeIntact := err != nil && slices.Contains(f.Nodes, h.leaving.ID)
+	return intact || mayBeIntact
 }
 
 // verifyReplica reports whether a node, which may be this one, has an intact replica of f.

@@ -73,7 +73,9 @@ func (c *Coordinator) Facts() metrics.ClusterStats {
 	out.UnderReplicatedFiles, out.LostFiles = c.countFilesAtRisk()
 	out.Failures, out.LeaderChanges = c.counters.read()
 	if node := c.raftNode.Load(); node != nil {
-		out.Term, out.Applied, out.Committed = node.raft.CurrentTerm(), node.raft.AppliedIndex(), node.raft.CommitIndex()
+		out.Term = node.raft.CurrentTerm()
+		out.Applied = node.raft.AppliedIndex()
+		out.Committed = node.raft.CommitIndex()
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), factsTimeout)
 	defer cancel()

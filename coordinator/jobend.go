@@ -60,10 +60,12 @@ func (loop *leaderLoop) checkResults(ctx context.Context, check membership.Resul
 // does not need; those are only warnings.
 func (c *Coordinator) findDamagedResults(ctx context.Context, j *mppb.Job, outcome membership.Outcome) (findings membership.ResultFindings, err error) {
 	var promised []membership.FileState
-	latest, wasUpgraded := "", false
+	latest := ""
+	wasUpgraded := false
 	err = c.withJob(j.Id, func(_ *membership.State, j *membership.Job) {
 		latest = newestOther(j, "")
-		wasUpgraded = len(j.FormerVersions) > 0 || j.Version != "" && j.Version != c.cfg.Version
+		hasOtherVersion := j.Version != "" && j.Version != c.cfg.Version
+		wasUpgraded = len(j.FormerVersions) > 0 || hasOtherVersion
 		intermediate := listIntermediate(j)
 		promised = slices.DeleteFunc(slices.Clone(j.Files), func(f membership.FileState) bool {
 			return files.IsDataset(f.Path) || slices.Contains(intermediate, files.CheckpointOf(f.Path))
@@ -73,12 +75,15 @@ func (c *Coordinator) findDamagedResults(ctx context.Context, j *mppb.Job, outco
 		return findings, err
 	}
 	slices.SortStableFunc(promised, func(a, b membership.FileState) int { return CompareUploadOrder(a.Path, b.Path) })
-	toleratesLoss := wasUpgraded || c.cfg.ResumedEpochs > 0 && int(outcome.BestEpoch) <= c.cfg.ResumedEpochs
+
+	isBestInherited := c.cfg.ResumedEpochs > 0 && int(outcome.BestEpoch) <= c.cfg.ResumedEpochs
+	toleratesLoss := wasUpgraded || isBestInherited
 	var damage []string
 	for _, f := range promised {
 		c.mirror.forget(j.Directory, f.Path)
 		err := c.mirror.ensureLocal(ctx, j.Id, j.Directory, f)
-		isDispensable := rundir.IsSplitRecord(f.Path) || toleratesLoss && files.CheckpointOf(f.Path) != latest
+		isTolerated := toleratesLoss && files.CheckpointOf(f.Path) != latest
+		isDispensable := rundir.IsSplitRecord(f.Path) || isTolerated
 		if lost, ok := errors.AsType[*lostError](err); ok && isDispensable {
 			findings.Warnings = append(findings.Warnings, lost.Error())
 		} else if ok {
@@ -90,12 +95,14 @@ func (c *Coordinator) findDamagedResults(ctx context.Context, j *mppb.Job, outco
 	if len(damage) > 0 {
 		return membership.ResultFindings{Damage: strings.Join(damage, "; ")}, nil
 	}
+
 	// The state does not tell whether these are the right checkpoints, nor list those of an earlier `mp train`.
 	dir := filepath.Join(c.cfg.RunsDir, j.Directory)
 	switch err := checkpoint.CheckResults(dir, int(outcome.Epochs), int(outcome.BestEpoch)); {
 	case err == nil:
 	case toleratesLoss && checkpoint.CheckResults(dir, int(outcome.Epochs), 0) == nil:
-		findings.IsBestLost, findings.Warnings = true, append(findings.Warnings, "its best checkpoint is lost")
+		findings.IsBestLost = true
+		findings.Warnings = append(findings.Warnings, "its best checkpoint is lost")
 	default:
 		findings.Damage = err.Error()
 	}
@@ -124,12 +131,14 @@ func (c *Coordinator) awaitRemovable(ctx context.Context, job string) error {
 	if ended == nil || c.cfg.PrepareRemoval == nil {
 		return nil
 	}
-	for deadline, isLimited := ctx.Deadline(); c.IsLeader(); {
+	deadline, isLimited := ctx.Deadline()
+	for c.IsLeader() {
 		err := c.cfg.PrepareRemoval(ended)
 		if err == nil {
 			return nil
 		}
-		if isLimited && time.Until(deadline) < time.Second || ctxtime.Sleep(ctx, tailInterval) != nil {
+		isDeadlineNear := isLimited && time.Until(deadline) < time.Second
+		if isDeadlineNear || ctxtime.Sleep(ctx, tailInterval) != nil {
 			return status.Errorf(codes.Aborted, "%v; try again, or raise --wait", err)
 		}
 	}

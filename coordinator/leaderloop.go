@@ -132,7 +132,8 @@ func (loop *leaderLoop) propose(ctx context.Context, c membership.Command) (memb
 func (loop *leaderLoop) proposeInLoop(ctx context.Context, c membership.Command) (membership.Result, error) {
 	reply := make(chan outcome, 1)
 	if err := loop.post(ctx, func() {
-		loop.requests, loop.decisionDue = append(loop.requests, proposal{command: c, reply: reply}), true
+		loop.requests = append(loop.requests, proposal{command: c, reply: reply})
+		loop.decisionDue = true
 	}); err != nil {
 		return membership.Result{}, err
 	}
@@ -191,6 +192,7 @@ func (loop *leaderLoop) run(ctx context.Context) {
 		loop.raiseLevel(ctx)
 	}
 	loop.adoptRuns(ctx) // record checkpoints that are on disk but not in the state, as after a restore
+
 	cfg := loop.c.cfg
 	loop.c.fsm.read(func(s *membership.State) {
 		loop.decider = membership.NewLeader(membership.LeaderConfig{
@@ -218,7 +220,8 @@ func (loop *leaderLoop) run(ctx context.Context) {
 		if !loop.proposing {
 			loop.decideAndPropose(ctx, results)
 		}
-		if wait := loop.decider.NextDeadline() - loop.c.elapsed(); loop.proposing {
+		wait := loop.decider.NextDeadline() - loop.c.elapsed()
+		if loop.proposing {
 			timer.Reset(time.Hour) // the batch's result wakes the loop
 		} else {
 			timer.Reset(max(wait, time.Millisecond))
@@ -304,8 +307,10 @@ func (loop *leaderLoop) decideAndPropose(ctx context.Context, results chan<- bat
 		return
 	}
 	loop.decisionDue = false
-	batch, hellos := loop.requests, loop.hellos
-	loop.requests, loop.hellos = nil, nil
+	batch := loop.requests
+	hellos := loop.hellos
+	loop.requests = nil
+	loop.hellos = nil
 	loop.c.fsm.read(func(s *membership.State) {
 		now := loop.now()
 		for _, h := range hellos {
@@ -361,7 +366,8 @@ func (loop *leaderLoop) proposeBatch(ctx context.Context, batch []proposal) batc
 // handleBatchResult replies to the clients and joining workers of a proposed batch, closes the
 // sessions of the workers that it removed, and sends the new views.
 func (loop *leaderLoop) handleBatchResult(p batchResult) {
-	loop.proposing, loop.decisionDue = false, true
+	loop.proposing = false
+	loop.decisionDue = true
 	for _, o := range p.outcomes {
 		switch {
 		case o.reply != nil:

@@ -50,7 +50,8 @@ func (c *Coordinator) awaitLevel(ctx context.Context, level uint32) (reached boo
 	defer cancel()
 	for {
 		changed := c.fsm.nextChange()
-		if c.fsm.read(func(s *membership.State) { reached = s.Level >= level }); reached {
+		c.fsm.read(func(s *membership.State) { reached = s.Level >= level })
+		if reached {
 			return true
 		}
 		select {

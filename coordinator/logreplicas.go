@@ -52,7 +52,8 @@ func (c *Coordinator) completeLogs(ctx context.Context, job string) error {
 // and so may replace their logs.
 func (c *Coordinator) hasPeersEvents(ctx context.Context, job string) bool {
 	for _, name := range rundir.LogFiles() {
-		log, wanted := &mppb.FileName{Job: job, Path: name}, eventSet{}
+		log := &mppb.FileName{Job: job, Path: name}
+		wanted := eventSet{}
 		for _, p := range c.otherPeers() {
 			theirs, _ := c.readEventSet(ctx, p, log)
 			maps.Copy(wanted, theirs)
@@ -95,7 +96,8 @@ func (c *Coordinator) readEventSet(ctx context.Context, p Peer, log *mppb.FileNa
 		Write: func(data []byte) error { _, err := w.Write(data); return err },
 	})
 	w.Close()
-	if reading.Wait(); status.Code(err) == codes.NotFound {
+	reading.Wait()
+	if status.Code(err) == codes.NotFound {
 		return events, nil
 	}
 	return events, err

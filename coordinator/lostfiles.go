@@ -19,8 +19,10 @@ import (
 // discards that checkpoint, so that the job uses the previous one. The files of other jobs stay
 // recorded, because a disk or a copy may yet return.
 func (loop *leaderLoop) handleLoss(ctx context.Context, w missingFile, lost *lostError) {
-	c, name := loop.c, files.CheckpointOf(w.file.Path)
-	discard, patience := false, c.timeouts.Window
+	c := loop.c
+	name := files.CheckpointOf(w.file.Path)
+	discard := false
+	patience := c.timeouts.Window
 	c.fsm.read(func(s *membership.State) {
 		j := s.Job(w.job)
 		if j == nil || name == "" {
@@ -54,8 +56,10 @@ func newestOther(j *membership.Job, name string) string {
 
 // discardLostCheckpoint discards the checkpoint of a lost file and reports it, if this node is the leader.
 func (c *Coordinator) discardLostCheckpoint(ctx context.Context, lost *lostError) {
-	loop, name := c.leading.Load(), files.CheckpointOf(lost.path)
-	if f, _ := c.findFile(lost.job, lost.path); loop == nil || name == "" || f.record.Path == "" { // it may have been pruned
+	loop := c.leading.Load()
+	name := files.CheckpointOf(lost.path)
+	f, _ := c.findFile(lost.job, lost.path)
+	if loop == nil || name == "" || f.record.Path == "" { // it may have been pruned
 		return
 	}
 	if err := loop.discardCheckpoint(ctx, lost.job, name); err != nil {

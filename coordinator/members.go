@@ -123,7 +123,8 @@ func (m *memberService) Compare(_ context.Context, other *mppb.Memory) (*mppb.Me
 // leaderState returns this node's raft instance and leader loop, or a redirect error if it is not
 // the leader.
 func (m *memberService) leaderState() (*raftNode, *leaderLoop, error) {
-	node, loop := m.raftNode.Load(), m.leading.Load()
+	node := m.raftNode.Load()
+	loop := m.leading.Load()
 	if node == nil || loop == nil {
 		return nil, nil, m.notLeader()
 	}
@@ -160,6 +161,7 @@ func (m *memberService) Join(ctx context.Context, req *mppb.JoinRequest) (*mppb.
 		m.recordChange(ctx, loop, false, "coordinator %s replicated the log and is now a voter", req.Id)
 		return &mppb.JoinReply{Votes: true}, nil
 	}
+
 	// Check that the node at this ID's address is reachable and has no log: another process may be
 	// using the ID.
 	peers := m.peers()
@@ -216,7 +218,8 @@ func (m *memberService) List(ctx context.Context, _ *mppb.ListRequest) (*mppb.Co
 	if _, _, err := m.leaderState(); err != nil {
 		return nil, err
 	}
-	out, reachable := &mppb.CoordinatorList{}, m.reachablePeers(ctx)
+	out := &mppb.CoordinatorList{}
+	reachable := m.reachablePeers(ctx)
 	servers := m.servers()
 	for _, p := range m.peers() {
 		index := slices.IndexFunc(servers, func(s raft.Server) bool { return string(s.ID) == p.ID })
@@ -266,6 +269,7 @@ func (m *memberService) Add(ctx context.Context, req *mppb.Coordinator) (*mppb.C
 			"this coordinator advertises the loopback address %s; restart it with --listen and --advertise addresses that other machines can reach",
 			m.address)
 	}
+
 	// Update the addresses in the log first, because the new node finds its peers there.
 	for i, s := range m.servers() {
 		if a := raft.ServerAddress(peers[i].Address); s.Address != a {
@@ -292,7 +296,10 @@ func (m *memberService) Remove(ctx context.Context, req *mppb.Coordinator) (*mpp
 	if index < 0 {
 		return nil, status.Errorf(codes.NotFound, "unknown coordinator %s; the members are %s", req.Id, formatServerIDs(all))
 	}
-	voters, reachableVoters, reachable := 0, 0, m.reachablePeers(ctx)
+
+	voters := 0
+	reachableVoters := 0
+	reachable := m.reachablePeers(ctx)
 	for i, s := range all {
 		if i != index && s.Suffrage == raft.Voter {
 			voters++
@@ -306,6 +313,7 @@ func (m *memberService) Remove(ctx context.Context, req *mppb.Coordinator) (*mpp
 			"removing coordinator %s would lose quorum (%d of %d voters reachable); start the others first",
 			req.Id, reachableVoters, voters)
 	}
+
 	if !req.Force {
 		h := handover{Coordinator: m.Coordinator, isRunning: reachable[req.Id], quorum: voters/2 + 1}
 		for _, p := range m.peers() {
@@ -319,6 +327,7 @@ func (m *memberService) Remove(ctx context.Context, req *mppb.Coordinator) (*mpp
 			return nil, err
 		}
 	}
+
 	if req.Id == m.cfg.ID { // transfer leadership; the client retries at the new leader
 		if err := m.awaitChange(ctx, node.raft.LeadershipTransfer()); status.Code(err) == codes.FailedPrecondition { // a busy follower
 			return nil, status.Error(codes.Aborted, status.Convert(err).Message())

@@ -180,13 +180,14 @@ func (m *mirror) listRecorded() (all []missingFile) {
 	m.c.fsm.read(func(s *membership.State) {
 		continued := map[string]bool{}
 		for _, j := range slices.Backward(s.Jobs) {
-			if j.State.Ended() && (continued[j.Directory] || m.c.cfg.Embedded) {
+			mayBeContinued := continued[j.Directory] || m.c.cfg.Embedded
+			if j.State.Ended() && mayBeContinued {
 				continue
 			}
 			continued[j.Directory] = true
 			for _, f := range j.Files {
 				if len(f.Nodes) > 0 && shouldReplicate(j, f) {
-					all = append(all, missingFile{j.ID, j.Directory, f})
+					all = append(all, missingFile{job: j.ID, directory: j.Directory, file: f})
 				}
 			}
 		}

@@ -13,8 +13,11 @@ import (
 
 // readOutline returns the metrics.Outline of the log p, if the caller accepts one and this node's copy is current.
 func (c *Coordinator) readOutline(ctx context.Context, f fileLookup, p string) ([]byte, bool) {
+	if !client.AcceptsOutline(ctx) || !isLog(p) {
+		return nil, false
+	}
 	isGrowing := f.record.Path == ""
-	if !client.AcceptsOutline(ctx) || !isLog(p) || isGrowing && c.preferLeader(ctx) != nil {
+	if isGrowing && c.preferLeader(ctx) != nil {
 		return nil, false
 	}
 	file, size, err := c.files.Open(f.directory, p)

@@ -21,7 +21,8 @@ func (c *clusterService) Probe(ctx context.Context, req *mppb.ProbeRequest) (*mp
 	var s *session
 	err := loop.call(ctx, func() {
 		if peer := loop.sessions[req.Peer]; peer != nil {
-			s, req.Address = loop.sessions[req.Worker], peer.hello.Address
+			s = loop.sessions[req.Worker]
+			req.Address = peer.hello.Address
 		} else if req.Peer == 0 {
 			s = loop.sessions[req.Worker]
 		}

@@ -48,9 +48,11 @@ func (c *Coordinator) fileError(p string, err error) error {
 	case errors.Is(err, files.ErrBusy):
 		code = codes.Unavailable // an earlier upload has not noticed its disconnection yet; retry
 	case errors.Is(err, fs.ErrNotExist):
-		code, text = codes.NotFound, "no such file"
+		code = codes.NotFound
+		text = "no such file"
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
-		code, text = codes.ResourceExhausted, fmt.Sprintf("%s; free up space in %s there", diskError(err), c.cfg.RunsDir)
+		code = codes.ResourceExhausted
+		text = fmt.Sprintf("%s; free up space in %s there", diskError(err), c.cfg.RunsDir)
 		if _, attack := mppb.ParseAttackFile(p); !attack {
 			text += "; training continues and will upload its next checkpoint"
 		}
@@ -86,10 +88,13 @@ func (c *Coordinator) findFile(job, p string) (fileLookup, error) {
 	var f fileLookup
 	err := c.withJob(job, func(s *membership.State, j *membership.Job) {
 		f.archived = s.Job(job) == nil
-		f.directory, f.fileCount = j.Directory, len(j.Files)
+		f.directory = j.Directory
+		f.fileCount = len(j.Files)
 		manifest := files.ManifestOf(files.CheckpointOf(p))
 		for _, r := range j.Files {
-			f.sealed = f.sealed || r.Path == manifest && files.IsManifest(manifest)
+			if r.Path == manifest && files.IsManifest(manifest) {
+				f.sealed = true
+			}
 			if r.Path == p {
 				f.record = r
 			}
@@ -119,6 +124,7 @@ func (c *controlService) HasFile(ctx context.Context, name *mppb.FileName) (*mpp
 	if err != nil {
 		return nil, err
 	}
+
 	isIntact := true
 	switch {
 	case isPeerCall(ctx) && len(metadata.ValueFromIncomingContext(ctx, verifyKey)) > 0:
@@ -130,6 +136,7 @@ func (c *controlService) HasFile(ctx context.Context, name *mppb.FileName) (*mpp
 	default:
 		isIntact = !c.isPackPossiblyCorrupt(name.Path)
 	}
+
 	if isIntact && c.mirror.has(f.directory, f.record) {
 		return fromFile(name.Job, f.record), nil
 	}
@@ -167,7 +174,8 @@ func (c *controlService) storeUpload(stream mppb.Control_PutFileServer, loop *le
 	if chunk.File == nil {
 		return status.Error(codes.InvalidArgument, "the first chunk has no file name")
 	}
-	job, p := chunk.File.Job, chunk.File.Path
+	job := chunk.File.Job
+	p := chunk.File.Path
 	if f, ok := mppb.ParseAttackFile(p); ok {
 		return c.putAttackFile(stream, loop, f, chunk)
 	}
@@ -178,6 +186,7 @@ func (c *controlService) storeUpload(stream mppb.Control_PutFileServer, loop *le
 	if f.archived && rundir.KindOf(p) == rundir.AttackRecord {
 		return c.putArchivedAttackRecord(stream, chunk)
 	}
+
 	m := files.Descriptor{Path: p, Size: int64(chunk.File.Size), SHA256: chunk.File.Sha256}
 	if err := c.authorizeUpload(stream.Context(), job, m); err != nil {
 		from, _ := peer.FromContext(stream.Context())
@@ -194,6 +203,7 @@ func (c *controlService) storeUpload(stream mppb.Control_PutFileServer, loop *le
 	case isPointer(p) && m.Size > files.MaxPointerBytes:
 		return status.Errorf(codes.InvalidArgument, "%s has %d bytes, too many for a checkpoint name", p, m.Size)
 	}
+
 	ctx := stream.Context()
 	var upload *files.Upload
 	if isPointer(p) || !c.reuseLocalCopy(f, m) {
@@ -212,9 +222,11 @@ func (c *controlService) storeUpload(stream mppb.Control_PutFileServer, loop *le
 			return stream.SendAndClose(fromFile(job, state))
 		}
 	}
+
 	committed := false
 	err = c.mirror.withLock(ctx, p, func() error { // no fetch may overwrite the file before it is recorded
-		if committed = true; upload != nil {
+		committed = true
+		if upload != nil {
 			if now, _ := c.findFile(job, p); now.conflictsWith(m) { // another worker was faster
 				upload.Abort()
 				return c.fileError(p, files.ErrCheckpointExists)
@@ -232,6 +244,7 @@ func (c *controlService) storeUpload(stream mppb.Control_PutFileServer, loop *le
 	if err != nil {
 		return err
 	}
+
 	if err := c.awaitReplicas(ctx, loop, job, p); err != nil {
 		return err
 	}
@@ -277,6 +290,7 @@ func (c *Coordinator) receiveFile(
 	if err != nil {
 		return nil, c.fileError(m.Path, err)
 	}
+
 	for {
 		switch {
 		case int64(chunk.Offset) != upload.Part.Offset(): // Part is the partially written file
@@ -317,7 +331,8 @@ const syncBytesPerSecond = 16 << 20
 // noteTransferProgress notes that the transfer of a file of this size, to this node or a peer, has
 // advanced. TransferIdleTime then stays 0 for as long as syncing such a file may take.
 func (c *Coordinator) noteTransferProgress(size uint64) {
-	c.transferActiveUntil.Store(max(c.transferActiveUntil.Load(), int64(c.elapsed()+time.Duration(size/syncBytesPerSecond)*time.Second)))
+	until := c.elapsed() + time.Duration(size/syncBytesPerSecond)*time.Second
+	c.transferActiveUntil.Store(max(c.transferActiveUntil.Load(), int64(until)))
 }
 
 // TransferIdleTime returns the time since a file transfer to this node or, on the leader, to a peer last

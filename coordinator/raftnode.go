@@ -66,15 +66,25 @@ func (c *Coordinator) newRaftNode(singleNode bool) (_ *raftNode, err error) {
 			node.stop(c)
 		}
 	}()
+
 	cfg := raft.DefaultConfig()
-	cfg.LocalID, cfg.Logger, cfg.NotifyCh = raft.ServerID(c.cfg.ID), logger, node.notify
-	cfg.HeartbeatTimeout, cfg.ElectionTimeout, cfg.LeaderLeaseTimeout = election, election, election
+	cfg.LocalID = raft.ServerID(c.cfg.ID)
+	cfg.Logger = logger
+	cfg.NotifyCh = node.notify
+	cfg.HeartbeatTimeout = election
+	cfg.ElectionTimeout = election
+	cfg.LeaderLeaseTimeout = election
 	if singleNode { // no other node can be the leader, so elect this one at once
-		cfg.HeartbeatTimeout, cfg.ElectionTimeout, cfg.LeaderLeaseTimeout = 20*time.Millisecond, 20*time.Millisecond, 20*time.Millisecond
+		cfg.HeartbeatTimeout = 20 * time.Millisecond
+		cfg.ElectionTimeout = 20 * time.Millisecond
+		cfg.LeaderLeaseTimeout = 20 * time.Millisecond
 	}
 	cfg.CommitTimeout = min(50*time.Millisecond, election/4)
-	cfg.SnapshotInterval, cfg.SnapshotThreshold, cfg.TrailingLogs = 30*time.Second, 8192, 4096
+	cfg.SnapshotInterval = 30 * time.Second
+	cfg.SnapshotThreshold = 8192
+	cfg.TrailingLogs = 4096
 	cfg.NoLegacyTelemetry = true
+
 	cache, err := raft.NewLogCache(512, c.logs)
 	if err != nil {
 		return nil, err

@@ -212,7 +212,8 @@ func (s *retryingLog) noteFailure(err error) error {
 	s.mu.Lock()
 	first := s.failingSince.IsZero()
 	if first {
-		s.failingSince, s.cause = time.Now(), diskError(err)
+		s.failingSince = time.Now()
+		s.cause = diskError(err)
 	}
 	s.mu.Unlock()
 	if first {

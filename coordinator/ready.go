@@ -14,8 +14,9 @@ import (
 //
 // Followers count as ready, because a rolling restart would otherwise never proceed.
 func (c *Coordinator) Ready() error {
-	node := c.raftNode.Load()                                          // the running raft instance, if any
-	if reason := c.startup.waitReason(); node == nil && reason != "" { // a node without a raft log waits to join
+	node := c.raftNode.Load() // the running raft instance, if any
+	reason := c.startup.waitReason()
+	if node == nil && reason != "" { // a node without a raft log waits to join
 		return errors.New(reason)
 	}
 	if node == nil {
@@ -36,7 +37,9 @@ func (c *Coordinator) Ready() error {
 	if silence := time.Since(node.raft.LastContact()); silence > c.timeouts.FailAfter {
 		return fmt.Errorf("no heartbeat from the leader for %s", silence.Round(time.Millisecond))
 	}
-	if applied, committed := node.raft.AppliedIndex(), node.raft.CommitIndex(); applied < committed {
+	applied := node.raft.AppliedIndex()
+	committed := node.raft.CommitIndex()
+	if applied < committed {
 		return fmt.Errorf("%d of %d raft log entries applied", applied, committed)
 	}
 	return nil

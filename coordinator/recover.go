@@ -64,6 +64,7 @@ func replayLog(dataDir, id string) (_ *membership.State, term uint64, err error)
 	if err != nil {
 		return nil, 0, readError("snapshots", err)
 	}
+
 	f := newFSM(func(appliedEntry) {}) // the replicated state machine, without side effects
 	var members raft.Configuration
 	snapshotIndex := uint64(0)
@@ -75,8 +76,10 @@ func replayLog(dataDir, id string) (_ *membership.State, term uint64, err error)
 		if err != nil {
 			return nil, 0, readError("snapshots", err)
 		}
-		members, snapshotIndex = all[0].Configuration, all[0].Index
+		members = all[0].Configuration
+		snapshotIndex = all[0].Index
 	}
+
 	first, err := logs.FirstIndex()
 	last, err2 := logs.LastIndex()
 	if err := errors.Join(err, err2); err != nil {
@@ -94,6 +97,7 @@ func replayLog(dataDir, id string) (_ *membership.State, term uint64, err error)
 			members = raft.DecodeConfiguration(entry.Data)
 		}
 	}
+
 	for _, m := range members.Servers {
 		if string(m.ID) == id {
 			return f.state, term, nil

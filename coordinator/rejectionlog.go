@@ -34,7 +34,8 @@ func (r *rejectionLog) report(conn net.Conn, text string, attrs ...any) {
 	if err != nil {
 		host = remote
 	}
-	level, now := slog.LevelWarn, time.Now()
+	level := slog.LevelWarn
+	now := time.Now()
 	r.mu.Lock()
 	if at, ok := r.lastWarned[host+" "+text]; ok && now.Sub(at) < rejectionLogInterval {
 		level = slog.LevelDebug

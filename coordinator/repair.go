@@ -92,7 +92,7 @@ func (m *mirror) ensureLocal(ctx context.Context, job, directory string, f membe
 	if m.has(directory, f) {
 		return nil
 	}
-	return m.withLock(ctx, f.Path, func() error { return m.ensureLocalLocked(ctx, missingFile{job, directory, f}) })
+	return m.withLock(ctx, f.Path, func() error { return m.ensureLocalLocked(ctx, missingFile{job: job, directory: directory, file: f}) })
 }
 
 // ensureLocalLocked is ensureLocal for a caller that holds the file's semaphore.
@@ -116,6 +116,7 @@ func (m *mirror) ensureLocalLocked(ctx context.Context, w missingFile) error {
 		m.markPresent(w.directory, w.file)
 		return nil
 	}
+
 	hadReplica := slices.Contains(current.record.Nodes, m.c.cfg.ID)
 	if hadReplica && isEditable(w.file.Path) && m.c.hasFileOfMinSize(w.directory, membership.FileState{Path: w.file.Path}) {
 		return m.recordEdit(ctx, w)
@@ -195,6 +196,7 @@ func (m *mirror) fetch(ctx context.Context, from source, w missingFile) error {
 		}
 		return err
 	}
+
 	switch err := upload.Commit(); {
 	case err == nil:
 		return nil

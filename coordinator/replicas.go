@@ -134,12 +134,16 @@ func (m *mirror) missingFor(w missingFile) time.Duration {
 
 // scheduleRetry delays the next attempt to get a file, and returns the number of failed ones.
 func (m *mirror) scheduleRetry(w missingFile) int {
-	failure, now := m.failureOf(w), time.Now()
-	failure.sha256, failure.since, failure.count = w.file.SHA256, cmp.Or(failure.since, now), failure.count+1
+	failure := m.failureOf(w)
+	now := time.Now()
+	failure.sha256 = w.file.SHA256
+	failure.since = cmp.Or(failure.since, now)
+	failure.count++
 	failure.retryAt = now.Add(min(max(retryInterval, now.Sub(failure.since)/10), maxRetryInterval))
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if key := files.Key(w.directory, w.file.Path); !m.replicas[key].intact || m.replicas[key].sha256 != w.file.SHA256 {
+	key := files.Key(w.directory, w.file.Path)
+	if !m.replicas[key].intact || m.replicas[key].sha256 != w.file.SHA256 {
 		m.failures[key] = failure
 	}
 	return failure.count

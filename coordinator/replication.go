@@ -57,7 +57,7 @@ func (c *Coordinator) listUnrecordedReplicas(node string) (unrecorded []missingF
 		for _, j := range slices.Backward(s.Jobs) {
 			for _, f := range j.Files {
 				if !slices.Contains(f.Nodes, node) && shouldReplicate(j, f) && len(unrecorded) < maxReplicaQueries {
-					unrecorded = append(unrecorded, missingFile{j.ID, j.Directory, f})
+					unrecorded = append(unrecorded, missingFile{job: j.ID, directory: j.Directory, file: f})
 				}
 			}
 		}
@@ -80,7 +80,8 @@ func (loop *leaderLoop) recordOwnReplicas(ctx context.Context) {
 			}
 			return nil
 		})
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			return
 		}
 	}
@@ -119,7 +120,8 @@ func (loop *leaderLoop) pollReplicas(ctx context.Context, retryAt map[string]tim
 				retryAt[p.ID] = time.Now().Add(time.Since(start) + loop.c.timeouts.Heartbeat)
 				break
 			}
-			if key := p.ID + "/" + w.directory + "/" + w.file.Path; state.Whole && state.Sha256 == w.file.SHA256 {
+			key := p.ID + "/" + w.directory + "/" + w.file.Path
+			if state.Whole && state.Sha256 == w.file.SHA256 {
 				delete(received, key)
 				loop.recordReplica(ctx, w.job, p.ID, w.file)
 			} else if state.Have > received[key] {
@@ -133,8 +135,8 @@ func (loop *leaderLoop) pollReplicas(ctx context.Context, retryAt map[string]tim
 // recordReplica records in the replicated state that a node has a file. A failure is only logged.
 func (loop *leaderLoop) recordReplica(ctx context.Context, job, node string, f membership.FileState) {
 	f.Nodes = nil
-	if result, err := loop.propose(ctx, membership.Command{File: &membership.File{Job: job, Node: node, File: f}}); err != nil ||
-		result.Err != nil {
+	result, err := loop.propose(ctx, membership.Command{File: &membership.File{Job: job, Node: node, File: f}})
+	if err != nil || result.Err != nil {
 		loop.c.log.Debug("cannot record a file replica", "job", job, "path", f.Path, "error", err, "result", result.Err)
 	}
 }
@@ -164,8 +166,11 @@ func (loop *leaderLoop) recordFinishedRuns(ctx context.Context, scans map[string
 	loop.c.fsm.read(func(s *membership.State) {
 		for _, j := range s.Jobs {
 			times, scanned := scans[j.ID]
-			recent := now.Sub(time.Unix(0, j.Ended)) < scanDuration || now.Sub(times.first) < scanDuration && hasGrowingLogs(j)
-			scanDue := !scanned || recent && now.Sub(times.last) >= scanInterval
+			endedRecently := now.Sub(time.Unix(0, j.Ended)) < scanDuration
+			awaitsLogs := now.Sub(times.first) < scanDuration && hasGrowingLogs(j)
+			mayChange := endedRecently || awaitsLogs
+			rescanDue := mayChange && now.Sub(times.last) >= scanInterval
+			scanDue := !scanned || rescanDue
 			if !j.State.Ended() || !scanDue {
 				continue
 			}
@@ -176,6 +181,7 @@ func (loop *leaderLoop) recordFinishedRuns(ctx context.Context, scans map[string
 			jobs = append(jobs, e)
 		}
 	})
+
 	for _, j := range jobs {
 		first := cmp.Or(scans[j.id].first, now)
 		scans[j.id] = scanTimes{first, now}
@@ -190,7 +196,10 @@ func (loop *leaderLoop) recordFinishedRuns(ctx context.Context, scans map[string
 		}
 		areLogsFinal := sync.OnceValue(func() bool {
 			waited := now.Sub(first)
-			return waited >= logSettleTime && (waited >= scanDuration/2 || loop.c.hasPeersEvents(ctx, j.id))
+			if waited < logSettleTime {
+				return false
+			}
+			return waited >= scanDuration/2 || loop.c.hasPeersEvents(ctx, j.id)
 		})
 		for _, p := range paths {
 			if ctx.Err() != nil {
@@ -200,7 +209,10 @@ func (loop *leaderLoop) recordFinishedRuns(ctx context.Context, scans map[string
 			// The state has no room for all sample images of a long job. ListFiles serves the others,
 			// which each node received with the logs.
 			overFileLimit := rundir.KindOf(p) == rundir.SampleImage && len(j.files) >= files.MaxFilesPerJob/2
-			if !recorded && (overFileLimit || isAppendOnly(p) && !areLogsFinal()) {
+			if !recorded && overFileLimit {
+				continue
+			}
+			if !recorded && isAppendOnly(p) && !areLogsFinal() {
 				continue
 			}
 			if files.IsInput(p) { // PutFile has recorded it
@@ -210,7 +222,8 @@ func (loop *leaderLoop) recordFinishedRuns(ctx context.Context, scans map[string
 				continue // the recorded version is another node's, and this node will fetch it
 			}
 			size, sum, err := loop.c.files.Digest(j.directory, p)
-			if err != nil || recorded && sum == old.SHA256 {
+			isUnchanged := recorded && sum == old.SHA256
+			if err != nil || isUnchanged {
 				continue
 			}
 			if recorded && !loop.c.mirror.isUpdate(ctx, j.id, j.directory, old) {

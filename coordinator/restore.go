@@ -151,11 +151,13 @@ func verifyBackup(from io.ReadSeeker) (*verifiedBackup, error) {
 		case BackupMetadataFile:
 			into = &metadataText
 		case backupState:
-			into, limit = &b.state, maxStateBytes
+			into = &b.state
+			limit = maxStateBytes
 		case BackupSecret:
 			into = &secret
 		case BackupSums:
-			into, limit = &listed, maxStateBytes
+			into = &listed
+			limit = maxStateBytes
 		}
 		if into != nil {
 			if size > limit {
@@ -176,7 +178,8 @@ func verifyBackup(from io.ReadSeeker) (*verifiedBackup, error) {
 		if name == BackupSecret {
 			b.secret = string(secret)
 		}
-		if last = name; name != BackupSums {
+		last = name
+		if name != BackupSums {
 			b.sums[name] = hex.EncodeToString(sum.Sum(nil))
 		}
 		return nil
@@ -192,6 +195,7 @@ func verifyBackup(from io.ReadSeeker) (*verifiedBackup, error) {
 		return nil, fmt.Errorf("%w: the backup has format %d and protocol %d, but this mp reads %d and %d; restore it with the version that wrote it (%s)",
 			ErrConfig, b.metadata.Format, b.metadata.Protocol, backupFormat, mppb.Protocol, b.metadata.Version)
 	}
+
 	lines := 0
 	for line := range strings.Lines(string(listed)) {
 		sum, name, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "  ")
@@ -296,6 +300,7 @@ func createDataDir(c RestoreConfig, state []byte, index, term uint64) (err error
 			err = fmt.Errorf("create a raft log in %s: %w", c.DataDir, err)
 		}
 	}()
+
 	var all raft.Configuration
 	for _, id := range c.Nodes { // the addresses are placeholders; --peers supplies them at startup
 		all.Servers = append(all.Servers, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(id)})
@@ -315,6 +320,7 @@ func createDataDir(c RestoreConfig, state []byte, index, term uint64) (err error
 	if err := sink.Close(); err != nil {
 		return err
 	}
+
 	if err := writeFormat(dir); err != nil {
 		return err
 	}

@@ -19,7 +19,10 @@ func listIntermediate(j *membership.Job) (names []string) {
 	for _, f := range j.Files {
 		name := files.CheckpointOf(f.Path)
 		isResult := slices.ContainsFunc(j.Checkpoints, func(s membership.StoredCheckpoint) bool {
-			return s.Name == name && (s.Best || s.Name == latest.Name)
+			if s.Name != name {
+				return false
+			}
+			return s.Best || s.Name == latest.Name
 		})
 		if name != "" && !isResult && !slices.Contains(names, name) {
 			names = append(names, name)
@@ -39,7 +42,8 @@ func (c *Coordinator) expireCheckpoints(ctx context.Context) {
 				continue
 			}
 			err := c.deleteIntermediate(ctx, j.Id)
-			if expired[j.Id] = err == nil; err != nil {
+			expired[j.Id] = err == nil
+			if err != nil {
 				c.log.Debug("intermediate checkpoints were not deleted", "job", j.Id, "error", err)
 			}
 		}
@@ -51,9 +55,12 @@ func (c *Coordinator) expireCheckpoints(ctx context.Context) {
 func (c *Coordinator) deleteIntermediate(ctx context.Context, job string) error {
 	var names []string
 	var archived *membership.JobRecord
-	directory, latest := "", ""
+	directory := ""
+	latest := ""
 	err := c.withJob(job, func(s *membership.State, j *membership.Job) {
-		names, directory, latest = listIntermediate(j), j.Directory, newestOther(j, "")
+		names = listIntermediate(j)
+		directory = j.Directory
+		latest = newestOther(j, "")
 		if s.Job(job) == nil { // j was read from its record, and is not shared
 			archived = &membership.JobRecord{Job: j, Events: s.Events}
 		}

@@ -99,7 +99,8 @@ func (c *Coordinator) syncRevocations() error {
 
 // restoreRevocations makes a leader replicate the revocations that the state lacks, as it does after a restore.
 func (c *Coordinator) restoreRevocations(ctx context.Context) {
-	loop, isSupported := c.leading.Load(), false
+	loop := c.leading.Load()
+	isSupported := false
 	c.fsm.read(func(s *membership.State) { isSupported = s.CanRestoreRevocation() })
 	if loop == nil || !isSupported {
 		return

@@ -125,7 +125,8 @@ func (c *Coordinator) lockActiveRuns(ctx context.Context) {
 // log is reapplied at startup (up to replayIndex), when finished jobs temporarily appear
 // unfinished.
 func (c *Coordinator) unfinishedRuns() map[string]string {
-	node, jobs := c.raftNode.Load(), map[string]string{}
+	node := c.raftNode.Load()
+	jobs := map[string]string{}
 	c.fsm.read(func(s *membership.State) {
 		for _, j := range s.Jobs {
 			if node != nil && s.Index >= node.replayIndex && !j.State.Ended() {

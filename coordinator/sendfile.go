@@ -47,6 +47,7 @@ func (c *clusterService) GetFile(name *mppb.FileName, stream mppb.Cluster_GetFil
 			return err
 		}
 	}
+
 	if outline, ok := c.readOutline(ctx, f, name.Path); ok {
 		return c.sendOutline(stream, name, outline)
 	}
@@ -61,10 +62,12 @@ func (c *clusterService) GetFile(name *mppb.FileName, stream mppb.Cluster_GetFil
 		defer file.Close()
 		return c.sendChunks(stream, fromFile(name.Job, state), file, int64(min(name.Offset, state.Size)))
 	}
+
 	if name.Offset > f.record.Size {
 		return c.fileError(name.Path, files.ErrOffset)
 	}
-	w, offset := missingFile{name.Job, f.directory, f.record}, int64(name.Offset)
+	w := missingFile{job: name.Job, directory: f.directory, file: f.record}
+	offset := int64(name.Offset)
 	if !c.mirror.isPlausible(f.directory, f.record) && c.mirror.verifyLocal(f.directory, f.record) != nil {
 		if isPeerCall(ctx) {
 			return status.Errorf(codes.DataLoss, "%s is missing or damaged on coordinator %s", name.Path, c.cfg.ID)
@@ -136,10 +139,12 @@ func (r *hashingReader) ReadAt(p []byte, offset int64) (int, error) {
 
 // relayFile sends a file straight from another source, because this node's disk cannot store it.
 func (c *Coordinator) relayFile(stream mppb.Cluster_GetFileServer, w missingFile, offset int64) error {
-	ctx, header := stream.Context(), fromFile(w.job, w.file)
+	ctx := stream.Context()
+	header := fromFile(w.job, w.file)
 	send := func(data []byte) error {
 		chunk := &mppb.FilePart{File: header, Offset: uint64(offset), Data: slices.Clone(data), Crc32C: client.Checksum(data)}
-		header, offset = nil, offset+int64(len(data))
+		header = nil
+		offset += int64(len(data))
 		return stream.Send(chunk)
 	}
 	return c.trySources(ctx, w, func(from source) error {
@@ -149,11 +154,13 @@ func (c *Coordinator) relayFile(stream mppb.Cluster_GetFileServer, w missingFile
 
 // sendChunks streams a file starting at offset. The first chunk carries the file's metadata.
 func (c *Coordinator) sendChunks(stream grpc.ServerStreamingServer[mppb.FilePart], file *mppb.FileState, src io.ReaderAt, offset int64) error {
+	size := int64(file.Size)
 	// Allocate a buffer per chunk, because gRPC may still be sending the previous one.
-	for size, first := int64(file.Size), true; first || offset < size; first = false {
+	for first := true; first || offset < size; first = false {
 		buffer := make([]byte, min(mppb.FileChunkBytes, size-offset))
 		n, err := src.ReadAt(buffer, offset)
-		if err != nil && (err != io.EOF || n < len(buffer)) {
+		isLastChunk := err == io.EOF && n == len(buffer)
+		if err != nil && !isLastChunk {
 			return c.fileError(file.Path, err)
 		}
 		chunk := &mppb.FilePart{Offset: uint64(offset), Data: buffer, Crc32C: client.Checksum(buffer)}

@@ -71,7 +71,12 @@ func (s *session) send(m *mppb.ToWorker) { s.update(func() { s.outbox = append(s
 func (s *session) sendView(p *preparedView) { s.update(func() { s.nextView = p }) }
 
 // end makes the RPC return err once the outbox has been sent.
-func (s *session) end(err error) { s.update(func() { s.closed, s.err = true, err }) }
+func (s *session) end(err error) {
+	s.update(func() {
+		s.closed = true
+		s.err = err
+	})
+}
 
 // refuse ends the session with a Refusal.
 func (s *session) refuse(r *membership.Refusal) {
@@ -85,7 +90,8 @@ func (s *session) refuse(r *membership.Refusal) {
 func (s *session) drainOutbox() (messages []any, closed bool, closeErr error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	messages, s.outbox = s.outbox, nil
+	messages = s.outbox
+	s.outbox = nil
 	if s.nextView != nil && !s.closed {
 		messages = append(messages, s.nextView)
 		s.nextView = nil
@@ -117,6 +123,7 @@ func (c *controlService) Session(stream mppb.Control_SessionServer) error {
 	case <-loop.ended:
 		return c.notLeader()
 	}
+
 	// Send heartbeats: a worker that receives none tries another coordinator.
 	heartbeat := time.NewTicker(c.timeouts.FailAfter / 3)
 	defer heartbeat.Stop()
@@ -178,7 +185,8 @@ func (c *controlService) receive(ctx context.Context, loop *leaderLoop, stream m
 		return status.Error(codes.InvalidArgument, "the session did not start with a Hello message")
 	}
 	s := newSession(toHello(h))
-	s.credential, s.capabilities = h.Pass, membership.Capabilities{
+	s.credential = h.Pass
+	s.capabilities = membership.Capabilities{
 		Prepares: h.Prepares, Arithmetics: h.Arithmetics, TestVector: h.TestVector,
 		JobKey: h.JobKey, ThenShare: h.ThenShare, ExpectedWorkers: int(h.ExpectedWorkers),
 	}
@@ -211,8 +219,8 @@ func (c *controlService) receive(ctx context.Context, loop *leaderLoop, stream m
 		if st == nil {
 			continue
 		}
-		if err := loop.post(ctx, statusReceived{s, at, toStatus(c.withoutForeignJob(st))}); err != nil &&
-			errors.Is(err, errLeadershipLost) {
+		err = loop.post(ctx, statusReceived{session: s, at: at, status: toStatus(c.withoutForeignJob(st))})
+		if errors.Is(err, errLeadershipLost) {
 			return c.notLeader()
 		}
 	}

@@ -88,8 +88,10 @@ func (c *Coordinator) isFresh() (bool, error) {
 func (c *Coordinator) awaitMembership(ctx context.Context, fatal <-chan error) error {
 	term, last, err := c.lastTermAndIndex()
 	// A bootstrap writes term 1, and then its log entry. Elections start with term 2, so the reset loses no vote.
-	if isBootstrapIncomplete := err == nil && term == 1 && last == 0; isBootstrapIncomplete {
-		term, err = 0, c.logs.raftStore.SetUint64([]byte(currentTermKey), 0)
+	isBootstrapIncomplete := err == nil && term == 1 && last == 0
+	if isBootstrapIncomplete {
+		term = 0
+		err = c.logs.raftStore.SetUint64([]byte(currentTermKey), 0)
 	}
 	if err != nil || term > 0 || last > 0 {
 		return err
@@ -100,7 +102,8 @@ func (c *Coordinator) awaitMembership(ctx context.Context, fatal <-chan error) e
 	pause := min(max(c.cfg.FailAfter/20, 20*time.Millisecond), time.Second)
 	for {
 		hasHistory, missing := c.pollPeers(ctx, others)
-		message, reason := "waiting for all coordinators in --peers to bootstrap a new cluster", "missing: "+strings.Join(missing, ", ")
+		message := "waiting for all coordinators in --peers to bootstrap a new cluster"
+		reason := "missing: " + strings.Join(missing, ", ")
 		switch {
 		case len(missing) == 0 && !hasHistory:
 			return c.bootstrap()
@@ -241,7 +244,8 @@ func (c *Coordinator) callLeader(ctx context.Context, others []Peer, rpc func(co
 // cluster writes the same entry.
 func (c *Coordinator) bootstrap() error {
 	cfg := raft.DefaultConfig()
-	cfg.LocalID, cfg.Logger = raft.ServerID(c.cfg.ID), newRaftLogger(c.log)
+	cfg.LocalID = raft.ServerID(c.cfg.ID)
+	cfg.Logger = newRaftLogger(c.log)
 	snapshots, err := raft.NewFileSnapshotStoreWithLogger(c.cfg.DataDir, 2, cfg.Logger)
 	if err != nil {
 		return fmt.Errorf("open the snapshots in %s: %w", c.cfg.DataDir, err)

@@ -46,7 +46,8 @@ func (loop *leaderLoop) publishViews() {
 				p = prepareView(fromView(s, v, loop.c.timeouts), p.view)
 				loop.latestViews[v.Job] = p
 			}
-			session.view, session.job = v.Number, v.Job
+			session.view = v.Number
+			session.job = v.Job
 			session.sendView(p)
 		}
 		maps.DeleteFunc(loop.latestViews, func(job string, _ *preparedView) bool { return job != "" && s.ViewOf(job) == nil })

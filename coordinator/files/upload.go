@@ -73,7 +73,8 @@ func (s *Store) start(directory string, m Descriptor, offset int64, isRepair boo
 		return nil, err
 	}
 	old, received := s.Partial(directory, m.Path)
-	if offset != 0 && (old != m || offset != received) {
+	continuesPartial := old == m && offset == received
+	if offset != 0 && !continuesPartial {
 		return nil, ErrOffset
 	}
 	if offset == 0 {

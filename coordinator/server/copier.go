@@ -114,7 +114,8 @@ func (c *copier) run(ctx context.Context) error {
 func (c *copier) copyAll(ctx context.Context, isStopping bool) error {
 	node := c.srv.Coordinator
 	if leader, _ := node.Leader(); leader != "" {
-		c.isResponsible = leader == c.config.Coordinator.ID && (c.isResponsible || node.IsLeader())
+		hasLed := c.isResponsible || node.IsLeader()
+		c.isResponsible = leader == c.config.Coordinator.ID && hasLed
 	}
 	var failures []error
 	jobs := node.Jobs()
@@ -127,7 +128,8 @@ func (c *copier) copyAll(ctx context.Context, isStopping bool) error {
 		var err error
 		requests := c.takeRequests(j.Id)
 		isSuperseded := slices.ContainsFunc(jobs, func(o *mppb.Job) bool { return o.Directory == j.Directory && o.Submitted > j.Submitted })
-		if isRenamed := c.config.Run != "" && j.Directory != c.config.Run; isSuperseded || isRenamed || !filepath.IsLocal(j.Directory) {
+		isRenamed := c.config.Run != "" && j.Directory != c.config.Run
+		if isSuperseded || isRenamed || !filepath.IsLocal(j.Directory) {
 			c.setState(j.Id, copyFinal)
 		} else if c.getState(j.Id) != copyFinal {
 			err = c.copyRun(ctx, j, copyOccasion{isStopping: isStopping, isAwaited: len(requests) > 0})
@@ -167,23 +169,30 @@ type copyOccasion struct {
 
 // copyRun copies one run, and adds a warning to the job's events when that starts to fail.
 func (c *copier) copyRun(ctx context.Context, j *mppb.Job, o copyOccasion) error {
-	dir, to, before := filepath.Join(c.config.Coordinator.RunsDir, j.Directory), c.config.Copies.destination, c.getState(j.Id)
+	dir := filepath.Join(c.config.Coordinator.RunsDir, j.Directory)
+	to := c.config.Copies.destination
+	before := c.getState(j.Id)
 	hasEnded := !client.IsActive(j.State)
 	isSettled := hasEnded && time.Since(time.Unix(0, j.Ended)) > lateEventsTime && !c.config.Coordinator.Embedded && !j.Uncopied
 	completesJob := j.Uncopied && hasFinalCheckpoint(dir, j) // a new leader may still lack it
-	if hasOldUploads := time.Since(time.Unix(0, j.Started)) > recheckAge; o.isAwaited && hasOldUploads && before != copyFailed {
+	hasOldUploads := time.Since(time.Unix(0, j.Started)) > recheckAge
+	if o.isAwaited && hasOldUploads && before != copyFailed {
 		c.copies.Forget(j.Directory)
 	}
 	if o.isStopping && before == copyPending && hasEnded {
 		c.config.Log.Warn("completing the copy of a run before exiting", "run", j.Directory, "to", to)
 	}
+
 	_, err := c.copies.Sync(ctx, dir, checkpointsToKeep(j))
-	if isAtRest := o.isStopping || o.isAwaited || j.State != mppb.Job_RUNNING; err == nil && (isAtRest || before == copyFailed) && fspath.Exists(dir) {
+	isAtRest := o.isStopping || o.isAwaited || j.State != mppb.Job_RUNNING
+	needsAllFiles := isAtRest || before == copyFailed
+	if err == nil && needsAllFiles && fspath.Exists(dir) {
 		err = c.copies.SyncRest(ctx, dir)
 	}
 	if err != nil && ctx.Err() != nil {
 		return err
 	}
+
 	state := copyPending
 	switch {
 	case err != nil:
@@ -195,7 +204,8 @@ func (c *copier) copyRun(ctx context.Context, j *mppb.Job, o copyOccasion) error
 		state = copyComplete
 	}
 	c.setState(j.Id, state)
-	if isFailing := err != nil; isFailing != (before == copyFailed) {
+	isFailing := err != nil
+	if isFailing != (before == copyFailed) {
 		note := membership.Note{Topic: "copy", Job: j.Id, Warning: isFailing, Text: "copying to " + to + " has resumed"}
 		if isFailing {
 			note.Text = fmt.Sprintf("cannot copy checkpoints to %s; retrying: %v", to, err)
@@ -224,7 +234,8 @@ func (c *copier) getState(job string) copyState {
 func (c *copier) setState(job string, state copyState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	switch c.states[job] = state; state {
+	c.states[job] = state
+	switch state {
 	case copyPending:
 		delete(c.states, job)
 	case copyFailed:

@@ -27,8 +27,10 @@ func HasIncompleteCopy(d *mppb.JobDetail) bool {
 
 // awaitCopy blocks until a job's run is copied completely. If it gives up, the error names the files.
 func (c *copier) awaitCopy(ctx context.Context, j *mppb.Job) error {
-	to, start := c.config.Copies.destination, time.Now()
-	note, tick := time.After(copyNoteDelay), time.Tick(copyInterval)
+	to := c.config.Copies.destination
+	start := time.Now()
+	note := time.After(copyNoteDelay)
+	tick := time.Tick(copyInterval)
 	var failingSince time.Time
 	result := c.requestAttempt(j.Id)
 	c.srv.checkpointSaved.notify()

@@ -66,7 +66,8 @@ func (srv *Server) prepareRemoval(j *mppb.Job) error {
 // before the coordinator stops, and finish after the logs are closed.
 func (srv *Server) startCopier() (stop, finish func() error) {
 	ctx, cancel := context.WithCancel(context.Background())
-	result, needsLastEvents := make(chan error, 1), false
+	result := make(chan error, 1)
+	needsLastEvents := false
 	go func() { result <- srv.copier.run(ctx) }()
 	stop = func() error {
 		cancel()

@@ -92,12 +92,16 @@ func (f *jobFile) write(j *mppb.Job) error {
 		return err
 	}
 	s := NewJobInfo(j).Parsed
-	if f.autoSize = s.HasAutoSize(); f.autoSize {
+	f.autoSize = s.HasAutoSize()
+	if f.autoSize {
 		if f.resolved.ImageSize == "" && old != nil { // this coordinator was restarted
 			f.resolved, _ = run.Spec(f.dir)
 		}
 		if r := f.resolved; r.ImageSize != "" {
-			s.ImageSize, s.ValSize, s.Scale, s.Interpolation = r.ImageSize, r.ValSize, r.Scale, r.Interpolation
+			s.ImageSize = r.ImageSize
+			s.ValSize = r.ValSize
+			s.Scale = r.Scale
+			s.Interpolation = r.Interpolation
 		}
 	}
 	text, err := s.YAML()
@@ -107,7 +111,8 @@ func (f *jobFile) write(j *mppb.Job) error {
 	if j.Decided != "" { // it describes the options that the coordinator chose
 		text = append([]byte("# chosen when the job started: "+j.Decided+"\n"), text...)
 	}
-	isDamaged := f.isDerived && (bytes.HasPrefix(text, old) || !utf8.Valid(old) || len(old) == len(text))
+	looksDamaged := bytes.HasPrefix(text, old) || !utf8.Valid(old) || len(old) == len(text)
+	isDamaged := f.isDerived && looksDamaged
 	asSubmitted := old != nil && !isDamaged && j.Decided == "" && !f.autoSize
 	if asSubmitted || bytes.Equal(old, text) {
 		return nil

@@ -143,7 +143,8 @@ func NewJobInfo(j *mppb.Job) JobInfo {
 		Arithmetic: j.Arithmetic, WorkerNames: j.WorkerNames, Waiting: j.Waiting,
 	}
 	if json.Unmarshal(j.Spec, &i.Parsed) == nil {
-		i.Spec, i.Epochs = []byte(job.RemoveGuard(string(j.Spec))), i.Parsed.Epochs
+		i.Spec = []byte(job.RemoveGuard(string(j.Spec)))
+		i.Epochs = i.Parsed.Epochs
 	}
 	if o := j.Outcome; o != nil {
 		i.Outcome = &outcomeInfo{BestTop1: o.BestTop1, BestTop5: o.BestTop5, BestEpoch: o.BestEpoch, Epochs: o.Epochs, Checkpoint: o.Checkpoint,

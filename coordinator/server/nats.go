@@ -41,7 +41,9 @@ func (a NATSAccess) Dialer(url string) nats.Dialer {
 // send to workers. worker names the source: a worker, or the coordinator.
 func (a NATSAccess) Sink(url, job, worker string, log *slog.Logger) (metrics.Sink, error) {
 	c := nats.DefaultSinkConfig(url, job, worker)
-	c.Credentials.File, c.Logger, c.Dial = a.File, log, a.Dialer(url)
+	c.Credentials.File = a.File
+	c.Logger = log
+	c.Dial = a.Dialer(url)
 	var err error
 	if c.URL, c.TLS, err = a.ResolveURL(url); err != nil {
 		return nil, err

@@ -67,8 +67,10 @@ func (srv *Server) replicateJob(ctx context.Context, job string) {
 	following.Go(func() { srv.Coordinator.FollowPeers(ctx, job, log.merge) })
 
 	var sequence uint64 // of the last cluster event that was merged
-	ended, warned := false, false
-	epochs, due := 0, time.Now() // the metrics of that many epochs are due at that time
+	ended := false
+	warned := false
+	epochs := 0
+	due := time.Now() // when the metrics of that many epochs are due
 	for ; ctx.Err() == nil && slices.Contains(srv.Coordinator.OpenLogs(), job); ctxtime.Sleep(ctx, replicateInterval) {
 		j, err := srv.Coordinator.Job(job)
 		if err != nil || log.Err() != nil {
@@ -87,7 +89,10 @@ func (srv *Server) replicateJob(ctx context.Context, job string) {
 		}
 		switch {
 		case !ended && !client.IsActive(j.State):
-			ended, warned, epochs, due = true, false, int(j.EpochsDone), time.Now().Add(finalMetricsTimeout)
+			ended = true
+			warned = false
+			epochs = int(j.EpochsDone)
+			due = time.Now().Add(finalMetricsTimeout)
 		case srv.NATSURL != "" && !warned && time.Now().After(due):
 			srv.Sync() // wait until the events received through NATS are written
 			epochs = min(epochs, int(j.EpochsDone))
@@ -98,7 +103,8 @@ func (srv *Server) replicateJob(ctx context.Context, job string) {
 				warned = srv.Coordinator.Warn(ctx, job, "the metrics of "+missing+" of "+job+" have not reached the coordinators",
 					"check the workers' logs for NATS errors; the weights are not affected")
 			}
-			epochs, due = int(j.EpochsDone), time.Now().Add(epochMetricsTimeout)
+			epochs = int(j.EpochsDone)
+			due = time.Now().Add(epochMetricsTimeout)
 		}
 	}
 }
@@ -114,16 +120,18 @@ func MergeLogParts(dir string, fetched []string) error {
 			text []byte
 		}
 		var lines []line
-		seen, parts := map[uint64]bool{}, false
+		seen := map[uint64]bool{}
+		parts := false
 		for _, p := range fetched {
 			isPart := strings.HasPrefix(p, rundir.LogParts+"/") && path.Base(p) == name
 			if p != name && !isPart {
 				continue
 			}
 			text, err := os.ReadFile(filepath.Join(dir, filepath.FromSlash(p)))
-			if parts = parts || p != name; err != nil {
+			if err != nil {
 				return err
 			}
+			parts = parts || isPart
 			for text := range bytes.Lines(text) {
 				var e metrics.Event
 				valid := json.Unmarshal(text, &e) == nil // an invalid line comes first, where readers report it
@@ -131,7 +139,8 @@ func MergeLogParts(dir string, fetched []string) error {
 				isNewEvent := valid && !seen[id]
 				isCorruptLine := !valid && bytes.HasSuffix(text, []byte("\n")) // not merely truncated
 				if isNewEvent || isCorruptLine {
-					seen[id], lines = true, append(lines, line{e.Time, bytes.TrimRight(text, "\n")})
+					seen[id] = true
+					lines = append(lines, line{e.Time, bytes.TrimRight(text, "\n")})
 				}
 			}
 		}

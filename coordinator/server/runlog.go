@@ -73,7 +73,8 @@ func (l *runLog) catchUp() {
 // readHistory is the first catchUp, before l is shared. It also yields the events, so that a long log is decoded once.
 func (l *runLog) readHistory(yield func(metrics.Event) bool) {
 	for e := range l.tail.Events() {
-		if l.markSeen(e); !yield(e) {
+		l.markSeen(e)
+		if !yield(e) {
 			return
 		}
 	}
@@ -108,7 +109,8 @@ func (l *runLog) acquire() bool {
 func (l *runLog) Close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.refs--; l.refs > 0 {
+	l.refs--
+	if l.refs > 0 {
 		return nil
 	}
 	l.release()

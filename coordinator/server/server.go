@@ -156,7 +156,9 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 	srv.Runs.prometheusSink = srv.Metrics.Sink
 	// The publisher forwards the cluster's own events to their runs and to c.OnEvent.
 	publisher := &eventPublisher{server: srv, onEvent: c.OnEvent, token: c.Coordinator.Token, log: c.Log}
-	c.Coordinator.NATSURL, c.Coordinator.DialNATS, c.Coordinator.Logger = srv.NATSURL, srv.NATS.Dial, c.Log
+	c.Coordinator.NATSURL = srv.NATSURL
+	c.Coordinator.DialNATS = srv.NATS.Dial
+	c.Coordinator.Logger = c.Log
 	if srv.NATSURL != "" && c.NATS != NATSEmbedded {
 		c.Coordinator.NATSURLFor = func(cluster string) string { return nats.WithCluster(srv.NATSURL, cluster) }
 	}
@@ -170,7 +172,8 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 		c.Coordinator.RepairRun = srv.Runs.repair
 	}
 	c.Coordinator.ResolveOptions = resolveDeviceOptions
-	c.Coordinator.FlushLogs, c.Coordinator.PrepareRemoval = srv.flushLogs, srv.prepareRemoval
+	c.Coordinator.FlushLogs = srv.flushLogs
+	c.Coordinator.PrepareRemoval = srv.prepareRemoval
 	if c.Copies.to != nil {
 		srv.copier = newCopier(srv, c)
 		c.Coordinator.OpenCopy = srv.copier.open
@@ -190,7 +193,9 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 	node = startComponent("coordinator", onFailure, srv.Coordinator.Run)
 	if srv.NATSURL != "" {
 		r := nats.DefaultRecorderConfig(srv.NATSURL, "mp-"+c.Coordinator.ID)
-		r.Credentials.File, r.Dial, r.Logger = c.NATSFile, srv.NATS.Dial, c.Log
+		r.Credentials.File = c.NATSFile
+		r.Dial = srv.NATS.Dial
+		r.Logger = c.Log
 		if c.Coordinator.NATSURLFor != nil {
 			r.Cluster = srv.Coordinator.ClusterName
 		}
@@ -244,7 +249,9 @@ func (srv *Server) startNATS(ctx context.Context, c Config, onFailure func()) (*
 		return nil, fmt.Errorf("%w: invalid --listen %q: expected HOST:PORT", job.ErrConfig, c.Coordinator.Listen)
 	}
 	s := nats.DefaultServerConfig(c.NATSDir)
-	if s.Listen, s.Logger = c.NATSListen, c.Log; s.Listen == "" {
+	s.Listen = c.NATSListen
+	s.Logger = c.Log
+	if s.Listen == "" {
 		s.Listen = net.JoinHostPort(host, "0") // the same port at every start, if it is free
 	}
 	s.Credentials.Token = c.Coordinator.Token
@@ -301,7 +308,8 @@ func (srv *Server) startWeb(c Config, listener net.Listener, onFailure func()) (
 	if err != nil {
 		return nil, errors.Join(err, leader.Close())
 	}
-	srv.PageURL, srv.Runs.webSink = c.Web.PageURL(listener), srv.web.Sink
+	srv.PageURL = c.Web.PageURL(listener)
+	srv.Runs.webSink = srv.web.Sink
 	return startComponent("web page", onFailure, func(ctx context.Context) error {
 		defer leader.Close()
 		return c.Web.Serve(ctx, listener, srv.web, c.Log)

@@ -171,7 +171,8 @@ func (r *runSinks) openLogFiles(dir string) (*metrics.JSONL, error) {
 func (r *runSinks) mlflowStatus(job string) string {
 	j, err := r.LookupJob(job)
 	if last, ok := r.removed.Load(job); ok {
-		j, err = last.(*mppb.Job), nil
+		j = last.(*mppb.Job)
+		err = nil
 	}
 	if err != nil || r.isSuperseded(j) {
 		return ""

@@ -94,7 +94,9 @@ func (c WebConfig) NewPage(page web.Config) (*web.Server, error) {
 	if page.AcceptsRoleTokens = c.auth.authority != nil; page.AcceptsRoleTokens && c.auth.revoked == nil {
 		c.auth.followFiles(page)
 	}
-	page.Visitor, page.Hosts, page.LoginLimiter = c.Authenticate, c.Hosts, trust.NewLimiter(guessBurst, guessPerSecond, time.Now)
+	page.Visitor = c.Authenticate
+	page.Hosts = c.Hosts
+	page.LoginLimiter = trust.NewLimiter(guessBurst, guessPerSecond, time.Now)
 	return web.New(page)
 }
 
@@ -276,7 +278,8 @@ func (w webJobs) Show(ctx context.Context, id string) (web.Detail, error) {
 		})
 	}
 	all := NewJobDetail(reply)
-	d.Ledger, d.Checkpoints = all.Ledger, all.Checkpoints
+	d.Ledger = all.Ledger
+	d.Checkpoints = all.Checkpoints
 	return d, nil
 }
 

@@ -24,7 +24,8 @@ type webAuth struct {
 
 // followFiles takes the revocations from the copies that coordinators keep next to the page's runs.
 func (a *webAuth) followFiles(page web.Config) {
-	a.revoked, a.files = &trust.RevocationList{}, []trust.RevocationFile{a.authority.RevocationFile(page.Runs)}
+	a.revoked = &trust.RevocationList{}
+	a.files = []trust.RevocationFile{a.authority.RevocationFile(page.Runs)}
 	for _, run := range page.Selected {
 		if target, err := filepath.EvalSymlinks(run); err == nil {
 			run = target
@@ -93,6 +94,7 @@ func (a webAuth) authenticate(text string) (web.Visitor, error) {
 
 // constantTimeEqual compares two strings without leaking their content or length through timing.
 func constantTimeEqual(a, b string) bool {
-	x, y := sha256.Sum256([]byte(a)), sha256.Sum256([]byte(b))
+	x := sha256.Sum256([]byte(a))
+	y := sha256.Sum256([]byte(b))
 	return hmac.Equal(x[:], y[:])
 }

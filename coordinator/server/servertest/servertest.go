@@ -13,6 +13,9 @@ import (
 // Config is a single coordinator on a free port of this machine, with its own NATS server and its files in dir.
 func Config(dir string) server.Config {
 	c := coordinator.DefaultConfig()
-	c.Listen, c.DataDir, c.RunsDir, c.FailAfter = "127.0.0.1:0", filepath.Join(dir, "raft"), filepath.Join(dir, "runs"), 2*time.Second
+	c.Listen = "127.0.0.1:0"
+	c.DataDir = filepath.Join(dir, "raft")
+	c.RunsDir = filepath.Join(dir, "runs")
+	c.FailAfter = 2 * time.Second
 	return server.Config{Coordinator: c, NATS: server.NATSEmbedded, NATSDir: filepath.Join(dir, "nats"), Log: slog.New(slog.DiscardHandler)}
 }
