@@ -18,6 +18,7 @@ import (
 	"mp/attack/remote"
 	"mp/cmd/cli"
 	"mp/coordinator"
+	"mp/coordinator/runfiles"
 	"mp/data"
 	"mp/data/pack"
 	"mp/internal/exitcode"
@@ -147,7 +148,7 @@ func TestExitCodes(t *testing.T) {
 		{fmt.Errorf("a: %w", data.ErrData), 64},
 		{fmt.Errorf("a: %w", checkpoint.ErrFormat), 64},
 		{fmt.Errorf("a: %w", coordinator.ErrConfig), 64},
-		{fmt.Errorf("a: %w", coordinator.ErrBackup), 64},
+		{fmt.Errorf("a: %w", runfiles.ErrBackup), 64},
 		{fmt.Errorf("a: %w", worker.ErrRefused), 64},
 		{fmt.Errorf("a: %w", remote.ErrRefused), 64},
 		{fmt.Errorf("a: %w", badPack), 64}, // its message does not contain "bad data"

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/membership"
+	"mp/coordinator/rpc"
 	"mp/internal/plain"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
@@ -58,7 +59,7 @@ func (c *attackService) Attend(ctx context.Context, req *mppb.AttendRequest) (*m
 		} else {
 			result, err = loop.propose(ctx, command)
 		}
-		if err := c.grpcError(result, err); err != nil {
+		if err := rpc.ProposalError(result, err, c.notLeader); err != nil {
 			return nil, err
 		}
 		req.Job = result.Job
@@ -80,8 +81,8 @@ func (c *attackService) Attend(ctx context.Context, req *mppb.AttendRequest) (*m
 	reply.Ready = a.Ready
 	reply.Failures = a.Failures
 	for _, part := range a.Downloaded {
-		c.removeAttackFiles(req.Job, mppb.AttackFile{Part: part}.Path())
-		c.removeAttackFiles(req.Job, mppb.AttackFile{Part: part, Result: true}.Path())
+		c.Files.RemoveAttackFiles(req.Job, mppb.AttackFile{Part: part}.Path())
+		c.Files.RemoveAttackFiles(req.Job, mppb.AttackFile{Part: part, Result: true}.Path())
 	}
 	if err == nil && reply.Job == nil {
 		err = status.Errorf(codes.NotFound, "the attack job %s was removed", req.Job)

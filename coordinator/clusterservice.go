@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"google.golang.org/grpc/codes"
@@ -17,6 +18,7 @@ import (
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
+	"mp/coordinator/rpc"
 	"mp/internal/plain"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
@@ -48,7 +50,7 @@ func (c *clusterService) Submit(ctx context.Context, req *mppb.SubmitRequest) (*
 			return nil, status.Errorf(codes.InvalidArgument, "the run directory must be a single path component: %v", err)
 		}
 	}
-	inputs, err := c.validateInputs(req)
+	inputs, err := c.Files.ValidateInputs(req)
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +97,7 @@ func (c *clusterService) Submit(ctx context.Context, req *mppb.SubmitRequest) (*
 	}
 
 	result, err := loop.submit(ctx, submit)
-	if err := c.grpcError(result, err); err != nil {
+	if err := rpc.ProposalError(result, err, c.notLeader); err != nil {
 		return nil, err
 	}
 	return c.Job(result.Job)
@@ -108,7 +110,7 @@ func (loop *leaderLoop) submit(ctx context.Context, s *membership.Submit) (membe
 	s.RandomUID = hex.EncodeToString(uid[:])
 	reserved := s.Directory == ""
 	if reserved {
-		s.Directory = loop.c.reserveRun(s.Spec)
+		s.Directory = loop.c.Files.ReserveRun(s.Spec)
 	}
 	result, err := loop.propose(ctx, membership.Command{Submit: s})
 	created := len(result.Events) > 0
@@ -116,6 +118,21 @@ func (loop *leaderLoop) submit(ctx context.Context, s *membership.Submit) (membe
 		_ = os.Remove(filepath.Join(loop.c.cfg.RunsDir, s.Directory)) // only if it is empty
 	}
 	return result, err
+}
+
+// isInterruptedSubmission reports whether j still waits for the upload of its input files, and
+// matches the new submission s. The caller compares the specifications.
+func isInterruptedSubmission(j *membership.Job, s *membership.Submit) bool {
+	if len(j.MissingInputs()) == 0 {
+		return false
+	}
+	sameOpenOptions := j.AutoShards == s.AutoShards && slices.Equal(j.AutoOptions, s.AutoOptions)
+	sameScheduling := j.MinWorkers == s.MinWorkers && j.Sharing == s.Sharing
+	sameDirectory := s.Directory == "" || j.Directory == s.Directory
+	sameInputs := j.Data == s.Data && slices.EqualFunc(j.Inputs, s.Inputs, func(a, b membership.FileState) bool {
+		return a.Path == b.Path && a.Size == b.Size && a.SHA256 == b.SHA256
+	})
+	return sameOpenOptions && sameScheduling && sameDirectory && sameInputs
 }
 
 func sameJSON(a, b []byte) bool {
@@ -126,7 +143,7 @@ func sameJSON(a, b []byte) bool {
 // Job returns a job from this node's state, or a NotFound error. It needs no quorum, so a
 // follower's result may be stale.
 func (c *Coordinator) Job(id string) (job *mppb.Job, err error) {
-	err = c.withJob(id, func(s *membership.State, j *membership.Job) { job = fromJob(s, j) })
+	err = c.Files.WithJob(id, func(s *membership.State, j *membership.Job) { job = fromJob(s, j) })
 	return job, err
 }
 
@@ -202,7 +219,7 @@ func (c *clusterService) Show(ctx context.Context, name *mppb.JobName) (*mppb.Jo
 		}
 	})
 	if err == nil && detail.Job == nil { // outside the leader loop, which must not block on disk I/O
-		err = c.withJob(name.Id, describe)
+		err = c.Files.WithJob(name.Id, describe)
 	}
 	return detail, err
 }
@@ -235,7 +252,7 @@ func (c *Coordinator) withLeaderState(ctx context.Context, fn func(*membership.S
 		})
 	})
 	if err != nil {
-		return c.grpcError(membership.Result{}, err)
+		return rpc.ProposalError(membership.Result{}, err, c.notLeader)
 	}
 	return nil
 }
@@ -262,7 +279,7 @@ func (c *clusterService) Steer(ctx context.Context, req *mppb.SteerRequest) (*mp
 		}
 	}
 	result, err := loop.proposeInLoop(ctx, membership.Command{ControlJob: &membership.ControlJob{Job: req.Id, Action: action, By: requester(ctx, req.By)}})
-	if err := c.grpcError(result, err); err != nil {
+	if err := rpc.ProposalError(result, err, c.notLeader); err != nil {
 		return nil, err
 	}
 	if action == membership.Remove {

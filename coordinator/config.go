@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"mp/coordinator/membership"
+	"mp/coordinator/rpc"
 	"mp/internal/badinput"
 	"mp/protocol/mppb"
 	"mp/protocol/trust"
@@ -121,10 +122,7 @@ type Config struct {
 }
 
 // Peer is a coordinator node.
-type Peer struct {
-	ID      string
-	Address string // host:port
-}
+type Peer = rpc.Peer
 
 // DefaultConfig returns the configuration of a single node on local port 7070.
 func DefaultConfig() Config {

@@ -1,10 +1,10 @@
 // Package coordinator is the control plane: it assigns work to the workers of a cluster and keeps the state that must
-// survive a crash. It owns the raft log and its snapshots, the sessions of workers, the RPCs of clients and the files of
-// runs. Package membership, which has no I/O, makes the decisions. The package must never import the worker or anything
-// that needs libtorch: the two share only mppb, and a coordinator is not on the data path.
+// survive a crash. It owns the raft log and its snapshots, the sessions of workers and the RPCs of clients.
+// Package membership, which has no I/O, makes the decisions, and package runfiles keeps the files of runs.
+// The package must never import the worker or anything that needs libtorch: the two share only mppb,
+// and a coordinator is not on the data path.
 //
-// A run file is recorded once its size, checksum and replicas are in the replicated state. The cluster level is the
-// version of the raft commands that all coordinators support. A peer is another coordinator.
+// The cluster level is the version of the raft commands that all coordinators support. A peer is another coordinator.
 //
 // Start reading at Config and Run, then at fsm.go (the replicated state), leaderloop.go (the leader loop) and session.go (a
 // worker's connection). DESIGN.md has the reasons, and what happens when something fails.
@@ -25,8 +25,9 @@ import (
 	"github.com/hashicorp/raft"
 	"google.golang.org/grpc"
 
-	"mp/coordinator/files"
 	"mp/coordinator/membership"
+	"mp/coordinator/rpc"
+	"mp/coordinator/runfiles"
 	"mp/protocol/client"
 	"mp/protocol/trust"
 )
@@ -37,6 +38,8 @@ var ErrCrash = errors.New("crash requested")
 
 // Coordinator is one node. Its methods may be called from any goroutine.
 type Coordinator struct {
+	Files *runfiles.Service // this node's run files
+
 	cfg      Config
 	timeouts membership.TimeoutConfig
 	log      *slog.Logger
@@ -44,30 +47,23 @@ type Coordinator struct {
 	address  string
 	started  time.Time // origin of elapsed
 
-	mux       *mux                  // splits the listener's connections between gRPC and raft
-	logs      *retryingLog          // raft's log and stable store on disk
-	fsm       *fsm                  // the replicated state machine
-	mirror    *mirror               // replicates run files from other coordinators
-	files     *files.Store          // the run directories and uploaded packs
-	transient *files.Store          // temporary inputs and results of attack jobs
-	events    chan membership.Event // queue for dispatchEvents
-	counters  counters              // worker losses and leader changes, for metrics
-	startup   startupState          // what a node without a raft log knows while it waits to join
+	mux      *mux                  // splits the listener's connections between gRPC and raft
+	logs     *retryingLog          // raft's log and stable store on disk
+	fsm      *fsm                  // the replicated state machine
+	conns    *rpc.Pool             // to other coordinators
+	events   chan membership.Event // queue for dispatchEvents
+	counters counters              // worker losses and leader changes, for metrics
+	startup  startupState          // what a node without a raft log knows while it waits to join
 	// rejectionLimiter rate-limits the logging of rejected calls, per address.
 	rejectionLimiter *trust.Limiter
 
-	raftNode            atomic.Pointer[raftNode]   // nil before Run and while the disk is full
-	leading             atomic.Pointer[leaderLoop] // the running leader loop; nil unless this node is the leader
-	transferActiveUntil atomic.Int64               // elapsed time until which a transfer counts as active; see noteTransferProgress
-	lastApplied         atomic.Int64               // elapsed time of the last log entry
-	nextYield           atomic.Int64               // elapsed time before which yieldAfterDiskError does nothing
-	stopping            chan struct{}              // closed when shutdown begins
-	background          sync.WaitGroup             // goroutines that exit once raft and the server have stopped
+	raftNode    atomic.Pointer[raftNode]   // nil before Run and while the disk is full
+	leading     atomic.Pointer[leaderLoop] // the running leader loop; nil unless this node is the leader
+	lastApplied atomic.Int64               // elapsed time of the last log entry
+	nextYield   atomic.Int64               // elapsed time before which yieldAfterDiskError does nothing
+	stopping    chan struct{}              // closed when shutdown begins
+	background  sync.WaitGroup             // goroutines that exit once raft and the server have stopped
 
-	evictMu sync.Mutex // held from reading which packs are in use until the unused ones are deleted
-
-	connsMu sync.Mutex
-	conns   map[Peer]*grpc.ClientConn // to other coordinators
 }
 
 // hooks replace the disk and the network in tests.
@@ -94,9 +90,14 @@ func New(cfg Config) (_ *Coordinator, err error) {
 		cfg.hooks.dial = cfg.Trust.WrapDialer(cfg.hooks.dial, trust.Coordinator)
 	}
 	c := &Coordinator{
-		cfg: cfg, timeouts: cfg.timeouts(), log: cfg.logger(), started: time.Now(), listener: cfg.Listener,
-		rejectionLimiter: trust.NewLimiter(10, 0.1, time.Now), stopping: make(chan struct{}),
-		events: make(chan membership.Event, 4096), conns: map[Peer]*grpc.ClientConn{},
+		cfg:              cfg,
+		timeouts:         cfg.timeouts(),
+		log:              cfg.logger(),
+		started:          time.Now(),
+		listener:         cfg.Listener,
+		rejectionLimiter: trust.NewLimiter(10, 0.1, time.Now),
+		stopping:         make(chan struct{}),
+		events:           make(chan membership.Event, 4096),
 	}
 	if err := CheckDataDir(cfg.DataDir); err != nil {
 		return nil, err
@@ -135,16 +136,9 @@ func New(cfg Config) (_ *Coordinator, err error) {
 	}
 	c.logs = newRetryingLog(inner, cfg)
 	c.mux = newMux(c.listener, cfg)
-	c.files = files.New(cfg.RunsDir)
-	c.transient = files.New(c.attackDir())
-	c.files.Guard = c.guardRun // rejects directories that now belong to another run
-	c.transient.Sync = func(*os.File) error { return nil }
-	c.removeAttackFiles() // left by a crash
-	if cfg.hooks.sync != nil {
-		c.files.Sync = cfg.hooks.sync
-	}
-	c.mirror = newMirror(c)
+	c.conns = &rpc.Pool{Node: cfg.ID, Token: cfg.Token, Client: client.ClientConfig{FailAfter: cfg.FailAfter, Dial: cfg.hooks.dial}}
 	c.fsm = newFSM(c.onApplied)
+	c.Files = newFileService(c)
 	return c, nil
 }
 
@@ -184,14 +178,14 @@ func (c *Coordinator) elapsed() time.Duration { return time.Since(c.started) }
 func (c *Coordinator) onApplied(a appliedEntry) {
 	c.lastApplied.Store(int64(c.elapsed()))
 	if len(a.result.Dropped) > 0 {
-		c.mirror.scheduleRemoval(a.job, a.result.Dropped)
+		c.Files.ScheduleRemoval(a.job, a.result.Dropped)
 	}
 	node := c.raftNode.Load()
 	if a.removedFile != "" && node != nil && a.index > node.replayIndex { // by the next start, a lost disk may be back
-		c.mirror.scheduleRemoval(a.job, []string{a.removedFile})
+		c.Files.ScheduleRemoval(a.job, []string{a.removedFile})
 	}
 	for _, record := range a.result.Archived {
-		c.archiveJob(record, node == nil || a.index <= node.replayIndex)
+		c.Files.ArchiveJob(record, node == nil || a.index <= node.replayIndex)
 	}
 	if node != nil && a.index > node.replayIndex && node.raft.State() == raft.Leader {
 		for _, e := range a.result.Events {
@@ -238,12 +232,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	server := c.newServer()
 	wg.Go(func() { report("accept connections", c.mux.run(inner)) })
 	wg.Go(func() { report("serve", server.Serve(c.mux.grpc)) })
-	wg.Go(func() { c.mirror.run(inner) })
-	wg.Go(func() { c.mirrorArchive(inner) })
-	if !c.cfg.Embedded {
-		wg.Go(func() { c.lockActiveRuns(inner) })
-		wg.Go(func() { c.expireCheckpoints(inner) })
-	}
+	wg.Go(func() { c.Files.Run(inner) })
 	wg.Go(func() {
 		select {
 		case err := <-c.fsm.tooNew: // the cluster uses commands of a later version
@@ -270,11 +259,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	c.background.Wait()
 	close(c.events) // no more entries are applied
 	events.Wait()
-	c.connsMu.Lock()
-	for _, conn := range c.conns {
-		conn.Close()
-	}
-	c.connsMu.Unlock()
+	c.conns.Close()
 	if e := c.logs.Close(); e != nil && err == nil {
 		err = fmt.Errorf("close the raft log: %w", e)
 	}

@@ -14,6 +14,7 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
 
+	"mp/coordinator/files"
 	"mp/coordinator/membership"
 	"mp/internal/atomicfile"
 	"mp/internal/bounded"
@@ -54,7 +55,7 @@ func checkLevel(what string, level uint32) error {
 func CheckDataDir(dataDir string) error {
 	path := filepath.Join(dataDir, formatFile)
 	var format dataFormat
-	text, err := bounded.ReadFile(path, maxSmallBytes)
+	text, err := bounded.ReadFile(path, files.MaxSmallBytes)
 	// The file may be missing. Other read errors are reported when the directory is opened.
 	switch {
 	case err == nil && json.Unmarshal(text, &format) != nil:
@@ -74,7 +75,7 @@ func levelOfSnapshots(dataDir string) (level uint32) {
 	for _, path := range paths {
 		var state struct{ Level uint32 }
 		if f, err := os.Open(path); err == nil {
-			_ = json.NewDecoder(io.LimitReader(f, maxStateBytes)).Decode(&state)
+			_ = json.NewDecoder(io.LimitReader(f, files.MaxStateBytes)).Decode(&state)
 			f.Close()
 		}
 		level = max(level, state.Level)

@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"mp/coordinator/membership"
+	"mp/coordinator/runfiles"
 	"mp/internal/badinput"
 	"mp/protocol/mppb"
 )
@@ -26,7 +27,7 @@ func buildBackup(entries ...[2]string) ([]byte, error) {
 	for _, e := range entries {
 		sums += fmt.Sprintf("%x  %s\n", sha256.Sum256([]byte(e[1])), e[0])
 	}
-	for _, e := range append(entries, [2]string{BackupSums, sums}) {
+	for _, e := range append(entries, [2]string{runfiles.BackupSums, sums}) {
 		if err := w.WriteHeader(&tar.Header{Name: e[0], Size: int64(len(e[1]))}); err != nil {
 			return nil, err
 		}
@@ -40,7 +41,7 @@ func buildBackup(entries ...[2]string) ([]byte, error) {
 
 // A backup with any state and file name is restored or rejected as bad input, and writes only to the two directories.
 func FuzzRestore(f *testing.F) {
-	metadata := fmt.Sprintf(`{"format":%d,"protocol":%d,"term":2,"nodes":["a"]}`, backupFormat, mppb.Protocol)
+	metadata := fmt.Sprintf(`{"format":4,"protocol":%d,"term":2,"nodes":["a"]}`, mppb.Protocol)
 	const state = `{"index":9,"jobCount":1,"jobs":[{"id":"job-1","state":"running","directory":"run","spec":{},"update":4}],"events":[{"time":1}]}`
 	f.Add(metadata, state, "runs/run/checkpoints/update-00000004/model.safetensors")
 	f.Add(metadata, state, "runs/run/../../x")
@@ -48,7 +49,7 @@ func FuzzRestore(f *testing.F) {
 	f.Add(metadata, `{"jobs":[null]}`, "secret")
 	f.Add(metadata, `{"jobs":[],"quarantines":[null]}`, "runs/run/metrics.jsonl")
 	f.Fuzz(func(t *testing.T, metadata, state, name string) {
-		backup, err := buildBackup([2]string{BackupMetadataFile, metadata}, [2]string{backupState, state}, [2]string{name, "content"})
+		backup, err := buildBackup([2]string{runfiles.BackupMetadataFile, metadata}, [2]string{"state.json", state}, [2]string{name, "content"})
 		if err != nil {
 			return // not representable in tar
 		}

@@ -70,7 +70,7 @@ const factsTimeout = time.Second
 func (c *Coordinator) Facts() metrics.ClusterStats {
 	out := metrics.ClusterStats{IsLeader: c.IsLeader()}
 	out.Disks = metrics.ReadDisks(map[string]string{"runs": c.cfg.RunsDir, "data-dir": c.cfg.DataDir})
-	out.UnderReplicatedFiles, out.LostFiles = c.countFilesAtRisk()
+	out.UnderReplicatedFiles, out.LostFiles = c.Files.CountFilesAtRisk()
 	out.Failures, out.LeaderChanges = c.counters.read()
 	if node := c.raftNode.Load(); node != nil {
 		out.Term = node.raft.CurrentTerm()

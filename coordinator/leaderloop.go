@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/membership"
+	"mp/coordinator/rpc"
 	"mp/protocol/mppb"
 )
 
@@ -124,7 +125,7 @@ func (loop *leaderLoop) notifyStateChanged() {
 // propose commits one command to the raft log and returns its result. It may be called from any
 // goroutine. If ctx is done first, the command may or may not be applied.
 func (loop *leaderLoop) propose(ctx context.Context, c membership.Command) (membership.Result, error) {
-	return loop.proposeAsync(c)(ctx)
+	return proposeAsync(loop.raft, c)(ctx)
 }
 
 // proposeInLoop is like propose, but queues the command for the loop, which proposes it between two
@@ -149,13 +150,13 @@ func (loop *leaderLoop) proposeInLoop(ctx context.Context, c membership.Command)
 
 // proposeAsync proposes a command and returns a function that waits for its result, so that
 // proposals can be pipelined.
-func (loop *leaderLoop) proposeAsync(c membership.Command) func(context.Context) (membership.Result, error) {
+func proposeAsync(r *raft.Raft, c membership.Command) func(context.Context) (membership.Result, error) {
 	c.Time = time.Now().UnixNano()
 	text, err := json.Marshal(c)
 	if err != nil {
 		return func(context.Context) (membership.Result, error) { return membership.Result{}, err }
 	}
-	future := loop.raft.ApplyLog(newLogEntry(text), 0)
+	future := r.ApplyLog(newLogEntry(text), 0)
 	return func(ctx context.Context) (membership.Result, error) {
 		select {
 		case err := <-watchFuture(future):
@@ -191,7 +192,7 @@ func (loop *leaderLoop) run(ctx context.Context) {
 	if len(loop.c.otherPeers()) == 0 { // raise the level before the first worker or job arrives
 		loop.raiseLevel(ctx)
 	}
-	loop.adoptRuns(ctx) // record checkpoints that are on disk but not in the state, as after a restore
+	loop.c.Files.AdoptRuns(ctx, loop.c.Jobs()) // record checkpoints that are on disk but not in the state, as after a restore
 
 	cfg := loop.c.cfg
 	loop.c.fsm.read(func(s *membership.State) {
@@ -202,14 +203,17 @@ func (loop *leaderLoop) run(ctx context.Context) {
 			CheckResults: func(check membership.ResultCheck) { wg.Go(func() { loop.checkResults(ctx, check) }) },
 		}, s, loop.now())
 	})
-	loop.c.removeAttackFiles() // temporary files of attack jobs, whose upload may have outlasted the previous term
-	defer loop.c.removeAttackFiles()
+	loop.c.Files.RemoveAttackFiles() // temporary files of attack jobs, whose upload may have outlasted the previous term
+	defer loop.c.Files.RemoveAttackFiles()
 	loop.c.leading.Store(loop)
 	defer loop.c.leading.Store(nil)
 	loop.c.log.Info("became leader", keyNode, cfg.ID, "term", loop.raft.CurrentTerm())
 	defer loop.c.log.Info("lost leadership", keyNode, cfg.ID)
 
-	wg.Go(func() { loop.trackFileReplicas(ctx) })
+	wg.Go(func() {
+		loop.reportLogOutage(ctx)
+		loop.c.Files.TrackFileReplicas(ctx)
+	})
 	wg.Go(func() { loop.raiseLevel(ctx) })
 
 	results := make(chan batchResult, 1)
@@ -316,7 +320,7 @@ func (loop *leaderLoop) decideAndPropose(ctx context.Context, results chan<- bat
 		for _, h := range hellos {
 			// Previous is the ID that a reconnecting worker claims. Without this check of its
 			// credential, a worker could take over another's ID.
-			if owner, _ := verifyCredential(s.CredentialKey, h.credential); owner != h.hello.Previous {
+			if owner, _ := rpc.VerifyCredential(s.CredentialKey, h.credential); owner != h.hello.Previous {
 				h.hello.Previous = 0
 			}
 			admission := loop.decider.Admit(now, s, h.hello)
@@ -353,7 +357,7 @@ func (loop *leaderLoop) decideAndPropose(ctx context.Context, results chan<- bat
 func (loop *leaderLoop) proposeBatch(ctx context.Context, batch []proposal) batchResult {
 	var waits []func(context.Context) (membership.Result, error)
 	for _, p := range batch {
-		waits = append(waits, loop.proposeAsync(p.command))
+		waits = append(waits, proposeAsync(loop.raft, p.command))
 	}
 	var out batchResult
 	for i, wait := range waits {
@@ -422,7 +426,7 @@ func (loop *leaderLoop) welcome(state *membership.State, s *session, worker uint
 		PauseAfterMs: milliseconds(loop.c.timeouts.PauseAfter),
 		NatsUrl:      loop.c.natsURL(clusterName(state.CredentialKey)),
 		Leader:       cfg.ID,
-		Pass:         newWorkerCredential(state.CredentialKey, worker),
+		Pass:         rpc.NewWorkerCredential(state.CredentialKey, worker),
 		PeerKey:      peerKey(state.CredentialKey),
 	}}})
 	loop.decisionDue = true

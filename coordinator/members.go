@@ -14,6 +14,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/membership"
+	"mp/coordinator/rpc"
+	"mp/coordinator/runfiles"
 	"mp/internal/shell"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
@@ -81,7 +83,7 @@ func (c *Coordinator) reachablePeers(ctx context.Context) map[string]bool {
 			_, err := c.queryPeer(ctx, p, false)
 			mu.Lock()
 			defer mu.Unlock()
-			reachable[p.ID] = err == nil || status.Code(err) == codes.Unimplemented // an earlier version is reachable too
+			reachable[p.ID] = err == nil || isLegacyPeer(err)
 		})
 	}
 	wg.Wait()
@@ -171,7 +173,7 @@ func (m *memberService) Join(ctx context.Context, req *mppb.JoinRequest) (*mppb.
 	case err != nil:
 		return nil, status.Errorf(codes.FailedPrecondition,
 			"the cluster cannot reach coordinator %s at %s (%v); give all coordinators the same --peers",
-			req.Id, peer.Address, dialErrorText(err))
+			req.Id, peer.Address, rpc.DialErrorText(err))
 	case !peerState.Fresh:
 		return nil, status.Errorf(codes.FailedPrecondition,
 			"coordinator %s is already running at %s with its raft log; use a different --id", req.Id, peer.Address)
@@ -315,15 +317,15 @@ func (m *memberService) Remove(ctx context.Context, req *mppb.Coordinator) (*mpp
 	}
 
 	if !req.Force {
-		h := handover{Coordinator: m.Coordinator, isRunning: reachable[req.Id], quorum: voters/2 + 1}
+		departure := runfiles.Departure{IsRunning: reachable[req.Id], Quorum: voters/2 + 1}
 		for _, p := range m.peers() {
 			if p.ID == req.Id {
-				h.leaving = p
+				departure.Leaving = p
 			} else if reachable[p.ID] {
-				h.staying = append(h.staying, p)
+				departure.Staying = append(departure.Staying, p)
 			}
 		}
-		if err := h.check(ctx); err != nil {
+		if err := m.Files.CheckHandover(ctx, departure); err != nil {
 			return nil, err
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/membership"
+	"mp/coordinator/rpc"
 	"mp/protocol/mppb"
 )
 
@@ -30,7 +31,7 @@ func (c *clusterService) Probe(ctx context.Context, req *mppb.ProbeRequest) (*mp
 		req.Id = loop.probes
 	})
 	if err != nil {
-		return nil, c.grpcError(membership.Result{}, err)
+		return nil, rpc.ProposalError(membership.Result{}, err, c.notLeader)
 	}
 	if s == nil {
 		return nil, status.Error(codes.NotFound, "the worker has left the cluster")

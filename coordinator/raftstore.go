@@ -19,6 +19,7 @@ import (
 	"go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
 
+	"mp/coordinator/files"
 	"mp/internal/badinput"
 )
 
@@ -213,12 +214,12 @@ func (s *retryingLog) noteFailure(err error) error {
 	first := s.failingSince.IsZero()
 	if first {
 		s.failingSince = time.Now()
-		s.cause = diskError(err)
+		s.cause = files.ErrorText(err)
 	}
 	s.mu.Unlock()
 	if first {
 		s.log.Error("cannot write the raft log; this node cannot be leader until it can, but workers continue training",
-			"directory", s.dir, "error", diskError(err), "advice", diskAdvice(err, s.dir))
+			"directory", s.dir, "error", files.ErrorText(err), "advice", diskAdvice(err, s.dir))
 	}
 	return err
 }
@@ -262,15 +263,6 @@ func (s *retryingLog) takeOutage() outage {
 	last := s.lastOutage
 	s.lastOutage = outage{}
 	return last
-}
-
-// diskError returns the text of the underlying errno, if there is one, and otherwise that of err.
-func diskError(err error) string {
-	var number syscall.Errno
-	if errors.As(err, &number) {
-		return number.Error()
-	}
-	return err.Error()
 }
 
 func diskAdvice(err error, dir string) string {

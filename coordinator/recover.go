@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 
+	"mp/coordinator/files"
 	"mp/coordinator/membership"
 )
 
@@ -19,7 +20,7 @@ import (
 // permanently. Entries that only the lost nodes had are gone. The old data directory is renamed,
 // and its new path is returned.
 func Recover(dataDir, id string) (oldDir string, err error) {
-	if empty, err := isMissingOrEmpty(dataDir); err != nil || empty {
+	if empty, err := files.IsMissingOrEmpty(dataDir); err != nil || empty {
 		return "", errors.Join(err, fmt.Errorf("%w: %s contains no raft log", ErrConfig, dataDir))
 	}
 	if err := CheckDataDir(dataDir); err != nil {

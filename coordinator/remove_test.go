@@ -68,7 +68,7 @@ func TestRemovedRunIsDeletedOncePerNode(t *testing.T) {
 			offline.fsm.read(func(s *membership.State) { has = ready(s) })
 			return has
 		})
-		if err := offline.mirror.removeRuns(c.context()); err != nil {
+		if err := offline.Files.RemoveRuns(c.context()); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := os.Stat(restored); err != nil {

@@ -53,7 +53,7 @@ func (c *testCluster) storeCheckpoints() (job string) {
 
 func (c *testCluster) awaitReplication() {
 	c.t.Helper()
-	c.waitFor("all files are replicated", func() bool { n, _ := c.leader().countFilesAtRisk(); return n == 0 })
+	c.waitFor("all files are replicated", func() bool { n, _ := c.leader().Files.CountFilesAtRisk(); return n == 0 })
 }
 
 func (c *testCluster) damage(how, path string, nodes ...*testNode) {
@@ -63,6 +63,37 @@ func (c *testCluster) damage(how, path string, nodes ...*testNode) {
 			c.t.Fatal(err)
 		}
 	}
+}
+
+// causeBitRot alters a file that a node has verified, but not its metadata: only the first write to a mapped page
+// updates the change time.
+func (c *testCluster) causeBitRot(job, path string, n *testNode) {
+	c.t.Helper()
+	f, err := os.OpenFile(filepath.Join(n.cfg.RunsDir, "run", path), os.O_RDWR, 0)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	defer f.Close()
+	page, err := syscall.Mmap(int(f.Fd()), 0, 1, syscall.PROT_READ|syscall.PROT_WRITE, syscall.MAP_SHARED)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	defer syscall.Munmap(page)
+
+	store := files.New(n.cfg.RunsDir)
+	intact := page[0]
+	for range 10 { // the kernel may write the page back in between
+		page[0] = intact
+		if err := c.download(job, path); err != nil {
+			c.t.Fatal(err)
+		}
+		verified := store.Stamp("run", path)
+		page[0]++
+		if store.Stamp("run", path) == verified {
+			return
+		}
+	}
+	c.t.Fatal("every write changed the file's metadata")
 }
 
 func (c *testCluster) download(job, path string) error {
@@ -102,7 +133,7 @@ func TestRepairDoesNotRecreateRenamedLocalRun(t *testing.T) {
 		if err := os.Rename(run, run+"-renamed"); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(10 * retryInterval) // simulated time, for several rounds of repairs
+		time.Sleep(10 * time.Second) // simulated time, for several rounds of repairs
 		if _, err := os.Stat(run); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("stat of the old directory: got %v, want %v", err, fs.ErrNotExist)
 		}
@@ -117,10 +148,11 @@ func TestRepairKeepsHealthySiblings(t *testing.T) {
 		for i, how := range slices.Sorted(maps.Keys(damages)) {
 			n := c.nodes[i]
 			sibling := files.ManifestOf("update-00000200")
-			before := n.files.Stamp("run", sibling)
+			store := files.New(n.cfg.RunsDir)
+			before := store.Stamp("run", sibling)
 			c.damage(how, latestWeights, n)
 			c.waitFor("the "+how+" file is repaired", func() bool { return n.readRunFile(latestWeights) == "weights" })
-			if n.files.Stamp("run", sibling) != before {
+			if store.Stamp("run", sibling) != before {
 				t.Errorf("the repair of a %s file changed %s", how, sibling)
 			}
 		}
@@ -145,7 +177,7 @@ func TestLostFileIsReportedAtOnce(t *testing.T) {
 					t.Errorf("the download failed only after %s", took)
 				}
 				c.awaitEvent(latestWeights + " of job-1 is lost")
-				if _, lost := c.leader().countFilesAtRisk(); lost != 1 {
+				if _, lost := c.leader().Files.CountFilesAtRisk(); lost != 1 {
 					t.Errorf("%d files count as lost, want 1", lost)
 				}
 			})
@@ -166,9 +198,7 @@ func TestLostCheckpointFallsBackToCopyThenPrevious(t *testing.T) {
 		})
 		job, n := c.storeCheckpoints(), c.nodes[0]
 		copied.Store("weights")
-		c.damage("altered", latestWeights, n)
-		f, _ := n.findFile(job, latestWeights)
-		n.mirror.markPresent("run", f.record) // as after bit rot, which changes no metadata
+		c.causeBitRot(job, latestWeights, n)
 		if err := c.download(job, latestWeights); err != nil {
 			t.Fatal(err)
 		}
@@ -227,7 +257,7 @@ func TestMemberIsRemovedOnlyWhenOthersHaveItsFiles(t *testing.T) {
 				if err := remove(false); !strings.Contains(fmt.Sprint(err), latestWeights) {
 					t.Fatalf("got %v, want an error that names %s", err, latestWeights)
 				}
-				c.waitFor("b reports the file", func() bool { n, _ := c.nodes[1].countFilesAtRisk(); return n > 0 })
+				c.waitFor("b reports the file", func() bool { n, _ := c.nodes[1].Files.CountFilesAtRisk(); return n > 0 })
 				disks.Clear()
 				c.waitFor("a is removed", func() bool { time.Sleep(time.Second); return remove(remedy == "force") == nil })
 				if got := c.nodes[1].readRunFile(latestWeights); remedy == "repair" && got != "weights" {

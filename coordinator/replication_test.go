@@ -14,6 +14,18 @@ import (
 	"mp/protocol/mppb"
 )
 
+// findRecord returns a job's file in the node's state, or the zero value.
+func (n *testNode) findRecord(job, path string) (record membership.FileState) {
+	n.fsm.read(func(s *membership.State) {
+		for _, f := range s.Job(job).Files {
+			if f.Path == path {
+				record = f
+			}
+		}
+	})
+	return record
+}
+
 // A pruned checkpoint stays on disk briefly. If it were recorded again when the job ends, every
 // later fetch would fail on it.
 func TestPrunedCheckpointIsNotRecordedAgain(t *testing.T) {
@@ -32,10 +44,7 @@ func TestPrunedCheckpointIsNotRecordedAgain(t *testing.T) {
 		}
 	}
 	c.controlJob(job, mppb.SteerRequest_CANCEL, codes.OK)
-	isRecorded := func(name string) bool {
-		f, err := n.findFile(job, name)
-		return err == nil && f.record.Path != ""
-	}
+	isRecorded := func(name string) bool { return n.findRecord(job, name).Path != "" }
 	c.waitFor("the run's files are recorded", func() bool { return isRecorded(described) })
 	if isRecorded(pruned) {
 		t.Errorf("%s was recorded", pruned)
@@ -56,9 +65,9 @@ func TestLeaderRecordsItsOwnReplica(t *testing.T) {
 		t.Fatal(err)
 	}
 	file := membership.FileState{Path: name, Size: uint64(len(content)), SHA256: fmt.Sprintf("%x", sha256.Sum256([]byte(content)))}
-	leader.leading.Load().recordReplica(c.context(), job, other.cfg.ID, file)
-	c.waitFor("all replicas are recorded", func() bool {
-		f, _ := leader.findFile(job, name)
-		return len(f.record.Nodes) == 3
-	})
+	replica := &membership.File{Job: job, Node: other.cfg.ID, File: file}
+	if _, err := leader.leading.Load().propose(c.context(), membership.Command{File: replica}); err != nil {
+		t.Fatal(err)
+	}
+	c.waitFor("all replicas are recorded", func() bool { return len(leader.findRecord(job, name).Nodes) == 3 })
 }

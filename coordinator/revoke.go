@@ -9,7 +9,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"mp/coordinator/files"
 	"mp/coordinator/membership"
+	"mp/coordinator/rpc"
 	"mp/internal/ctxtime"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
@@ -36,7 +38,7 @@ func (c *clusterService) Revoke(ctx context.Context, req *mppb.RevokeRequest) (*
 		revoke.Mark = hex.EncodeToString(nameHash[:]) // tokens and certificates are matched by this hash of the name
 	}
 	result, err := loop.propose(ctx, membership.Command{Revoke: revoke})
-	if err := c.grpcError(result, err); err != nil {
+	if err := rpc.ProposalError(result, err, c.notLeader); err != nil {
 		return nil, err
 	}
 	_ = c.syncRevocations() // followRevocations reports and retries a failed write
@@ -77,7 +79,7 @@ func LoadRevocations(cfg Config) {
 	}
 	copied, _ := cfg.Trust.RevocationFile(cfg.RunsDir).Read()
 	cfg.Trust.Revoked.Add(copied)
-	if empty, err := isMissingOrEmpty(cfg.DataDir); err != nil || empty || CheckDataDir(cfg.DataDir) != nil {
+	if empty, err := files.IsMissingOrEmpty(cfg.DataDir); err != nil || empty || CheckDataDir(cfg.DataDir) != nil {
 		return
 	}
 	if s, _, err := replayLog(cfg.DataDir, cfg.ID); err == nil {

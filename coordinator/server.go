@@ -16,7 +16,6 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"mp/coordinator/membership"
 	"mp/internal/localuser"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
@@ -35,15 +34,6 @@ type (
 		*Coordinator
 	}
 )
-
-// nodeKey is the metadata key for the ID of a calling coordinator. Such calls are served from the
-// local disk, without redirects.
-const nodeKey = "mp-node"
-
-// isPeerCall reports whether the caller of an RPC is another coordinator.
-func isPeerCall(ctx context.Context) bool {
-	return len(metadata.ValueFromIncomingContext(ctx, nodeKey)) > 0
-}
 
 // newServer returns the gRPC server with all services. Its interceptors authorize calls and
 // sanitize messages.
@@ -166,30 +156,4 @@ func sameToken(a, b string) bool { return subtle.ConstantTimeCompare([]byte(a), 
 func (c *Coordinator) notLeader() error {
 	id, address := c.Leader()
 	return client.NotLeader(&mppb.Leader{Id: id, Address: address})
-}
-
-// grpcError maps the result of a proposal to a gRPC status. err is the failure to commit the
-// command, and result.Err its rejection by the state machine.
-func (c *Coordinator) grpcError(result membership.Result, err error) error {
-	switch {
-	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
-		return status.FromContextError(err).Err()
-	case err != nil: // leadership was lost or the log is not writable; another node may be the leader by now
-		return c.notLeader()
-	case result.Err == nil:
-		return nil
-	}
-	code := codes.Internal
-	for _, m := range []struct {
-		err  error
-		code codes.Code
-	}{
-		{membership.ErrJob, codes.InvalidArgument}, {membership.ErrCommand, codes.InvalidArgument}, {membership.ErrUnknown, codes.NotFound},
-		{membership.ErrState, codes.FailedPrecondition}, {membership.ErrStale, codes.Aborted}, {membership.ErrRefused, codes.FailedPrecondition},
-	} {
-		if errors.Is(result.Err, m.err) {
-			code = m.code
-		}
-	}
-	return status.Error(code, result.Err.Error())
 }

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"mp/coordinator/rpc"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 )
@@ -163,32 +164,23 @@ func (c *Coordinator) pollPeers(ctx context.Context, others []Peer) (hasHistory 
 		if c.startup.isFresh(p.ID) { // it may have bootstrapped or exited since
 			continue
 		}
-		if resp.err == nil || status.Code(resp.err) == codes.Unimplemented { // earlier versions lack the Compare RPC that queryPeer calls
+		if resp.err == nil || isLegacyPeer(resp.err) {
 			hasHistory = true
 		} else {
-			missing = append(missing, fmt.Sprintf("%s at %s (%s)", p.ID, p.Address, dialErrorText(resp.err)))
+			missing = append(missing, fmt.Sprintf("%s at %s (%s)", p.ID, p.Address, rpc.DialErrorText(resp.err)))
 		}
 	}
 	return hasHistory, missing
 }
 
-// dialErrorText returns why a coordinator is unreachable, without gRPC's wrapping text.
-func dialErrorText(err error) string {
-	text := client.TranslateError(err).Error()
-	if _, reason, ok := strings.Cut(text, "Error while dialing: "); ok {
-		text = strings.TrimSuffix(reason, `"`)
-	}
-	return text
-}
-
 // queryPeer returns whether a peer is fresh and which cluster level it supports. fresh reports this
 // node's own state to the peer.
 func (c *Coordinator) queryPeer(ctx context.Context, p Peer, fresh bool) (*mppb.Memory, error) {
-	conn, err := c.peerConn(p)
+	conn, err := c.conns.Connect(p)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(c.withNodeMetadata(ctx), max(c.cfg.FailAfter, time.Second))
+	ctx, cancel := context.WithTimeout(ctx, max(c.cfg.FailAfter, time.Second))
 	defer cancel()
 	m, err := mppb.NewCoordinatorsClient(conn).Compare(ctx, &mppb.Memory{Id: c.cfg.ID, Fresh: fresh})
 	if err == nil && m.Id != p.ID {
@@ -199,15 +191,14 @@ func (c *Coordinator) queryPeer(ctx context.Context, p Peer, fresh bool) (*mppb.
 
 // skipPastRemovals keeps this node from deleting the runs of jobs that were removed before it
 // joined. It may already have deleted them before it lost its data directory, so a directory with
-// such a name has been restored since. It stores the leader's log index under removedKey, the index
-// up to which removals count as done.
+// such a name has been restored since.
 func (c *Coordinator) skipPastRemovals(ctx context.Context, others []Peer) error {
 	return c.callLeader(ctx, others, func(ctx context.Context, conn grpc.ClientConnInterface) error {
 		cluster, err := mppb.NewClusterClient(conn).Status(ctx, &mppb.StatusRequest{})
 		if err != nil {
 			return err
 		}
-		return c.logs.SetUint64([]byte(removedKey), cluster.RaftIndex)
+		return c.Files.SkipRemovals(cluster.RaftIndex)
 	})
 }
 
@@ -223,7 +214,7 @@ func (c *Coordinator) requestJoin(ctx context.Context, others []Peer, req *mppb.
 }
 
 // callLeader runs an RPC against the leader among others. It times out after a few seconds.
-func (c *Coordinator) callLeader(ctx context.Context, others []Peer, rpc func(context.Context, grpc.ClientConnInterface) error) error {
+func (c *Coordinator) callLeader(ctx context.Context, others []Peer, call func(context.Context, grpc.ClientConnInterface) error) error {
 	var addresses []string
 	for _, p := range others {
 		addresses = append(addresses, p.Address)
@@ -237,7 +228,7 @@ func (c *Coordinator) callLeader(ctx context.Context, others []Peer, rpc func(co
 	defer leader.Close()
 	ctx, cancel := context.WithTimeout(ctx, max(5*c.cfg.FailAfter, 5*time.Second))
 	defer cancel()
-	return leader.Do(ctx, rpc)
+	return leader.Do(ctx, call)
 }
 
 // bootstrap writes the list of coordinators as the first entry of an empty log. Every node of a new

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"mp/coordinator/rpc"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/protocol/trust"
@@ -90,7 +91,7 @@ func Permissions() map[string][]trust.Role {
 		healthpb.Health_Watch_FullMethodName:     trust.Roles(),
 		mppb.Control_Session_FullMethodName:      workers,
 		mppb.Images_Pack_FullMethodName:          workers,
-		mppb.Control_PutFile_FullMethodName:      uploaders, // authorizeUpload checks each file
+		mppb.Control_PutFile_FullMethodName:      uploaders, // the file service checks each file
 		mppb.Control_HasFile_FullMethodName:      uploaders,
 		mppb.Cluster_Backup_FullMethodName:       nil, // exposes the entire state
 		mppb.Cluster_Revoke_FullMethodName:       nil,
@@ -117,7 +118,7 @@ func Permissions() map[string][]trust.Role {
 }
 
 // checkRole rejects a call that the role in the caller's certificate does not allow. It also
-// rejects any other role's call that carries nodeKey, the metadata that marks a coordinator's.
+// rejects any other role's call that carries rpc.NodeKey, the metadata that marks a coordinator's.
 func checkRole(ctx context.Context, method string) error {
 	role := client.CallerFromContext(ctx).Role
 	if role == trust.Coordinator {
@@ -128,7 +129,7 @@ func checkRole(ctx context.Context, method string) error {
 		return status.Errorf(codes.PermissionDenied,
 			"permission denied: %s is not allowed for role %s; use a token or certificate with another role", name, role)
 	}
-	if md, _ := metadata.FromIncomingContext(ctx); len(md.Get(nodeKey)) > 0 {
+	if md, _ := metadata.FromIncomingContext(ctx); len(md.Get(rpc.NodeKey)) > 0 {
 		return status.Error(codes.PermissionDenied, fmt.Sprintf("permission denied: role %s cannot call as a coordinator", role))
 	}
 	return nil

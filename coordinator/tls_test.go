@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"mp/coordinator/rpc"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/protocol/trust"
@@ -188,7 +189,7 @@ func TestCertificateRoleLimitsRPCs(t *testing.T) {
 				t.Errorf("%s as a %s: refused %v, want %v", name, role, refused, want)
 			}
 		}
-		ctx := metadata.AppendToOutgoingContext(c.context(), nodeKey, "a")
+		ctx := metadata.AppendToOutgoingContext(c.context(), rpc.NodeKey, "a")
 		_, err = cluster.Status(ctx, &mppb.StatusRequest{})
 		if refused := status.Code(err) == codes.PermissionDenied; refused != (role != trust.Coordinator) {
 			t.Errorf("a %s that calls as a coordinator: %v", role, err)

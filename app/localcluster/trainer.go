@@ -369,7 +369,7 @@ func (t *Trainer) drain(srv *server.Server, processes *workerPool) error {
 			break
 		}
 		// A file transfer in progress extends the timeout.
-		if last = j.Update; saveFailure == "" && srv.Coordinator.TransferIdleTime() < time.Second {
+		if last = j.Update; saveFailure == "" && srv.Coordinator.Files.TransferIdleTime() < time.Second {
 			transfer.ReportProgress(ctx)
 		}
 		if j.State == mppb.Job_PAUSED || !client.IsActive(j.State) {

@@ -63,7 +63,7 @@ const (
 
 func newCopier(srv *Server, c Config) *copier {
 	copies := checkpoint.NewCopies(c.Copies.to)
-	copies.CheckFile = func(run, path string) error { return srv.Coordinator.CheckFile(run, path) }
+	copies.CheckFile = func(run, path string) error { return srv.Coordinator.Files.CheckFile(run, path) }
 	return &copier{srv: srv, config: c, copies: copies, states: map[string]copyState{}, requests: map[string][]chan<- error{}}
 }
 

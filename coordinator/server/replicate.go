@@ -36,7 +36,7 @@ func (srv *Server) replicateLogs(ctx context.Context) error {
 	defer all.Wait()
 	var running sync.Map
 	for ctx.Err() == nil {
-		for _, job := range srv.Coordinator.OpenLogs() {
+		for _, job := range srv.Coordinator.Files.OpenLogs() {
 			if _, busy := running.LoadOrStore(job, true); !busy {
 				all.Go(func() {
 					defer running.Delete(job)
@@ -64,14 +64,14 @@ func (srv *Server) replicateJob(ctx context.Context, job string) {
 	defer following.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	following.Go(func() { srv.Coordinator.FollowPeers(ctx, job, log.merge) })
+	following.Go(func() { srv.Coordinator.Files.FollowPeers(ctx, job, log.merge) })
 
 	var sequence uint64 // of the last cluster event that was merged
 	ended := false
 	warned := false
 	epochs := 0
 	due := time.Now() // when the metrics of that many epochs are due
-	for ; ctx.Err() == nil && slices.Contains(srv.Coordinator.OpenLogs(), job); ctxtime.Sleep(ctx, replicateInterval) {
+	for ; ctx.Err() == nil && slices.Contains(srv.Coordinator.Files.OpenLogs(), job); ctxtime.Sleep(ctx, replicateInterval) {
 		j, err := srv.Coordinator.Job(job)
 		if err != nil || log.Err() != nil {
 			srv.Coordinator.ReportLogError(log.Err())

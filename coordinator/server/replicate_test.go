@@ -282,7 +282,7 @@ func TestLogsSurviveLossOfLeaderDisk(t *testing.T) {
 		_, err := to.Steer(ctx, &mppb.SteerRequest{Id: "job-1", Verb: mppb.SteerRequest_CANCEL})
 		return err
 	})
-	testutil.WaitUntil(t, "the logs are recorded", func() bool { return len(c.nodes[c.leader()].Coordinator.OpenLogs()) == 0 })
+	testutil.WaitUntil(t, "the logs are recorded", func() bool { return len(c.nodes[c.leader()].Coordinator.Files.OpenLogs()) == 0 })
 	if all := check("after its end"); strings.Count(all, "the metrics of epochs 4 to 5 of job-1 have not reached") != 1 {
 		t.Errorf("got the events\n%swant one warning of epochs 4 and 5", all)
 	}

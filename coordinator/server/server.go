@@ -151,7 +151,7 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 	}
 	srv.Runs = newRunSinks(c)
 	srv.Runs.LookupJob = srv.jobLookup(c.Coordinator.Token)
-	srv.Runs.claim = func(run string) error { return srv.Coordinator.ClaimRun(run) }
+	srv.Runs.claim = func(run string) error { return srv.Coordinator.Files.ClaimRun(run) }
 	srv.Metrics = prometheus.New(c.Coordinator.Version, prometheus.Source{Cluster: srv.readStats})
 	srv.Runs.prometheusSink = srv.Metrics.Sink
 	// The publisher forwards the cluster's own events to their runs and to c.OnEvent.

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mp/coordinator"
+	"mp/coordinator/runfiles"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 )
@@ -24,8 +24,8 @@ import (
 func writeArchive(to io.Writer, secret string, recv func() (*mppb.FilePart, error)) (files int, err error) {
 	w := archiveWriter{tar: tar.NewWriter(to)}
 	if secret != "" {
-		fmt.Fprintf(&w.sums, "%x  %s\n", sha256.Sum256([]byte(secret)), coordinator.BackupSecret)
-		if err := w.writeEntry(coordinator.BackupSecret, secret); err != nil {
+		fmt.Fprintf(&w.sums, "%x  %s\n", sha256.Sum256([]byte(secret)), runfiles.BackupSecret)
+		if err := w.writeEntry(runfiles.BackupSecret, secret); err != nil {
 			return 0, err
 		}
 	}
@@ -44,7 +44,7 @@ func writeArchive(to io.Writer, secret string, recv func() (*mppb.FilePart, erro
 	if err := w.finishFile(); err != nil {
 		return 0, err
 	}
-	if err := w.writeEntry(coordinator.BackupSums, w.sums.String()); err != nil {
+	if err := w.writeEntry(runfiles.BackupSums, w.sums.String()); err != nil {
 		return 0, err
 	}
 	return w.files, w.tar.Close()

@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mp/coordinator"
+	"mp/coordinator/runfiles"
 	"mp/coordinator/server"
 	"mp/internal/atomicfile"
 	"mp/internal/transfer"
@@ -74,10 +74,10 @@ func Create(ctx context.Context, o Options) (Result, error) {
 		r.Files, err = writeArchive(f, secret, func() (*mppb.FilePart, error) {
 			defer transfer.ReportProgress(ctx)
 			chunk, err := stream.Recv()
-			if chunk.GetFile().GetPath() == coordinator.BackupMetadataFile { // this file fits in one chunk
-				r.MissingPacks = coordinator.MissingPacks(chunk.Data)
+			if chunk.GetFile().GetPath() == runfiles.BackupMetadataFile { // this file fits in one chunk
+				r.MissingPacks = runfiles.MissingPacks(chunk.Data)
 			}
-			if chunk.GetFile().GetPath() == coordinator.BackupOmissions { // so does this one
+			if chunk.GetFile().GetPath() == runfiles.BackupOmissions { // so does this one
 				r.Omitted = strings.Split(strings.TrimSpace(string(chunk.Data)), "\n")
 			}
 			return chunk, err

@@ -11,8 +11,8 @@ import (
 	"path/filepath"
 	"slices"
 
-	"mp/coordinator"
 	"mp/coordinator/files"
+	"mp/coordinator/runfiles"
 	"mp/coordinator/server"
 	"mp/internal/badinput"
 	"mp/internal/owned"
@@ -154,7 +154,7 @@ func (d download) fetchListed(ctx context.Context, list *mppb.FileList) (Result,
 	defer bar.Finish()
 	// Download pointer files last, so that they refer to complete checkpoints even after an
 	// interruption.
-	slices.SortStableFunc(list.Files, func(a, b *mppb.FileState) int { return coordinator.CompareUploadOrder(a.Path, b.Path) })
+	slices.SortStableFunc(list.Files, func(a, b *mppb.FileState) int { return runfiles.CompareUploadOrder(a.Path, b.Path) })
 	var lost lostFiles
 	for _, file := range list.Files {
 		if files.IsManifest(file.Path) && lost.affects(files.CheckpointOf(file.Path)) { // it would make the checkpoint look complete

@@ -1,0 +1,98 @@
+package runfiles
+
+import (
+	"context"
+	"errors"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"mp/coordinator/files"
+	"mp/coordinator/membership"
+	"mp/coordinator/rpc"
+	"mp/internal/rundir"
+	"mp/internal/transfer"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/protocol/trust"
+)
+
+// authorizeAttackRecord lets a client add the results of an attack to a job's run. The file's name is its
+// checksum, so it replaces nothing.
+func (svc *Service) authorizeAttackRecord(ctx context.Context, job string, m files.Descriptor) error {
+	if client.CallerFromContext(ctx).Role == trust.Worker {
+		return status.Errorf(codes.PermissionDenied, "%s accepts the results of attacks only from clients", job)
+	}
+	if m.Path != rundir.AttackRecordPath(m.SHA256) || m.Size > rundir.MaxAttackRecordBytes {
+		return status.Errorf(codes.InvalidArgument, "%s is corrupt, or larger than %d bytes", m.Path, rundir.MaxAttackRecordBytes)
+	}
+	hasEnded := false
+	err := svc.WithJob(job, func(_ *membership.State, j *membership.Job) { hasEnded = j.State.Ended() })
+	if err == nil && !hasEnded { // records must not use up the files that its checkpoints need
+		return status.Errorf(codes.FailedPrecondition, "%s accepts the results of attacks only after it has ended", job)
+	}
+	return err
+}
+
+// putArchivedAttackRecord stores an attack record of an archived job. The replicated state lists no files of such
+// a job, so the leader itself sends the record to its peers.
+func (svc *Service) putArchivedAttackRecord(stream mppb.Control_PutFileServer, first *mppb.FilePart) error {
+	ctx := stream.Context()
+	file := first.File
+	m := files.Descriptor{Path: file.Path, Size: int64(file.Size), SHA256: file.Sha256}
+	if err := svc.authorizeAttackRecord(ctx, file.Job, m); err != nil {
+		return err
+	}
+	f, err := svc.findFile(file.Job, file.Path)
+	if err != nil {
+		return err
+	}
+	upload, err := svc.receiveFile(stream, svc.files, f, m, first)
+	if err != nil {
+		return err
+	}
+	if err := upload.Commit(); err != nil {
+		return svc.FileError(m.Path, err)
+	}
+	if rpc.IsPeerCall(ctx) {
+		return stream.SendAndClose(file)
+	}
+	var failures []error
+	for _, p := range svc.otherPeers() {
+		if err := svc.sendToPeer(ctx, p, f.directory, file); err != nil {
+			failures = append(failures, err)
+		}
+	}
+	if 2*len(failures) >= len(svc.node.Peers()) {
+		return status.Errorf(codes.DeadlineExceeded, "%s has not reached a majority of the coordinators: %v", m.Path, errors.Join(failures...))
+	}
+	return stream.SendAndClose(file)
+}
+
+// ReceiveFromLeader is the follower's side of putArchivedAttackRecord.
+func (svc *Service) ReceiveFromLeader(stream mppb.Control_PutFileServer) error {
+	first, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	if rundir.KindOf(first.GetFile().GetPath()) != rundir.AttackRecord {
+		return svc.notLeader()
+	}
+	return svc.putArchivedAttackRecord(stream, first)
+}
+
+func (svc *Service) sendToPeer(ctx context.Context, to rpc.Peer, directory string, file *mppb.FileState) error {
+	conn, err := svc.cfg.Conns.Connect(to)
+	if err != nil {
+		return err
+	}
+	content, _, err := svc.files.Open(directory, file.Path)
+	if err != nil {
+		return err
+	}
+	defer content.Close()
+	ctx, cancel := transfer.WithIdleTimeout(ctx, svc.cfg.FailAfter)
+	defer cancel()
+	_, err = client.UploadOnce(ctx, mppb.NewControlClient(conn), file, content)
+	return err
+}
