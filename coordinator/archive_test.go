@@ -12,13 +12,14 @@ import (
 
 	"mp/coordinator/membership"
 	"mp/protocol/mppb"
+	"mp/test/testutil"
 )
 
 // An archived job stays accessible, even from a node that lost its run directory.
 func TestArchivedJobIsAccessibleUntilRemoved(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, longHeartbeatTimeout)
-	c.waitFor("the cluster level is raised", func() (raised bool) {
+	testutil.WaitUntil(t, "the cluster level is raised", func() (raised bool) {
 		c.leader().fsm.read(func(s *membership.State) { raised = s.Level == membership.Level })
 		return raised
 	})
@@ -36,12 +37,12 @@ func TestArchivedJobIsAccessibleUntilRemoved(t *testing.T) {
 
 	lost := c.leader()
 	for _, n := range c.nodes {
-		c.waitFor(n.cfg.ID+" has the checkpoint", func() bool { return n.readRunFile("checkpoints/latest") != "" && n.readRunFile(job+".json") != "" })
+		testutil.WaitUntil(t, n.cfg.ID+" has the checkpoint", func() bool { return n.readRunFile("checkpoints/latest") != "" && n.readRunFile(job+".json") != "" })
 	}
 	c.stopNode(lost, nil)
 	os.RemoveAll(lost.cfg.RunsDir)
 	c.startNode(lost)
-	c.waitFor("the run is replicated again", func() bool { return lost.readRunFile("checkpoints/latest") == "update-00000100\n" })
+	testutil.WaitUntil(t, "the run is replicated again", func() bool { return lost.readRunFile("checkpoints/latest") == "update-00000100\n" })
 
 	after := c.show(job)
 	sameJob := after.Job.State == mppb.Job_CANCELLED && string(after.Job.Spec) == string(before.Job.Spec)
@@ -84,7 +85,7 @@ func TestArchivedJobIsAccessibleUntilRemoved(t *testing.T) {
 	c.controlJob(job, mppb.SteerRequest_REMOVE, codes.OK)
 	c.controlJob(job, mppb.SteerRequest_REMOVE, codes.NotFound)
 	for _, n := range c.nodes {
-		c.waitFor(n.cfg.ID+" has deleted the run", func() bool { return n.readRunFile(job+".json") == "" })
+		testutil.WaitUntil(t, n.cfg.ID+" has deleted the run", func() bool { return n.readRunFile(job+".json") == "" })
 	}
 }
 

@@ -10,12 +10,13 @@ import (
 	"mp/coordinator/membership"
 	"mp/internal/rundir"
 	"mp/protocol/mppb"
+	"mp/test/testutil"
 )
 
 func TestAttackRecordsReachEveryNode(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, longHeartbeatTimeout)
-	c.waitFor("the cluster level is raised", func() (raised bool) {
+	testutil.WaitUntil(t, "the cluster level is raised", func() (raised bool) {
 		c.leader().fsm.read(func(s *membership.State) { raised = s.Level == membership.Level })
 		return raised
 	})
@@ -39,7 +40,7 @@ func TestAttackRecordsReachEveryNode(t *testing.T) {
 		upload(pathOf(content), content, codes.OK)
 		upload(pathOf(content), "replacement", codes.InvalidArgument)
 		for _, n := range c.nodes {
-			c.waitFor(n.cfg.ID+" has the record", func() bool { return n.readRunFile(pathOf(content)) == content })
+			testutil.WaitUntil(t, n.cfg.ID+" has the record", func() bool { return n.readRunFile(pathOf(content)) == content })
 		}
 	}
 }

@@ -160,6 +160,9 @@ func (nw network) newCluster(t *testing.T, size int, change func(*Config)) *test
 		for _, n := range c.nodes {
 			c.stopNode(n, nil)
 		}
+		if t.Failed() {
+			t.Logf("events: %q", c.events)
+		}
 	})
 	return c
 }
@@ -206,7 +209,7 @@ func (c *testCluster) stopNode(n *testNode, cause error) {
 func (c *testCluster) leader(except ...*testNode) *testNode {
 	c.t.Helper()
 	var leader *testNode
-	c.waitFor("a leader is elected", func() bool {
+	testutil.WaitUntil(c.t, "a leader is elected", func() bool {
 		for _, n := range c.nodes {
 			if n.stop != nil && n.IsLeader() && !slices.Contains(except, n) {
 				leader = n
@@ -216,24 +219,6 @@ func (c *testCluster) leader(except ...*testNode) *testNode {
 		return false
 	})
 	return leader
-}
-
-// waitFor polls until cond is true, and fails the test after testTimeout.
-func (c *testCluster) waitFor(what string, cond func() bool) {
-	c.t.Helper()
-	deadline := time.NewTimer(testTimeout)
-	defer deadline.Stop()
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
-	for !cond() {
-		select {
-		case <-tick.C:
-		case <-deadline.C:
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			c.t.Fatalf("timed out after %s waiting until %s; events: %q", testTimeout, what, c.events)
-		}
-	}
 }
 
 func (c *testCluster) addresses() []string {
@@ -379,7 +364,7 @@ func (c *testCluster) startWorker(device string, change ...func(*mppb.Hello)) *t
 // startTwoWorkers starts two workers and waits until both train the submitted job.
 func (c *testCluster) startTwoWorkers() (a, b *testWorker) {
 	a, b = c.startWorker("cpu:0"), c.startWorker("cpu:1")
-	c.waitFor("both workers train", func() bool { return a.inView(2) && b.inView(2) })
+	testutil.WaitUntil(c.t, "both workers train", func() bool { return a.inView(2) && b.inView(2) })
 	return a, b
 }
 

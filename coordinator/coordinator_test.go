@@ -15,6 +15,7 @@ import (
 
 	"mp/protocol/client"
 	"mp/protocol/mppb"
+	"mp/test/testutil"
 )
 
 func TestSingleNodeRunsJob(t *testing.T) {
@@ -23,7 +24,7 @@ func TestSingleNodeRunsJob(t *testing.T) {
 	n := c.leader()
 	job := c.submit(testSpec)
 	a, b := c.startTwoWorkers()
-	c.waitFor("progress is recorded", func() bool { return c.show(job.Id).Job.Update > 5 })
+	testutil.WaitUntil(t, "progress is recorded", func() bool { return c.show(job.Id).Job.Update > 5 })
 	again := c.submit(testSpec)
 	if again.Id != job.Id {
 		t.Errorf("repeated Submit: got %s, want %s", again.Id, job.Id)
@@ -36,8 +37,8 @@ func TestSingleNodeRunsJob(t *testing.T) {
 	id, view := a.current()
 	c.stopNode(n, ErrCrash)
 	c.startNode(n)
-	c.waitFor("the worker has reconnected", func() bool { a.mu.Lock(); defer a.mu.Unlock(); return len(a.ids) == 2 })
-	c.waitFor("the job progresses", func() bool { return c.show(job.Id).Job.Update > d.Job.Update+5 })
+	testutil.WaitUntil(t, "the worker has reconnected", func() bool { a.mu.Lock(); defer a.mu.Unlock(); return len(a.ids) == 2 })
+	testutil.WaitUntil(t, "the job progresses", func() bool { return c.show(job.Id).Job.Update > d.Job.Update+5 })
 	if newID, newView := a.current(); newID != id || newView.Number != view.Number {
 		t.Errorf("got worker %d in view %d, want worker %d in view %d", newID, newView.Number, id, view.Number)
 	}
@@ -47,7 +48,7 @@ func TestSingleNodeRunsJob(t *testing.T) {
 		t.Errorf("drained: got %v, %v", b.refusal, err)
 	}
 	b.done <- nil
-	c.waitFor("the other worker has all shards", func() bool { return a.inView(1) })
+	testutil.WaitUntil(t, "the other worker has all shards", func() bool { return a.inView(1) })
 	if err := c.callLeader(func(ctx context.Context, cluster mppb.ClusterClient) error {
 		j, err := cluster.Steer(ctx, &mppb.SteerRequest{Id: job.Id, Verb: mppb.SteerRequest_CANCEL})
 		if err == nil && j.State != mppb.Job_CANCELLED {
@@ -78,7 +79,7 @@ func TestJobSurvivesCoordinatorFailures(t *testing.T) {
 	crashed := time.Now()
 	second := c.leader()
 	change := time.Since(crashed)
-	c.waitFor("both workers have reconnected", func() bool {
+	testutil.WaitUntil(t, "both workers have reconnected", func() bool {
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		b.mu.Lock()
@@ -87,7 +88,7 @@ func TestJobSurvivesCoordinatorFailures(t *testing.T) {
 	})
 	back := time.Since(crashed)
 	update := c.show(job.Id).Job.Update
-	c.waitFor("the job progresses", func() bool { return c.show(job.Id).Job.Update > update })
+	testutil.WaitUntil(t, "the job progresses", func() bool { return c.show(job.Id).Job.Update > update })
 	t.Logf("leader killed: new leader after %s, workers reconnected after %s", change.Round(time.Millisecond), back.Round(time.Millisecond))
 	if newID, newView := a.current(); newID != id || newView.Number != view.Number {
 		t.Errorf("after a leader change: got worker %d in view %d, want worker %d in view %d", newID, newView.Number, id, view.Number)
@@ -95,11 +96,11 @@ func TestJobSurvivesCoordinatorFailures(t *testing.T) {
 
 	// The old leader rejoins as a follower.
 	c.startNode(first)
-	c.waitFor("the old leader has caught up", func() bool {
+	testutil.WaitUntil(t, "the old leader has caught up", func() bool {
 		_, err := first.Job(job.Id)
 		return err == nil && !first.IsLeader()
 	})
-	c.waitFor("all are ready", func() bool { return readiness(c.nodes...) == nil })
+	testutil.WaitUntil(t, "all are ready", func() bool { return readiness(c.nodes...) == nil })
 	// A follower's crash has no effect on the workers.
 	var follower *testNode
 	for _, n := range c.nodes {
@@ -109,13 +110,13 @@ func TestJobSurvivesCoordinatorFailures(t *testing.T) {
 	}
 	c.stopNode(follower, ErrCrash)
 	update = c.show(job.Id).Job.Update
-	c.waitFor("the job progresses without a follower", func() bool { return c.show(job.Id).Job.Update > update+3 })
+	testutil.WaitUntil(t, "the job progresses without a follower", func() bool { return c.show(job.Id).Job.Update > update+3 })
 	if newID, newView := a.current(); newID != id || newView.Number != view.Number {
 		t.Errorf("after a follower crash: got worker %d in view %d, want worker %d in view %d", newID, newView.Number, id, view.Number)
 	}
 	// A graceful shutdown transfers leadership.
 	c.startNode(follower)
-	c.waitFor("the follower knows the leader", func() bool { id, _ := follower.Leader(); return id != "" })
+	testutil.WaitUntil(t, "the follower knows the leader", func() bool { id, _ := follower.Leader(); return id != "" })
 	stopped := time.Now()
 	c.stopNode(second, nil)
 	c.leader(second)
@@ -134,13 +135,13 @@ func TestJobSurvivesCoordinatorFailures(t *testing.T) {
 	}
 	c.leader()
 	update = c.show(job.Id).Job.Update
-	c.waitFor("the job progresses after a full restart", func() bool { return c.show(job.Id).Job.Update > update })
+	testutil.WaitUntil(t, "the job progresses after a full restart", func() bool { return c.show(job.Id).Job.Update > update })
 	if newID, _ := a.current(); newID != id {
 		t.Errorf("after a full restart: got worker %d, want %d", newID, id)
 	}
 	// Every node serves the event log from its start.
 	for _, n := range c.nodes {
-		c.waitFor("the event log is available on "+n.cfg.ID, func() bool { return c.eventLog(n) != "" })
+		testutil.WaitUntil(t, "the event log is available on "+n.cfg.ID, func() bool { return c.eventLog(n) != "" })
 		if s := c.eventLog(n); !strings.HasPrefix(s, "1 ") || !strings.Contains(s, "submitted") {
 			t.Errorf("coordinator %s: got events %q, want them from number 1, with the submission", n.cfg.ID, s)
 		}
@@ -182,7 +183,7 @@ func TestDisconnectIsDetectedImmediately(t *testing.T) {
 	c.submit(testSpec)
 	a, b := c.startTwoWorkers()
 	b.cancel()
-	c.waitFor("the other worker has all shards", func() bool { return a.inView(1) })
+	testutil.WaitUntil(t, "the other worker has all shards", func() bool { return a.inView(1) })
 	if _, v := a.current(); !strings.Contains(v.Reason, "vanished") {
 		t.Errorf("got reason %q, want one with \"vanished\"", v.Reason)
 	}
@@ -196,7 +197,7 @@ func testHeartbeatTimeoutFencesWorker(t *testing.T, nw network) {
 	a, b := c.startTwoWorkers()
 	b.withLock(func(nw *testWorker) { nw.muted = true })
 	start := time.Now()
-	c.waitFor("the other worker has all shards", func() bool { return a.inView(1) })
+	testutil.WaitUntil(t, "the other worker has all shards", func() bool { return a.inView(1) })
 	took := time.Since(start)
 	t.Logf("heartbeats stopped: next view after %s", took.Round(time.Millisecond))
 	if took > failAfter*3/2 {
@@ -210,7 +211,7 @@ func testHeartbeatTimeoutFencesWorker(t *testing.T, nw network) {
 	// It rejoins with a new ID.
 	old, _ := b.current()
 	again := c.startWorker("cpu:1", func(h *mppb.Hello) { h.Previous = old })
-	c.waitFor("the worker has rejoined", func() bool { return again.inView(2) })
+	testutil.WaitUntil(t, "the worker has rejoined", func() bool { return again.inView(2) })
 	if id, _ := again.current(); id == old {
 		t.Errorf("got the old ID %d, want a new one", id)
 	}

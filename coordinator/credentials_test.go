@@ -15,6 +15,7 @@ import (
 	"mp/coordinator/membership"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
+	"mp/test/testutil"
 )
 
 // syncBuffer is a log buffer that can be read while it is written.
@@ -68,7 +69,7 @@ func TestOnlyJobWorkersMayUpload(t *testing.T) {
 		t.Errorf("the last checkpoint of a job that has ended: %v", err)
 	}
 	one.cancel()
-	c.waitFor("the first worker is gone", func() bool {
+	testutil.WaitUntil(t, "the first worker is gone", func() bool {
 		gone := false
 		c.leader().fsm.read(func(s *membership.State) { gone = len(s.Workers) == 0 })
 		return gone
@@ -111,7 +112,7 @@ func TestRemovedWorkerMayUploadLastCheckpoint(t *testing.T) {
 	a.withLock(func(w *testWorker) { credentials[0] = w.hello.Pass })
 	b.withLock(func(w *testWorker) { credentials[1] = w.hello.Pass })
 	a.cancel()
-	c.waitFor("one worker is left", func() bool { return b.inView(1) })
+	testutil.WaitUntil(t, "one worker is left", func() bool { return b.inView(1) })
 	if err := c.uploadCheckpointAs(credentials[0], job, "update-00000001", 1); err != nil {
 		t.Errorf("the last checkpoint of the worker that left: %v", err)
 	}
@@ -131,7 +132,7 @@ func TestReusingWorkerIDRequiresCredential(t *testing.T) {
 	a := c.startUploader()
 	id, _ := a.current()
 	impostor := c.startWorker("cpu:0", func(h *mppb.Hello) { h.Previous, h.Pass = id, "" })
-	c.waitFor("the impostor gets a response", func() bool {
+	testutil.WaitUntil(t, "the impostor gets a response", func() bool {
 		impostor.mu.Lock()
 		defer impostor.mu.Unlock()
 		return impostor.refusal != nil || len(impostor.ids) > 0

@@ -11,6 +11,7 @@ import (
 
 	"mp/coordinator/files"
 	"mp/protocol/mppb"
+	"mp/test/testutil"
 )
 
 func packFile(content string) *mppb.FileState {
@@ -51,7 +52,7 @@ func TestJobsSharePacksWithinTheLimit(t *testing.T) {
 	waitForPack := func(content string) {
 		t.Helper()
 		for _, n := range c.nodes {
-			c.waitFor(n.cfg.ID+" has "+content, func() bool { return n.hasPack(content) })
+			testutil.WaitUntil(t, n.cfg.ID+" has "+content, func() bool { return n.hasPack(content) })
 		}
 	}
 	first, file := submit(a), packFile(a)

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -15,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"mp/protocol/mppb"
+	"mp/test/testutil"
 )
 
 func TestSingleNodeRecoversFromFullDisk(t *testing.T) {
@@ -25,17 +24,17 @@ func TestSingleNodeRecoversFromFullDisk(t *testing.T) {
 	a, _ := c.startTwoWorkers()
 	id, view := a.current()
 	n.faults.full.Store(true)
-	c.waitFor("the node steps down", func() bool { return n.logs.failureCause() != "" && !n.IsLeader() })
+	testutil.WaitUntil(t, "the node steps down", func() bool { return n.logs.failureCause() != "" && !n.IsLeader() })
 	// The workers keep training, and nothing is lost once there is space again.
 	step := func() uint64 { a.mu.Lock(); defer a.mu.Unlock(); return a.status.Update }
 	before := step()
 	n.faults.full.Store(false)
-	c.waitFor("the node is the leader again", n.IsLeader)
-	c.waitFor("the job progresses", func() bool { return c.show(job.Id).Job.Update > before })
+	testutil.WaitUntil(t, "the node is the leader again", n.IsLeader)
+	testutil.WaitUntil(t, "the job progresses", func() bool { return c.show(job.Id).Job.Update > before })
 	if newID, newView := a.current(); newID != id || newView.Number != view.Number {
 		t.Errorf("got worker %d in view %d, want worker %d in view %d", newID, newView.Number, id, view.Number)
 	}
-	c.waitFor("the event is logged", func() bool {
+	testutil.WaitUntil(t, "the event is logged", func() bool {
 		return strings.Contains(c.eventLog(n), "coordinator a could not write its raft log")
 	})
 }
@@ -46,15 +45,15 @@ func TestFullLeaderDiskTriggersElection(t *testing.T) {
 	first := c.leader()
 	job := c.submit(testSpec)
 	a := c.startWorker("cpu:0")
-	c.waitFor("the worker trains", func() bool { return a.inView(1) })
+	testutil.WaitUntil(t, "the worker trains", func() bool { return a.inView(1) })
 	first.faults.full.Store(true)
 	start := time.Now()
 	c.leader(first)
 	t.Logf("leader's disk full: new leader after %s", time.Since(start).Round(time.Millisecond))
 	update := c.show(job.Id).Job.Update
-	c.waitFor("the job progresses", func() bool { return c.show(job.Id).Job.Update > update })
+	testutil.WaitUntil(t, "the job progresses", func() bool { return c.show(job.Id).Job.Update > update })
 	first.faults.full.Store(false)
-	c.waitFor("the old leader catches up", func() bool { j, err := first.Job(job.Id); return err == nil && j.Update > update })
+	testutil.WaitUntil(t, "the old leader catches up", func() bool { j, err := first.Job(job.Id); return err == nil && j.Update > update })
 }
 
 // With pipelined replication, about every second rejected write ends the replication to that follower.
@@ -66,7 +65,7 @@ func testFollowerCatchesUpAfterRejectedWrites(t *testing.T, nw network) {
 	c := nw.newCluster(t, 3, nil)
 	leader := c.leader()
 	follower := c.nodes[(slices.Index(c.nodes, leader)+1)%len(c.nodes)]
-	c.waitFor("the follower knows the leader", func() bool { id, _ := follower.Leader(); return id == leader.cfg.ID })
+	testutil.WaitUntil(t, "the follower knows the leader", func() bool { id, _ := follower.Leader(); return id == leader.cfg.ID })
 	leaderRaft := leader.raftNode.Load().raft
 	for range 20 {
 		gate := make(chan struct{})
@@ -79,9 +78,9 @@ func testFollowerCatchesUpAfterRejectedWrites(t *testing.T, nw network) {
 		follower.faults.full.Store(true)
 		follower.faults.block.Store(nil)
 		close(gate)
-		c.waitFor("the follower rejects a write", func() bool { return follower.logs.failureCause() != "" })
+		testutil.WaitUntil(t, "the follower rejects a write", func() bool { return follower.logs.failureCause() != "" })
 		follower.faults.full.Store(false)
-		c.waitFor("the follower catches up", func() bool {
+		testutil.WaitUntil(t, "the follower catches up", func() bool {
 			last, err := follower.logs.LastIndex()
 			return err == nil && last == leaderRaft.LastIndex()
 		})
@@ -97,7 +96,7 @@ func testHungLeaderDiskTriggersElection(t *testing.T, nw network) {
 	first := c.leader()
 	job := c.submit(testSpec)
 	a := c.startWorker("cpu:0")
-	c.waitFor("the worker trains", func() bool { return a.inView(1) })
+	testutil.WaitUntil(t, "the worker trains", func() bool { return a.inView(1) })
 	id, _ := a.current()
 	gate := make(chan struct{})
 	first.faults.block.Store(&gate)
@@ -109,13 +108,13 @@ func testHungLeaderDiskTriggersElection(t *testing.T, nw network) {
 		t.Errorf("got a new leader after %s, want at most %s", took, 4*failAfter)
 	}
 	update := c.show(job.Id).Job.Update
-	c.waitFor("the job progresses", func() bool { return c.show(job.Id).Job.Update > update })
+	testutil.WaitUntil(t, "the job progresses", func() bool { return c.show(job.Id).Job.Update > update })
 	if newID, _ := a.current(); newID != id {
 		t.Errorf("got worker ID %d, want %d", newID, id)
 	}
 	first.faults.block.Store(nil)
 	close(gate)
-	c.waitFor("the old leader catches up", func() bool { j, err := first.Job(job.Id); return err == nil && j.Update > update })
+	testutil.WaitUntil(t, "the old leader catches up", func() bool { j, err := first.Job(job.Id); return err == nil && j.Update > update })
 	if id, _ := first.Leader(); id == first.cfg.ID {
 		t.Error("the old leader still considers itself the leader")
 	}
@@ -129,7 +128,7 @@ func TestLeadershipTransferTimesOutWhileRaftIsBlocked(t *testing.T) {
 		gate := make(chan struct{})
 		leader.faults.block.Store(&gate)
 		go leaderRaft.Barrier(0)
-		c.waitFor("the disk hangs", func() bool { return leader.logs.pendingWriteDuration() > 0 })
+		testutil.WaitUntil(t, "the disk hangs", func() bool { return leader.logs.pendingWriteDuration() > 0 })
 		unblock := sync.OnceFunc(func() { close(gate) })
 		defer unblock()
 		time.AfterFunc(testTimeout, unblock)
@@ -160,62 +159,20 @@ func testSlowDiskCausesNoWorkerFailures(t *testing.T, nw network) {
 				return err
 			})
 		}()
-		c.waitFor("the disk hangs", func() bool { return n.logs.pendingWriteDuration() > failAfter*6/5 })
+		testutil.WaitUntil(t, "the disk hangs", func() bool { return n.logs.pendingWriteDuration() > failAfter*6/5 })
 		n.faults.block.Store(nil)
 		close(gate)
 		if err := <-submitted; err != nil {
 			t.Errorf("a job submitted meanwhile: %v", err)
 		}
 		update := c.show(job.Id).Job.Update
-		c.waitFor("the job progresses", func() bool { return c.show(job.Id).Job.Update > update })
+		testutil.WaitUntil(t, "the job progresses", func() bool { return c.show(job.Id).Job.Update > update })
 	}
 	if _, now := a.current(); now.Number != view.Number {
 		t.Errorf("got view %d, want still %d: %s", now.Number, view.Number, now.Reason)
 	}
 	if s := c.show(job.Id); s.Job.State != mppb.Job_RUNNING || len(s.Workers) != 2 {
 		t.Errorf("got %v, want a running job with 2 workers", s)
-	}
-}
-
-// This test needs a small real file system:
-//
-//	mount -t tmpfs -o size=1500k tmpfs DIR; MPTEST_SMALL_DISK=DIR go test -run RealFullDisk
-func TestRealFullDisk(t *testing.T) {
-	dir := os.Getenv("MPTEST_SMALL_DISK")
-	if dir == "" {
-		t.Skip("MPTEST_SMALL_DISK is not set")
-	}
-	c := newCluster(t, 1, func(cfg *Config) { cfg.DataDir = filepath.Join(dir, "raft") })
-	n := c.leader()
-	job := c.submit(testSpec)
-	a := c.startWorker("cpu:0")
-	c.waitFor("the worker trains", func() bool { return a.inView(1) })
-	for round := range 3 {
-		filler, err := os.Create(filepath.Join(dir, "filler"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		for err == nil {
-			_, err = filler.Write(make([]byte, 512))
-		}
-		filler.Close()
-		c.waitFor("a write fails", func() bool { return n.logs.failureCause() != "" })
-		t.Logf("round %d: %s", round, n.logs.failureCause())
-		tick := time.NewTimer(time.Second) // keep running on the full disk
-		<-tick.C
-		if err := os.Remove(filler.Name()); err != nil {
-			t.Fatal(err)
-		}
-		c.waitFor("the node is the leader again", n.IsLeader)
-		update := c.show(job.Id).Job.Update
-		c.waitFor("the job progresses", func() bool { return c.show(job.Id).Job.Update > update })
-	}
-	before := c.show(job.Id).Job.Update
-	c.stopNode(n, ErrCrash)
-	c.startNode(n)
-	c.leader()
-	if after := c.show(job.Id).Job.Update; after < before {
-		t.Errorf("after a restart the job is at update %d, before it was at %d", after, before)
 	}
 }
 
@@ -226,17 +183,17 @@ func TestPartitionedLeaderStepsDown(t *testing.T) {
 	first := c.leader()
 	job := c.submit(testSpec)
 	a := c.startWorker("cpu:0")
-	c.waitFor("the worker trains", func() bool { return a.inView(1) })
+	testutil.WaitUntil(t, "the worker trains", func() bool { return a.inView(1) })
 	id, _ := a.current()
 	first.raftNode.Load().streams.setPaused(true)
 	start := time.Now()
-	c.waitFor("the leader steps down", func() bool { return !first.IsLeader() })
+	testutil.WaitUntil(t, "the leader steps down", func() bool { return !first.IsLeader() })
 	second := c.leader(first)
 	t.Logf("leader partitioned: new leader after %s", time.Since(start).Round(time.Millisecond))
 	update := c.show(job.Id).Job.Update
-	c.waitFor("the job progresses", func() bool { return c.show(job.Id).Job.Update > update })
+	testutil.WaitUntil(t, "the job progresses", func() bool { return c.show(job.Id).Job.Update > update })
 	first.raftNode.Load().streams.setPaused(false)
-	c.waitFor("the old leader is a follower", func() bool {
+	testutil.WaitUntil(t, "the old leader is a follower", func() bool {
 		j, err := first.Job(job.Id)
 		leader, _ := first.Leader()
 		isFollower := leader != "" && leader != first.cfg.ID

@@ -43,7 +43,7 @@ func (c *testCluster) upload(job, path, content string) error {
 func (c *testCluster) startUploader() *testWorker {
 	c.t.Helper()
 	w := c.startWorker("cpu:0")
-	c.waitFor("the worker trains", func() bool { return w.inView(1) })
+	testutil.WaitUntil(c.t, "the worker trains", func() bool { return w.inView(1) })
 	w.withLock(func(w *testWorker) { c.credential = w.hello.Pass })
 	return w
 }
@@ -91,7 +91,7 @@ func TestFilesReplicateToEveryNode(t *testing.T) {
 		t.Errorf("Upload returned with %d copies, want a majority", copies)
 	}
 	for _, n := range c.nodes {
-		c.waitFor(n.cfg.ID+" has the checkpoint", func() bool {
+		testutil.WaitUntil(t, n.cfg.ID+" has the checkpoint", func() bool {
 			return n.readRunFile("checkpoints/latest") == "update-00000100\n" && n.readRunFile("checkpoints/update-00000100/model.safetensors") == big
 		})
 	}
@@ -115,7 +115,7 @@ func TestFilesReplicateToEveryNode(t *testing.T) {
 	}
 	c.startNode(first)
 	for _, n := range c.nodes {
-		c.waitFor(n.cfg.ID+" has exactly the retained checkpoints", func() bool {
+		testutil.WaitUntil(t, n.cfg.ID+" has exactly the retained checkpoints", func() bool {
 			return n.readRunFile("checkpoints/latest") == "update-00000300\n" && n.readRunFile("checkpoints/best") == "best-00000200\n" &&
 				n.readRunFile("checkpoints/update-00000200/model.safetensors") == big && n.readRunFile("checkpoints/best-00000200/model.safetensors") == "best" &&
 				n.readRunFile("checkpoints/update-00000100/model.safetensors") == ""
@@ -140,7 +140,7 @@ func TestFilesReplicateToEveryNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, n := range c.nodes {
-		c.waitFor(n.cfg.ID+" has the metrics", func() bool { return n.readRunFile("metrics.jsonl") == "{}\n" })
+		testutil.WaitUntil(t, n.cfg.ID+" has the metrics", func() bool { return n.readRunFile("metrics.jsonl") == "{}\n" })
 	}
 	// A deleted file is fetched again.
 	for _, n := range c.nodes {

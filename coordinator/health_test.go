@@ -9,6 +9,7 @@ import (
 	"mp/coordinator/membership"
 	"mp/protocol/mppb"
 	"mp/run/metrics"
+	"mp/test/testutil"
 )
 
 func TestFactsReflectClusterState(t *testing.T) { simulated(t, testFactsReflectClusterState) }
@@ -19,7 +20,7 @@ func testFactsReflectClusterState(t *testing.T, nw network) {
 	job := c.submit(testSpec)
 	a, b := c.startTwoWorkers()
 	for _, n := range c.nodes {
-		c.waitFor("node "+n.cfg.ID+" has the job", func() bool {
+		testutil.WaitUntil(t, "node "+n.cfg.ID+" has the job", func() bool {
 			f := n.Facts()
 			return len(f.Jobs) == 1 && f.Jobs[0].Update > 0 && f.Workers[metrics.WorkerComputing] == 2
 		})
@@ -42,7 +43,7 @@ func testFactsReflectClusterState(t *testing.T, nw network) {
 		t.Errorf("updates without a ledger: got %+v, want lost samples", j)
 	}
 	b.cancel()
-	c.waitFor("one worker is left", func() bool { return a.inView(1) && first.Facts().Workers[metrics.WorkerComputing] == 1 })
+	testutil.WaitUntil(t, "one worker is left", func() bool { return a.inView(1) && first.Facts().Workers[metrics.WorkerComputing] == 1 })
 	for _, n := range c.nodes {
 		want := uint64(0)
 		if n == first {
@@ -56,7 +57,7 @@ func testFactsReflectClusterState(t *testing.T, nw network) {
 	c.leader()
 	for _, n := range c.nodes {
 		if n != first {
-			c.waitFor("node "+n.cfg.ID+" has seen the change", func() bool { return n.Facts().LeaderChanges > 0 })
+			testutil.WaitUntil(t, "node "+n.cfg.ID+" has seen the change", func() bool { return n.Facts().LeaderChanges > 0 })
 		}
 	}
 }
@@ -70,7 +71,7 @@ func TestAliveDetectsBlockedLoop(t *testing.T) {
 		defer cancel()
 		return n.Alive(ctx)
 	}
-	c.waitFor("it is alive", func() bool { return checkAlive() == nil })
+	testutil.WaitUntil(t, "it is alive", func() bool { return checkAlive() == nil })
 	blocked, release := make(chan struct{}), make(chan struct{})
 	if err := n.leading.Load().post(t.Context(), func() { close(blocked); <-release }); err != nil {
 		t.Fatal(err)
@@ -85,7 +86,7 @@ func TestAliveDetectsBlockedLoop(t *testing.T) {
 	}
 	n.fsm.mu.Unlock()
 	close(release)
-	c.waitFor("it is alive again", func() bool { return checkAlive() == nil })
+	testutil.WaitUntil(t, "it is alive again", func() bool { return checkAlive() == nil })
 }
 
 // A decision to requeue a job is based on the job's state at that moment, and would undo a pause or
@@ -110,5 +111,5 @@ func TestJobActionWaitsForPendingDecision(t *testing.T) {
 		t.Errorf("while the leader decides, the pause returned %v and the job is %s", err, got)
 	}
 	close(release)
-	c.waitFor("the pause follows the decision", func() bool { return state() == membership.JobPaused })
+	testutil.WaitUntil(t, "the pause follows the decision", func() bool { return state() == membership.JobPaused })
 }

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/protocol/mppb"
+	"mp/test/testutil"
 )
 
 // submitTo submits a job with the given run directory.
@@ -78,7 +79,7 @@ func TestJobStartsAfterInputsAreUploaded(t *testing.T) {
 	if err := c.upload(job.Id, "inputs/w.pth", content); err != nil { // the upload restarts or resumes at the new leader
 		t.Fatal(err)
 	}
-	c.waitFor("the job starts", func() bool { return w.inView(1) })
+	testutil.WaitUntil(t, "the job starts", func() bool { return w.inView(1) })
 	if d := c.show(job.Id); !d.Job.Files[0].Whole {
 		t.Errorf("the job's files are %v", d.Job.Files)
 	}
@@ -87,7 +88,7 @@ func TestJobStartsAfterInputsAreUploaded(t *testing.T) {
 	}
 	c.startNode(before)
 	for _, n := range c.nodes {
-		c.waitFor(n.cfg.ID+" has the file", func() bool { return n.readRunFile("inputs/w.pth") == content })
+		testutil.WaitUntil(t, n.cfg.ID+" has the file", func() bool { return n.readRunFile("inputs/w.pth") == content })
 	}
 }
 

@@ -41,7 +41,7 @@ func voters(n *testNode) (all []string) {
 
 func (c *testCluster) waitForVoters(names string) {
 	c.t.Helper()
-	c.waitFor(names+" vote", func() bool {
+	testutil.WaitUntil(c.t, names+" vote", func() bool {
 		for _, n := range c.nodes {
 			if n.stop != nil && (strings.Join(voters(n), "") != names || n.Ready() != nil) {
 				return false
@@ -69,7 +69,7 @@ func TestDiskLossLosesNoCommittedJob(t *testing.T) {
 	first, second, third := c.nodes[0], c.nodes[1], c.nodes[2]
 	c.stopNode(third, ErrCrash)
 	job := c.submit(testSpec)
-	c.waitFor("both nodes have the job", func() bool {
+	testutil.WaitUntil(t, "both nodes have the job", func() bool {
 		_, one := first.Job(job.Id)
 		_, two := second.Job(job.Id)
 		return one == nil && two == nil
@@ -79,7 +79,7 @@ func TestDiskLossLosesNoCommittedJob(t *testing.T) {
 
 	c.startNode(third)
 	c.startNode(second)
-	c.waitFor("the wiped node detects the existing cluster", func() bool {
+	testutil.WaitUntil(t, "the wiped node detects the existing cluster", func() bool {
 		if second.IsLeader() || third.IsLeader() {
 			t.Fatal("the wiped node helped elect a leader that lacks the job")
 		}
@@ -94,7 +94,7 @@ func TestDiskLossLosesNoCommittedJob(t *testing.T) {
 			t.Errorf("coordinator %s: %v", n.cfg.ID, err)
 		}
 	}
-	c.waitFor("the event is logged", func() bool {
+	testutil.WaitUntil(t, "the event is logged", func() bool {
 		s := c.eventLog(first)
 		return strings.Contains(s, "coordinator b lost its data directory") && strings.Contains(s, "coordinator b replicated the log and is now a voter")
 	})
@@ -112,13 +112,13 @@ func TestRecoverAfterQuorumLoss(t *testing.T) {
 	c.waitForVoters("abc")
 	job := c.submit(testSpec)
 	left := c.nodes[0]
-	c.waitFor("it has the job", func() bool { _, err := left.Job(job.Id); return err == nil })
+	testutil.WaitUntil(t, "it has the job", func() bool { _, err := left.Job(job.Id); return err == nil })
 	for _, n := range c.nodes[1:] {
 		c.loseDisk(n)
 		c.startNode(n)
 	}
 	for _, n := range c.nodes[1:] {
-		c.waitFor("the wiped node waits", func() bool {
+		testutil.WaitUntil(t, "the wiped node waits", func() bool {
 			err := n.Ready()
 			return err != nil && strings.Contains(err.Error(), "empty data directory")
 		})
@@ -160,7 +160,7 @@ func TestBootstrapRequiresAllPeers(t *testing.T) {
 	c.startNode(c.nodes[0])
 	c.startNode(c.nodes[1])
 	for _, n := range c.nodes[:2] {
-		c.waitFor("the node reports the missing peer", func() bool {
+		testutil.WaitUntil(t, "the node reports the missing peer", func() bool {
 			err := n.Ready()
 			return err != nil && strings.Contains(err.Error(), "missing: c at "+c.nodes[2].cfg.Listen)
 		})
@@ -196,7 +196,7 @@ func TestAddAndRemoveCoordinators(t *testing.T) {
 		n.cfg.hooks.logs = n.faults.wrap
 		c.nodes = append(c.nodes, n)
 		c.startNode(n)
-		c.waitFor("the node reports that it must be added", func() bool {
+		testutil.WaitUntil(t, "the node reports that it must be added", func() bool {
 			err := n.Ready()
 			return err != nil && strings.Contains(err.Error(), "mp coordinator members add "+id+"=HOST:PORT")
 		})
@@ -228,7 +228,7 @@ func TestAddAndRemoveCoordinators(t *testing.T) {
 	c.waitForVoters("abc")
 	var list *mppb.CoordinatorList
 	var err error
-	c.waitFor("a majority is reachable", func() bool { // a new leader may not have reconnected to the restarted node yet
+	testutil.WaitUntil(t, "a majority is reachable", func() bool { // a new leader may not have reconnected to the restarted node yet
 		list, err = remove("a")
 		return status.Code(err) != codes.FailedPrecondition
 	})
@@ -241,7 +241,7 @@ func TestAddAndRemoveCoordinators(t *testing.T) {
 	add("d", "b", "c", "d")
 	c.waitForVoters("bcd")
 	update := c.show(job.Id).Job.Update
-	c.waitFor("the job progresses", func() bool { return c.show(job.Id).Job.Update > update })
+	testutil.WaitUntil(t, "the job progresses", func() bool { return c.show(job.Id).Job.Update > update })
 
 	// A node that restarts with outdated --peers uses the configuration in its log.
 	c.stopNode(second, ErrCrash)

@@ -10,7 +10,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/membership"
+	"mp/internal/rundir"
 	"mp/protocol/mppb"
+	"mp/test/testutil"
 )
 
 func (c *testCluster) controlJob(job string, verb mppb.SteerRequest_Verb, want codes.Code) {
@@ -27,7 +29,7 @@ func (c *testCluster) controlJob(job string, verb mppb.SteerRequest_Verb, want c
 func TestRemovedRunIsDeletedOncePerNode(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)
-	c.waitFor("the cluster level is raised", func() (raised bool) {
+	testutil.WaitUntil(t, "the cluster level is raised", func() (raised bool) {
 		c.leader().fsm.read(func(s *membership.State) { raised = s.Level == membership.Level })
 		return raised
 	})
@@ -41,7 +43,7 @@ func TestRemovedRunIsDeletedOncePerNode(t *testing.T) {
 	c.controlJob(before, mppb.SteerRequest_REMOVE, codes.OK)
 	c.controlJob(job, mppb.SteerRequest_REMOVE, codes.FailedPrecondition)
 	for _, n := range c.nodes {
-		c.waitFor(n.cfg.ID+" has the checkpoint", func() bool { return len(n.Jobs()) == 1 && n.readRunFile("checkpoints/latest") != "" })
+		testutil.WaitUntil(t, n.cfg.ID+" has the checkpoint", func() bool { return len(n.Jobs()) == 1 && n.readRunFile("checkpoints/latest") != "" })
 	}
 	c.controlJob(job, mppb.SteerRequest_CANCEL, codes.OK)
 	offline := c.leader()
@@ -50,21 +52,25 @@ func TestRemovedRunIsDeletedOncePerNode(t *testing.T) {
 	c.controlJob(job, mppb.SteerRequest_REMOVE, codes.NotFound)
 	c.startNode(offline)
 	for _, n := range c.nodes {
-		c.waitFor(n.cfg.ID+" has no runs", func() bool {
+		testutil.WaitUntil(t, n.cfg.ID+" has no runs", func() bool {
 			left, err := os.ReadDir(n.cfg.RunsDir)
 			return err == nil && len(left) == 0
 		})
 	}
 
 	c.stopNode(offline, nil)
-	restored := filepath.Join(offline.cfg.RunsDir, "run", "mine") // a user restores a copy
-	if err := os.MkdirAll(restored, 0o755); err != nil {
+	// A user restores a copy. Only a file that mp creates shows a removal, which keeps all others.
+	restored := filepath.Join(offline.cfg.RunsDir, "run", rundir.JobFile)
+	if err := os.MkdirAll(filepath.Dir(restored), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(restored, []byte("epochs: 1\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	checkKept := func(after string, ready func(*membership.State) bool) {
 		t.Helper()
 		c.startNode(offline)
-		c.waitFor("the node has applied the log after "+after, func() (has bool) {
+		testutil.WaitUntil(t, "the node has applied the log after "+after, func() (has bool) {
 			offline.fsm.read(func(s *membership.State) { has = ready(s) })
 			return has
 		})

@@ -23,6 +23,7 @@ import (
 	"mp/coordinator/files"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
+	"mp/test/testutil"
 )
 
 const (
@@ -53,7 +54,7 @@ func (c *testCluster) storeCheckpoints() (job string) {
 
 func (c *testCluster) awaitReplication() {
 	c.t.Helper()
-	c.waitFor("all files are replicated", func() bool { n, _ := c.leader().Files.CountFilesAtRisk(); return n == 0 })
+	testutil.WaitUntil(c.t, "all files are replicated", func() bool { n, _ := c.leader().Files.CountFilesAtRisk(); return n == 0 })
 }
 
 func (c *testCluster) damage(how, path string, nodes ...*testNode) {
@@ -103,7 +104,7 @@ func (c *testCluster) download(job, path string) error {
 
 func (c *testCluster) awaitEvent(text string) {
 	c.t.Helper()
-	c.waitFor("an event has "+text, func() bool {
+	testutil.WaitUntil(c.t, "an event has "+text, func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		return strings.Contains(strings.Join(c.events, "\n"), text)
@@ -151,7 +152,7 @@ func TestRepairKeepsHealthySiblings(t *testing.T) {
 			store := files.New(n.cfg.RunsDir)
 			before := store.Stamp("run", sibling)
 			c.damage(how, latestWeights, n)
-			c.waitFor("the "+how+" file is repaired", func() bool { return n.readRunFile(latestWeights) == "weights" })
+			testutil.WaitUntil(t, "the "+how+" file is repaired", func() bool { return n.readRunFile(latestWeights) == "weights" })
 			if store.Stamp("run", sibling) != before {
 				t.Errorf("the repair of a %s file changed %s", how, sibling)
 			}
@@ -207,7 +208,7 @@ func TestLostCheckpointFallsBackToCopyThenPrevious(t *testing.T) {
 		copied.Store("damaged")
 		c.damage("truncated", latestWeights, n)
 		c.awaitEvent("the latest checkpoint is update-00000100")
-		c.waitFor("the pointer moves back", func() bool { return n.readRunFile(files.LatestPointer) == "update-00000100\n" })
+		testutil.WaitUntil(t, "the pointer moves back", func() bool { return n.readRunFile(files.LatestPointer) == "update-00000100\n" })
 		if err := c.uploadCheckpoint(job, "update-00000200", "latest", 200, "weights"); err != nil {
 			t.Fatal(err)
 		}
@@ -257,9 +258,9 @@ func TestMemberIsRemovedOnlyWhenOthersHaveItsFiles(t *testing.T) {
 				if err := remove(false); !strings.Contains(fmt.Sprint(err), latestWeights) {
 					t.Fatalf("got %v, want an error that names %s", err, latestWeights)
 				}
-				c.waitFor("b reports the file", func() bool { n, _ := c.nodes[1].Files.CountFilesAtRisk(); return n > 0 })
+				testutil.WaitUntil(t, "b reports the file", func() bool { n, _ := c.nodes[1].Files.CountFilesAtRisk(); return n > 0 })
 				disks.Clear()
-				c.waitFor("a is removed", func() bool { time.Sleep(time.Second); return remove(remedy == "force") == nil })
+				testutil.WaitUntil(t, "a is removed", func() bool { time.Sleep(time.Second); return remove(remedy == "force") == nil })
 				if got := c.nodes[1].readRunFile(latestWeights); remedy == "repair" && got != "weights" {
 					t.Errorf("b has %q, want the repaired file", got)
 				}

@@ -7,11 +7,13 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc/codes"
 
 	"mp/coordinator/membership"
 	"mp/protocol/mppb"
+	"mp/test/testutil"
 )
 
 // findRecord returns a job's file in the node's state, or the zero value.
@@ -29,9 +31,12 @@ func (n *testNode) findRecord(job, path string) (record membership.FileState) {
 // A pruned checkpoint stays on disk briefly. If it were recorded again when the job ends, every
 // later fetch would fail on it.
 func TestPrunedCheckpointIsNotRecordedAgain(t *testing.T) {
-	t.Parallel()
+	simulated(t, testPrunedCheckpointIsNotRecordedAgain)
+}
+
+func testPrunedCheckpointIsNotRecordedAgain(t *testing.T, nw network) {
 	const pruned, described = "checkpoints/update-00000100/model.safetensors", "job.yaml"
-	c := newCluster(t, 1, nil)
+	c := nw.newCluster(t, 1, nil)
 	n := c.leader()
 	job := c.submit(testSpec).Id
 	for _, name := range []string{pruned, described} {
@@ -45,7 +50,11 @@ func TestPrunedCheckpointIsNotRecordedAgain(t *testing.T) {
 	}
 	c.controlJob(job, mppb.SteerRequest_CANCEL, codes.OK)
 	isRecorded := func(name string) bool { return n.findRecord(job, name).Path != "" }
-	c.waitFor("the run's files are recorded", func() bool { return isRecorded(described) })
+	testutil.WaitUntil(t, "the run's files are recorded", func() bool { return isRecorded(described) })
+	time.Sleep(10 * time.Second) // simulated time, so that this scan and several more are complete
+	if n.readRunFile(pruned) == "" {
+		t.Fatalf("%s was not on disk during the scans", pruned)
+	}
 	if isRecorded(pruned) {
 		t.Errorf("%s was recorded", pruned)
 	}
@@ -69,5 +78,5 @@ func TestLeaderRecordsItsOwnReplica(t *testing.T) {
 	if _, err := leader.leading.Load().propose(c.context(), membership.Command{File: replica}); err != nil {
 		t.Fatal(err)
 	}
-	c.waitFor("all replicas are recorded", func() bool { return len(leader.findRecord(job, name).Nodes) == 3 })
+	testutil.WaitUntil(t, "all replicas are recorded", func() bool { return len(leader.findRecord(job, name).Nodes) == 3 })
 }

@@ -16,6 +16,7 @@ import (
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/protocol/trust"
+	"mp/test/testutil"
 )
 
 func revoke(c *testCluster, role trust.Role, request *mppb.RevokeRequest) (reply *mppb.RevokeReply, err error) {
@@ -32,7 +33,7 @@ func TestRevokeDisconnectsWorker(t *testing.T) {
 	t.Parallel()
 	c := newSecureCluster(t, 3, nil)
 	w := c.startWorker("cpu:1")
-	c.waitFor("the worker is admitted", func() bool { id, _ := w.current(); return id != 0 })
+	testutil.WaitUntil(t, "the worker is admitted", func() bool { id, _ := w.current(); return id != 0 })
 	if _, err := revoke(c, trust.Client, &mppb.RevokeRequest{Name: "test"}); status.Code(err) != codes.PermissionDenied {
 		t.Errorf("a client revokes: got %v, want PERMISSION_DENIED", err)
 	}
@@ -44,13 +45,13 @@ func TestRevokeDisconnectsWorker(t *testing.T) {
 	if !hasOneEntry || reply.Revoked[0].Name != "test" || len(reply.Revoked[0].Mark) != 4 {
 		t.Fatalf("got %v, %v", reply, err)
 	}
-	c.waitFor("the worker is refused", func() bool {
+	testutil.WaitUntil(t, "the worker is refused", func() bool {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		return w.refusal != nil && strings.Contains(w.refusal.Text, "was revoked")
 	})
 	var left membership.Event
-	c.waitFor("the worker's departure is logged", func() bool {
+	testutil.WaitUntil(t, "the worker's departure is logged", func() bool {
 		c.nodes[0].fsm.read(func(s *membership.State) {
 			if i := slices.IndexFunc(s.Events, func(e membership.Event) bool { return e.Topic == membership.TopicLeave }); i >= 0 {
 				left = s.Events[i]
@@ -62,7 +63,7 @@ func TestRevokeDisconnectsWorker(t *testing.T) {
 		t.Errorf("got event %+v, want a plain notice of the revocation", left)
 	}
 	for _, n := range c.nodes {
-		c.waitFor("the node refuses it", func() bool {
+		testutil.WaitUntil(t, "the node refuses it", func() bool {
 			return n.cfg.Trust.Revoked.Check(trust.Principal{Role: trust.Worker, Name: "test"}, time.Now()) != nil
 		})
 	}

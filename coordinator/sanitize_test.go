@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"mp/protocol/mppb"
+	"mp/test/testutil"
 )
 
 // Control characters in text from clients and workers are removed before it is stored or displayed.
@@ -25,7 +26,7 @@ func TestRequestTextIsSanitized(t *testing.T) {
 		t.Errorf("pause: got reason %q, %v", paused.GetReason(), err)
 	}
 	w := c.startWorker("cpu:0", func(h *mppb.Hello) { h.Name = "gpu\nERROR all is lost" })
-	c.waitFor("the worker is admitted", func() bool { id, _ := w.current(); return id != 0 })
+	testutil.WaitUntil(t, "the worker is admitted", func() bool { id, _ := w.current(); return id != 0 })
 	var all *mppb.WorkersReply
 	err = c.callLeader(func(ctx context.Context, cluster mppb.ClusterClient) (err error) {
 		all, err = cluster.Workers(ctx, &mppb.WorkersRequest{})

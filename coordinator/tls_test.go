@@ -24,6 +24,7 @@ import (
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/protocol/trust"
+	"mp/test/testutil"
 )
 
 const clusterSecret = "the secret of a cluster of tests"
@@ -75,7 +76,7 @@ func TestClusterOverTLS(t *testing.T) {
 	c.stopNode(before, ErrCrash)
 	c.leader()
 	first, _ := a.current()
-	c.waitFor("both workers have reconnected", func() bool {
+	testutil.WaitUntil(t, "both workers have reconnected", func() bool {
 		d := c.show(job.Id)
 		return d.Job.Workers == 2 && a.inView(2) && b.inView(2)
 	})

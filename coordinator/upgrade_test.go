@@ -1,11 +1,13 @@
 package coordinator
 
 import (
+	"context"
 	"fmt"
 	"testing"
 
 	"mp/coordinator/membership"
 	"mp/protocol/mppb"
+	"mp/test/testutil"
 )
 
 // Commands that earlier versions cannot apply are not proposed until every coordinator supports
@@ -17,9 +19,15 @@ func TestNewCommandsWaitForEveryCoordinator(t *testing.T) {
 		c.leader().fsm.read(func(s *membership.State) { level = s.Level })
 		return level
 	}
-	c.waitFor("a leader has queried its peers", func() bool {
+	testutil.WaitUntil(t, "a leader has queried its peers", func() bool {
 		loop := c.leader().leading.Load()
-		return loop != nil && !loop.allPeersSupportLevel(c.context())
+		if loop == nil {
+			return false
+		}
+		ctx, cancel := context.WithTimeout(c.context(), failAfter)
+		defer cancel()
+		loop.raiseLevel(ctx) // the leader's own attempt may not have finished yet
+		return !loop.allPeersSupportLevel(c.context())
 	})
 	if got := level(); got != 0 {
 		t.Errorf("the cluster has level %d while two coordinators have none", got)
@@ -28,9 +36,9 @@ func TestNewCommandsWaitForEveryCoordinator(t *testing.T) {
 		c.stopNode(n, nil)
 		n.cfg.hooks.oldVersion = false
 		c.startNode(n)
-		c.waitFor("the node is ready", func() bool { return n.Ready() == nil })
+		testutil.WaitUntil(t, "the node is ready", func() bool { return n.Ready() == nil })
 	}
-	c.waitFor("the cluster level is raised", func() bool { return level() == membership.Level })
+	testutil.WaitUntil(t, "the cluster level is raised", func() bool { return level() == membership.Level })
 }
 
 // An upgraded coordinator has the old workers save the job and then removes them. They may predate
@@ -43,7 +51,7 @@ func TestUpgradeCheckpointsJob(t *testing.T) {
 	})
 	version := func(v string) func(*mppb.Hello) { return func(h *mppb.Hello) { h.Version = v } }
 	refused := func(w *testWorker) (kind mppb.Refusal_Kind) {
-		c.waitFor("the worker is refused", func() bool {
+		testutil.WaitUntil(t, "the worker is refused", func() bool {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			kind = w.refusal.GetKind()
@@ -53,12 +61,12 @@ func TestUpgradeCheckpointsJob(t *testing.T) {
 	}
 	job := c.submit(testSpec).Id
 	old := c.startWorker("cpu:0", version("v1"))
-	c.waitFor("the worker trains", func() bool { return old.inView(1) && c.show(job).Job.Update > 0 })
+	testutil.WaitUntil(t, "the worker trains", func() bool { return old.inView(1) && c.show(job).Job.Update > 0 })
 	n := c.nodes[0]
 	c.stopNode(n, nil)
 	n.cfg.Version = "v2"
 	c.startNode(n)
-	c.waitFor("the view requests a checkpoint", func() bool { _, v := old.current(); return v.GetSave() })
+	testutil.WaitUntil(t, "the view requests a checkpoint", func() bool { _, v := old.current(); return v.GetSave() })
 	if kind := refused(c.startWorker("cpu:1", version("v2"))); kind != mppb.Refusal_LATER {
 		t.Errorf("a worker of the next version got %s while the job is saved, want LATER", kind)
 	}
@@ -71,7 +79,7 @@ func TestUpgradeCheckpointsJob(t *testing.T) {
 		t.Errorf("the worker got %s when the job is saved, want DRAINED", kind)
 	}
 	next := c.startWorker("cpu:1", version("v2"))
-	c.waitFor("the job resumes", func() bool { return next.inView(1) })
+	testutil.WaitUntil(t, "the job resumes", func() bool { return next.inView(1) })
 	if _, v := next.current(); v.Job != job || v.CheckpointUpdate != uint64(update) {
 		t.Errorf("got %s from update %d, want %s from %d", v.Job, v.CheckpointUpdate, job, update)
 	}

@@ -296,8 +296,13 @@ func TestLogsSurviveLossOfLeaderDisk(t *testing.T) {
 func TestCoordinatorsThatShareRunsWriteEachEventOnce(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, t.TempDir())
-	c.publish(1, 2)
-	c.waitForEpochs(1, 2)
-	time.Sleep(time.Second) // let replication run
+	// A follower may find the first epoch when it opens the logs. It learns of the second only from a peer.
+	for epoch := 1; epoch <= 2; epoch++ {
+		c.publish(epoch)
+		for _, n := range c.nodes {
+			what := fmt.Sprint(n.config.Coordinator.ID, " has seen epoch ", epoch)
+			testutil.WaitUntil(t, what, func() bool { return n.HasSeenEpochs("job-1", epoch) })
+		}
+	}
 	c.waitForEpochs(1, 2)
 }

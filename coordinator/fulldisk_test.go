@@ -1,0 +1,133 @@
+package coordinator
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"mp/coordinator/membership"
+	"mp/test/testutil"
+)
+
+// fullDiskVariable marks the child process of TestRealFullDisk.
+const fullDiskVariable = "MPTEST_FULL_DISK_CHILD"
+
+// The kernel fails the writes, so that the recovery of the real log store is tested too. Mounts and limits affect a
+// whole process, so each case runs in a child.
+func TestRealFullDisk(t *testing.T) {
+	t.Parallel()
+	isChild := os.Getenv(fullDiskVariable) != ""
+
+	t.Run("limit", func(t *testing.T) { // needs no privilege, so it never skips
+		t.Parallel()
+		if isChild {
+			testRecoveryFromFullDisk(t, t.TempDir(), syscall.EFBIG, func() func() error { return limitFileSize(t) })
+		} else if err := runInChild(t, nil); err != nil {
+			t.Fatal(err)
+		}
+	})
+
+	t.Run("tmpfs", func(t *testing.T) {
+		t.Parallel()
+		if !isChild {
+			err := runInChild(t, &syscall.SysProcAttr{
+				Cloneflags:  syscall.CLONE_NEWUSER | syscall.CLONE_NEWNS,
+				UidMappings: []syscall.SysProcIDMap{{HostID: os.Getuid(), Size: 1}},
+				GidMappings: []syscall.SysProcIDMap{{HostID: os.Getgid(), Size: 1}},
+			})
+			if err != nil {
+				t.Skipf("needs user namespaces: %v", err)
+			}
+			return
+		}
+		dir := t.TempDir()
+		if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size=1500k"); err != nil {
+			t.Skipf("needs mounts in user namespaces: %v", err)
+		}
+		t.Cleanup(func() { syscall.Unmount(dir, syscall.MNT_DETACH) })
+		testRecoveryFromFullDisk(t, dir, syscall.ENOSPC, func() func() error { return fillDisk(t, dir) })
+	})
+}
+
+// runInChild repeats the test in a new process and adopts its result. It returns an error if the process cannot start.
+func runInChild(t *testing.T, attributes *syscall.SysProcAttr) error {
+	child := exec.CommandContext(t.Context(), "/proc/self/exe", "-test.v", "-test.run", t.Name())
+	child.Env = append(os.Environ(), fullDiskVariable+"=1")
+	child.SysProcAttr = attributes
+	output, err := child.CombinedOutput()
+	switch {
+	case child.Process == nil:
+		return err
+	case err != nil:
+		t.Fatalf("%v\n%s", err, output)
+	case bytes.Contains(output, []byte("--- SKIP: "+t.Name())):
+		t.Skipf("%s", output)
+	case !bytes.Contains(output, []byte("--- PASS: "+t.Name())):
+		t.Fatalf("the child did not run the test:\n%s", output)
+	}
+	return nil
+}
+
+// limitFileSize makes this process's writes beyond the header of a raft log fail.
+func limitFileSize(t *testing.T) (undo func() error) {
+	var old syscall.Rlimit
+	if err := syscall.Getrlimit(syscall.RLIMIT_FSIZE, &old); err != nil {
+		t.Fatal(err)
+	}
+	if err := syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Cur: 8 << 10, Max: old.Max}); err != nil {
+		t.Fatal(err)
+	}
+	return func() error { return syscall.Setrlimit(syscall.RLIMIT_FSIZE, &old) }
+}
+
+// fillDisk uses up the space of the small file system at dir.
+func fillDisk(t *testing.T, dir string) (undo func() error) {
+	filler := filepath.Join(dir, "filler")
+	if err := os.WriteFile(filler, make([]byte, 2<<20), 0o644); !errors.Is(err, syscall.ENOSPC) {
+		t.Fatalf("fill the disk: got %v, want %v", err, syscall.ENOSPC)
+	}
+	return func() error { return os.Remove(filler) }
+}
+
+// testRecoveryFromFullDisk runs a node with its raft log in dir, where fill makes writes fail with want.
+func testRecoveryFromFullDisk(t *testing.T, dir string, want syscall.Errno, fill func() (undo func() error)) {
+	c := newCluster(t, 1, func(cfg *Config) {
+		longHeartbeatTimeout(cfg)
+		cfg.DataDir = filepath.Join(dir, "raft")
+	})
+	n := c.leader()
+	job := c.submit(testSpec)
+	a := c.startWorker("cpu:0")
+	testutil.WaitUntil(t, "the worker trains", func() bool { return a.inView(1) })
+	for round := range 3 {
+		undo := fill()
+		testutil.WaitUntil(t, "a write fails", func() bool {
+			n.AddNote(c.context(), membership.Note{Text: strings.Repeat("x", 500)}) // use up the log's free pages
+			cause := n.logs.failureCause()
+			if cause != "" && !strings.Contains(cause, want.Error()) {
+				t.Errorf("round %d: got the cause %q, want %q", round, cause, want)
+			}
+			return cause != ""
+		})
+		time.Sleep(time.Second) // keep running on the full disk
+		if err := undo(); err != nil {
+			t.Fatal(err)
+		}
+		testutil.WaitUntil(t, "the node is the leader again", n.IsLeader)
+		update := c.show(job.Id).Job.Update
+		testutil.WaitUntil(t, "the job progresses", func() bool { return c.show(job.Id).Job.Update > update })
+	}
+	before := c.show(job.Id).Job.Update
+	c.stopNode(n, ErrCrash)
+	c.startNode(n)
+	c.leader()
+	if after := c.show(job.Id).Job.Update; after < before {
+		t.Errorf("after a restart the job is at update %d, before it was at %d", after, before)
+	}
+}
