@@ -86,7 +86,7 @@ stage_integration() {
 	# One package more than the cores, because these tests often wait for other processes.
 	check "integration tests" run_group integration -p "$(($(nproc) + 1))" ./cmd ./worker ./cmd/training ./cmd/checkpoints ./python ./cmd/evaluation ./cmd/cluster
 	# These tests need nothing from build/, so they can use the core that the later stages leave idle.
-	start_check "race detector" run_tests race -race ./coordinator ./coordinator/files ./allreduce/...
+	start_check "race detector" run_tests race -race ./coordinator ./coordinator/files ./coordinator/runfiles ./allreduce/...
 }
 
 stage_simulator() {

@@ -1,4 +1,4 @@
-package coordinator
+package runfiles
 
 import (
 	"encoding/json"
@@ -10,7 +10,7 @@ import (
 	"mp/run/job"
 )
 
-// validateInputs repeats these JSON names. If one differed from that of job.Spec, its path would go unchecked.
+// ValidateInputs repeats these JSON names. If one differed from that of job.Spec, its path would go unchecked.
 func TestInputOptionNamesMatchJobSpec(t *testing.T) {
 	const path = "inputs/missing"
 	for option, spec := range map[string]job.Spec{
@@ -23,7 +23,7 @@ func TestInputOptionNamesMatchJobSpec(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			_, err = new(Coordinator).validateInputs(&mppb.SubmitRequest{Spec: text})
+			_, err = new(Service).ValidateInputs(&mppb.SubmitRequest{Spec: text})
 			want := fmt.Sprintf("--%s %s was not uploaded", option, path)
 			if !strings.Contains(fmt.Sprint(err), want) {
 				t.Errorf("got %v, want %q", err, want)
