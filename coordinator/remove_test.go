@@ -60,11 +60,11 @@ func TestRemovedRunIsDeletedOncePerNode(t *testing.T) {
 
 	c.stopNode(offline, nil)
 	// A user restores a copy. Only a file that mp creates shows a removal, which keeps all others.
-	restored := filepath.Join(offline.cfg.RunsDir, "run", rundir.JobFile)
+	restored := filepath.Join(offline.cfg.RunsDir, "run", rundir.MetricsFile)
 	if err := os.MkdirAll(filepath.Dir(restored), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(restored, []byte("epochs: 1\n"), 0o644); err != nil {
+	if err := os.WriteFile(restored, []byte("{}\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	checkKept := func(after string, ready func(*membership.State) bool) {
