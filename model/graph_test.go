@@ -330,7 +330,7 @@ func TestGraphDropoutDependsOnlyOnSampleKey(t *testing.T) {
 
 // The exporter reports unsupported operations, so its list must equal the one here.
 func TestExporterHasTheSameOperations(t *testing.T) {
-	source, err := os.ReadFile(filepath.Join("..", "python", "mp_trainer", "exportgraph.py"))
+	source, err := os.ReadFile(filepath.Join("..", "python", "mp_trainer", "_export", "graph.py"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,7 +4,8 @@ package python
 
 import "embed"
 
-// Modules holds the sources of mp_trainer.
+// Modules holds the sources of mp_trainer. The patterns match files, because embedding a directory
+// would omit names that start with an underscore.
 //
-//go:embed mp_trainer/*.py
+//go:embed mp_trainer/*.py mp_trainer/*/*.py
 var Modules embed.FS

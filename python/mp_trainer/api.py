@@ -16,9 +16,9 @@ import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TypedDict
 
+from ._method.options import attack_flags, method_flags
 from .inputs import ImageArguments, write_class_weights
 from .launch import program
-from .methodoptions import attack_flags, method_flags
 
 if TYPE_CHECKING:
     from PIL import Image

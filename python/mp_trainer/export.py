@@ -26,19 +26,19 @@ import torch
 from safetensors.torch import save
 from torch import nn
 
+from ._export.batch import shadow_builtins
+from ._export.branches import Branches
+from ._export.check import Reference, example_images
+from ._export.check import first_line as _first_line
+from ._export.copy import copy_module, without_zero_weights
+from ._export.gradients import Gradients, refuse_parameter_hooks
+from ._export.graph import FORMAT, METADATA, ExportError, Graph
+from ._export.random import draw_sites
+from ._export.sizes import generalise
+from ._export.structure import Structure, describe_counters, describe_data_flow, find_statistics, rename_structure
 from .adapt import Classifier
 from .dataflow import find_dependents
-from .exportbatch import shadow_builtins
-from .exportbranches import Branches
-from .exportcheck import Reference, example_images
-from .exportcheck import first_line as _first_line
-from .exportcopy import copy_module, without_zero_weights
 from .exported import Exported
-from .exportgradients import Gradients, refuse_parameter_hooks
-from .exportgraph import FORMAT, METADATA, ExportError, Graph
-from .exportrandom import draw_sites
-from .exportsizes import generalise
-from .exportstructure import Structure, describe_counters, describe_data_flow, find_statistics, rename_structure
 from .inputspec import Values, checked, pretrained_cfg, with_pretrained_cfg
 
 __all__ = ["ExportError", "export"]

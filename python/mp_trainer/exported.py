@@ -22,9 +22,9 @@ import torch.nn.functional as F
 from safetensors import safe_open
 from torch import nn
 
+from ._export.graph import FORMAT, METADATA, OPERATIONS
+from ._export.ops import OWN_OPERATIONS, draw
 from .dataflow import find_last_uses, find_result, references
-from .exportedops import OWN_OPERATIONS, draw
-from .exportgraph import FORMAT, METADATA, OPERATIONS
 from .transform import Transform
 
 _NO_HOOKS = (

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from .exportgraph import ExportError
+from ._export.graph import ExportError
 
 MIN_SIZE, MAX_SIZE = 16, 1024
 INTERPOLATIONS = ("nearest", "bilinear", "bicubic")

@@ -25,7 +25,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
-from .methodruntime import MethodState, Runtime, Threat
+from ._method.runtime import MethodState, Runtime, Threat
 
 __all__ = ["MethodState", "Perturbation", "Shard", "ce", "kl", "pgd"]
 

@@ -18,12 +18,12 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from .exportgraph import ExportError
+from ._export.graph import ExportError
+from ._method.check import compare_trace, list_non_finite_warnings, list_shard_warnings
+from ._method.mistakes import SHARD_SIZE_ADVICE, explain, may_depend_on_dataset
+from ._method.trace import Kind, Method, MethodGraph, Sizes, trace
+from ._method.warnings import list_likely_mistakes, read_variables
 from .method import Shard
-from .methodcheck import compare_trace, list_non_finite_warnings, list_shard_warnings
-from .methodmistakes import SHARD_SIZE_ADVICE, explain, may_depend_on_dataset
-from .methodtrace import Kind, Method, MethodGraph, Sizes, trace
-from .methodwarnings import list_likely_mistakes, read_variables
 
 FORMAT = 2  # A training method without features keeps version 1, which earlier releases read.
 

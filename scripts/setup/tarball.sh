@@ -19,7 +19,7 @@ out=build/tarball/$name
 rm -rf build/tarball
 mkdir -p "$out"/{bin,lib}
 python3 -m zipfile -e "$wheel" "$out/lib"
-rm -r "$out"/lib/*.dist-info "$out"/lib/mp_trainer/*.{py,txt,typed}
+rm -r "$out"/lib/*.dist-info "$out"/lib/mp_trainer/{*.py,*.txt,py.typed,_export,_method}
 chmod 755 "$out/lib/mp_trainer/bin/mp"
 ln -s ../lib/mp_trainer/bin/mp "$out/bin/mp"
 

@@ -16,8 +16,8 @@ import torch.nn.functional as F
 from torch import Tensor, nn
 from torch.utils._python_dispatch import TorchDispatchMode
 
-from .exported import Exported
-from .exportgraph import ExportError
+from ..exported import Exported
+from .graph import ExportError
 
 _TOLERANCE, LOGIT_TOLERANCE = 1e-3, 1e-4  # relative to a tensor's largest element
 _MOST_ELEMENTS = 1 << 16  # that are kept of a weight's gradient

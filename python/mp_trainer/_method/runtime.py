@@ -9,7 +9,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
-from .methodfeatures import FeatureRecorder
+from .features import FeatureRecorder
 
 _GAMMA = 0x9E3779B97F4A7C15
 _NORM_EPS = 1e-20

@@ -18,7 +18,7 @@ from torch.fx import Node, map_arg
 from torch.fx.node import map_aggregate
 from torch.utils._python_dispatch import TorchDispatchMode
 
-from .exportprimitives import PRIMITIVES
+from .primitives import PRIMITIVES
 
 
 def decompose(node: Node) -> Iterator[tuple[list[Node], Any]]:

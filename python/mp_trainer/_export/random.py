@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 import torch
 from torch.fx import GraphModule, Node
 
-from .exportrewrites import Call
+from .rewrites import Call
 
 _LAWS = {
     name: law

@@ -8,8 +8,8 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from .dataflow import find_dependents, find_result, references
-from .exported import Exported
+from ..dataflow import find_dependents, find_result, references
+from ..exported import Exported
 
 _CLASS_AXES = {"linear": -1, "conv2d": 1, "conv1d": 1}
 

@@ -1,7 +1,7 @@
 """Expresses ATen operations that mp lacks by those that it has.
 
 A rewrite takes a Call and the operation's arguments, all of them and in the schema's order, and returns the result's value.
-Other operations go to exportdecompose. Add a rewrite only where that fails, since it changes the rounding of networks that use the operation.
+Other operations go to decompose.py. Add a rewrite only where that fails, since it changes the rounding of networks that use the operation.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import torch
 from torch.fx import Node
 
 if TYPE_CHECKING:
-    from .exportgraph import Graph
+    from .graph import Graph
 
 _NONE, _MEAN, _SUM = range(3)  # reductions
 

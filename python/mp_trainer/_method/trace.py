@@ -1,4 +1,4 @@
-"""Traces a training method into the values of a method file. The tensor operations go through exportgraph, as those of a network do."""
+"""Traces a training method into the values of a method file. The tensor operations go through _export/graph.py, as those of a network do."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ import torch
 from torch import Tensor, nn
 from torch.fx import Node
 
-from .export import _quiet
-from .exportgraph import ExportError, Graph
-from .method import Shard, _describe
-from .methodfeatures import NOT_LOGITS
-from .methodmistakes import MistakeDetector, current_line, explain, own_line
+from .._export.graph import ExportError, Graph
+from ..export import _quiet
+from ..method import Shard, _describe
+from .features import NOT_LOGITS
+from .mistakes import MistakeDetector, current_line, explain, own_line
 
 Method = Callable[..., Tensor]  # of a Shard and, for the loss of an attack, the adversarial images
 Kind = Literal["training", "attack", "loss"]

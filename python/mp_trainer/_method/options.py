@@ -20,7 +20,7 @@ def method_flags(options: Mapping[str, Any], dry_run: Callable[[Mapping[str, Any
     method, hyperparameters = options.get("training_method"), options.get("hyperparameters") or {}
     if not callable(method):
         return {**options, "hyperparameters": _format_pairs(hyperparameters)}
-    from .methodexport import SizeError, describe, warn_of
+    from ..methodexport import SizeError, describe, warn_of
 
     if not isinstance(hyperparameters, Mapping):
         raise TypeError("the hyperparameters of a function must be a dict")
@@ -86,7 +86,7 @@ class _AttackTracer:
         """Returns the file of a function, and any other value unchanged."""
         if not callable(function):
             return function
-        from .methodexport import describe, select_arguments, warn_of
+        from ..methodexport import describe, select_arguments, warn_of
 
         given = select_arguments(function, self._options["hyperparameters"] or {})
         self.used |= set(given)

@@ -11,9 +11,9 @@ from torch import Tensor, nn
 from torch._subclasses.fake_tensor import FakeTensorMode
 from torch.overrides import TorchFunctionMode
 
-from .exportcheck import LOGIT_TOLERANCE, Recorder
-from .exported import Exported
-from .inputspec import MAX_SIZE, MIN_SIZE
+from ..exported import Exported
+from ..inputspec import MAX_SIZE, MIN_SIZE
+from .check import LOGIT_TOLERANCE, Recorder
 
 _STEP = 32  # the total stride of most networks
 

@@ -10,8 +10,8 @@ from typing import Any
 import torch
 from torch.fx import Node
 
-from .methodmistakes import own_line, tensors_in
-from .methodtrace import Kind, engine_call
+from .mistakes import own_line, tensors_in
+from .trace import Kind, engine_call
 
 _NETWORKS = ("mp.net", "mp.teacher", "mp.ema")
 

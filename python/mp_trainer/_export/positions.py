@@ -14,8 +14,8 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
-from .dataflow import find_last_uses, references
-from .exported import Exported
+from ..dataflow import find_last_uses, references
+from ..exported import Exported
 
 _MOVES = frozenset(
     """

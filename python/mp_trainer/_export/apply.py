@@ -15,7 +15,7 @@ from torch import nn
 from torch.autograd.function import BackwardCFunction, Function, _SingleLevelFunction
 from torch.utils.checkpoint import CheckpointFunction
 
-from .exportgraph import ExportError
+from .graph import ExportError
 
 Handler = Callable[[Any, Sequence[Any], Callable[[], Any]], Any]  # gets the Function, its arguments and the original call
 

@@ -17,10 +17,10 @@ import torch
 from torch import nn
 from torch.fx import Node, map_arg
 
-from .exportblocks import inline_blocks, is_in_place, shares_memory
-from .exportdecompose import decompose
-from .exportrandom import Draws
-from .exportrewrites import REWRITES, Call, UnsupportedCall
+from .blocks import inline_blocks, is_in_place, shares_memory
+from .decompose import decompose
+from .random import Draws
+from .rewrites import REWRITES, Call, UnsupportedCall
 
 FORMAT = 4  # the version of the format
 METADATA = "mp.network"  # where a .safetensors file has it

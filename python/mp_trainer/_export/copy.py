@@ -11,8 +11,8 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from .exportcheck import first_line
-from .exportgraph import ExportError
+from .check import first_line
+from .graph import ExportError
 
 
 def copy_module(module: nn.Module) -> nn.Module:

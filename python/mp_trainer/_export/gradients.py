@@ -18,9 +18,9 @@ from torch.autograd.function import FunctionCtx, _SingleLevelFunction
 from torch.overrides import TorchFunctionMode
 from torch.utils._python_dispatch import _disable_current_modes
 
-from .exportapply import Handler, redirect_apply
-from .exportcheck import FixedNoise
-from .exportgraph import ExportError
+from .apply import Handler, redirect_apply
+from .check import FixedNoise
+from .graph import ExportError
 
 _library = torch.library.Library("mp_export", "DEF")
 _library.define("with_gradient(Tensor y, Tensor x, Tensor? slope=None) -> Tensor")

@@ -8,11 +8,11 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from .dataflow import find_dependents, find_result, references
-from .exportcheck import FixedNoise
-from .exported import Exported
-from .exportheads import find_heads
-from .exportpositions import find_layouts
+from ..dataflow import find_dependents, find_result, references
+from ..exported import Exported
+from .check import FixedNoise
+from .heads import find_heads
+from .positions import find_layouts
 
 Structure = dict[str, Any]
 

@@ -10,14 +10,14 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from .export import _first_line, _quiet
-from .exported import Exported
-from .exportgraph import ExportError
-from .method import MAX_VIEWS, Shard
-from .methodmistakes import explain, find_drawing_line, own_line, read_generators
-from .methodruntime import MethodState
-from .methodtrace import PREFIX, Method, MethodGraph, Sizes, trace
-from .methodwarnings import find_shard_wide_lines
+from .._export.graph import ExportError
+from ..export import _first_line, _quiet
+from ..exported import Exported
+from ..method import MAX_VIEWS, Shard
+from .mistakes import explain, find_drawing_line, own_line, read_generators
+from .runtime import MethodState
+from .trace import PREFIX, Method, MethodGraph, Sizes, trace
+from .warnings import find_shard_wide_lines
 
 _TRIAL_EPS = {"linf": 8 / 255, "l2": 0.5, "l1": 12.0}
 _SAMPLES = 6  # of the shard on which the trace is checked

@@ -23,12 +23,12 @@ from torch.fx import Node
 from torch.fx.experimental.proxy_tensor import get_proxy_mode
 from torch.overrides import TorchFunctionMode
 
-from .export import _first_line
-from .exportgraph import ExportError
-from .method import Shard
-from .methodfunctions import call_substitute
+from .._export.graph import ExportError
+from ..export import _first_line
+from ..method import Shard
+from .functions import call_substitute
 
-_PACKAGES = [os.path.dirname(path) for path in (torch.__file__, np.__file__, __file__)]
+_PACKAGES = [os.path.dirname(path) for path in (torch.__file__, np.__file__, os.path.dirname(__file__))]
 _LIBRARIES = tuple(os.path.abspath(folder) + os.sep for folder in (*_PACKAGES, sysconfig.get_path("stdlib"), sysconfig.get_path("purelib")))
 _SHARD_SIZES = (2, 3, 4, 5, 8, 63, 64, 4096, 65536)  # for which a trace's assumptions must hold
 _SHARD_SIZE = re.compile(r"\(s\d+\)")  # as PyTorch's errors print it
