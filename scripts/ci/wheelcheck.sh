@@ -16,8 +16,9 @@ python3 python/fetch.py pip download --quiet --no-deps --dest "$dir/index" hatch
 make --no-print-directory wheel
 wheel=$(realpath mp_trainer-*.whl)
 
-for file in lib/libmpcuda.so libtorch.txt gpu.txt; do
-	python3 -m zipfile --list "$wheel" | grep "mp_trainer/$file" >/dev/null || { echo "$wheel does not contain $file" >&2 && exit 1; }
+contents=$(python3 -m zipfile --list "$wheel")
+for file in lib/libmpcuda.so libtorch.txt gpu.txt py.typed $(find python/mp_trainer -name '*.py' -printf '%P\n'); do
+	grep -qF "mp_trainer/$file " <<<"$contents" || { echo "$wheel does not contain $file" >&2 && exit 1; }
 done
 # Without a GPU, the build survives a failing CUDA compiler.
 MAKEFLAGS="GPU= NVCC=false GPUOBJ=$dir/cuda JOBS=1" python3 python/fetch.py pip wheel --quiet --no-deps --wheel-dir "$dir/without-cuda" .
