@@ -60,7 +60,7 @@ def build_wheel(wheel_directory: str, config_settings: Any = None, metadata_dire
 
 
 def build_portable_wheel(wheel_directory: str, config_settings: Any, dependencies: list[str]) -> str:
-    stage_licences([path for path in dependencies if not re.match(MANYLINUX_LIBRARIES, os.path.basename(path))])
+    stage_licenses([path for path in dependencies if not re.match(MANYLINUX_LIBRARIES, os.path.basename(path))])
     with tempfile.TemporaryDirectory() as raw, tempfile.TemporaryDirectory() as repaired:
         name = hatchling.build.build_wheel(raw, config_settings)
         # libtorch comes from elsewhere: mp_trainer/libtorch.py.
@@ -118,7 +118,7 @@ def stage_files(private_folders: list[str], cuda_failure: str | None) -> None:
         stage_binary(BUILT / "libmpcuda.so", "lib", rpath)
     else:
         (STAGED / "lib/libmpcuda.log").write_text(cuda_failure, encoding="utf-8")  # for mp doctor
-    stage_licences([str(path) for path in site_folder().glob("nvidia/*/lib/libcudart.so.*")])  # linked into libmpcuda.so
+    stage_licenses([str(path) for path in site_folder().glob("nvidia/*/lib/libcudart.so.*")])  # linked into libmpcuda.so
 
 
 def stage_binary(source: pathlib.Path, folder: str, rpath: list[str]) -> None:
@@ -129,7 +129,7 @@ def stage_binary(source: pathlib.Path, folder: str, rpath: list[str]) -> None:
     run("patchelf", "--set-rpath", ":".join(rpath), copy)
 
 
-def stage_licences(libraries: list[str]) -> None:
+def stage_licenses(libraries: list[str]) -> None:
     run(ROOT / "scripts/setup/licences.sh", STAGED / "licences", *libraries)
 
 

@@ -75,12 +75,12 @@ def exported(net, **options):
 class Input(unittest.TestCase):
     def test_comes_from_arguments_then_pretrained_cfg(self) -> None:
         cfg = {"input_size": (3, 224, 224), "crop_pct": 0.95, "interpolation": "bicubic", "mean": (0.5,) * 3, "std": (0.25,) * 3}
-        colours = {"channels": 3, "mean": [0.5] * 3, "std": [0.25] * 3}
+        colors = {"channels": 3, "mean": [0.5] * 3, "std": [0.25] * 3}
         for net, options, want in (
             (pooled(), {}, {"channels": 3}),
             (pooled(1), {"size": 28, "channels": 1, "mean": [0], "std": [1]}, {"side": 28, "channels": 1, "mean": [0], "std": [1]}),
-            (pooled(**cfg), {}, {"side": 224, "scale": "235", "interpolation": "bicubic", **colours}),
-            (pooled(**cfg), {"size": 32}, {"side": 32, **colours}),
+            (pooled(**cfg), {}, {"side": 224, "scale": "235", "interpolation": "bicubic", **colors}),
+            (pooled(**cfg), {"size": 32}, {"side": 32, **colors}),
             (pooled(1, **cfg), {"size": 32}, {"side": 32, "channels": 1, "mean": [0.5], "std": [0.25]}),
         ):
             self.assertEqual(exported(net, **options)[0], want)

@@ -103,12 +103,12 @@ class Gradients(unittest.TestCase):
                 else:
                     self.assertIn("with_gradient", [op for op, *_ in convert(net).described["values"]])
 
-    def test_fake_quantisation_keeps_values_and_gradients(self):
-        def quantised(_, x):
+    def test_fake_quantization_keeps_values_and_gradients(self):
+        def quantized(_, x):
             scales, zero_points = torch.tensor([0.1, 0.2, 0.03, 0.4]), torch.tensor([0, 3, -2, 1], dtype=torch.int32)
             return torch.fake_quantize_per_tensor_affine(x, 0.07, 9, 0, 15) + torch.fake_quantize_per_channel_affine(x, scales, zero_points, 1, -8, 7)
 
-        net = Net(quantised)
+        net = Net(quantized)
         images = (3 * torch.randn(50, 3, 1, 1)).repeat(1, 1, 16, 16).requires_grad_()  # many are out of range
         got, want = convert(net)(images), net(images)
         torch.testing.assert_close(got, want)

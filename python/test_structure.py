@@ -141,8 +141,8 @@ class Tensors(Case):
         self.check_gradcam(net, net.base[1], lambda y: y, "--layer features.1")  # otherwise fused with its ReLU
 
     def test_a_wrapper_takes_its_own_state_dict(self) -> None:
-        colours = {"mean": torch.full((3, 1, 1), 0.4), "std": torch.full((3, 1, 1), 0.2)}
-        net = nn.DataParallel(Net(lambda m, x: m.model((x - m.mean) / m.std), **colours, model=body(nn.Linear(8, CLASSES))))
+        colors = {"mean": torch.full((3, 1, 1), 0.4), "std": torch.full((3, 1, 1), 0.2)}
+        net = nn.DataParallel(Net(lambda m, x: m.model((x - m.mean) / m.std), **colors, model=body(nn.Linear(8, CLASSES))))
         self.export(net)
         net.module.model[0].reset_parameters()
         torch.save(net.module.state_dict(), "own.pth")

@@ -65,7 +65,7 @@ binarise(z) * w + Spike.apply(z, w, 2.0) + Exp.apply(z) + Matmul.apply(z, net.ta
 """.strip().splitlines()
 
 
-class Binarise(torch.autograd.Function):
+class Binarize(torch.autograd.Function):
     @staticmethod
     def forward(ctx, x):
         ctx.save_for_backward(x)
@@ -78,7 +78,7 @@ class Binarise(torch.autograd.Function):
         return grad
 
 
-binarise = Binarise.apply
+binarize = Binarize.apply
 
 
 class Spike(torch.autograd.Function):

@@ -34,7 +34,7 @@ from ._export.copy import copy_module, without_zero_weights
 from ._export.gradients import Gradients, refuse_parameter_hooks
 from ._export.graph import FORMAT, METADATA, ExportError, Graph
 from ._export.random import draw_sites
-from ._export.sizes import generalise
+from ._export.sizes import generalize
 from ._export.structure import Structure, describe_counters, describe_data_flow, find_statistics, rename_structure
 from .adapt import Classifier
 from .dataflow import find_dependents
@@ -84,7 +84,7 @@ def export(
     size = spec.size or _DEFAULT_SIZE
     described, tensors, outputs = describe(net, size, channels, (spec.mean, spec.std) if spec.mean and spec.std else _IMAGENET)
     spec = with_pretrained_cfg(replace(given, channels=1 if described.get("gray") else 3), cfg)
-    if not spec.mean and _normalises_input(described, tensors):
+    if not spec.mean and _normalizes_input(described, tensors):
         warnings.warn(f"{described['name']} normalises its own input, so it is exported with mean=0, std=1", stacklevel=2)
         spec = replace(spec, mean=[0.0], std=[1.0])
     if not described["any_side"]:
@@ -92,7 +92,7 @@ def export(
     write(path, described, tensors, spec.metadata() | outputs)
 
 
-def _normalises_input(described: Mapping[str, Any], tensors: Mapping[str, torch.Tensor]) -> bool:
+def _normalizes_input(described: Mapping[str, Any], tensors: Mapping[str, torch.Tensor]) -> bool:
     """Whether a graph starts with (images - mean) / std for constants between 0 and 1, perhaps after resizing."""
     nodes = described["values"]
     from_images = find_dependents(nodes)
@@ -116,7 +116,7 @@ def write(path: str, described: Mapping[str, Any], tensors: dict[str, torch.Tens
 
 
 def describe(
-    module: nn.Module, size: int, channels: int | None, normalisation: tuple[Sequence[float], Sequence[float]] = _IMAGENET
+    module: nn.Module, size: int, channels: int | None, normalization: tuple[Sequence[float], Sequence[float]] = _IMAGENET
 ) -> tuple[dict[str, Any], dict[str, torch.Tensor], dict[str, Any]]:
     """Traces a copy of a network and checks the result against it. Returns the graph, the weights, and what mp.images records of the outputs."""
     name = type(module).__name__
@@ -124,7 +124,7 @@ def describe(
         net = Classifier(copy_module(module))
         refuse_parameter_hooks(module)
         branches = Branches(net)
-        images, expected = _example(net, name, [example_images(tried, size, *normalisation) for tried in ([channels] if channels else [3, 1])])
+        images, expected = _example(net, name, [example_images(tried, size, *normalization) for tried in ([channels] if channels else [3, 1])])
         if net.add_head(images, expected.shape[1]):
             expected = _logits(net, name, images)
         frozen = net.find_frozen()
@@ -136,9 +136,9 @@ def describe(
             described = {"version": FORMAT, "name": name, "torch": torch.__version__, "classes": expected.shape[1], "side": size, **graph.describe()}
             described |= {"gray": True} if images.shape[1] == 1 else {}
             reference.compare(Exported(described, graph.tensors()))
-            described = generalise(net, described, graph.tensors(), lambda side: example_images(images.shape[1], side, *normalisation))
+            described = generalize(net, described, graph.tensors(), lambda side: example_images(images.shape[1], side, *normalization))
             if described["any_side"] and size < _MIN_MAP_SIZE:
-                images = example_images(images.shape[1], size + 96, *normalisation)  # generalise has checked this size
+                images = example_images(images.shape[1], size + 96, *normalization)  # generalize has checked this size
             structure |= describe_data_flow(Exported(described, graph.tensors()), images, graph.layers)
     described["structure"] = {key: value for key, value in structure.items() if value}
     if net.has_auxiliary_outputs:
@@ -168,7 +168,7 @@ def _graph(net: nn.Module, name: str, images: torch.Tensor, original: nn.Module,
         reference = Reference(net, name, images, original)
     gradients.check()
     program = _trace(net.train(), name, images, gradients, branches)
-    in_evaluation = draw_sites(_trace(net.eval(), name, images, gradients, branches).graph_module) if reference.is_randomised else {}
+    in_evaluation = draw_sites(_trace(net.eval(), name, images, gradients, branches).graph_module) if reference.is_randomized else {}
     in_training = draw_sites(program.graph_module)
     graph = Graph(program, net, in_evaluation)
     for node in (node for site, node in in_evaluation.items() if site not in in_training):

@@ -109,7 +109,7 @@ def mp(*args, status=0):
         return None if status else json.load(out), err.read()
 
 
-def randomise(net):
+def randomize(net):
     """Makes the outputs depend strongly on the image and on every tensor."""
     for name, t in net.state_dict().items():
         if name.endswith("running_var") or name.endswith("weight") and t.dim() == 1:
@@ -130,7 +130,7 @@ def calibrate(net, channels):
 def save_timm(pick, family, classes, channels):
     name = list(TIMM)[family % len(TIMM)]
     options = TIMM[name] | pick([{}, {}, {} if "distilled" in name else {"global_pool": "max"}])
-    net = randomise(timm.create_model(name, num_classes=classes, in_chans=channels, **options))
+    net = randomize(timm.create_model(name, num_classes=classes, in_chans=channels, **options))
     if name == "test_efficientnet":
         calibrate(net, channels)
     data = {"input_size": (channels, SIZE, SIZE), "crop_pct": pick([1.0, 0.9, 0.81]), "crop_mode": pick(["center", "squash"])}
@@ -154,7 +154,7 @@ def save_transformers(pick, family, classes, channels):
     options |= pick([{"num_labels": classes or 2}, {"id2label": {i: f"old {i}" for i in range(classes or 2)}}])
     net = (T.AutoModelForImageClassification if classes else T.AutoModel).from_config(T.AutoConfig.for_model(name, **options))
     dtype, shard_size = pick([torch.float32, torch.float16, torch.bfloat16]), pick(["1GB", "4KB"])
-    randomise(net)
+    randomize(net)
     if name == "mobilenet_v1":
         calibrate(net, channels)
     net.to(dtype).save_pretrained("source", max_shard_size=shard_size)
@@ -253,7 +253,7 @@ def check_mismatch_is_detected(run):
     assert "differ from those of mp predict" in messages and not os.path.exists("wrong"), messages
 
 
-class MedianDefence(torch.nn.Module):
+class MedianDefense(torch.nn.Module):
     def __init__(self):
         super().__init__()
         self.head = torch.nn.Linear(3, 2)
@@ -263,9 +263,9 @@ class MedianDefence(torch.nn.Module):
         return self.head((x * ((x > -3) & (x < 5) | (x == 6) ^ (x > 6))).mean((2, 3)))
 
 
-def check_defence_as_onnx():
+def check_defense_as_onnx():
     """Both of PyTorch's exporters lack some operations that defences use."""
-    mp_trainer.export(MedianDefence(), "defence.safetensors", size=16)
+    mp_trainer.export(MedianDefense(), "defence.safetensors", size=16)
     for opset in 0, 13:
         export("defence.safetensors", f"defence{opset}.onnx", "--opset", opset)
 
@@ -295,7 +295,7 @@ def run_case(seed, training):
     check_exports(pick, run["directory"], images, ["folder", "onnx", "pt2", "safetensors"])
     check_mismatch_is_detected(run["directory"])
     if seed == 2:  # once a night is enough
-        check_defence_as_onnx()
+        check_defense_as_onnx()
 
 
 def write_other_size_images() -> list[Image.Image]:
@@ -315,7 +315,7 @@ def fine_tune_at_other_size() -> str:
 def check_backbone(name: str, training: bool) -> None:
     options, kind = BACKBONES[name]
     is_mae = name == "vit_mae"  # it is published with its decoder
-    randomise((T.AutoModelForPreTraining if is_mae else T.AutoModel).from_config(T.AutoConfig.for_model(name, **options))).save_pretrained("source")
+    randomize((T.AutoModelForPreTraining if is_mae else T.AutoModel).from_config(T.AutoConfig.for_model(name, **options))).save_pretrained("source")
     size = SIZE if training else OTHER_SIZE  # the short check saves the second trace
     steps = {"image_processor_type": f"{kind}ImageProcessor", "size": {"height": size, "width": size}, "do_center_crop": False}
     pathlib.Path("source/preprocessor_config.json").write_text(json.dumps(steps))
@@ -330,7 +330,7 @@ def check_backbone(name: str, training: bool) -> None:
 
 
 def check_resized(name: str, training: bool) -> None:
-    net = randomise(timm.create_model(name, num_classes=3, **RESIZED[name]))
+    net = randomize(timm.create_model(name, num_classes=3, **RESIZED[name]))
     data = {"input_size": (3, SIZE, SIZE), "crop_pct": 1.0, "mean": [0.0] * 3, "std": [1.0] * 3}
     timm.models._hub.save_for_hf(net, "source", data_config=data, safe_serialization=True)
     images = write_other_size_images()

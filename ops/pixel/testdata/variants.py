@@ -128,12 +128,12 @@ def write_tiffs() -> None:
 
 
 def bmp(bits: int, pixels: bytes, header: int = 40, compression: int = 0, masks: Sequence[int] = (), height: int = H, gap: int = 0) -> bytes:
-    colours = 1 << bits if bits <= 8 else 0
+    colors = 1 << bits if bits <= 8 else 0
     if header == 12:
-        head = struct.pack("<IHHHH", 12, W, H, 1, bits) + RGBA.tobytes()[: 3 * colours]
+        head = struct.pack("<IHHHH", 12, W, H, 1, bits) + RGBA.tobytes()[: 3 * colors]
     else:
         head = struct.pack(f"<IiiHHI20x{len(masks)}I", header, W, height, 1, bits, compression, *masks).ljust(header, b"\0")
-        head += RGBA.tobytes()[: 4 * colours]
+        head += RGBA.tobytes()[: 4 * colors]
     return b"BM" + struct.pack("<I4xI", 0, 14 + len(head) + gap) + head + bytes(gap) + pixels
 
 
@@ -169,11 +169,11 @@ def write_bmps() -> None:
 
 def write_others() -> None:
     rgba = Image.fromarray(RGBA)
-    rgb, grey = rgba.convert("RGB"), rgba.convert("L")
+    rgb, gray = rgba.convert("RGB"), rgba.convert("L")
     for bits in 1, 2, 4:
         accept(f"palette{bits}.png", save(rgb.quantize(1 << bits), "PNG", bits=bits, transparency=bytes([0, 99])))
     accept("keyed-rgb.png", save(rgb, "PNG", transparency=rgb.getpixel((0, 0))))
-    accept("keyed-grey.png", save(grey, "PNG", transparency=grey.getpixel((0, 0))))
+    accept("keyed-grey.png", save(gray, "PNG", transparency=gray.getpixel((0, 0))))
     accept("animation.png", save(rgba, "PNG", save_all=True, append_images=[rgba.rotate(180)]))
     refuse("apple.png", b"\x89PNG\r\n\x1a\n\0\0\0\4CgBI" + bytes(8) + save(rgb, "PNG")[8:], "CgBI")
     accept("interlaced.gif", save(rgb.quantize(64), "GIF", interlace=True, transparency=5))

@@ -92,7 +92,7 @@ class Reference:
                     self._results[training] = _run(net, images, training, recorder)
                 except Exception as error:  # noqa: BLE001 - the tracer may explain it better, so compare raises it
                     self._results[training] = error
-        self.is_randomised = passes[False].has_drawn
+        self.is_randomized = passes[False].has_drawn
         self._only_in_evaluation = passes[False].limiters - passes[True].limiters
         for shared, p in original.named_parameters():
             if id(p) in passes[True].parameters:  # the graph would have a constant, which is not trained

@@ -152,12 +152,12 @@ def _broadcast(c: Call, tensors: list[Node]) -> list[Any]:
 
 
 def _cosine_similarity(c: Call, a: Node, b: Node, dim: int, eps: float) -> str:
-    def normalise(x: Any) -> str:
+    def normalize(x: Any) -> str:
         x = c.graph._constant(x) if isinstance(x, torch.Tensor) else x
         norm = c.put("linalg_vector_norm", x, 2, [dim], True)
         return c.put("div.Tensor", x, c.straight_through(c.put("clamp_min", norm, eps), norm))  # as in ATen
 
-    return c.put("sum.dim_IntList", c.put("mul.Tensor", *map(normalise, _broadcast(c, [a, b]))), [dim], False)
+    return c.put("sum.dim_IntList", c.put("mul.Tensor", *map(normalize, _broadcast(c, [a, b]))), [dim], False)
 
 
 def _pairwise_distance(c: Call, a: Node, b: Node, order: float, eps: float, keepdim: bool) -> str:

@@ -26,7 +26,7 @@ class _Pass(NamedTuple):
     reads_sizes: bool
 
 
-def generalise(net: nn.Module, described: Described, tensors: Mapping[str, Tensor], images: Callable[[int], Tensor]) -> Described:
+def generalize(net: nn.Module, described: Described, tensors: Mapping[str, Tensor], images: Callable[[int], Tensor]) -> Described:
     """The graph with any_side and side_step, adapted to other sizes if it holds for them. images returns a batch of a size."""
     size = described["side"]
     wanted = functools.cache(lambda side: _run(net, images(side)))

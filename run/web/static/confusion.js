@@ -4,7 +4,7 @@ import { count, times } from './format.js';
 import { $, el, put } from './page.js';
 
 const maxComplete = 30; // classes up to which all are shown
-const neighbourhood = 15; // classes shown otherwise
+const neighborhood = 15; // classes shown otherwise
 const listedConfusions = 8;
 const shades = 5;
 
@@ -22,20 +22,20 @@ export class ConfusionMatrix {
     }
   }
 
-  // show draws the matrix of results, around the class centre if it has too many classes.
-  show(results, centre) {
+  // show draws the matrix of results, around the class center if it has too many classes.
+  show(results, center) {
     this.classes = results.per_class;
     this.rows = Map.groupBy(results.cells, ([label]) => label);
     this.errors = results.cells.filter(([label, predicted]) => label !== predicted);
     this.listConfusions();
-    this.focus(centre);
+    this.focus(center);
   }
 
-  focus(centre) {
+  focus(center) {
     const isComplete = this.classes.length <= maxComplete;
-    const shown = isComplete ? this.classes.map(c => c.label) : this.findNeighbours(centre);
+    const shown = isComplete ? this.classes.map(c => c.label) : this.findNeighbors(center);
     put($('matrix-note'), 'Rows are labels, columns are predictions. Select a count to see its images.', !isComplete && [
-      ` Shown are ${shown.length} of ${count(this.classes.length)} classes: `, this.name(centre),
+      ` Shown are ${shown.length} of ${count(this.classes.length)} classes: `, this.name(center),
       ' and those most confused with it. Select another class in the table above.']);
     const heading = predicted => el('th', { scope: 'col', title: this.classes[predicted].name }, el('span', {}, this.name(predicted)));
     $('matrix').replaceChildren(
@@ -44,9 +44,9 @@ export class ConfusionMatrix {
       el('tbody', {}, shown.map(label => this.createRow(label, shown, isComplete))));
   }
 
-  // findNeighbours returns centre, the classes most confused with it, and then those most confused with these.
-  findNeighbours(centre) {
-    const chosen = new Set([centre]);
+  // findNeighbors returns center, the classes most confused with it, and then those most confused with these.
+  findNeighbors(center) {
+    const chosen = new Set([center]);
     for (const from of chosen) { // also visits the classes that the loop adds
       const confusions = new Map();
       for (const [label, predicted, n] of this.errors) {
@@ -55,7 +55,7 @@ export class ConfusionMatrix {
         confusions.set(other, (confusions.get(other) ?? 0) + n);
       }
       for (const [other] of [...confusions].sort((a, b) => b[1] - a[1])) {
-        if (chosen.add(other).size === neighbourhood) return [...chosen];
+        if (chosen.add(other).size === neighborhood) return [...chosen];
       }
     }
     return [...chosen];

@@ -39,7 +39,7 @@ def write_jpeg(subsampling):
     return np.asarray(Image.open(HERE / name))
 
 
-def normalise(pixels):
+def normalize(pixels):
     return torch.from_numpy((pixels / 255 - MEAN) / STD).permute(0, 3, 1, 2)
 
 
@@ -60,9 +60,9 @@ def write_network_results(variants):
     net = SimpleNet()
     net.load_state_dict({name: start_value(name, tuple(t.shape)) for name, t in net.state_dict().items()})
     net.double().requires_grad_(False)
-    results = {"logits." + name: net(normalise(pixels)) for name, pixels in variants.items()}
-    results["logits.mirrored"] = net(normalise(variants["decoded"]).flip(3))
-    z = normalise(variants["decoded"][:, :CORNER, :CORNER])
+    results = {"logits." + name: net(normalize(pixels)) for name, pixels in variants.items()}
+    results["logits.mirrored"] = net(normalize(variants["decoded"]).flip(3))
+    z = normalize(variants["decoded"][:, :CORNER, :CORNER])
     results["gradient"] = compute_gradient(net, z, torch.tensor([11, 48]))
     results["saliency"] = results["gradient"].abs().amax(1)
     results["course"], results["course.fixed"] = attack(net, z, False), attack(net, z, True)

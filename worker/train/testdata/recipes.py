@@ -23,11 +23,11 @@ from torch.optim import SGD, AdamW, Optimizer, lr_scheduler
 
 State = dict[str, Tensor]
 Channels = tuple[float, float, float]
-Normalisation = tuple[Channels, Channels]
+Normalization = tuple[Channels, Channels]
 
-CIFAR: Normalisation = (0.4914, 0.4822, 0.4465), (0.2471, 0.2435, 0.2616)
-IMAGENET: Normalisation = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)
-PIXELS: Normalisation = (0, 0, 0), (1, 1, 1)
+CIFAR: Normalization = (0.4914, 0.4822, 0.4465), (0.2471, 0.2435, 0.2616)
+IMAGENET: Normalization = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)
+PIXELS: Normalization = (0, 0, 0), (1, 1, 1)
 IMAGENET_IMAGES = 1_281_167
 
 
@@ -46,7 +46,7 @@ class Net:
     """WRN-10-1 on pixels; with Wang's parameter names, the SiLU variant with TensorFlow's padding."""
 
     state: State
-    normalisation: Normalisation
+    normalization: Normalization
     momentum: float
 
     def __call__(self, x: Tensor, batch_norm: str = "update") -> Tensor:
@@ -65,7 +65,7 @@ class Net:
         def conv(x: Tensor, name: str, stride: int = 1) -> Tensor:
             return F.conv2d(F.pad(x, [0, 1, 0, 1] if dm and stride == 2 else [1] * 4), s[f"{name}.weight"], stride=stride)
 
-        mean, std = (torch.tensor(v).view(3, 1, 1) for v in self.normalisation)
+        mean, std = (torch.tensor(v).view(3, 1, 1) for v in self.normalization)
         x = conv((x - mean) / std, "init_conv" if dm else "conv1")
         for i, stride in enumerate([1, 2, 2]):
             if dm:
@@ -215,7 +215,7 @@ class Recipe:
     schedule: Schedule
     attack: Callable[[Net, Batch], Tensor]
     loss: Callable[[Net, Batch, Tensor], Tensor] = plain_loss
-    normalisation: Normalisation = CIFAR
+    normalization: Normalization = CIFAR
     batch_size: int = 128
     images: int = 50_000
     decays: Callable[[str, Tensor], bool] = field(default=lambda name, p: True)
@@ -308,7 +308,7 @@ def salman2020(size: float = 2 / 3 * 4 / 255) -> Recipe:
         path = torch.stack(pgd(objective, Ball(b.x, 4 / 255), b.x, 3, size))
         return path[torch.stack([objective(x) for x in path]).argmax(0), torch.arange(len(b.x))]
 
-    return Recipe("resnet50", 90, sgd(0.1, 1e-4), every_30, attack, normalisation=IMAGENET, batch_size=512, images=IMAGENET_IMAGES)
+    return Recipe("resnet50", 90, sgd(0.1, 1e-4), every_30, attack, normalization=IMAGENET, batch_size=512, images=IMAGENET_IMAGES)
 
 
 def singh2023(steps: int = 2, eps: float = 4 / 255, l2: bool = False) -> Recipe:
@@ -335,7 +335,7 @@ def singh2023(steps: int = 2, eps: float = 4 / 255, l2: bool = False) -> Recipe:
 
 def cohen2019() -> Recipe:
     r = Recipe("resnet110", 90, sgd(0.1, 1e-4), every_30, lambda net, b: b.x + 0.25 * b.normal, batch_size=400)
-    return replace(r, normalisation=(CIFAR[0], (0.2023, 0.1994, 0.2010)))
+    return replace(r, normalization=(CIFAR[0], (0.2023, 0.1994, 0.2010)))
 
 
 # Options that no recipe uses. Every other case is the function of its name.
@@ -365,7 +365,7 @@ def perturbed(r: Recipe, net: Net, b: Batch, attacked: Tensor) -> Net:
 def train(r: Recipe, state: State, batches: list[Batch], steps: int) -> tuple[list[float], State]:
     params = {name: t.requires_grad_() for name, t in state.items() if "running_" not in name}
     average = {name: p.detach().clone() for name, p in params.items()} if r.ema else {}
-    net, optimizer, losses = Net(state, r.normalisation, r.bn_momentum), optimizer_of(r, params), []
+    net, optimizer, losses = Net(state, r.normalization, r.bn_momentum), optimizer_of(r, params), []
     for b, _ in zip(batches, r.schedule(optimizer, r.epochs, steps)):
         attacked = r.attack(net, b)
         loss = r.loss(perturbed(r, net, b, attacked) if r.awp and b.epoch >= r.awp_start else net, b, attacked)

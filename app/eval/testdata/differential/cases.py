@@ -27,7 +27,7 @@ class Case:
     val_size: int | None  # --val-size
     crop_pct: float  # below 1: resize, then crop
     interpolation: str
-    normalisation: tuple[list[float], list[float]] | None
+    normalization: tuple[list[float], list[float]] | None
     in_file: bool  # crop, interpolation and normalisation come from the exported file instead of flags
     channels_last: bool
     store: str
@@ -46,7 +46,7 @@ def draw(seed, number):
     model_size = r.choice([16, 28, 32, 40]) if fixed or exported and r.random() < 0.4 else None
     image_size = r.choice([24, 32, 48]) if not fixed and r.random() < 0.3 else None
     val_size = r.choice([20, 32, 56]) if not fixed and r.random() < 0.25 else None
-    normalisation = r.choice([None, ([0.0] * channels, [1.0] * channels), tuple([round(r.uniform(0.2, 0.6), 3) for _ in range(channels)] for _ in "ms")])
+    normalization = r.choice([None, ([0.0] * channels, [1.0] * channels), tuple([round(r.uniform(0.2, 0.6), 3) for _ in range(channels)] for _ in "ms")])
     return Case(
         number=number,
         shape=shape,
@@ -62,7 +62,7 @@ def draw(seed, number):
         val_size=val_size,
         crop_pct=r.choice([1, 1, 0.875]) if (val_size or image_size or model_size or shape) not in ("128", "non-square") else 1,
         interpolation=r.choice(["bilinear", "bilinear", "bicubic", "nearest"]),
-        normalisation=normalisation,
+        normalization=normalization,
         in_file=model_size is not None and not image_size and not val_size and r.random() < 0.7,
         channels_last=r.random() < 0.5,
         store=r.choice(["auto", "auto", "jpeg"]),

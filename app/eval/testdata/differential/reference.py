@@ -19,8 +19,8 @@ def resize_size(case):
     return int(input_size(case) / case.crop_pct)
 
 
-def normalisation(case):
-    return case.normalisation or (IMAGENET if case.channels == 3 else ([0.449], [0.226]))
+def normalization(case):
+    return case.normalization or (IMAGENET if case.channels == 3 else ([0.449], [0.226]))
 
 
 def load_images(case, paths):
@@ -93,7 +93,7 @@ def classifier(case, weights):
     """The trained network as a function of pixel values from 0 to 1."""
     net = network(case)
     net.load_state_dict(torch.load(weights)["state_dict"])
-    return nn.Sequential(transforms.Normalize(*normalisation(case)), net).eval()
+    return nn.Sequential(transforms.Normalize(*normalization(case)), net).eval()
 
 
 def fgsm(net, images, labels, eps):

@@ -50,7 +50,7 @@ def model_flag(case, folder):
     torch.manual_seed(case.number)
     net, options = reference.network(case), {"size": case.model_size}
     if case.in_file:
-        mean, std = reference.normalisation(case)
+        mean, std = reference.normalization(case)
         if case.number % 2:
             net.pretrained_cfg = {
                 "input_size": (3, *[case.model_size] * 2),
@@ -71,8 +71,8 @@ def train_flags(case):
     flags |= {"batch-size": 8, "shards": 2, "precision": "fp32", "epochs": 2, "lr": 0.005}
     if not case.in_file:
         flags |= {"interpolation": case.interpolation, "scale": reference.resize_size(case) if case.crop_pct < 1 else None}
-        if case.normalisation:
-            flags |= {name: ",".join(map(str, values)) for name, values in zip(("mean", "std"), case.normalisation, strict=True)}
+        if case.normalization:
+            flags |= {name: ",".join(map(str, values)) for name, values in zip(("mean", "std"), case.normalization, strict=True)}
     if case.layout == "unsplit":
         flags |= {"val-split": 0.3, "ignore": "prefix"}  # the file names start with train and val
     if case.adversarial:
