@@ -32,6 +32,12 @@ def objective(trial: optuna.Trial) -> float:
 
 
 pathlib.Path("runs").mkdir(exist_ok=True)
-study = optuna.create_study(study_name=f"{args.data} {args.model} {args.epochs}", storage="sqlite:///runs/search.db", direction="maximize", load_if_exists=True)
-study.optimize(objective, n_trials=max(0, args.trials - len(study.trials)), catch=[mp_trainer.Error])  # a run that diverges fails only its trial
+study = optuna.create_study(
+    study_name=f"{args.data} {args.model} {args.epochs}",
+    storage="sqlite:///runs/search.db",
+    direction="maximize",
+    load_if_exists=True,
+)
+# a run that diverges fails only its trial
+study.optimize(objective, n_trials=max(0, args.trials - len(study.trials)), catch=[mp_trainer.Error])
 print(study.best_value, study.best_params, study.best_trial.user_attrs["run"])

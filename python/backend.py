@@ -1,4 +1,6 @@
-"""The build backend (PEP 517): make compiles the program, and hatchling packs it. Where it can, auditwheel then makes the wheel portable by adding
+"""The build backend (PEP 517): make compiles the program, and hatchling packs it.
+
+Where it can, auditwheel then makes the wheel portable by adding
 the system's libraries. Otherwise the wheel uses them in place, like any other package that pip compiles.
 """
 
@@ -35,7 +37,9 @@ def get_requires_for_build_wheel(config_settings: Any = None) -> list[str]:
         sys.exit(f"mp supports only Linux on x86-64, not {here}")
     if not shutil.which("make"):
         sys.exit("building mp requires make: install it (Debian and Ubuntu: apt-get install make)")
-    missing = subprocess.run([ROOT / "scripts/setup/system.sh"], check=False, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    missing = subprocess.run(
+        [ROOT / "scripts/setup/system.sh"], check=False, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+    )
     if missing.returncode:
         sys.exit(missing.stdout.strip())
     return []
@@ -72,16 +76,31 @@ def build_portable_wheel(wheel_directory: str, config_settings: Any, dependencie
 
 
 def compile_program() -> str | None:
-    """Returns the output of the CUDA build if that failed. With a GPU, `make all` includes CUDA, so the failure is fatal."""
+    """Returns the output of the CUDA build if that failed.
+
+    With a GPU, `make all` includes CUDA, so the failure is fatal.
+    """
     # pip hides the build's output, so the progress bar goes straight to the terminal, if there is one.
     env = {**os.environ, "PROGRESS_TERMINAL": "/dev/tty"}
     if not (ROOT / "mp").exists():
         announce(f"compiling mp in {ROOT} (several minutes)")
-        # Go compiles 30 % faster without debug information. After an earlier make, its cached packages are faster still.
-        env["GOFLAGS"] = subprocess.check_output(["go", "env", "GOFLAGS"], text=True).strip() + " -gcflags=all=-dwarf=false"
+        # Go compiles 30 % faster without debug information. After an earlier make, its cached packages are faster
+        # still.
+        env["GOFLAGS"] = (
+            subprocess.check_output(["go", "env", "GOFLAGS"], text=True).strip() + " -gcflags=all=-dwarf=false"
+        )
     if subprocess.run(["make", "all"], check=False, cwd=ROOT, env=env, stdout=2).returncode:
         sys.exit("building mp failed: see the output of make above")
-    cuda = subprocess.run(["make", "cuda"], check=False, cwd=ROOT, env=env, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace")
+    cuda = subprocess.run(
+        ["make", "cuda"],
+        check=False,
+        cwd=ROOT,
+        env=env,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        errors="replace",
+    )
     sys.stderr.write(cuda.stdout)
     if cuda.returncode == 0:
         return None
@@ -118,7 +137,8 @@ def stage_files(private_folders: list[str], cuda_failure: str | None) -> None:
         stage_binary(BUILT / "libmpcuda.so", "lib", rpath)
     else:
         (STAGED / "lib/libmpcuda.log").write_text(cuda_failure, encoding="utf-8")  # for mp doctor
-    stage_licenses([str(path) for path in site_folder().glob("nvidia/*/lib/libcudart.so.*")])  # linked into libmpcuda.so
+    # linked into libmpcuda.so
+    stage_licenses([str(path) for path in site_folder().glob("nvidia/*/lib/libcudart.so.*")])
 
 
 def stage_binary(source: pathlib.Path, folder: str, rpath: list[str]) -> None:

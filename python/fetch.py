@@ -18,7 +18,11 @@ from concurrent.futures import ThreadPoolExecutor
 
 from mp_trainer import wheels
 
-EXTRACTED = re.compile(r"(torch|torchgen|functorch|nvidia)/(?!bin/p|test/)|torch-[^/]*/METADATA|[^/]*/licenses/(LICENSE|NOTICE|License.txt)")  # bin/p: protoc
+# bin/p: protoc
+EXTRACTED = re.compile(
+    r"(torch|torchgen|functorch|nvidia)/(?!bin/p|test/)|torch-[^/]*/METADATA|"
+    r"[^/]*/licenses/(LICENSE|NOTICE|License.txt)"
+)
 PIP = [sys.executable, "-m", "pip"]
 
 
@@ -38,7 +42,9 @@ def unpack(requirements: str, out: str) -> None:
 
 def available(name: str, version: str) -> bool:
     command = [*PIP, "index", "versions", name, *wheels.platform_options()]
-    listed = subprocess.run(command, check=False, env={**wheels.pip_environment(), "PIP_QUIET": "0"}, capture_output=True, text=True).stdout
+    listed = subprocess.run(
+        command, check=False, env={**wheels.pip_environment(), "PIP_QUIET": "0"}, capture_output=True, text=True
+    ).stdout
     versions = re.search(r"^Available versions: (.*)", listed, re.MULTILINE)
     return versions is not None and version in versions[1].split(", ")
 
@@ -62,7 +68,11 @@ def main(command: str = "", *arguments: str) -> int | str:
             unpack(*arguments)
             return 0
     except wheels.DownloadError as e:
-        instead = ", or use an installed torch 2.11.0: make LIBTORCH=.../site-packages/torch" if arguments[0].endswith("/libtorch.txt") else ""
+        instead = (
+            ", or use an installed torch 2.11.0: make LIBTORCH=.../site-packages/torch"
+            if arguments[0].endswith("/libtorch.txt")
+            else ""
+        )
         return f"download failed: {e}{instead}"
     return __doc__
 

@@ -18,7 +18,16 @@ import torch
 from mp_trainer import exported
 from torch import nn
 
-SMALL = {"epochs": 1, "image_size": 32, "val_size": 32, "threads": 1, "workers": 1, "http": "none", "pictures": False, "precision": "fp32"}
+SMALL = {
+    "epochs": 1,
+    "image_size": 32,
+    "val_size": 32,
+    "threads": 1,
+    "workers": 1,
+    "http": "none",
+    "pictures": False,
+    "precision": "fp32",
+}
 
 
 class Interface(unittest.TestCase):
@@ -27,7 +36,9 @@ class Interface(unittest.TestCase):
         folder = tempfile.TemporaryDirectory()
         cls.addClassCleanup(folder.cleanup)
         os.chdir(folder.name)
-        subprocess.check_call(["mp", "data", "synth", "data", "--classes", "3", "--train-images", "12", "--val-images", "6", "-q"])
+        subprocess.check_call(
+            ["mp", "data", "synth", "data", "--classes", "3", "--train-images", "12", "--val-images", "6", "-q"]
+        )
         cls.pixels = torch.randint(256, (32, 32, 3), dtype=torch.uint8, generator=torch.Generator().manual_seed(0))
         header = b"BM" + np.array([54 + 3072, 0, 54, 40, 32, 32, 1 | 24 << 16, 0, 0, 0, 0, 0, 0], "<i4").tobytes()
         pathlib.Path("image.bmp").write_bytes(header + cls.pixels.flip(0, 2).numpy().tobytes())
@@ -38,8 +49,15 @@ class Interface(unittest.TestCase):
         [got] = mp_trainer.predict(run, "image.bmp", embeddings="features.npy")
         self.assertEqual(got["classes"], [nets[0].classes[i] for i in got["labels"]])
         for net in nets:
-            torch.testing.assert_close(net(x).softmax(1)[0, got["labels"]], torch.tensor(got["probabilities"]), rtol=0, atol=1e-5)
-        torch.testing.assert_close(torch.from_numpy(np.load("features.npy")) @ nets[0].fc.weight.T + nets[0].fc.bias, nets[0](x), rtol=0, atol=1e-5)
+            torch.testing.assert_close(
+                net(x).softmax(1)[0, got["labels"]], torch.tensor(got["probabilities"]), rtol=0, atol=1e-5
+            )
+        torch.testing.assert_close(
+            torch.from_numpy(np.load("features.npy")) @ nets[0].fc.weight.T + nets[0].fc.bias,
+            nets[0](x),
+            rtol=0,
+            atol=1e-5,
+        )
 
     def test_the_default_network_loads_in_every_format(self):
         run = mp_trainer.train("data", name="default", **SMALL)
@@ -47,18 +65,30 @@ class Interface(unittest.TestCase):
         self.assertEqual(mp_trainer.table([run] * 20)["rows"][0]["clean"], {"mean": run["best_top1"], "std": None})
         self.assertIn(f"{run['best_top1']:.2f} & - & 1", mp_trainer.table("default", format="latex"))
         subprocess.check_call(["mp", "export", run["directory"], "m.pt2", "-q"])
-        subprocess.check_call(["mp", "checkpoint", "convert", run["directory"], "m.safetensors", "--weights", "best", "-q"])
+        subprocess.check_call(
+            ["mp", "checkpoint", "convert", run["directory"], "m.safetensors", "--weights", "best", "-q"]
+        )
         extra = {"classes": "", "preprocessing": ""}
         program, net = torch.export.load("m.pt2", extra_files=extra), mp_trainer.load(run)
         self.assertEqual([json.loads(text) for text in extra.values()], [net.classes, net.transform.spec])
         self.check_logits(run, net, program.module(), exported.load("m.safetensors").eval())
 
     def test_a_module_keeps_its_frozen_layers_and_gets_a_head(self):
-        net = nn.Sequential(nn.Conv2d(3, 4, 4, 4).requires_grad_(False), nn.Conv2d(4, 5, 1), nn.BatchNorm2d(5).eval(), nn.AdaptiveAvgPool2d(1), nn.Flatten())
+        net = nn.Sequential(
+            nn.Conv2d(3, 4, 4, 4).requires_grad_(False),
+            nn.Conv2d(4, 5, 1),
+            nn.BatchNorm2d(5).eval(),
+            nn.AdaptiveAvgPool2d(1),
+            nn.Flatten(),
+        )
         net.add_module("fc", nn.Identity())
         run = mp_trainer.train("data", net, warmup=0, **SMALL)
         trained = mp_trainer.load(run)
-        same = [name for name, t in net.state_dict().items() if name in trained.state_dict() and torch.equal(t, trained.state_dict()[name])]
+        same = [
+            name
+            for name, t in net.state_dict().items()
+            if name in trained.state_dict() and torch.equal(t, trained.state_dict()[name])
+        ]
         self.assertEqual(same, ["0.weight", "0.bias", "2.weight", "2.bias", "2.running_mean", "2.running_var"])
         self.assertIsInstance(net.fc, nn.Identity)
         self.check_logits(run, trained)

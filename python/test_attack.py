@@ -1,4 +1,7 @@
-"""Compares the user's own attacks, and those on the original pixels, with plain PyTorch and Pillow. Needs mp on PATH."""
+"""Compares the user's own attacks, and those on the original pixels, with plain PyTorch and Pillow.
+
+Needs mp on PATH.
+"""
 
 import csv
 import os
@@ -28,7 +31,15 @@ EPS, IMAGES = 4 / 255, 13  # In batches of six, the last has one image.
 
 
 def build_network(classes: int) -> nn.Sequential:
-    layers = [nn.Conv2d(3, 8, 3), nn.BatchNorm2d(8), nn.SiLU(), nn.AdaptiveAvgPool2d(2), nn.Flatten(), nn.Linear(32, 12), nn.Tanh()]
+    layers = [
+        nn.Conv2d(3, 8, 3),
+        nn.BatchNorm2d(8),
+        nn.SiLU(),
+        nn.AdaptiveAvgPool2d(2),
+        nn.Flatten(),
+        nn.Linear(32, 12),
+        nn.Tanh(),
+    ]
     return nn.Sequential(*layers, nn.Linear(12, classes)).eval()
 
 
@@ -36,7 +47,11 @@ def ascend(loss: Callable[[Tensor], Tensor], x: Tensor, steps: int) -> Tensor:
     adv = x
     for _ in range(steps):
         adv = adv.detach().requires_grad_()
-        adv = (adv + 2.5 * EPS / steps * torch.autograd.grad(loss(adv).sum(), adv)[0].sign()).clamp(x - EPS, x + EPS).clamp(0, 1)
+        adv = (
+            (adv + 2.5 * EPS / steps * torch.autograd.grad(loss(adv).sum(), adv)[0].sign())
+            .clamp(x - EPS, x + EPS)
+            .clamp(0, 1)
+        )
     return adv.detach()
 
 
@@ -84,10 +99,14 @@ class OwnAttacks(unittest.TestCase):
         torch.testing.assert_close(got, want, rtol=0, atol=1e-7)
 
     def test_a_feature_loss_in_a_file_matches_pytorch(self) -> None:
-        x, y, got = self.perturb("bim", loss=f"{SOURCE}:drift", steps=3, teacher="teacher.safetensors", hyperparameters={"weight": 5})
+        x, y, got = self.perturb(
+            "bim", loss=f"{SOURCE}:drift", steps=3, teacher="teacher.safetensors", hyperparameters={"weight": 5}
+        )
 
         def loss(a: Tensor) -> Tensor:
-            return F.cross_entropy(self.net(a), y, reduction="none") + 5 * (self.net[:-1](a) - self.teacher[:-1](x)).square().mean(1)
+            return F.cross_entropy(self.net(a), y, reduction="none") + 5 * (
+                self.net[:-1](a) - self.teacher[:-1](x)
+            ).square().mean(1)
 
         self.check(got, ascend(loss, x, 3))
         self.assertEqual((self.row["attack"], self.row["settings"]["function_args"]), ("bim+drift", "weight=5.0"))
@@ -96,7 +115,13 @@ class OwnAttacks(unittest.TestCase):
 
     def test_a_whole_attack_matches_pytorch(self) -> None:
         def mirrored(s: Shard, eps: float = 1.0, steps: int = 1) -> Tensor:
-            return pgd(s, lambda a: -ce(s.net(torch.cat([a, a.flip(3)])), s.target_class.repeat(2)), eps, steps=steps, start="clean")
+            return pgd(
+                s,
+                lambda a: -ce(s.net(torch.cat([a, a.flip(3)])), s.target_class.repeat(2)),
+                eps,
+                steps=steps,
+                start="clean",
+            )
 
         x, y, got = self.perturb(mirrored, steps=3, targeted="2")
         self.check(got, ascend(lambda a: (self.net(a).log_softmax(1) + self.net(a.flip(3)).log_softmax(1))[:, 2], x, 3))
@@ -121,7 +146,11 @@ class OwnAttacks(unittest.TestCase):
 
         rows = self.attack([even, ("fgsm", odd), "nfgsm"], eps="1/255", out="worst")
         with open("worst/images.csv", encoding="utf-8-sig") as file:
-            fooled = {line["image"] for line in csv.DictReader(file) if line["after"] != line["class"] and line["attack"] != "nfgsm"}
+            fooled = {
+                line["image"]
+                for line in csv.DictReader(file)
+                if line["after"] != line["class"] and line["attack"] != "nfgsm"
+            }
         [worst] = rows.worst_cases
         self.assertEqual(worst["attacks"], ["even", "fgsm+odd"])
         self.assertAlmostEqual(worst["top1"], 100 * (1 - len(fooled) / IMAGES))
@@ -155,8 +184,12 @@ class OwnAttacks(unittest.TestCase):
 
         preprocessing: dict[str, Any] = {"val_size": 33, "scale": 48, "interpolation": name}
         x, y, got = self.perturb("fgsm", original_pixels=True, **preprocessing)
-        image = Image.fromarray((255 * x[0]).round().byte().permute(1, 2, 0).numpy()).resize((48, 48), Image.Resampling[name.upper()])
-        torch.testing.assert_close(255 * resize(x)[0].permute(1, 2, 0), torch.tensor(np.array(image))[8:41, 8:41].double(), rtol=0, atol=1.2)
+        image = Image.fromarray((255 * x[0]).round().byte().permute(1, 2, 0).numpy()).resize(
+            (48, 48), Image.Resampling[name.upper()]
+        )
+        torch.testing.assert_close(
+            255 * resize(x)[0].permute(1, 2, 0), torch.tensor(np.array(image))[8:41, 8:41].double(), rtol=0, atol=1.2
+        )
         self.check(got, ascend(lambda a: F.cross_entropy(self.net(resize(a)), y), x, 1))
         self.assertEqual(self.row["settings"]["eps_size"], 16)
         evaluated = mp_trainer.evaluate("net.safetensors", "data", on="saved.safetensors", quiet=True, **preprocessing)

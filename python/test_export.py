@@ -74,11 +74,21 @@ def exported(net, **options):
 
 class Input(unittest.TestCase):
     def test_comes_from_arguments_then_pretrained_cfg(self) -> None:
-        cfg = {"input_size": (3, 224, 224), "crop_pct": 0.95, "interpolation": "bicubic", "mean": (0.5,) * 3, "std": (0.25,) * 3}
+        cfg = {
+            "input_size": (3, 224, 224),
+            "crop_pct": 0.95,
+            "interpolation": "bicubic",
+            "mean": (0.5,) * 3,
+            "std": (0.25,) * 3,
+        }
         colors = {"channels": 3, "mean": [0.5] * 3, "std": [0.25] * 3}
         for net, options, want in (
             (pooled(), {}, {"channels": 3}),
-            (pooled(1), {"size": 28, "channels": 1, "mean": [0], "std": [1]}, {"side": 28, "channels": 1, "mean": [0], "std": [1]}),
+            (
+                pooled(1),
+                {"size": 28, "channels": 1, "mean": [0], "std": [1]},
+                {"side": 28, "channels": 1, "mean": [0], "std": [1]},
+            ),
             (pooled(**cfg), {}, {"side": 224, "scale": "235", "interpolation": "bicubic", **colors}),
             (pooled(**cfg), {"size": 32}, {"side": 32, **colors}),
             (pooled(1, **cfg), {"size": 32}, {"side": 32, "channels": 1, "mean": [0.5], "std": [0.25]}),
@@ -107,8 +117,14 @@ class Input(unittest.TestCase):
 
     def test_outputs_that_are_not_for_a_softmax_are_marked(self) -> None:
         one_logit, multi_label, headless = pooled().append(nn.Linear(3, 1)), pooled(), Preprocessed(torch.sin)
-        multi_label.config, headless.head = types.SimpleNamespace(problem_type="multi_label_classification"), nn.Identity()
-        self.assertEqual([exported(net, size=16)[0]["output"] for net in (one_logit, multi_label, headless)], ["sigmoid", "sigmoid", "features"])
+        multi_label.config, headless.head = (
+            types.SimpleNamespace(problem_type="multi_label_classification"),
+            nn.Identity(),
+        )
+        self.assertEqual(
+            [exported(net, size=16)[0]["output"] for net in (one_logit, multi_label, headless)],
+            ["sigmoid", "sigmoid", "features"],
+        )
 
     def test_impossible_values_are_refused(self) -> None:
         for options, want in (
@@ -132,7 +148,10 @@ class Export(unittest.TestCase):
     def test_a_loaded_network_compiles_as_one_graph(self) -> None:
         torch.manual_seed(0)
         net = pooled().insert(1, nn.ReLU()).insert(2, nn.GELU("tanh"))  # in place, and with a keyword-only argument
-        compiled, images = torch.compile(exported(net, size=16)[1], backend="eager", fullgraph=True), torch.randn(2, 3, 16, 16)
+        compiled, images = (
+            torch.compile(exported(net, size=16)[1], backend="eager", fullgraph=True),
+            torch.randn(2, 3, 16, 16),
+        )
         torch.testing.assert_close(compiled(images), net(images))
 
     def test_the_batch_size_may_pass_through_int(self) -> None:

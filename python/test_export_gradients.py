@@ -1,4 +1,7 @@
-"""export keeps or refuses what changes gradients, and what is random. model/testdata/operations.py has more of what it keeps."""
+"""export keeps or refuses what changes gradients, and what is random.
+
+model/testdata/operations.py has more of what it keeps.
+"""
 
 import inspect
 import random
@@ -24,7 +27,10 @@ class Net(nn.Module):
 
 
 def function(forward, backward):
-    methods = {"forward": staticmethod(lambda _, x: forward(x)), "backward": staticmethod(lambda _, grad: backward(grad))}
+    methods = {
+        "forward": staticmethod(lambda _, x: forward(x)),
+        "backward": staticmethod(lambda _, grad: backward(grad)),
+    }
     apply = type("Custom", (torch.autograd.Function,), methods).apply
     return lambda _, x: apply(x)
 
@@ -94,7 +100,11 @@ class Gradients(unittest.TestCase):
     def test_a_backward_is_never_lost_through_an_alias(self):
         in_attribute = Net(lambda net, x: net.clamp(x))
         in_attribute.clamp, in_tuple = Clamp.apply, (Clamp.apply,)
-        nets = {"none": Net(lambda _, x: Clamp.apply(x)), "global": Net(lambda _, x: clamp(x)), "attribute": in_attribute}
+        nets = {
+            "none": Net(lambda _, x: Clamp.apply(x)),
+            "global": Net(lambda _, x: clamp(x)),
+            "attribute": in_attribute,
+        }
         nets["tuple"] = Net(lambda _, x: in_tuple[0](x))
         for alias, net in nets.items():
             with self.subTest(alias):
@@ -106,7 +116,9 @@ class Gradients(unittest.TestCase):
     def test_fake_quantization_keeps_values_and_gradients(self):
         def quantized(_, x):
             scales, zero_points = torch.tensor([0.1, 0.2, 0.03, 0.4]), torch.tensor([0, 3, -2, 1], dtype=torch.int32)
-            return torch.fake_quantize_per_tensor_affine(x, 0.07, 9, 0, 15) + torch.fake_quantize_per_channel_affine(x, scales, zero_points, 1, -8, 7)
+            return torch.fake_quantize_per_tensor_affine(x, 0.07, 9, 0, 15) + torch.fake_quantize_per_channel_affine(
+                x, scales, zero_points, 1, -8, 7
+            )
 
         net = Net(quantized)
         images = (3 * torch.randn(50, 3, 1, 1)).repeat(1, 1, 16, 16).requires_grad_()  # many are out of range
@@ -121,7 +133,9 @@ class Gradients(unittest.TestCase):
 
     def test_weights_without_a_gradient_are_not_trained(self):
         with torch.no_grad():  # the caller's mode does not matter
-            self.assertEqual([name for name, _ in convert(Net(without_gradient)).named_parameters()], ["head.weight", "head.bias"])
+            self.assertEqual(
+                [name for name, _ in convert(Net(without_gradient)).named_parameters()], ["head.weight", "head.bias"]
+            )
 
     def test_frozen_weights_without_a_gradient_are_kept(self):
         net = Net(without_gradient)
@@ -143,7 +157,10 @@ class Gradients(unittest.TestCase):
         zero_head = Net(lambda net, x: x if net.training else x.detach())
         nn.init.zeros_(zero_head.head.weight)
         for net, want in (
-            (Net(function(torch.sign, lambda grad: grad.clamp(-1e3, 1e3))), r"line \d+.*cannot keep the backward of the autograd.Function Custom"),
+            (
+                Net(function(torch.sign, lambda grad: grad.clamp(-1e3, 1e3))),
+                r"line \d+.*cannot keep the backward of the autograd.Function Custom",
+            ),
             (Net(function(lambda x: x.clamp(-50, 50).flip(1), lambda grad: grad.flip(1))), "cannot keep the backward"),
             (Net(hooked(lambda grad: grad.clamp(-1e3, 1e3))), r"line \d+.*backward hook changes a gradient"),
             (in_module, "backward hook changes a gradient"),
@@ -168,8 +185,19 @@ class Noise(unittest.TestCase):
 
     def test_noise_in_both_modes(self):
         def noisy(_, x):
-            x = x + 0.1 * torch.randn_like(x) * torch.rand(x.shape[0], 1) + torch.randn(4) + torch.empty_like(x).uniform_(-1, 2) + torch.normal(x, 0.5)
-            x = x * torch.bernoulli(x.sigmoid()) + torch.randint_like(x, 2, 5) + torch.randint(3, (x.shape[0], 1)) + torch.empty_like(x).exponential_(2)
+            x = (
+                x
+                + 0.1 * torch.randn_like(x) * torch.rand(x.shape[0], 1)
+                + torch.randn(4)
+                + torch.empty_like(x).uniform_(-1, 2)
+                + torch.normal(x, 0.5)
+            )
+            x = (
+                x * torch.bernoulli(x.sigmoid())
+                + torch.randint_like(x, 2, 5)
+                + torch.randint(3, (x.shape[0], 1))
+                + torch.empty_like(x).exponential_(2)
+            )
             return F.dropout(x, 0.3, training=True)
 
         net, images = convert(Net(noisy)).eval(), torch.rand(8, 3, 16, 16)
@@ -186,10 +214,15 @@ class Noise(unittest.TestCase):
 
         net = convert(Net(noisy))
         self.assertFalse(net.is_randomised)
-        self.assertEqual([v[0] for v in net.described["values"] if v[0] in ("drop_path", "random")], ["drop_path", "drop_path", "random", "random"])
+        self.assertEqual(
+            [v[0] for v in net.described["values"] if v[0] in ("drop_path", "random")],
+            ["drop_path", "drop_path", "random", "random"],
+        )
 
     def test_dropout_of_a_tensor_whose_rows_are_no_samples(self):
-        net = convert(Net(lambda net, x: F.dropout(x.T, 0.25, net.training).T + F.dropout(net.body.bias, 0.5, net.training)))
+        net = convert(
+            Net(lambda net, x: F.dropout(x.T, 0.25, net.training).T + F.dropout(net.body.bias, 0.5, net.training))
+        )
         self.assertEqual([v[2:] for v in net.described["values"] if v[0] == "random"], [["bernoulli", False]] * 2)
 
 

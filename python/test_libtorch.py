@@ -34,7 +34,10 @@ def write_wheel(folder: pathlib.Path, version: str) -> str:
         for name in FILES:
             z.writestr(name.replace("2.11.0", version), version)
         z.writestr(f"torch-{version}.dist-info/METADATA", f"Metadata-Version: 2.1\nName: torch\nVersion: {version}\n")
-        z.writestr(f"torch-{version}.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: false\nTag: py3-none-manylinux_2_28_x86_64\n")
+        z.writestr(
+            f"torch-{version}.dist-info/WHEEL",
+            "Wheel-Version: 1.0\nRoot-Is-Purelib: false\nTag: py3-none-manylinux_2_28_x86_64\n",
+        )
         z.writestr(f"torch-{version}.dist-info/RECORD", "")
     return hashlib.sha256(wheel.read_bytes()).hexdigest()
 
@@ -83,9 +86,15 @@ class Fetching(unittest.TestCase):
     def test_of_two_that_start_together_one_fetches(self) -> None:
         script = f"""if True:
             from mp_trainer import libtorch
-            libtorch.CPU, libtorch.has_gpu, libtorch.installed = ([{str(self.list)!r}], 1e6), lambda: False, lambda: None
+            libtorch.CPU = ([{str(self.list)!r}], 1e6)
+            libtorch.has_gpu, libtorch.installed = lambda: False, lambda: None
             print(libtorch.folder())"""
-        both = [subprocess.Popen([sys.executable, "-c", script], cwd=HERE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) for _ in range(2)]
+        both = [
+            subprocess.Popen(
+                [sys.executable, "-c", script], cwd=HERE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+            )
+            for _ in range(2)
+        ]
         said = [p.communicate() for p in both]
         self.assertEqual({out for out, _ in said}, {f"{self.dir}/cache/mp-trainer/libtorch-2.11.0/torch/lib\n"}, said)
         self.assertEqual(sum("first run only" in err for _, err in said), 1, said)
@@ -93,7 +102,10 @@ class Fetching(unittest.TestCase):
     def test_old_driver_gets_no_cuda(self) -> None:
         for version, folder in (12040, "libtorch-2.11.0"), (13000, "libtorch-2.11.0-gpu"):
             driver = mock.Mock(cuDriverGetVersion=lambda out, version=version: setattr(out.contents, "value", version))
-            with mock.patch.multiple(libtorch, has_gpu=lambda: True, GPU=libtorch.CPU), mock.patch("ctypes.CDLL", return_value=driver):
+            with (
+                mock.patch.multiple(libtorch, has_gpu=lambda: True, GPU=libtorch.CPU),
+                mock.patch("ctypes.CDLL", return_value=driver),
+            ):
                 self.assertEqual(libtorch.folder(), f"{self.dir}/cache/mp-trainer/{folder}/torch/lib")
 
     def test_refuses_other_bytes(self) -> None:
@@ -110,7 +122,11 @@ class Fetching(unittest.TestCase):
 
     def test_says_that_there_is_no_home(self) -> None:
         refused = self.assertRaisesRegex(libtorch.Unavailable, "no home folder.* XDG_CACHE_HOME")
-        with mock.patch.dict(os.environ, {"XDG_CACHE_HOME": ""}), mock.patch.object(os.path, "expanduser", lambda path: path), refused:
+        with (
+            mock.patch.dict(os.environ, {"XDG_CACHE_HOME": ""}),
+            mock.patch.object(os.path, "expanduser", lambda path: path),
+            refused,
+        ):
             libtorch.folder()
 
     def test_says_that_the_cache_cannot_be_written(self) -> None:
@@ -119,34 +135,49 @@ class Fetching(unittest.TestCase):
 
 
 class Installed(unittest.TestCase):
-    def found(self, version: str, cuda: str | None = None, gpu: bool = False, driver: int = 13, downloaded: str | None = None) -> bool:
+    def found(
+        self, version: str, cuda: str | None = None, gpu: bool = False, driver: int = 13, downloaded: str | None = None
+    ) -> bool:
         with tempfile.TemporaryDirectory() as site:
             lib = pathlib.Path(site, "torch/lib")
             lib.mkdir(parents=True)
             (lib / "libtorch_cpu.so").touch()
             (lib.parent / "__init__.py").write_text("raise AssertionError('imported')")
-            (lib.parent / "version.py").write_text(f"__all__ = ['__version__']\n__version__ = '{version}'\ncuda: Optional[str] = {cuda!r}\n")
+            (lib.parent / "version.py").write_text(
+                f"__all__ = ['__version__']\n__version__ = '{version}'\ncuda: Optional[str] = {cuda!r}\n"
+            )
             if cuda:
                 (lib / "libtorch_cuda.so").touch()
-            machine = mock.patch.multiple(libtorch, has_gpu=lambda: gpu, driver_cuda=lambda: driver, own=lambda gpu: downloaded)
+            machine = mock.patch.multiple(
+                libtorch, has_gpu=lambda: gpu, driver_cuda=lambda: driver, own=lambda gpu: downloaded
+            )
             with mock.patch.object(sys, "path", [site]), machine, mock.patch.dict(sys.modules):
                 sys.modules.pop("torch", None)
                 return libtorch.installed() == str(lib)
 
     def test_takes_a_torch_of_its_version_only(self) -> None:
-        self.assertEqual([self.found(v) for v in ("2.11.0", "2.11.0+cpu", "2.11.1", "2.1.0", "2.15.0+cu130")], [True, True, False, False, False])
+        self.assertEqual(
+            [self.found(v) for v in ("2.11.0", "2.11.0+cpu", "2.11.1", "2.1.0", "2.15.0+cu130")],
+            [True, True, False, False, False],
+        )
 
     def test_with_a_gpu_takes_a_torch_for_cuda_only(self) -> None:
         builds = ("2.11.0+cu130", "13.0"), ("2.11.0+cu128", "12.8"), ("2.11.0+cpu", None), ("2.11.0+rocm7.0", None)
         self.assertEqual([self.found(version, cuda, gpu=True) for version, cuda in builds], [True, True, False, False])
 
     def test_prefers_an_earlier_download_to_cuda_12_if_the_driver_runs_it(self) -> None:
-        self.assertEqual([self.found("2.11.0+cu128", "12.8", True, driver, "cache") for driver in (12, 13)], [True, False])
+        self.assertEqual(
+            [self.found("2.11.0+cu128", "12.8", True, driver, "cache") for driver in (12, 13)], [True, False]
+        )
 
 
 class WSL(unittest.TestCase):
     def has_gpu(self, **driver: Any) -> bool:
-        with mock.patch("glob.glob", return_value=[]), mock.patch("os.path.exists", lambda path: path == "/dev/dxg"), mock.patch("ctypes.CDLL", **driver):
+        with (
+            mock.patch("glob.glob", return_value=[]),
+            mock.patch("os.path.exists", lambda path: path == "/dev/dxg"),
+            mock.patch("ctypes.CDLL", **driver),
+        ):
             return libtorch.has_gpu()
 
     def test_has_a_gpu_only_if_nvidias_driver_finds_one(self) -> None:

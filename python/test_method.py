@@ -21,7 +21,9 @@ SIZES: dict[str, Any] = {"classes": 4, "channels": 3, "image_size": 8}
 IS_OLDEST_TORCH = torch.__version__.startswith("2.6.")
 
 
-def export(method: Callable[..., Tensor], hyperparameters: dict[str, Any] | None = None, **sizes: Any) -> tuple[dict[str, Any], list[str]]:
+def export(
+    method: Callable[..., Tensor], hyperparameters: dict[str, Any] | None = None, **sizes: Any
+) -> tuple[dict[str, Any], list[str]]:
     with tempfile.TemporaryDirectory() as folder, warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         path = pathlib.Path(folder, "method.json")
@@ -148,8 +150,15 @@ class Export(unittest.TestCase):
         (warning,) = export(weighted)[1]
         self.assertIn(f"line {inspect.getsourcelines(weighted)[1] + 2},", warning)
         self.assertEqual(export(attacks_the_mean)[1], [])
-        self.assertEqual(export(lambda s: ce(s.net(s.normal(s.x.repeat(2, 1, 1, 1)).unflatten(0, (2, -1))[1]), s.y))[1], [])
-        self.assertEqual(len(export(lambda s: (s.store("v", s.rows("v", s.x) + s.x / s.x.sum()), plain(s))[1])[1]), 1)  # type: ignore[func-returns-value]
+        self.assertEqual(
+            export(lambda s: ce(s.net(s.normal(s.x.repeat(2, 1, 1, 1)).unflatten(0, (2, -1))[1]), s.y))[1], []
+        )
+
+        def stores_normalized(s):
+            s.store("v", s.rows("v", s.x) + s.x / s.x.sum())
+            return plain(s)
+
+        self.assertEqual(len(export(stores_normalized)[1]), 1)
         self.assertIn("--shards", export(lambda s: ce(s.net(s.x + s.x.roll(1, 0)), s.y))[1][0])
 
     def test_likely_mistakes_give_a_warning(self) -> None:
@@ -163,7 +172,9 @@ class Export(unittest.TestCase):
 
         found, first_line = export(mistaken)[1], inspect.getsourcelines(mistaken)[1]
         self.assertEqual(len(found), 4, found)
-        for i, advice in enumerate(("differentiable=True", "probabilities are used as logits", "logits are used as probabilities")):
+        for i, advice in enumerate(
+            ("differentiable=True", "probabilities are used as logits", "logits are used as probabilities")
+        ):
             self.assertRegex(found[i], f"line {first_line + 3 + i},.*{advice}")
         self.assertIn("NaN or infinity in the gradients", found[3])
 
@@ -185,7 +196,9 @@ class Export(unittest.TestCase):
             terms = [
                 F.huber_loss(a, 3 * b, reduction="none", delta=0.3),
                 F.smooth_l1_loss(a, 3 * b, reduction="none", beta=0.3),
-                F.binary_cross_entropy_with_logits(a, b.sigmoid(), b.square().detach(), reduction="none", pos_weight=torch.arange(4.0)),
+                F.binary_cross_entropy_with_logits(
+                    a, b.sigmoid(), b.square().detach(), reduction="none", pos_weight=torch.arange(4.0)
+                ),
                 torch.distributions.Normal(0.0, 1.0).icdf(a.softmax(1)),
                 a.softmax(1).log2() - b.softmax(1).log10(),
                 a.renorm(2, 0, 0.5) * a[:, :2].repeat_interleave(2, 1),
@@ -211,21 +224,76 @@ class Export(unittest.TestCase):
         def per_sample(s: Shard) -> Tensor:
             z, index = s.net(s.x), s.y[:, None]
             p, first = z.softmax(1), z[:, :1]
-            terms = [z.cumsum(1), p.cumprod(-1), p.prod(1, keepdim=True), z.median(1, True).values, z.kthvalue(2, 1, True)[0], z.quantile(0.4, 1, True)]
-            terms += [z.scatter(1, index, first), z.clone().scatter_add_(1, index, first), z.take_along_dim(index, 1), z.count_nonzero(1)[:, None]]
-            terms += [p.logit(), p.acos(), p.asin(), p.tan(), z.cosh(), z.sinh(), torch.logaddexp(z, p), z.addcmul(z, p, value=2), z.addcdiv(z, p)]
-            terms += [torch.special.entr(p), torch.special.ndtr(z), torch.special.ndtri(p), torch.full_like(z, s.progress), torch.diag_embed(z)[:, 1]]
-            terms += [F.binary_cross_entropy(p, s.targets, reduction="none"), F.margin_ranking_loss(z, p, z.sign(), 0.1, reduction="none")]
-            terms += [F.triplet_margin_loss(z, p, -z, swap=True, reduction="none")[:, None], torch.isin(index, torch.tensor([0, 2]))]
+            terms = [
+                z.cumsum(1),
+                p.cumprod(-1),
+                p.prod(1, keepdim=True),
+                z.median(1, True).values,
+                z.kthvalue(2, 1, True)[0],
+                z.quantile(0.4, 1, True),
+            ]
+            terms += [
+                z.scatter(1, index, first),
+                z.clone().scatter_add_(1, index, first),
+                z.take_along_dim(index, 1),
+                z.count_nonzero(1)[:, None],
+            ]
+            terms += [
+                p.logit(),
+                p.acos(),
+                p.asin(),
+                p.tan(),
+                z.cosh(),
+                z.sinh(),
+                torch.logaddexp(z, p),
+                z.addcmul(z, p, value=2),
+                z.addcdiv(z, p),
+            ]
+            terms += [
+                torch.special.entr(p),
+                torch.special.ndtr(z),
+                torch.special.ndtri(p),
+                torch.full_like(z, s.progress),
+                torch.diag_embed(z)[:, 1],
+            ]
+            terms += [
+                F.binary_cross_entropy(p, s.targets, reduction="none"),
+                F.margin_ranking_loss(z, p, z.sign(), 0.1, reduction="none"),
+            ]
+            terms += [
+                F.triplet_margin_loss(z, p, -z, swap=True, reduction="none")[:, None],
+                torch.isin(index, torch.tensor([0, 2])),
+            ]
             terms += [s.x.rot90(3, (2, 3))[:, 0, 1, :4], z.mv(torch.arange(4.0).to(z))[:, None]]
             return sum((z * term).sin().sum(1) for term in terms)  # type: ignore[return-value]
 
         def per_shard(s: Shard) -> Tensor:
             z, n = s.net(s.x), s.x.shape[0]
             loss, pairs = ce(z, s.y), z @ z.softmax(1).T
-            terms = [loss.median(), loss.quantile(0.3), loss.dot(loss), loss.outer(loss), loss.diag(), z.dist(2 * z), torch.cdist(z, 2 * z)]
-            terms += [pairs.diagonal(), pairs.trace(), pairs.tril(-1), pairs.triu(1), pairs.clone().fill_diagonal_(2), loss * torch.arange(1, n + 1)]
-            terms += [z.new_zeros(4).index_add(0, s.y, loss), (1.0 / n) * loss, loss / (n - 1), loss * n**0.5, loss * (n // 2)]
+            terms = [
+                loss.median(),
+                loss.quantile(0.3),
+                loss.dot(loss),
+                loss.outer(loss),
+                loss.diag(),
+                z.dist(2 * z),
+                torch.cdist(z, 2 * z),
+            ]
+            terms += [
+                pairs.diagonal(),
+                pairs.trace(),
+                pairs.tril(-1),
+                pairs.triu(1),
+                pairs.clone().fill_diagonal_(2),
+                loss * torch.arange(1, n + 1),
+            ]
+            terms += [
+                z.new_zeros(4).index_add(0, s.y, loss),
+                (1.0 / n) * loss,
+                loss / (n - 1),
+                loss * n**0.5,
+                loss * (n // 2),
+            ]
             return loss * sum(term.sin().sum() for term in terms)
 
         self.assertEqual(export(per_sample)[1], [])
@@ -240,8 +308,22 @@ class Export(unittest.TestCase):
             s.store("unread", loss)
             return loss
 
-        state = [f"{op} {args[1]}" for op, *args in export(method)[0]["values"] if op in ("mp.table", "mp.rows", "mp.mean_by_class", "mp.store")]
-        self.assertEqual(state, ["mp.table unused", "mp.rows unused", "mp.mean_by_class unused", "mp.store unused", "mp.rows unread", "mp.store unread"])
+        state = [
+            f"{op} {args[1]}"
+            for op, *args in export(method)[0]["values"]
+            if op in ("mp.table", "mp.rows", "mp.mean_by_class", "mp.store")
+        ]
+        self.assertEqual(
+            state,
+            [
+                "mp.table unused",
+                "mp.rows unused",
+                "mp.mean_by_class unused",
+                "mp.store unused",
+                "mp.rows unread",
+                "mp.store unread",
+            ],
+        )
 
     def test_a_python_counter_gives_a_warning(self) -> None:
         calls = 0
@@ -260,7 +342,11 @@ class Export(unittest.TestCase):
         described, _ = export(method, {"eps": "1/4", "steps": "3", "twice": "true"})
         self.assertEqual(described["hyperparameters"], {"eps": "0.25", "steps": "3", "twice": "True"})
         self.assertEqual([v[2] for v in described["values"] if v[0] == "mul.Scalar"], [0.25, 3, 2])
-        for given, advice in (({"beta": "1"}, "are eps, steps, twice"), ({"eps": "much"}, "a number"), ({"twice": "2"}, "true or false")):
+        for given, advice in (
+            ({"beta": "1"}, "are eps, steps, twice"),
+            ({"eps": "much"}, "a number"),
+            ({"twice": "2"}, "true or false"),
+        ):
             with self.assertRaisesRegex(ExportError, advice):
                 export(method, given)
 

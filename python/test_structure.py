@@ -1,4 +1,7 @@
-"""Runs modules as people write them through mp, and compares the results with PyTorch's. Needs mp on PATH, torchvision, timm and peft."""
+"""Runs modules as people write them through mp, and compares the results with PyTorch's.
+
+Needs mp on PATH, torchvision, timm and peft.
+"""
 
 import collections
 import copy
@@ -30,8 +33,14 @@ RELEASED = pathlib.Path(__file__).resolve().parents[1] / "model/testdata/format1
 SIZE, CLASSES, LR = 16, 3, 0.5
 PIXELS = torch.randint(256, (6, SIZE, SIZE, 3), dtype=torch.uint8, generator=torch.Generator().manual_seed(0))
 IMAGES, LABELS = PIXELS.permute(0, 3, 1, 2) / 255, torch.arange(len(PIXELS)) % CLASSES
-TRAIN = "train data --model net.safetensors --threads 1 --workers 1 --shards 1 --http none --pictures=false --precision fp32 --fail-after 60s --epochs 1"
-ONE_UPDATE = f"--batch-size 6 --optimizer sgd --lr {LR} --schedule constant --warmup 0 --nesterov=false --weight-decay 0 --label-smoothing 0 --augment none"
+TRAIN = (
+    "train data --model net.safetensors --threads 1 --workers 1 --shards 1 --http none "
+    "--pictures=false --precision fp32 --fail-after 60s --epochs 1"
+)
+ONE_UPDATE = (
+    f"--batch-size 6 --optimizer sgd --lr {LR} --schedule constant --warmup 0 --nesterov=false "
+    "--weight-decay 0 --label-smoothing 0 --augment none"
+)
 
 
 class Net(nn.Module):
@@ -52,15 +61,29 @@ def sequence(**layers: nn.Module) -> nn.Sequential:
 
 
 def body(*more: nn.Module) -> nn.Sequential:
-    return nn.Sequential(nn.Conv2d(3, 8, 4, 4), nn.BatchNorm2d(8), nn.ReLU(), nn.AdaptiveAvgPool2d(1), nn.Flatten(), *more)
+    return nn.Sequential(
+        nn.Conv2d(3, 8, 4, 4), nn.BatchNorm2d(8), nn.ReLU(), nn.AdaptiveAvgPool2d(1), nn.Flatten(), *more
+    )
 
 
 def sparse(threshold: float) -> Net:
-    return Net(lambda m, x: x if m.threshold == 0 else x * (x > m.threshold * m.running_var), threshold=torch.tensor(threshold), running_var=torch.ones(1))
+    return Net(
+        lambda m, x: x if m.threshold == 0 else x * (x > m.threshold * m.running_var),
+        threshold=torch.tensor(threshold),
+        running_var=torch.ones(1),
+    )
 
 
 def vit() -> Any:
-    return timm.create_model("deit_tiny_distilled_patch16_224", img_size=SIZE, patch_size=4, embed_dim=16, depth=1, num_heads=2, num_classes=CLASSES)
+    return timm.create_model(
+        "deit_tiny_distilled_patch16_224",
+        img_size=SIZE,
+        patch_size=4,
+        embed_dim=16,
+        depth=1,
+        num_heads=2,
+        num_classes=CLASSES,
+    )
 
 
 class Case(unittest.TestCase):
@@ -96,22 +119,32 @@ class Case(unittest.TestCase):
         torch.optim.SGD(net.parameters(), LR).step()
         torch.testing.assert_close(got, net.state_dict(), rtol=1e-3, atol=2e-5)
 
-    def check_gradcam(self, net: nn.Module, layer: nn.Module, to_grid: Callable[[Tensor], Tensor], options: str = "") -> None:
+    def check_gradcam(
+        self, net: nn.Module, layer: nn.Module, to_grid: Callable[[Tensor], Tensor], options: str = ""
+    ) -> None:
         outputs: list[Tensor] = []
         with layer.register_forward_hook(lambda _, __, y: outputs.append(y)):
             logits = net.eval()(IMAGES[:1].clone().requires_grad_())
         weights = to_grid(torch.autograd.grad(logits.max(), outputs)[0]).mean((2, 3), keepdim=True)
         want = (weights * to_grid(outputs[0])).sum(1, keepdim=True).relu().detach()
         out = tempfile.mkdtemp(dir=".")
-        self.mp(f"explain --checkpoint net.safetensors data/val/c0/0.png --method gradcam --threads 1 --out {out} --maps {out}.safetensors {options}")
-        got = next(t for name, t in load_file(f"{out}.safetensors").items() if "gradcam" in name and t.shape == want.shape)
+        self.mp(
+            "explain --checkpoint net.safetensors data/val/c0/0.png --method gradcam --threads 1 "
+            f"--out {out} --maps {out}.safetensors {options}"
+        )
+        got = next(
+            t for name, t in load_file(f"{out}.safetensors").items() if "gradcam" in name and t.shape == want.shape
+        )
         self.assertGreater(float(want.max()), 0)
         torch.testing.assert_close(got.float(), want, rtol=0, atol=1e-3 * float(want.max()))
 
 
 class Tensors(Case):
     def test_a_frozen_backbone_leaves_the_head_trainable(self) -> None:
-        net = sequence(backbone=body().requires_grad_(False).eval(), head=nn.Sequential(nn.Linear(8, 8), nn.GELU(), nn.Linear(8, CLASSES)))
+        net = sequence(
+            backbone=body().requires_grad_(False).eval(),
+            head=nn.Sequential(nn.Linear(8, 8), nn.GELU(), nn.Linear(8, CLASSES)),
+        )
         self.export(net)
         self.check_update(net, self.train())
         self.check_update(net, self.train("--freeze backbone", "flag"))
@@ -119,18 +152,29 @@ class Tensors(Case):
     def test_a_released_file_keeps_its_meaning(self) -> None:
         """108791f8 exported the network above, whose frozen backbone it took to mean all layers but the last."""
         before = load_file(shutil.copy(RELEASED, "net.safetensors"))
-        self.assertEqual([name for name, t in self.train().items() if not torch.equal(t, before[name])], ["head.2.bias", "head.2.weight"])
+        self.assertEqual(
+            [name for name, t in self.train().items() if not torch.equal(t, before[name])],
+            ["head.2.bias", "head.2.weight"],
+        )
 
     def test_shared_tensors_are_returned_under_every_name(self) -> None:
         base = body(nn.Linear(8, 10))
-        net = Net(lambda m, x: m.fc(m.features(x)), base=base, features=base[:-1], fc=nn.Linear(8, CLASSES), device_marker=nn.Parameter(torch.empty(0)))
+        net = Net(
+            lambda m, x: m.fc(m.features(x)),
+            base=base,
+            features=base[:-1],
+            fc=nn.Linear(8, CLASSES),
+            device_marker=nn.Parameter(torch.empty(0)),
+        )
         net.classifier, net.steps = net.fc, nn.Parameter(torch.tensor(7), requires_grad=False)
         net(IMAGES)  # so that the batch counter does not start at 0
         base[0].weight.requires_grad_(False)
         self.export(net)
         save_model(net, "one-name-each.safetensors")
         base[1].bias.requires_grad_(False)
-        self.check_update(net, self.train("--ema 0.5 --init one-name-each.safetensors --freeze as-exported,features.1.bias"))
+        self.check_update(
+            net, self.train("--ema 0.5 --init one-name-each.safetensors --freeze as-exported,features.1.bias")
+        )
         loaded = mp_trainer.load("run")
         self.mp("checkpoint convert run best.pth --weights best")
         for state in torch.load("best.pth")["state_dict"], loaded.state_dict():
@@ -142,7 +186,9 @@ class Tensors(Case):
 
     def test_a_wrapper_takes_its_own_state_dict(self) -> None:
         colors = {"mean": torch.full((3, 1, 1), 0.4), "std": torch.full((3, 1, 1), 0.2)}
-        net = nn.DataParallel(Net(lambda m, x: m.model((x - m.mean) / m.std), **colors, model=body(nn.Linear(8, CLASSES))))
+        net = nn.DataParallel(
+            Net(lambda m, x: m.model((x - m.mean) / m.std), **colors, model=body(nn.Linear(8, CLASSES)))
+        )
         self.export(net)
         net.module.model[0].reset_parameters()
         torch.save(net.module.state_dict(), "own.pth")
@@ -152,7 +198,13 @@ class Tensors(Case):
         torch.testing.assert_close(torch.from_numpy(np.load("features.npy")), want)
 
     def test_a_peft_model_trains_only_its_adapters(self) -> None:
-        config = peft.LoraConfig(r=2, target_modules=["qkv", "fc1"], modules_to_save=["head", "head_dist"], bias="all", init_lora_weights=False)
+        config = peft.LoraConfig(
+            r=2,
+            target_modules=["qkv", "fc1"],
+            modules_to_save=["head", "head_dist"],
+            bias="all",
+            init_lora_weights=False,
+        )
         net = peft.get_peft_model(vit(), config)
         self.export(net)
         trained = self.train()
@@ -161,13 +213,21 @@ class Tensors(Case):
         net.load_state_dict(trained)
 
     def test_auxiliary_outputs_are_left_out(self) -> None:
-        last = Net(lambda m, x: (m.fc(x), m.aux(x)) if m.training else m.fc(x), fc=nn.Linear(8, CLASSES), aux=nn.Linear(8, CLASSES))
+        last = Net(
+            lambda m, x: (m.fc(x), m.aux(x)) if m.training else m.fc(x),
+            fc=nn.Linear(8, CLASSES),
+            aux=nn.Linear(8, CLASSES),
+        )
         with self.assertWarnsRegex(UserWarning, "auxiliary"):
             self.export(net := body(last))
         self.check_update(net, self.train())
 
     def test_a_batch_norm_over_the_tokens_gets_all_of_them(self) -> None:
-        last = Net(lambda m, x: (x + m.norm(x * m.scalar))[:, 0] * m.scalar, norm=nn.BatchNorm1d(8), scalar=nn.Parameter(torch.tensor(2.0)))
+        last = Net(
+            lambda m, x: (x + m.norm(x * m.scalar))[:, 0] * m.scalar,
+            norm=nn.BatchNorm1d(8),
+            scalar=nn.Parameter(torch.tensor(2.0)),
+        )
         self.export(net := nn.Sequential(nn.Conv2d(3, 8, 4, 4), nn.Flatten(2), last, nn.Linear(16, CLASSES)))
         self.check_update(net, self.train())
 
@@ -179,7 +239,10 @@ class Branches(Case):
             export(net, "net.safetensors", SIZE, resize=SIZE)
         self.check_update(net, self.train())
         torch.save(net.state_dict() | {"2.threshold": torch.tensor(0.1)}, "other.pth")
-        self.assertIn("another value of 2.threshold", self.mp("predict data/val --model net.safetensors --checkpoint other.pth", 64))
+        self.assertIn(
+            "another value of 2.threshold",
+            self.mp("predict data/val --model net.safetensors --checkpoint other.pth", 64),
+        )
 
     def test_branches_on_changing_values_are_refused(self) -> None:
         def through_view(_: Any, x: Tensor) -> Tensor:
@@ -199,7 +262,11 @@ class Branches(Case):
 
 class Heads(Case):
     def test_a_missing_head_is_added_after_the_hidden_layers(self) -> None:
-        net = sequence(model=sequence(features=body(), classifier=nn.Sequential(nn.Linear(8, 5), nn.ReLU(), nn.Dropout(), nn.Identity())))
+        net = sequence(
+            model=sequence(
+                features=body(), classifier=nn.Sequential(nn.Linear(8, 5), nn.ReLU(), nn.Dropout(), nn.Identity())
+            )
+        )
         self.export(net)
         torch.testing.assert_close(heads.load("net.safetensors")(IMAGES), net.eval()(IMAGES))
         net.model.classifier[-1] = nn.Linear(5, CLASSES)
@@ -221,8 +288,17 @@ class Heads(Case):
                 self.assertEqual(([head["weight"] for head in found.get("heads", [])], found.get("linear_head")), want)
 
     def test_a_head_needs_no_usual_names_or_layout(self) -> None:
-        tensors = {"rows": nn.Parameter(torch.randn(4, 4)), "offsets": nn.Parameter(torch.randn(4)), "gain": nn.Parameter(torch.ones(4))}
-        last = Net(lambda m, x: F.linear(x.permute(0, 2, 3, 1) * m.gain, m.rows, m.offsets).mean((1, 2), keepdim=True).view(-1, 4), **tensors)
+        tensors = {
+            "rows": nn.Parameter(torch.randn(4, 4)),
+            "offsets": nn.Parameter(torch.randn(4)),
+            "gain": nn.Parameter(torch.ones(4)),
+        }
+        last = Net(
+            lambda m, x: (
+                F.linear(x.permute(0, 2, 3, 1) * m.gain, m.rows, m.offsets).mean((1, 2), keepdim=True).view(-1, 4)
+            ),
+            **tensors,
+        )
         self.export(net := nn.Sequential(nn.Conv2d(3, 4, 4, 4), last))
         mp_trainer.predict("net.safetensors", "data/val/c0/0.png", embeddings="features.npy")
         torch.testing.assert_close(torch.from_numpy(np.load("features.npy")), net[0](IMAGES[:1]).mean((2, 3)))
@@ -236,10 +312,19 @@ class Heads(Case):
 
 class Maps(Case):
     def test_gradcam_of_shifted_windows_uses_the_last_feature_map(self) -> None:
-        net = timm.models.SwinTransformer(SIZE, 2, num_classes=CLASSES, embed_dim=8, depths=(2,), num_heads=(2,), window_size=4)  # [N 8 8 8]
+        # [N 8 8 8]
+        net = timm.models.SwinTransformer(
+            SIZE, 2, num_classes=CLASSES, embed_dim=8, depths=(2,), num_heads=(2,), window_size=4
+        )
         self.export(net)
         self.check_gradcam(net, net.norm, lambda y: y.permute(0, 3, 1, 2))
-        self.assertIn("has no layer", self.mp("explain --checkpoint net.safetensors data/val --method gradcam --out o --layer layers.0.blocks.1.attn", 64))
+        self.assertIn(
+            "has no layer",
+            self.mp(
+                "explain --checkpoint net.safetensors data/val --method gradcam --out o --layer layers.0.blocks.1.attn",
+                64,
+            ),
+        )
 
     def test_a_hook_on_a_loaded_network_runs_or_raises(self) -> None:
         self.export(sequence(flatten=nn.Flatten(), fc=nn.Linear(3 * SIZE * SIZE, CLASSES)))

@@ -26,10 +26,18 @@ class Version(unittest.TestCase):
         subprocess.run(command, cwd=self.root, env={"PATH": os.environ["PATH"]}, check=True, capture_output=True)
 
     def run_script(self, root: pathlib.Path, *arguments: str) -> subprocess.CompletedProcess[str]:
-        return subprocess.run([sys.executable, root / "python/version.py", *arguments], check=False, capture_output=True, text=True)
+        return subprocess.run(
+            [sys.executable, root / "python/version.py", *arguments], check=False, capture_output=True, text=True
+        )
 
     def test_highest_tag_gives_the_release(self) -> None:
-        for tag, want in (("v2-experiment", "1.0.0"), ("v0.9", "0.9"), ("v0.10.0-beta.2", "0.10.0b2"), ("v0.10.0-rc1", "0.10.0rc1"), ("v0.10.0", "0.10.0")):
+        for tag, want in (
+            ("v2-experiment", "1.0.0"),
+            ("v0.9", "0.9"),
+            ("v0.10.0-beta.2", "0.10.0b2"),
+            ("v0.10.0-rc1", "0.10.0rc1"),
+            ("v0.10.0", "0.10.0"),
+        ):
             with self.subTest(tag):
                 self.git("tag", tag)
                 self.assertEqual(version.version(self.root).split("+")[0], want)

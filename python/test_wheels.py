@@ -35,7 +35,9 @@ class Settings(unittest.TestCase):
         self.dir = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
         digest = write_wheel(self.dir / "pypi/torch", "2.11.0")
         write_wheel(self.dir / "cpu/torch", "2.11.0+cpu")
-        server = stack.enter_context(http.server.HTTPServer(("127.0.0.1", 0), functools.partial(Index, directory=str(self.dir))))
+        server = stack.enter_context(
+            http.server.HTTPServer(("127.0.0.1", 0), functools.partial(Index, directory=str(self.dir)))
+        )
         threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
         stack.callback(server.shutdown)
         self.url = f"http://127.0.0.1:{server.server_port}"
@@ -49,10 +51,18 @@ class Settings(unittest.TestCase):
 
         self.config = self.dir / "pip.conf"
         self.config.touch()
-        environment = {name: value for name, value in os.environ.items() if not name.startswith("PIP_") and not name.lower().endswith("_proxy")}
-        environment.update(PIP_CONFIG_FILE=str(self.config), PIP_RETRIES="0", PIP_QUIET="1", XDG_CACHE_HOME=f"{self.dir}/cache")
+        environment = {
+            name: value
+            for name, value in os.environ.items()
+            if not name.startswith("PIP_") and not name.lower().endswith("_proxy")
+        }
+        environment.update(
+            PIP_CONFIG_FILE=str(self.config), PIP_RETRIES="0", PIP_QUIET="1", XDG_CACHE_HOME=f"{self.dir}/cache"
+        )
         stack.enter_context(mock.patch.dict(os.environ, environment, clear=True))
-        stack.enter_context(mock.patch.multiple(libtorch, CPU=([str(self.list)], 1e6), has_gpu=lambda: False, installed=lambda: None))
+        stack.enter_context(
+            mock.patch.multiple(libtorch, CPU=([str(self.list)], 1e6), has_gpu=lambda: False, installed=lambda: None)
+        )
 
         (self.dir / "constraints.txt").write_text("torch==2.8.0a0+nv25.6\n")
         self.options = {
@@ -70,7 +80,13 @@ class Settings(unittest.TestCase):
         }
 
     def script(self, folder: str) -> subprocess.CompletedProcess[str]:
-        return subprocess.run([self.dir / "scripts/libtorch.sh", folder, "libtorch"], cwd=self.dir, check=False, capture_output=True, text=True)
+        return subprocess.run(
+            [self.dir / "scripts/libtorch.sh", folder, "libtorch"],
+            cwd=self.dir,
+            check=False,
+            capture_output=True,
+            text=True,
+        )
 
     def both_download_pypis_wheel(self) -> None:
         self.assertEqual(pathlib.Path(libtorch.folder(), "libtorch_cpu.so").read_text(), "2.11.0")
@@ -102,17 +118,33 @@ class Settings(unittest.TestCase):
 
     def test_precedence_is_pips(self) -> None:
         del os.environ["PIP_CONFIG_FILE"]
-        os.environ.update(XDG_CONFIG_DIRS=f"{self.dir}/system", XDG_CONFIG_HOME=f"{self.dir}/user", PIP_DEFAULT_TIMEOUT="3", PIP_CLIENT_CERT="")
+        os.environ.update(
+            XDG_CONFIG_DIRS=f"{self.dir}/system",
+            XDG_CONFIG_HOME=f"{self.dir}/user",
+            PIP_DEFAULT_TIMEOUT="3",
+            PIP_CLIENT_CERT="",
+        )
         files = {
-            "system": "[global]\nindex-url = system\nclient_cert = system.pem\ntimeout = 1\n[download]\ncert = download.pem\n",
-            "user": "[global]\nindex-url = user\ncert = global.pem\nuse-feature = fast-deps truststore\n[install]\ntrusted-host = a\n  b\n",
+            "system": "[global]\nindex-url = system\nclient_cert = system.pem\n"
+            "timeout = 1\n[download]\ncert = download.pem\n",
+            "user": "[global]\nindex-url = user\ncert = global.pem\nuse-feature = fast-deps truststore\n"
+            "[install]\ntrusted-host = a\n  b\n",
         }
         for name, text in files.items():
             (self.dir / name / "pip").mkdir(parents=True)
             (self.dir / name / "pip/pip.conf").write_text(text)
-        with mock.patch.object(wheels, "config_files", return_value=[f for f in wheels.config_files() if f.startswith(str(self.dir))]):
+        with mock.patch.object(
+            wheels, "config_files", return_value=[f for f in wheels.config_files() if f.startswith(str(self.dir))]
+        ):
             got = wheels.pip_environment()
-        want = {"INDEX_URL": "user", "CERT": "download.pem", "CLIENT_CERT": "system.pem", "TIMEOUT": "3", "TRUSTED_HOST": "a\nb", "USE_FEATURE": "truststore"}
+        want = {
+            "INDEX_URL": "user",
+            "CERT": "download.pem",
+            "CLIENT_CERT": "system.pem",
+            "TIMEOUT": "3",
+            "TRUSTED_HOST": "a\nb",
+            "USE_FEATURE": "truststore",
+        }
         self.assertEqual({name: got.get("PIP_" + name) for name in want}, want)
 
 

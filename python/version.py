@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Prints the version of this source, which the program, the wheel, the tarball and the image share: RELEASE+sDIGEST.
 
-RELEASE comes from the latest tag such as v1.2.3 or v1.2.3-rc.1. DIGEST identifies the compiled code, because members of a cluster compare versions.
+RELEASE comes from the latest tag such as v1.2.3 or v1.2.3-rc.1. DIGEST identifies the compiled code, because members of
+a cluster compare versions.
 
 version.py TAG    also fails unless RELEASE is that of TAG
 """
@@ -42,14 +43,22 @@ def list_tags(root: pathlib.Path, relation: str) -> list[str]:
     if not shutil.which("git"):
         return []
     # Without --git-dir, a copy of the source would get the tags of a repository around it.
-    return subprocess.run(["git", "--git-dir", root / ".git", "tag", relation, "HEAD"], check=False, capture_output=True, text=True).stdout.split()
+    return subprocess.run(
+        ["git", "--git-dir", root / ".git", "tag", relation, "HEAD"], check=False, capture_output=True, text=True
+    ).stdout.split()
 
 
 def find_release(root: pathlib.Path) -> str:
     sdist_metadata = root / "PKG-INFO"
-    if sdist_metadata.exists() and (recorded := re.search(r"^Version: ([^+\s]+)", sdist_metadata.read_text(encoding="utf-8"), re.MULTILINE)):
+    if sdist_metadata.exists() and (
+        recorded := re.search(r"^Version: ([^+\s]+)", sdist_metadata.read_text(encoding="utf-8"), re.MULTILINE)
+    ):
         return recorded[1]
-    return latest_release(list_tags(root, "--points-at")) or latest_release([*list_tags(root, "--merged"), ARCHIVED_TAG]) or UNTAGGED_RELEASE
+    return (
+        latest_release(list_tags(root, "--points-at"))
+        or latest_release([*list_tags(root, "--merged"), ARCHIVED_TAG])
+        or UNTAGGED_RELEASE
+    )
 
 
 def sources(root: pathlib.Path) -> list[str]:
@@ -59,8 +68,13 @@ def sources(root: pathlib.Path) -> list[str]:
         if folder == str(root):
             inner[:] = [name for name in inner if name not in ("build", "runs")]
         inner[:] = [name for name in inner if not name.startswith(".") and name != "testdata"]
-        inner[:] = [name for name in inner if not os.path.exists(os.path.join(folder, name, "pyvenv.cfg"))]  # packages there have C headers
-        found += [os.path.relpath(os.path.join(folder, name), root) for name in files if name.endswith(COMPILED) and not name.endswith("_test.go")]
+        # packages there have C headers
+        inner[:] = [name for name in inner if not os.path.exists(os.path.join(folder, name, "pyvenv.cfg"))]
+        found += [
+            os.path.relpath(os.path.join(folder, name), root)
+            for name in files
+            if name.endswith(COMPILED) and not name.endswith("_test.go")
+        ]
     return sorted(found)
 
 
@@ -69,10 +83,13 @@ def version(root: pathlib.Path = ROOT) -> str:
     for name in (*PINNED, *sources(root)):
         text = (root / name).read_bytes()
         digest.update(f"{name} {len(text)}\n".encode() + text)
-    return f"{find_release(root)}+s{digest.hexdigest()[:12]}"  # a letter first: a part of digits only would lose its zeros
+    # a letter first: a part of digits only would lose its zeros
+    return f"{find_release(root)}+s{digest.hexdigest()[:12]}"
 
 
 if __name__ == "__main__":
     if sys.argv[1:] and latest_release(sys.argv[1:]) != find_release(ROOT):
-        sys.exit(f"this source has version {version()}, not that of {sys.argv[1]}: use a tag such as v1.2.3 or v1.2.3-rc.1")
+        sys.exit(
+            f"this source has version {version()}, not that of {sys.argv[1]}: use a tag such as v1.2.3 or v1.2.3-rc.1"
+        )
     print(version())

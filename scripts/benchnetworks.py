@@ -1,4 +1,6 @@
-"""Exports timm and torchvision networks with random weights for the benchmarks, at 128 px with 100 classes. Downloads nothing.
+"""Exports timm and torchvision networks with random weights for the benchmarks, at 128 px with 100 classes.
+
+Downloads nothing.
 
 build/pretrained/bin/python scripts/benchnetworks.py FOLDER NAME...
 """
@@ -16,7 +18,10 @@ SIZE, CLASSES = 128, 100
 
 
 def create_network(name: str, size: int = SIZE) -> nn.Module:
-    """Returns a network whose scales and statistics resemble trained ones. timm's initial zeros would hide whole branches from a comparison of logits."""
+    """Returns a network whose scales and statistics resemble trained ones.
+
+    timm's initial zeros would hide whole branches from a comparison of logits.
+    """
     torch.manual_seed(0)
     net: nn.Module
     if timm.is_model(name):

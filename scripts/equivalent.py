@@ -21,7 +21,8 @@ TIMEOUT = 600  # seconds for one command or wait
 
 # Keys whose values depend on the clock, the machine's load, the build or chance. Their presence is still compared.
 VOLATILE = re.compile(
-    r"seconds|per_second|^(time|submitted|started|ended|changed|version|uid|job_uid|goodput|data_wait|memory_bytes|bytes|origin|view|previous)$"
+    r"seconds|per_second|^(time|submitted|started|ended|changed|version|uid|job_uid|goodput|"
+    r"data_wait|memory_bytes|bytes|origin|view|previous)$"
 )
 RUN_TIME = re.compile(r"\d{8}-\d{6}")
 # Events that every execution of a job has, with the same values.
@@ -67,7 +68,15 @@ class Build:
 
     def run(self, command: str, check: bool = True) -> subprocess.CompletedProcess[str]:
         arguments = [self.executable, *command.split()]
-        done = subprocess.run(arguments, cwd=self.directory, env=self.environment, capture_output=True, text=True, timeout=TIMEOUT, check=False)
+        done = subprocess.run(
+            arguments,
+            cwd=self.directory,
+            env=self.environment,
+            capture_output=True,
+            text=True,
+            timeout=TIMEOUT,
+            check=False,
+        )
         if check and done.returncode != 0:
             raise SetupError(f"{self.executable} {command} exited with {done.returncode}: {done.stderr}")
         return done
@@ -84,7 +93,11 @@ class Build:
     def record_run(self, name: str, run: str) -> None:
         directory = self.directory / run
         self.record(f"{name}: job.yaml", (directory / "job.yaml").read_text())
-        events = [json.loads(line) for log in ("events.jsonl", "metrics.jsonl") for line in (directory / log).read_text().splitlines()]
+        events = [
+            json.loads(line)
+            for log in ("events.jsonl", "metrics.jsonl")
+            for line in (directory / log).read_text().splitlines()
+        ]
         for kind in DETERMINISTIC:
             self.record(f"{name}: {kind} events", [event for event in events if event["kind"] == kind])
         self.record_json(f"{name}: checkpoint", f"checkpoint show {run}")
@@ -98,7 +111,13 @@ class Build:
     def serve(self, command: str, log: str) -> Iterator[Path]:
         path = self.directory / log
         with path.open("w") as output:
-            process = subprocess.Popen([self.executable, *command.split()], cwd=self.directory, env=self.environment, stdout=output, stderr=output)
+            process = subprocess.Popen(
+                [self.executable, *command.split()],
+                cwd=self.directory,
+                env=self.environment,
+                stdout=output,
+                stderr=output,
+            )
         try:
             yield path
         finally:
@@ -108,7 +127,10 @@ class Build:
     @contextlib.contextmanager
     def cluster(self, directory: str) -> Iterator[str]:
         """Starts a coordinator, and yields the flag that reaches it."""
-        command = f"coordinator --listen 127.0.0.1:0 {LOCAL} --expect-workers 1 --data-dir {directory}/data --runs {directory}/runs --json"
+        command = (
+            f"coordinator --listen 127.0.0.1:0 {LOCAL} --expect-workers 1 "
+            f"--data-dir {directory}/data --runs {directory}/runs --json"
+        )
         with self.serve(command, "coordinator.log") as log:
             for _ in poll(f"the coordinator of {self.executable} to listen"):
                 if address := re.search(r'"address":"([^"]+)"', log.read_text()):
@@ -116,12 +138,15 @@ class Build:
                     return
 
     def finish_job(self, name: str, job: str, cluster: str) -> None:
-        with self.serve(f"worker --cpu --threads 1 --restart=false --listen 127.0.0.1:0 --name w {cluster}", "worker.log"):
+        with self.serve(
+            f"worker --cpu --threads 1 --restart=false --listen 127.0.0.1:0 --name w {cluster}", "worker.log"
+        ):
             for _ in poll(f"job {job} of {self.executable} to end"):
                 detail = json.loads(self.run(f"jobs show {job} --json {cluster}").stdout)
                 if "ended" in detail["job"]:
                     break
-        shown = {key: value for key, value in detail["job"].items() if key not in ("workers", "worker_names")}  # they leave meanwhile
+        # they leave meanwhile
+        shown = {key: value for key, value in detail["job"].items() if key not in ("workers", "worker_names")}
         self.record(name, {"job": shown, "ledger": detail["ledger"], "checkpoints": detail["checkpoints"]})
 
 
@@ -134,7 +159,9 @@ def poll(what: str) -> Iterator[None]:
 
 
 def complete(build: Build, *words: str) -> list[str]:
-    done = subprocess.run([build.executable, "__complete", *words, ""], env=build.environment, capture_output=True, text=True, check=True)
+    done = subprocess.run(
+        [build.executable, "__complete", *words, ""], env=build.environment, capture_output=True, text=True, check=True
+    )
     return [line.split("\t")[0] for line in done.stdout.splitlines() if "\t" in line]
 
 
@@ -155,7 +182,9 @@ def observe_datasets(build: Build) -> None:
     for i, image in enumerate(images):
         shutil.copy(image, build.directory / "folders" / "ab"[i % 2] / f"{i}.jpg")
         shutil.copy(image, build.directory / "table" / f"{i}.jpg")
-    (build.directory / "table/labels.csv").write_text("file,label\n" + "".join(f"{i}.jpg,{'ab'[i % 2]}\n" for i in range(len(images))))
+    (build.directory / "table/labels.csv").write_text(
+        "file,label\n" + "".join(f"{i}.jpg,{'ab'[i % 2]}\n" for i in range(len(images)))
+    )
     for dataset in ("data", "folders", "table"):
         build.record_json(f"describe {dataset}", f"data describe {dataset}")
 
@@ -172,13 +201,18 @@ def observe_defaults(build: Build) -> None:
 def observe_training(build: Build) -> None:
     natural = build.train("natural", f"data {SMALL} --epochs 2 --workers 1 --name natural")
     build.train("two workers", f"data {SMALL} --model simplenet --epochs 2 --workers 2 --name two")
-    build.train("adversarial", f"data {SMALL} --model simplenet --epochs 2 --workers 1 --adversarial pgd --adv-steps 2 --name adversarial")
+    build.train(
+        "adversarial",
+        f"data {SMALL} --model simplenet --epochs 2 --workers 1 --adversarial pgd --adv-steps 2 --name adversarial",
+    )
     first = build.train("first epoch", f"data {SMALL} --model simplenet --epochs 1 --workers 1 --name resumed")
     shutil.copytree(build.directory / first, build.directory / "handed-over/run")
     build.train("resumed", f"--resume {first} --epochs 2 --workers 1")
     build.record_json("evaluate", f"evaluate data --checkpoint {natural} --device cpu --threads 1")
     build.record_json("predict", f"predict folders/a/0.jpg --checkpoint {natural} --device cpu --threads 1")
-    build.record_json("attack", f"attack data --checkpoint {natural} --device cpu --threads 1 --attack fgsm,pgd --eps 2/255")
+    build.record_json(
+        "attack", f"attack data --checkpoint {natural} --device cpu --threads 1 --attack fgsm,pgd --eps 2/255"
+    )
     build.record_json("verify", f"verify {natural} --workers 1")
 
 
@@ -223,7 +257,9 @@ def print_differences(a: Build, b: Build) -> int:
 
 def main() -> int:
     with tempfile.TemporaryDirectory() as work, ThreadPoolExecutor(2) as pool:
-        a, b = (Build(executable, Path(work, name).resolve()) for name, executable in zip("ab", sys.argv[1:], strict=True))
+        a, b = (
+            Build(executable, Path(work, name).resolve()) for name, executable in zip("ab", sys.argv[1:], strict=True)
+        )
         failed = False
         try:
             list(pool.map(observe_own, (a, b)))

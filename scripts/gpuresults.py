@@ -1,6 +1,9 @@
-"""Compares scenenet's logits and gradients from `mp doctor --compute DEVICE --save FILE` with torch.compile and DDP. Part of gpucheck.sh.
+"""Compares scenenet's logits and gradients from `mp doctor --compute DEVICE --save FILE` with torch.compile and DDP.
 
-The reference is eager PyTorch in float64. Every rank of DDP gets the same batch, so the mean of their gradients is that of the batch.
+Part of gpucheck.sh.
+
+The reference is eager PyTorch in float64. Every rank of DDP gets the same batch, so the mean of their gradients is that
+of the batch.
 Exit status 1: the error of mp is more than a few times theirs.
 """
 
@@ -36,7 +39,12 @@ def run_rank(rank: int, path: str, devices: list[str], directory: str) -> None:
     """One process of DDP. Rank 0 writes its result to directory/result."""
     if devices[rank] != "cpu":
         torch.cuda.set_device(devices[rank])
-    dist.init_process_group("gloo" if devices[rank] == "cpu" else "nccl", init_method=f"file://{directory}/store", rank=rank, world_size=len(devices))
+    dist.init_process_group(
+        "gloo" if devices[rank] == "cpu" else "nccl",
+        init_method=f"file://{directory}/store",
+        rank=rank,
+        world_size=len(devices),
+    )
     result = run_pass(path, devices[rank], torch.float32, DistributedDataParallel)
     if rank == 0:
         torch.save(result, Path(directory, "result"))
@@ -59,10 +67,15 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as directory:  # first, because a process that has computed must not fork
         torch.multiprocessing.start_processes(run_rank, (o.file, devices, directory), len(devices), start_method="fork")
         peers[f"DDP on {len(devices)}"] = torch.load(Path(directory, "result"))
-    peers[f"torch.compile ({o.backend})"] = run_pass(o.file, devices[0], torch.float32, lambda net: torch.compile(net, backend=o.backend))
+    peers[f"torch.compile ({o.backend})"] = run_pass(
+        o.file, devices[0], torch.float32, lambda net: torch.compile(net, backend=o.backend)
+    )
     want = run_pass(o.file, devices[0], torch.float64, lambda net: net)
     saved = load_file(o.file)
-    ours = saved[MODEL + "/logits"], torch.cat([v.flatten() for k, v in sorted(saved.items()) if k.startswith(MODEL + "/gradients/")])
+    ours = (
+        saved[MODEL + "/logits"],
+        torch.cat([v.flatten() for k, v in sorted(saved.items()) if k.startswith(MODEL + "/gradients/")]),
+    )
 
     print(f"{'error against float64, ' + devices[0]:52} {'mp':>9} {'theirs':>9}  verdict")
     failed = False

@@ -1,7 +1,8 @@
 """Trains scenenet on 1 and N devices with mp and with PyTorch DDP and AMP, and prints a table. Part of gpucheck.sh.
 
-Every run computes the same work: N shards per step, which a single PyTorch process accumulates. mp's rate is the median of its progress
-reports after the first, and includes augmentation and the EMA; PyTorch trains on one batch that stays on the device.
+Every run computes the same work: N shards per step, which a single PyTorch process accumulates. mp's rate is the median
+of its progress reports after the first, and includes augmentation and the EMA; PyTorch trains on one batch that stays
+on the device.
 Exit status 1: the weights of mp depend on the number of devices or on the transport. Speed is reported, not checked.
 """
 
@@ -29,7 +30,11 @@ EPS, CLASSES, WARM_UP = 8 / 255, 20, 2
 
 def train_mp(o: argparse.Namespace, devices: int, pgd: int, transport: str) -> dict[str, Any]:
     """Returns the result of `mp train`, with its rate and precision."""
-    where = f"--cpu --workers {devices} --threads 1" if o.device == "cpu" else "--gpus " + ",".join(o.device.split(",")[:devices])
+    where = (
+        f"--cpu --workers {devices} --threads 1"
+        if o.device == "cpu"
+        else "--gpus " + ",".join(o.device.split(",")[:devices])
+    )
     attack = f"--adversarial pgd --adv-steps {pgd} --adv-warmup 0 --adv-watch-images 2" if pgd else ""
     options = (
         f"{where} {attack} --model scenenet --epochs 1 --image-size {o.size} --batch-size {o.batch * o.devices} "
@@ -38,7 +43,9 @@ def train_mp(o: argparse.Namespace, devices: int, pgd: int, transport: str) -> d
     command = [*shlex.split(o.mp), "train", o.data, "--runs", o.runs, "--name", "scaling", *options.split()]
     command += ["--allreduce", transport] * (transport != "auto")
     result: dict[str, Any] = json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
-    events = [json.loads(line) for file in Path(result["directory"]).glob("*.jsonl") for line in file.read_text().splitlines()]
+    events = [
+        json.loads(line) for file in Path(result["directory"]).glob("*.jsonl") for line in file.read_text().splitlines()
+    ]
     result["rate"] = statistics.median([e["step"]["images_per_second"] for e in events if e["kind"] == "step"][1:])
     result["precision"] = next(e["start"]["job"]["precision"] for e in events if e["kind"] == "start")
     return result
@@ -52,7 +59,9 @@ def train_rank(rank: int, o: argparse.Namespace, world: int, pgd: int, precision
     else:
         torch.cuda.set_device(device)
         torch.backends.cudnn.benchmark = True
-    dist.init_process_group("gloo" if o.torch_cpu else "nccl", init_method=f"file://{directory}/store", rank=rank, world_size=world)
+    dist.init_process_group(
+        "gloo" if o.torch_cpu else "nccl", init_method=f"file://{directory}/store", rank=rank, world_size=world
+    )
     net = SceneNet().to(device, memory_format=torch.channels_last)
     ddp = DistributedDataParallel(net, gradient_as_bucket_view=True, broadcast_buffers=False)
     optimizer = torch.optim.SGD(net.parameters(), 0.01, momentum=0.9, nesterov=True, weight_decay=1e-4)
@@ -98,15 +107,26 @@ def train_rank(rank: int, o: argparse.Namespace, world: int, pgd: int, precision
 
 def train_torch(o: argparse.Namespace, world: int, pgd: int, precision: str) -> float:
     with tempfile.TemporaryDirectory() as directory:  # this process never initializes CUDA, so it may fork
-        torch.multiprocessing.start_processes(train_rank, (o, world, pgd, precision, directory), world, start_method="fork")
+        torch.multiprocessing.start_processes(
+            train_rank, (o, world, pgd, precision, directory), world, start_method="fork"
+        )
         return float(Path(directory, "rate").read_text())
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    for name, text in (("mp", "command"), ("device", "cpu, or GPU numbers separated by commas"), ("runs", "directory for mp's runs")):
+    for name, text in (
+        ("mp", "command"),
+        ("device", "cpu, or GPU numbers separated by commas"),
+        ("runs", "directory for mp's runs"),
+    ):
         parser.add_argument("--" + name, required=True, help=text)
-    for name, text in (("batch", "images per shard"), ("size", "image size"), ("steps", "per run"), ("pgd", "attack steps")):
+    for name, text in (
+        ("batch", "images per shard"),
+        ("size", "image size"),
+        ("steps", "per run"),
+        ("pgd", "attack steps"),
+    ):
         parser.add_argument("--" + name, required=True, type=int, help=text)
     parser.add_argument("--torch-cpu", action="store_true", help="run PyTorch on the CPU over gloo, as a rehearsal")
     o = parser.parse_args()
@@ -118,12 +138,18 @@ def main() -> None:
         print("Rehearsal: PyTorch runs on the CPU over gloo, and the rates say nothing about GPUs.")
     if o.devices == 1:
         print("Only one GPU is visible: scaling and NCCL are not tested.")
-    runs = [(1, "auto")] + [(o.devices, "auto")] * (o.devices > 1) + [(o.devices, "ring")] * (o.devices > 1 and o.device != "cpu")
+    runs = (
+        [(1, "auto")]
+        + [(o.devices, "auto")] * (o.devices > 1)
+        + [(o.devices, "ring")] * (o.devices > 1 and o.device != "cpu")
+    )
     print("training  devices  allreduce  mp images/s  scaling  DDP images/s  scaling  mp/DDP  SHA-256")
     differ = False
     with tempfile.TemporaryDirectory() as o.data:
         synth = f"--classes {CLASSES} --train-images {o.steps * o.batch * o.devices + 2} --val-images {CLASSES} --quiet"
-        subprocess.run([*shlex.split(o.mp), "data", "synth", o.data, *synth.split()], check=True, stdout=subprocess.DEVNULL)
+        subprocess.run(
+            [*shlex.split(o.mp), "data", "synth", o.data, *synth.split()], check=True, stdout=subprocess.DEVNULL
+        )
         for pgd in (0, o.pgd):
             first: dict[str, Any] = {}
             theirs: dict[int, float] = {}
@@ -135,8 +161,10 @@ def main() -> None:
                 same = ours["sha256"] == first["sha256"]
                 differ |= not same
                 print(
-                    f"{f'PGD-{pgd}' if pgd else 'natural':8} {devices:8}  {transport:9} {ours['rate']:12.1f} {ours['rate'] / first['rate']:7.2f}x "
-                    f"{theirs[devices]:13.1f} {theirs[devices] / theirs[1]:7.2f}x {ours['rate'] / theirs[devices]:6.2f}x  "
+                    f"{f'PGD-{pgd}' if pgd else 'natural':8} {devices:8}  {transport:9} "
+                    f"{ours['rate']:12.1f} {ours['rate'] / first['rate']:7.2f}x "
+                    f"{theirs[devices]:13.1f} {theirs[devices] / theirs[1]:7.2f}x "
+                    f"{ours['rate'] / theirs[devices]:6.2f}x  "
                     f"{ours['sha256'][:12]} {'ok' if same else 'DIFFERS'}",
                     flush=True,
                 )

@@ -1,4 +1,7 @@
-"""Measures torchattacks for `mp bench attack`, by the protocol of resident.go. A task is pgd or apgd-t. Needs networks.py in front of it."""
+"""Measures torchattacks for `mp bench attack`, by the protocol of resident.go.
+
+A task is pgd or apgd-t. Needs networks.py in front of it.
+"""
 
 import copy
 import json
@@ -44,7 +47,8 @@ class Victim(nn.Module):
     def forward(self, x: torch.Tensor) -> torch.Tensor:
         self.passes += 1
         x = x.contiguous(memory_format=self.form)
-        if self.compiled and not x.requires_grad:  # APGD-T's one pass without a gradient is not worth a second compilation
+        # APGD-T's one pass without a gradient is not worth a second compilation
+        if self.compiled and not x.requires_grad:
             return self.net(x.detach().requires_grad_()).detach()
         return self.net(x)
 
@@ -53,7 +57,9 @@ def run_attack(name: str, victim: Victim, x: torch.Tensor, labels: torch.Tensor,
     """Returns the seconds that an attack takes."""
     run: Callable[[], torch.Tensor]
     if name == "pgd":
-        run = lambda: torchattacks.PGD(victim, eps=EPS, alpha=2.5 * EPS / steps, steps=steps, random_start=True)(x, labels)
+        run = lambda: torchattacks.PGD(victim, eps=EPS, alpha=2.5 * EPS / steps, steps=steps, random_start=True)(
+            x, labels
+        )
     else:  # one target class for all images: a call of APGDT would skip those that are misclassified
         attack = torchattacks.APGDT(victim, eps=EPS, steps=steps)
         attack.target_class = 2
@@ -70,7 +76,12 @@ def main(spec: dict[str, Any]) -> None:
     torch.backends.cuda.matmul.allow_tf32 = torch.backends.cudnn.allow_tf32 = False
     torch.backends.cudnn.benchmark = True
     net, classes = load_network(spec)
-    net = Normalized(net, spec["channels"], torch.bfloat16 if spec["mode"] == "bf16" else torch.float32).to(device).eval().requires_grad_(False)
+    net = (
+        Normalized(net, spec["channels"], torch.bfloat16 if spec["mode"] == "bf16" else torch.float32)
+        .to(device)
+        .eval()
+        .requires_grad_(False)
+    )
     form = torch.contiguous_format if spec["mode"] == "fp32" else torch.channels_last
     victims = {"torchattacks": Victim(net, form)}
     if spec["compile"]:
@@ -82,7 +93,13 @@ def main(spec: dict[str, Any]) -> None:
     x = torch.rand(spec["batch"], spec["channels"], spec["size"], spec["size"], device=device)
     labels = torch.randint(classes, (spec["batch"],), device=device)
     # The first round is the warm-up.
-    rounds = [{name: run_attack("pgd", v.eval(), x.contiguous(memory_format=v.form), labels, 1) for name, v in victims.items()} for _ in range(3)]
+    rounds = [
+        {
+            name: run_attack("pgd", v.eval(), x.contiguous(memory_format=v.form), labels, 1)
+            for name, v in victims.items()
+        }
+        for _ in range(3)
+    ]
     fastest = min(victims, key=lambda name: min(times[name] for times in rounds))
     victim = victims[fastest]
     x = x.contiguous(memory_format=victim.form)

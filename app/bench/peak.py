@@ -1,4 +1,6 @@
-"""Times products of square matrices on the CPU for `mp bench`, in every library at hand. Prints {"seconds": [...]}, one value per product.
+"""Times products of square matrices on the CPU for `mp bench`, in every library at hand.
+
+Prints {"seconds": [...]}, one value per product.
 
 No library is the fastest on every processor: MKL, for example, is slow on AMD's.
 """

@@ -43,9 +43,13 @@ def make_data_loader(photos: Photos, batch: int, mix: Mixup | None = None) -> Ca
 def make_dali_loader(paths: list[str], size: int, batch: int) -> Callable[[int], None]:
     from nvidia.dali import Pipeline, fn
 
-    with Pipeline(batch, num_threads=1, device_id=None, prefetch_queue_depth=1, exec_async=False, exec_pipelined=False) as pipeline:
+    with Pipeline(
+        batch, num_threads=1, device_id=None, prefetch_queue_depth=1, exec_async=False, exec_pipelined=False
+    ) as pipeline:
         files, _ = fn.readers.file(files=paths)
-        crops = fn.decoders.image_random_crop(files, device="cpu", random_area=[0.08, 1.0], random_aspect_ratio=[3 / 4, 4 / 3])
+        crops = fn.decoders.image_random_crop(
+            files, device="cpu", random_area=[0.08, 1.0], random_aspect_ratio=[3 / 4, 4 / 3]
+        )
         images = fn.resize(crops, size=[size, size], antialias=True)
         mean, std = [255 * v for v in MEAN], [255 * v for v in STD]
         pipeline.set_outputs(fn.crop_mirror_normalize(images, mean=mean, std=std, mirror=fn.random.coin_flip()))
@@ -63,8 +67,20 @@ def main() -> None:
     with open(spec["list"], encoding="utf-8") as file:
         paths, size, batch = json.load(file), spec["size"], spec["batch"]
     torch.set_num_threads(1)
-    crop = [transforms.RandomResizedCrop(size), transforms.RandomHorizontalFlip(), transforms.ToTensor(), transforms.Normalize(MEAN, STD)]
-    singh = create_transform(size, is_training=True, auto_augment="rand-m9-mstd0.5-inc1", interpolation="bicubic", re_prob=0.25, re_mode="pixel")
+    crop = [
+        transforms.RandomResizedCrop(size),
+        transforms.RandomHorizontalFlip(),
+        transforms.ToTensor(),
+        transforms.Normalize(MEAN, STD),
+    ]
+    singh = create_transform(
+        size,
+        is_training=True,
+        auto_augment="rand-m9-mstd0.5-inc1",
+        interpolation="bicubic",
+        re_prob=0.25,
+        re_mode="pixel",
+    )
     peers = {
         "torchvision": make_data_loader(Photos(paths, transforms.Compose(crop)), batch),
         "timm": make_data_loader(Photos(paths, singh), batch, Mixup(mixup_alpha=0.8, cutmix_alpha=1.0)),

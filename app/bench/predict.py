@@ -1,4 +1,7 @@
-"""Measures onnxruntime on the CPU for `mp bench predict`, by the protocol of resident.go. The folder "data" has model.onnx and the RGB pixels."""
+"""Measures onnxruntime on the CPU for `mp bench predict`, by the protocol of resident.go.
+
+The folder "data" has model.onnx and the RGB pixels.
+"""
 
 import json
 import pathlib
@@ -12,7 +15,9 @@ import onnxruntime
 
 
 def classify(session: onnxruntime.InferenceSession, images: np.ndarray, batch: int) -> np.ndarray:
-    return np.concatenate([session.run(None, {"images": images[i : i + batch]})[0] for i in range(0, len(images), batch)])
+    return np.concatenate(
+        [session.run(None, {"images": images[i : i + batch]})[0] for i in range(0, len(images), batch)]
+    )
 
 
 def time_passes(session: onnxruntime.InferenceSession, images: np.ndarray, batch: int, duration: float) -> list[float]:
@@ -39,8 +44,12 @@ def main(spec: dict[str, Any]) -> None:
     options.intra_op_num_threads = spec["threads"]
     session = onnxruntime.InferenceSession(folder / "model.onnx", options, providers=["CPUExecutionProvider"])
     preprocessing = json.loads(session.get_modelmeta().custom_metadata_map["preprocessing"])
-    pixels = np.fromfile(folder / "pixels", np.uint8).reshape(spec["batch"], spec["size"], spec["size"], 3)[..., : preprocessing["channels"]]
-    images = np.ascontiguousarray(((pixels / 255 - preprocessing["mean"]) / preprocessing["std"]).transpose(0, 3, 1, 2), np.float32)
+    pixels = np.fromfile(folder / "pixels", np.uint8).reshape(spec["batch"], spec["size"], spec["size"], 3)[
+        ..., : preprocessing["channels"]
+    ]
+    images = np.ascontiguousarray(
+        ((pixels / 255 - preprocessing["mean"]) / preprocessing["std"]).transpose(0, 3, 1, 2), np.float32
+    )
     batch = find_best_batch(session, images, spec["seconds"] / 4)
     logits = classify(session, images, batch)
     if not np.isfinite(logits).all():

@@ -1,7 +1,7 @@
 """TRADES as a training method, for `mp bench method`, which puts mp_trainer and networks.py beside this file.
 
-Its argument is a stepSpec as JSON. Without a "model" it traces the function into the file "method". With one it times eager training steps,
-and prints {"seconds": [...], "cpu": seconds per step}.
+Its argument is a stepSpec as JSON. Without a "model" it traces the function into the file "method". With one it times
+eager training steps, and prints {"seconds": [...], "cpu": seconds per step}.
 """
 
 import importlib

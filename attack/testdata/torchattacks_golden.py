@@ -1,8 +1,8 @@
 """Writes torchattacks.json: a small network, images, and what torchattacks 3.5 makes of them in float64.
 
-UPGD's margin is max((1 - one_hot) * logits) - logit of the label. That is the margin of Carlini and Wagner only if the best
-other logit is positive, so "margin" attacks the logits plus 100, and "margin_floored" the logits minus 100. UPGD also
-clips the loss at zero, which stops a fooled image as early stopping does.
+UPGD's margin is max((1 - one_hot) * logits) - logit of the label. That is the margin of Carlini and Wagner only if the
+best other logit is positive, so "margin" attacks the logits plus 100, and "margin_floored" the logits minus 100. UPGD
+also clips the loss at zero, which stops a fooled image as early stopping does.
 """
 
 import json
@@ -19,7 +19,9 @@ EPS, STEP_SIZE, STEPS, EOT = 0.1, 0.02, 6, 3
 class Net(nn.Module):
     """Two linear layers. Each pass multiplies the hidden units by the next of the given factors, if there are any."""
 
-    def __init__(self, hidden: Tensor, head: Tensor, offset: float = 0.0, factors: Iterator[Tensor] | None = None) -> None:
+    def __init__(
+        self, hidden: Tensor, head: Tensor, offset: float = 0.0, factors: Iterator[Tensor] | None = None
+    ) -> None:
         super().__init__()
         self.hidden, self.head, self.offset, self.factors = nn.Parameter(hidden), nn.Parameter(head), offset, factors
 
@@ -45,7 +47,9 @@ def main() -> None:
         "eot": torchattacks.EOTPGD(Net(hidden, head, 0.0, iter(factors)), eot_iter=EOT, **common)(x, y),
     }
     tensors = {"hidden": hidden, "head": head, "factors": factors, "images": x, "labels": y} | results
-    text = json.dumps({name: [round(v, 10) for v in t.flatten().tolist()] for name, t in tensors.items()}, separators=(",", ":"))
+    text = json.dumps(
+        {name: [round(v, 10) for v in t.flatten().tolist()] for name, t in tensors.items()}, separators=(",", ":")
+    )
     pathlib.Path(__file__).with_name("torchattacks.json").write_text(text + "\n")
 
 

@@ -1,6 +1,7 @@
 """ADR: Wu, Wang and Chen, "Annealing Self-Distillation Rectification Improves Adversarial Training", 2024.
 
-PGD training on a mixture of the label and the EMA network's prediction. The mixture and the temperature follow cosine schedules.
+PGD training on a mixture of the label and the EMA network's prediction. The mixture and the temperature follow cosine
+schedules.
 
 mp train DATA --training-method adr.py:adr --ema 0.995
 """

@@ -1,6 +1,7 @@
 """Consistency-AT: Tack et al., "Consistency Regularization for Adversarial Robustness", 2022.
 
-PGD training on two augmentations of each image, with the Jensen-Shannon divergence between their sharpened predictions as a penalty.
+PGD training on two augmentations of each image, with the Jensen-Shannon divergence between their sharpened predictions
+as a penalty.
 
 mp train DATA --training-method consistency.py:consistency --augment strong
 """
@@ -12,7 +13,9 @@ from mp_trainer import Shard, ce, kl, pgd
 from torch import Tensor
 
 
-def consistency(s: Shard, weight: float = 1.0, temperature: float = 0.5, eps: float = 8 / 255, steps: int = 10) -> Tensor:
+def consistency(
+    s: Shard, weight: float = 1.0, temperature: float = 0.5, eps: float = 8 / 255, steps: int = 10
+) -> Tensor:
     labels = s.y.repeat(2)
     adv = pgd(s, lambda a: ce(s.net(a, "eval"), labels), eps, steps=steps, x=torch.cat(s.views(2)))
     logits = s.net(adv).unflatten(0, (2, -1))  # [2 N K]

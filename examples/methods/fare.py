@@ -1,7 +1,9 @@
-"""FARE: Schlarmann et al., "Robust CLIP: Unsupervised Adversarial Fine-Tuning of Vision Embeddings for Robust Large Vision-Language Models", 2024.
+"""FARE: Schlarmann et al., "Robust CLIP: Unsupervised Adversarial Fine-Tuning of Vision Embeddings for Robust Large
+Vision-Language Models", 2024.
 
-Keeps the features of attacked images close to those that the original network has for the clean ones. It uses no labels and does not train the head.
-The paper's networks have no batch norm; --freeze-stats keeps its statistics those of the teacher.
+Keeps the features of attacked images close to those that the original network has for the clean ones. It uses no labels
+and does not train the head. The paper's networks have no batch norm; --freeze-stats keeps its statistics those of the
+teacher.
 
 mp train DATA --init RUN --teacher RUN --training-method fare.py:fare --freeze-stats
 """

@@ -1,6 +1,8 @@
-"""HAT: Rade and Moosavi-Dezfooli, "Reducing Excessive Margin to Achieve a Better Accuracy vs. Robustness Trade-off", 2022.
+"""HAT: Rade and Moosavi-Dezfooli, "Reducing Excessive Margin to Achieve a Better Accuracy vs.
+Robustness Trade-off", 2022.
 
-TRADES with helper examples at twice the perturbation. They get the label that a naturally trained teacher gives the adversarial example.
+TRADES with helper examples at twice the perturbation. They get the label that a naturally trained teacher gives the
+adversarial example.
 
 mp train DATA --training-method hat.py:hat --teacher NATURAL_RUN
 """

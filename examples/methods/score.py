@@ -1,6 +1,7 @@
 """SCORE: Pang et al., "Robustness and Accuracy Could Be Reconcilable by (Proper) Definition", 2022.
 
-TRADES with the squared distance between probabilities in place of cross-entropy and KL. The attack uses batch statistics.
+TRADES with the squared distance between probabilities in place of cross-entropy and KL. The attack uses batch
+statistics.
 
 mp train DATA --training-method score.py:score
 """

@@ -9,7 +9,9 @@ from mp_trainer import Shard, ce, pgd
 from torch import Tensor
 
 
-def smoothadv(s: Shard, sigma: float = 0.25, copies: int = 2, eps: float = 0.5, steps: int = 2, warmup_epochs: int = 10) -> Tensor:
+def smoothadv(
+    s: Shard, sigma: float = 0.25, copies: int = 2, eps: float = 0.5, steps: int = 2, warmup_epochs: int = 10
+) -> Tensor:
     noise = sigma * s.normal(s.x.repeat(copies, 1, 1, 1))
 
     def smoothed_loss(a: Tensor) -> Tensor:

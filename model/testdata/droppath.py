@@ -1,4 +1,6 @@
-"""Prints droppath.json: for the embedded hub architectures, the layer that precedes each drop path of timm or transformers, and its rate."""
+"""Prints droppath.json: for the embedded hub architectures, the layer that precedes each drop path of timm or
+transformers, and its rate.
+"""
 
 import json
 

@@ -1,16 +1,18 @@
-"""Exports networks by mp_trainer.export, and writes the losses of ten of PyTorch's training steps beside each, which mp must follow.
+"""Exports networks by mp_trainer.export, and writes the losses of ten of PyTorch's training steps beside each, which mp
+must follow.
 
     build/venv/bin/python model/testdata/networks.py model/testdata/networks     # the small ones of this file
     python model/testdata/networks.py DIR torchvision timm                       # all of these libraries' usual ones
     python model/testdata/networks.py DIR torchvision/swin_t timm/vit_tiny_patch16_224
     MPTEST_NETWORKS=DIR go test ./model -run TestExportedNetworksTrainAsInPyTorch -v
 
-Each network NAME is NAME.safetensors, with its first weights, and NAME.json with size, batch, rate and losses: plain gradient descent on one
-batch, images and labels as in generate.py. Dropout and drop path are off, since their numbers are mp's own. Deep networks amplify rounding from
-step to step, the more the longer the steps: large ones take steps that lower the loss by about 0.01 each, or a tenth of these if it then rises.
+Each network NAME is NAME.safetensors, with its first weights, and NAME.json with size, batch, rate and losses: plain
+gradient descent on one batch, images and labels as in generate.py. Dropout and drop path are off, since their numbers
+are mp's own. Deep networks amplify rounding from step to step, the more the longer the steps: large ones take steps
+that lower the loss by about 0.01 each, or a tenth of these if it then rises.
 
---export-only leaves the training out; --keep leaves files alone that are there; --twice adds the losses of the same steps with the images
-channels last, which show how closely PyTorch follows itself.
+--export-only leaves the training out; --keep leaves files alone that are there; --twice adds the losses of the same
+steps with the images channels last, which show how closely PyTorch follows itself.
 """
 
 import copy
@@ -30,23 +32,28 @@ from mp_trainer.export import ExportError, export
 CLASSES = 10
 
 TORCHVISION = """
-resnet18 resnet50 resnext50_32x4d wide_resnet50_2 mobilenet_v2 mobilenet_v3_small mobilenet_v3_large efficientnet_b0 efficientnet_v2_s
-convnext_tiny densenet121 vgg11 vgg16_bn regnet_x_400mf regnet_y_400mf vit_b_16 swin_t swin_v2_t alexnet squeezenet1_1
-shufflenet_v2_x1_0 mnasnet0_5 googlenet inception_v3 maxvit_t
+resnet18 resnet50 resnext50_32x4d wide_resnet50_2 mobilenet_v2 mobilenet_v3_small mobilenet_v3_large efficientnet_b0
+efficientnet_v2_s convnext_tiny densenet121 vgg11 vgg16_bn regnet_x_400mf regnet_y_400mf vit_b_16 swin_t swin_v2_t
+alexnet squeezenet1_1 shufflenet_v2_x1_0 mnasnet0_5 googlenet inception_v3 maxvit_t
 """.split()  # noqa: SIM905
 TIMM = """
-resnet18 resnet50 resnext50_32x4d wide_resnet50_2 mobilenetv2_100 mobilenetv3_small_100 mobilenetv3_large_100 efficientnet_b0
-tf_efficientnetv2_b0 convnext_atto convnext_tiny densenet121 vgg11_bn regnetx_002 regnety_002 vit_tiny_patch16_224 vit_small_patch16_224
-deit_tiny_patch16_224 swin_tiny_patch4_window7_224 resnetv2_50 seresnet50 ghostnet_100 mixer_s16_224 repvgg_a0
+resnet18 resnet50 resnext50_32x4d wide_resnet50_2 mobilenetv2_100 mobilenetv3_small_100 mobilenetv3_large_100
+efficientnet_b0 tf_efficientnetv2_b0 convnext_atto convnext_tiny densenet121 vgg11_bn regnetx_002 regnety_002
+vit_tiny_patch16_224 vit_small_patch16_224 deit_tiny_patch16_224 swin_tiny_patch4_window7_224 resnetv2_50 seresnet50
+ghostnet_100 mixer_s16_224 repvgg_a0
 """.split()  # noqa: SIM905
 
 
 class Convolutions(nn.Module):
-    """Batch norms of other constants, residuals, channel attention, grouped and uneven convolutions, pools and parts."""
+    """Batch norms of other constants, residuals, channel attention, grouped and uneven convolutions,
+    pools and parts.
+    """
 
     def __init__(self):
         super().__init__()
-        self.stem = nn.Sequential(nn.Conv2d(3, 8, 3, 2, 1, bias=False), nn.BatchNorm2d(8, eps=1e-3, momentum=0.01), nn.ReLU(inplace=True))
+        self.stem = nn.Sequential(
+            nn.Conv2d(3, 8, 3, 2, 1, bias=False), nn.BatchNorm2d(8, eps=1e-3, momentum=0.01), nn.ReLU(inplace=True)
+        )
         self.pool = nn.MaxPool2d(3, 2, 1, return_indices=True)
         self.a = nn.Conv2d(8, 8, 3, padding=1, groups=8)
         self.norm = nn.BatchNorm2d(8)
@@ -67,13 +74,17 @@ class Convolutions(nn.Module):
 
 
 class Attention(nn.Module):
-    """A vision transformer with a class token, PyTorch's own attention, and shifted windows with a table of relative positions."""
+    """A vision transformer with a class token, PyTorch's own attention, and shifted windows with a table of relative
+    positions.
+    """
 
     def __init__(self):
         super().__init__()
         self.patch = nn.Conv2d(3, 16, 4, 4)
         self.token, self.positions = nn.Parameter(torch.zeros(1, 1, 16)), nn.Parameter(torch.randn(1, 65, 16) * 0.1)
-        self.layer = nn.TransformerEncoderLayer(16, 2, 32, dropout=0.0, activation="gelu", batch_first=True, norm_first=True)
+        self.layer = nn.TransformerEncoderLayer(
+            16, 2, 32, dropout=0.0, activation="gelu", batch_first=True, norm_first=True
+        )
         self.table = nn.Parameter(torch.randn(49, 2) * 0.1)
         rows = torch.arange(4)
         at = torch.stack(torch.meshgrid(rows, rows, indexing="ij")).flatten(1)
@@ -84,7 +95,12 @@ class Attention(nn.Module):
     def forward(self, x):
         x = self.patch(F.avg_pool2d(x, 4)).flatten(2).transpose(1, 2)
         x = self.layer(torch.cat([self.token.expand(len(x), -1, -1), x], 1) + self.positions)
-        y = torch.roll(x[:, 1:].reshape(len(x), 8, 8, 16), (-2, -2), (1, 2)).view(len(x), 2, 4, 2, 4, 16).transpose(2, 3).reshape(-1, 16, 16)
+        y = (
+            torch.roll(x[:, 1:].reshape(len(x), 8, 8, 16), (-2, -2), (1, 2))
+            .view(len(x), 2, 4, 2, 4, 16)
+            .transpose(2, 3)
+            .reshape(-1, 16, 16)
+        )
         q, k, v = self.qkv(y).view(-1, 16, 3, 2, 8).permute(2, 0, 3, 1, 4).unbind(0)
         mask = torch.zeros(16, 16)
         mask[:8, 8:] = -1
@@ -95,7 +111,9 @@ class Attention(nn.Module):
 
 
 class Tokens(nn.Module):
-    """A block of timm's, which mp fuses, and what only looks alike: another GELU, a value with two uses, keys for queries."""
+    """A block of timm's, which mp fuses, and what only looks alike: another GELU, a value with two uses, keys for
+    queries.
+    """
 
     def __init__(self):
         super().__init__()
@@ -119,7 +137,13 @@ def build(name):
     """The network and its side: small images keep this quick."""
     torch.manual_seed(0)
     library, _, model = name.partition("/")
-    size = 224 if model == "maxvit_t" else 128 if any(word in model for word in ("vit", "deit", "swin", "mixer", "inception")) else 64
+    size = (
+        224
+        if model == "maxvit_t"
+        else 128
+        if any(word in model for word in ("vit", "deit", "swin", "mixer", "inception"))
+        else 64
+    )
     if library == "torchvision":
         import torchvision
 
@@ -145,7 +169,10 @@ def build(name):
 
 
 def descend(net, x, rate, steps=STEPS):
-    """The losses of so many steps in the type and layout of x, and the rate. None for the rate: the first step is to lower the loss by 0.01."""
+    """The losses of so many steps in the type and layout of x, and the rate.
+
+    None for the rate: the first step is to lower the loss by 0.01.
+    """
     net = copy.deepcopy(net).to(x.dtype).train()
     labels, found = torch.tensor([(37 * n + 11) % CLASSES for n in range(len(x))]), []
     weights = list(net.parameters())
@@ -165,13 +192,22 @@ def descend(net, x, rate, steps=STEPS):
 
 
 def measure(net, size, small, twice):
-    """What NAME.json has. float64 is several times as slow: of large networks three losses show that the gradients are the same."""
+    """What NAME.json has.
+
+    float64 is several times as slow: of large networks three losses show that the gradients are the same.
+    """
     batch = BATCH if small else 8 if size < 224 and any(isinstance(m, nn.BatchNorm2d) for m in net.modules()) else 2
     x = images(size, batch)
     losses, rate = descend(net, x, 0.01 if small else None)
     if not small and losses != sorted(losses, reverse=True):  # steps that overshoot amplify any rounding
         losses, rate = descend(net, x, rate / 10)
-    found = {"size": size, "batch": batch, "rate": rate, "losses": losses, "losses_float64": descend(net, x.double(), rate, STEPS if small else 3)[0]}
+    found = {
+        "size": size,
+        "batch": batch,
+        "rate": rate,
+        "losses": losses,
+        "losses_float64": descend(net, x.double(), rate, STEPS if small else 3)[0],
+    }
     if twice:
         found["again"] = descend(net, x.contiguous(memory_format=torch.channels_last), rate)[0]
     return found
@@ -180,7 +216,13 @@ def measure(net, size, small, twice):
 def main(out, *names):
     options = {n for n in names if n.startswith("--")}
     names = [n for n in names if n not in options] or list(SMALL)
-    names = [m for n in names for m in {"torchvision": [f"torchvision/{m}" for m in TORCHVISION], "timm": [f"timm/{m}" for m in TIMM]}.get(n, [n])]
+    names = [
+        m
+        for n in names
+        for m in {"torchvision": [f"torchvision/{m}" for m in TORCHVISION], "timm": [f"timm/{m}" for m in TIMM]}.get(
+            n, [n]
+        )
+    ]
     os.makedirs(out, exist_ok=True)
     failed = 0
     for name in names:

@@ -1,4 +1,5 @@
-"""Writes residual/NAME.json: what PyTorch computes for the networks of package arch, in the format of generate.py without runs.
+"""Writes residual/NAME.json: what PyTorch computes for the networks of package arch, in the format of generate.py
+without runs.
 
 Run from the repository's root:  build/venv/bin/python model/testdata/residual.py
 """
@@ -62,7 +63,9 @@ class PostAct(nn.Module):
         for i, c in enumerate(convs, 1):
             self.add_module(f"conv{i}", c)
             self.add_module(f"bn{i}", nn.BatchNorm2d(c.out_channels))
-        self.add_module(skip, nn.Sequential(conv(cin, cout, 1, stride), nn.BatchNorm2d(cout)) if cin != cout else nn.Identity())
+        self.add_module(
+            skip, nn.Sequential(conv(cin, cout, 1, stride), nn.BatchNorm2d(cout)) if cin != cout else nn.Identity()
+        )
 
     def forward(self, x):
         y = x
@@ -83,8 +86,18 @@ def wrn(count, width):
             convShortcut=conv(a, b, 1, s) if a != b else None,
         )
 
-    body = {f"block{i}": named(layer=s) for i, s in enumerate(stages(block, 16, [16 * width, 32 * width, 64 * width], [count] * 3), 1)}
-    return named(conv1=conv(3, 16, 3), **body, bn1=nn.BatchNorm2d(64 * width), act=nn.ReLU(), pool=pooled(), fc=nn.Linear(64 * width, CLASSES))
+    body = {
+        f"block{i}": named(layer=s)
+        for i, s in enumerate(stages(block, 16, [16 * width, 32 * width, 64 * width], [count] * 3), 1)
+    }
+    return named(
+        conv1=conv(3, 16, 3),
+        **body,
+        bn1=nn.BatchNorm2d(64 * width),
+        act=nn.ReLU(),
+        pool=pooled(),
+        fc=nn.Linear(64 * width, CLASSES),
+    )
 
 
 def dm_wrn(count, width):
@@ -99,9 +112,16 @@ def dm_wrn(count, width):
             shortcut=conv(a, b, 1, s) if a != b else None,
         )
 
-    body = nn.Sequential(*[named(block=s) for s in stages(block, 16, [16 * width, 32 * width, 64 * width], [count] * 3)])
+    body = nn.Sequential(
+        *[named(block=s) for s in stages(block, 16, [16 * width, 32 * width, 64 * width], [count] * 3)]
+    )
     return named(
-        init_conv=conv(3, 16, 3), layer=body, batchnorm=nn.BatchNorm2d(64 * width), act=nn.SiLU(), pool=pooled(), logits=nn.Linear(64 * width, CLASSES)
+        init_conv=conv(3, 16, 3),
+        layer=body,
+        batchnorm=nn.BatchNorm2d(64 * width),
+        act=nn.SiLU(),
+        pool=pooled(),
+        logits=nn.Linear(64 * width, CLASSES),
     )
 
 
@@ -135,7 +155,14 @@ def dm_preactresnet18():
         )
 
     body = {f"layer_{i}": s for i, s in enumerate(stages(block, 64, [64, 128, 256, 512], [2] * 4))}
-    return named(conv_2d=conv(3, 64, 3), **body, batchnorm=nn.BatchNorm2d(512), act=nn.SiLU(), pool=pooled(), logits=nn.Linear(512, CLASSES))
+    return named(
+        conv_2d=conv(3, 64, 3),
+        **body,
+        batchnorm=nn.BatchNorm2d(512),
+        act=nn.SiLU(),
+        pool=pooled(),
+        logits=nn.Linear(512, CLASSES),
+    )
 
 
 def cifar_resnet(widths, count, skip, head):
@@ -143,7 +170,14 @@ def cifar_resnet(widths, count, skip, head):
         return PostAct([conv(a, b, 3, s), conv(b, b, 3)], skip, a, b, s)
 
     body = {f"layer{i}": s for i, s in enumerate(stages(block, widths[0], widths, [count] * 4), 1)}
-    return named(conv1=conv(3, widths[0], 3), bn1=nn.BatchNorm2d(widths[0]), act=nn.ReLU(), **body, pool=pooled(), **{head: nn.Linear(widths[-1], CLASSES)})
+    return named(
+        conv1=conv(3, widths[0], 3),
+        bn1=nn.BatchNorm2d(widths[0]),
+        act=nn.ReLU(),
+        **body,
+        pool=pooled(),
+        **{head: nn.Linear(widths[-1], CLASSES)},
+    )
 
 
 def resnet50():
@@ -152,7 +186,13 @@ def resnet50():
 
     body = {f"layer{i}": s for i, s in enumerate(stages(block, 64, [256, 512, 1024, 2048], [3, 4, 6, 3]), 1)}
     return named(
-        conv1=conv(3, 64, 7, 2), bn1=nn.BatchNorm2d(64), act=nn.ReLU(), maxpool=nn.MaxPool2d(3, 2, 1), **body, pool=pooled(), fc=nn.Linear(2048, CLASSES)
+        conv1=conv(3, 64, 7, 2),
+        bn1=nn.BatchNorm2d(64),
+        act=nn.ReLU(),
+        maxpool=nn.MaxPool2d(3, 2, 1),
+        **body,
+        pool=pooled(),
+        fc=nn.Linear(2048, CLASSES),
     )
 
 

@@ -3,8 +3,8 @@
     run = mp_trainer.train("photos", "facebook/dinov2-small")
     net = mp_trainer.load(run)
 
-export writes a PyTorch module as a file for `mp train --model`. A training method is a function of a Shard, written with ce, kl and pgd;
-train takes it as training_method, and export_method writes it as a file.
+export writes a PyTorch module as a file for `mp train --model`. A training method is a function of a Shard, written
+with ce, kl and pgd; train takes it as training_method, and export_method writes it as a file.
 """
 
 from __future__ import annotations
@@ -43,7 +43,9 @@ __all__ = [
     "train",
 ]
 
-_NEEDS_TORCH = {"export_method": ".methodexport"} | dict.fromkeys(("MethodState", "Shard", "ce", "kl", "pgd"), ".method")
+_NEEDS_TORCH = {"export_method": ".methodexport"} | dict.fromkeys(
+    ("MethodState", "Shard", "ce", "kl", "pgd"), ".method"
+)
 
 
 class _Package(ModuleType):

@@ -13,7 +13,10 @@ from .headless import restore_head
 
 
 class Classifier(nn.Module):
-    """Returns a network's logits, also from the output object of transformers. Names in its state_dict start with "net.", except the added head's."""
+    """Returns a network's logits, also from the output object of transformers.
+
+    Names in its state_dict start with "net.", except the added head's.
+    """
 
     def __init__(self, net: nn.Module) -> None:
         super().__init__()
@@ -22,7 +25,11 @@ class Classifier(nn.Module):
         self.has_auxiliary_outputs = False
         self._has_placeholder = False
         self._returns_hidden_states = False
-        self._options = {"interpolate_pos_encoding": True} if "interpolate_pos_encoding" in inspect.signature(net.forward).parameters else {}
+        self._options = (
+            {"interpolate_pos_encoding": True}
+            if "interpolate_pos_encoding" in inspect.signature(net.forward).parameters
+            else {}
+        )
         self._in_eval = [m for m in net.modules() if not m.training] if net.training else []
 
     def forward(self, images: torch.Tensor) -> Any:
@@ -32,7 +39,8 @@ class Classifier(nn.Module):
         elif isinstance(out, Mapping) and "last_hidden_state" in out:
             self._returns_hidden_states = True
             out = out["pooler_output"].flatten(1) if "pooler_output" in out else out["last_hidden_state"][:, 0]
-        if self.training and isinstance(out, (tuple, list)):  # as in Inception. The check of evaluation mode confirms the choice
+        # as in Inception. The check of evaluation mode confirms the choice
+        if self.training and isinstance(out, (tuple, list)):
             out, self.has_auxiliary_outputs = out[0], any(other is not None for other in out[1:])
         if isinstance(out, torch.Tensor) and out.shape[2:] == (1, 1):
             out = out.flatten(1)
@@ -45,7 +53,10 @@ class Classifier(nn.Module):
         return self
 
     def add_head(self, images: torch.Tensor, features: int) -> bool:
-        """Gives a feature extractor a linear layer with one output, which mp replaces for the dataset's classes. Returns whether it was one."""
+        """Gives a feature extractor a linear layer with one output, which mp replaces for the dataset's classes.
+
+        Returns whether it was one.
+        """
         with torch.random.fork_rng(devices=[]):
             torch.manual_seed(0)
             if self._returns_hidden_states:
@@ -58,7 +69,10 @@ class Classifier(nn.Module):
     def describe_outputs(self, outputs: int) -> dict[str, Any]:
         """The keys classes and output of mp.images, if they are known."""
         names = self._classes()
-        described = {"classes": names if names and len(names) == outputs and not self._has_placeholder else None, "output": self._output(outputs)}
+        described = {
+            "classes": names if names and len(names) == outputs and not self._has_placeholder else None,
+            "output": self._output(outputs),
+        }
         return {key: value for key, value in described.items() if value}
 
     def _output(self, outputs: int) -> str | None:
@@ -71,7 +85,9 @@ class Classifier(nn.Module):
         return "sigmoid" if outputs == 1 or problem == "multi_label_classification" else None
 
     def find_frozen(self) -> set[str]:
-        """The names of the parameters that require no gradient, of the buffers of modules with only such, and of batch norms in eval mode."""
+        """The names of the parameters that require no gradient, of the buffers of modules with only such, and of batch
+        norms in eval mode.
+        """
         norms = [m for m in self._in_eval if isinstance(m, nn.modules.batchnorm._BatchNorm)]
         frozen: set[torch.Tensor] = {t for m in norms for t in (*m.parameters(), *m.buffers())}
         frozen |= {p for p in self.parameters() if not p.requires_grad}
@@ -84,6 +100,8 @@ class Classifier(nn.Module):
         """The class names that the network records."""
         labels = getattr(getattr(self.net, "config", None), "id2label", None)
         names = [labels[i] for i in sorted(labels)] if labels else getattr(self.net, "classes", None)
-        if not isinstance(names, (list, tuple)) or not all(isinstance(n, str) and not n.startswith("LABEL_") for n in names):
+        if not isinstance(names, (list, tuple)) or not all(
+            isinstance(n, str) and not n.startswith("LABEL_") for n in names
+        ):
             return None
         return [n if names.index(n) == i else f"{n} ({i})" for i, n in enumerate(names)]  # ImageNet has two cranes

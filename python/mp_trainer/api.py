@@ -1,4 +1,7 @@
-"""mp's commands as functions. Keyword arguments are flags: batch_size=64 is --batch-size 64. Results are the commands' JSON output."""
+"""mp's commands as functions.
+
+Keyword arguments are flags: batch_size=64 is --batch-size 64. Results are the commands' JSON output.
+"""
 
 from __future__ import annotations
 
@@ -30,14 +33,30 @@ Path = str | os.PathLike[str]
 
 _BAD_INPUT = 64  # mp's exit status
 _MAX_ARGUMENTS = 16  # more paths might exceed the length of a command line
-_REPEATED = ("checkpoint", "extra_data", "filter", "job")  # one flag for each item of a list, because an item may contain commas
+# one flag for each item of a list, because an item may contain commas
+_REPEATED = ("checkpoint", "extra_data", "filter", "job")
 
 # The types name the main fields of each result. Accuracies are percentages.
 Robust = TypedDict("Robust", {"images": int, "top1": float, "clean_top1": float})
-ClassMetrics = TypedDict("ClassMetrics", {"name": str, "support": int, "precision": float, "recall": float, "f1": float, "auc": float | None})
-Prediction = TypedDict("Prediction", {"image": str, "path": str, "labels": list[int], "classes": list[str], "probabilities": list[float]})
+ClassMetrics = TypedDict(
+    "ClassMetrics", {"name": str, "support": int, "precision": float, "recall": float, "f1": float, "auc": float | None}
+)
+Prediction = TypedDict(
+    "Prediction", {"image": str, "path": str, "labels": list[int], "classes": list[str], "probabilities": list[float]}
+)
 ClassAccuracy = TypedDict("ClassAccuracy", {"name": str, "support": int, "clean_top1": float, "top1": float})
-Mistake = TypedDict("Mistake", {"image": str, "path": str, "split": str, "class": str, "class_probability": float, "predicted": str, "probability": float})
+Mistake = TypedDict(
+    "Mistake",
+    {
+        "image": str,
+        "path": str,
+        "split": str,
+        "class": str,
+        "class_probability": float,
+        "predicted": str,
+        "probability": float,
+    },
+)
 
 
 class _AdversarialRun(TypedDict, total=False):
@@ -97,7 +116,10 @@ class Predictions(list[Prediction]):
 
 
 class Error(RuntimeError):
-    """A command failed with this message. exit_code is 64 for bad input, 85 for a run that was stopped and can be resumed, and otherwise 1."""
+    """A command failed with this message.
+
+    exit_code is 64 for bad input, 85 for a run that was stopped and can be resumed, and otherwise 1.
+    """
 
     def __init__(self, message: str, exit_code: int = 1) -> None:
         super().__init__(message)
@@ -114,32 +136,51 @@ def train(
     teacher: Model | nn.Module | None = None,
     **options: Option,
 ) -> Run:
-    """Trains a built-in model, a Hugging Face model or a copy of a module, and prints progress. load returns the trained module.
+    """Trains a built-in model, a Hugging Face model or a copy of a module, and prints progress.
+
+    load returns the trained module.
 
     class_weights is "balanced", a file, or a dict by class name or index.
-    training_method is a function of a Shard, or a value of --training-method. A module as teacher gets images normalized as export describes.
+    training_method is a function of a Shard, or a value of --training-method. A module as teacher gets images
+    normalized as export describes.
 
     On KeyboardInterrupt the run saves a checkpoint before the exception propagates; train(resume=RUN) continues it.
-    If job is a file with a grid, the result is instead a dict whose "runs" lists the name, values, state and directory of each run.
+    If job is a file with a grid, the result is instead a dict whose "runs" lists the name, values, state and directory
+    of each run.
     """
     if isinstance(model, Mapping):
-        raise TypeError("model is a run: pass it as init=run to start from its weights, or as resume=run to continue it")
+        raise TypeError(
+            "model is a run: pass it as init=run to start from its weights, or as resume=run to continue it"
+        )
     if model is not None and not isinstance(model, (str, os.PathLike)):
         model = _exported(model, options)
     if isinstance(teacher, Mapping):
         teacher = teacher["directory"]
-    options["teacher"] = teacher if teacher is None or isinstance(teacher, (str, os.PathLike)) else _exported(teacher, options)
+    options["teacher"] = (
+        teacher if teacher is None or isinstance(teacher, (str, os.PathLike)) else _exported(teacher, options)
+    )
     arguments = [] if data is None else [data]
     with tempfile.TemporaryDirectory() as folder:
         if isinstance(class_weights, Mapping):
             class_weights = write_class_weights(class_weights, pathlib.Path(folder, "class_weights.json"))
-        given = {"model": model, "class_weights": class_weights, "training_method": training_method, "hyperparameters": hyperparameters, **options}
-        result: Run = _run("train", arguments, method_flags(given, lambda flags: _run("train", arguments, {**flags, "dry_run": True})))
+        given = {
+            "model": model,
+            "class_weights": class_weights,
+            "training_method": training_method,
+            "hyperparameters": hyperparameters,
+            **options,
+        }
+        result: Run = _run(
+            "train", arguments, method_flags(given, lambda flags: _run("train", arguments, {**flags, "dry_run": True}))
+        )
     return result
 
 
 def evaluate(model: Model | Sequence[Model], data: Path | None = None, **options: Option) -> Evaluation:
-    """Measures the accuracy and per-class metrics of a run, a checkpoint or a Hugging Face model. Without data, a run is evaluated on its own dataset."""
+    """Measures the accuracy and per-class metrics of a run, a checkpoint or a Hugging Face model.
+
+    Without data, a run is evaluated on its own dataset.
+    """
     result: Evaluation
     if data is None and isinstance(model, (str, os.PathLike, Mapping)):
         result = _run("evaluate", [_path(model)], options)
@@ -148,26 +189,40 @@ def evaluate(model: Model | Sequence[Model], data: Path | None = None, **options
     return result
 
 
-def predict(model: Model | Sequence[Model], images: Path | Image.Image | Iterable[Path | Image.Image], **options: Option) -> Predictions:
-    """Returns the most likely classes of image files, Pillow images or the images in a folder: five, or top=K, or all with top=0.
+def predict(
+    model: Model | Sequence[Model], images: Path | Image.Image | Iterable[Path | Image.Image], **options: Option
+) -> Predictions:
+    """Returns the most likely classes of image files, Pillow images or the images in a folder: five, or top=K, or all
+    with top=0.
 
-    Unreadable images are left out with a warning, unless none is readable. A Pillow image is named after its file, or else "<image N>" by its position.
+    Unreadable images are left out with a warning, unless none is readable. A Pillow image is named after its file, or
+    else "<image N>" by its position.
     """
     with tempfile.TemporaryDirectory() as folder:
-        arguments = ImageArguments(images if isinstance(images, Iterable) and not isinstance(images, str) else [images], pathlib.Path(folder))
+        arguments = ImageArguments(
+            images if isinstance(images, Iterable) and not isinstance(images, str) else [images], pathlib.Path(folder)
+        )
         if not arguments.paths:
             raise Error("\n".join(["mp predict: there is no readable image", *arguments.skipped]), _BAD_INPUT)
-        result = _run("predict", arguments.paths, _naming(model) | options, is_usable=lambda partial: bool(partial["images"]))
+        result = _run(
+            "predict", arguments.paths, _naming(model) | options, is_usable=lambda partial: bool(partial["images"])
+        )
     predictions = Predictions(arguments.restore_name(row) for row in result["images"])
     predictions.skipped = arguments.skipped + result["skipped"]
     if predictions.skipped:
         total = len(predictions) + len(predictions.skipped)
-        warnings.warn(f"skipped {len(predictions.skipped)} of {total} images (see .skipped), such as {predictions.skipped[0]}", stacklevel=2)
+        warnings.warn(
+            f"skipped {len(predictions.skipped)} of {total} images (see .skipped), such as {predictions.skipped[0]}",
+            stacklevel=2,
+        )
     return predictions
 
 
 def mistakes(model: Model | Sequence[Model], data: Path | None = None, **options: Option) -> list[Mistake]:
-    """Returns the images whose label the model most confidently contradicts, split by split. Without data, a run's own dataset is checked."""
+    """Returns the images whose label the model most confidently contradicts, split by split.
+
+    Without data, a run's own dataset is checked.
+    """
     result = _run("mistakes", [] if data is None else [data], _naming(model) | options)
     return [image | {"split": split["split"]} for split in result["splits"] for image in split["contradicted"]]
 
@@ -182,14 +237,19 @@ def attack(
     teacher: Model | nn.Module | None = None,
     **options: Option,
 ) -> Attacks:
-    """Measures robust accuracy, and returns a row for each attack and eps. By default, the course's weak attack is followed by PGD.
+    """Measures robust accuracy, and returns a row for each attack and eps.
+
+    By default, the course's weak attack is followed by PGD.
 
     Without data, a run is attacked on its own dataset. Pass eps as a string such as "8/255" for pixel values: with
     the default attacks, a number is in the course's normalized units.
 
-    An attack or the loss can be your own function of a Shard. In a list of attacks, ("apgd", function) is APGD with that loss.
+    An attack or the loss can be your own function of a Shard. In a list of attacks, ("apgd", function) is APGD with
+    that loss.
     """
-    options["teacher"] = teacher if teacher is None or isinstance(teacher, (str, os.PathLike, Mapping)) else _exported(teacher, options)
+    options["teacher"] = (
+        teacher if teacher is None or isinstance(teacher, (str, os.PathLike, Mapping)) else _exported(teacher, options)
+    )
     arguments = [] if data is None else [data]
     given = {**_naming(model), "attack": attack, "loss": loss, "hyperparameters": hyperparameters, **options}
     with tempfile.TemporaryDirectory() as folder:
@@ -200,7 +260,9 @@ def attack(
 
 
 def load(model: Model, **options: Option) -> Exported:
-    """Returns a run's best weights as a module in eval mode, with its class names as .classes and its preprocessing as .transform."""
+    """Returns a run's best weights as a module in eval mode, with its class names as .classes and its preprocessing as
+    .transform.
+    """
     from . import heads
 
     with tempfile.TemporaryDirectory() as folder:
@@ -221,7 +283,11 @@ def _naming(model: Model | Sequence[Model]) -> dict[str, Option]:
     # The rule of hub.IsModel in Go.
     is_name = re.fullmatch(r"(hf[-_]hub:)?\w[\w.-]*/\w[\w.-]*(@\w[\w./-]*)?", str(_path(model))) is not None
     is_weights_file = path.suffix in (".safetensors", ".pth", ".pt", ".tar", ".bin", ".ckpt")
-    from_hub = (path / "config.json").exists() if path.exists() else is_name and not is_weights_file and not any(path.parent.glob("*/job.yaml"))
+    from_hub = (
+        (path / "config.json").exists()
+        if path.exists()
+        else is_name and not is_weights_file and not any(path.parent.glob("*/job.yaml"))
+    )
     return {"model" if from_hub else "checkpoint": _path(model)}
 
 
@@ -241,7 +307,8 @@ def _exported(net: nn.Module, options: Mapping[str, Any]) -> Path:
 
 def _format_option(name: str, value: Option) -> list[str]:
     """Returns the value of each occurrence of an option's flag."""
-    if isinstance(value, Iterable) and not isinstance(value, (str, Mapping)) and getattr(value, "ndim", None) != 0:  # a scalar tensor is no list
+    # a scalar tensor is no list
+    if isinstance(value, Iterable) and not isinstance(value, (str, Mapping)) and getattr(value, "ndim", None) != 0:
         items = [_format_value(item) for item in value]
         return items if name in _REPEATED and items else [",".join(items)]
     return [] if value is None else [_format_value(value)]
@@ -255,8 +322,16 @@ def _format_value(value: object) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def _run(command: str, arguments: Sequence[Path], options: Mapping[str, Option], is_usable: Callable[[Any], bool] | None = None) -> Any:
-    """Runs a command and returns its JSON result. is_usable accepts a result that the command printed before it reported bad input."""
+def _run(
+    command: str,
+    arguments: Sequence[Path],
+    options: Mapping[str, Option],
+    is_usable: Callable[[Any], bool] | None = None,
+) -> Any:
+    """Runs a command and returns its JSON result.
+
+    is_usable accepts a result that the command printed before it reported bad input.
+    """
     words = [program(), *command.split(), "--json"]
     for name, value in options.items():
         words += [f"--{name.replace('_', '-')}={text}" for text in _format_option(name, value)]
@@ -269,9 +344,17 @@ def _run(command: str, arguments: Sequence[Path], options: Mapping[str, Option],
             listing.seek(0)
             arguments = ["-"]
         words += ["--", *map(_format_value, arguments)]
-        # In its own session mp gets only the signals that are sent here: a second one would stop it before it has saved.
+        # In its own session mp gets only the signals that are sent here: a second one would stop it before it has
+        # saved.
         with subprocess.Popen(
-            words, stdin=listing, stdout=out, stderr=subprocess.PIPE, text=True, errors="replace", env=environment, start_new_session=True
+            words,
+            stdin=listing,
+            stdout=out,
+            stderr=subprocess.PIPE,
+            text=True,
+            errors="replace",
+            env=environment,
+            start_new_session=True,
         ) as process:
             while process.returncode is None:
                 try:

@@ -1,4 +1,6 @@
-"""Gives a linear head to the models for which transformers has no classifier: DINOv3, MAE, the vision towers of CLIP and SigLIP, and others."""
+"""Gives a linear head to the models for which transformers has no classifier: DINOv3, MAE, the vision towers of CLIP
+and SigLIP, and others.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +37,8 @@ def read_head(folder: str) -> nn.Linear | None:
 
 def attach_head(net: Any, head: nn.Module) -> None:
     """Makes a backbone return the logits of a head, as a classifier of transformers does."""
-    if net.config.model_type == "vit_mae":  # it would drop and shuffle patches as in pretraining, even in evaluation mode
+    # it would drop and shuffle patches as in pretraining, even in evaluation mode
+    if net.config.model_type == "vit_mae":
         net.embeddings.random_masking = lambda patches, noise=None: (patches, None, None)
     net.classifier = head
     net.register_forward_hook(lambda module, _, output: {"logits": module.classifier(_pool(module, output))})

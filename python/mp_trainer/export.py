@@ -5,8 +5,9 @@
 
     mp train DATA --model mynet.safetensors
 
-The file holds the weights and, as data, the calls of ATen operations that torch.export finds in the network's forward. No code
-of yours is in it, and nothing in it is executed. model/GRAPH.md describes the format, docs/own-networks.md what can be trained.
+The file holds the weights and, as data, the calls of ATen operations that torch.export finds in the network's forward.
+No code of yours is in it, and nothing in it is executed. model/GRAPH.md describes the format, docs/own-networks.md what
+can be trained.
 """
 
 from __future__ import annotations
@@ -66,12 +67,14 @@ def export(
     resize: int | None = None,
     interpolation: str | None = None,
 ) -> None:
-    """Writes a network that maps images [N channels size size] to logits or log-probabilities [N classes], with its present weights.
+    """Writes a network that maps images [N channels size size] to logits or log-probabilities [N classes], with its
+    present weights.
 
-    size is the side of its input in pixels, and channels is 1 or 3. mean and std normalise pixel values from 0 to 1. For evaluation an
-    image's short side is resized to resize (default: size) with that interpolation, and its centre is cropped. What is not given comes
-    from timm's pretrained_cfg or the image processor of a transformers model. Otherwise channels are detected, and mp uses the size of the
-    data and ImageNet's mean and std. A feature extractor gets a classifier head, and frozen tensors become the default of --freeze.
+    size is the side of its input in pixels, and channels is 1 or 3. mean and std normalise pixel values from 0 to 1.
+    For evaluation an image's short side is resized to resize (default: size) with that interpolation, and its centre is
+    cropped. What is not given comes from timm's pretrained_cfg or the image processor of a transformers model.
+    Otherwise channels are detected, and mp uses the size of the data and ImageNet's mean and std. A feature extractor
+    gets a classifier head, and frozen tensors become the default of --freeze.
 
     It raises ExportError, with the line of your source where torch knows it, for what mp cannot train.
     """
@@ -82,10 +85,14 @@ def export(
     cfg = pretrained_cfg(net.module if isinstance(net, nn.DataParallel) else net)
     spec = with_pretrained_cfg(given, cfg)
     size = spec.size or _DEFAULT_SIZE
-    described, tensors, outputs = describe(net, size, channels, (spec.mean, spec.std) if spec.mean and spec.std else _IMAGENET)
+    described, tensors, outputs = describe(
+        net, size, channels, (spec.mean, spec.std) if spec.mean and spec.std else _IMAGENET
+    )
     spec = with_pretrained_cfg(replace(given, channels=1 if described.get("gray") else 3), cfg)
     if not spec.mean and _normalizes_input(described, tensors):
-        warnings.warn(f"{described['name']} normalises its own input, so it is exported with mean=0, std=1", stacklevel=2)
+        warnings.warn(
+            f"{described['name']} normalises its own input, so it is exported with mean=0, std=1", stacklevel=2
+        )
         spec = replace(spec, mean=[0.0], std=[1.0])
     if not described["any_side"]:
         spec = replace(spec, size=size)
@@ -116,15 +123,23 @@ def write(path: str, described: Mapping[str, Any], tensors: dict[str, torch.Tens
 
 
 def describe(
-    module: nn.Module, size: int, channels: int | None, normalization: tuple[Sequence[float], Sequence[float]] = _IMAGENET
+    module: nn.Module,
+    size: int,
+    channels: int | None,
+    normalization: tuple[Sequence[float], Sequence[float]] = _IMAGENET,
 ) -> tuple[dict[str, Any], dict[str, torch.Tensor], dict[str, Any]]:
-    """Traces a copy of a network and checks the result against it. Returns the graph, the weights, and what mp.images records of the outputs."""
+    """Traces a copy of a network and checks the result against it.
+
+    Returns the graph, the weights, and what mp.images records of the outputs.
+    """
     name = type(module).__name__
     with torch.inference_mode(False), torch.enable_grad(), torch.random.fork_rng(devices=[]):
         net = Classifier(copy_module(module))
         refuse_parameter_hooks(module)
         branches = Branches(net)
-        images, expected = _example(net, name, [example_images(tried, size, *normalization) for tried in ([channels] if channels else [3, 1])])
+        images, expected = _example(
+            net, name, [example_images(tried, size, *normalization) for tried in ([channels] if channels else [3, 1])]
+        )
         if net.add_head(images, expected.shape[1]):
             expected = _logits(net, name, images)
         frozen = net.find_frozen()
@@ -133,46 +148,82 @@ def describe(
         with without_zero_weights(net):
             graph, reference = _graph(net, name, images, module, branches)
             structure = _describe_tensors(graph, net, frozen, branches)
-            described = {"version": FORMAT, "name": name, "torch": torch.__version__, "classes": expected.shape[1], "side": size, **graph.describe()}
+            described = {
+                "version": FORMAT,
+                "name": name,
+                "torch": torch.__version__,
+                "classes": expected.shape[1],
+                "side": size,
+                **graph.describe(),
+            }
             described |= {"gray": True} if images.shape[1] == 1 else {}
             reference.compare(Exported(described, graph.tensors()))
-            described = generalize(net, described, graph.tensors(), lambda side: example_images(images.shape[1], side, *normalization))
+            described = generalize(
+                net, described, graph.tensors(), lambda side: example_images(images.shape[1], side, *normalization)
+            )
             if described["any_side"] and size < _MIN_MAP_SIZE:
                 images = example_images(images.shape[1], size + 96, *normalization)  # generalize has checked this size
             structure |= describe_data_flow(Exported(described, graph.tensors()), images, graph.layers)
     described["structure"] = {key: value for key, value in structure.items() if value}
     if net.has_auxiliary_outputs:
-        warnings.warn(f"{name} has auxiliary outputs in training: mp computes the loss of the first only, and leaves their layers unchanged", stacklevel=3)
+        warnings.warn(
+            f"{name} has auxiliary outputs in training: "
+            "mp computes the loss of the first only, and leaves their layers unchanged",
+            stacklevel=3,
+        )
     _warn_of_probabilities(described, expected)
-    return *renamed(described, graph.tensors(), lambda n: n.removeprefix("net.")), net.describe_outputs(expected.shape[1])
+    return *renamed(described, graph.tensors(), lambda n: n.removeprefix("net.")), net.describe_outputs(
+        expected.shape[1]
+    )
 
 
 def _warn_of_probabilities(described: Mapping[str, Any], outputs: torch.Tensor) -> None:
     is_softmax = outputs.min() >= 0 and torch.allclose(outputs.sum(1), torch.ones(len(outputs)))
     if is_softmax or described["values"][int(described["result"][1:])][0] == "sigmoid":
         last = "softmax" if is_softmax else "sigmoid"
-        warnings.warn(f"{described['name']} returns probabilities, and mp's losses and attacks need logits: remove its final {last}", stacklevel=4)
+        warnings.warn(
+            f"{described['name']} returns probabilities, and mp's losses and attacks need logits: "
+            f"remove its final {last}",
+            stacklevel=4,
+        )
 
 
-def renamed(described: dict[str, Any], tensors: dict[str, torch.Tensor], new: Callable[[str], str]) -> tuple[dict[str, Any], dict[str, torch.Tensor]]:
+def renamed(
+    described: dict[str, Any], tensors: dict[str, torch.Tensor], new: Callable[[str], str]
+) -> tuple[dict[str, Any], dict[str, torch.Tensor]]:
     """A graph and its weights with other names of tensors and layers."""
-    values = [[op, new(args[0]), *args[1:]] if op in ("parameter", "buffer") else [op, *args] for op, *args in described["values"]]
-    tables = {"kept": {new(n): index for n, index in described["kept"].items()}, "structure": rename_structure(described["structure"], new)}
+    values = [
+        [op, new(args[0]), *args[1:]] if op in ("parameter", "buffer") else [op, *args]
+        for op, *args in described["values"]
+    ]
+    tables = {
+        "kept": {new(n): index for n, index in described["kept"].items()},
+        "structure": rename_structure(described["structure"], new),
+    }
     return described | tables | {"values": values}, {new(n): t for n, t in tensors.items()}
 
 
-def _graph(net: nn.Module, name: str, images: torch.Tensor, original: nn.Module, branches: Branches) -> tuple[Graph, Reference]:
+def _graph(
+    net: nn.Module, name: str, images: torch.Tensor, original: nn.Module, branches: Branches
+) -> tuple[Graph, Reference]:
     """The network's graph, and the results that it must give."""
     gradients = Gradients(net)
     with gradients.observing():
         reference = Reference(net, name, images, original)
     gradients.check()
     program = _trace(net.train(), name, images, gradients, branches)
-    in_evaluation = draw_sites(_trace(net.eval(), name, images, gradients, branches).graph_module) if reference.is_randomized else {}
+    in_evaluation = (
+        draw_sites(_trace(net.eval(), name, images, gradients, branches).graph_module)
+        if reference.is_randomized
+        else {}
+    )
     in_training = draw_sites(program.graph_module)
     graph = Graph(program, net, in_evaluation)
     for node in (node for site, node in in_evaluation.items() if site not in in_training):
-        raise graph._refuse(node, "draws random numbers only in evaluation mode, but mp trains one network for both: draw them in both modes")
+        raise graph._refuse(
+            node,
+            "draws random numbers only in evaluation mode, but mp trains one network for both: draw them in both modes",
+        )
     return graph, reference
 
 
@@ -187,7 +238,11 @@ def _describe_tensors(graph: Graph, net: nn.Module, frozen: set[str], branches: 
     return {
         "aliases": graph.find_aliases(),
         "counters": counters,
-        "versions": {name: m._version for name, m in net.net.named_modules(remove_duplicate=False) if m._version > 1 and not hasattr(m, "num_batches_tracked")},
+        "versions": {
+            name: m._version
+            for name, m in net.net.named_modules(remove_duplicate=False)
+            if m._version > 1 and not hasattr(m, "num_batches_tracked")
+        },
         "assumed": graph.store(branches.assumed | graph.folded),
         "frozen": [] if is_for_inference else sorted(frozen & (parameters | statistics)),
     }
@@ -211,21 +266,28 @@ def _logits(net: nn.Module, name: str, images: torch.Tensor) -> torch.Tensor:
         with torch.no_grad():
             out = net.eval()(images)
     except Exception as error:
-        raise ExportError(f"{name} does not take images of shape {list(images.shape)}: {_first_line(error)}; {advice}") from error
+        raise ExportError(
+            f"{name} does not take images of shape {list(images.shape)}: {_first_line(error)}; {advice}"
+        ) from error
     if not isinstance(out, torch.Tensor):
         raise ExportError(f"{name} returns a {type(out).__name__}, want one tensor of logits [N classes]")
     if out.shape == images.shape[:1]:
         advice = "for one logit, remove the final squeeze"
     if out.dim() != 2 or out.shape[0] != len(images):
-        raise ExportError(f"{name} returns {list(out.shape)} for {len(images)} images, want logits [{len(images)} classes]; {advice}")
+        raise ExportError(
+            f"{name} returns {list(out.shape)} for {len(images)} images, want logits [{len(images)} classes]; {advice}"
+        )
     return out
 
 
-def _trace(net: nn.Module, name: str, example: torch.Tensor, gradients: Gradients, branches: Branches) -> torch.export.ExportedProgram:
+def _trace(
+    net: nn.Module, name: str, example: torch.Tensor, gradients: Gradients, branches: Branches
+) -> torch.export.ExportedProgram:
     images = torch.zeros(_BATCH, *example.shape[1:])
     batch = torch.export.Dim("n", min=2, max=1 << 16)
     problem: Exception | None = None
-    # Strict tracing reads Python's bytecode and follows some networks that the other does not, but it cannot keep a custom backward.
+    # Strict tracing reads Python's bytecode and follows some networks that the other does not, but it cannot keep a
+    # custom backward.
     for attempt in ("plain", "shadowed") if gradients.has_functions else ("plain", "strict", "shadowed"):
         try:
             with _quiet(), contextlib.ExitStack() as stack:
@@ -239,7 +301,8 @@ def _trace(net: nn.Module, name: str, example: torch.Tensor, gradients: Gradient
             problem = problem or error
     assert problem is not None
     raise ExportError(
-        f"{_own_line(problem)}torch.export cannot follow {name}: {_first_line(problem)}. The usual cause is a forward that chooses what to do by "
+        f"{_own_line(problem)}torch.export cannot follow {name}: {_first_line(problem)}. "
+        "The usual cause is a forward that chooses what to do by "
         "the values of tensors, or changes its own attributes"
     ) from problem
 
@@ -250,7 +313,11 @@ def _quiet() -> Iterator[None]:
     before = logging.root.manager.disable
     logging.disable(logging.CRITICAL)
     try:
-        with warnings.catch_warnings(), contextlib.redirect_stdout(io.StringIO()), contextlib.redirect_stderr(io.StringIO()):
+        with (
+            warnings.catch_warnings(),
+            contextlib.redirect_stdout(io.StringIO()),
+            contextlib.redirect_stderr(io.StringIO()),
+        ):
             warnings.simplefilter("ignore")
             yield
     finally:
@@ -260,7 +327,11 @@ def _quiet() -> Iterator[None]:
 def _own_line(error: BaseException) -> str:
     """The line of the user's source that an error came from, as the beginning of a sentence."""
     ours = (os.path.dirname(torch.__file__) + os.sep, os.path.dirname(os.path.abspath(__file__)) + os.sep)
-    own = [f for f in traceback.extract_tb(error.__traceback__) if os.path.exists(f.filename) and not os.path.abspath(f.filename).startswith(ours)]
+    own = [
+        f
+        for f in traceback.extract_tb(error.__traceback__)
+        if os.path.exists(f.filename) and not os.path.abspath(f.filename).startswith(ours)
+    ]
     if not own or own[-1].name == "<module>":
         return ""
     return f'File "{own[-1].filename}", line {own[-1].lineno}, in {own[-1].name}: {own[-1].line}: '

@@ -62,10 +62,15 @@ class Exported(nn.Module):
     classes: list[str] | None
     transform: Transform
 
-    def __init__(self, described: Mapping[str, Any], tensors: Mapping[str, torch.Tensor], images: Mapping[str, Any] | None = None) -> None:
+    def __init__(
+        self, described: Mapping[str, Any], tensors: Mapping[str, torch.Tensor], images: Mapping[str, Any] | None = None
+    ) -> None:
         super().__init__()
         if described["version"] > FORMAT:
-            raise ValueError(f"the network has format {described['version']}, this version of mp_trainer reads up to {FORMAT}: upgrade it")
+            raise ValueError(
+                f"the network has format {described['version']}, "
+                f"this version of mp_trainer reads up to {FORMAT}: upgrade it"
+            )
         self.described = described
         self.classes, self.transform = (images or {}).get("classes"), Transform(images or {}, described["side"])
         self.constants = [_constant(c) for c in described["constants"]]
@@ -73,7 +78,9 @@ class Exported(nn.Module):
         self._free = _overwritten(described)
         operations = {op for op, *_ in described["values"]}
         # torch.compile cannot trace a look-up in a schema, and would fall back to eager mode.
-        self._keywords = {op: _keywords(op) for op in operations | {_in_place(described["values"][i][0]) for i in self._free}}
+        self._keywords = {
+            op: _keywords(op) for op in operations | {_in_place(described["values"][i][0]) for i in self._free}
+        }
         for op, *args in described["values"]:
             if op == "parameter":
                 self._put(args[0], nn.Parameter(tensors[args[0]].clone()))
@@ -109,7 +116,8 @@ class Exported(nn.Module):
             at.register_buffer(last, value)
 
     def forward(self, images: torch.Tensor) -> torch.Tensor:
-        if not torch.compiler.is_compiling() and any(_has_hooks(m) for m in self.modules() if m is not self):  # on a layer that was replaced
+        # on a layer that was replaced
+        if not torch.compiler.is_compiling() and any(_has_hooks(m) for m in self.modules() if m is not self):
             raise RuntimeError(_NO_HOOKS)
         values: list[Any] = []
         for i in range(len(self.described["values"])):
@@ -118,7 +126,9 @@ class Exported(nn.Module):
                 values[j] = None
         return values[find_result(self.described)]
 
-    def compute_value(self, i: int, values: Sequence[Any] | Mapping[int, Any], images: torch.Tensor, *, may_overwrite: bool = False) -> Any:
+    def compute_value(
+        self, i: int, values: Sequence[Any] | Mapping[int, Any], images: torch.Tensor, *, may_overwrite: bool = False
+    ) -> Any:
         """Value i of the graph, from earlier values."""
 
         def given(a: Any) -> Any:
@@ -166,7 +176,8 @@ class Exported(nn.Module):
             x, weight, bias, mean, variance, momentum, eps = args
             return F.batch_norm(x, mean, variance, weight, bias, self.training or mean is None, momentum, eps)
         if op == "adaptive_avg_pool2d" and args[1] == [1, 1] and torch.compiler.is_dynamo_compiling():
-            return args[0].mean((-2, -1), keepdim=True)  # torch 2.11 generates invalid code for the pooling's backward pass in ConvNeXt
+            # torch 2.11 generates invalid code for the pooling's backward pass in ConvNeXt
+            return args[0].mean((-2, -1), keepdim=True)
         if op == "scaled_dot_product_attention" and len(args) > 4 and not self.training:
             args[4] = 0.0
         name, _, overload = op.partition(".")
@@ -192,14 +203,20 @@ def _keywords(op: str) -> tuple[tuple[int, str], ...]:
 
 
 def _overwritten(described: Mapping[str, Any]) -> set[int]:
-    """The calls that may overwrite their first argument, as networks written with care do: nothing else needs it, gradients included."""
+    """The calls that may overwrite their first argument, as networks written with care do: nothing else needs it,
+    gradients included.
+    """
     values, uses = described["values"], [0] * len(described["values"])
     for i in references([described["result"], *values]):
         uses[i] += 1
     made = {"conv2d", "linear", "batch_norm", "add.Tensor", "group_norm", "layer_norm"}
     found = set()
     for i, (op, *args) in enumerate(values):
-        if op in ("relu", "relu6", "hardtanh", "add.Tensor") and uses[int(args[0][1:])] == 1 and values[int(args[0][1:])][0] in made:
+        if (
+            op in ("relu", "relu6", "hardtanh", "add.Tensor")
+            and uses[int(args[0][1:])] == 1
+            and values[int(args[0][1:])][0] in made
+        ):
             found.add(i)
     return found
 

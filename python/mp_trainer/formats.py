@@ -1,4 +1,6 @@
-"""Converts a file of `mp export` with PyTorch's exporters: python -m mp_trainer.formats IN.safetensors OUT.onnx (or OUT.pt2)."""
+"""Converts a file of `mp export` with PyTorch's exporters: python -m mp_trainer.formats IN.safetensors OUT.onnx (or
+OUT.pt2).
+"""
 
 from __future__ import annotations
 
@@ -49,13 +51,18 @@ class _EndToEnd(nn.Module):
         return scores(self.net((images - self.mean) / self.std), self.output)
 
 
-def _sort(x: torch.Tensor, *, stable: bool | None, dim: int = -1, descending: bool = False) -> tuple[torch.Tensor, torch.Tensor]:
+def _sort(
+    x: torch.Tensor, *, stable: bool | None, dim: int = -1, descending: bool = False
+) -> tuple[torch.Tensor, torch.Tensor]:
     """Neither ONNX exporter has aten.sort.stable. The plain overload becomes TopK, which is stable."""
     return torch.ops.aten.sort.default(x, dim, descending)
 
 
 def _split_windows(x: torch.Tensor, dim: int, count: int) -> list[tuple[int, torch.Tensor]]:
-    """The start and contents of each window of adaptive pooling. They can differ in size, which ONNX's pooling cannot express."""
+    """The start and contents of each window of adaptive pooling.
+
+    They can differ in size, which ONNX's pooling cannot express.
+    """
     length, count = int(x.shape[dim]), int(count)
     bounds = [(i * length // count, math.ceil((i + 1) * length / count)) for i in range(count)]
     return [(start, x.narrow(dim, start, end - start)) for start, end in bounds]
@@ -63,7 +70,9 @@ def _split_windows(x: torch.Tensor, dim: int, count: int) -> list[tuple[int, tor
 
 def _max_by_window(x: torch.Tensor, dim: int, count: int) -> tuple[torch.Tensor, torch.Tensor]:
     maxima = [(start, *window.max(dim, keepdim=True)) for start, window in _split_windows(x, dim, count)]
-    return torch.cat([value for _, value, _ in maxima], dim), torch.cat([start + index for start, _, index in maxima], dim)
+    return torch.cat([value for _, value, _ in maxima], dim), torch.cat(
+        [start + index for start, _, index in maxima], dim
+    )
 
 
 def _adaptive_max_pool2d(x: torch.Tensor, size: Sequence[int]) -> tuple[torch.Tensor, torch.Tensor]:
@@ -81,7 +90,10 @@ def _adaptive_avg_pool(x: torch.Tensor, size: Sequence[int]) -> torch.Tensor:
 
 
 # Replacements for operations that both ONNX exporters lack.
-_DECOMPOSITIONS: dict[Any, Callable[..., Any]] = {torch.ops.aten.sort.stable: _sort, torch.ops.aten.adaptive_max_pool2d.default: _adaptive_max_pool2d}
+_DECOMPOSITIONS: dict[Any, Callable[..., Any]] = {
+    torch.ops.aten.sort.stable: _sort,
+    torch.ops.aten.adaptive_max_pool2d.default: _adaptive_max_pool2d,
+}
 
 
 def _apply_running_statistics(x: torch.Tensor, *args: Any) -> tuple[torch.Tensor, ...]:
@@ -97,7 +109,9 @@ def _decompose(program: torch.export.ExportedProgram) -> torch.export.ExportedPr
     """Replaces the operations that the exporter based on torch.export cannot write."""
     # torch 2.6 fails on the batch norm of onnxscript 0.7. 2.11 is the oldest version that is known to work.
     if torch.__version__ < "2.11":  # TorchVersion compares numerically
-        return program.run_decompositions({**_DECOMPOSITIONS, torch.ops.aten._native_batch_norm_legit_no_training.default: _apply_running_statistics})
+        return program.run_decompositions(
+            {**_DECOMPOSITIONS, torch.ops.aten._native_batch_norm_legit_no_training.default: _apply_running_statistics}
+        )
     if any(node.target in _DECOMPOSITIONS for node in program.graph.nodes):
         return program.run_decompositions(dict(_DECOMPOSITIONS))
     return program
@@ -109,16 +123,25 @@ class _ForTorchScript(TorchFunctionMode):
     It also keeps the batch size variable: the tracer follows sizes into Tensor methods, but not into torch.ops.
     """
 
-    def __torch_function__(self, func: Callable[..., Any], types: Any, args: Sequence[Any] = (), kwargs: dict[str, Any] | None = None) -> Any:
+    def __torch_function__(
+        self, func: Callable[..., Any], types: Any, args: Sequence[Any] = (), kwargs: dict[str, Any] | None = None
+    ) -> Any:
         def is_size(a: Any) -> bool:
-            return any(map(is_size, a)) if isinstance(a, list) else isinstance(a, torch.Tensor) and a.dim() == 0 and a.dtype == torch.int64
+            return (
+                any(map(is_size, a))
+                if isinstance(a, list)
+                else isinstance(a, torch.Tensor) and a.dim() == 0 and a.dtype == torch.int64
+            )
 
         if func is torch.ops.aten.unflatten.int:  # the exporter loses the rank of its result
             x, dim, sizes = args[0], args[1] % args[0].dim(), args[2]
             return x.reshape(*x.shape[:dim], *sizes, *x.shape[dim + 1 :])
         if func in _DECOMPOSITIONS:
             return _DECOMPOSITIONS[func](*args, **(kwargs or {}))
-        is_adaptive_mean = func in (torch.ops.aten.adaptive_avg_pool1d.default, torch.ops.aten.adaptive_avg_pool2d.default)
+        is_adaptive_mean = func in (
+            torch.ops.aten.adaptive_avg_pool1d.default,
+            torch.ops.aten.adaptive_avg_pool2d.default,
+        )
         if is_adaptive_mean and max(args[1]) > 1:  # global pooling has its own operator
             return _adaptive_avg_pool(*args)
         if func is torch.ops.aten.trunc.default:
@@ -139,7 +162,9 @@ def _to_onnx(net: nn.Module, example: tuple[torch.Tensor], output_name: str, ops
     import onnx
 
     if opset > onnx.defs.onnx_opset_version():
-        raise ValueError(f"--opset {opset}: the newest that onnx {onnx.__version__} knows is {onnx.defs.onnx_opset_version()}")
+        raise ValueError(
+            f"--opset {opset}: the newest that onnx {onnx.__version__} knows is {onnx.defs.onnx_opset_version()}"
+        )
     names: dict[str, Any] = {"input_names": ["images"], "output_names": [output_name], "opset_version": opset or None}
     needs_torchscript = 0 < opset < _FIRST_DYNAMO_OPSET
     try:
@@ -147,14 +172,26 @@ def _to_onnx(net: nn.Module, example: tuple[torch.Tensor], output_name: str, ops
             file: Any = io.BytesIO()
             with _ForTorchScript():
                 traced = torch.jit._trace.trace(net, example, check_trace=False)  # torch 2.16 has no public name for it
-            torch.onnx.export(traced, example, file, dynamic_axes={"images": {0: "batch"}, output_name: {0: "batch"}}, dynamo=False, **names)
+            torch.onnx.export(
+                traced,
+                example,
+                file,
+                dynamic_axes={"images": {0: "batch"}, output_name: {0: "batch"}},
+                dynamo=False,
+                **names,
+            )
             model = onnx.load_from_string(file.getvalue())
         else:
             program = _decompose(_to_program(net, example))
-            model = torch.onnx.export(program, example, dynamic_shapes=_shapes(), dynamo=True, verbose=False, **names).model_proto
+            model = torch.onnx.export(
+                program, example, dynamic_shapes=_shapes(), dynamo=True, verbose=False, **names
+            ).model_proto
     except Exception as error:
         advice = f" (--opset {_FIRST_DYNAMO_OPSET} has more operations)" if needs_torchscript else ""
-        raise ValueError(f"PyTorch cannot write this network as ONNX{f' with --opset {opset}' if opset else ''}{advice}: {explain(error)}") from error
+        raise ValueError(
+            f"PyTorch cannot write this network as ONNX{f' with --opset {opset}' if opset else ''}{advice}: "
+            f"{explain(error)}"
+        ) from error
     written = next(entry.version for entry in model.opset_import if entry.domain in ("", "ai.onnx"))
     if opset and written != opset:
         raise ValueError(f"--opset {opset}: PyTorch cannot convert this network from operator set {written}")
@@ -176,9 +213,11 @@ def _to_program(net: nn.Module, example: tuple[torch.Tensor]) -> torch.export.Ex
 
 
 def convert(source: str, out: str, *, opset: int = 0, end_to_end: bool = False, reference: str | None = None) -> None:
-    """Writes a model that maps "images" [batch channels size size], preprocessed as its metadata specifies, to "logits" [batch classes].
+    """Writes a model that maps "images" [batch channels size size], preprocessed as its metadata specifies, to "logits"
+    [batch classes].
 
-    A feature extractor returns "features", and a classifier with end_to_end "probabilities". reference is a directory for verify.check_file.
+    A feature extractor returns "features", and a classifier with end_to_end "probabilities". reference is a directory
+    for verify.check_file.
     """
     loaded, output = load(source), read_output(source)
     net = (_EndToEnd(loaded, output) if end_to_end else loaded).eval().requires_grad_(False)

@@ -23,7 +23,9 @@ class _Operations(TorchDispatchMode):
         super().__init__()
         self.names: list[str] = []
 
-    def __torch_dispatch__(self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: dict[str, Any] | None = None) -> Any:
+    def __torch_dispatch__(
+        self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: dict[str, Any] | None = None
+    ) -> Any:
         name = func._opname.removesuffix("_")
         is_pooling = "pool" in name or name in ("mean", "amax")
         if not (func.is_view or is_pooling or name in _COPIES):
@@ -42,11 +44,25 @@ def restore_head(net: nn.Module, images: Tensor) -> bool:
     calls: list[tuple[nn.Module, Any, int]] = []  # a module, its output's shape, and the number of operations so far
     with contextlib.ExitStack() as hooks, torch.no_grad(), _Operations() as operations:
         for m in candidates:
-            hooks.enter_context(m.register_forward_hook(lambda m, _, out: calls.append((m, getattr(out, "shape", None), len(operations.names)))))
+            hooks.enter_context(
+                m.register_forward_hook(
+                    lambda m, _, out: calls.append((m, getattr(out, "shape", None), len(operations.names)))
+                )
+            )
         shape = net.eval()(images).shape
     called = [m for m, *_ in calls]
-    final = [m for m, returned, count in reversed(calls) if returned == shape and count == len(operations.names) and called.count(m) == 1]
-    places = [(parent, name) for m in final for parent in net.modules() for name, child in parent._modules.items() if child is m]
+    final = [
+        m
+        for m, returned, count in reversed(calls)
+        if returned == shape and count == len(operations.names) and called.count(m) == 1
+    ]
+    places = [
+        (parent, name)
+        for m in final
+        for parent in net.modules()
+        for name, child in parent._modules.items()
+        if child is m
+    ]
     named = [(parent, name) for parent, name in places if name in _HEAD_NAMES and not _has_named_head(parent)]
     last = operations.names[-1] if operations.names else ""
     declares_classes = any(getattr(m, "num_classes", None) == shape[1] for m in net.modules())
@@ -64,12 +80,20 @@ def restore_head(net: nn.Module, images: Tensor) -> bool:
 
 
 def _has_named_head(module: nn.Module) -> bool:
-    return any(name in ("fc", "head", "heads", "classifier") and next(child.parameters(), None) is not None for name, child in module.named_children())
+    return any(
+        name in ("fc", "head", "heads", "classifier") and next(child.parameters(), None) is not None
+        for name, child in module.named_children()
+    )
 
 
 def _is_empty(module: nn.Module) -> bool:
     """Whether a module has the form of nn.Identity, which tutorials also write by hand."""
-    return isinstance(module, nn.Identity) or type(module).__name__ == "Identity" or type(module) is nn.Sequential and not len(module)
+    return (
+        isinstance(module, nn.Identity)
+        or type(module).__name__ == "Identity"
+        or type(module) is nn.Sequential
+        and not len(module)
+    )
 
 
 def _is_timm_backbone(module: nn.Module) -> bool:

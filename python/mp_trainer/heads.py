@@ -14,7 +14,9 @@ _NO_FEATURES = "does not end with a linear layer or convolution, so it has no fe
 
 
 def read_output(path: str) -> str | None:
-    """What the outputs of a file's network mean: "sigmoid", "features", "regression", or None for the logits of a softmax."""
+    """What the outputs of a file's network mean: "sigmoid", "features", "regression", or None for the logits of a
+    softmax.
+    """
     with safe_open(path, "pt") as file:
         return json.loads((file.metadata() or {}).get("mp.images", "{}")).get("output")
 
@@ -37,7 +39,11 @@ def without_head(described: Mapping[str, Any]) -> dict[str, Any]:
     values: list[list[Any]] = []
     removed: set[int] = set()
     for i, value in enumerate(described["values"]):
-        if value[0] in ("parameter", "buffer") and value[1] in tensors or removed.intersection(exported.references(value)):
+        if (
+            value[0] in ("parameter", "buffer")
+            and value[1] in tensors
+            or removed.intersection(exported.references(value))
+        ):
             removed.add(i)
         values.append(["input"] if i in removed else value)  # other values refer to positions
 
@@ -51,7 +57,11 @@ def without_head(described: Mapping[str, Any]) -> dict[str, Any]:
         pooled.append(put("mean.dim", put("flatten.using_ints", channels_first, 2), [2]))
     if not pooled:
         raise ValueError(f"{described['name']} {_NO_FEATURES}")
-    return {**described, "values": values, "result": pooled[0] if len(pooled) == 1 else put("mean.dim", put("stack", pooled), [0])}
+    return {
+        **described,
+        "values": values,
+        "result": pooled[0] if len(pooled) == 1 else put("mean.dim", put("stack", pooled), [0]),
+    }
 
 
 def _without_guessed_head(described: Mapping[str, Any]) -> dict[str, Any]:
@@ -62,7 +72,10 @@ def _without_guessed_head(described: Mapping[str, Any]) -> dict[str, Any]:
     heads = [_find_head(described, output) for output in outputs]
     removed = {*heads, *(parameter for head in heads for parameter in _value(described, head)[2:4])}
     # Other values refer to positions, so heads and their parameters are replaced instead of removed.
-    kept = [["input"] if f"%{i}" in removed else v for i, v in enumerate(described["values"][: max(int(head[1:]) for head in heads)])]
+    kept = [
+        ["input"] if f"%{i}" in removed else v
+        for i, v in enumerate(described["values"][: max(int(head[1:]) for head in heads)])
+    ]
     inputs = [_value(described, head)[1] for head in heads]
     if len(heads) == 2:
         kept += [["add.Tensor", *inputs], ["div.Scalar", f"%{len(kept)}", 2]]

@@ -22,7 +22,9 @@ class ImageArguments:
         self.paths: list[str | os.PathLike[str]] = []
         self._names: dict[str, str] = {}  # from mp's name for a stored image to the caller's
         self.skipped: list[str] = []  # Pillow images that cannot be decoded, with the reason
-        for is_path, group in itertools.groupby(enumerate(images), lambda item: isinstance(item[1], (str, os.PathLike))):
+        for is_path, group in itertools.groupby(
+            enumerate(images), lambda item: isinstance(item[1], (str, os.PathLike))
+        ):
             items: list[tuple[int, Any]] = list(group)
             if is_path:
                 self.paths += [path for _, path in items]
@@ -38,7 +40,10 @@ class ImageArguments:
         folder.mkdir()
         for index, image in images:
             if not hasattr(image, "getexif"):
-                raise TypeError(f"image {index} is a {type(image).__name__}: pass a path or a Pillow image, such as Image.fromarray(pixels)")
+                raise TypeError(
+                    f"image {index} is a {type(image).__name__}: "
+                    "pass a path or a Pillow image, such as Image.fromarray(pixels)"
+                )
             name = os.fsdecode(getattr(image, "filename", "") or f"<image {index}>")
             try:
                 decoded = _convert_for_png(image)
@@ -53,7 +58,10 @@ class ImageArguments:
 
 
 def _convert_for_png(image: Image.Image) -> Image.Image:
-    """Returns the upright image in a mode that PNG stores. Transparency and 16 bits are kept, for the model's own preprocessing."""
+    """Returns the upright image in a mode that PNG stores.
+
+    Transparency and 16 bits are kept, for the model's own preprocessing.
+    """
     from PIL import ImageOps
 
     upright = ImageOps.exif_transpose(image)

@@ -41,14 +41,24 @@ class InputSpec:
         return {key: value for key, value in out.items() if value is not None}
 
 
-def checked(*, size: int | None, channels: int | None, mean: Values | None, std: Values | None, resize: int | None, interpolation: str | None) -> InputSpec:
+def checked(
+    *,
+    size: int | None,
+    channels: int | None,
+    mean: Values | None,
+    std: Values | None,
+    resize: int | None,
+    interpolation: str | None,
+) -> InputSpec:
     """The arguments of export as a specification. It raises ExportError for impossible ones."""
     if size is not None and not (isinstance(size, int) and MIN_SIZE <= size <= MAX_SIZE):
         raise ExportError(f"size={size}: give the size of the square input in pixels, {MIN_SIZE} to {MAX_SIZE}")
     if channels not in (None, 1, 3):
         raise ExportError(f"channels={channels}: choose 1 or 3")
     if resize is not None and not (isinstance(resize, int) and size is not None and size <= resize <= MAX_SIZE):
-        raise ExportError(f"resize={resize}: give size too, and a short side before the centre crop from size to {MAX_SIZE} pixels")
+        raise ExportError(
+            f"resize={resize}: give size too, and a short side before the centre crop from size to {MAX_SIZE} pixels"
+        )
     if interpolation not in (None, *INTERPOLATIONS):
         raise ExportError(f"interpolation={interpolation!r}: choose {', '.join(INTERPOLATIONS)}")
     if (mean is None) != (std is None):
@@ -63,12 +73,17 @@ def _values(name: str, given: Any, least: float) -> list[float] | None:
         given = [float(f"{v:.7g}") for v in given.reshape(-1).tolist()]
     values = [float(given)] if isinstance(given, (int, float)) else [float(v) for v in given]
     if len(values) not in (1, 3) or not all(least <= v <= 1 for v in values):
-        raise ExportError(f"{name}={given}: give one number or one per channel, for pixel values from 0 to 1 (divide by 255); std must be above 0")
+        raise ExportError(
+            f"{name}={given}: give one number or one per channel, for pixel values from 0 to 1 (divide by 255); "
+            "std must be above 0"
+        )
     return values
 
 
 def pretrained_cfg(net: object) -> Mapping[str, Any]:
-    """timm's pretrained_cfg, or the same for a transformers model, from the image processor that was published with it."""
+    """timm's pretrained_cfg, or the same for a transformers model, from the image processor that was
+    published with it.
+    """
     found = getattr(net, "pretrained_cfg", None) or getattr(net, "default_cfg", None)
     if found or not hasattr(net, "name_or_path"):
         return vars(found) if found and not isinstance(found, Mapping) else found or {}
@@ -79,7 +94,10 @@ def pretrained_cfg(net: object) -> Mapping[str, Any]:
         p = processor.to_dict()
     except (OSError, ValueError, ImportError) as error:
         if net.name_or_path:
-            warnings.warn(f"cannot read the image processor of {net.name_or_path}, so give size, mean and std: {error}", stacklevel=3)
+            warnings.warn(
+                f"cannot read the image processor of {net.name_or_path}, so give size, mean and std: {error}",
+                stacklevel=3,
+            )
         size = getattr(getattr(net, "config", None), "image_size", None)
         return {"input_size": [size, size]} if isinstance(size, int) else {}
     if "data_config" in p:  # a timm_wrapper
@@ -88,13 +106,23 @@ def pretrained_cfg(net: object) -> Mapping[str, Any]:
     size = p["crop_size"]["height"] if p.get("do_center_crop") else short
     crop = p["crop_pct"] if p.get("crop_pct") and short < 384 else size / (short + 0.5)  # rounded down again
     squash = "height" in p["size"] or p.get("crop_pct") and short >= 384
-    cfg = {"input_size": [size, size], "crop_pct": crop, "crop_mode": "squash" if squash else "center", "mean": [0], "std": [1]}
+    cfg = {
+        "input_size": [size, size],
+        "crop_pct": crop,
+        "crop_mode": "squash" if squash else "center",
+        "mean": [0],
+        "std": [1],
+    }
     cfg["preprocessor"] = "transformers"
     cfg["interpolation"] = {0: "nearest", 2: "bilinear", 3: "bicubic"}.get(p["resample"], "bicubic")
     cfg |= {"mean": _listed(p["image_mean"]), "std": _listed(p["image_std"])} if p.get("do_normalize") else {}
     if not _matches_processor(cfg, processor):
         steps = ", ".join(f"{key}={value}" for key, value in cfg.items() if key != "preprocessor")
-        warnings.warn(f"{type(processor).__name__} has steps that mp's preprocessing ({steps}) lacks: give size, resize, mean and std", stacklevel=3)
+        warnings.warn(
+            f"{type(processor).__name__} has steps that mp's preprocessing ({steps}) lacks: "
+            "give size, resize, mean and std",
+            stacklevel=3,
+        )
     return cfg
 
 
@@ -103,7 +131,10 @@ def _listed(values: Values) -> list[float]:
 
 
 def _matches_processor(cfg: Mapping[str, Any], processor: Any) -> bool:
-    """Whether both give the same input for a test image, within one of 255 levels on average. This covers any key of any processor."""
+    """Whether both give the same input for a test image, within one of 255 levels on average.
+
+    This covers any key of any processor.
+    """
     import torch
     from PIL import Image
 
@@ -112,7 +143,11 @@ def _matches_processor(cfg: Mapping[str, Any], processor: Any) -> bool:
     size = cfg["input_size"][0]
     noise = torch.randint(256, (24, 32, 3), dtype=torch.uint8, generator=torch.Generator().manual_seed(0))
     image = Image.fromarray(noise.numpy()).resize((2 * size, size * 3 // 2))
-    images = {"side": size, "scale": math.floor(size / cfg["crop_pct"]), "fit": "squash" if cfg["crop_mode"] == "squash" else "crop"}
+    images = {
+        "side": size,
+        "scale": math.floor(size / cfg["crop_pct"]),
+        "fit": "squash" if cfg["crop_mode"] == "squash" else "crop",
+    }
     ours = Transform(images | {key: cfg[key] for key in ("mean", "std", "interpolation", "preprocessor")}, size)(image)
     theirs = processor([image], return_tensors="pt")["pixel_values"][0]
     std = torch.tensor(cfg["std"]).view(-1, 1, 1)
@@ -129,12 +164,24 @@ def with_pretrained_cfg(spec: InputSpec, cfg: Mapping[str, Any]) -> InputSpec:
         size = size or int(height)
         if size == height:
             if resize is None and cfg.get("crop_mode", "center") not in (None, "center", "squash"):
-                raise ExportError(f"pretrained_cfg has crop_mode={cfg['crop_mode']!r}, and mp crops the centre: give size and resize to accept that")
+                raise ExportError(
+                    f"pretrained_cfg has crop_mode={cfg['crop_mode']!r}, and mp crops the centre: "
+                    "give size and resize to accept that"
+                )
             resize = resize or min(max(math.floor(size / (cfg.get("crop_pct") or 1)), size), MAX_SIZE)
             interpolation = interpolation or cfg.get("interpolation")
     if mean is None and cfg.get("mean") is not None and cfg.get("std") is not None:
         mean, std = list(cfg["mean"]), list(cfg["std"])
         if spec.channels == 1:
             mean, std = [round(sum(mean) / len(mean), 6)], [round(sum(std) / len(std), 6)]
-    spec = checked(size=size, channels=spec.channels, mean=mean, std=std, resize=None if resize == size else resize, interpolation=interpolation)
-    return replace(spec, fit="squash" if cfg.get("crop_mode") == "squash" else None, preprocessor=cfg.get("preprocessor"))
+    spec = checked(
+        size=size,
+        channels=spec.channels,
+        mean=mean,
+        std=std,
+        resize=None if resize == size else resize,
+        interpolation=interpolation,
+    )
+    return replace(
+        spec, fit="squash" if cfg.get("crop_mode") == "squash" else None, preprocessor=cfg.get("preprocessor")
+    )

@@ -18,13 +18,19 @@ def program() -> str:
         files = metadata.distribution("mp-trainer").files or []
     except metadata.PackageNotFoundError:
         files = []
-    commands = [os.path.realpath(str(f.locate())) for f in files if f.parts[-2:] == ("bin", "mp") and "mp_trainer" not in f.parts]
+    commands = [
+        os.path.realpath(str(f.locate()))
+        for f in files
+        if f.parts[-2:] == ("bin", "mp") and "mp_trainer" not in f.parts
+    ]
     commands.append(os.path.join(os.path.dirname(HERE), "bin", "mp"))  # pip install --target
     commands.append(shutil.which("mp") or "")  # a checkout
     for command in commands:
         if os.access(command, os.X_OK):
             return command
-    raise FileNotFoundError("the mp command of this installation is missing: reinstall mp-trainer, or run `python -m mp_trainer`")
+    raise FileNotFoundError(
+        "the mp command of this installation is missing: reinstall mp-trainer, or run `python -m mp_trainer`"
+    )
 
 
 def main() -> NoReturn:
@@ -42,7 +48,8 @@ def main() -> NoReturn:
         sys.exit(f"mp: {e}")
     except KeyboardInterrupt:
         sys.exit(130)
-    # Processes that mp starts inherit it. torch itself finds its libraries in another way, so that those of another version stay apart.
+    # Processes that mp starts inherit it. torch itself finds its libraries in another way, so that those of another
+    # version stay apart.
     others = os.environ.get("LD_LIBRARY_PATH")
     os.environ["LD_LIBRARY_PATH"] = folder + (":" + others if others else "")
     os.environ["MPTRAINER_PYTHON"] = sys.executable  # for mp export, also where the environment is not activated

@@ -1,5 +1,5 @@
-"""Finds libtorch, of the version that mp is compiled for: that of a torch which is installed beside it, or one of its own in the
-user's cache, which pip fetches once. A torch of another version is left alone.
+"""Finds libtorch, of the version that mp is compiled for: that of a torch which is installed beside it, or one of its
+own in the user's cache, which pip fetches once. A torch of another version is left alone.
 """
 
 from __future__ import annotations
@@ -26,7 +26,11 @@ CPU = (["libtorch.txt"], 2.0e9)
 GPU = (["libtorch.txt", "gpu.txt"], 9.0e9)
 
 # Of the wheels only this is kept. torch's CUDA libraries are for machines with a GPU.
-KEPT = re.compile(r"torch/lib/lib(c10|gomp|torch_cpu)\.so|torch/version\.py|nvidia/.*\.so|[^/]*\.dist-info/.*(licen[sc]e|notice|copying)", re.IGNORECASE)
+KEPT = re.compile(
+    r"torch/lib/lib(c10|gomp|torch_cpu)\.so|torch/version\.py|nvidia/.*\.so|"
+    r"[^/]*\.dist-info/.*(licen[sc]e|notice|copying)",
+    re.IGNORECASE,
+)
 KEPT_FOR_GPU = re.compile(r"torch/lib/lib(c10_cuda|torch_cuda|torch_cuda_linalg|torch_nvshmem|caffe2_nvrtc)\.so")
 
 INSTEAD = f"or install torch=={VERSION} from PyPI and mp in an environment of their own"
@@ -47,7 +51,10 @@ def there() -> str | None:
 
 
 def installed() -> str | None:
-    """The libraries of the torch that this Python imports, if it is of our version and, with a GPU, built for CUDA. It is not imported."""
+    """The libraries of the torch that this Python imports, if it is of our version and, with a GPU, built for CUDA.
+
+    It is not imported.
+    """
     from importlib.util import find_spec
 
     spec = find_spec("torch")
@@ -59,8 +66,17 @@ def installed() -> str | None:
             continue
         libraries = os.path.join(place, "lib")
         version = re.search(r"^__version__ = ['\"]([0-9.]+)", text, re.MULTILINE)
-        cuda = re.search(r"^cuda\b.*= ['\"](\d+)\.", text, re.MULTILINE) if os.path.exists(os.path.join(libraries, "libtorch_cuda.so")) else None
-        if version and version[1] == VERSION and os.path.exists(os.path.join(libraries, "libtorch_cpu.so")) and suits_gpu(int(cuda[1]) if cuda else None):
+        cuda = (
+            re.search(r"^cuda\b.*= ['\"](\d+)\.", text, re.MULTILINE)
+            if os.path.exists(os.path.join(libraries, "libtorch_cuda.so"))
+            else None
+        )
+        if (
+            version
+            and version[1] == VERSION
+            and os.path.exists(os.path.join(libraries, "libtorch_cpu.so"))
+            and suits_gpu(int(cuda[1]) if cuda else None)
+        ):
             return libraries
     return None
 
@@ -126,7 +142,8 @@ def fetch() -> str:
     gpu = can_run_cuda()
     if has_gpu() and not gpu:
         print(
-            f"NVIDIA's driver runs CUDA {driver_cuda()}, so CUDA {CUDA} is not downloaded. To use the GPU, install driver 580 or newer, "
+            f"NVIDIA's driver runs CUDA {driver_cuda()}, so CUDA {CUDA} is not downloaded. "
+            "To use the GPU, install driver 580 or newer, "
             f"or a CUDA 12 build of torch=={VERSION} in the same environment; otherwise pass --cpu.",
             file=sys.stderr,
         )
@@ -142,10 +159,14 @@ def fetch() -> str:
             free = shutil.disk_usage(cache()).free
             if free < space:
                 raise Unavailable(
-                    f"libtorch {VERSION} needs {space / 1e9:.0f} GB in {cache()}, but only {free / 1e9:.1f} GB are free: "
+                    f"libtorch {VERSION} needs {space / 1e9:.0f} GB in {cache()}, "
+                    f"but only {free / 1e9:.1f} GB are free: "
                     f"free some space, set XDG_CACHE_HOME to a folder on another disk, {INSTEAD}"
                 )
-            print(f"downloading libtorch {VERSION}{' with CUDA' if gpu else ''} to {target} (first run only)", file=sys.stderr)
+            print(
+                f"downloading libtorch {VERSION}{' with CUDA' if gpu else ''} to {target} (first run only)",
+                file=sys.stderr,
+            )
             with tempfile.TemporaryDirectory(prefix=os.path.basename(target) + ".part-", dir=cache()) as work:
                 wheels, unpacked = os.path.join(work, "wheels"), os.path.join(work, "unpacked")
                 download([os.path.join(HERE, name) for name in lists], wheels)
@@ -154,7 +175,10 @@ def fetch() -> str:
     except DownloadError as e:
         raise Unavailable(f"cannot download libtorch {VERSION}: {e}, {INSTEAD}") from e
     except OSError as e:
-        raise Unavailable(f"cannot store libtorch {VERSION} in {cache()}: {e.strerror or e}: set XDG_CACHE_HOME to another folder, {INSTEAD}") from e
+        raise Unavailable(
+            f"cannot store libtorch {VERSION} in {cache()}: {e.strerror or e}: "
+            f"set XDG_CACHE_HOME to another folder, {INSTEAD}"
+        ) from e
     return own(gpu) or target
 
 

@@ -48,10 +48,10 @@ class Shard:
         s = Shard(net, x, y)
         trades(s).mean().backward()
 
-    net, teacher and ema map pixels in [0, 1] to logits, so they must include their normalization. views are the second and later
-    views of x. keys, int64 [N], seed the samples' random numbers and default to new random ones. A method with tables or rows
-    needs one state for all steps, ids [N] that identify the samples, and a call of commit after each step. classes defaults to the
-    number of net's outputs, and targets to the one-hot labels.
+    net, teacher and ema map pixels in [0, 1] to logits, so they must include their normalization. views are the second
+    and later views of x. keys, int64 [N], seed the samples' random numbers and default to new random ones. A method
+    with tables or rows needs one state for all steps, ids [N] that identify the samples, and a call of commit after
+    each step. classes defaults to the number of net's outputs, and targets to the one-hot labels.
 
     With eps, it is the shard of an attack or of its loss, which can also have a norm and a target_class.
     """
@@ -84,7 +84,17 @@ class Shard:
     ) -> None:
         networks = {"net": net, "teacher": teacher, "ema": ema}
         position = {"progress": progress, "step": step, "epoch": epoch}
-        self._runtime = Runtime(networks, [x, *views], y, targets=targets, classes=classes, position=position, keys=keys, state=state, ids=ids)
+        self._runtime = Runtime(
+            networks,
+            [x, *views],
+            y,
+            targets=targets,
+            classes=classes,
+            position=position,
+            keys=keys,
+            state=state,
+            ids=ids,
+        )
         self._runtime.threat = Threat(eps or 0.0, target_class)
         self._begin(x, y, None if eps is None else norm)
 
@@ -156,16 +166,21 @@ class Shard:
 
     def _require_attack(self, member: str) -> None:
         if self._norm is None:
-            raise ValueError(f"s.{member} exists only in `mp attack` and in a Shard with eps=: give a training method a hyperparameter instead")
+            raise ValueError(
+                f"s.{member} exists only in `mp attack` and in a Shard with eps=: "
+                "give a training method a hyperparameter instead"
+            )
 
     # Networks
 
-    def net(self, x: Tensor, mode: Literal["train", "batch", "eval"] | None = None, at: Perturbation | None = None) -> Tensor:
+    def net(
+        self, x: Tensor, mode: Literal["train", "batch", "eval"] | None = None, at: Perturbation | None = None
+    ) -> Tensor:
         """Returns the logits [M K] of the network in training for pixels x [M C H W], where M is a multiple of N.
 
-        Batch norm uses the running statistics in mode "eval", and those of x in "batch" and "train". Only "train" updates the running
-        statistics. Dropout is active except in "eval", with new masks in each call. With `at`, the weights are perturbed.
-        The default is "train" in a training method. An attack has only "eval".
+        Batch norm uses the running statistics in mode "eval", and those of x in "batch" and "train". Only "train"
+        updates the running statistics. Dropout is active except in "eval", with new masks in each call. With `at`, the
+        weights are perturbed. The default is "train" in a training method. An attack has only "eval".
         """
         mode = mode or ("eval" if self._norm else "train")
         if self._norm and mode != "eval":
@@ -186,7 +201,10 @@ class Shard:
         return self._network("ema", x)
 
     def features(self, logits: Tensor) -> Tensor:
-        """Returns the head's input [M D] in the call of net, teacher or ema that returned these logits. It needs no further pass."""
+        """Returns the head's input [M D] in the call of net, teacher or ema that returned these logits.
+
+        It needs no further pass.
+        """
         return self._run("features", logits)
 
     def _network(self, op: str, x: Tensor, *args: Any) -> Tensor:
@@ -205,16 +223,20 @@ class Shard:
     def grad(self, loss: Tensor, leaf: Tensor, differentiable: bool = False) -> Tensor:
         """Returns the gradient of loss.sum() with respect to a result of leaf. It computes no gradients of weights.
 
-        The result is a constant, unless differentiable is set (double backward). The network calls that it differentiates then use slower layers.
+        The result is a constant, unless differentiable is set (double backward). The network calls that it
+        differentiates then use slower layers.
         """
         if not isinstance(loss, Tensor) or not isinstance(leaf, Tensor):
             raise TypeError("s.grad takes one loss and one leaf, not lists, and returns one tensor")
         return self._run("grad", loss, leaf, bool(differentiable), shape=lambda: leaf.shape)
 
     def ascend(self, loss: Tensor, size: float | Tensor, per_layer: bool = False) -> Perturbation:
-        """Returns a step of the weights along the gradient of loss.sum(), for net(x, at=...). It is a constant in the backward pass.
+        """Returns a step of the weights along the gradient of loss.sum(), for net(x, at=...).
 
-        Its l2 norm is size, as in SAM. With per_layer, each weight of two or more dimensions moves by size times its own norm, as in AWP.
+        It is a constant in the backward pass.
+
+        Its l2 norm is size, as in SAM. With per_layer, each weight of two or more dimensions moves by size times its
+        own norm, as in AWP.
         """
         size = self._tensor(size)
         if size.dim() != 0:
@@ -224,7 +246,9 @@ class Shard:
     # Random numbers depend only on the seed, the epoch, the sample and the number of earlier draws in the method.
 
     def uniform(self, like: Tensor, low: float | Tensor = 0.0, high: float | Tensor = 1.0) -> Tensor:
-        """Returns uniform random numbers between low and high, in the shape of like, whose first dimension is a multiple of N."""
+        """Returns uniform random numbers between low and high, in the shape of like, whose first dimension is a
+        multiple of N.
+        """
         noise, middle = self._draw("uniform", like) * ((high - low) / 2), (high + low) / 2
         return noise + middle if isinstance(middle, Tensor) or middle else noise
 
@@ -234,30 +258,43 @@ class Shard:
 
     def _draw(self, op: str, like: Tensor) -> Tensor:
         if not isinstance(like, Tensor) or like.dim() == 0:
-            raise ValueError(f"s.{op}: random numbers belong to samples: pass a tensor with one row per sample, such as s.y")
+            raise ValueError(
+                f"s.{op}: random numbers belong to samples: pass a tensor with one row per sample, such as s.y"
+            )
         self._draws += 1
         return self._run(op, like, self._draws - 1, shape=lambda: like.shape)
 
     # State. Every shard reads the state from before the step.
 
     def table(self, name: str, initial: float | Tensor = 0.0, shape: Sequence[int] = ()) -> Tensor:
-        """Returns a table [K *shape] whose row c is the mean of what mean_by_class got for class c, in the last epoch that had any.
+        """Returns a table [K *shape] whose row c is the mean of what mean_by_class got for class c, in the last epoch
+        that had any.
 
         Until then the row has the value initial, which is broadcast to the table.
         """
         initial = self._tensor(initial)
         if torch.broadcast_shapes(initial.shape, (self.classes, *shape)) != (self.classes, *shape):
-            raise ValueError(f"s.table: initial is {_describe(initial)}, but the table is {[self.classes, *shape]}: pass the shape of a row as shape=")
-        return self._run("table", initial.detach(), name, self._declare("table", name, shape), shape=lambda: (self.classes, *shape))
+            raise ValueError(
+                f"s.table: initial is {_describe(initial)}, but the table is {[self.classes, *shape]}: "
+                "pass the shape of a row as shape="
+            )
+        return self._run(
+            "table", initial.detach(), name, self._declare("table", name, shape), shape=lambda: (self.classes, *shape)
+        )
 
     def mean_by_class(self, name: str, values: Tensor) -> None:
-        """Adds values [N *shape] to the means that become the table after this epoch. It omits samples with a non-finite value."""
+        """Adds values [N *shape] to the means that become the table after this epoch.
+
+        It omits samples with a non-finite value.
+        """
         self._write("mean_by_class", "table", name, values)
 
     def rows(self, name: str, initial: Tensor) -> Tensor:
         """Returns each sample's row [N ...] from its last store, or its row of initial if there was none."""
         self._check_per_sample("rows", initial)
-        return self._run("rows", initial.detach(), name, self._declare("rows", name, initial.shape[1:]), shape=lambda: initial.shape)
+        return self._run(
+            "rows", initial.detach(), name, self._declare("rows", name, initial.shape[1:]), shape=lambda: initial.shape
+        )
 
     def store(self, name: str, values: Tensor) -> None:
         """Replaces the samples' rows after this step. A row with a non-finite value is not stored."""
@@ -278,7 +315,10 @@ class Shard:
             else:
                 self.rows(name, values)
         if list(values.shape[1:]) != self._shapes[reader, name]:
-            raise ValueError(f"s.{op}: {name!r} has rows of shape {self._shapes[reader, name]}, but the values are {_describe(values)}")
+            raise ValueError(
+                f"s.{op}: {name!r} has rows of shape {self._shapes[reader, name]}, "
+                f"but the values are {_describe(values)}"
+            )
         self._write_once(op, name, values)
 
     def _write_once(self, op: str, name: str, values: Tensor) -> None:
@@ -288,11 +328,13 @@ class Shard:
         self._run(op, values.detach(), name)
 
     def _check_per_sample(self, op: str, values: Tensor) -> None:
-        if values.dim() == 0 or str(values.shape[0]) != str(self.x.shape[0]):  # as text, since comparing traced sizes constrains them
+        # as text, since comparing traced sizes constrains them
+        if values.dim() == 0 or str(values.shape[0]) != str(self.x.shape[0]):
             raise ValueError(f"s.{op} takes one row per sample, not {_describe(values)}")
 
     def _tensor(self, value: float | Tensor) -> Tensor:
-        return value if isinstance(value, Tensor) else (self.eps if self._norm else self.progress) * 0 + value  # unlike a constant, in the engine's precision
+        # unlike a constant, in the engine's precision
+        return value if isinstance(value, Tensor) else (self.eps if self._norm else self.progress) * 0 + value
 
     # Metrics
 
@@ -321,13 +363,18 @@ class Shard:
         return {name: float(values[values.isfinite()].mean()) for name, values in self._runtime.logged.items()}
 
     def commit(self) -> None:
-        """Applies the method's calls of mean_by_class and store to the state. Call it once, after all shards of the step have run."""
+        """Applies the method's calls of mean_by_class and store to the state.
+
+        Call it once, after all shards of the step have run.
+        """
         self._runtime.commit()
 
 
 def _check_name(op: str, name: str) -> None:
     if not re.fullmatch(r"[A-Za-z][A-Za-z0-9_]{0,31}", name) or name in ("inf", "nan"):
-        raise ValueError(f"s.{op}: invalid name {name!r}: use up to 32 letters, digits and underscores, starting with a letter")
+        raise ValueError(
+            f"s.{op}: invalid name {name!r}: use up to 32 letters, digits and underscores, starting with a letter"
+        )
 
 
 def _describe(t: Tensor) -> str:
@@ -339,15 +386,23 @@ def ce(logits: Tensor, target: Tensor) -> Tensor:
     """Returns each sample's cross-entropy [N] of logits [N K], for labels [N] or probabilities [N K]."""
     are_labels = target.dim() == 1 and not target.is_floating_point()
     if logits.dim() != 2 or not (are_labels or _has_same_classes(logits, target)):
-        raise ValueError(f"ce takes logits [N K], and integer labels [N] or probabilities [N K], not {_describe(logits)} and {_describe(target)}")
+        raise ValueError(
+            "ce takes logits [N K], and integer labels [N] or probabilities [N K], "
+            f"not {_describe(logits)} and {_describe(target)}"
+        )
     log_p = F.log_softmax(logits, 1)
     return -(target * log_p).sum(1) if target.dim() == 2 else -log_p.gather(1, target.unsqueeze(1)).squeeze(1)
 
 
 def kl(logits: Tensor, target: Tensor) -> Tensor:
-    """Returns each sample's KL(softmax(target) || softmax(logits)) [N]. Both arguments are logits [N K], and both get gradients."""
+    """Returns each sample's KL(softmax(target) || softmax(logits)) [N].
+
+    Both arguments are logits [N K], and both get gradients.
+    """
     if not _has_same_classes(logits, target):
-        raise ValueError(f"kl takes two tensors of logits [N K], not {_describe(logits)} and {_describe(target)}: for labels, use ce")
+        raise ValueError(
+            f"kl takes two tensors of logits [N K], not {_describe(logits)} and {_describe(target)}: for labels, use ce"
+        )
     log_q = F.log_softmax(target, 1)
     return (log_q.exp() * (log_q - F.log_softmax(logits, 1))).sum(1)
 
@@ -367,17 +422,23 @@ def pgd(
     start: Literal["uniform", "normal", "clean"] = "uniform",
     x: Tensor | None = None,
 ) -> Tensor:
-    """Maximizes loss(images) by projected gradient ascent within eps of x (default: s.x) and within [0, 1]. Returns the last iterate, detached.
+    """Maximizes loss(images) by projected gradient ascent within eps of x (default: s.x) and within [0, 1].
 
-    eps and step_size are numbers, scalars or one value per sample. step_size defaults to 2.5 eps / steps. The start "uniform" is a random
-    point of the ball (for l2, at a uniform distance), "normal" adds noise of deviation 0.001 as TRADES does, and "clean" is x.
-    eps and norm default to 8/255 and "linf" in a training method, and to s.eps and s.norm in an attack.
+    Returns the last iterate, detached.
+
+    eps and step_size are numbers, scalars or one value per sample. step_size defaults to 2.5 eps / steps. The start
+    "uniform" is a random point of the ball (for l2, at a uniform distance), "normal" adds noise of deviation 0.001 as
+    TRADES does, and "clean" is x. eps and norm default to 8/255 and "linf" in a training method, and to s.eps and
+    s.norm in an attack.
     """
     if eps is None:
         eps = s.eps if s._norm else _DEFAULT_EPS
     norm = norm or (s.norm if s._norm else "linf")
     if norm not in ("linf", "l2") or start not in ("uniform", "normal", "clean") or steps < 0:
-        raise ValueError(f'pgd: norm {norm!r}, start {start!r}, {steps} steps: use "linf" or "l2", "uniform", "normal" or "clean", and 0 or more')
+        raise ValueError(
+            f"pgd: norm {norm!r}, start {start!r}, {steps} steps: "
+            'use "linf" or "l2", "uniform", "normal" or "clean", and 0 or more'
+        )
     for name, value in (("eps", eps), ("step_size", step_size)):
         if norm == "linf" and isinstance(value, (int, float)) and value > 1:
             raise ValueError(f"pgd: {name} is {value:g}, but pixels are in [0, 1]: did you mean {value:g}/255?")

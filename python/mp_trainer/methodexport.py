@@ -1,4 +1,5 @@
-"""Writes a training method, an attack or its loss as a file that mp runs without Python, after checking the trace against the function.
+"""Writes a training method, an attack or its loss as a file that mp runs without Python, after checking the trace
+against the function.
 
 mp runs this module for FILE.py:NAME. model/GRAPH.md describes the file.
 """
@@ -50,12 +51,15 @@ def export_method(
     teacher_features: int | None = None,
     norm: str | None = None,
 ) -> None:
-    """Writes a training method as a .json file for `mp train --training-method`, or a function of kind "attack" or "loss" for `mp attack`.
+    """Writes a training method as a .json file for `mp train --training-method`, or a function of kind "attack" or
+    "loss" for `mp attack`.
 
-    hyperparameters replace the defaults of the method's arguments after the first. They are fixed in the file. classes and the later
-    arguments are needed only if the method's operations depend on them, and restrict the file to such datasets, networks and norms.
+    hyperparameters replace the defaults of the method's arguments after the first. They are fixed in the file. classes
+    and the later arguments are needed only if the method's operations depend on them, and restrict the file to such
+    datasets, networks and norms.
 
-    It raises ExportError, with the line of your source, for what mp cannot run. It warns if the result depends on --shards.
+    It raises ExportError, with the line of your source, for what mp cannot run. It warns if the result depends on
+    --shards.
     """
     path = os.fspath(path)
     if not path.endswith(".json"):
@@ -79,7 +83,9 @@ def _write(path: str, described: Mapping[str, Any]) -> None:
     os.replace(path + ".part", path)
 
 
-def describe(function: Callable[..., Tensor], overrides: Mapping[str, Any], given: Mapping[str, Any], kind: Kind = "training") -> dict[str, Any]:
+def describe(
+    function: Callable[..., Tensor], overrides: Mapping[str, Any], given: Mapping[str, Any], kind: Kind = "training"
+) -> dict[str, Any]:
     """Traces and checks a function, and returns the content of its file. given has fields of Sizes."""
     name = getattr(getattr(function, "func", function), "__name__", type(function).__name__)
     values = _hyperparameters(function, name, overrides, kind)
@@ -98,18 +104,32 @@ def describe(function: Callable[..., Tensor], overrides: Mapping[str, Any], give
         graph = trace(method, name, sizes, kind)
     except ExportError as error:
         if set(missing) - {"norm"} and may_depend_on_dataset(error.__cause__):
-            raise SizeError(f"{error} (traced for {missing[0]}={getattr(sizes, missing[0])}: {_SIZE_ADVICE[missing[0]]})") from error
+            raise SizeError(
+                f"{error} (traced for {missing[0]}={getattr(sizes, missing[0])}: {_SIZE_ADVICE[missing[0]]})"
+            ) from error
         raise
     is_first_format = kind == "training" and not any("features" in key for key in graph.visible_sizes)
-    described = {"version": 1 if is_first_format else FORMAT, "name": name, "hyperparameters": {key: str(value) for key, value in values.items()}}
-    described |= ({} if kind == "training" else {"kind": kind}) | {key: fixed[key] for key in fixed if key in graph.visible_sizes} | _program(graph)
+    described = {
+        "version": 1 if is_first_format else FORMAT,
+        "name": name,
+        "hyperparameters": {key: str(value) for key, value in values.items()},
+    }
+    described |= (
+        ({} if kind == "training" else {"kind": kind})
+        | {key: fixed[key] for key in fixed if key in graph.visible_sizes}
+        | _program(graph)
+    )
     results = compare_trace(method, graph, described, sizes)
     missing = [key for key in missing if key in graph.visible_sizes]
     if missing and not (_holds_for(method, graph, _SECOND._replace(**fixed)) and "norm" not in missing):
         for key in missing:
             if key == missing[-1] or not _holds_for(method, graph, _vary(sizes, key)):
                 raise SizeError(f"the operations of {name} depend on {key}: {_SIZE_ADVICE[key]}")
-    found = list_likely_mistakes(graph.nodes, kind) + list_non_finite_warnings(name, results) + list_shard_warnings(method, name, graph, sizes)
+    found = (
+        list_likely_mistakes(graph.nodes, kind)
+        + list_non_finite_warnings(name, results)
+        + list_shard_warnings(method, name, graph, sizes)
+    )
     changed = [key for key, value in read_variables(function).items() if variables.get(key) != value]
     advice = "in training: use s.step, s.table or s.rows" if kind == "training" else "after tracing"
     found += [f"{name} changes the Python variable {key}, which stays fixed {advice}" for key in changed]
@@ -127,8 +147,17 @@ _SIZE_ADVICE = {
 
 
 def _vary(sizes: Sizes, key: str) -> Sizes:
-    """Changes one size. The numbers of features change together, since a function may compare those of both networks."""
-    return sizes._replace(**{field: getattr(_SECOND, field) for field in Sizes._fields if field == key or "features" in field and "features" in key})
+    """Changes one size.
+
+    The numbers of features change together, since a function may compare those of both networks.
+    """
+    return sizes._replace(
+        **{
+            field: getattr(_SECOND, field)
+            for field in Sizes._fields
+            if field == key or "features" in field and "features" in key
+        }
+    )
 
 
 def select_arguments(function: Callable[..., Tensor], values: Mapping[str, Any]) -> dict[str, Any]:
@@ -147,27 +176,42 @@ def _holds_for(method: Method, graph: MethodGraph, sizes: Sizes) -> bool:
         return False
 
 
-def _hyperparameters(function: Callable[..., Tensor], name: str, overrides: Mapping[str, Any], kind: Kind) -> dict[str, Any]:
+def _hyperparameters(
+    function: Callable[..., Tensor], name: str, overrides: Mapping[str, Any], kind: Kind
+) -> dict[str, Any]:
     """The values of the method's named arguments. Text is parsed as the type of the default."""
     parameters = list(inspect.signature(function).parameters.values())
     if not parameters:
         raise ExportError(f"{name} must take the shard as its first argument")
     if kind == "loss" and (len(parameters) < 2 or parameters[1].default is not inspect.Parameter.empty):
-        raise ExportError(f"the loss {name} must take the adversarial images after the shard, as in def {name}(s, adv); pass a whole attack as --attack")
-    defaults = {p.name: p.default for p in parameters[2 if kind == "loss" else 1 :] if p.kind in (p.POSITIONAL_OR_KEYWORD, p.KEYWORD_ONLY)}
+        raise ExportError(
+            f"the loss {name} must take the adversarial images after the shard, as in def {name}(s, adv); "
+            "pass a whole attack as --attack"
+        )
+    defaults = {
+        p.name: p.default
+        for p in parameters[2 if kind == "loss" else 1 :]
+        if p.kind in (p.POSITIONAL_OR_KEYWORD, p.KEYWORD_ONLY)
+    }
     for key in _THREAT_ARGUMENTS if kind == "attack" else ():
         if key in overrides:
-            raise ExportError(f"{key} of the attack {name} is part of the threat model, not a hyperparameter: use --{key}")
+            raise ExportError(
+                f"{key} of the attack {name} is part of the threat model, not a hyperparameter: use --{key}"
+            )
         defaults.pop(key, None)
     if unknown := sorted(set(overrides) - set(defaults)):
-        raise ExportError(f"{name} has no hyperparameter {unknown[0]!r}: its hyperparameters are {', '.join(defaults) or 'none'}")
+        raise ExportError(
+            f"{name} has no hyperparameter {unknown[0]!r}: its hyperparameters are {', '.join(defaults) or 'none'}"
+        )
     values = {}
     for key, default in defaults.items():
         if key in overrides:
             values[key] = _parse(key, overrides[key], default) if isinstance(overrides[key], str) else overrides[key]
         elif default is inspect.Parameter.empty:
             advice = "; pass a loss as --loss" if kind == "attack" else ""
-            raise ExportError(f"the hyperparameter {key} of {name} has no default: set it, as in --hyperparameters {key}=1{advice}")
+            raise ExportError(
+                f"the hyperparameter {key} of {name} has no default: set it, as in --hyperparameters {key}=1{advice}"
+            )
         elif default is None or isinstance(default, (bool, int, float, str)):
             values[key] = default
     return values
@@ -182,7 +226,9 @@ def _parse(key: str, text: str, default: Any) -> Any:
             raise ExportError(f"hyperparameter {key}={text}: expected true or false")
         return truth
     if default is not None and default is not inspect.Parameter.empty and not isinstance(default, (int, float)):
-        raise ExportError(f"hyperparameter {key} is a {type(default).__name__}: only numbers, booleans and text can be set")
+        raise ExportError(
+            f"hyperparameter {key} is a {type(default).__name__}: only numbers, booleans and text can be set"
+        )
     try:
         if text.lstrip("+-").isdigit() and not isinstance(default, float):
             return int(text)
@@ -208,7 +254,11 @@ def _load(path: str, name: str) -> Callable[..., Tensor]:
         raise explain(error, path) from error
     function = getattr(module, name, None)
     if not callable(function):
-        own = [key for key, value in vars(module).items() if inspect.isfunction(value) and value.__module__ == spec.name and not key.startswith("_")]
+        own = [
+            key
+            for key, value in vars(module).items()
+            if inspect.isfunction(value) and value.__module__ == spec.name and not key.startswith("_")
+        ]
         raise ExportError(f"{path} has no function {name!r}: it defines {', '.join(own) or 'none'}")
     return function
 
@@ -219,10 +269,17 @@ def _main(request: Mapping[str, Any]) -> None:
     kind: Kind = request["kind"] or "training"
     function, values = _load(request["source"], request["name"]), request["hyperparameters"]
     try:
-        _write(request["output"], describe(function, values if kind == "training" else select_arguments(function, values), request["sizes"], kind))
+        _write(
+            request["output"],
+            describe(
+                function, values if kind == "training" else select_arguments(function, values), request["sizes"], kind
+            ),
+        )
     except ExportError as error:
         # A trial has made-up sizes, which a valid function may reject in many ways.
-        may_need_sizes = isinstance(error, SizeError) or isinstance(error.__cause__, (AssertionError, LookupError, RuntimeError))
+        may_need_sizes = isinstance(error, SizeError) or isinstance(
+            error.__cause__, (AssertionError, LookupError, RuntimeError)
+        )
         if not (request["trial"] and (may_need_sizes or str(error).endswith(SHARD_SIZE_ADVICE))):
             raise
 

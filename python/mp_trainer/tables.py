@@ -9,7 +9,9 @@ from typing import Any, TypedDict, overload
 from .api import Model, Option, _path, _run
 
 Statistic = TypedDict("Statistic", {"mean": float, "std": float | None})
-RunResult = TypedDict("RunResult", {"run": str, "seed": int, "clean": float, "robust": float | None, "validation": float | None})
+RunResult = TypedDict(
+    "RunResult", {"run": str, "seed": int, "clean": float, "robust": float | None, "validation": float | None}
+)
 ExcludedRun = TypedDict("ExcludedRun", {"run": str, "state": str, "reason": str})
 Note = TypedDict("Note", {"text": str, "runs": list[str]})
 

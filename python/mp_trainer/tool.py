@@ -1,4 +1,7 @@
-"""Runs a module for the mp command: python -m mp_trainer.tool PACKAGES MODULE ARGUMENTS. Bad input exits with 64, after a last line that explains it."""
+"""Runs a module for the mp command: python -m mp_trainer.tool PACKAGES MODULE ARGUMENTS.
+
+Bad input exits with 64, after a last line that explains it.
+"""
 
 import re
 import runpy
@@ -9,7 +12,10 @@ _MAX_MESSAGE = 500
 
 
 def explain(error: BaseException) -> str:
-    """An exception as one line. A ValueError is taken to be written for the user; for others, the first cause says most."""
+    """An exception as one line.
+
+    A ValueError is taken to be written for the user; for others, the first cause says most.
+    """
     if isinstance(error, ValueError) and str(error).strip():
         return str(error).strip().partition("\n")[0]
     while error.__cause__ is not None:
@@ -23,7 +29,10 @@ def main() -> int:
     missing = [name for name in packages if find_spec(name) is None]
     try:
         if missing:
-            raise ValueError(f"this needs Python packages that are not installed: run `{sys.executable} -m pip install {' '.join(missing)}`")
+            raise ValueError(
+                "this needs Python packages that are not installed: "
+                f"run `{sys.executable} -m pip install {' '.join(missing)}`"
+            )
         runpy.run_module(f"mp_trainer.{module}", run_name="__main__")
     except Exception as error:  # noqa: BLE001 - the libraries reject a model with errors of any type
         sys.stdout.flush()

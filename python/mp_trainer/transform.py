@@ -13,7 +13,10 @@ if TYPE_CHECKING:
 
 
 class Transform:
-    """Maps a Pillow image to a model's input [channels size size]. spec has the steps' parameters, for other programs."""
+    """Maps a Pillow image to a model's input [channels size size].
+
+    spec has the steps' parameters, for other programs.
+    """
 
     def __init__(self, images: Mapping[str, Any], size: int) -> None:
         """images is a file's mp.images, and size its default size."""
@@ -48,7 +51,8 @@ class Transform:
             left, top = (-((side - length) // 2) for length in image.size)
             image = image.crop((left, top, left + side, top + side))
         width, height = (short * length // min(image.size) if fit == "crop" else short for length in image.size)
-        for step in (width, image.height), (width, height):  # Pillow 13 may choose the other order, which rounds differently
+        # Pillow 13 may choose the other order, which rounds differently
+        for step in (width, image.height), (width, height):
             image = image.resize(step, Image.Resampling[self.spec["interpolation"].upper()])
         floor = fit == "crop" and self.spec.get("preprocessor") == "transformers"
         left, top = ((length - size) // 2 if floor else round((length - size) / 2) for length in image.size)

@@ -2,7 +2,8 @@
 
     python -m mp_trainer.verify LIBRARY FOLDER REFERENCE
 
-REFERENCE is a directory with images N.png, and in reference.safetensors mp's pixels and outputs for them. The result goes to check.json there.
+REFERENCE is a directory with images N.png, and in reference.safetensors mp's pixels and outputs for them. The result
+goes to check.json there.
 """
 
 from __future__ import annotations
@@ -27,7 +28,8 @@ from .transform import Transform
 
 # Differences between outputs, as fractions of the largest one. Rounding in float32 gives about 1e-5.
 _WARNING_LIMIT, _ERROR_LIMIT = 1e-3, 1e-2
-# The mean difference between preprocessed pixels, in 8-bit levels. Pillow 13 may resize rows first, which gives up to 0.35.
+# The mean difference between preprocessed pixels, in 8-bit levels. Pillow 13 may resize rows first, which gives up to
+# 0.35.
 _PIXEL_LIMIT = 0.5
 
 
@@ -66,12 +68,16 @@ class Reference:
         self.std = torch.tensor(images["std"]).view(-1, 1, 1)
         self.inputs = (self.pixels - torch.tensor(images["mean"]).view(-1, 1, 1)) / self.std
 
-    def compare_outputs(self, check: Check, run: Callable[[torch.Tensor], torch.Tensor], *, end_to_end: bool = False) -> None:
+    def compare_outputs(
+        self, check: Check, run: Callable[[torch.Tensor], torch.Tensor], *, end_to_end: bool = False
+    ) -> None:
         """Runs mp's inputs in batches of two sizes."""
         inputs, want = (self.pixels, scores(self.outputs, self.output)) if end_to_end else (self.inputs, self.outputs)
         got = torch.cat([run(inputs[:1]), run(inputs[1:])]).float()
         if got.shape != want.shape:
-            raise ValueError(f"{check.library} returns {list(got.shape)} for {len(inputs)} images, and mp {list(want.shape)}")
+            raise ValueError(
+                f"{check.library} returns {list(got.shape)} for {len(inputs)} images, and mp {list(want.shape)}"
+            )
         difference, scale = float((got - want).abs().max()), max(float(self.outputs.abs().max()), 1e-3)
         text = f"the outputs of {check.library} differ from those of mp predict by {difference:.2g}"
         if not difference <= _ERROR_LIMIT * scale:
@@ -79,18 +85,28 @@ class Reference:
         check.difference = difference
         check.warnings += [text] if difference > _WARNING_LIMIT * scale else []
 
-    def compare_preprocessing(self, check: Check, preprocess: Callable[[Any], torch.Tensor], *, end_to_end: bool = False) -> None:
+    def compare_preprocessing(
+        self, check: Check, preprocess: Callable[[Any], torch.Tensor], *, end_to_end: bool = False
+    ) -> None:
         if find_spec("PIL") is None:
             return
         from PIL import Image
 
         mode = "L" if self.channels == 1 else "RGB"
-        got = torch.stack([preprocess(Image.open(os.path.join(self.folder, f"{i}.png")).convert(mode)) for i in range(len(self.pixels))])
+        got = torch.stack(
+            [
+                preprocess(Image.open(os.path.join(self.folder, f"{i}.png")).convert(mode))
+                for i in range(len(self.pixels))
+            ]
+        )
         if got.shape != self.inputs.shape:
             raise ValueError(f"its preprocessing gives {list(got.shape)}, and mp's {list(self.inputs.shape)}")
         error = got - self.pixels if end_to_end else (got - self.inputs) * self.std
         if (levels := 255 * float(error.abs().mean((1, 2, 3)).max())) > _PIXEL_LIMIT:
-            check.warnings.append(f"the exported preprocessing differs from mp's by {levels:.1f} of 255 levels on average, so predictions differ too")
+            check.warnings.append(
+                f"the exported preprocessing differs from mp's by {levels:.1f} of 255 levels on average, "
+                "so predictions differ too"
+            )
 
 
 def scores(outputs: torch.Tensor, output: str | None) -> torch.Tensor:

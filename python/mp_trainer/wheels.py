@@ -1,7 +1,7 @@
 """Downloads pinned wheels with pip, for the launcher and for make.
 
-pip gets the user's settings for reaching an index, and no others: constraints, require-virtualenv, user, target, no-binary and the like
-describe the user's own environment, into which nothing is installed.
+pip gets the user's settings for reaching an index, and no others: constraints, require-virtualenv, user, target,
+no-binary and the like describe the user's own environment, into which nothing is installed.
 """
 
 from __future__ import annotations
@@ -28,18 +28,28 @@ class DownloadError(Exception):
 
 
 def config_files() -> list[str]:
-    """pip's configuration files, lowest precedence first. `pip config list` will not do: `user` and `quiet` in these files change its output."""
+    """pip's configuration files, lowest precedence first.
+
+    `pip config list` will not do: `user` and `quiet` in these files change its output.
+    """
     named = os.environ.get("PIP_CONFIG_FILE")
     if named == os.devnull:
         return []
-    folders = [os.path.join(folder, "pip") for folder in (os.environ.get("XDG_CONFIG_DIRS") or "/etc/xdg").split(":")] + ["/etc"]
+    folders = [
+        os.path.join(folder, "pip") for folder in (os.environ.get("XDG_CONFIG_DIRS") or "/etc/xdg").split(":")
+    ] + ["/etc"]
     if not (named and os.path.exists(named)):
-        folders += [os.path.expanduser("~/.pip"), os.path.join(os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config"), "pip")]
+        folders += [
+            os.path.expanduser("~/.pip"),
+            os.path.join(os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config"), "pip"),
+        ]
     return [os.path.join(folder, "pip.conf") for folder in (*folders, sys.prefix)] + ([named] if named else [])
 
 
 def user_options() -> dict[str, str]:
-    """The options that `pip download` would use. [install] fills gaps, since many users configure their index only there."""
+    """The options that `pip download` would use. [install] fills gaps, since many users configure their index only
+    there.
+    """
 
     def normalized(name: str) -> str:
         name = name.lower().replace("_", "-").lstrip("-")
@@ -59,10 +69,15 @@ def user_options() -> dict[str, str]:
 
 
 def pip_environment() -> dict[str, str]:
-    """This process's environment with only the kept options. They travel as variables because URLs may contain passwords."""
+    """This process's environment with only the kept options.
+
+    They travel as variables because URLs may contain passwords.
+    """
     options = user_options()
     kept = {name: value for name, value in options.items() if name in KEPT_OPTIONS}
-    kept.update((name, feature) for name, feature in CERTIFICATE_FEATURES.items() if feature in options.get(name, "").split())
+    kept.update(
+        (name, feature) for name, feature in CERTIFICATE_FEATURES.items() if feature in options.get(name, "").split()
+    )
     kept.update({"config-file": os.devnull, "disable-pip-version-check": "1", "root-user-action": "ignore"})
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PIP_")}
     environment.update(("PIP_" + name.upper().replace("-", "_"), value) for name, value in kept.items())
@@ -74,16 +89,39 @@ def platform_options() -> list[str]:
     python = "{}.{}".format(*sys.version_info[:2]) if (3, 10) <= sys.version_info[:2] <= (3, 14) else "3.12"
     # pip matches only the tags that are named: it does not infer those of an older glibc.
     tags = [f"manylinux_2_{minor}" for minor in range(28, 4, -1)] + ["manylinux2014", "manylinux2010", "manylinux1"]
-    return ["--only-binary=:all:", "--implementation=cp", f"--python-version={python}", *(f"--platform={tag}_x86_64" for tag in tags)]
+    return [
+        "--only-binary=:all:",
+        "--implementation=cp",
+        f"--python-version={python}",
+        *(f"--platform={tag}_x86_64" for tag in tags),
+    ]
 
 
 def download(lists: list[str], folder: str, quiet: bool = False) -> None:
     """Downloads the wheels of these requirements files into folder and verifies their hashes."""
     os.makedirs(folder, exist_ok=True)
-    command = [sys.executable, "-m", "pip", "download", "--no-deps", "--require-hashes", "--dest", folder, *platform_options()]
+    command = [
+        sys.executable,
+        "-m",
+        "pip",
+        "download",
+        "--no-deps",
+        "--require-hashes",
+        "--dest",
+        folder,
+        *platform_options(),
+    ]
     command += [f"--requirement={name}" for name in lists] + (["--quiet"] if quiet else [])
     # /tmp may be too small for pip's temporary files. Standard output is reserved for mp.
-    done = subprocess.run(command, check=False, env={**pip_environment(), "TMPDIR": folder}, stdout=2, stderr=subprocess.PIPE, text=True, errors="replace")
+    done = subprocess.run(
+        command,
+        check=False,
+        env={**pip_environment(), "TMPDIR": folder},
+        stdout=2,
+        stderr=subprocess.PIPE,
+        text=True,
+        errors="replace",
+    )
     if done.returncode:
         raise DownloadError(diagnose(done.stderr) or f"pip exited with status {done.returncode}")
 
@@ -96,7 +134,10 @@ def diagnose(stderr: str) -> str:
     if "No space left" in stderr:
         return "the disk is full: free some space"
     if missing := re.search(r"satisfies the requirement (\S+?)===(\S+) \(from versions: (?!none)", stderr):
-        return f"pip's index has other versions of {missing[1]}, but not PyPI's {missing[2]}: add PyPI or a mirror of it with PIP_EXTRA_INDEX_URL"
+        return (
+            f"pip's index has other versions of {missing[1]}, but not PyPI's {missing[2]}: "
+            "add PyPI or a mirror of it with PIP_EXTRA_INDEX_URL"
+        )
     if "CERTIFICATE_VERIFY_FAILED" in stderr:
         return "pip does not trust the certificate of its index: set PIP_CERT to your CA bundle"
     if "(from versions: none)" in stderr or "onnection" in stderr:

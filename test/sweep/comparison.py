@@ -21,16 +21,19 @@ from torch import Tensor, nn
 from torchvision.transforms.functional import to_pil_image
 from wrappers import select_logits, wrap_randomly
 
-# Of the relative L2 error. Gradients need more, because rounding moves a few inputs of a ReLU or max pooling across its kink.
+# Of the relative L2 error. Gradients need more, because rounding moves a few inputs of a ReLU or max pooling across its
+# kink.
 TOLERANCES = {"logits": 1e-4, "input gradient": 1e-2, "update": 1e-2, "statistics": 1e-3}
-# One such input in a small map, or one at MeanSparse's threshold, can cause this much. Unlike a wrong formula, it does not recur with other images.
+# One such input in a small map, or one at MeanSparse's threshold, can cause this much. Unlike a wrong formula, it does
+# not recur with other images.
 _MAX_KINK_ERROR = 0.1
 
 _FILE = "net.safetensors"
 _LR = 0.01
 _ONE_STEP = f"""
-    --recipe best --epochs 1 --batch-size {CLASSES} --optimizer sgd --lr {_LR} --schedule constant --warmup 0 --momentum 0 --nesterov=false
-    --weight-decay 0 --clip-grad 0 --ema 0 --head-lr-factor 1 --augment none --label-smoothing 0 --mixup 0 --cutmix 0
+    --recipe best --epochs 1 --batch-size {CLASSES} --optimizer sgd --lr {_LR} --schedule constant --warmup 0
+    --momentum 0 --nesterov=false --weight-decay 0 --clip-grad 0 --ema 0 --head-lr-factor 1 --augment none
+    --label-smoothing 0 --mixup 0 --cutmix 0
     --store raw --workers 1 --shards 1 --http none --fail-after 120s --pictures=false
 """
 
@@ -101,7 +104,9 @@ def _write_images(size: int) -> Tensor:
 def _run_mp(line: str) -> Any:
     environment = {name: value for name, value in os.environ.items() if not name.startswith("MP_")}
     environment |= {"XDG_CACHE_HOME": os.path.abspath("cache"), "MP_THREADS": "1", "MP_DEVICE": "cpu"}
-    done = subprocess.run(["mp", *line.split(), "--json"], env=environment, capture_output=True, text=True, timeout=900, check=False)
+    done = subprocess.run(
+        ["mp", *line.split(), "--json"], env=environment, capture_output=True, text=True, timeout=900, check=False
+    )
     if done.returncode:
         raise Mismatch(f"mp {line.split()[0]} exits with {done.returncode}: {done.stderr[-500:]}")
     return json.loads(done.stdout)
@@ -119,12 +124,17 @@ def _check_inference(net: nn.Module, images: Tensor, result: Result) -> None:
 
     # mp prints probabilities, which give the logits up to a constant. --embeddings fails unless the head was found.
     rows = _run_mp(f"predict data/train --checkpoint {_FILE} --top 0 --names --embeddings features.npy")["images"]
-    got = torch.tensor([[p for _, p in sorted(zip(row["labels"], row["probabilities"], strict=True))] for row in rows], dtype=torch.float64).log()
+    got = torch.tensor(
+        [[p for _, p in sorted(zip(row["labels"], row["probabilities"], strict=True))] for row in rows],
+        dtype=torch.float64,
+    ).log()
     result.errors["logits"] = _measure_error(got + logits.detach().logsumexp(1, keepdim=True), logits.detach())
 
     _run_mp(f"explain data/train --checkpoint {_FILE} --method inputxgradient,gradcam --maps maps.safetensors")
     maps = load_file("maps.safetensors")
-    products, cams = (torch.cat([t for name, t in maps.items() if method in name]) for method in ("inputxgradient", "gradcam"))
+    products, cams = (
+        torch.cat([t for name, t in maps.items() if method in name]) for method in ("inputxgradient", "gradcam")
+    )
     result.errors["input gradient"] = _measure_error(products, images * gradient)
     result.gradcam_size = cams.shape[-1]
     if not cams.isfinite().all() or cams.shape[-1] < 2 or cams.shape[-1] != cams.shape[-2]:
@@ -156,18 +166,30 @@ def _check_update(net: nn.Module, images: Tensor, result: Result) -> None:
     # mp does not run the layers of an auxiliary output, so their statistics stay as they were.
     auxiliary = {name.rpartition(".")[0] for name, p in parameters.items() if p.requires_grad and p.grad is None}
     want |= {name: t for name, t in before.items() if name not in parameters and name.rpartition(".")[0] in auxiliary}
-    statistics = [name for name, t in want.items() if name not in parameters and t.is_floating_point() and not torch.equal(t, before[name])]
+    statistics = [
+        name
+        for name, t in want.items()
+        if name not in parameters and t.is_floating_point() and not torch.equal(t, before[name])
+    ]
     for name in sorted(want.keys() - {*updated, *statistics}):
         if not torch.equal(got[name], want[name]) and not name.endswith("num_batches_tracked"):
             raise Mismatch(f"mp changes {name}, and PyTorch does not")
     for kind, names in ("update", updated), ("statistics", statistics):
         if names:
-            result.errors[kind] = _compare_changes(*({name: state[name] - before[name] for name in names} for state in (got, want)))
+            result.errors[kind] = _compare_changes(
+                *({name: state[name] - before[name] for name in names} for state in (got, want))
+            )
 
 
 def _compare_changes(got: State, want: State) -> float:
-    """The error of all tensors together. It could hide a small tensor that is wrong, so each is checked coarsely too."""
-    errors, sizes = (torch.stack(norms) for norms in ([(got[name] - t).norm() for name, t in want.items()], [t.norm() for t in want.values()]))
+    """The error of all tensors together.
+
+    It could hide a small tensor that is wrong, so each is checked coarsely too.
+    """
+    errors, sizes = (
+        torch.stack(norms)
+        for norms in ([(got[name] - t).norm() for name, t in want.items()], [t.norm() for t in want.values()])
+    )
     for name, error, size in zip(want, errors, sizes, strict=True):
         if error > 0.2 * size + 1e-4 * sizes.norm():
             raise Mismatch(f"the change of {name} differs from PyTorch's by {error / size:.0%}")

@@ -30,13 +30,14 @@ _VIT = {"embed_dim": 48, "depth": 2, "num_heads": 2}
 _SWIN = {"embed_dim": 16, "depths": (2, 1), "num_heads": (1, 2), "window_size": 4}
 
 _TIMM_UNCHANGED = """
-    caformer_s18 convmixer_768_32 cpubone_nano cs3darknet_focus_s csatv2 cspnext_tiny dla46x_c eca_botnext26ts_256 edgenext_xx_small
-    efficientformerv2_s0 efficientvit_b0 efficientvit_m0 emo_1m ese_vovnet19b_slim_dw fasternet_t0 fastvit_t8 focalnet_tiny_srf
-    ghostnetv2_100 gmlp_ti16_224 hardcorenas_a hgnetv2_b0 hrnet_w18_small iformer_t inception_next_atto lcnetv2_small legacy_seresnet18
-    legacy_xception levit_128s lowformer_b0 mobilenetv3_small_050 mobilevit_xxs mvitv2_tiny nest_tiny nextvit_small pit_ti_224
-    pnasnet5large pvt_v2_b0 regnety_002 repghostnet_050 repvit_m0_9 shvit_s1 starnet_s050 swiftformer_xs test_byobnet test_convnext
-    test_efficientnet test_mambaout test_maxvit test_nfnet test_resnet test_vit test_vit_relpos tiny_vit_5m_224 tinynext_t visformer_tiny
-    vitamin_small_224 volo_d1_224 xception41 xcit_nano_12_p16_224
+    caformer_s18 convmixer_768_32 cpubone_nano cs3darknet_focus_s csatv2 cspnext_tiny dla46x_c eca_botnext26ts_256
+    edgenext_xx_small efficientformerv2_s0 efficientvit_b0 efficientvit_m0 emo_1m ese_vovnet19b_slim_dw fasternet_t0
+    fastvit_t8 focalnet_tiny_srf ghostnetv2_100 gmlp_ti16_224 hardcorenas_a hgnetv2_b0 hrnet_w18_small iformer_t
+    inception_next_atto lcnetv2_small legacy_seresnet18 legacy_xception levit_128s lowformer_b0
+    mobilenetv3_small_050 mobilevit_xxs mvitv2_tiny nest_tiny nextvit_small pit_ti_224 pnasnet5large pvt_v2_b0
+    regnety_002 repghostnet_050 repvit_m0_9 shvit_s1 starnet_s050 swiftformer_xs test_byobnet test_convnext
+    test_efficientnet test_mambaout test_maxvit test_nfnet test_resnet test_vit test_vit_relpos tiny_vit_5m_224
+    tinynext_t visformer_tiny vitamin_small_224 volo_d1_224 xception41 xcit_nano_12_p16_224
 """
 
 # Arguments of timm.create_model, the image size if it is not 64, and whether to use build_narrow.
@@ -100,7 +101,8 @@ def _list_timm() -> dict[str, Family]:
     families = {}
     for module in timm.list_modules():
         names = timm.list_models(module=module)
-        name = next((name for name in names if name in _TIMM), names[0])  # a family that is new in timm runs without arguments
+        # a family that is new in timm runs without arguments
+        name = next((name for name in names if name in _TIMM), names[0])
         options = dict(_TIMM.get(name, {}))
         size, is_narrow = options.pop("size", 64), options.pop("narrow", False)
         build = functools.partial(_build_timm, name, size, options)
@@ -123,19 +125,35 @@ def _list_torchvision() -> dict[str, Family]:
         return Family(name, size, lambda: getattr(models, name)(*args, num_classes=CLASSES, **options))
 
     swin, stage = models.swin_transformer, models.convnext.CNBlockConfig
-    every = {models.get_model_builder(name).__module__.rpartition(".")[2]: define(name) for name in reversed(models.list_models(models))}
+    every = {
+        models.get_model_builder(name).__module__.rpartition(".")[2]: define(name)
+        for name in reversed(models.list_models(models))
+    }
     return every | {
         "alexnet": Family("alexnet", 96, lambda: _narrow_classifier(models.alexnet(num_classes=CLASSES))),
         "convnext": define("ConvNeXt", [stage(16, 32, 1), stage(32, None, 1)], 0.1),
         "densenet": define("DenseNet", 8, (2, 2), 16),
-        "googlenet": Family("googlenet", 64, lambda: build_narrow(lambda: models.GoogLeNet(CLASSES, transform_input=True, init_weights=False))),
-        "inception": define("inception_v3", size=107, init_weights=False, aux_logits=False),  # the auxiliary head needs 299 px
+        "googlenet": Family(
+            "googlenet",
+            64,
+            lambda: build_narrow(lambda: models.GoogLeNet(CLASSES, transform_input=True, init_weights=False)),
+        ),
+        # the auxiliary head needs 299 px
+        "inception": define("inception_v3", size=107, init_weights=False, aux_logits=False),
         "maxvit": define("MaxVit", (64, 64), 16, 4, [32], [1], 16, 0.1),
         "mobilenetv3": define("mobilenet_v3_small"),
         "regnet": define("regnet_y_400mf"),
         "resnet": define("resnet18"),
-        "swin_transformer": define("SwinTransformer", [4, 4], 16, [2, 1], [1, 2], [4, 4], block=swin.SwinTransformerBlockV2),
-        "vgg": Family("VGG", 32, lambda: _narrow_classifier(models.VGG(models.vgg.make_layers([16, "M", 32, "M", 512, "M"]), CLASSES, False))),
+        "swin_transformer": define(
+            "SwinTransformer", [4, 4], 16, [2, 1], [1, 2], [4, 4], block=swin.SwinTransformerBlockV2
+        ),
+        "vgg": Family(
+            "VGG",
+            32,
+            lambda: _narrow_classifier(
+                models.VGG(models.vgg.make_layers([16, "M", 32, "M", 512, "M"]), CLASSES, False)
+            ),
+        ),
         "vision_transformer": define("VisionTransformer", 64, 16, 2, 2, 32, 64),
     }
 
@@ -161,8 +179,14 @@ def _build_composite(m: Any) -> nn.Module:
 
 
 def _build_mixed(m: Any) -> nn.Module:
-    maps, nets = _import_architecture("output_maps"), [_import_architecture("dm_wide_resnet").DMWideResNet(CLASSES, 10, 1) for _ in range(2)]
-    return m.NonLinMixedClassifier(*nets, {"std_map": maps.HardMaxMap(), "rob_map": maps.LNClampPowerScaleMap(), "alpha": 0.9, "alpha_diffable": 0.9})
+    maps, nets = (
+        _import_architecture("output_maps"),
+        [_import_architecture("dm_wide_resnet").DMWideResNet(CLASSES, 10, 1) for _ in range(2)],
+    )
+    return m.NonLinMixedClassifier(
+        *nets,
+        {"std_map": maps.HardMaxMap(), "rob_map": maps.LNClampPowerScaleMap(), "alpha": 0.9, "alpha_diffable": 0.9},
+    )
 
 
 def _build_ode(m: Any) -> nn.Module:
@@ -170,12 +194,16 @@ def _build_ode(m: Any) -> nn.Module:
 
 
 def _build_sparse(m: Any) -> nn.Module:
-    return m.get_sparse_model(timm.create_model("convnext_large", num_classes=CLASSES, depths=(1, 0, 0, 0), dims=(192, 32, 32, 32)), "imagenet-Linf")
+    return m.get_sparse_model(
+        timm.create_model("convnext_large", num_classes=CLASSES, depths=(1, 0, 0, 0), dims=(192, 32, 32, 32)),
+        "imagenet-Linf",
+    )
 
 
 def _list_robustbench() -> dict[str, Family]:
     """Empty if the package is not installed."""
-    for name in "robustbench", "robustbench.model_zoo":  # skips their __init__.py, which imports the attacks and downloaders
+    # skips their __init__.py, which imports the attacks and downloaders
+    for name in "robustbench", "robustbench.model_zoo":
         spec = importlib.util.find_spec(name)
         if spec is None:
             return {}
@@ -188,18 +216,27 @@ def _list_robustbench() -> dict[str, Family]:
         "Meansparse_ra_wrn_70_16": ("NormalizedWideResNet", lambda m: m.NormalizedWideResNet(*robust_arch)),
         "Meansparse_swin_L": ("SwinTransformer", lambda m: m.SwinTransformer(32, num_classes=CLASSES, **_SWIN)),
         "Meansparse_wrn_70_16": ("DMWideResNet", lambda m: m.DMWideResNet(CLASSES, 10, 1, nn.SiLU)),
-        "Meansparse_wrn_94_16": ("MeanSparse_DMWideResNet", lambda m: m.MeanSparse_DMWideResNet(CLASSES, 10, 1, nn.SiLU)),
+        "Meansparse_wrn_94_16": (
+            "MeanSparse_DMWideResNet",
+            lambda m: m.MeanSparse_DMWideResNet(CLASSES, 10, 1, nn.SiLU),
+        ),
         "alexnet": ("TimmAlexNet", lambda m: _narrow_classifier(m.TimmAlexNet(CLASSES))),
         "bit_rn_v2": ("ResNetV2", lambda m: m.ResNetV2(_ONE_EACH, 1, CLASSES)),
         "boosting_wide_resnet": ("BoostingWideResNet", lambda m: m.BoostingWideResNet(10, 1)),
         "comp_model": ("CompositeModel", _build_composite),
         "convnext_v2": ("ConvNeXtV2", lambda m: m.ConvNeXtV2(3, CLASSES, _ONE_EACH, _WIDTHS)),
         "convstem_models": ("convnext_t_cvst", lambda m: m.get_convstem_models("convnext_t_cvst")),
-        "deit": ("tian2022deeper_deit_s", lambda m: m.tian2022deeper_deit_s_imagenet_corruptions(num_classes=CLASSES, img_size=64)),
+        "deit": (
+            "tian2022deeper_deit_s",
+            lambda m: m.tian2022deeper_deit_s_imagenet_corruptions(num_classes=CLASSES, img_size=64),
+        ),
         "dm_wide_resnet": ("DMWideResNet", lambda m: m.DMWideResNet(CLASSES, 10, 1, m.Swish)),
         "mixing_net": ("NonLinMixedClassifier", _build_mixed),
         "paf_wide_resnet": ("PAF_WideResNet", lambda m: m.PAF_WideResNet(m.PSSiLU(), 10, CLASSES, 1)),
-        "resnest": ("ResNest", lambda m: m.ResNest(m.Bottleneck, _ONE_EACH, 4, 1, 8, CLASSES, avg_down=True, avd=True, swish=True)),
+        "resnest": (
+            "ResNest",
+            lambda m: m.ResNest(m.Bottleneck, _ONE_EACH, 4, 1, 8, CLASSES, avg_down=True, avd=True, swish=True),
+        ),
         "resnet": ("PreActResNet", lambda m: m.PreActResNet(m.PreActBlock, _ONE_EACH, CLASSES)),
         "resnext": ("CifarResNeXt", lambda m: m.CifarResNeXt(m.ResNeXtBottleneck, 11, 4, 4, CLASSES)),
         "robust_resnet": ("PreActResNet", lambda m: m.PreActResNet(*narrow, pre_process=True)),
@@ -208,7 +245,10 @@ def _list_robustbench() -> dict[str, Family]:
         "sodef_layers": ("ODEBlock", _build_ode),
         "sparsified_model": ("MeanSparse_imagenet", _build_sparse),
         "wide_resnet": ("WideResNet", lambda m: m.WideResNet(10, CLASSES, 1, sub_block1=True)),
-        "xcit": ("debenedetti2022light_xcit_s12", lambda m: m.debenedetti2022light_xcit_s12_cifar10_linf(num_classes=CLASSES)),
+        "xcit": (
+            "debenedetti2022light_xcit_s12",
+            lambda m: m.debenedetti2022light_xcit_s12_cifar10_linf(num_classes=CLASSES),
+        ),
     }
     sizes = {"alexnet": 96, "convnext_v2": 64, "convstem_models": 64, "deit": 64, "sparsified_model": 64}
 
@@ -223,4 +263,8 @@ def _list_robustbench() -> dict[str, Family]:
 def list_families() -> dict[str, Family]:
     """The families by LIBRARY/FILE."""
     libraries = {"timm": _list_timm(), "torchvision": _list_torchvision(), "robustbench": _list_robustbench()}
-    return {f"{library}/{name}": families[name] for library, families in libraries.items() for name in sorted(families, key=str.lower)}
+    return {
+        f"{library}/{name}": families[name]
+        for library, families in libraries.items()
+        for name in sorted(families, key=str.lower)
+    }

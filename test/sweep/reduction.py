@@ -24,7 +24,8 @@ class Skipped(nn.Module):
 
 def build_reduced(build: Callable[[], nn.Module], size: int) -> nn.Module:
     with contextlib.ExitStack() as stack:
-        for name in "uniform_", "normal_", "erfinv_":  # most of these weights are removed, and the others are drawn below
+        # most of these weights are removed, and the others are drawn below
+        for name in "uniform_", "normal_", "erfinv_":
             stack.enter_context(mock.patch.object(Tensor, name, lambda t, *_args, **_kwargs: t.zero_()))
         net = build()
     _remove_repeated_blocks(net, size)
@@ -40,7 +41,9 @@ def build_narrow(build: Callable[[], nn.Module]) -> nn.Module:
     """Divides the widths by 8, for a model that has no argument for them."""
 
     def narrow(init: Callable[..., None], widths: int) -> Callable[..., None]:
-        return lambda self, *args, **kwargs: init(self, *(n if n % 8 else n // 8 for n in args[:widths]), *args[widths:], **kwargs)
+        return lambda self, *args, **kwargs: init(
+            self, *(n if n % 8 else n // 8 for n in args[:widths]), *args[widths:], **kwargs
+        )
 
     with contextlib.ExitStack() as stack:
         for layer, widths in (nn.Conv2d, 2), (nn.Linear, 2), (nn.BatchNorm2d, 1):
@@ -104,7 +107,9 @@ def _draw_weights(net: nn.Module) -> None:
 
 @torch.no_grad()
 def calibrate_norms(net: nn.Module, images: Tensor) -> None:
-    """Sets the running statistics near those of the images, so that activations neither vanish nor explode in evaluation mode."""
+    """Sets the running statistics near those of the images, so that activations neither vanish nor explode in
+    evaluation mode.
+    """
 
     def calibrate(norm: Any, args: tuple[Tensor, ...]) -> None:
         variance, mean = torch.var_mean(args[0].transpose(0, 1).flatten(1), 1)

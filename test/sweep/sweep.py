@@ -60,22 +60,33 @@ def _run_families(families: dict[str, Family], folder: Path, options: argparse.N
     seed = options.seed
     paths = {name: folder.resolve() / f"{name.replace('/', '-')}-{seed}.json" for name in families}
     results = {name: _read_result(family, paths[name]) for name, family in families.items()}
-    pending = [name for name in random.Random(seed).sample(list(families), len(families)) if results[name].status != "passed"]
+    pending = [
+        name for name in random.Random(seed).sample(list(families), len(families)) if results[name].status != "passed"
+    ]
     running: dict[Any, BaseProcess] = {}  # by sentinel
 
     def collect_next() -> None:
         process = running.pop(wait(running)[0])
         process.join()
         name = process.name
-        r = results[name] = Result(families[name].model, reason="Python crashed") if process.exitcode else _read_result(families[name], paths[name])
+        r = results[name] = (
+            Result(families[name].model, reason="Python crashed")
+            if process.exitcode
+            else _read_result(families[name], paths[name])
+        )
         errors = " ".join(f"{error:.0e}" for error in r.errors.values())
-        print(f"[{_count_cpu_seconds():.0f} CPU s] {name} ({', '.join(r.wrappers)}): {r.status} {errors} {r.reason}", flush=True)
+        print(
+            f"[{_count_cpu_seconds():.0f} CPU s] {name} ({', '.join(r.wrappers)}): {r.status} {errors} {r.reason}",
+            flush=True,
+        )
 
     for name in sorted(pending, key=lambda name: paths[name].exists()):
         if _count_cpu_seconds() > 60 * options.minutes:
             break
         # A forked process isolates the family without importing torch again.
-        process = multiprocessing.get_context("fork").Process(target=_check_and_store, name=name, args=(families[name], f"{seed}/{name}", paths[name]))
+        process = multiprocessing.get_context("fork").Process(
+            target=_check_and_store, name=name, args=(families[name], f"{seed}/{name}", paths[name])
+        )
         process.start()
         running[process.sentinel] = process
         if len(running) >= options.jobs:
@@ -89,8 +100,12 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--only", default="", help="regular expression that selects families, such as timm/swin")
     parser.add_argument("--seed", type=int, default=0, help="selects the wrappers, weights and images")
-    parser.add_argument("--results", type=Path, help="folder that keeps the results; a family that has passed there does not run again")
-    parser.add_argument("--minutes", type=float, default=float("inf"), help="CPU time after which no further family starts")
+    parser.add_argument(
+        "--results", type=Path, help="folder that keeps the results; a family that has passed there does not run again"
+    )
+    parser.add_argument(
+        "--minutes", type=float, default=float("inf"), help="CPU time after which no further family starts"
+    )
     parser.add_argument("--jobs", type=int, default=1, help="number of families that run concurrently")
     parser.add_argument("--robustbench", help="folder in which that package is installed")
     parser.add_argument("--table", type=Path, help="Markdown file whose section Results is rewritten")
@@ -110,7 +125,9 @@ def main() -> int:
         results = _run_families(families, folder, options)
     if options.table:
         write_table(options.table, results, options.seed)
-    passed, refused, failed = (sum(r.status == status for r in results.values()) for status in ("passed", "refused", "failed"))
+    passed, refused, failed = (
+        sum(r.status == status for r in results.values()) for status in ("passed", "refused", "failed")
+    )
     print(f"{passed} of {len(results)} families pass, {refused} are refused and {failed} fail (seed {options.seed})")
     return int(failed > 0 or passed < _MIN_PASS_RATE * len(results))
 

@@ -29,7 +29,8 @@ class Holder(nn.Module):
 class WithHead(nn.Module):
     def __init__(self, backbone: nn.Module, features: int) -> None:
         super().__init__()
-        self.top = nn.Sequential(nn.Linear(features, 12), nn.GELU(), nn.Linear(12, CLASSES))  # declared before the layers that it follows
+        # declared before the layers that it follows
+        self.top = nn.Sequential(nn.Linear(features, 12), nn.GELU(), nn.Linear(12, CLASSES))
         self.backbone = backbone
 
     def forward(self, images: Tensor) -> Tensor:
@@ -37,7 +38,11 @@ class WithHead(nn.Module):
 
 
 def _list_layers(net: nn.Module) -> list[nn.Module]:
-    return [m for m in net.modules() if list(m.parameters(recurse=False)) and not any(list(c.parameters()) for c in m.children())]
+    return [
+        m
+        for m in net.modules()
+        if list(m.parameters(recurse=False)) and not any(list(c.parameters()) for c in m.children())
+    ]
 
 
 def _freeze(net: nn.Module, rng: random.Random) -> nn.Module:

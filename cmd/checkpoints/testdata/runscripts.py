@@ -1,4 +1,7 @@
-"""Runs Python scripts in forks of one process, so that they share the imports. Each argument is a script with its arguments."""
+"""Runs Python scripts in forks of one process, so that they share the imports.
+
+Each argument is a script with its arguments.
+"""
 
 import gc
 import importlib

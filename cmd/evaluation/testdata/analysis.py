@@ -1,4 +1,7 @@
-"""Checks mp_trainer's metrics against scikit-learn, and its Pillow inputs against files. Arguments: a run, and its folder of images by class."""
+"""Checks mp_trainer's metrics against scikit-learn, and its Pillow inputs against files.
+
+Arguments: a run, and its folder of images by class.
+"""
 
 import io
 import pathlib
@@ -39,7 +42,9 @@ def check_pillow_images(folder):
     want = mp_trainer.predict(run, [*files, files[0], files[0], files[3]], **OPTIONS)
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
-        got = mp_trainer.predict(run, [*map(Image.open, files), files[0], truncated, source.convert("CMYK"), deep.convert("I")], **OPTIONS)
+        got = mp_trainer.predict(
+            run, [*map(Image.open, files), files[0], truncated, source.convert("CMYK"), deep.convert("I")], **OPTIONS
+        )
     assert [row["image"] for row in got] == [*map(str, files), str(files[0]), "<image 7>", "<image 8>"], got
     np.testing.assert_allclose([row["probabilities"] for row in got], [row["probabilities"] for row in want], atol=1e-6)
     assert [text.split(":")[0] for text in got.skipped] == ["<image 6>"], got.skipped

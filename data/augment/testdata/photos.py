@@ -33,7 +33,12 @@ def make_noise(width: int, height: int) -> Image.Image:
 def make_files() -> Iterator[tuple[str, bytes]]:
     kinds = [("RGB", "JPEG", {"subsampling": s, "progressive": p}, 1) for s in range(3) for p in (False, True)]
     kinds += [("RGB", "JPEG", {}, orientation) for orientation in range(2, 9)]
-    kinds += [("L", "JPEG", {}, 1), ("CMYK", "JPEG", {}, 1), ("RGB", "JPEG", {"restart_marker_blocks": 3}, 1), ("RGB", "PNG", {}, 6)]
+    kinds += [
+        ("L", "JPEG", {}, 1),
+        ("CMYK", "JPEG", {}, 1),
+        ("RGB", "JPEG", {"restart_marker_blocks": 3}, 1),
+        ("RGB", "PNG", {}, 6),
+    ]
     for mode, name, options, orientation in kinds:
         file, exif = io.BytesIO(), Image.Exif()
         exif[0x0112] = orientation
@@ -75,16 +80,37 @@ def jitter_tile() -> dict[str, object]:
     draws = jitter.get_params(jitter.brightness, jitter.contrast, jitter.saturation, None)
     with mock.patch.object(jitter, "get_params", return_value=draws):
         pixels = jitter(image).tobytes()
-    return {"source": encode(image.tobytes()), "order": [i for i in draws[0].tolist() if i < 3], "factors": draws[1:4], "pixels": encode(pixels)}
+    return {
+        "source": encode(image.tobytes()),
+        "order": [i for i in draws[0].tolist() if i < 3],
+        "factors": draws[1:4],
+        "pixels": encode(pixels),
+    }
 
 
 def mix_tiles(cut: bool) -> dict[str, object]:
     source = np.stack([make_noise(TILE, TILE) for _ in range(4)])
-    mix, weight, x, y = mixup.Mixup(label_smoothing=0, num_classes=4), random.random(), random.randrange(TILE), random.randrange(TILE)
-    with mock.patch.object(mix, "_params_per_batch", return_value=(weight, cut)), mock.patch.object(np.random, "randint", side_effect=[y, x]):
+    mix, weight, x, y = (
+        mixup.Mixup(label_smoothing=0, num_classes=4),
+        random.random(),
+        random.randrange(TILE),
+        random.randrange(TILE),
+    )
+    with (
+        mock.patch.object(mix, "_params_per_batch", return_value=(weight, cut)),
+        mock.patch.object(np.random, "randint", side_effect=[y, x]),
+    ):
         images, targets = mix(torch.tensor(source).permute(0, 3, 1, 2).float(), torch.arange(4))
     pixels = encode(images.permute(0, 2, 3, 1).round().byte().numpy().tobytes())
-    return {"source": encode(source.tobytes()), "cut": cut, "lambda": weight, "x": x, "y": y, "pixels": pixels, "target": targets[0, 0].item()}
+    return {
+        "source": encode(source.tobytes()),
+        "cut": cut,
+        "lambda": weight,
+        "x": x,
+        "y": y,
+        "pixels": pixels,
+        "target": targets[0, 0].item(),
+    }
 
 
 def main() -> None:
@@ -96,7 +122,9 @@ def main() -> None:
     mix = mixup.Mixup(0.8, 1.0)
     reference = {
         "files": [crop_file(*file) for file in make_files()],
-        "shapes": [{"w": image.width, "h": image.height, "boxes": [draw_box(image) for _ in range(DRAWS)]} for image in shapes],
+        "shapes": [
+            {"w": image.width, "h": image.height, "boxes": [draw_box(image) for _ in range(DRAWS)]} for image in shapes
+        ],
         "erased": [draw_erased_box() for _ in range(DRAWS)],
         "jitters": [jitter_tile() for _ in range(30)],
         "mixes": [mix_tiles(i % 2 == 0) for i in range(20)],

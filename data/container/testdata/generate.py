@@ -43,8 +43,15 @@ def idx(array):
 
 def python2_batch(rows, y):
     """A batch as Python 2 pickled it, which Python 3 cannot write."""
-    out = b"\x80\x02}(U\x04datacnumpy.core.multiarray\n_reconstruct\ncnumpy\nndarray\nK\x00\x85U\x01b\x87R(K\x01K%cM\x00\x0c\x86" % len(y)
-    out += b"cnumpy\ndtype\nU\x02u1K\x00K\x01\x87R(K\x03U\x01|NNNJ\xff\xff\xff\xffJ\xff\xff\xff\xffK\x00tb\x89T" + struct.pack("<I", rows.size) + rows.tobytes()
+    out = (
+        b"\x80\x02}(U\x04datacnumpy.core.multiarray\n_reconstruct\ncnumpy\nndarray\n"
+        b"K\x00\x85U\x01b\x87R(K\x01K%cM\x00\x0c\x86" % len(y)
+    )
+    out += (
+        b"cnumpy\ndtype\nU\x02u1K\x00K\x01\x87R(K\x03U\x01|NNNJ\xff\xff\xff\xffJ\xff\xff\xff\xffK\x00tb\x89T"
+        + struct.pack("<I", rows.size)
+        + rows.tobytes()
+    )
     out += b"tbU\x06labels](" + b"".join(b"K%c" % v for v in y) + b"eu."
     assert np.array_equal(pickle.loads(out, encoding="latin1")["data"], rows)
     return out
@@ -80,8 +87,16 @@ for split, ids in SPLITS.items():
     table = table.replace_schema_metadata({"huggingface": json.dumps({"info": {"features": features}})})
     half = len(ids) // 2
     for n, compression in enumerate(["snappy", "zstd"]):
-        pq.write_table(table.slice(n * half, half), at(f"parquet/data/{split}-0000{n}-of-00002.parquet"), row_group_size=1, compression=compression)
-    archive(f"shards/{split}-000000.tar.gz", [m for i, image, v in zip(ids, x, y, strict=True) for m in [(f"{i}.cls", b"%d" % v), (f"{i}.png", png(image))]])
+        pq.write_table(
+            table.slice(n * half, half),
+            at(f"parquet/data/{split}-0000{n}-of-00002.parquet"),
+            row_group_size=1,
+            compression=compression,
+        )
+    archive(
+        f"shards/{split}-000000.tar.gz",
+        [m for i, image, v in zip(ids, x, y, strict=True) for m in [(f"{i}.cls", b"%d" % v), (f"{i}.png", png(image))]],
+    )
 
 np.savez(at("keras/mnist.npz"), **keras)
 np.savez_compressed(at("medmnist/pathmnist_64.npz"), **medmnist)

@@ -19,15 +19,23 @@ import torch
 import transformers
 from PIL import Image
 
-MODELS = "timm/resnet18.a1_in1k timm/resnet50.a1_in1k microsoft/resnet-50 google/vit-base-patch16-224 facebook/dinov2-small"
+MODELS = (
+    "timm/resnet18.a1_in1k timm/resnet50.a1_in1k microsoft/resnet-50 google/vit-base-patch16-224 facebook/dinov2-small"
+)
 failed = []
 
 
 def photos():
-    """JPEG files of three shapes, with detail at several scales. None is tall enough for Pillow 13 to squash its rows first."""
+    """JPEG files of three shapes, with detail at several scales.
+
+    None is tall enough for Pillow 13 to squash its rows first.
+    """
     random = np.random.default_rng(0)
     for width, height in (640, 427), (401, 500), (2000, 1500):
-        layers = [np.asarray(Image.fromarray(random.integers(0, 256, (n, n, 3), dtype=np.uint8)).resize((width, height))) for n in (4, 20, 150)]
+        layers = [
+            np.asarray(Image.fromarray(random.integers(0, 256, (n, n, 3), dtype=np.uint8)).resize((width, height)))
+            for n in (4, 20, 150)
+        ]
         Image.fromarray(np.mean(layers, 0).astype(np.uint8)).save(f"{width}.jpg", quality=90)
     return "."
 
@@ -42,7 +50,9 @@ def reference(name):
     net = transformers.AutoModelForImageClassification.from_pretrained(name).eval()
     seen = []
     net.classifier.register_forward_pre_hook(lambda _, given: seen.append(given[0].flatten(1)))
-    logits = net(**transformers.AutoImageProcessor.from_pretrained(name, backend="pil")(images, return_tensors="pt")).logits
+    logits = net(
+        **transformers.AutoImageProcessor.from_pretrained(name, backend="pil")(images, return_tensors="pt")
+    ).logits
     return seen[0], logits if "Classification" in net.config.architectures[0] else None
 
 
@@ -53,7 +63,11 @@ def check(what, got, want, limit=1e-4):
 
 
 def check_logits(what, predicted, logits):
-    check(what, np.log([p["probabilities"] for p in predicted]), [z.log_softmax(0)[p["labels"]].numpy() for p, z in zip(predicted, logits)])
+    check(
+        what,
+        np.log([p["probabilities"] for p in predicted]),
+        [z.log_softmax(0)[p["labels"]].numpy() for p, z in zip(predicted, logits)],
+    )
 
 
 def check_exports(name, model, **options):
@@ -90,12 +104,16 @@ with tempfile.TemporaryDirectory() as scratch, torch.no_grad():
         if logits is not None:
             check_logits(f"{name}, log-probabilities", predicted, logits)
     if not arguments.names:
-        subprocess.check_call(["mp", "data", "synth", "data", "--classes", "3", "--train-images", "12", "--val-images", "6", "-q"])
+        subprocess.check_call(
+            ["mp", "data", "synth", "data", "--classes", "3", "--train-images", "12", "--val-images", "6", "-q"]
+        )
         check_exports("scenenet", "scenenet", fit="pad")
         check_exports("timm-resnet", "timm/resnet18.a1_in1k")
         check_exports("dinov2", "facebook/dinov2-small")
         # An architecture without an embedded graph goes through Python, as a folder and as a module.
-        vit = transformers.ViTForImageClassification(transformers.ViTConfig(hidden_size=16, num_hidden_layers=1, num_attention_heads=2, intermediate_size=16))
+        vit = transformers.ViTForImageClassification(
+            transformers.ViTConfig(hidden_size=16, num_hidden_layers=1, num_attention_heads=2, intermediate_size=16)
+        )
         vit.save_pretrained("small")
         transformers.ViTImageProcessor().save_pretrained("small")
         check_logits("small ViT", mp_trainer.predict("small", files, quiet=True), reference("small")[1])

@@ -1,9 +1,11 @@
-"""Saves tiny random models with timm and transformers, fine-tunes and exports them with mp, and loads the results again. Needs mp on PATH.
+"""Saves tiny random models with timm and transformers, fine-tunes and exports them with mp, and loads the results
+again. Needs mp on PATH.
 
     python roundtrip.py [--no-training] SEED...
 
-A seed, or a range such as 0-99, determines the architecture, configuration and file format. Every stage must give the probabilities of `mp predict`.
-A name from BACKBONES or RESIZED in place of a seed selects that model, and "named" all of them.
+A seed, or a range such as 0-99, determines the architecture, configuration and file format. Every stage must give the
+probabilities of `mp predict`. A name from BACKBONES or RESIZED in place of a seed selects that model, and "named" all
+of them.
 """
 
 import argparse
@@ -63,7 +65,16 @@ BACKBONES = {
     "siglip_vision_model": (TOWER, "Siglip"),
 }
 # Models of timm that take one image size.
-RESIZED = {"test_vit": TIMM["test_vit"], "swin_tiny_patch4_window7_224": {"img_size": SIZE, "embed_dim": 8, "depths": [2], "num_heads": [2], "window_size": 4}}
+RESIZED = {
+    "test_vit": TIMM["test_vit"],
+    "swin_tiny_patch4_window7_224": {
+        "img_size": SIZE,
+        "embed_dim": 8,
+        "depths": [2],
+        "num_heads": [2],
+        "window_size": 4,
+    },
+}
 OTHER_SIZE = 48
 SQUARE = {"height": SIZE, "width": SIZE}
 PROCESSORS = {
@@ -82,7 +93,8 @@ PROCESSORS = {
     "Segformer": {"size": SIZE},
 }
 
-# mp starts a Python for every conversion. This stand-in hands the work to this process, which has imported the libraries already.
+# mp starts a Python for every conversion. This stand-in hands the work to this process, which has imported the
+# libraries already.
 FORWARDER = """#!{python} -IS
 import json, socket, sys
 with socket.socket(socket.AF_UNIX) as s:
@@ -133,17 +145,35 @@ def save_timm(pick, family, classes, channels):
     net = randomize(timm.create_model(name, num_classes=classes, in_chans=channels, **options))
     if name == "test_efficientnet":
         calibrate(net, channels)
-    data = {"input_size": (channels, SIZE, SIZE), "crop_pct": pick([1.0, 0.9, 0.81]), "crop_mode": pick(["center", "squash"])}
-    data |= {"interpolation": pick(["bilinear", "bicubic"]), "mean": [0.4, 0.5, 0.3][:channels], "std": [0.2, 0.3, 0.25][:channels]}
+    data = {
+        "input_size": (channels, SIZE, SIZE),
+        "crop_pct": pick([1.0, 0.9, 0.81]),
+        "crop_mode": pick(["center", "squash"]),
+    }
+    data |= {
+        "interpolation": pick(["bilinear", "bicubic"]),
+        "mean": [0.4, 0.5, 0.3][:channels],
+        "std": [0.2, 0.3, 0.25][:channels],
+    }
     names = [f"old {i}" for i in range(classes)]
-    labels = pick([{}, {"label_names": names}, {"label_names": dict(enumerate(names)), "label_descriptions": dict.fromkeys(names, "text")}])
-    timm.models._hub.save_for_hf(net, "source", model_config=labels, data_config=data, safe_serialization=pick([True, False]))
+    labels = pick(
+        [
+            {},
+            {"label_names": names},
+            {"label_names": dict(enumerate(names)), "label_descriptions": dict.fromkeys(names, "text")},
+        ]
+    )
+    timm.models._hub.save_for_hf(
+        net, "source", model_config=labels, data_config=data, safe_serialization=pick([True, False])
+    )
     if wrapped := classes > 0 and pick([False, True]):
         config = json.loads(pathlib.Path("source/config.json").read_text())
         del config["model_args"]["num_classes"]  # transformers would pass it twice
         pathlib.Path("source/config.json").write_text(json.dumps(config | {"label_names": names}))
         os.rename("source", "unwrapped")
-        T.AutoModelForImageClassification.from_pretrained("unwrapped").save_pretrained("source", max_shard_size=pick(["1GB", "300KB"]))
+        T.AutoModelForImageClassification.from_pretrained("unwrapped").save_pretrained(
+            "source", max_shard_size=pick(["1GB", "300KB"])
+        )
     return f"{name} {options} {data}, wrapped: {wrapped}", [SIZE] if "img_size" in options else [SIZE, 41, 48]
 
 
@@ -152,7 +182,9 @@ def save_transformers(pick, family, classes, channels):
     options = TRANSFORMERS[name] | {"num_channels": channels, "hidden_act": pick(["gelu", "relu"])}
     options |= pick([{}, {"problem_type": "multi_label_classification"}]) if classes else {}
     options |= pick([{"num_labels": classes or 2}, {"id2label": {i: f"old {i}" for i in range(classes or 2)}}])
-    net = (T.AutoModelForImageClassification if classes else T.AutoModel).from_config(T.AutoConfig.for_model(name, **options))
+    net = (T.AutoModelForImageClassification if classes else T.AutoModel).from_config(
+        T.AutoConfig.for_model(name, **options)
+    )
     dtype, shard_size = pick([torch.float32, torch.float16, torch.bfloat16]), pick(["1GB", "4KB"])
     randomize(net)
     if name == "mobilenet_v1":
@@ -163,13 +195,25 @@ def save_transformers(pick, family, classes, channels):
     if channels == 1:
         steps |= {"image_mean": [0.4], "image_std": [0.3]}
     elif kind != "EfficientNet":
-        steps |= pick([{}, {}, {"do_normalize": False}, {"do_rescale": False, "image_mean": [120.0, 110.0, 100.0], "image_std": [60.0, 50.0, 70.0]}])
+        steps |= pick(
+            [
+                {},
+                {},
+                {"do_normalize": False},
+                {"do_rescale": False, "image_mean": [120.0, 110.0, 100.0], "image_std": [60.0, 50.0, 70.0]},
+            ]
+        )
     # Processors of earlier versions left out keys and wrote sizes as numbers.
     if pick([True, False]):
         getattr(T, f"{kind}ImageProcessor")(**steps).save_pretrained("source")
     else:
-        pathlib.Path("source/preprocessor_config.json").write_text(json.dumps(steps | {"image_processor_type": f"{kind}ImageProcessor"}))
-    return f"{name} {options} {dtype}, shards of {shard_size}, {kind} {steps}", [SIZE, 48] if "patch_size" in options else [SIZE, 41, 48]
+        pathlib.Path("source/preprocessor_config.json").write_text(
+            json.dumps(steps | {"image_processor_type": f"{kind}ImageProcessor"})
+        )
+    return f"{name} {options} {dtype}, shards of {shard_size}, {kind} {steps}", [
+        SIZE,
+        48,
+    ] if "patch_size" in options else [SIZE, 41, 48]
 
 
 def run_library(folder, images, headless=False):
@@ -180,7 +224,9 @@ def run_library(folder, images, headless=False):
         transform = timm.data.create_transform(**timm.data.resolve_data_config({}, model=net))
         out, names = net(torch.stack([transform(m) for m in images])), net.pretrained_cfg.get("label_names")
     else:
-        net = T.AutoModelForImageClassification.from_pretrained(folder, **({"dtype": torch.float32} if folder == "source" else {})).eval()
+        net = T.AutoModelForImageClassification.from_pretrained(
+            folder, **({"dtype": torch.float32} if folder == "source" else {})
+        ).eval()
         features = []
         if headless:
             net.classifier.register_forward_pre_hook(lambda _, given: features.append(given[0].flatten(1)))
@@ -193,17 +239,30 @@ def run_library(folder, images, headless=False):
 def predict(model, headless, *flags):
     """The outputs of mp predict, in class order."""
     flag = "--model" if model == "source" else "--checkpoint"
-    result, messages = mp("predict", *files, flag, model, *flags, "--threads", 1, *(["--embeddings", "features.npy"] if headless else []))
+    result, messages = mp(
+        "predict", *files, flag, model, *flags, "--threads", 1, *(["--embeddings", "features.npy"] if headless else [])
+    )
     assert "warning" not in messages, messages
     if headless:
         return torch.from_numpy(np.load("features.npy"))
-    return torch.tensor([[p for _, p in sorted(zip(image["labels"], image["probabilities"], strict=True))] for image in result["images"]])
+    return torch.tensor(
+        [
+            [p for _, p in sorted(zip(image["labels"], image["probabilities"], strict=True))]
+            for image in result["images"]
+        ]
+    )
 
 
 def compare(what, got, want):
     spread = float((want - want.mean(0)).abs().max())
     assert spread > 1e-5, f"{what}: the outputs do not depend on the image, so the case tests nothing"
-    torch.testing.assert_close(got, want, rtol=0, atol=min(1e-4 * max(1, float(want.abs().max())), spread / 10), msg=lambda text: f"{what}: {text}")
+    torch.testing.assert_close(
+        got,
+        want,
+        rtol=0,
+        atol=min(1e-4 * max(1, float(want.abs().max())), spread / 10),
+        msg=lambda text: f"{what}: {text}",
+    )
 
 
 def export(model, out, *flags):
@@ -234,9 +293,17 @@ def check_exports(pick, model, images, formats, headless=False, sigmoid=False):
         export(model, f"{stem}.onnx", "--opset", opset, f"--end-to-end={end_to_end}")
         proto, session = onnx.load(f"{stem}.onnx"), onnxruntime.InferenceSession(f"{stem}.onnx")
         onnx.checker.check_model(proto)
-        assert not opset or (proto.opset_import[0].version, proto.ir_version) == (opset, {14: 7, 17: 8, 18: 8, 21: 10}[opset]), proto.ir_version
+        assert not opset or (proto.opset_import[0].version, proto.ir_version) == (
+            opset,
+            {14: 7, 17: 8, 18: 8, 21: 10}[opset],
+        ), proto.ir_version
         metadata = session.get_modelmeta().custom_metadata_map
-        check_graph(f"opset {opset}", lambda x: torch.from_numpy(session.run(None, {"images": x.numpy()})[0]), metadata, end_to_end)
+        check_graph(
+            f"opset {opset}",
+            lambda x: torch.from_numpy(session.run(None, {"images": x.numpy()})[0]),
+            metadata,
+            end_to_end,
+        )
     if "pt2" in formats:
         end_to_end, metadata = pick([False, True]), {"preprocessing": ""}
         export(model, f"{stem}.pt2", f"--end-to-end={end_to_end}")
@@ -248,7 +315,9 @@ def check_exports(pick, model, images, formats, headless=False, sigmoid=False):
 
 def check_mismatch_is_detected(run):
     """mp export must notice a library that computes something else."""
-    with mock.patch.object(torch.nn.Linear, "forward", lambda self, x: torch.nn.functional.linear(x, -self.weight, self.bias)):
+    with mock.patch.object(
+        torch.nn.Linear, "forward", lambda self, x: torch.nn.functional.linear(x, -self.weight, self.bias)
+    ):
         _, messages = mp("export", run, "wrong", status=64)
     assert "differ from those of mp predict" in messages and not os.path.exists("wrong"), messages
 
@@ -282,7 +351,12 @@ def run_case(seed, training):
     compare("source", predict("source", classes == 0), run_library("source", images, classes == 0)[0])
     sigmoid = classes == 1 or "multi_label" in description
     check_exports(
-        pick, "source", images, ["folder", "safetensors", *([pick(["onnx", "pt2"])] if training and (sigmoid or not classes) else [])], classes == 0, sigmoid
+        pick,
+        "source",
+        images,
+        ["folder", "safetensors", *([pick(["onnx", "pt2"])] if training and (sigmoid or not classes) else [])],
+        classes == 0,
+        sigmoid,
     )
     if not training:
         return
@@ -290,7 +364,10 @@ def run_case(seed, training):
     for i in range(4 * new_classes):
         os.makedirs(f"data/class {i % new_classes}", exist_ok=True)
         draw(100 + i, 44, 44, channels).save(f"data/class {i % new_classes}/{i}.png")
-    options = f"--epochs 2 --linear-probe={seed % 3 == 0} --lr 0.001 --batch-size 4 --threads 1 --workers 1 --shards 1 --http none --precision fp32"
+    options = (
+        f"--epochs 2 --linear-probe={seed % 3 == 0} --lr 0.001 --batch-size 4 --threads 1 "
+        "--workers 1 --shards 1 --http none --precision fp32"
+    )
     run, _ = mp("train", "data", "--model", "source", "--image-size", pick(sizes), *options.split())
     check_exports(pick, run["directory"], images, ["folder", "onnx", "pt2", "safetensors"])
     check_mismatch_is_detected(run["directory"])
@@ -308,20 +385,37 @@ def fine_tune_at_other_size() -> str:
     for i in range(8):
         os.makedirs(f"data/class {i % 2}", exist_ok=True)
         draw(100 + i, OTHER_SIZE, OTHER_SIZE, 3).save(f"data/class {i % 2}/{i}.png")
-    options = "--epochs 1 --linear-probe=false --lr 0.01 --batch-size 4 --threads 1 --workers 1 --shards 1 --http none --pictures=false --fail-after 120s"
+    options = (
+        "--epochs 1 --linear-probe=false --lr 0.01 --batch-size 4 --threads 1 --workers 1 "
+        "--shards 1 --http none --pictures=false --fail-after 120s"
+    )
     return mp("train", "data", "--model", "source", "--image-size", OTHER_SIZE, *options.split())[0]["directory"]
 
 
 def check_backbone(name: str, training: bool) -> None:
     options, kind = BACKBONES[name]
     is_mae = name == "vit_mae"  # it is published with its decoder
-    randomize((T.AutoModelForPreTraining if is_mae else T.AutoModel).from_config(T.AutoConfig.for_model(name, **options))).save_pretrained("source")
+    randomize(
+        (T.AutoModelForPreTraining if is_mae else T.AutoModel).from_config(T.AutoConfig.for_model(name, **options))
+    ).save_pretrained("source")
     size = SIZE if training else OTHER_SIZE  # the short check saves the second trace
-    steps = {"image_processor_type": f"{kind}ImageProcessor", "size": {"height": size, "width": size}, "do_center_crop": False}
+    steps = {
+        "image_processor_type": f"{kind}ImageProcessor",
+        "size": {"height": size, "width": size},
+        "do_center_crop": False,
+    }
     pathlib.Path("source/preprocessor_config.json").write_text(json.dumps(steps))
-    pixels = T.AutoImageProcessor.from_pretrained("source")(write_other_size_images(), do_resize=False, return_tensors="pt")
-    out = T.AutoModel.from_pretrained("source", **({"mask_ratio": 0.0} if is_mae else {}))(**pixels, interpolate_pos_encoding=True)
-    compare("features", predict("source", True, "--val-size", OTHER_SIZE), out.last_hidden_state[:, 0] if is_mae else out.pooler_output)
+    pixels = T.AutoImageProcessor.from_pretrained("source")(
+        write_other_size_images(), do_resize=False, return_tensors="pt"
+    )
+    out = T.AutoModel.from_pretrained("source", **({"mask_ratio": 0.0} if is_mae else {}))(
+        **pixels, interpolate_pos_encoding=True
+    )
+    compare(
+        "features",
+        predict("source", True, "--val-size", OTHER_SIZE),
+        out.last_hidden_state[:, 0] if is_mae else out.pooler_output,
+    )
     if training:
         run = fine_tune_at_other_size()
         os.rename("source", "original")
@@ -349,7 +443,10 @@ def list_cases(text: str) -> list[int | str]:
 
 def draw(seed, width, height, channels):
     generator = np.random.default_rng(seed)
-    layers = [np.asarray(Image.fromarray(generator.integers(0, 256, (n, n, 3), dtype=np.uint8)).resize((width, height))) for n in (1, 3, 20)]
+    layers = [
+        np.asarray(Image.fromarray(generator.integers(0, 256, (n, n, 3), dtype=np.uint8)).resize((width, height)))
+        for n in (1, 3, 20)
+    ]
     return Image.fromarray(np.mean(layers, 0).astype(np.uint8)).convert("L" if channels == 1 else "RGB")
 
 
@@ -368,7 +465,8 @@ T.logging.set_verbosity_error()
 warnings.simplefilter("ignore")
 torch.set_num_threads(1)
 files, failed = ["0.png", "1.png", "2.png"], []
-with tempfile.TemporaryDirectory(dir="/tmp") as shared, socket.socket(socket.AF_UNIX) as server, torch.no_grad():  # a socket's path must be short
+# a socket's path must be short
+with tempfile.TemporaryDirectory(dir="/tmp") as shared, socket.socket(socket.AF_UNIX) as server, torch.no_grad():
     server.bind(f"{shared}/socket")
     server.listen()
     server.settimeout(0.02)
@@ -381,7 +479,9 @@ with tempfile.TemporaryDirectory(dir="/tmp") as shared, socket.socket(socket.AF_
             os.environ.update(MP_PYTHON=str(forwarder), XDG_CACHE_HOME=f"{scratch}/cache", MP_RUNS=f"{scratch}/runs")
             try:
                 torch.manual_seed(0)
-                (check_backbone if seed in BACKBONES else check_resized if seed in RESIZED else run_case)(seed, arguments.training)
+                (check_backbone if seed in BACKBONES else check_resized if seed in RESIZED else run_case)(
+                    seed, arguments.training
+                )
             except Exception:  # noqa: BLE001 - the other seeds still run
                 traceback.print_exc()
                 failed.append(seed)

@@ -1,4 +1,6 @@
-"""Prints muon.json: the changes that four steps of torch.optim.Muon make to flattened weights, for TestMuonFollowsPyTorch."""
+"""Prints muon.json: the changes that four steps of torch.optim.Muon make to flattened weights, for
+TestMuonFollowsPyTorch.
+"""
 
 import json
 

@@ -55,13 +55,27 @@ def tiff(a: np.ndarray, tags: dict[int, list[int]], storage: str = "") -> bytes:
                 block = np.diff(block, axis=1, prepend=np.zeros_like(block[:, :1]))
             data = block.astype(a.dtype.newbyteorder(order)).tobytes()
             data = zlib.compress(data) if "deflate" in storage else data
-            blocks.append(np.packbits(np.unpackbits(np.frombuffer(data, "u1")), bitorder="little").tobytes() if "reversed" in storage else data)
+            blocks.append(
+                np.packbits(np.unpackbits(np.frombuffer(data, "u1")), bitorder="little").tobytes()
+                if "reversed" in storage
+                else data
+            )
     sizes = [len(b) for b in blocks]
     offsets = list(itertools.accumulate([16] + sizes[:-1]))
     tags = (
-        {256: [W], 257: [H], 258: [8 * a.itemsize] * a.shape[2], 277: [a.shape[2]], 259: [8 if "deflate" in storage else 1]}
+        {
+            256: [W],
+            257: [H],
+            258: [8 * a.itemsize] * a.shape[2],
+            277: [a.shape[2]],
+            259: [8 if "deflate" in storage else 1],
+        }
         | {tag: [2] for tag, word in {266: "reversed", 284: "planar", 317: "predictor"}.items() if word in storage}
-        | ({273: offsets, 278: [rows], 279: sizes} if columns == W else {322: [columns], 323: [rows], 324: offsets, 325: sizes})
+        | (
+            {273: offsets, 278: [rows], 279: sizes}
+            if columns == W
+            else {322: [columns], 323: [rows], 324: offsets, 325: sizes}
+        )
         | tags
     )
     word, body, entries = "Q" if big else "I", b"".join(blocks), b""
@@ -71,8 +85,19 @@ def tiff(a: np.ndarray, tags: dict[int, list[int]], storage: str = "") -> bytes:
         if len(value) > struct.calcsize(word):
             body, value = body + value, struct.pack(order + word, 16 + len(body))
         entries += struct.pack(f"{order}HH{word}", tag, kind, len(values)) + value.ljust(struct.calcsize(word), b"\0")
-    head = struct.pack(order + "HHHQ", 43, 8, 0, 16 + len(body)) if big else struct.pack(order + "HI8x", 42, 16 + len(body))
-    return (b"MM" if order == ">" else b"II") + head + body + struct.pack(order + ("Q" if big else "H"), len(tags)) + entries + bytes(8)
+    head = (
+        struct.pack(order + "HHHQ", 43, 8, 0, 16 + len(body))
+        if big
+        else struct.pack(order + "HI8x", 42, 16 + len(body))
+    )
+    return (
+        (b"MM" if order == ">" else b"II")
+        + head
+        + body
+        + struct.pack(order + ("Q" if big else "H"), len(tags))
+        + entries
+        + bytes(8)
+    )
 
 
 def write_tiffs() -> None:
@@ -90,7 +115,12 @@ def write_tiffs() -> None:
         "rgba16": (deep, {262: [2], 338: [2]}),
         "cmyk16": (deep, {262: [5]}),
     }
-    options = [("", "tiles", "patch"), ("", "planar"), ("", "deflate", "deflate predictor", "deflate reversed"), ("", "MM", "big", "MM big")]
+    options = [
+        ("", "tiles", "patch"),
+        ("", "planar"),
+        ("", "deflate", "deflate predictor", "deflate reversed"),
+        ("", "MM", "big", "MM big"),
+    ]
     for (kind, (a, tags)), words in itertools.product(kinds.items(), itertools.product(*options)):
         if RANDOM.random() < 0.3:
             accept("-".join([kind, *words]) + ".tif", tiff(a, tags, " ".join(words)), tiff(a, tags))
@@ -99,7 +129,9 @@ def write_tiffs() -> None:
         accept(f"direct {storage}.tif", tiff(RGBA[..., :3], {262: [2]}, storage))
     accept("unused predictor.tif", tiff(RGBA[..., :3], {262: [2], 317: [2]}))
     rgb = Image.fromarray(RGBA[..., :3])
-    for mode, compression in itertools.product(["1", "L", "P", "RGB", "RGBA", "CMYK"], ["raw", "tiff_lzw", "packbits", "tiff_adobe_deflate"]):
+    for mode, compression in itertools.product(
+        ["1", "L", "P", "RGB", "RGBA", "CMYK"], ["raw", "tiff_lzw", "packbits", "tiff_adobe_deflate"]
+    ):
         accept(f"{mode}-{compression}.tif", save(rgb.convert(mode), "TIFF", compression=compression))
     for compression, photometric, fill_order in itertools.product(["group3", "group4", "tiff_lzw"], [0, 1], [1, 2]):
         file = save(rgb.convert("1"), "TIFF", compression=compression, tiffinfo={262: photometric, 266: fill_order})
@@ -107,7 +139,13 @@ def write_tiffs() -> None:
     accept("inverted-jpeg.tif", save(rgb.convert("L"), "TIFF", compression="jpeg", tiffinfo={262: 0}))
     refuse("fax-2d.tif", save(rgb.convert("1"), "TIFF", compression="group3", tiffinfo={292: 1}), "two-dimensional")
     refuse("fax-rle.tif", save(rgb.convert("1"), "TIFF", compression="tiff_ccitt"), "CCITT RLE")
-    for mode, feature in {"F": "floating-point", "I": "signed", "LA": "alpha", "YCbCr": "YCbCr", "RGBX": "4 channels"}.items():
+    for mode, feature in {
+        "F": "floating-point",
+        "I": "signed",
+        "LA": "alpha",
+        "YCbCr": "YCbCr",
+        "RGBX": "4 channels",
+    }.items():
         refuse(f"{mode}.tif", save(rgb.convert(mode), "TIFF"), feature)
     for feature, changed in {
         "CIELAB": {262: [8]},
@@ -127,12 +165,22 @@ def write_tiffs() -> None:
         refuse(f"{feature}.tif", tiff(RGBA[..., :3], {262: [2]} | changed), feature)
 
 
-def bmp(bits: int, pixels: bytes, header: int = 40, compression: int = 0, masks: Sequence[int] = (), height: int = H, gap: int = 0) -> bytes:
+def bmp(
+    bits: int,
+    pixels: bytes,
+    header: int = 40,
+    compression: int = 0,
+    masks: Sequence[int] = (),
+    height: int = H,
+    gap: int = 0,
+) -> bytes:
     colors = 1 << bits if bits <= 8 else 0
     if header == 12:
         head = struct.pack("<IHHHH", 12, W, H, 1, bits) + RGBA.tobytes()[: 3 * colors]
     else:
-        head = struct.pack(f"<IiiHHI20x{len(masks)}I", header, W, height, 1, bits, compression, *masks).ljust(header, b"\0")
+        head = struct.pack(f"<IiiHHI20x{len(masks)}I", header, W, height, 1, bits, compression, *masks).ljust(
+            header, b"\0"
+        )
         head += RGBA.tobytes()[: 4 * colors]
     return b"BM" + struct.pack("<I4xI", 0, 14 + len(head) + gap) + head + bytes(gap) + pixels
 
@@ -156,7 +204,10 @@ def write_bmps() -> None:
         accept(f"fields-{i}.bmp", bmp(bits, noise(bits), header, 3, masks))
     for bits, compression in (8, 1), (4, 2):
         # Each row has a run, six literal pixels and another run. The last one ends the bitmap.
-        rows = [bytes([5, 17 * y % 256, 0, 6]) + RANDOM.bytes(6 if bits == 8 else 4) + bytes([W - 11, 7 * y]) for y in range(H)]
+        rows = [
+            bytes([5, 17 * y % 256, 0, 6]) + RANDOM.bytes(6 if bits == 8 else 4) + bytes([W - 11, 7 * y])
+            for y in range(H)
+        ]
         accept(f"rle{bits}.bmp", bmp(bits, b"\0\0".join(rows) + b"\0\1", compression=compression))
     skipped = np.zeros((H, 24), "u1")
     skipped[0, :2], skipped[3, 6:9] = 9, 5
@@ -181,7 +232,10 @@ def write_others() -> None:
     framed.paste(rgba, (4, 4))
     for (name, m), lossless in itertools.product({"full": rgba, "framed": framed}.items(), [False, True]):
         accept(f"{name}-{lossless}.webp", save(m, "WEBP", lossless=lossless, alpha_quality=50))
-        accept(f"{name}-{lossless}-animation.webp", save(m, "WEBP", lossless=lossless, save_all=True, append_images=[m.rotate(180)]))
+        accept(
+            f"{name}-{lossless}-animation.webp",
+            save(m, "WEBP", lossless=lossless, save_all=True, append_images=[m.rotate(180)]),
+        )
     for subsampling in 0, 1, 2:
         accept(f"subsampling{subsampling}.jpg", save(rgb, "JPEG", subsampling=subsampling, restart_marker_rows=1))
     accept("rgb.jpg", save(rgb, "JPEG", keep_rgb=True))

@@ -1,4 +1,6 @@
-"""Redirects the calls of autograd.Function.apply, including those through an alias such as `ste = MyFunction.apply` from before the export."""
+"""Redirects the calls of autograd.Function.apply, including those through an alias such as `ste = MyFunction.apply`
+from before the export.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +19,8 @@ from torch.utils.checkpoint import CheckpointFunction
 
 from .graph import ExportError
 
-Handler = Callable[[Any, Sequence[Any], Callable[[], Any]], Any]  # gets the Function, its arguments and the original call
+# gets the Function, its arguments and the original call
+Handler = Callable[[Any, Sequence[Any], Callable[[], Any]], Any]
 
 _IS_APPLY_BUILTIN = inspect.isbuiltin(Function.apply)  # in torch 2.16, but not in 2.11
 
@@ -38,20 +41,32 @@ def redirect_apply(handle: Handler) -> Iterator[None]:
 
         if threading.get_ident() == thread and function is CheckpointFunction:  # it only saves memory
             return args[0](*args[2:])
-        return handle(function, _bind_arguments(function, args, kwargs), call_original) if is_redirected(function) else call_original()
+        return (
+            handle(function, _bind_arguments(function, args, kwargs), call_original)
+            if is_redirected(function)
+            else call_original()
+        )
 
     def refuse_missed_alias(ctx: Any) -> None:
         function = ctx._forward_cls
         if is_redirected(function) and function not in handled:
-            raise ExportError(f"with this version of PyTorch, mp cannot follow a stored {function.__name__}.apply: write {function.__name__}.apply(...)")
+            raise ExportError(
+                f"with this version of PyTorch, mp cannot follow a stored {function.__name__}.apply: "
+                f"write {function.__name__}.apply(...)"
+            )
         handled.discard(function)
 
     with contextlib.ExitStack() as patches:
         # An apply in Python calls that of the base class, so its aliases need no patch.
-        patches.enter_context(mock.patch.object(Function if _IS_APPLY_BUILTIN else _SingleLevelFunction, "apply", classmethod(apply), create=True))
+        patches.enter_context(
+            mock.patch.object(
+                Function if _IS_APPLY_BUILTIN else _SingleLevelFunction, "apply", classmethod(apply), create=True
+            )
+        )
         if _IS_APPLY_BUILTIN:
             _rebind_aliases([function for function in _list_subclasses(Function) if is_redirected(function)], patches)
-            patches.enter_context(mock.patch.object(BackwardCFunction, "__init__", refuse_missed_alias))  # every call creates a ctx
+            # every call creates a ctx
+            patches.enter_context(mock.patch.object(BackwardCFunction, "__init__", refuse_missed_alias))
         yield
 
 
@@ -70,10 +85,16 @@ def _list_subclasses(base: Any) -> list[type]:
 
 
 def _rebind_aliases(functions: list[type], patches: contextlib.ExitStack) -> None:
-    """Points the aliases in globals, closures and a module's attributes at the current apply, until patches is closed."""
+    """Points the aliases in globals, closures and a module's attributes at the current apply, until
+    patches is closed.
+    """
     if not functions:
         return
-    aliases = {id(found): found for found in gc.get_referrers(*functions) if type(found) is types.BuiltinMethodType and found.__name__ == "apply"}
+    aliases = {
+        id(found): found
+        for found in gc.get_referrers(*functions)
+        if type(found) is types.BuiltinMethodType and found.__name__ == "apply"
+    }
     if not aliases:
         return
     for holder in gc.get_referrers(*aliases.values()):

@@ -34,8 +34,16 @@ def shadow_builtins(net: nn.Module) -> Iterator[None]:
             multiple = _find_multiple(value)
             return int(value, *base) if multiple is None else multiple * batch
 
-    shadows = {"int": IntType("int", (int,), {}), "len": lambda x: x.shape[0] if isinstance(x, torch.Tensor) else len(x)}
-    files = {cls.__module__ for module in net.modules() for cls in type(module).__mro__ if not cls.__module__.startswith("torch.")}
+    shadows = {
+        "int": IntType("int", (int,), {}),
+        "len": lambda x: x.shape[0] if isinstance(x, torch.Tensor) else len(x),
+    }
+    files = {
+        cls.__module__
+        for module in net.modules()
+        for cls in type(module).__mro__
+        if not cls.__module__.startswith("torch.")
+    }
     with contextlib.ExitStack() as stack:
         stack.enter_context(net.register_forward_pre_hook(remember_batch))
         for file in files & sys.modules.keys():

@@ -11,7 +11,8 @@ from torch.fx import GraphModule, Node
 def inline_blocks(module: GraphModule, weights: set[str]) -> None:
     """Replaces each block by its nodes. What enters or leaves a no_grad block is detached.
 
-    weights names the placeholders of parameters and buffers. They enter as they are, because mp recognises its layers by them.
+    weights names the placeholders of parameters and buffers. They enter as they are, because mp recognises its layers
+    by them.
     """
     while block := next((n for n in module.graph.nodes if _is_inlinable(n)), None):
         _inline(module, block, weights)
@@ -67,7 +68,9 @@ def _inline(module: GraphModule, block: Node, weights: set[str]) -> None:
         elif same in outer:  # the caller's tensor, which keeps its gradient
             item.target, item.args = torch.ops.aten.alias.default, (outer[same],)
         else:
-            item.target = torch.ops.aten.detach.default if no_grad and _is_float(result) else torch.ops.aten.alias.default
+            item.target = (
+                torch.ops.aten.detach.default if no_grad and _is_float(result) else torch.ops.aten.alias.default
+            )
             item.args = (copies[result],)
     graph.erase_node(block)
     if not attribute.users:

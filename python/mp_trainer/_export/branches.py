@@ -1,7 +1,7 @@
 """Lets a trace follow Python code that reads the value of a constant tensor, as in `if self.threshold == 0`.
 
-torch.export traces with tensors that have no values. Branches remembers how those that depend only on buffers and literals were computed,
-and computes them when the code asks for a value.
+torch.export traces with tensors that have no values. Branches remembers how those that depend only on buffers and
+literals were computed, and computes them when the code asks for a value.
 """
 
 from __future__ import annotations
@@ -22,7 +22,18 @@ from torch.utils._pytree import tree_leaves, tree_map_only
 from .graph import ExportError
 
 # Functions that turn tensors into Python values.
-_READERS = {"__bool__", "__int__", "__float__", "__index__", "__contains__", "item", "tolist", "is_nonzero", "equal", "allclose"}
+_READERS = {
+    "__bool__",
+    "__int__",
+    "__float__",
+    "__index__",
+    "__contains__",
+    "item",
+    "tolist",
+    "is_nonzero",
+    "equal",
+    "allclose",
+}
 
 
 @dataclass
@@ -46,11 +57,22 @@ class Branches(TorchFunctionMode):
     @contextlib.contextmanager
     def tracing(self) -> Iterator[None]:
         forward = self._net.forward
-        unchanged = {name for name, b in self._net.named_buffers() if name in self._initial and torch.equal(b, self._initial[name])}
+        unchanged = {
+            name
+            for name, b in self._net.named_buffers()
+            if name in self._initial and torch.equal(b, self._initial[name])
+        }
 
         def intercepted(images: Tensor) -> Any:
-            buffers = {name: b for name, b in self._net.named_buffers() if name in unchanged and not name.endswith("num_batches_tracked")}
-            self._constants = {id(b): _Constant(b, b._version, self._initial[name].clone, frozenset([name])) for name, b in buffers.items()}
+            buffers = {
+                name: b
+                for name, b in self._net.named_buffers()
+                if name in unchanged and not name.endswith("num_batches_tracked")
+            }
+            self._constants = {
+                id(b): _Constant(b, b._version, self._initial[name].clone, frozenset([name]))
+                for name, b in buffers.items()
+            }
             with self:
                 return forward(images)
 
@@ -60,9 +82,14 @@ class Branches(TorchFunctionMode):
     def check(self, statistics: set[str]) -> None:
         """Raises ExportError if the trace has read one of these running statistics."""
         for name in sorted(self.assumed & statistics):
-            raise ExportError(f"the network's Python code reads the value of {name.removeprefix('net.')}, which training changes: use torch.where")
+            raise ExportError(
+                f"the network's Python code reads the value of {name.removeprefix('net.')}, which training changes: "
+                "use torch.where"
+            )
 
-    def __torch_function__(self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: dict[str, Any] | None = None) -> Any:
+    def __torch_function__(
+        self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: dict[str, Any] | None = None
+    ) -> Any:
         kwargs = kwargs or {}
         inputs = self._find_constants(tree_leaves((args, kwargs)))
         if inputs is None:
@@ -88,7 +115,9 @@ class Branches(TorchFunctionMode):
         return out
 
     def _find_constants(self, arguments: list[Any]) -> dict[int, _Constant] | None:
-        """The tensors among the arguments by their ids, or None if any argument depends on the images or the weights."""
+        """The tensors among the arguments by their ids, or None if any argument depends on the images or
+        the weights.
+        """
         found = {}
         for a in arguments:
             if isinstance(a, (torch.SymInt, torch.SymFloat, torch.SymBool, torch.Generator, nn.Parameter)):

@@ -1,7 +1,7 @@
 """Replaces a call that the format lacks by the simpler calls of its decomposition, from PyTorch's own tables.
 
-Only such calls are decomposed, and one level at a time. ExportedProgram.run_decompositions would trace the whole network again, and
-also rewrite the operations that mp has kernels for.
+Only such calls are decomposed, and one level at a time. ExportedProgram.run_decompositions would trace the whole
+network again, and also rewrite the operations that mp has kernels for.
 """
 
 from __future__ import annotations
@@ -22,7 +22,8 @@ from .primitives import PRIMITIVES
 
 
 def decompose(node: Node) -> Iterator[tuple[list[Node], Any]]:
-    """Yields each decomposition of a call: the nodes, which it has inserted before the call, and those of them that are the result.
+    """Yields each decomposition of a call: the nodes, which it has inserted before the call, and those of them that are
+    the result.
 
     The result of an in-place call is its new value, which the caller must write.
     """
@@ -33,7 +34,7 @@ def decompose(node: Node) -> Iterator[tuple[list[Node], Any]]:
         recorder = _Recorder(node, (*enclosing, op))
         try:
             result = recorder.run(function)
-        except Exception:  # noqa: BLE001 - it does not cover these arguments, and the caller refuses the call if none does
+        except Exception:  # noqa: BLE001 - it does not cover these arguments; the caller refuses the call if none does
             for part in reversed(recorder.nodes):
                 node.graph.erase_node(part)
         else:
@@ -62,17 +63,21 @@ class _Recorder(TorchDispatchMode):
         super().__init__()
         self.nodes: list[Node] = []
         self._call = call
-        self._meta = {key: call.meta[key] for key in ("stack_trace", "nn_module_stack") if key in call.meta} | {"decomposed": enclosing}
+        self._meta = {key: call.meta[key] for key in ("stack_trace", "nn_module_stack") if key in call.meta} | {
+            "decomposed": enclosing
+        }
         self._sources: dict[int, Node] = {}  # by the id of a fake tensor
 
     def run(self, function: Callable[..., Any]) -> Any:
         traced = self._call.meta["val"]
         fake_mode = (traced[0] if isinstance(traced, (list, tuple)) else traced).fake_mode
-        # A kernel that reads the batch size would fix it for the rest of the graph. If it uses that number, the check at another size fails.
+        # A kernel that reads the batch size would fix it for the rest of the graph. If it uses that number, the check
+        # at another size fails.
         with fake_mode, fake_mode.shape_env.suppress_guards(), warnings.catch_warnings():
             warnings.simplefilter("ignore")
             args, kwargs = map_arg((self._call.args, self._call.kwargs), self._stand_in)
-            # In inference mode, composite operations such as linear reach this mode whole. Recurrent layers would choose oneDNN's kernel.
+            # In inference mode, composite operations such as linear reach this mode whole. Recurrent layers would
+            # choose oneDNN's kernel.
             with torch.inference_mode(), torch.backends.mkldnn.flags(enabled=False), self:
                 result = function(*args, **kwargs)
         if result is NotImplemented:
@@ -88,7 +93,9 @@ class _Recorder(TorchDispatchMode):
             self._sources[id(value)] = node
         return value
 
-    def __torch_dispatch__(self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: dict[str, Any] | None = None) -> Any:
+    def __torch_dispatch__(
+        self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: dict[str, Any] | None = None
+    ) -> Any:
         out = func(*args, **(kwargs or {}))
         if isinstance(out, (torch.Tensor, list, tuple)):
             node = self._add(func, out, *map_aggregate((tuple(args), kwargs or {}), self._find_node))

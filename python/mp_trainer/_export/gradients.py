@@ -1,7 +1,8 @@
-"""Keeps or refuses what changes a network's gradients without a trace in torch.export: autograd.Function, backward hooks and Tensor.data.
+"""Keeps or refuses what changes a network's gradients without a trace in torch.export: autograd.Function, backward
+hooks and Tensor.data.
 
-The network first runs eagerly, under Gradients.observing, which finds out what each of them does. Gradients.tracing then replaces them by
-operations that can be traced.
+The network first runs eagerly, under Gradients.observing, which finds out what each of them does. Gradients.tracing
+then replaces them by operations that can be traced.
 """
 
 from __future__ import annotations
@@ -41,7 +42,8 @@ class Gradients:
 
     def __init__(self, net: nn.Module) -> None:
         self._net = net
-        self._rules: dict[tuple[Any, ...], set[str]] = {}  # by call: those of "elementwise" and "native" that describe its backward
+        # by call: those of "elementwise" and "native" that describe its backward
+        self._rules: dict[tuple[Any, ...], set[str]] = {}
         self._hooks: list[Callable[..., Any]] = []  # those that changed a gradient
 
     @property
@@ -62,12 +64,16 @@ class Gradients:
     def check(self) -> None:
         """Raises ExportError for a gradient that cannot be kept."""
         for hook in self._hooks:
-            raise ExportError(f"{_place(hook)}this backward hook changes a gradient, and mp cannot run it: {_HOOK_ADVICE}")
+            raise ExportError(
+                f"{_place(hook)}this backward hook changes a gradient, and mp cannot run it: {_HOOK_ADVICE}"
+            )
         for (function, *_), rules in self._rules.items():
             if not rules:
                 raise ExportError(
-                    f"{_place(function.backward)}mp cannot keep the backward of the autograd.Function {function.__name__}, because it does not "
-                    "multiply the gradient element by element: write it with detach, as in surrogate + (value - surrogate).detach()"
+                    f"{_place(function.backward)}mp cannot keep the backward of the autograd.Function "
+                    f"{function.__name__}, because it does not "
+                    "multiply the gradient element by element: "
+                    "write it with detach, as in surrogate + (value - surrogate).detach()"
                 )
 
     def tracing(self) -> contextlib.AbstractContextManager[None]:
@@ -90,7 +96,11 @@ class Gradients:
         if torch.is_grad_enabled() and key not in self._rules:
             self._rules[key] = set()  # a Function that calls itself is not probed again
             with _disable_current_modes(), FixedNoise():  # the probes are not part of the pass that is being recorded
-                self._rules[key] = {rule for rule, holds in (("elementwise", _is_elementwise), ("native", _is_native)) if _passes(holds, function, args)}
+                self._rules[key] = {
+                    rule
+                    for rule, holds in (("elementwise", _is_elementwise), ("native", _is_native))
+                    if _passes(holds, function, args)
+                }
         return apply()
 
     def _trace(self, function: Any, args: Sequence[Any], _apply: Callable[[], Any]) -> Any:
@@ -98,7 +108,10 @@ class Gradients:
             return _forward(function, args)[0]
         rules = self._rules.get(_call_key(function, args))
         if not rules:
-            raise ExportError(f"the autograd.Function {function.__name__} was not called like this in the eager pass, so its backward is unknown")
+            raise ExportError(
+                f"the autograd.Function {function.__name__} was not called like this in the eager pass, "
+                "so its backward is unknown"
+            )
         if "elementwise" not in rules:
             return _forward(function, args)[0]
         with torch.no_grad():
@@ -112,7 +125,9 @@ class Gradients:
 
 def _call_key(function: Any, args: Sequence[Any]) -> tuple[Any, ...]:
     """Tells the calls of a Function apart by their options and ranks, which are the same for every batch size."""
-    return function, *(a.dim() if isinstance(a, Tensor) else a if isinstance(a, (bool, float, str, type(None))) else None for a in args)
+    return function, *(
+        a.dim() if isinstance(a, Tensor) else a if isinstance(a, (bool, float, str, type(None))) else None for a in args
+    )
 
 
 def _with_slopes(function: Any, ctx: _Context, args: Sequence[Any], y: Tensor) -> Tensor:
@@ -150,10 +165,16 @@ def _forward(function: Any, args: Sequence[Any]) -> tuple[Any, _Context]:
     return y, ctx
 
 
-def _backward(function: Any, ctx: _Context, args: Sequence[Any], grads: list[Tensor]) -> list[tuple[Tensor, Tensor | None]]:
+def _backward(
+    function: Any, ctx: _Context, args: Sequence[Any], grads: list[Tensor]
+) -> list[tuple[Tensor, Tensor | None]]:
     """Each floating-point input with its gradient."""
     results = function.backward(ctx, *grads)
-    return [(x, grad) for x, grad in zip(args, results if isinstance(results, tuple) else (results,), strict=False) if _is_float(x)]
+    return [
+        (x, grad)
+        for x, grad in zip(args, results if isinstance(results, tuple) else (results,), strict=False)
+        if _is_float(x)
+    ]
 
 
 def _passes(test: Callable[[Any, Sequence[Any]], bool], function: Any, args: Sequence[Any]) -> bool:
@@ -176,13 +197,20 @@ def _is_elementwise(function: Any, args: Sequence[Any]) -> bool:
     for scale in (1e-12, 1.0, 1e12):
         grad, results = gradients(lambda y, scale=scale: scale * _pattern(y))  # type: ignore[misc]
         for (x, got), (_, slope) in zip(results, slopes, strict=True):
-            if (got is None) != (slope is None) or got is not None and not (got.shape == x.shape == grad.shape and _is_close(got, grad * slope)):
+            if (
+                (got is None) != (slope is None)
+                or got is not None
+                and not (got.shape == x.shape == grad.shape and _is_close(got, grad * slope))
+            ):
                 return False
     return True
 
 
 def _is_native(function: Any, args: Sequence[Any]) -> bool:
-    """Reports whether the backward is the derivative of the forward. Larger inputs reveal a clamp with a straight-through gradient."""
+    """Reports whether the backward is the derivative of the forward.
+
+    Larger inputs reveal a clamp with a straight-through gradient.
+    """
     for spread, scale in ((0.0, 1.0), (100.0, 1e6)):
         inputs = [(a.detach() + spread * _pattern(a)).requires_grad_() if _is_float(a) else a for a in args]
         outputs = list(_tensors(_forward(function, inputs)[0]))
@@ -191,7 +219,10 @@ def _is_native(function: Any, args: Sequence[Any]) -> bool:
         wanted = torch.autograd.grad(loss, [a for a in inputs if _is_float(a)], materialize_grads=True)
         with torch.no_grad():
             results = _backward(function, _forward(function, inputs)[1], inputs, grads)
-        if not all(_is_close(torch.zeros_like(x) if got is None else got.sum_to_size(x.shape), want) for (x, got), want in zip(results, wanted, strict=True)):
+        if not all(
+            _is_close(torch.zeros_like(x) if got is None else got.sum_to_size(x.shape), want)
+            for (x, got), want in zip(results, wanted, strict=True)
+        ):
             return False
     return True
 
@@ -202,7 +233,9 @@ def _pattern(like: Tensor) -> Tensor:
 
 
 def _is_close(got: Tensor, want: Tensor) -> bool:
-    return bool(torch.allclose(got, want, rtol=1e-4, atol=1e-4 * float(want.nan_to_num(0, 0, 0).abs().max()), equal_nan=True))
+    return bool(
+        torch.allclose(got, want, rtol=1e-4, atol=1e-4 * float(want.nan_to_num(0, 0, 0).abs().max()), equal_nan=True)
+    )
 
 
 # Interception
@@ -222,13 +255,18 @@ def _intercepting(net: nn.Module, handle: Handler, mode: TorchFunctionMode) -> I
 
 
 class _TensorCalls(TorchFunctionMode):
-    """Passes tensor hooks through watch. Without watch it drops them, and replaces Tensor.data and fake quantisation, for a trace."""
+    """Passes tensor hooks through watch.
+
+    Without watch it drops them, and replaces Tensor.data and fake quantisation, for a trace.
+    """
 
     def __init__(self, watch: Callable[[Callable[..., Any]], Callable[..., Any]] | None) -> None:
         super().__init__()
         self._watch = watch
 
-    def __torch_function__(self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: dict[str, Any] | None = None) -> Any:
+    def __torch_function__(
+        self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: dict[str, Any] | None = None
+    ) -> Any:
         if func is Tensor.register_hook:
             return func(args[0], self._watch(args[1])) if self._watch else mock.Mock()
         if not self._watch and getattr(func, "__self__", None) is Tensor.data:
@@ -246,7 +284,9 @@ def _fake_quantize(input: Tensor, scale: Any, zero_point: Any, quant_min: int, q
     return (levels.clamp(quant_min, quant_max) - zero_point).detach() * scale + (input - x) * in_range
 
 
-def _fake_quantize_per_channel(input: Tensor, scale: Tensor, zero_point: Tensor, axis: int, quant_min: int, quant_max: int) -> Tensor:
+def _fake_quantize_per_channel(
+    input: Tensor, scale: Tensor, zero_point: Tensor, axis: int, quant_min: int, quant_max: int
+) -> Tensor:
     shape = [-1] + [1] * (input.dim() - 1 - axis)
     return _fake_quantize(input, scale.view(shape), zero_point.view(shape), quant_min, quant_max)
 

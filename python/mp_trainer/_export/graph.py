@@ -1,8 +1,9 @@
 """Turns what torch.export found into the values of mp's format: pure calls of known operations, one a line.
 
-The graph of torch.export changes tensors in place, computes tables that never change at each call, and draws random numbers
-wherever the network does. Here every value is computed once and never changes; what depends on neither images nor weights is a
-constant; and dropout, drop path and noise are operations of their own, which mp draws from each sample's random key.
+The graph of torch.export changes tensors in place, computes tables that never change at each call, and draws random
+numbers wherever the network does. Here every value is computed once and never changes; what depends on neither images
+nor weights is a constant; and dropout, drop path and noise are operations of their own, which mp draws from each
+sample's random key.
 """
 
 from __future__ import annotations
@@ -26,27 +27,36 @@ FORMAT = 4  # the version of the format
 METADATA = "mp.network"  # where a .safetensors file has it
 MOST_CONSTANTS = 64 << 20  # bytes
 
-# The operations that mp knows, by ATen's names without "default": package model has the same list, with their arguments.
+# The operations that mp knows, by ATen's names without "default": package model has the same list, with their
+# arguments.
 OPERATIONS = frozenset(
     """
-    add.Scalar add.Tensor sub.Scalar sub.Tensor rsub.Scalar mul.Scalar mul.Tensor div.Scalar div.Tensor neg abs exp log log1p sqrt rsqrt square
-    reciprocal pow.Tensor_Scalar clamp clamp_min clamp_max maximum minimum sin cos erf sign where.self masked_fill.Scalar
-    relu relu6 hardtanh leaky_relu elu selu celu prelu gelu silu mish hardswish hardsigmoid sigmoid log_sigmoid tanh softplus glu
+    add.Scalar add.Tensor sub.Scalar sub.Tensor rsub.Scalar mul.Scalar mul.Tensor div.Scalar
+    div.Tensor neg abs exp log log1p sqrt rsqrt square
+    reciprocal pow.Tensor_Scalar clamp clamp_min clamp_max maximum minimum sin cos erf sign
+    where.self masked_fill.Scalar
+    relu relu6 hardtanh leaky_relu elu selu celu prelu gelu silu mish hardswish hardsigmoid sigmoid
+    log_sigmoid tanh softplus glu
     softmax.int log_softmax.int threshold
     linear matmul bmm mm addmm einsum scaled_dot_product_attention embedding index_select
     conv1d conv2d conv2d.padding conv_transpose2d.input
     batch_norm layer_norm group_norm instance_norm rms_norm linalg_vector_norm norm.ScalarOpt_dim
-    max_pool2d max_pool2d_with_indices max.dim avg_pool2d adaptive_avg_pool2d adaptive_max_pool2d adaptive_avg_pool1d avg_pool1d max_pool1d
+    max_pool2d max_pool2d_with_indices max.dim avg_pool2d adaptive_avg_pool2d adaptive_max_pool2d
+    adaptive_avg_pool1d avg_pool1d max_pool1d
     mean mean.dim sum sum.dim_IntList amax amin var.correction std.correction var_mean.correction
     upsample_bilinear2d upsample_nearest2d upsample_bicubic2d pixel_shuffle pixel_unshuffle channel_shuffle im2col
-    reshape flatten.using_ints unflatten.int permute transpose.int t squeeze squeeze.dim squeeze.dims unsqueeze expand expand_as repeat
+    reshape flatten.using_ints unflatten.int permute transpose.int t squeeze squeeze.dim
+    squeeze.dims unsqueeze expand expand_as repeat
     slice.Tensor select.int narrow cat stack roll flip pad constant_pad_nd slice_scatter select_scatter
     split.Tensor split_with_sizes chunk unbind.int
     detach dropout feature_dropout drop_path
-    eq.Scalar ne.Scalar lt.Scalar le.Scalar gt.Scalar ge.Scalar eq.Tensor ne.Tensor lt.Tensor le.Tensor gt.Tensor ge.Tensor isnan isinf isfinite
-    logical_not logical_and logical_or logical_xor bitwise_not bitwise_and.Tensor bitwise_or.Tensor bitwise_xor.Tensor any all any.dim all.dim
+    eq.Scalar ne.Scalar lt.Scalar le.Scalar gt.Scalar ge.Scalar eq.Tensor ne.Tensor lt.Tensor
+    le.Tensor gt.Tensor ge.Tensor isnan isinf isfinite
+    logical_not logical_and logical_or logical_xor bitwise_not bitwise_and.Tensor bitwise_or.Tensor
+    bitwise_xor.Tensor any all any.dim all.dim
     round round.decimals floor ceil trunc remainder.Scalar remainder.Tensor fmod.Tensor div.Tensor_mode
-    clamp.Tensor clamp_min.Tensor clamp_max.Tensor pow.Tensor_Tensor lerp.Scalar lerp.Tensor xlogy.Tensor expm1 atan atanh erfinv nan_to_num
+    clamp.Tensor clamp_min.Tensor clamp_max.Tensor pow.Tensor_Tensor lerp.Scalar lerp.Tensor
+    xlogy.Tensor expm1 atan atanh erfinv nan_to_num
     max min min.dim argmax argmin topk sort.stable logsumexp gather scatter.value linalg_svdvals
     cast scalar arange with_gradient random pad_same
     """.split()  # noqa: SIM905
@@ -56,7 +66,22 @@ OPERATIONS = frozenset(
 _MOST_ARGUMENTS = {"scaled_dot_product_attention": 7, "gather": 3, "linalg_svdvals": 1}
 
 # Operations whose result has no gradient.
-_NO_GRADIENT = {"detach", "eq", "ne", "lt", "le", "gt", "ge", "isnan", "isinf", "isfinite", "any", "all", "argmax", "argmin"}
+_NO_GRADIENT = {
+    "detach",
+    "eq",
+    "ne",
+    "lt",
+    "le",
+    "gt",
+    "ge",
+    "isnan",
+    "isinf",
+    "isfinite",
+    "any",
+    "all",
+    "argmax",
+    "argmin",
+}
 _NO_GRADIENT |= {"logical_not", "logical_and", "logical_or", "logical_xor", "random"}
 
 # The dtypes of cast and scalar. "float" is the precision in which the network runs.
@@ -67,15 +92,29 @@ _DTYPES = {torch.float32: "float", torch.float64: "float"} | {
 # Operations that return what they are given, except for its dtype, or that another one does as well.
 _SAME = {"alias", "clone", "contiguous", "lift_fresh_copy", "lift_fresh", "_to_copy", "to", "type_as"}
 _OTHER = {
-    "view": "reshape", "_unsafe_view": "reshape", "view_as": "reshape_as", "reshape_as": "reshape_as", "swapaxes": "transpose.int", "swapdims": "transpose.int",
-    "movedim.int": "movedim.int", "concat": "cat", "concatenate": "cat", "multiply.Tensor": "mul.Tensor", "multiply.Scalar": "mul.Scalar",
-    "subtract.Tensor": "sub.Tensor", "divide.Tensor": "div.Tensor", "true_divide.Tensor": "div.Tensor", "arctan": "atan", "clip": "clamp",
-    "clip.Tensor": "clamp.Tensor", "max.other": "maximum", "min.other": "minimum", "arctanh": "atanh", "sgn": "sign", "special_erfinv": "erfinv",
-    "negative": "neg", "absolute": "abs", "fix": "trunc",
+    "view": "reshape", "_unsafe_view": "reshape", "view_as": "reshape_as", "reshape_as": "reshape_as",
+    "swapaxes": "transpose.int", "swapdims": "transpose.int", "movedim.int": "movedim.int", "concat": "cat",
+    "concatenate": "cat", "multiply.Tensor": "mul.Tensor", "multiply.Scalar": "mul.Scalar",
+    "subtract.Tensor": "sub.Tensor", "divide.Tensor": "div.Tensor", "true_divide.Tensor": "div.Tensor",
+    "arctan": "atan", "clip": "clamp", "clip.Tensor": "clamp.Tensor", "max.other": "maximum", "min.other": "minimum",
+    "arctanh": "atanh", "sgn": "sign", "special_erfinv": "erfinv", "negative": "neg", "absolute": "abs", "fix": "trunc",
     **{f"{long}.{overload}": f"{short}.{overload}" for overload in ("Scalar", "Tensor") for long, short in (
         ("greater", "gt"), ("greater_equal", "ge"), ("less", "lt"), ("less_equal", "le"), ("not_equal", "ne"))},
 }  # fmt: skip
-_SIZED = ("new_zeros", "new_ones", "new_full", "new_empty", "zeros", "ones", "full", "empty", "zeros_like", "ones_like", "full_like", "empty_like")
+_SIZED = (
+    "new_zeros",
+    "new_ones",
+    "new_full",
+    "new_empty",
+    "zeros",
+    "ones",
+    "full",
+    "empty",
+    "zeros_like",
+    "ones_like",
+    "full_like",
+    "empty_like",
+)
 
 
 # Views whose elements have the order of what they are of.
@@ -87,9 +126,14 @@ class ExportError(ValueError):
 
 
 class Graph:
-    """The values of a traced network. noise_in_evaluation has the sites of random operations that draw in evaluation mode too."""
+    """The values of a traced network.
 
-    def __init__(self, program: torch.export.ExportedProgram, net: nn.Module, noise_in_evaluation: Iterable[Hashable] = ()) -> None:
+    noise_in_evaluation has the sites of random operations that draw in evaluation mode too.
+    """
+
+    def __init__(
+        self, program: torch.export.ExportedProgram, net: nn.Module, noise_in_evaluation: Iterable[Hashable] = ()
+    ) -> None:
         self._draws = Draws(set(noise_in_evaluation))
         self.values: list[list[Any]] = []
         self.constants: list[dict[str, Any]] = []
@@ -101,12 +145,15 @@ class Graph:
         self._declared: dict[str, str] = {}  # the values of parameters and buffers
         self._where: dict[Node, Any] = {}  # "%3", or a tensor that is a constant
         self._made: dict[Node, Any] = {}  # the same when it was made, whatever was written into it later
-        self._parts: dict[Node, tuple[Node, str, list[Any]]] = {}  # what a node shares memory with, and how that takes its change
+        # what a node shares memory with, and how that takes its change
+        self._parts: dict[Node, tuple[Node, str, list[Any]]] = {}
         self._sizes: dict[Node, Any] = {}
         signature = program.graph_signature
         inline_blocks(program.graph_module, {*signature.inputs_to_parameters, *signature.inputs_to_buffers})
         self._order: dict[Node, float] = {node: i for i, node in enumerate(program.graph.nodes)}
-        self._counters = {name for name, buffer in signature.inputs_to_buffers.items() if buffer.endswith("num_batches_tracked")}
+        self._counters = {
+            name for name, buffer in signature.inputs_to_buffers.items() if buffer.endswith("num_batches_tracked")
+        }
         self._outputs = signature.user_outputs
         constants = {**program.constants}
         unused: set[Node] = set()  # may be unsupported, as the parts of an attention mask that transformers discards
@@ -138,11 +185,19 @@ class Graph:
 
     def find_aliases(self) -> dict[str, str]:
         """Maps the further names of shared tensors to their first, which the graph uses."""
-        return {name: self._first_names[id(t)] for name, t in self._state.items() if isinstance(t, torch.Tensor) and self._first_names[id(t)] != name}
+        return {
+            name: self._first_names[id(t)]
+            for name, t in self._state.items()
+            if isinstance(t, torch.Tensor) and self._first_names[id(t)] != name
+        }
 
     def store(self, names: Iterable[str]) -> dict[str, int]:
         """Adds those of the tensors that the state_dict has to the constants, and returns their indices."""
-        return {name: self._table(self._state[name]) for name in sorted(names) if isinstance(self._state.get(name), torch.Tensor)}
+        return {
+            name: self._table(self._state[name])
+            for name in sorted(names)
+            if isinstance(self._state.get(name), torch.Tensor)
+        }
 
     def keep_undeclared(self, except_for: Iterable[str]) -> None:
         """Stores the rest of the state_dict, such as integer buffers, so that mp can return it complete."""
@@ -187,10 +242,17 @@ class Graph:
             raise ExportError(f"a constant of type {value.dtype}")
         value = value.detach().contiguous()
         raw = value.numpy().tobytes()
-        described = {"type": str(value.dtype).removeprefix("torch."), "shape": list(value.shape), "data": base64.b64encode(zlib.compress(raw, 9)).decode()}
+        described = {
+            "type": str(value.dtype).removeprefix("torch."),
+            "shape": list(value.shape),
+            "data": base64.b64encode(zlib.compress(raw, 9)).decode(),
+        }
         if described not in self.constants:
             if len(raw) > MOST_CONSTANTS:
-                raise ExportError(f"a constant of {len(raw) >> 20} MiB, which depends on neither inputs nor parameters: make it a parameter or smaller")
+                raise ExportError(
+                    f"a constant of {len(raw) >> 20} MiB, which depends on neither inputs nor parameters: "
+                    "make it a parameter or smaller"
+                )
             self.constants.append(described)
         return self.constants.index(described)
 
@@ -198,7 +260,9 @@ class Graph:
         """An argument as the format has it."""
         is_size = isinstance(a, Node) and a in self._sizes
         if kind in ("Tensor", "Optional[Tensor]") and (is_size or isinstance(a, (int, float))):
-            return self._tensor(a, torch.bool if isinstance(a, bool) else torch.float32 if isinstance(a, float) else torch.int64, node)
+            return self._tensor(
+                a, torch.bool if isinstance(a, bool) else torch.float32 if isinstance(a, float) else torch.int64, node
+            )
         if "number" in kind and isinstance(a, bool):
             return int(a)
         if isinstance(a, Node):
@@ -225,9 +289,14 @@ class Graph:
         number = self._sizes[a] if isinstance(a, Node) else a
         if not isinstance(number, dict):
             known = torch.tensor(number, dtype=torch.float64 if isinstance(number, float) else None).to(dtype)
-            if dtype not in (torch.int8, torch.int16) and (not dtype.is_floating_point or known.float().item() == number):
+            if dtype not in (torch.int8, torch.int16) and (
+                not dtype.is_floating_point or known.float().item() == number
+            ):
                 return self._constant(known)
-        return self._put("scalar", self._given(number, node, "number"), "float" if dtype.is_floating_point else _DTYPES[dtype])  # not rounded to float32
+        # not rounded to float32
+        return self._put(
+            "scalar", self._given(number, node, "number"), "float" if dtype.is_floating_point else _DTYPES[dtype]
+        )
 
     def _cast(self, value: str, old: torch.dtype, new: torch.dtype, node: Node) -> str:
         if new not in _DTYPES:
@@ -279,7 +348,8 @@ class Graph:
             self._made[node], self._parts[node] = self._where[node], (args[0], "same", [])
             if not is_fixed:
                 self._write(node, self._where[node])
-            elif self._whole(node).name not in self._counters:  # the constant was changed in place, and its views with it
+            # the constant was changed in place, and its views with it
+            elif self._whole(node).name not in self._counters:
                 self._check_writable(node)
         elif name in ("slice", "select"):
             self._parts[node] = (args[0], name + "_scatter", args[1:])
@@ -293,7 +363,9 @@ class Graph:
         """The value of a call by the first of its decompositions that the format can express."""
         for parts, result in decompose(node):
             start = self._order[(parts or [node])[0].prev]
-            self._order |= {part: start + (self._order[node] - start) * (i + 1) / (len(parts) + 1) for i, part in enumerate(parts)}
+            self._order |= {
+                part: start + (self._order[node] - start) * (i + 1) / (len(parts) + 1) for i, part in enumerate(parts)
+            }
             try:
                 for part in parts:
                     self._call(part)
@@ -306,7 +378,9 @@ class Graph:
         """Calls of Python's own operators: parts of several results, and sizes."""
         if node.target is operator.getitem:
             source = self._where[node.args[0]]
-            self._where[node] = source[node.args[1]] if isinstance(source, (list, tuple)) else self._put("item", source, node.args[1])
+            self._where[node] = (
+                source[node.args[1]] if isinstance(source, (list, tuple)) else self._put("item", source, node.args[1])
+            )
             if node.args[0] in self._parts:  # one of the views that split returns
                 self._parts[node] = (self._parts[node.args[0]][0], "", [])
         elif node.target is torch.tensor:  # a literal in a decomposition
@@ -345,22 +419,45 @@ class Graph:
         if op == "batch_norm":
             x, weight, bias, mean, variance, training, momentum, eps = args[:8]
             if mean is not None and not training:
-                raise self._refuse(node, "is a batch norm that stays in eval mode during training: export it as usual, and train with --freeze")
-            return self._put(op, *(self._given(a, node) for a in (x, weight, bias, mean, variance)), float(momentum), float(eps))
+                raise self._refuse(
+                    node,
+                    "is a batch norm that stays in eval mode during training: "
+                    "export it as usual, and train with --freeze",
+                )
+            return self._put(
+                op, *(self._given(a, node) for a in (x, weight, bias, mean, variance)), float(momentum), float(eps)
+            )
         if op == "reshape_as":
             op, args, kinds = "reshape", [args[0], self._shape(val, node)], ["Tensor", "int[]"]
         elif op == "movedim.int":
             order = list(range(val.dim()))
             order.insert(args[2] % val.dim(), order.pop(args[1] % val.dim()))
             op, args = "permute", [args[0], order]
-        elif op.endswith(".Tensor") and op.split(".")[0] in ("add", "sub", "mul", "div") and isinstance(args[1], (int, float)):
+        elif (
+            op.endswith(".Tensor")
+            and op.split(".")[0] in ("add", "sub", "mul", "div")
+            and isinstance(args[1], (int, float))
+        ):
             op, kinds = op.replace(".Tensor", ".Scalar"), ["Tensor", "number", "number"]
-        elif op in ("mean", "mean.dim", "sum", "sum.dim_IntList", "softmax.int", "log_softmax.int", "linalg_vector_norm"):
-            args = [args[0] if args[-1] is None else self._tensor(args[0], args[-1], node), *args[1:-1]]  # the last is a dtype to cast to first
+        elif op in (
+            "mean",
+            "mean.dim",
+            "sum",
+            "sum.dim_IntList",
+            "softmax.int",
+            "log_softmax.int",
+            "linalg_vector_norm",
+        ):
+            # the last is a dtype to cast to first
+            args = [args[0] if args[-1] is None else self._tensor(args[0], args[-1], node), *args[1:-1]]
         else:
             if op == "scaled_dot_product_attention":
                 args = self._plain_attention(args)
-            while len(args) > 1 and formal[len(args) - 1].default_value == args[-1] and formal[len(args) - 1].has_default_value():
+            while (
+                len(args) > 1
+                and formal[len(args) - 1].default_value == args[-1]
+                and formal[len(args) - 1].has_default_value()
+            ):
                 args.pop()
         if op == "reshape":
             op, args, kinds = self._regroup(args, val, node)
@@ -371,7 +468,11 @@ class Graph:
         if _changes_nothing(op, args, val):
             return self._where[args[0]]
         tensors = [a for a in _nodes(args) if isinstance(a.meta.get("val"), torch.Tensor)]
-        if isinstance(val, torch.Tensor) and val.is_floating_point() and not any(a.meta["val"].is_floating_point() for a in tensors):
+        if (
+            isinstance(val, torch.Tensor)
+            and val.is_floating_point()
+            and not any(a.meta["val"].is_floating_point() for a in tensors)
+        ):
             # Type promotion, as in mask * 0.5, would give float32 whatever the network's precision.
             args = [self._tensor(a, val.dtype, node) if isinstance(a, Node) and a in tensors else a for a in args]
         return self._put(op, *(self._given(a, node, kind) for a, kind in zip(args, kinds, strict=False)))
@@ -389,7 +490,9 @@ class Graph:
         return args
 
     def _regroup(self, args: list[Any], val: torch.Tensor, node: Node) -> tuple[str, list[Any], list[str]]:
-        """A change of shape that names only the dimensions that it changes: it then holds for images of other sizes too."""
+        """A change of shape that names only the dimensions that it changes: it then holds for images of other sizes
+        too.
+        """
         old, new = list(args[0].meta["val"].shape), list(val.shape)
         both, first, last = min(len(old), len(new)), 0, 0
         while first < both and str(old[first]) == str(new[first]):
@@ -398,7 +501,11 @@ class Graph:
             last += 1
         before, after = len(old) - first - last, len(new) - first - last
         if before == 1 and after > 1:
-            return "unflatten.int", [args[0], first, [self._size(s, node) for s in new[first : len(new) - last]]], ["Tensor", "int", "int[]"]
+            return (
+                "unflatten.int",
+                [args[0], first, [self._size(s, node) for s in new[first : len(new) - last]]],
+                ["Tensor", "int", "int[]"],
+            )
         if before > 1 and after == 1:
             return "flatten.using_ints", [args[0], first, first + before - 1], ["Tensor", "int", "int"]
         return "reshape", args, ["Tensor", "int[]"]
@@ -424,10 +531,15 @@ class Graph:
             self._where[node] = self._where[args[0]]
             return True
         known = [self._sizes.get(a, self._where.get(a)) for a in inputs]
-        if not all(isinstance(a, (int, torch.Tensor)) for a in known) or not isinstance(val, (torch.Tensor, list, tuple)):
+        if not all(isinstance(a, (int, torch.Tensor)) for a in known) or not isinstance(
+            val, (torch.Tensor, list, tuple)
+        ):
             return False
         if torch.Tag.nondeterministic_seeded in node.target.tags:
-            raise self._refuse(node, f"draws random numbers with {name}, which mp does not support: use rand, randn, randint or bernoulli")
+            raise self._refuse(
+                node,
+                f"draws random numbers with {name}, which mp does not support: use rand, randn, randint or bernoulli",
+            )
 
         def real(a: Any) -> Any:
             if isinstance(a, Node):
@@ -442,7 +554,9 @@ class Graph:
     def _filled(self, node: Node, name: str, args: list[Any]) -> Any:
         """The result of a constructor such as zeros or full_like."""
         val = node.meta["val"]
-        fill = dict(zip((a.name for a in node.target._schema.arguments), args, strict=True)).get("fill_value", int("ones" in name))
+        fill = dict(zip((a.name for a in node.target._schema.arguments), args, strict=True)).get(
+            "fill_value", int("ones" in name)
+        )
         if not isinstance(fill, Node) and not any(isinstance(s, torch.SymInt) for s in val.shape):
             return torch.full([int(s) for s in val.shape], fill, dtype=val.dtype)
         if name.endswith("_like"):  # holds for images of other sizes too
@@ -463,7 +577,11 @@ class Graph:
         """Gives the new value of a node that was changed in place to all that share its memory and are used later."""
         self._check_writable(node)
         call, root, now = Call(self, node), self._whole(node), self._order[node]
-        later = {n for n in {root, *self._parts} if n is not node and self._whole(n) is root and any(self._order[user] > now for user in n.users)}
+        later = {
+            n
+            for n in {root, *self._parts}
+            if n is not node and self._whole(n) is root and any(self._order[user] > now for user in n.users)
+        }
         while later and node in self._parts:
             node, how, args = self._parts[node]
             if how == "reshape":
@@ -477,7 +595,9 @@ class Graph:
             self._where[node] = new
             later.discard(node)
         if later:
-            raise call.refuse("modifies a tensor in place while another view of it is used later: assign the result instead")
+            raise call.refuse(
+                "modifies a tensor in place while another view of it is used later: assign the result instead"
+            )
 
     # Results
 
@@ -485,7 +605,8 @@ class Graph:
         results = [a for a in _nodes(node.args) if a.name in self._outputs]
         if len(results) != 1:
             raise ExportError(
-                f"the network returns {len(results)} tensors in training, but mp needs a single tensor of logits: disable auxiliary outputs, or wrap the network"
+                f"the network returns {len(results)} tensors in training, but mp needs a single tensor of logits: "
+                "disable auxiliary outputs, or wrap the network"
             )
         self.result = self._given(results[0], node)
 
@@ -515,7 +636,10 @@ class Graph:
         return reached
 
     def _prune(self) -> None:
-        """Leaves out what the result does not need. Parameters that get no gradient become buffers, since PyTorch's optimizers skip them."""
+        """Leaves out what the result does not need.
+
+        Parameters that get no gradient become buffers, since PyTorch's optimizers skip them.
+        """
         needed, trained = self._reached([self.result]), self._reached([self.result], by_gradient=True)
         place: dict[str, str] = {}
         values: list[list[Any]] = []
@@ -549,7 +673,9 @@ def _changes_nothing(op: str, args: list[Any], val: Any) -> bool:
     """Whether a call returns what it is given, which PyTorch copies: windows pad and roll by nothing where they fit."""
     if op in ("pad", "constant_pad_nd", "roll"):
         return not any(args[1])
-    return op in ("slice.Tensor", "reshape", "expand") and [str(s) for s in args[0].meta["val"].shape] == [str(s) for s in val.shape]
+    return op in ("slice.Tensor", "reshape", "expand") and [str(s) for s in args[0].meta["val"].shape] == [
+        str(s) for s in val.shape
+    ]
 
 
 def _nodes(a: Any) -> Iterable[Node]:

@@ -1,4 +1,6 @@
-"""Finds a graph's classifier head: the layers whose rows can be removed, added and reordered to do the same to the logits."""
+"""Finds a graph's classifier head: the layers whose rows can be removed, added and reordered to do the same to the
+logits.
+"""
 
 from __future__ import annotations
 
@@ -16,15 +18,17 @@ _CLASS_AXES = {"linear": -1, "conv2d": 1, "conv1d": 1}
 # Operations that may follow a head. With an activation or a norm after it, a layer is a hidden one.
 _AVERAGING = frozenset(
     """
-    reshape flatten squeeze unsqueeze permute transpose stack dropout feature_dropout mean sum adaptive_avg_pool2d adaptive_avg_pool1d avg_pool2d
-    add sub mul div log_softmax relu
+    reshape flatten squeeze unsqueeze permute transpose stack dropout feature_dropout mean sum adaptive_avg_pool2d
+    adaptive_avg_pool1d avg_pool2d add sub mul div log_softmax relu
     """.split()  # noqa: SIM905
 )
 _SELECTING = frozenset("select slice item max amax max_pool2d adaptive_max_pool2d logsumexp".split())  # noqa: SIM905
 
 
 def find_heads(graph: Exported, values: Sequence[Any], images: Tensor, from_images: set[int]) -> dict[str, Any]:
-    """The keys heads and linear_head of a structure. values are the graph's for the images, on which those in from_images depend.
+    """The keys heads and linear_head of a structure.
+
+    values are the graph's for the images, on which those in from_images depend.
 
     It removes the number of classes from the graph's final reshapes.
     """
@@ -35,7 +39,11 @@ def find_heads(graph: Exported, values: Sequence[Any], images: Tensor, from_imag
         return {}
     logits = values[find_result(graph.described)]
     for i in tail:
-        if nodes[i][0] == "reshape" and values[i].shape == logits.shape and len(values[references(nodes[i][1])[0]]) == len(logits):
+        if (
+            nodes[i][0] == "reshape"
+            and values[i].shape == logits.shape
+            and len(values[references(nodes[i][1])[0]]) == len(logits)
+        ):
             nodes[i] = ["flatten.using_ints", nodes[i][1], 1]
 
     def gives(want: Tensor, replace: Callable[[Tensor], Tensor]) -> bool:
@@ -50,7 +58,9 @@ def find_heads(graph: Exported, values: Sequence[Any], images: Tensor, from_imag
         except (RuntimeError, IndexError):
             return False
         got, want = changed[find_result(graph.described)], want.log_softmax(1) if "log_softmax" in operations else want
-        return got.shape == want.shape and torch.allclose(got, want, rtol=0, atol=1e-4 * float(want.nan_to_num().abs().max()), equal_nan=True)
+        return got.shape == want.shape and torch.allclose(
+            got, want, rtol=0, atol=1e-4 * float(want.nan_to_num().abs().max()), equal_nan=True
+        )
 
     classes = logits.shape[1]
     if any(values[i].shape[_CLASS_AXES[nodes[i][0]]] != classes for i in layers):  # as in a flattened feature map
@@ -78,7 +88,10 @@ def _is_squeeze(node: list[Any], values: Sequence[Any]) -> bool:
 
 
 def _walk_back(graph: Exported, from_images: set[int]) -> tuple[list[int], list[int]]:
-    """The last layer on each path to the result, and the values after those layers. Both are empty if a path ends otherwise."""
+    """The last layer on each path to the result, and the values after those layers.
+
+    Both are empty if a path ends otherwise.
+    """
     layers, tail, pending = set(), set(), [find_result(graph.described)]
     while pending:
         i = pending.pop()
@@ -101,7 +114,10 @@ def _are_heads(graph: Exported, layers: list[int], operations: set[str]) -> bool
     for i in layers:
         _, features, *args = nodes[i]
         tensors = references(args[:2])
-        if any(nodes[j][0] not in ("parameter", "buffer") or j in read_elsewhere for j in tensors) or references(features)[0] in after:
+        if (
+            any(nodes[j][0] not in ("parameter", "buffer") or j in read_elsewhere for j in tensors)
+            or references(features)[0] in after
+        ):
             return False
         rows, _, *kernel = nodes[tensors[0]][2] if len(nodes[tensors[0]][2]) > 1 else (0, 0)
         has_groups = len(args) > 5 and args[5] != 1

@@ -1,4 +1,7 @@
-"""The operations of the format that are not ATen's. Each takes the network's input, for its dtype and device, and then its own arguments."""
+"""The operations of the format that are not ATen's.
+
+Each takes the network's input, for its dtype and device, and then its own arguments.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,9 @@ class _WithGradient(torch.autograd.Function):
         return grad, grad if ctx.slope is None else grad * ctx.slope, None
 
 
-def _with_gradient(_images: torch.Tensor, y: torch.Tensor, x: torch.Tensor, slope: torch.Tensor | None = None) -> torch.Tensor:
+def _with_gradient(
+    _images: torch.Tensor, y: torch.Tensor, x: torch.Tensor, slope: torch.Tensor | None = None
+) -> torch.Tensor:
     if not torch.compiler.is_compiling():
         return _WithGradient.apply(y, x, [slope])
     zero = (x - x.detach()).nan_to_num(0.0)  # torch.export would drop the Function's backward
@@ -42,14 +47,23 @@ def _pad_same(_images: torch.Tensor, x: torch.Tensor, kernel: int, stride: int, 
     return torch.nn.functional.pad(x, [width // 2, width - width // 2, height // 2, height - height // 2], value=value)
 
 
-def draw(images: torch.Tensor, training: bool, like: torch.Tensor, law: str, always: bool, low: int = 0, high: int = 1) -> torch.Tensor:
-    """The operation random, with PyTorch's generator. Noise that is only for training is replaced by its mean in evaluation."""
+def draw(
+    images: torch.Tensor, training: bool, like: torch.Tensor, law: str, always: bool, low: int = 0, high: int = 1
+) -> torch.Tensor:
+    """The operation random, with PyTorch's generator.
+
+    Noise that is only for training is replaced by its mean in evaluation.
+    """
     is_drawn = training or always
     if law == "bernoulli":
         p = like.detach()
         return (torch.rand(p.shape, dtype=p.dtype, device=p.device) >= 1 - p).to(p.dtype) if is_drawn else p
     if law == "integer":
-        return torch.randint(low, high, like.shape, device=like.device) if is_drawn else torch.full_like(like, (low + high - 1) // 2, dtype=torch.int64)
+        return (
+            torch.randint(low, high, like.shape, device=like.device)
+            if is_drawn
+            else torch.full_like(like, (low + high - 1) // 2, dtype=torch.int64)
+        )
     if not is_drawn:
         return images.new_full(like.shape, 0.5 if law == "uniform" else 0.0)
     return (torch.rand if law == "uniform" else torch.randn)(like.shape, dtype=images.dtype, device=images.device)

@@ -1,7 +1,8 @@
 """Follows positions in the image through a graph, to find which values are feature maps and in which layout.
 
-The positions of a value are a complex tensor of its shape: x + iy, from 0 to 1, of the place in the image that each element describes,
-or 0 for an element without one, such as padding or a class token. They move as the elements do, so windows and shifts need no rules.
+The positions of a value are a complex tensor of its shape: x + iy, from 0 to 1, of the place in the image that each
+element describes, or 0 for an element without one, such as padding or a class token. They move as the elements do, so
+windows and shifts need no rules.
 """
 
 from __future__ import annotations
@@ -19,27 +20,45 @@ from ..exported import Exported
 
 _MOVES = frozenset(
     """
-    reshape flatten unflatten permute transpose t squeeze unsqueeze expand expand_as repeat slice select narrow cat stack roll flip item unfold
-    split split_with_sizes chunk unbind slice_scatter select_scatter index_select gather im2col pixel_shuffle pixel_unshuffle channel_shuffle
+    reshape flatten unflatten permute transpose t squeeze unsqueeze expand expand_as repeat slice select narrow cat
+    stack roll flip item unfold split split_with_sizes chunk unbind slice_scatter select_scatter index_select gather
+    im2col pixel_shuffle pixel_unshuffle channel_shuffle
     """.split()  # noqa: SIM905
 )
-_RESAMPLERS = ("conv2d", "conv_transpose2d", "max_pool2d", "avg_pool2d", "adaptive_avg_pool2d", "adaptive_max_pool2d", "upsample_", "pad_same")
+_RESAMPLERS = (
+    "conv2d",
+    "conv_transpose2d",
+    "max_pool2d",
+    "avg_pool2d",
+    "adaptive_avg_pool2d",
+    "adaptive_max_pool2d",
+    "upsample_",
+    "pad_same",
+)
 _REDUCTIONS = {"mean.dim", "sum.dim_IntList", "amax", "amin", "max.dim", "min.dim", "logsumexp"}
 
-# N is the batch, C channels, H and W rows and columns, and T tokens: a square grid in row-major order, with other tokens before or after it.
+# N is the batch, C channels, H and W rows and columns, and T tokens: a square grid in row-major order, with other
+# tokens before or after it.
 _LAYOUTS = ("NCHW", "NHWC", "NTC", "NCT", "TNC")
 _TOLERANCE = 1e-4  # a tenth of the smallest pixel
 
 
 def find_layouts(graph: Exported, values: Sequence[Any], images: Tensor, wanted: set[int]) -> dict[int, dict[str, Any]]:
-    """The keys layout, prefix and suffix of those wanted values that are feature maps. values are the graph's for the images."""
+    """The keys layout, prefix and suffix of those wanted values that are feature maps.
+
+    values are the graph's for the images.
+    """
     positions: dict[int, Any] = {}
     layouts, last_uses = {}, find_last_uses(graph.described)
     for i, (op, *args) in enumerate(graph.described["values"]):
         if op == "input":
             positions[i] = _make_grid(images.shape)
         elif any(j in positions for j in references(args)):
-            positions[i] = _move(graph, i, values, positions, images) if op.split(".")[0] in _MOVES else _follow(graph, i, values, positions, len(images))
+            positions[i] = (
+                _move(graph, i, values, positions, images)
+                if op.split(".")[0] in _MOVES
+                else _follow(graph, i, values, positions, len(images))
+            )
             if i in wanted and (layout := _match_layout(positions[i], len(images))):
                 layouts[i] = layout
         for j in last_uses.get(i, ()):
@@ -51,7 +70,9 @@ def _move(graph: Exported, i: int, values: Sequence[Any], positions: dict[int, A
     """Applies an operation that only rearranges elements to their positions."""
     op, *args = graph.described["values"][i]
     moved = references(args[:2] if op.endswith("_scatter") else args[0])
-    inputs = {j: values[j] for j in references(args)} | {j: positions[j] if j in positions else _make_blank(values[j]) for j in moved}
+    inputs = {j: values[j] for j in references(args)} | {
+        j: positions[j] if j in positions else _make_blank(values[j]) for j in moved
+    }
     return graph.compute_value(i, inputs, images)
 
 
@@ -78,7 +99,9 @@ def _follow(graph: Exported, i: int, values: Sequence[Any], positions: dict[int,
         candidates = [_average(first, args[1] if isinstance(args[1], list) else [args[1]]).reshape(out.shape)]
     else:  # element by element; the oldest operand of a sum is the residual
         candidates = [positions[j] for j in sorted(references(args)) if j in positions]
-    chosen = _choose([c for c in candidates if _is_expandable(c.shape, out.shape)] or [_make_blank(out)]).expand(out.shape)
+    chosen = _choose([c for c in candidates if _is_expandable(c.shape, out.shape)] or [_make_blank(out)]).expand(
+        out.shape
+    )
     return [chosen] * len(values[i]) if is_list else chosen
 
 
@@ -95,7 +118,9 @@ def _measure_spread(positions: Tensor) -> float:
     compact = _compact(positions)
     if not compact.numel():
         return 0.0
-    return sum(max(float(part.max() - part.masked_fill(part == 0, 1).min()), 0.0) for part in (compact.real, compact.imag))
+    return sum(
+        max(float(part.max() - part.masked_fill(part == 0, 1).min()), 0.0) for part in (compact.real, compact.imag)
+    )
 
 
 def _resample(positions: Tensor, shape: Sequence[int], batch: int) -> Tensor:
@@ -105,7 +130,9 @@ def _resample(positions: Tensor, shape: Sequence[int], batch: int) -> Tensor:
     was_lost = not plane.any()
     if shape[0] == batch and (is_upright or was_lost):
         return _make_grid(shape)
-    return torch.complex(*(F.interpolate(part, tuple(shape[2:]), mode="bilinear") for part in (positions.real, positions.imag)))
+    return torch.complex(
+        *(F.interpolate(part, tuple(shape[2:]), mode="bilinear") for part in (positions.real, positions.imag))
+    )
 
 
 def _is_mostly_increasing(coordinates: Tensor) -> bool:
@@ -117,16 +144,22 @@ def _contract(equation: str, operands: list[Tensor], k: int) -> Tensor:
     """The mean position of operand k in each element of an einsum."""
 
     def total(part: Tensor) -> Tensor:
-        return torch.einsum(equation, [part if j == k else torch.ones([1] * other.dim()) for j, other in enumerate(operands)])
+        return torch.einsum(
+            equation, [part if j == k else torch.ones([1] * other.dim()) for j, other in enumerate(operands)]
+        )
 
-    return torch.complex(total(operands[k].real), total(operands[k].imag)) / total((operands[k] != 0).float()).clamp_min(1)
+    return torch.complex(total(operands[k].real), total(operands[k].imag)) / total(
+        (operands[k] != 0).float()
+    ).clamp_min(1)
 
 
 def _match_layout(positions: Tensor, batch: int) -> dict[str, Any] | None:
     for layout in _LAYOUTS:
         if len(layout) != positions.dim() or positions.shape[layout.index("N")] != batch:
             continue
-        cells = _average(positions.narrow(layout.index("N"), 0, 1), [layout.index("C")]).squeeze((layout.index("N"), layout.index("C")))
+        cells = _average(positions.narrow(layout.index("N"), 0, 1), [layout.index("C")]).squeeze(
+            (layout.index("N"), layout.index("C"))
+        )
         if "T" not in layout:
             if _is_grid(cells):
                 return {"layout": layout}
@@ -136,7 +169,9 @@ def _match_layout(positions: Tensor, batch: int) -> dict[str, Any] | None:
             placed = cells.nonzero()
             for prefix in sorted({others, 0, min(int(placed[0]), others) if len(placed) else 0}):
                 if _is_grid(cells[prefix : prefix + side * side].reshape(side, side)):
-                    return {"layout": layout} | {key: count for key, count in (("prefix", prefix), ("suffix", others - prefix)) if count}
+                    return {"layout": layout} | {
+                        key: count for key, count in (("prefix", prefix), ("suffix", others - prefix)) if count
+                    }
     return None
 
 
@@ -144,7 +179,10 @@ def _is_grid(cells: Tensor) -> bool:
     """Whether positions [H W] are upright rows and columns."""
     if min(cells.shape) < 2:
         return False
-    return all(bool((part.diff(dim=0) > _TOLERANCE).all() and (part.diff(dim=1).abs() < _TOLERANCE).all()) for part in (cells.imag, cells.real.T))
+    return all(
+        bool((part.diff(dim=0) > _TOLERANCE).all() and (part.diff(dim=1).abs() < _TOLERANCE).all())
+        for part in (cells.imag, cells.real.T)
+    )
 
 
 def _average(positions: Tensor, dims: list[int]) -> Tensor:

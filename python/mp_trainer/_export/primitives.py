@@ -1,7 +1,8 @@
 """Decompositions of the operations at which PyTorch's tables end, as far as the format lacks them.
 
-Each takes the operation and its arguments, and raises NotImplementedError for a case that it does not cover. What it computes from
-sizes alone becomes a constant. None accumulates with atomic additions, so gradients are deterministic on GPUs too.
+Each takes the operation and its arguments, and raises NotImplementedError for a case that it does not cover. What it
+computes from sizes alone becomes a constant. None accumulates with atomic additions, so gradients are deterministic on
+GPUs too.
 """
 
 from __future__ import annotations
@@ -17,21 +18,56 @@ from torch import Tensor
 _MAX_COMPARISONS = 1 << 24  # of indices with positions, for one image
 
 
-def _convolve(_: Any, x: Tensor, weight: Tensor, bias: Any, stride: Any, padding: Any, dilation: Any, transposed: bool, extra: Any, groups: int) -> Tensor:
+def _convolve(
+    _: Any,
+    x: Tensor,
+    weight: Tensor,
+    bias: Any,
+    stride: Any,
+    padding: Any,
+    dilation: Any,
+    transposed: bool,
+    extra: Any,
+    groups: int,
+) -> Tensor:
     if x.dim() == 3:
-        return _convolve(_, x[:, :, None], weight[:, :, None], bias, [1, *stride], [0, *padding], [1, *dilation], transposed, [0, *extra], groups)[:, :, 0]
+        return _convolve(
+            _,
+            x[:, :, None],
+            weight[:, :, None],
+            bias,
+            [1, *stride],
+            [0, *padding],
+            [1, *dilation],
+            transposed,
+            [0, *extra],
+            groups,
+        )[:, :, 0]
     if transposed:
         return F.conv_transpose2d(x, weight, bias, stride, padding, extra, groups, dilation)
     return F.conv2d(x, weight, bias, stride, padding, dilation, groups)
 
 
-def _fold(_: Any, x: Tensor, size: Sequence[int], kernel: Sequence[int], dilation: Sequence[int], padding: Sequence[int], stride: Sequence[int]) -> Tensor:
+def _fold(
+    _: Any,
+    x: Tensor,
+    size: Sequence[int],
+    kernel: Sequence[int],
+    dilation: Sequence[int],
+    padding: Sequence[int],
+    stride: Sequence[int],
+) -> Tensor:
     """A transposed convolution whose kernels each put one element of a patch in its place."""
-    steps, rest = zip(*(divmod(size[i] + 2 * padding[i] - dilation[i] * (kernel[i] - 1) - 1, stride[i]) for i in range(2)), strict=True)
+    steps, rest = zip(
+        *(divmod(size[i] + 2 * padding[i] - dilation[i] * (kernel[i] - 1) - 1, stride[i]) for i in range(2)),
+        strict=True,
+    )
     area = math.prod(kernel)
     channels = x.shape[-2] // area
     kernels = torch.eye(area, dtype=x.dtype).view(area, 1, *kernel).repeat(channels, 1, 1, 1)
-    return F.conv_transpose2d(x.unflatten(-1, [n + 1 for n in steps]), kernels, None, stride, padding, rest, channels, dilation)
+    return F.conv_transpose2d(
+        x.unflatten(-1, [n + 1 for n in steps]), kernels, None, stride, padding, rest, channels, dilation
+    )
 
 
 def _resample(op: Any, x: Tensor, size: Sequence[int], *options: Any) -> Tensor:
@@ -77,14 +113,22 @@ def _index_put(_: Any, x: Tensor, indices: Sequence[Tensor | None], values: Tens
     first, last = min(given), max(given)
     if len(given) != last - first + 1 or any(index.dtype in (torch.bool, torch.uint8) for index in given.values()):
         raise NotImplementedError
-    flat = given[first] % x.shape[first] if isinstance(x.shape[first], int) else torch.where(given[first] < 0, given[first] + x.shape[first], given[first])
+    flat = (
+        given[first] % x.shape[first]
+        if isinstance(x.shape[first], int)
+        else torch.where(given[first] < 0, given[first] + x.shape[first], given[first])
+    )
     for d in range(first + 1, last + 1):
         flat = flat * x.shape[d] + given[d] % x.shape[d]
     before, after = x.shape[:first], x.shape[last + 1 :]
     values = values.expand(*before, *flat.shape, *after).reshape(*before, -1, *after).transpose(first, -1)
     old = x.flatten(first, last).transpose(first, -1)
     matches = _match(flat.flatten(), old.shape[-1])
-    new = old + values @ matches.T.to(x.dtype) if accumulate else torch.where(matches.any(-1), values.index_select(-1, _find_last(matches)), old)
+    new = (
+        old + values @ matches.T.to(x.dtype)
+        if accumulate
+        else torch.where(matches.any(-1), values.index_select(-1, _find_last(matches)), old)
+    )
     return new.transpose(first, -1).reshape(x.shape)
 
 
@@ -92,13 +136,18 @@ def _diagonal(_: Any, x: Tensor, offset: int = 0, dim1: int = 0, dim2: int = 1) 
     x = x.movedim((dim1, dim2), (-2, -1))
     rows, columns = x.shape[-2:]
     index = (
-        torch.arange(rows) * columns + torch.arange(rows) if rows == columns and not offset else torch.arange(rows * columns).view(rows, -1).diagonal(offset)
+        torch.arange(rows) * columns + torch.arange(rows)
+        if rows == columns and not offset
+        else torch.arange(rows * columns).view(rows, -1).diagonal(offset)
     )
     return x.flatten(-2).index_select(-1, index)
 
 
 def _scan(op: Any, x: Tensor, dim: int, dtype: torch.dtype | None = None) -> Tensor:
-    """cumsum or cumprod in a logarithmic number of steps (Hillis and Steele). PyTorch's decomposition needs quadratic memory."""
+    """cumsum or cumprod in a logarithmic number of steps (Hillis and Steele).
+
+    PyTorch's decomposition needs quadratic memory.
+    """
     if not isinstance(x.shape[dim], int):
         raise NotImplementedError
     combine, neutral = (torch.add, 0) if op._opname == "cumsum" else (torch.mul, 1)
@@ -133,7 +182,9 @@ def _average_along_depth(_: Any, x: Tensor, kernel: Sequence[int], stride: Seque
     return x.unfold(-3, kernel[0], 1).mean(-1)
 
 
-def _attend_in_groups(_: Any, q: Tensor, k: Tensor, v: Tensor, *args: Any, scale: float | None = None, enable_gqa: bool = False) -> Tensor:
+def _attend_in_groups(
+    _: Any, q: Tensor, k: Tensor, v: Tensor, *args: Any, scale: float | None = None, enable_gqa: bool = False
+) -> Tensor:
     k, v = (t.repeat_interleave(q.shape[-3] // t.shape[-3], -3) if enable_gqa else t for t in (k, v))
     return F.scaled_dot_product_attention(q, k, v, *args, scale=scale)
 
@@ -168,7 +219,9 @@ PRIMITIVES: dict[str, Callable[..., Any]] = {
     "atan2": _atan2,
     "hypot": lambda _, a, b: (a.square() + b.square()).sqrt(),
     "avg_pool3d": _average_along_depth,
-    "bilinear": lambda _, a, b, weight, bias=None: torch.einsum("...i,oij,...j->...o", a, weight, b) + (0 if bias is None else bias),
+    "bilinear": lambda _, a, b, weight, bias=None: (
+        torch.einsum("...i,oij,...j->...o", a, weight, b) + (0 if bias is None else bias)
+    ),
     "erfc": lambda _, x: 1 - x.erf(),
     "exp2": lambda _, x: 2.0**x,
     "scaled_dot_product_attention": _attend_in_groups,

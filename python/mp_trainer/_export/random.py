@@ -1,4 +1,6 @@
-"""Turns PyTorch's random operations into the format's `random` and `drop_path`, which mp draws from each sample's key."""
+"""Turns PyTorch's random operations into the format's `random` and `drop_path`, which mp draws from each
+sample's key.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +41,9 @@ def _is_draw(node: Node) -> bool:
 
 
 class _Mask(NamedTuple):
-    """A stage of drop path's mask, which has one number per sample: uniform, shifted by keep, binary, or scaled by 1 / keep."""
+    """A stage of drop path's mask, which has one number per sample: uniform, shifted by keep, binary, or scaled by 1 /
+    keep.
+    """
 
     stage: str
     keep: float = 0.0
@@ -90,7 +94,12 @@ def _is_batch_first(t: torch.Tensor) -> bool:
 
 def _has_rows_of(x: Any, mask: Node) -> bool:
     value, rows = x.meta.get("val") if isinstance(x, Node) else None, mask.meta["val"]
-    return isinstance(value, torch.Tensor) and value.is_floating_point() and value.dim() == rows.dim() and str(value.shape[0]) == str(rows.shape[0])
+    return (
+        isinstance(value, torch.Tensor)
+        and value.is_floating_point()
+        and value.dim() == rows.dim()
+        and str(value.shape[0]) == str(rows.shape[0])
+    )
 
 
 def _draw(c: Call, name: str, given: dict[str, Any], always: bool) -> str:
@@ -109,11 +118,17 @@ def _draw(c: Call, name: str, given: dict[str, Any], always: bool) -> str:
         low, high = given.get("low", 0), given["high"]
         if not isinstance(high, int) or not isinstance(low, int):
             raise c.refuse("draws integers up to a computed bound: give a Python number")
-        return c.graph._cast(c.put("random", like or filled(0.0), law, always, low, high), torch.int64, c.result.dtype, c.node)
+        return c.graph._cast(
+            c.put("random", like or filled(0.0), law, always, low, high), torch.int64, c.result.dtype, c.node
+        )
     numbers = c.put("random", like or filled(0.0), law, always)
     if name == "exponential":
         return c.put("div.Scalar", c.put("log1p", c.put("neg", numbers)), -given["lambd"])
-    shift, scale = (given["from"], given["to"] - given["from"]) if name == "uniform" else (given.get("mean", 0), given.get("std", 1))
+    shift, scale = (
+        (given["from"], given["to"] - given["from"])
+        if name == "uniform"
+        else (given.get("mean", 0), given.get("std", 1))
+    )
     for op, term, neutral in ("mul", scale, 1), ("add", shift, 0):
         if isinstance(term, Node):  # torch.normal sends no gradient to mean and std
             numbers = c.put(op + ".Tensor", numbers, c.put("detach", term))
@@ -123,7 +138,9 @@ def _draw(c: Call, name: str, given: dict[str, Any], always: bool) -> str:
 
 
 def _dropout(c: Call, name: str, x: Node, p: float, always: bool) -> str:
-    """Dropout that mp's own cannot do: Monte Carlo dropout, which is always on, or that of a tensor such as a position bias, whose rows are no samples."""
+    """Dropout that mp's own cannot do: Monte Carlo dropout, which is always on, or that of a tensor such as a position
+    bias, whose rows are no samples.
+    """
     keep = c.tensor(1.0 - p, torch.float32)
     if name == "dropout":
         keep = c.put("expand_as", keep, x)

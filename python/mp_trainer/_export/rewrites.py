@@ -1,7 +1,8 @@
 """Expresses ATen operations that mp lacks by those that it has.
 
-A rewrite takes a Call and the operation's arguments, all of them and in the schema's order, and returns the result's value.
-Other operations go to decompose.py. Add a rewrite only where that fails, since it changes the rounding of networks that use the operation.
+A rewrite takes a Call and the operation's arguments, all of them and in the schema's order, and returns the result's
+value. Other operations go to decompose.py. Add a rewrite only where that fails, since it changes the rounding of
+networks that use the operation.
 """
 
 from __future__ import annotations
@@ -71,7 +72,16 @@ def _weigh_classes(c: Call, values: str, weight: Node | None, dims: int) -> str:
     return values if weight is None else c.put("mul.Tensor", values, c.put("reshape", weight, [-1] + [1] * (dims - 2)))
 
 
-def _label_loss(c: Call, log_p: Any, like: torch.Tensor, labels: Node, weight: Node | None, reduction: int, ignore: int, smoothing: float = 0.0) -> str:
+def _label_loss(
+    c: Call,
+    log_p: Any,
+    like: torch.Tensor,
+    labels: Node,
+    weight: Node | None,
+    reduction: int,
+    ignore: int,
+    smoothing: float = 0.0,
+) -> str:
     dim = min(like.dim() - 1, 1)
     ignored = c.put("eq.Scalar", labels, ignore)
     index = c.put("masked_fill.Scalar", c.tensor(labels, torch.int64), ignored, 0)
@@ -79,7 +89,12 @@ def _label_loss(c: Call, log_p: Any, like: torch.Tensor, labels: Node, weight: N
     if weight is None:
         weights = c.put("cast", c.put("logical_not", ignored), "float")
     else:
-        weights = c.put("masked_fill.Scalar", c.put("squeeze.dim", c.put("embedding", c.put("unsqueeze", weight, 1), index), -1), ignored, 0)
+        weights = c.put(
+            "masked_fill.Scalar",
+            c.put("squeeze.dim", c.put("embedding", c.put("unsqueeze", weight, 1), index), -1),
+            ignored,
+            0,
+        )
         losses = c.put("mul.Tensor", losses, weights)
     if smoothing:
         uniform = c.put("mean.dim", _weigh_classes(c, log_p, weight, like.dim()), [dim], False)
@@ -94,13 +109,19 @@ def _nll_loss(c: Call, log_p: Node, labels: Node, weight: Node | None, reduction
     return _label_loss(c, log_p, _meta(log_p), labels, weight, reduction, ignore)
 
 
-def _cross_entropy(c: Call, logits: Node, target: Node, weight: Node | None, reduction: int, ignore: int, smoothing: float) -> str:
+def _cross_entropy(
+    c: Call, logits: Node, target: Node, weight: Node | None, reduction: int, ignore: int, smoothing: float
+) -> str:
     like = _meta(logits)
     dim = min(like.dim() - 1, 1)
     log_p = c.put("log_softmax.int", logits, dim)
     if not _meta(target).is_floating_point():
         return _label_loss(c, log_p, like, target, weight, reduction, ignore, smoothing)
-    soft = c.put("add.Scalar", c.put("mul.Scalar", target, 1 - smoothing), smoothing / int(like.shape[dim])) if smoothing else target
+    soft = (
+        c.put("add.Scalar", c.put("mul.Scalar", target, 1 - smoothing), smoothing / int(like.shape[dim]))
+        if smoothing
+        else target
+    )
     terms = _weigh_classes(c, c.put("mul.Tensor", log_p, soft), weight, like.dim())
     return _reduce(c, c.put("neg", c.put("sum.dim_IntList", terms, [dim], False)), reduction)
 
@@ -124,20 +145,30 @@ def _huber_terms(c: Call, a: Node, b: Node, delta: float) -> str:
 
 
 def _smooth_l1(c: Call, a: Node, b: Node, reduction: int, beta: float) -> str:
-    return _reduce(c, c.put("div.Scalar", _huber_terms(c, a, b, beta), beta), reduction) if beta else _distance("abs")(c, a, b, reduction)
+    return (
+        _reduce(c, c.put("div.Scalar", _huber_terms(c, a, b, beta), beta), reduction)
+        if beta
+        else _distance("abs")(c, a, b, reduction)
+    )
 
 
-def _binary_cross_entropy(c: Call, logits: Node, target: Node, weight: Node | None, positive_weight: Node | None, reduction: int) -> str:
+def _binary_cross_entropy(
+    c: Call, logits: Node, target: Node, weight: Node | None, positive_weight: Node | None, reduction: int
+) -> str:
     positive = c.put("mul.Tensor", c.put("log_sigmoid", logits), target)
     negative = c.put("mul.Tensor", c.put("log_sigmoid", c.put("neg", logits)), c.put("sub.Scalar", target, 1))
-    terms = c.put("sub.Tensor", negative, positive if positive_weight is None else c.put("mul.Tensor", positive, positive_weight))
+    terms = c.put(
+        "sub.Tensor", negative, positive if positive_weight is None else c.put("mul.Tensor", positive, positive_weight)
+    )
     return _reduce(c, terms if weight is None else c.put("mul.Tensor", terms, weight), reduction)
 
 
 def _one_hot(c: Call, labels: Node, classes: Any) -> str:
     if not isinstance(classes, int) or classes < 1:
         raise c.refuse("calls one_hot without a fixed num_classes")
-    return c.put("cast", c.put("eq.Tensor", c.put("unsqueeze", labels, -1), c.graph._constant(torch.arange(classes))), "int64")
+    return c.put(
+        "cast", c.put("eq.Tensor", c.put("unsqueeze", labels, -1), c.graph._constant(torch.arange(classes))), "int64"
+    )
 
 
 # Norms
@@ -200,10 +231,13 @@ def _spread(op: str) -> Callable[..., str]:
 
 def _weight_norm(c: Call, direction: Node, length: Node, dim: int) -> str:
     others = [d for d in range(_meta(direction).dim()) if d != dim]  # -1 stands for the norm of all elements
-    return c.put("mul.Tensor", direction, c.put("div.Tensor", length, c.put("linalg_vector_norm", direction, 2, others, True)))
+    return c.put(
+        "mul.Tensor", direction, c.put("div.Tensor", length, c.put("linalg_vector_norm", direction, 2, others, True))
+    )
 
 
-# Indexing. It is built from index_select and embedding, whose gradients are summed in a fixed order, unlike that of index.
+# Indexing. It is built from index_select and embedding, whose gradients are summed in a fixed order, unlike that of
+# index.
 
 
 def _is_mask(index: Node) -> bool:
@@ -214,7 +248,9 @@ def _flat_index(c: Call, x: Node, indices: list[Node | None]) -> tuple[int, int,
     """Returns the first and last indexed dimensions of x, and the index into them once they are flattened."""
     given = [(d, index) for d, index in enumerate(indices) if index is not None]
     if any(_is_mask(index) for _, index in given):
-        raise c.refuse("selects by a mask, so the result's size depends on the data: multiply by the mask, or use torch.where")
+        raise c.refuse(
+            "selects by a mask, so the result's size depends on the data: multiply by the mask, or use torch.where"
+        )
     first, last = given[0][0], given[-1][0]
     if len(given) != last - first + 1:
         raise c.refuse("indexes dimensions that are not adjacent: permute them first")
@@ -295,7 +331,9 @@ def _is_close(c: Call, a: Node, b: Node, rtol: float, atol: float, equal_nan: bo
     distance = c.put("abs", c.put("sub.Tensor", a, b))
     near = c.put("le.Tensor", distance, c.put("add.Scalar", c.put("mul.Scalar", c.put("abs", b), rtol), atol))
     close = c.put("logical_or", c.put("eq.Tensor", a, b), c.put("logical_and", near, c.put("isfinite", distance)))
-    return c.put("logical_or", close, c.put("logical_and", c.put("isnan", a), c.put("isnan", b))) if equal_nan else close
+    return (
+        c.put("logical_or", close, c.put("logical_and", c.put("isnan", a), c.put("isnan", b))) if equal_nan else close
+    )
 
 
 def _squeeze(c: Call, x: Node) -> str:
@@ -316,7 +354,9 @@ def _eye(c: Call, *_: Any) -> str:
 def _repeat_interleave(c: Call, x: Node, repeats: int, dim: int | None, *_: Any) -> str:
     source, rank = (c.put("reshape", x, [-1]), 1) if dim is None else (x, _meta(x).dim())
     dim = (dim or 0) % rank
-    copies = c.put("expand", c.put("unsqueeze", source, dim + 1), [repeats if d == dim + 1 else -1 for d in range(rank + 1)])
+    copies = c.put(
+        "expand", c.put("unsqueeze", source, dim + 1), [repeats if d == dim + 1 else -1 for d in range(rank + 1)]
+    )
     return c.put("flatten.using_ints", copies, dim, dim + 1)
 
 
@@ -328,7 +368,9 @@ def _kth_smallest(c: Call, x: Node, k: int, dim: int, keepdim: bool) -> list[str
     """The value and its index."""
     ordered = _sort(c, x, dim, False)
     parts = [c.put("item", ordered, i) for i in range(2)]
-    return [c.put("narrow", part, dim, k - 1, 1) if keepdim else c.put("select.int", part, dim, k - 1) for part in parts]
+    return [
+        c.put("narrow", part, dim, k - 1, 1) if keepdim else c.put("select.int", part, dim, k - 1) for part in parts
+    ]
 
 
 def _median(c: Call, x: Node, dim: int, keepdim: bool) -> list[str]:
@@ -353,7 +395,9 @@ def _upsample(op: str) -> Callable[..., str]:
         scales = rest[-1] if isinstance(rest[-1], (list, tuple)) else rest[len(corners) :]
         sizes = zip(scales, _meta(x).shape[2:], c.result.shape[2:], strict=False)
         if corners != [True] and any(scale and not math.isclose(scale * old, new) for scale, old, new in sizes):
-            raise UnsupportedCall("interpolates by a scale_factor that gives a fractional size: pass size, or recompute_scale_factor=True")
+            raise UnsupportedCall(
+                "interpolates by a scale_factor that gives a fractional size: pass size, or recompute_scale_factor=True"
+            )
         return c.put(op, x, [int(s) for s in c.result.shape[2:]], *corners)
 
     return rewrite
@@ -420,7 +464,9 @@ REWRITES: dict[str, Callable[..., Any]] = {
     "frac": lambda c, x: c.put("sub.Tensor", x, c.put("trunc", x)),
     "__rshift__.Scalar": lambda c, x, bits: _divide(c, x, 1 << bits, "floor"),
     "__lshift__.Scalar": lambda c, x, bits: c.put("mul.Scalar", x, 1 << bits),
-    "heaviside": lambda c, x, at_zero: c.put("where.self", c.put("eq.Scalar", x, 0), at_zero, c.put("clamp_min", c.put("sign", x), 0)),
+    "heaviside": lambda c, x, at_zero: c.put(
+        "where.self", c.put("eq.Scalar", x, 0), at_zero, c.put("clamp_min", c.put("sign", x), 0)
+    ),
     "hardshrink": lambda c, x, limit: _shrink(c, x, limit, x),
     "softshrink": lambda c, x, limit: _shrink(c, x, limit, c.put("sub.Tensor", x, c.put("sign", x), limit)),
     "kthvalue": _kth_smallest,
@@ -438,5 +484,9 @@ REWRITES: dict[str, Callable[..., Any]] = {
         for name in (f"bitwise_{op}", f"__{op}__", f"__i{op}__")
         for overload in ("Tensor", "Scalar")
     },
-    **{op + overload: _upsample(op) for op in ("upsample_nearest2d", "upsample_bilinear2d", "upsample_bicubic2d") for overload in ("", ".vec")},
+    **{
+        op + overload: _upsample(op)
+        for op in ("upsample_nearest2d", "upsample_bilinear2d", "upsample_bicubic2d")
+        for overload in ("", ".vec")
+    },
 }

@@ -1,4 +1,7 @@
-"""Finds the image sizes at which a traced graph equals its module. A trace fixes whatever the module computes from the size."""
+"""Finds the image sizes at which a traced graph equals its module.
+
+A trace fixes whatever the module computes from the size.
+"""
 
 from __future__ import annotations
 
@@ -26,8 +29,13 @@ class _Pass(NamedTuple):
     reads_sizes: bool
 
 
-def generalize(net: nn.Module, described: Described, tensors: Mapping[str, Tensor], images: Callable[[int], Tensor]) -> Described:
-    """The graph with any_side and side_step, adapted to other sizes if it holds for them. images returns a batch of a size."""
+def generalize(
+    net: nn.Module, described: Described, tensors: Mapping[str, Tensor], images: Callable[[int], Tensor]
+) -> Described:
+    """The graph with any_side and side_step, adapted to other sizes if it holds for them.
+
+    images returns a batch of a size.
+    """
     size = described["side"]
     wanted = functools.cache(lambda side: _run(net, images(side)))
 
@@ -37,7 +45,9 @@ def generalize(net: nn.Module, described: Described, tensors: Mapping[str, Tenso
         got = want and _run(graph, images(side))
         if not want or not got or got.logits.shape != want.logits.shape or want.logits.shape[1] != described["classes"]:
             return None
-        return torch.allclose(got.logits, want.logits, rtol=0, atol=LOGIT_TOLERANCE * float(want.logits.nan_to_num(0, 0, 0).abs().max()))
+        return torch.allclose(
+            got.logits, want.logits, rtol=0, atol=LOGIT_TOLERANCE * float(want.logits.nan_to_num(0, 0, 0).abs().max())
+        )
 
     resizable = _by_patches(described)
     graph = Exported(resizable, tensors)
@@ -51,11 +61,14 @@ def generalize(net: nn.Module, described: Described, tensors: Mapping[str, Tenso
     if (padded := _with_same_padding(resizable)) != resizable:
         candidate = Exported(padded, tensors)
         passes = [(wanted(side), _run(candidate, images(side))) for side in parities]
-        if all(want and got and want.paddings == got.paddings for want, got in passes):  # otherwise the padding is constant
+        # otherwise the padding is constant
+        if all(want and got and want.paddings == got.paddings for want, got in passes):
             resizable, graph = padded, candidate
     smallest, largest = MIN_SIZE + (size - MIN_SIZE) % _STEP, MAX_SIZE - (MAX_SIZE - size) % _STEP
     sides = {smallest, 28, *parities}
-    if _call_names(net, images(size + _STEP).shape) != _call_names(net, (*images(smallest).shape[:2], largest, largest)):
+    if _call_names(net, images(size + _STEP).shape) != _call_names(
+        net, (*images(smallest).shape[:2], largest, largest)
+    ):
         sides.add(largest)
     wrong = [side for side in sides if compare(graph, side) is False]
     if any((side - size) % _STEP == 0 for side in wrong):
@@ -82,16 +95,26 @@ class _Calls(TorchFunctionMode):
         self.names: list[str] = []
         self.reads_sizes = False
 
-    def __torch_function__(self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: dict[str, Any] | None = None) -> Any:
+    def __torch_function__(
+        self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: dict[str, Any] | None = None
+    ) -> Any:
         out = func(*args, **(kwargs or {}))
         if isinstance(out, Tensor):
             self.names.append(getattr(func, "__name__", ""))
-        self.reads_sizes |= isinstance(out, torch.Size) or func in (Tensor.size, Tensor.numel, Tensor.__len__, torch.numel)
+        self.reads_sizes |= isinstance(out, torch.Size) or func in (
+            Tensor.size,
+            Tensor.numel,
+            Tensor.__len__,
+            torch.numel,
+        )
         return out
 
 
 def _call_names(net: nn.Module, shape: Sequence[int]) -> list[str]:
-    """The functions that the network calls for images of a shape. Nothing is computed, so large images cost no more than small ones."""
+    """The functions that the network calls for images of a shape.
+
+    Nothing is computed, so large images cost no more than small ones.
+    """
     try:
         with torch.no_grad(), FakeTensorMode(allow_non_fake_inputs=True), _Calls() as calls:
             net.eval()(torch.empty(shape))
@@ -101,7 +124,9 @@ def _call_names(net: nn.Module, shape: Sequence[int]) -> list[str]:
 
 
 def _by_patches(described: Described) -> Described:
-    """A vision transformer that interpolates its position embeddings to the grid of patches, with that grid following the images' size."""
+    """A vision transformer that interpolates its position embeddings to the grid of patches, with that grid following
+    the images' size.
+    """
     values = described["values"]
     first = next((v for v in values if v[0] == "conv2d" and len(v) > 4), None)
     patch = first[4][0] if first else 1
@@ -113,7 +138,9 @@ def _by_patches(described: Described) -> Described:
 
 
 def _with_same_padding(described: Described) -> Described:
-    """The graph with TensorFlow's SAME padding instead of each constant padding before a strided convolution or pool."""
+    """The graph with TensorFlow's SAME padding instead of each constant padding before a strided
+    convolution or pool.
+    """
     values = list(described["values"])
     for reader in described["values"]:
         if not (window := _strided_window(reader, values)):

@@ -1,4 +1,7 @@
-"""Derives the key structure of a graph, so that mp need not guess from names and shapes. model/GRAPH.md describes it."""
+"""Derives the key structure of a graph, so that mp need not guess from names and shapes.
+
+model/GRAPH.md describes it.
+"""
 
 from __future__ import annotations
 
@@ -19,12 +22,22 @@ Structure = dict[str, Any]
 
 def find_statistics(nodes: Sequence[Sequence[Any]]) -> set[str]:
     """The names of the running statistics."""
-    return {nodes[j][1] for node in nodes if node[0] in ("batch_norm", "instance_norm") for j in references(list(node[4:6])) if nodes[j][0] == "buffer"}
+    return {
+        nodes[j][1]
+        for node in nodes
+        if node[0] in ("batch_norm", "instance_norm")
+        for j in references(list(node[4:6]))
+        if nodes[j][0] == "buffer"
+    }
 
 
 def describe_counters(net: nn.Module, statistics: set[str]) -> dict[str, Any]:
     """The num_batches_tracked of the batch norms that the graph runs."""
-    norms = {name: m for name, m in net.named_modules() if isinstance(m, nn.modules.batchnorm._BatchNorm) and f"{name}.running_var" in statistics}
+    norms = {
+        name: m
+        for name, m in net.named_modules()
+        if isinstance(m, nn.modules.batchnorm._BatchNorm) and f"{name}.running_var" in statistics
+    }
     return {
         f"{name}.num_batches_tracked": {"statistic": f"{name}.running_var", "start": int(m.num_batches_tracked)}
         for name, m in norms.items()
@@ -48,8 +61,12 @@ def describe_data_flow(graph: Exported, images: Tensor, modules: Mapping[str, st
     with torch.no_grad():
         layouts = find_layouts(graph, values, images, set(names))
         structure = find_heads(graph, values, images, from_images)
-    of_images, *gradients = _differentiate(values[find_result(graph.described)], [images, *(values[i] for i in layouts)])
-    maps = {i: layouts[i] for i, gradient in zip(layouts, gradients, strict=True) if _affects_logits(layouts[i], gradient)}
+    of_images, *gradients = _differentiate(
+        values[find_result(graph.described)], [images, *(values[i] for i in layouts)]
+    )
+    maps = {
+        i: layouts[i] for i, gradient in zip(layouts, gradients, strict=True) if _affects_logits(layouts[i], gradient)
+    }
     if maps:
         structure["maps"] = [{"names": names[i], "value": f"%{i}", **layout} for i, layout in maps.items()]
         structure["default_map"] = names[_choose_default_map(nodes, maps, from_images)][0]
@@ -60,14 +77,18 @@ def _differentiate(logits: Tensor, values: list[Tensor]) -> list[Tensor | None]:
     """The gradient of a mixture of the logits for each value, or None if it gets none."""
     mixture = torch.arange(1, logits.numel() + 1).view(logits.shape).sin()
     try:
-        gradients = iter(torch.autograd.grad(logits, [v for v in values if v.requires_grad], mixture, allow_unused=True))
+        gradients = iter(
+            torch.autograd.grad(logits, [v for v in values if v.requires_grad], mixture, allow_unused=True)
+        )
     except RuntimeError:  # everything is detached, or an operation has no derivative
         return [None] * len(values)
     return [next(gradients) if v.requires_grad else None for v in values]
 
 
 def _affects_logits(layout: Mapping[str, Any], gradient: Tensor | None) -> bool:
-    """False also after the last attention of a network that classifies its class token: the patches there have no gradient."""
+    """False also after the last attention of a network that classifies its class token: the patches there have no
+    gradient.
+    """
     if gradient is None:
         return False
     if not _has_other_tokens(layout) or not gradient.any():
@@ -81,7 +102,9 @@ def _has_other_tokens(layout: Mapping[str, Any]) -> bool:
 
 
 def _choose_default_map(nodes: list[list[Any]], maps: Mapping[int, Mapping[str, Any]], from_images: set[int]) -> int:
-    """The last map that every path from the images to the logits passes, or in a network of parallel branches the last of one branch."""
+    """The last map that every path from the images to the logits passes, or in a network of parallel branches the last
+    of one branch.
+    """
     last_reader = {j: i for i, node in enumerate(nodes) for j in references(node)}
     bottlenecks, reach = [], 0
     for i in sorted(from_images):
@@ -89,7 +112,8 @@ def _choose_default_map(nodes: list[list[Any]], maps: Mapping[int, Mapping[str, 
             bottlenecks.append(i)
         reach = max(reach, last_reader.get(i, 0))
     later = [i for i in maps if not bottlenecks or i > bottlenecks[-1]]
-    # Keys and values of an attention are no features: a shift of all keys has no effect, so Grad-CAM would weight them with zero.
+    # Keys and values of an attention are no features: a shift of all keys has no effect, so Grad-CAM would weight them
+    # with zero.
     features = [i for i in later if nodes[i][0] != "linear"]
     if not bottlenecks:
         return (features or later)[-1]
@@ -103,10 +127,14 @@ def rename_structure(structure: Structure, new: Callable[[str], str]) -> Structu
     """A structure with other names of tensors and modules."""
     renamers: dict[str, Callable[[Any], Any]] = {
         "aliases": lambda aliases: {new(alias): new(name) for alias, name in aliases.items()},
-        "counters": lambda counters: {new(name): c | {"statistic": new(c["statistic"])} for name, c in counters.items()},
+        "counters": lambda counters: {
+            new(name): c | {"statistic": new(c["statistic"])} for name, c in counters.items()
+        },
         "assumed": lambda assumed: {new(name): index for name, index in assumed.items()},
         "frozen": lambda names: [new(name) for name in names],
-        "heads": lambda heads: [head | {key: new(head[key]) for key in ("weight", "bias") if key in head} for head in heads],
+        "heads": lambda heads: [
+            head | {key: new(head[key]) for key in ("weight", "bias") if key in head} for head in heads
+        ],
         "maps": lambda maps: [m | {"names": [new(name) for name in m["names"]]} for m in maps],
         "default_map": new,
     }

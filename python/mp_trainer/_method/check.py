@@ -34,7 +34,13 @@ class _Interpreter(Exported):
 
     def __init__(self, described: Mapping[str, Any], shard: Shard, adversarial: Tensor | None = None) -> None:
         values = described["values"]
-        network = {"version": 1, "side": 0, "constants": described["constants"], "result": f"%{len(values) - 1}", "values": values}
+        network = {
+            "version": 1,
+            "side": 0,
+            "constants": described["constants"],
+            "result": f"%{len(values) - 1}",
+            "values": values,
+        }
         super().__init__(network, {})
         self._shard, self._adversarial = shard, adversarial
 
@@ -55,7 +61,13 @@ class _Trial:
     def __init__(self, graph: MethodGraph, sizes: Sizes, dtype: torch.dtype, batch_norm: bool) -> None:
         def network(size: str) -> nn.Module:
             norm = nn.BatchNorm2d(4) if batch_norm else nn.Identity()
-            layers = [nn.Conv2d(sizes.channels, 4, 3, padding=1), norm, nn.SiLU(), nn.AdaptiveAvgPool2d(2), nn.Flatten()]
+            layers = [
+                nn.Conv2d(sizes.channels, 4, 3, padding=1),
+                norm,
+                nn.SiLU(),
+                nn.AdaptiveAvgPool2d(2),
+                nn.Flatten(),
+            ]
             features = getattr(sizes, size) if size in graph.visible_sizes else 16
             layers += [] if features == 16 else [nn.Linear(16, features)]
             return nn.Sequential(*layers, nn.Linear(features, sizes.classes)).to(dtype)
@@ -64,7 +76,10 @@ class _Trial:
             torch.manual_seed(0)
             self.net, self.teacher, self.ema = network("features"), network("teacher_features"), network("features")
             brightness = torch.rand(_SAMPLES, sizes.channels, 1, 1, dtype=dtype)
-            self.views = [brightness * torch.rand(_SAMPLES, sizes.channels, sizes.image_size, sizes.image_size, dtype=dtype) for _ in range(MAX_VIEWS)]
+            self.views = [
+                brightness * torch.rand(_SAMPLES, sizes.channels, sizes.image_size, sizes.image_size, dtype=dtype)
+                for _ in range(MAX_VIEWS)
+            ]
         with torch.no_grad():  # half of the labels are predicted, so that masks of correct samples are mixed
             self.y = (self.net.eval()(self.views[0]).argmax(1) + torch.arange(_SAMPLES) % 2) % sizes.classes
         self.classes, self.norm, self.kind = sizes.classes, sizes.norm, graph.kind
@@ -79,7 +94,11 @@ class _Trial:
 
     def _attack_shard(self, method: Method, ids: Tensor) -> dict[str, Tensor]:
         x, y = self.views[0][ids], self.y[ids]
-        threat: dict[str, Any] = {"eps": _TRIAL_EPS[self.norm], "norm": self.norm, "target_class": (y + 1) % self.classes}
+        threat: dict[str, Any] = {
+            "eps": _TRIAL_EPS[self.norm],
+            "norm": self.norm,
+            "target_class": (y + 1) % self.classes,
+        }
         s = Shard(self.net, x.clone(), y, teacher=self.teacher, classes=self.classes, keys=ids, **threat)
         if self.kind == "attack":
             return {"perturbations": _call_without_draws(lambda: method(s)) - x}
@@ -98,10 +117,21 @@ class _Trial:
             net, losses, computed = copy.deepcopy(self.net), [], []
             for ids in torch.arange(_SAMPLES).chunk(shards):
                 x, *views = (v[ids] for v in self.views)
-                inputs: dict[str, Any] = {"teacher": self.teacher, "ema": self.ema, "views": views, "classes": self.classes, "keys": ids + step, "ids": ids}
-                computed.append(Shard(net, x, self.y[ids], progress=progress, step=step, epoch=step // 10, state=state, **inputs))
+                inputs: dict[str, Any] = {
+                    "teacher": self.teacher,
+                    "ema": self.ema,
+                    "views": views,
+                    "classes": self.classes,
+                    "keys": ids + step,
+                    "ids": ids,
+                }
+                computed.append(
+                    Shard(net, x, self.y[ids], progress=progress, step=step, epoch=step // 10, state=state, **inputs)
+                )
                 fresh = Shard(net, x, self.y[ids], progress=progress, state=MethodState(), **inputs)
-                losses.append(_call_without_draws(functools.partial(method, computed[-1]), functools.partial(method, fresh)))
+                losses.append(
+                    _call_without_draws(functools.partial(method, computed[-1]), functools.partial(method, fresh))
+                )
             loss = torch.cat(losses)
             if not loss.requires_grad:
                 raise _ConstantLossError
@@ -113,16 +143,26 @@ class _Trial:
                         found[f"{kind} values of {name}"] = [*found.get(f"{kind} values of {name}", []), values]
                 s.commit()
             state.end_epoch()
-            results |= {f"{what} at step {step}": torch.cat([t.detach().double().flatten() for t in ts]) for what, ts in found.items() if ts}
+            results |= {
+                f"{what} at step {step}": torch.cat([t.detach().double().flatten() for t in ts])
+                for what, ts in found.items()
+                if ts
+            }
         return results
 
 
 def _call_without_draws(call: Callable[[], Tensor], repeat: Callable[[], Tensor] | None = None) -> Tensor:
-    """Rejects draws from a global generator, whose rare outcomes would escape the comparison. repeat replaces call in the search for their line."""
+    """Rejects draws from a global generator, whose rare outcomes would escape the comparison.
+
+    repeat replaces call in the search for their line.
+    """
     before, result = read_generators(), call()
     if read_generators() != before:
         line = find_drawing_line(repeat or call)
-        raise ValueError(f"{line}it draws from Python's or NumPy's random numbers, which tracing would fix: use s.uniform or s.normal")
+        raise ValueError(
+            f"{line}it draws from Python's or NumPy's random numbers, which tracing would fix: "
+            "use s.uniform or s.normal"
+        )
     return result
 
 
@@ -132,7 +172,14 @@ def _find_varying_line(method: Method, graph: MethodGraph, sizes: Sizes) -> str:
         again = trace(method, "", sizes, graph.kind)
     except ExportError:
         return ""
-    return next((own_line(a) for a, b in zip(graph.nodes, again.nodes, strict=False) if own_line(a) and str(a.args) != str(b.args)), "")
+    return next(
+        (
+            own_line(a)
+            for a, b in zip(graph.nodes, again.nodes, strict=False)
+            if own_line(a) and str(a.args) != str(b.args)
+        ),
+        "",
+    )
 
 
 def _difference(want: Mapping[str, Tensor], got: Mapping[str, Tensor]) -> str:
@@ -148,7 +195,10 @@ def _difference(want: Mapping[str, Tensor], got: Mapping[str, Tensor]) -> str:
 
 
 def compare_trace(method: Method, graph: MethodGraph, described: Mapping[str, Any], sizes: Sizes) -> dict[str, Tensor]:
-    """Checks the trace against the function, and returns the latter's results. A function may mix precisions in ways that work in only one of them."""
+    """Checks the trace against the function, and returns the latter's results.
+
+    A function may mix precisions in ways that work in only one of them.
+    """
     name = described["name"]
     for dtype in (torch.float64, torch.float32):
         trial = _Trial(graph, sizes, dtype, batch_norm=True)
@@ -157,8 +207,14 @@ def compare_trace(method: Method, graph: MethodGraph, described: Mapping[str, An
                 want = trial.run(method, 1)
         except _ConstantLossError:
             place = own_line(graph.nodes[-1].args[0][0]) or f"{name}: "
-            missing = "the weights: compute it from s.net" if graph.kind == "training" else "the adversarial images: compute it from its second argument"
-            raise ExportError(f"{place}the loss does not depend on {missing}, without detach or torch.no_grad") from None
+            missing = (
+                "the weights: compute it from s.net"
+                if graph.kind == "training"
+                else "the adversarial images: compute it from its second argument"
+            )
+            raise ExportError(
+                f"{place}the loss does not depend on {missing}, without detach or torch.no_grad"
+            ) from None
         except Exception as error:  # noqa: BLE001 - the user's code may raise anything
             problem = explain(error, name)
             continue
@@ -170,24 +226,38 @@ def compare_trace(method: Method, graph: MethodGraph, described: Mapping[str, An
         if not what:
             return want
         problem = ExportError(
-            f"{_find_varying_line(method, graph, sizes)}the trace of {name} and the function differ in the {what}. A method is traced once: "
-            "it must not use Python's or NumPy's random numbers, keep state in Python variables, or modify tensors in place that others share"
+            f"{_find_varying_line(method, graph, sizes)}the trace of {name} and the function differ in the {what}. "
+            "A method is traced once: "
+            "it must not use Python's or NumPy's random numbers, keep state in Python variables, "
+            "or modify tensors in place that others share"
         )
     raise problem
 
 
 def list_non_finite_warnings(name: str, results: Mapping[str, Tensor]) -> list[str]:
-    found = [what for what, values in results.items() if what.startswith(("loss", "gradients")) and not values.isfinite().all()]
-    return [f"{name} has NaN or infinity in the {what} of a small test network: look for a logarithm, root or division at 0" for what in found[:1]]
+    found = [
+        what
+        for what, values in results.items()
+        if what.startswith(("loss", "gradients")) and not values.isfinite().all()
+    ]
+    return [
+        f"{name} has NaN or infinity in the {what} of a small test network: look for a logarithm, root or division at 0"
+        for what in found[:1]
+    ]
 
 
 def list_shard_warnings(method: Method, name: str, graph: MethodGraph, sizes: Sizes) -> list[str]:
-    """Warns of quantities that combine samples. The graph shows most of them, and splitting a shard in two reveals others."""
+    """Warns of quantities that combine samples.
+
+    The graph shows most of them, and splitting a shard in two reveals others.
+    """
     lines = find_shard_wide_lines(graph.nodes, through_gradients=False)
     if not lines:
         trial = _Trial(graph, sizes, torch.float32, batch_norm=False)
         with _quiet():
-            whole, split = ({what: t for what, t in trial.run(method, n).items() if what.startswith(_MAIN_RESULTS)} for n in (1, 2))
+            whole, split = (
+                {what: t for what, t in trial.run(method, n).items() if what.startswith(_MAIN_RESULTS)} for n in (1, 2)
+            )
         if _difference(whole, split):
             lines = find_shard_wide_lines(graph.nodes, through_gradients=True) or [""]
     flag = "--shards; --shards 1 computes it over the whole batch" if graph.kind == "training" else "--batch-size"

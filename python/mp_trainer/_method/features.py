@@ -15,11 +15,16 @@ _FEATURE_AXES = {"linear": -1, "conv2d": 1}
 
 
 class _LastLayer(TorchFunctionMode):
-    """Keeps the input of the last linear layer or convolution. Unlike a hook, it also sees those of a loaded network."""
+    """Keeps the input of the last linear layer or convolution.
+
+    Unlike a hook, it also sees those of a loaded network.
+    """
 
     features: Tensor | None = None  # with the features in dimension 1
 
-    def __torch_function__(self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: dict[str, Any] | None = None) -> Any:
+    def __torch_function__(
+        self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: dict[str, Any] | None = None
+    ) -> Any:
         axis = _FEATURE_AXES.get(getattr(func, "__name__", "").partition(".")[0])
         if axis and args and args[0].dim() > 1:
             self.features = args[0].movedim(axis, 1)

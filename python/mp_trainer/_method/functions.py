@@ -1,7 +1,9 @@
-"""Common PyTorch functions that mp lacks, written with those that it has. Tracing a training method calls these instead.
+"""Common PyTorch functions that mp lacks, written with those that it has.
 
-Several of the originals cannot be traced for all shard sizes, and others sum their gradients in no fixed order on a GPU.
-Arguments have PyTorch's names. A function returns NotImplemented for a case that it does not cover.
+Tracing a training method calls these instead.
+
+Several of the originals cannot be traced for all shard sizes, and others sum their gradients in no fixed order on a
+GPU. Arguments have PyTorch's names. A function returns NotImplemented for a case that it does not cover.
 """
 
 from __future__ import annotations
@@ -124,7 +126,8 @@ def _scatter(input: Tensor, dim: int, index: Tensor, src: Any) -> Any:
     if not _covers(input, dim, index, src):
         return NotImplemented
     sums, counts = _scatter_sums(input, dim, index, src)
-    return torch.where(counts > 0, (sums / counts.clamp_min(1)).to(input.dtype), input)  # PyTorch picks any one of several
+    # PyTorch picks any one of several
+    return torch.where(counts > 0, (sums / counts.clamp_min(1)).to(input.dtype), input)
 
 
 def _scatter_add(input: Tensor, dim: int, index: Tensor, src: Tensor) -> Any:
@@ -137,7 +140,9 @@ def _index_add(input: Tensor, dim: int, index: Tensor, source: Tensor) -> Tensor
 
 
 def _take_along_dim(input: Tensor, indices: Tensor, dim: int) -> Tensor:
-    return input.gather(dim, indices.expand([-1 if d == dim % input.dim() else size for d, size in enumerate(input.shape)]))
+    return input.gather(
+        dim, indices.expand([-1 if d == dim % input.dim() else size for d, size in enumerate(input.shape)])
+    )
 
 
 # Losses. F passes them all arguments, including deprecated ones.
@@ -159,7 +164,16 @@ def _margin_ranking_loss(input1: Tensor, input2: Tensor, target: Tensor, margin:
     return _reduce((margin - target * (input1 - input2)).clamp_min(0), **reduction)
 
 
-def _triplet_margin_loss(anchor: Tensor, positive: Tensor, negative: Tensor, margin: float, p: float, eps: float, swap: bool, **reduction: Any) -> Any:
+def _triplet_margin_loss(
+    anchor: Tensor,
+    positive: Tensor,
+    negative: Tensor,
+    margin: float,
+    p: float,
+    eps: float,
+    swap: bool,
+    **reduction: Any,
+) -> Any:
     near, far = (F.pairwise_distance(anchor, other, p, eps) for other in (positive, negative))
     if swap:
         far = torch.minimum(far, F.pairwise_distance(positive, negative, p, eps))
@@ -170,7 +184,11 @@ def _triplet_margin_loss(anchor: Tensor, positive: Tensor, negative: Tensor, mar
 
 
 def _arange(start: Any, end: Any, *, dtype: torch.dtype | None = None, device: Any = None) -> Any:
-    return torch.arange(end - start, dtype=dtype, device=device) + start if isinstance(end, torch.SymInt) else NotImplemented
+    return (
+        torch.arange(end - start, dtype=dtype, device=device) + start
+        if isinstance(end, torch.SymInt)
+        else NotImplemented
+    )
 
 
 def _renorm(input: Tensor, p: float, dim: int, maxnorm: Any) -> Any:
@@ -200,7 +218,9 @@ _FUNCTIONS: dict[str, Callable[..., Any]] = {
     "diagonal": _diagonal,
     "diag": lambda input: _diag_embed(input) if input.dim() == 1 else _diagonal(input),
     "diag_embed": _diag_embed,
-    "fill_diagonal": lambda input, fill_value: input.masked_fill(_offsets(input) == 0, fill_value) if input.dim() == 2 else NotImplemented,
+    "fill_diagonal": lambda input, fill_value: (
+        input.masked_fill(_offsets(input) == 0, fill_value) if input.dim() == 2 else NotImplemented
+    ),
     "trace": lambda input: input.masked_fill(_offsets(input) != 0, 0).sum(),
     "tril": lambda input, diagonal=0: input.masked_fill(_offsets(input) > diagonal, 0),
     "triu": lambda input, diagonal=0: input.masked_fill(_offsets(input) < diagonal, 0),
@@ -218,7 +238,9 @@ _FUNCTIONS: dict[str, Callable[..., Any]] = {
     "margin_ranking_loss": _margin_ranking_loss,
     "triplet_margin_loss": _triplet_margin_loss,
     "arange": _arange,
-    "full_like": lambda input, fill_value: torch.zeros_like(input) + fill_value.to(input.dtype) if isinstance(fill_value, Tensor) else NotImplemented,
+    "full_like": lambda input, fill_value: (
+        torch.zeros_like(input) + fill_value.to(input.dtype) if isinstance(fill_value, Tensor) else NotImplemented
+    ),
     "count_nonzero": lambda input, dim=None: (input != 0).sum(dim),
     "isin": lambda elements, test_elements: (elements[..., None] == test_elements.flatten()).any(-1),
     "add": lambda input, other, *, alpha: input + alpha * other if isinstance(alpha, Tensor) else NotImplemented,

@@ -1,4 +1,7 @@
-"""Turns the arguments of train and attack that concern the user's functions into flags. Functions and modules become files."""
+"""Turns the arguments of train and attack that concern the user's functions into flags.
+
+Functions and modules become files.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,10 @@ _METHOD_OPTIONS = ("training_method", "hyperparameters", "teacher", "adv_watch_i
 
 
 def method_flags(options: Mapping[str, Any], dry_run: Callable[[Mapping[str, Any]], Any]) -> dict[str, Any]:
-    """Returns options with the training method and its hyperparameters as text. dry_run returns the result of --dry-run for options."""
+    """Returns options with the training method and its hyperparameters as text.
+
+    dry_run returns the result of --dry-run for options.
+    """
     method, hyperparameters = options.get("training_method"), options.get("hyperparameters") or {}
     if not callable(method):
         return {**options, "hyperparameters": _format_pairs(hyperparameters)}
@@ -36,7 +42,11 @@ def method_flags(options: Mapping[str, Any], dry_run: Callable[[Mapping[str, Any
         described = describe(method, hyperparameters, known | {"channels": plan["job"]["channels"], "image_size": size})
     warn_of(described)
     text = json.dumps(described | {"warnings": []})
-    folder = pathlib.Path(options.get("runs") or os.environ.get("MP_RUNS") or "runs", ".methods", hashlib.sha256(text.encode()).hexdigest()[:16])
+    folder = pathlib.Path(
+        options.get("runs") or os.environ.get("MP_RUNS") or "runs",
+        ".methods",
+        hashlib.sha256(text.encode()).hexdigest()[:16],
+    )
     folder.mkdir(parents=True, exist_ok=True)
     path = folder / (re.sub(r"\W", "", described["name"]) + ".json")
     path.write_text(text, encoding="utf-8")
@@ -44,22 +54,34 @@ def method_flags(options: Mapping[str, Any], dry_run: Callable[[Mapping[str, Any
 
 
 def _format_pairs(hyperparameters: Any) -> Any:
-    return ([f"{name}={value}" for name, value in hyperparameters.items()] if isinstance(hyperparameters, Mapping) else hyperparameters) or None
+    return (
+        [f"{name}={value}" for name, value in hyperparameters.items()]
+        if isinstance(hyperparameters, Mapping)
+        else hyperparameters
+    ) or None
 
 
 def attack_flags(options: Mapping[str, Any], folder: str, run: Callable[[Mapping[str, Any]], Any]) -> dict[str, Any]:
-    """Returns options with the functions of attack and loss traced into files in folder. run returns the result of mp attack for options."""
+    """Returns options with the functions of attack and loss traced into files in folder.
+
+    run returns the result of mp attack for options.
+    """
     attack, loss, hyperparameters = options["attack"], options["loss"], options["hyperparameters"] or {}
     attacks = list(attack) if isinstance(attack, Iterable) and not isinstance(attack, str) else [attack]
     parts = [loss, *(item[1] if isinstance(item, tuple) else item for item in attacks)]
     tracer = _AttackTracer(options, folder, run)
 
     def format_attack(item: Any) -> Any:
-        return f"{item[0]}+{tracer.export(item[1], 'loss')}" if isinstance(item, tuple) else tracer.export(item, "attack")
+        return (
+            f"{item[0]}+{tracer.export(item[1], 'loss')}" if isinstance(item, tuple) else tracer.export(item, "attack")
+        )
 
     if any(map(callable, parts)) and not isinstance(hyperparameters, Mapping):
         raise TypeError("the hyperparameters of a function must be a dict")
-    flags = {"attack": None if attack is None else [format_attack(item) for item in attacks], "loss": tracer.export(loss, "loss")}
+    flags = {
+        "attack": None if attack is None else [format_attack(item) for item in attacks],
+        "loss": tracer.export(loss, "loss"),
+    }
     if tracer.used and any(isinstance(part, str) and ".py:" in part for part in parts):
         raise TypeError("functions and values such as FILE.py:NAME cannot share hyperparameters: pass all as functions")
     if tracer.used:  # mp rejects the others
@@ -90,7 +112,9 @@ class _AttackTracer:
 
         given = select_arguments(function, self._options["hyperparameters"] or {})
         self.used |= set(given)
-        loop = {name: self._options[name] for name in ("steps", "step_size") if kind == "attack" and self._options.get(name)}
+        loop = {
+            name: self._options[name] for name in ("steps", "step_size") if kind == "attack" and self._options.get(name)
+        }
         described = describe(function, select_arguments(function, loop) | given, self._sizes, kind)
         warn_of(described)
         path = pathlib.Path(tempfile.mkdtemp(dir=self._folder), re.sub(r"\W", "", described["name"]) + ".json")

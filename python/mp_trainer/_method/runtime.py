@@ -1,4 +1,7 @@
-"""The operations of mp's engine in PyTorch, for running a training method eagerly. Package attack/method implements the same in Go."""
+"""The operations of mp's engine in PyTorch, for running a training method eagerly.
+
+Package attack/method implements the same in Go.
+"""
 
 from __future__ import annotations
 
@@ -116,7 +119,9 @@ class Runtime:
 
     def _frozen(self, name: str, x: Tensor) -> Tensor:
         net = self._network(name)
-        return self._features.record(lambda: _forward(net, x, "eval", {name: p.detach() for name, p in net.named_parameters()}))
+        return self._features.record(
+            lambda: _forward(net, x, "eval", {name: p.detach() for name, p in net.named_parameters()})
+        )
 
     def _network(self, name: str) -> nn.Module:
         net = self._networks[name]
@@ -132,7 +137,10 @@ class Runtime:
             raise ValueError("s.grad: its second argument must be the result of s.leaf")
         grad = _gradients(loss, [leaf], differentiable)[0]
         if grad is None:
-            raise ValueError("s.grad: the loss does not depend on the leaf: compute it from the result of s.leaf, without detach or torch.no_grad")
+            raise ValueError(
+                "s.grad: the loss does not depend on the leaf: "
+                "compute it from the result of s.leaf, without detach or torch.no_grad"
+            )
         return grad
 
     def ascend(self, loss: Tensor, size: Tensor, per_layer: bool) -> dict[str, Tensor]:
@@ -140,10 +148,17 @@ class Runtime:
         found = _gradients(loss, list(weights.values()), differentiable=False)
         grads = {name: g for name, g in zip(weights, found, strict=True) if g is not None}
         if not grads:
-            raise ValueError("s.ascend: the loss does not depend on the weights: compute it from s.net, without detach or torch.no_grad")
+            raise ValueError(
+                "s.ascend: the loss does not depend on the weights: "
+                "compute it from s.net, without detach or torch.no_grad"
+            )
         with torch.no_grad():
             if per_layer:
-                return {name: g * (size * weights[name].norm() / (g.norm() + _NORM_EPS)) for name, g in grads.items() if g.dim() > 1}
+                return {
+                    name: g * (size * weights[name].norm() / (g.norm() + _NORM_EPS))
+                    for name, g in grads.items()
+                    if g.dim() > 1
+                }
             scale = size / (torch.stack([g.norm() for g in grads.values()]).norm() + _NORM_EPS)
             return {name: g * scale for name, g in grads.items()}
 
@@ -158,10 +173,14 @@ class Runtime:
         """The numbers in (0, 1) that the engine draws from the same keys."""
         samples = len(self._keys)
         if like.dim() == 0 or like.shape[0] % samples:
-            raise ValueError(f"random numbers belong to samples, so their first dimension must be a multiple of the shard's size, not {list(like.shape)}")
+            raise ValueError(
+                "random numbers belong to samples, so their first dimension must be a multiple of the shard's size, "
+                f"not {list(like.shape)}"
+            )
         keys = _splitmix(~self._keys, torch.tensor(stream))
         bits = _splitmix(keys[:, None], torch.arange(like.numel() // samples, device=keys.device))
-        bits = bits.unflatten(1, (like.shape[0] // samples, -1)).transpose(0, 1)  # rows as in torch.cat of copies of the shard
+        # rows as in torch.cat of copies of the shard
+        bits = bits.unflatten(1, (like.shape[0] // samples, -1)).transpose(0, 1)
         return ((_shift(bits, 11).double() + 0.5) * 2.0**-53).reshape(like.shape)
 
     def table(self, initial: Tensor, name: str, shape: Sequence[int]) -> Tensor:
@@ -169,14 +188,20 @@ class Runtime:
         return self._overlay(initial.expand(self.classes, *shape), known, range(self.classes))
 
     def rows(self, initial: Tensor, name: str, shape: Sequence[int]) -> Tensor:
-        return self._overlay(initial, self._state.rows.get(name, {}), self._sample_ids()) if self._state else initial.to(self._x.dtype)
+        return (
+            self._overlay(initial, self._state.rows.get(name, {}), self._sample_ids())
+            if self._state
+            else initial.to(self._x.dtype)
+        )
 
     def _overlay(self, initial: Tensor, known: Mapping[int, Tensor], ids: Sequence[int]) -> Tensor:
         return torch.stack([known.get(i, row).to(self._x) for i, row in zip(ids, initial, strict=True)])
 
     def _sample_ids(self) -> list[int]:
         if self._ids is None:
-            raise ValueError("the method has per-sample rows: pass the samples' numbers in the dataset to Shard as ids=")
+            raise ValueError(
+                "the method has per-sample rows: pass the samples' numbers in the dataset to Shard as ids="
+            )
         return list(self._ids.tolist())
 
     def mean_by_class(self, values: Tensor, name: str) -> None:
@@ -198,15 +223,22 @@ class Runtime:
                     total, count = state._added.get((name, label), (0, 0))
                     state._added[name, label] = (total + row, count + 1)
         for name, values in self.stored.items():
-            state.rows.setdefault(name, {}).update({i: row.clone() for i, row in zip(self._sample_ids(), values, strict=True) if row.isfinite().all()})
+            state.rows.setdefault(name, {}).update(
+                {i: row.clone() for i, row in zip(self._sample_ids(), values, strict=True) if row.isfinite().all()}
+            )
         self.added, self.stored = {}, {}
 
 
 def _gradients(loss: Tensor, inputs: list[Tensor], differentiable: bool) -> Sequence[Tensor | None]:
-    """The gradients of loss.sum(), or None for an input that it does not depend on. It also works under torch.no_grad."""
+    """The gradients of loss.sum(), or None for an input that it does not depend on.
+
+    It also works under torch.no_grad.
+    """
     if not loss.requires_grad or not inputs:
         return [None] * len(inputs)
-    return torch.autograd.grad(loss, inputs, torch.ones_like(loss), retain_graph=True, create_graph=differentiable, allow_unused=True)
+    return torch.autograd.grad(
+        loss, inputs, torch.ones_like(loss), retain_graph=True, create_graph=differentiable, allow_unused=True
+    )
 
 
 def _forward(net: nn.Module, x: Tensor, mode: str, replaced: dict[str, Tensor]) -> Tensor:

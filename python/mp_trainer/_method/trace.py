@@ -1,4 +1,7 @@
-"""Traces a training method into the values of a method file. The tensor operations go through _export/graph.py, as those of a network do."""
+"""Traces a training method into the values of a method file.
+
+The tensor operations go through _export/graph.py, as those of a network do.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +43,8 @@ _ARITHMETIC: dict[Any, tuple[str, ...]] = {  # on the shard's size, as in 1 / N:
     torch.sym_float: ("detach",),
 }
 
-# The engine's operations are opaque to tracing. call is the JSON of an operation and its arguments, with {} for each of tensors[1:].
+# The engine's operations are opaque to tracing. call is the JSON of an operation and its arguments, with {} for each of
+# tensors[1:].
 _library = torch.library.Library("mp_method", "DEF")
 _library.define("call(str call, Tensor[] tensors, SymInt[] shape) -> Tensor")
 torch.library.register_fake("mp_method::call", lambda _, tensors, shape: tensors[0].new_empty(shape), lib=_library)
@@ -68,7 +72,10 @@ def trace(method: Method, name: str, sizes: Sizes, kind: Kind) -> MethodGraph:
             arguments = [s._run("adversarial", shape=lambda: x.shape)] if kind == "loss" else []
             return s.results(detector.run(lambda shard: method(shard, *arguments), s), detector.last_line)
 
-    inputs = torch.zeros(_SAMPLES, sizes.channels, sizes.image_size, sizes.image_size), torch.zeros(_SAMPLES, dtype=torch.int64)
+    inputs = (
+        torch.zeros(_SAMPLES, sizes.channels, sizes.image_size, sizes.image_size),
+        torch.zeros(_SAMPLES, dtype=torch.int64),
+    )
     samples = {0: torch.export.Dim("n", min=2, max=1 << 16)}
     try:
         with _quiet():
@@ -82,10 +89,13 @@ class _TracedShard(Shard):
     def __init__(self, x: Tensor, y: Tensor, sizes: Sizes, kind: Kind) -> None:
         self._begin(x, y, None if kind == "training" else sizes.norm)
         self._sizes, self.kind = sizes, kind
-        self.visible_sizes = {"classes", "channels", "image_size"}  # the fields of Sizes that the function can have read
-        self._calls: list[tuple[Tensor, str, bool]] = []  # of networks: the logits, the operation, and whether it has gradients
+        # the fields of Sizes that the function can have read
+        self.visible_sizes = {"classes", "channels", "image_size"}
+        # of networks: the logits, the operation, and whether it has gradients
+        self._calls: list[tuple[Tensor, str, bool]] = []
         self._effects: list[Tensor] = []  # calls that count although the loss does not use them
-        self._reads: dict[tuple[str, str], tuple[Tensor, str]] = {}  # the first read of each table and name of rows, and its line
+        # the first read of each table and name of rows, and its line
+        self._reads: dict[tuple[str, str], tuple[Tensor, str]] = {}
 
     @property
     def classes(self) -> int:
@@ -109,10 +119,13 @@ class _TracedShard(Shard):
         if op in _ONLY_IN_TRAINING and self.kind != "training":
             raise ValueError(f"s.{'views' if op == 'images' else op} exists only in training, not in `mp attack`")
         if op in ("uniform", "normal", *_NETWORKS) and not isinstance(args[0].shape[0], torch.SymInt):
-            raise ValueError(f"s.{op}: the first dimension of {_describe(args[0])} must be the shard's size or a multiple of it")
+            raise ValueError(
+                f"s.{op}: the first dimension of {_describe(args[0])} must be the shard's size or a multiple of it"
+            )
         call = json.dumps([op, *({} if isinstance(a, Tensor) else a for a in args)])
         like = self.y if op == "target_class" else self.x  # has the result's dtype
-        with torch.enable_grad() if op in _DIFFERENTIATING else contextlib.nullcontext():  # a no_grad block would detach their arguments
+        # a no_grad block would detach their arguments
+        with torch.enable_grad() if op in _DIFFERENTIATING else contextlib.nullcontext():
             result = torch.ops.mp_method.call(call, [like, *(a for a in args if isinstance(a, Tensor))], list(shape()))
         if op in _EFFECTS or op == "net" and args[1] == "train":
             self._effects.append(result)
@@ -127,7 +140,11 @@ class _TracedShard(Shard):
         if self.kind == "attack":
             return (self._check_images(loss, last_line),)
         samples = str(self.x.shape[0])
-        if not isinstance(loss, Tensor) or [str(size) for size in loss.shape] != [samples] or not loss.is_floating_point():
+        if (
+            not isinstance(loss, Tensor)
+            or [str(size) for size in loss.shape] != [samples]
+            or not loss.is_floating_point()
+        ):
             got = _describe(loss) if isinstance(loss, Tensor) else type(loss).__name__
             advice = 'use ce and kl, or reduction="none", without a mean'
             if self.kind == "loss" and isinstance(loss, Tensor) and loss.dim() == 4:
@@ -139,14 +156,19 @@ class _TracedShard(Shard):
             raise ValueError(f"{last_line}it never calls s.net")
         logits = self._last_logits if self._accuracy_logits is None else self._accuracy_logits
         if str(logits.shape[0]) != samples:
-            raise ValueError(f"{last_line}the last call of s.net returns {_describe(logits)}: pass the logits [N K] of the training accuracy to s.log_accuracy")
+            raise ValueError(
+                f"{last_line}the last call of s.net returns {_describe(logits)}: "
+                "pass the logits [N K] of the training accuracy to s.log_accuracy"
+            )
         return (loss, logits, *self._effects, *self.list_declarations())
 
     def _check_images(self, images: Any, last_line: str) -> Tensor:
         if isinstance(images, Tensor) and images.is_floating_point() and str(images.shape) == str(self.x.shape):
             return images
         got = _describe(images) if isinstance(images, Tensor) else type(images).__name__
-        raise ValueError(f"{last_line}it returns {got}, but an attack returns images, {_describe(self.x)}; pass a loss as --loss")
+        raise ValueError(
+            f"{last_line}it returns {got}, but an attack returns images, {_describe(self.x)}; pass a loss as --loss"
+        )
 
     def list_declarations(self) -> list[Tensor]:
         """The first read of each written state, which the engine needs even if the loss does not."""
@@ -160,7 +182,9 @@ class _TracedShard(Shard):
 
 
 class MethodGraph(Graph):
-    """The values of a traced method. The last one, mp.result, lists the loss, the logits of the training accuracy and the effects.
+    """The values of a traced method.
+
+    The last one, mp.result, lists the loss, the logits of the training accuracy and the effects.
 
     That of an attack or its loss is mp.output.
     """
@@ -169,12 +193,17 @@ class MethodGraph(Graph):
         self.kind, self.visible_sizes = shard.kind, shard.visible_sizes
         self._declarations = len(shard.list_declarations())  # the last outputs
         self._features: dict[Node, str] = {}  # by network call
-        self._inputs: dict[str, Any] = dict(zip(program.graph_signature.user_inputs, (["images", 0], ["labels"]), strict=True))
+        self._inputs: dict[str, Any] = dict(
+            zip(program.graph_signature.user_inputs, (["images", 0], ["labels"]), strict=True)
+        )
         self._labels = program.graph_signature.user_inputs[1]
-        self._numbers: dict[Node, torch.dtype] = {}  # Python numbers that depend on the shard's size, and that mp computes as scalar tensors
+        # Python numbers that depend on the shard's size, and that mp computes as scalar tensors
+        self._numbers: dict[Node, torch.dtype] = {}
         super().__init__(program, nn.Module())
         self.nodes: list[Node] = list(program.graph.nodes)
-        shard.check_reads({(op.removeprefix(PREFIX), args[1]) for op, *args in self.values if op.removeprefix(PREFIX) in _WRITERS})
+        shard.check_reads(
+            {(op.removeprefix(PREFIX), args[1]) for op, *args in self.values if op.removeprefix(PREFIX) in _WRITERS}
+        )
 
     def _placeholder(self, node: Node, signature: Any, constants: dict[str, Any]) -> None:
         if node.name in self._inputs:
@@ -189,10 +218,16 @@ class MethodGraph(Graph):
             self._where[node] = self._put_features(node.args[1][1])
         elif call:
             tensors = iter(node.args[1][1:])
-            self._where[node] = self._put(PREFIX + call[0], *(self._given(next(tensors), node) if a == {} else a for a in call[1:]))
-        elif node.target is torch.ops.aten.index.Tensor and [getattr(a, "name", None) for a in node.args[1]] == [self._labels]:
+            self._where[node] = self._put(
+                PREFIX + call[0], *(self._given(next(tensors), node) if a == {} else a for a in call[1:])
+            )
+        elif node.target is torch.ops.aten.index.Tensor and [getattr(a, "name", None) for a in node.args[1]] == [
+            self._labels
+        ]:
             # The general rewrite wraps negative indices, which would fix the number of classes.
-            self._where[node] = self._put("index_select", self._given(node.args[0], node), 0, self._given(node.args[1][0], node))
+            self._where[node] = self._put(
+                "index_select", self._given(node.args[0], node), 0, self._given(node.args[1][0], node)
+            )
         else:
             super()._call(node)
 
@@ -205,7 +240,9 @@ class MethodGraph(Graph):
 
     def _python(self, node: Node) -> None:
         value = node.meta.get("val")
-        if node.target in _ARITHMETIC and (isinstance(value, torch.SymFloat) or isinstance(value, torch.SymInt) and not _is_multiple(value)):
+        if node.target in _ARITHMETIC and (
+            isinstance(value, torch.SymFloat) or isinstance(value, torch.SymInt) and not _is_multiple(value)
+        ):
             dtype = torch.float32 if isinstance(value, torch.SymFloat) else torch.int64
             op, *rest = _ARITHMETIC[node.target]
             self._where[node] = self._put(op, *(self._tensor(a, dtype, node) for a in node.args), *rest)
@@ -215,11 +252,17 @@ class MethodGraph(Graph):
 
     def _tensor(self, a: Any, dtype: torch.dtype, node: Node) -> str:
         is_number = isinstance(a, Node) and a in self._numbers
-        return self._cast(self._where[a], self._numbers[a], dtype, node) if is_number else super()._tensor(a, dtype, node)
+        return (
+            self._cast(self._where[a], self._numbers[a], dtype, node) if is_number else super()._tensor(a, dtype, node)
+        )
 
     def _given(self, a: Any, node: Node, kind: str = "") -> Any:
         if isinstance(a, Node) and a in self._numbers and "Tensor" not in kind:
-            raise self._refuse(node, "a number computed from the shard's size can only be combined with tensors by +, -, * and /, and is not a valid size")
+            raise self._refuse(
+                node,
+                "a number computed from the shard's size can only be combined with tensors by +, "
+                "-, * and /, and is not a valid size",
+            )
         return super()._given(a, node, kind)
 
     def _output(self, node: Node) -> None:
@@ -229,7 +272,9 @@ class MethodGraph(Graph):
             return
         loss, logits, *effects = results[: len(results) - self._declarations]
         needed = self._reached([loss, logits, *effects])
-        self.result = self._put(PREFIX + "result", loss, logits, effects + [read for read in results if read not in needed])
+        self.result = self._put(
+            PREFIX + "result", loss, logits, effects + [read for read in results if read not in needed]
+        )
 
     def _refuse(self, node: Node, why: str) -> ExportError:
         return ExportError(own_line(node) + why)

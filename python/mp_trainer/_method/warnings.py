@@ -24,7 +24,10 @@ def list_likely_mistakes(nodes: Sequence[Node], kind: Kind) -> list[str]:
     for node in nodes:
         op, inputs = _op(node), [_source_op(a) for a in node.all_input_nodes]
         if op == "mp.grad" and kind != "attack" and not engine_call(node)[-1] and _reaches(node, loss, _keeps_gradient):
-            advice = "the loss uses this gradient, which is a constant: pass differentiable=True to train on it, or detach it"
+            advice = (
+                "the loss uses this gradient, which is a constant: "
+                "pass differentiable=True to train on it, or detach it"
+            )
         elif op in ("mp.grad", "mp.ascend") and own_line(node) not in used_lines:
             if _reaches(node, results, lambda _: True):
                 used_lines.add(own_line(node))
@@ -39,24 +42,38 @@ def list_likely_mistakes(nodes: Sequence[Node], kind: Kind) -> list[str]:
         warnings.append(own_line(node) + advice)
     calls = [node for node in nodes if _op(node) == "mp.net"]
     if kind == "training" and not any("train" in engine_call(node) for node in calls):
-        warnings.append(own_line(calls[-1]) + 'no call of s.net has the mode "train", so batch norm\'s running statistics are never updated')
+        warnings.append(
+            own_line(calls[-1])
+            + 'no call of s.net has the mode "train", so batch norm\'s running statistics are never updated'
+        )
     return list(dict.fromkeys(warnings))
 
 
 def find_shard_wide_lines(nodes: Sequence[Node], through_gradients: bool) -> list[str]:
-    """Returns the lines that combine the samples of a shard, for the loss or the state. Those that only define the loss of an s.grad need through_gradients."""
+    """Returns the lines that combine the samples of a shard, for the loss or the state.
+
+    Those that only define the loss of an s.grad need through_gradients.
+    """
     results = {nodes[-1].args[0][0], *(n for n in nodes if _op(n) in ("mp.store", "mp.mean_by_class"))}
-    return [own_line(n) for n in nodes if _is_shard_wide(n) and _reaches(n, results, lambda user: through_gradients or _op(user) != "mp.grad")]
+    return [
+        own_line(n)
+        for n in nodes
+        if _is_shard_wide(n) and _reaches(n, results, lambda user: through_gradients or _op(user) != "mp.grad")
+    ]
 
 
 def read_variables(function: Callable[..., Any]) -> dict[str, str]:
-    """Returns the values of the numbers and containers that a method could keep between calls: globals, closure variables and attributes."""
+    """Returns the values of the numbers and containers that a method could keep between calls: globals, closure
+    variables and attributes.
+    """
     function = getattr(function, "func", function)  # of a functools.partial
     variables = dict(getattr(getattr(function, "__self__", function), "__dict__", {}))
     if inspect.isfunction(function) or inspect.ismethod(function):
         outer = inspect.getclosurevars(function)
         variables |= {**outer.globals, **outer.nonlocals}
-    return {name: reprlib.repr(value) for name, value in variables.items() if isinstance(value, (int, float, list, dict))}
+    return {
+        name: reprlib.repr(value) for name, value in variables.items() if isinstance(value, (int, float, list, dict))
+    }
 
 
 def _op(node: Node) -> str:
@@ -71,7 +88,10 @@ def _source_op(node: Node) -> str:
 
 
 def _keeps_gradient(node: Node) -> bool:
-    """Reports whether the update could have been meant to differentiate through a node. An attack's steps end in a network call."""
+    """Reports whether the update could have been meant to differentiate through a node.
+
+    An attack's steps end in a network call.
+    """
     is_float = any(t.is_floating_point() for t in tensors_in(node.meta.get("val")))
     is_constant = _op(node) in ("detach", "sign", "sgn") or _op(node).endswith("_like")
     return is_float and not is_constant and not engine_call(node)
@@ -84,10 +104,16 @@ def _has_samples(node: Node) -> bool:
 def _is_shard_wide(node: Node) -> bool:
     if engine_call(node):
         return _op(node) == "mp.ascend"
-    if any(sum(isinstance(size, torch.SymInt) for size in t.shape) > 1 for t in tensors_in(node.meta.get("val"))):  # pairs of samples
+    # pairs of samples
+    if any(sum(isinstance(size, torch.SymInt) for size in t.shape) > 1 for t in tensors_in(node.meta.get("val"))):
         return True
     is_tensor = next(tensors_in(node.meta.get("val")), None) is not None and not _op(node).startswith("new_")
-    return node.op == "call_function" and is_tensor and not _has_samples(node) and any(map(_has_samples, node.all_input_nodes[:2]))
+    return (
+        node.op == "call_function"
+        and is_tensor
+        and not _has_samples(node)
+        and any(map(_has_samples, node.all_input_nodes[:2]))
+    )
 
 
 def _reaches(source: Node, targets: set[Node], passes: Callable[[Node], bool]) -> bool:

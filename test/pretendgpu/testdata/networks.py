@@ -35,7 +35,14 @@ def resnet50() -> nn.Module:
     for width, blocks in (64, 3), (128, 4), (256, 6), (512, 3):
         for i in range(blocks):
             b, stride = 4 * width, 2 if i == 0 and width > 64 else 1
-            branch = [conv(a, width, 1), *norm_relu(width), conv(width, width, 3, stride), *norm_relu(width), conv(width, b, 1), nn.BatchNorm2d(b)]
+            branch = [
+                conv(a, width, 1),
+                *norm_relu(width),
+                conv(width, width, 3, stride),
+                *norm_relu(width),
+                conv(width, b, 1),
+                nn.BatchNorm2d(b),
+            ]
             shortcut = nn.Sequential(conv(a, b, 1, stride), nn.BatchNorm2d(b)) if i == 0 else None
             layers += [Residual(nn.Sequential(*branch), shortcut), nn.ReLU()]
             a = b
@@ -69,11 +76,20 @@ class ViT(nn.Module):
 
     def __init__(self, size: int, width: int = 384) -> None:
         super().__init__()
-        self.patches, self.positions = nn.Conv2d(3, width, 16, 16), nn.Parameter(0.02 * torch.randn(1, (size // 16) ** 2, width))
+        self.patches, self.positions = (
+            nn.Conv2d(3, width, 16, 16),
+            nn.Parameter(0.02 * torch.randn(1, (size // 16) ** 2, width)),
+        )
         self.blocks = nn.Sequential()
         for _ in range(12):
             self.blocks.append(Residual(nn.Sequential(nn.LayerNorm(width), Attention(width, 6))))
-            self.blocks.append(Residual(nn.Sequential(nn.LayerNorm(width), nn.Linear(width, 4 * width), nn.GELU(), nn.Linear(4 * width, width))))
+            self.blocks.append(
+                Residual(
+                    nn.Sequential(
+                        nn.LayerNorm(width), nn.Linear(width, 4 * width), nn.GELU(), nn.Linear(4 * width, width)
+                    )
+                )
+            )
         self.head = nn.Sequential(nn.LayerNorm(width), nn.Linear(width, CLASSES))
 
     def forward(self, x: Tensor) -> Tensor:

@@ -1,6 +1,7 @@
 """Writes synthetic JPEGs, and what Pillow, OpenCV and PyTorch compute from them.
 
-Needs torch, safetensors, pillow, "numpy<2" and opencv-python-headless==4.6.0.66. OpenCV 5 selects other nearest neighbours.
+Needs torch, safetensors, pillow, "numpy<2" and opencv-python-headless==4.6.0.66. OpenCV 5 selects other nearest
+neighbours.
 
 pixels.json         SHA-256 of the images [N H W 3], decoded and after each resize to 144 and centre crop to 128
 network.safetensors results of SimpleNet with the seeded weights of model/testdata/generate.py, computed in float64
@@ -66,7 +67,9 @@ def write_network_results(variants):
     results["gradient"] = compute_gradient(net, z, torch.tensor([11, 48]))
     results["saliency"] = results["gradient"].abs().amax(1)
     results["course"], results["course.fixed"] = attack(net, z, False), attack(net, z, True)
-    assert not torch.equal(results["course"], results["course.fixed"]), "the least confident class must change during the attack"
+    assert not torch.equal(results["course"], results["course.fixed"]), (
+        "the least confident class must change during the attack"
+    )
     save_file({name: t.float().contiguous() for name, t in results.items()}, HERE / "network.safetensors")
 
 
@@ -78,14 +81,19 @@ def write_checkpoint():
     net(torch.ones(3)).sum().backward()
     optimizer.step()
     schedule.step()
-    torch.save({"epoch": 10, "state_dict": net.state_dict(), "best_acc1": 22.5, "optimizer": optimizer.state_dict()}, HERE / "scheduled.pth.tar")
+    torch.save(
+        {"epoch": 10, "state_dict": net.state_dict(), "best_acc1": 22.5, "optimizer": optimizer.state_dict()},
+        HERE / "scheduled.pth.tar",
+    )
 
 
 def main():
     cv2.setUseOptimized(False)  # the optimised code rounds bicubic pixels differently on each processor
     variants = {"decoded": np.stack([write_jpeg("4:2:0"), write_jpeg("4:4:4")])}
     for name, method in INTERPOLATIONS.items():
-        variants[name] = np.stack([cv2.resize(image, (144, 144), interpolation=method)[8:-8, 8:-8] for image in variants["decoded"]])
+        variants[name] = np.stack(
+            [cv2.resize(image, (144, 144), interpolation=method)[8:-8, 8:-8] for image in variants["decoded"]]
+        )
     digests = {name: hashlib.sha256(pixels.tobytes()).hexdigest() for name, pixels in variants.items()}
     (HERE / "pixels.json").write_text(json.dumps(digests, indent=1) + "\n")
     write_network_results(variants)

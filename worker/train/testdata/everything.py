@@ -1,4 +1,7 @@
-"""A training method that uses the whole interface. Run this file to write everything.json, which the Go tests train with."""
+"""A training method that uses the whole interface.
+
+Run this file to write everything.json, which the Go tests train with.
+"""
 
 import json
 import pathlib
@@ -32,4 +35,5 @@ def everything(s: Shard, beta: float = 2.0) -> torch.Tensor:
 if __name__ == "__main__":
     path = pathlib.Path(__file__).with_suffix(".json")
     export_method(everything, path, channels=3)
-    path.write_text(json.dumps(json.loads(path.read_text()) | {"warnings": []}, separators=(",", ":")) + "\n")  # they name local paths
+    # they name local paths
+    path.write_text(json.dumps(json.loads(path.read_text()) | {"warnings": []}, separators=(",", ":")) + "\n")

@@ -48,7 +48,9 @@ def main(case: dict) -> dict:
         shifted, soft = (x + shift).requires_grad_(), (teacher(x, "eval") + ema(x, "eval")) / 2
         before = Net({name: t if name in params else t.clone() for name, t in state.items()}, IMAGENET, 0.1)
         (g,) = torch.autograd.grad(kl(before(shifted, "eval"), soft).sum(), shifted, create_graph=True)
-        shifts |= dict(zip(ids, (shift + EPS * g.detach().sum((2, 3), keepdim=True).sign()).float().double(), strict=True))
+        shifts |= dict(
+            zip(ids, (shift + EPS * g.detach().sum((2, 3), keepdim=True).sign()).float().double(), strict=True)
+        )
 
         eps = EPS * (0.5 + table[y]).view(-1, 1, 1, 1)
         ball = Ball(x, eps)
@@ -57,12 +59,18 @@ def main(case: dict) -> dict:
 
         ascent = torch.autograd.grad(F.cross_entropy(net(adv), y), list(params.values()))
         scale = 0.05 * (1 + step / (EPOCHS * steps)) / torch.cat([d.flatten() for d in ascent]).norm()
-        moved = Net(state | {name: p + scale * d for (name, p), d in zip(params.items(), ascent, strict=True)}, IMAGENET, 0.1)
+        moved = Net(
+            state | {name: p + scale * d for (name, p), d in zip(params.items(), ascent, strict=True)}, IMAGENET, 0.1
+        )
         clean, logits = moved(other + 0.1 * torch.special.ndtri(unit_noise(keys, 2, 2, *x.shape[1:])[:, 1])), moved(adv)
         seen += zip(y.tolist(), logits.softmax(1)[range(len(y)), y].tolist(), strict=True)
         penalty = g.square().sum((1, 2, 3))
         penalties += penalty.tolist()
-        loss = F.cross_entropy(logits, y, label_smoothing=SMOOTHING) + 2 * kl(logits, clean).mean() + (1 + step // steps + step % 2) * penalty.mean()
+        loss = (
+            F.cross_entropy(logits, y, label_smoothing=SMOOTHING)
+            + 2 * kl(logits, clean).mean()
+            + (1 + step // steps + step % 2) * penalty.mean()
+        )
         losses.append(loss.item())
         grads = torch.autograd.grad(loss, list(params.values()))
         with torch.no_grad():
@@ -70,7 +78,11 @@ def main(case: dict) -> dict:
                 p -= LR * grad
             for name, t in average.items():
                 t.lerp_(state[name], 1 - DECAY)
-    results = state | {f"ema.{name}": average[name] for name in params} | {"loss": torch.tensor(losses), "penalty": torch.tensor([np.mean(penalties)])}
+    results = (
+        state
+        | {f"ema.{name}": average[name] for name in params}
+        | {"loss": torch.tensor(losses), "penalty": torch.tensor([np.mean(penalties)])}
+    )
     return {"tensors": {name: encode(t) for name, t in results.items()}}
 
 

@@ -36,10 +36,14 @@ class Step:
         return math.sqrt(2) * self.uniform(copies).erfinv()
 
     def attack(self, objective: Callable[[Tensor], Tensor], ball: Ball, offset: Tensor) -> Tensor:
-        return pgd(objective, ball, ball.project(ball.center + offset), self.attack_steps, 2.5 * ball.eps / self.attack_steps)[-1].detach()
+        return pgd(
+            objective, ball, ball.project(ball.center + offset), self.attack_steps, 2.5 * ball.eps / self.attack_steps
+        )[-1].detach()
 
     def attack_kl(self, target: Tensor, eps: float | Tensor = EPS) -> Tensor:
-        return self.attack(lambda a: divergence(self.net(a, "eval"), target.detach()), Ball(self.x, eps), 0.001 * self.normal())
+        return self.attack(
+            lambda a: divergence(self.net(a, "eval"), target.detach()), Ball(self.x, eps), 0.001 * self.normal()
+        )
 
 
 def divergence(logits: Tensor, target: Tensor) -> Tensor:
@@ -59,14 +63,22 @@ def rslad(b: Step) -> Tensor:
 
 def fare(b: Step) -> Tensor:
     original, eps = b.teacher.features(b.x, "eval"), 4 / 255
-    adv = b.attack(lambda a: F.mse_loss(b.net.features(a, "eval"), original, reduction="none").sum(1), Ball(b.x, eps), eps * b.uniform())
+    adv = b.attack(
+        lambda a: F.mse_loss(b.net.features(a, "eval"), original, reduction="none").sum(1),
+        Ball(b.x, eps),
+        eps * b.uniform(),
+    )
     return F.mse_loss(b.net.features(adv, "update"), original, reduction="sum") / len(adv)
 
 
 def hat(b: Step) -> Tensor:
     adv = b.attack_kl(b.net(b.x, "eval"))
     clean, attacked, helper = (b.net(x) for x in (b.x, adv, 2 * adv - b.x))
-    return F.cross_entropy(clean, b.y) + 2.5 * divergence(attacked, clean).mean() + 0.5 * F.cross_entropy(helper, b.teacher(adv, "eval").max(1).indices)
+    return (
+        F.cross_entropy(clean, b.y)
+        + 2.5 * divergence(attacked, clean).mean()
+        + 0.5 * F.cross_entropy(helper, b.teacher(adv, "eval").max(1).indices)
+    )
 
 
 def adr(b: Step) -> Tensor:
@@ -76,19 +88,25 @@ def adr(b: Step) -> Tensor:
         mix = min(max(0.95 - 0.25 * remaining - (p.max() - p[label]).item(), 0), 1)
         rows.append(F.one_hot(label, CLASSES).double().lerp(p, mix))
     target = torch.stack(rows)
-    adv = b.attack(lambda a: F.cross_entropy(b.net(a, "eval"), target, reduction="none"), Ball(b.x, EPS), EPS * b.uniform())
+    adv = b.attack(
+        lambda a: F.cross_entropy(b.net(a, "eval"), target, reduction="none"), Ball(b.x, EPS), EPS * b.uniform()
+    )
     return F.cross_entropy(b.net(adv), target)
 
 
 def score(b: Step) -> Tensor:
     p = b.net(b.x).softmax(1)
-    adv = b.attack(lambda a: torch.dist(b.net(a, "train").softmax(1), p.detach()) ** 2, Ball(b.x, EPS), EPS * b.uniform())
+    adv = b.attack(
+        lambda a: torch.dist(b.net(a, "train").softmax(1), p.detach()) ** 2, Ball(b.x, EPS), EPS * b.uniform()
+    )
     return CLASSES * (F.mse_loss(p, F.one_hot(b.y, CLASSES).double()) + 4 * F.mse_loss(b.net(adv).softmax(1), p))
 
 
 def consistency(b: Step) -> Tensor:
     x, y = torch.cat([b.x, b.second_view]), torch.cat([b.y, b.y])
-    z = b.net(b.attack(lambda a: F.cross_entropy(b.net(a, "eval"), y, reduction="none"), Ball(x, EPS), EPS * b.uniform(2)))
+    z = b.net(
+        b.attack(lambda a: F.cross_entropy(b.net(a, "eval"), y, reduction="none"), Ball(x, EPS), EPS * b.uniform(2))
+    )
     p, q = (2 * z).softmax(1).chunk(2)
     js = torch.special.entr((p + q) / 2) - (torch.special.entr(p) + torch.special.entr(q)) / 2
     return F.cross_entropy(z, y) + js.sum(1).mean()
@@ -117,7 +135,9 @@ def smoothadv(b: Step) -> Tensor:
     noises, eps = (0.25 * b.normal(2)).chunk(2), 0.5 * min(b.epoch + 1, 10) / 10
 
     def objective(a: Tensor) -> Tensor:
-        return F.nll_loss((sum(b.net(a + noise, "eval").softmax(1) for noise in noises) / 2).log(), b.y, reduction="none")
+        return F.nll_loss(
+            (sum(b.net(a + noise, "eval").softmax(1) for noise in noises) / 2).log(), b.y, reduction="none"
+        )
 
     adv = pgd(objective, Ball(b.x, eps, l2=True), b.x, 2, eps)[-1].detach()
     return F.cross_entropy(b.net(torch.cat([adv + noise for noise in noises])), torch.cat([b.y, b.y]))
@@ -136,11 +156,25 @@ def train(name: str, case: dict, teacher_state: dict, attack_steps: int) -> dict
     state, steps = {key: decode(t) for key, t in case["state"].items()}, case["steps"]
     params = {key: p.requires_grad_() for key, p in state.items() if "running" not in key}
     average = {key: t.detach().clone() for key, t in state.items()}
-    networks = Net(state, IMAGENET, 0.1), Net({key: decode(t) for key, t in teacher_state.items()}, TEACHER, 0.1), Net(average, IMAGENET, 0.1)
+    networks = (
+        Net(state, IMAGENET, 0.1),
+        Net({key: decode(t) for key, t in teacher_state.items()}, TEACHER, 0.1),
+        Net(average, IMAGENET, 0.1),
+    )
     optimizer, robust, losses = torch.optim.SGD(params.values(), LR), defaultdict(list), []
     for i, batch in enumerate(case["batches"]):
         x, second_view = (decode(batch[key]).clamp(0, 1) if key in batch else None for key in ("x", "view1"))
-        step = Step(*networks, x, second_view, decode(batch["y"]).long(), decode(batch["keys"]), i // steps, i / (EPOCHS * steps), attack_steps, robust)
+        step = Step(
+            *networks,
+            x,
+            second_view,
+            decode(batch["y"]).long(),
+            decode(batch["keys"]),
+            i // steps,
+            i / (EPOCHS * steps),
+            attack_steps,
+            robust,
+        )
         loss = globals()[name](step)
         optimizer.zero_grad()
         loss.backward()

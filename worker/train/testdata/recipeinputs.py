@@ -1,7 +1,8 @@
 """Compares mp's batches with each recipe's pipeline in torchvision or timm, for recipeinputs_test.go.
 
-A pipeline runs twice. `draw` uses the library's random numbers, for the distributions. `replay` takes its settings from the
-same transforms, but draws from a copy of mp's random streams, for the pixels. Images are tensors [3 S S] from 0 to 1.
+A pipeline runs twice. `draw` uses the library's random numbers, for the distributions. `replay` takes its settings from
+the same transforms, but draws from a copy of mp's random streams, for the pixels. Images are tensors [3 S S] from 0 to
+1.
 """
 
 import base64
@@ -26,8 +27,9 @@ SIZE, BATCH, SEED, REPLAYED = 32, 2, 5, 128
 AUGMENT, RENDER, CROP, COLOR, ERASE = 2, 7, 9, 10, 11  # the purposes of data/rand.go
 ADJUSTMENTS = [functional.adjust_brightness, functional.adjust_contrast, functional.adjust_saturation]
 OPERATIONS = [
-    "Invert", "ShearX", "ShearY", "TranslateXRel", "TranslateYRel", "Rotate", "BrightnessIncreasing", "ContrastIncreasing", "ColorIncreasing",
-    "SharpnessIncreasing", "PosterizeIncreasing", "SolarizeIncreasing", "AutoContrast", "Equalize", "SolarizeAdd",
+    "Invert", "ShearX", "ShearY", "TranslateXRel", "TranslateYRel", "Rotate", "BrightnessIncreasing",
+    "ContrastIncreasing", "ColorIncreasing", "SharpnessIncreasing", "PosterizeIncreasing", "SolarizeIncreasing",
+    "AutoContrast", "Equalize", "SolarizeAdd",
 ]  # fmt: skip
 
 
@@ -66,7 +68,9 @@ class Stream:
             if 0 < (q := x * x + y * y) < 1:
                 return mean + std * x * math.sqrt(-2 * math.log(q) / q)
 
-    def draw_box(self, size: tuple[int, int], scale: tuple[float, float], max_ratio: float, margin: int = 0) -> tuple[int, int, int, int]:
+    def draw_box(
+        self, size: tuple[int, int], scale: tuple[float, float], max_ratio: float, margin: int = 0
+    ) -> tuple[int, int, int, int]:
         """Returns left, top, width and height."""
         while True:
             area = size[0] * size[1] * self.uniform(*scale)
@@ -104,7 +108,9 @@ class PadCrop(Pipeline):
     mode: str = "constant"
 
     def draw(self, image: Image.Image) -> torch.Tensor:
-        return functional.to_tensor(transforms.RandomHorizontalFlip()(transforms.RandomCrop(SIZE, self.pad, padding_mode=self.mode)(image)))
+        return functional.to_tensor(
+            transforms.RandomHorizontalFlip()(transforms.RandomCrop(SIZE, self.pad, padding_mode=self.mode)(image))
+        )
 
     def replay(self, image: Image.Image, sample: int) -> torch.Tensor:
         stream = Stream(sample, AUGMENT)
@@ -147,7 +153,9 @@ class Course(Pipeline):
         if abs(degrees := stream.uniform(-15, 15)) > 1:
             side = int(side / (math.cos(math.radians(degrees)) + abs(math.sin(math.radians(degrees)))))
             margin = (image.width - side) // 2
-            image = functional.crop(functional.rotate(image, degrees, transforms.InterpolationMode.BILINEAR), margin, margin, side, side)
+            image = functional.crop(
+                functional.rotate(image, degrees, transforms.InterpolationMode.BILINEAR), margin, margin, side, side
+            )
         while True:
             area, ratio = side * side * stream.uniform(0.25, 1), stream.uniform(0.8, 1.2)
             w, h = round(math.sqrt(area * ratio)), round(math.sqrt(area / ratio))
@@ -155,7 +163,9 @@ class Course(Pipeline):
                 w, h = h, w
             if max(w, h) <= side:
                 left, top = stream.randrange(side - w + 1), stream.randrange(side - h + 1)
-                return functional.resized_crop(functional.to_tensor(image), top, left, h, w, [SIZE, SIZE], antialias=False)
+                return functional.resized_crop(
+                    functional.to_tensor(image), top, left, h, w, [SIZE, SIZE], antialias=False
+                )
 
 
 class Salman(Pipeline):
@@ -164,7 +174,9 @@ class Salman(Pipeline):
 
     def add_lighting(self, image: Image.Image, normal: torch.Tensor) -> torch.Tensor:
         vectors = torch.tensor([[-0.5675, 0.7192, 0.4009], [-0.5808, -0.0045, -0.8140], [-0.5836, -0.6948, 0.4203]])
-        return functional.to_tensor(image) + (vectors @ (0.05 * normal * torch.tensor([0.2175, 0.0188, 0.0045]))).view(3, 1, 1)
+        return functional.to_tensor(image) + (vectors @ (0.05 * normal * torch.tensor([0.2175, 0.0188, 0.0045]))).view(
+            3, 1, 1
+        )
 
     def draw(self, image: Image.Image) -> torch.Tensor:
         return self.add_lighting(self.jitter(transforms.RandomHorizontalFlip()(self.crop(image))), torch.randn(3))
@@ -181,7 +193,14 @@ class Salman(Pipeline):
 
 class Singh(Pipeline):
     levels, fraction = 2.5, 0.97  # the edges of RandAugment's geometric operations differ
-    transform = create_transform(SIZE, is_training=True, auto_augment="rand-m9-mstd0.5-inc1", interpolation="bicubic", re_prob=0.25, re_mode="pixel")
+    transform = create_transform(
+        SIZE,
+        is_training=True,
+        auto_augment="rand-m9-mstd0.5-inc1",
+        interpolation="bicubic",
+        re_prob=0.25,
+        re_mode="pixel",
+    )
     mix = mixup.Mixup(0.8, 1.0)
 
     def draw(self, image: Image.Image) -> torch.Tensor:
@@ -199,7 +218,9 @@ class Singh(Pipeline):
                     image = op.aug_fn(image, *(op.level_fn(magnitude, op.hparams) if op.level_fn else ()), **op.kwargs)
         stream, x = Stream(sample, ERASE), functional.to_tensor(image)
         if stream.uniform(0, 1) < erasing.probability:
-            left, top, w, h = stream.draw_box(image.size, (erasing.min_area, erasing.max_area), math.exp(erasing.log_aspect_ratio[1]), margin=1)
+            left, top, w, h = stream.draw_box(
+                image.size, (erasing.min_area, erasing.max_area), math.exp(erasing.log_aspect_ratio[1]), margin=1
+            )
             x[:, top : top + h, left : left + w] = math.nan  # noise is compared only in distribution
         return x
 
@@ -239,14 +260,21 @@ def denormalize(x: torch.Tensor, normalization: Normalization) -> torch.Tensor:
 def compute_statistics(images: torch.Tensor, targets: list[float]) -> list[np.ndarray]:
     """Returns samples of the targets, and of each channel's mean, deviation and slopes."""
     x, half = (255 * images).round().double(), SIZE // 2
-    moments = [x, (x - x.mean((2, 3), keepdim=True)).abs(), x[:, :, :half] - x[:, :, half:], x[..., :half] - x[..., half:]]
+    moments = [
+        x,
+        (x - x.mean((2, 3), keepdim=True)).abs(),
+        x[:, :, :half] - x[:, :, half:],
+        x[..., :half] - x[..., half:],
+    ]
     return [np.array(targets).round(2), *torch.cat([m.mean((2, 3)) for m in moments], 1).T.numpy().round()]
 
 
 def measure_distance(a: np.ndarray, b: np.ndarray) -> float:
     """Returns the scaled Kolmogorov-Smirnov statistic, which exceeds 2.3 with a probability of 5e-5."""
     values = np.concatenate([a, b])
-    return float(np.abs(np.searchsorted(np.sort(a), values) - np.searchsorted(np.sort(b), values)).max() / math.sqrt(len(values)))
+    return float(
+        np.abs(np.searchsorted(np.sort(a), values) - np.searchsorted(np.sort(b), values)).max() / math.sqrt(len(values))
+    )
 
 
 @functools.cache
@@ -258,30 +286,44 @@ def run_pipeline(pipeline: Pipeline, source: str, count: int) -> tuple[torch.Ten
     image = Image.open(io.BytesIO(base64.b64decode(source))).convert("RGB")
     drawn = torch.stack([pipeline.draw(image) for _ in range(count)])
     targets = [pipeline.mix._mix_batch(batch) if pipeline.mix else 1.0 for batch in drawn.split(BATCH)]
-    return torch.stack([pipeline.replay(image, sample) for sample in range(REPLAYED)]), compute_statistics(drawn, targets)
+    return torch.stack([pipeline.replay(image, sample) for sample in range(REPLAYED)]), compute_statistics(
+        drawn, targets
+    )
 
 
 def replay_mixing(images: torch.Tensor, mix: mixup.Mixup, draws: list[dict[str, Any]]) -> torch.Tensor:
     images = images.clone()
     for batch, draw in zip(images.split(BATCH), draws, strict=False):
         box = [draw["box"][side] for side in ("Y0", "Y1", "X0", "X1")]
-        with mock.patch.object(mix, "_params_per_batch", return_value=(draw["target"], draw["cut"])), mock.patch.object(mixup, "rand_bbox", return_value=box):
+        with (
+            mock.patch.object(mix, "_params_per_batch", return_value=(draw["target"], draw["cut"])),
+            mock.patch.object(mixup, "rand_bbox", return_value=box),
+        ):
             assert abs(mix._mix_batch(batch) - draw["target"]) < 1e-5
     return images
 
 
 def compare(ours: dict[str, Any]) -> dict[str, str]:
     pipeline, normalization = RECIPES[ours["recipe"]]
-    images = denormalize(torch.from_numpy(np.fromfile(ours["images"], np.float32)).view(-1, 3, SIZE, SIZE), normalization)
+    images = denormalize(
+        torch.from_numpy(np.fromfile(ours["images"], np.float32)).view(-1, 3, SIZE, SIZE), normalization
+    )
     replayed, statistics = run_pipeline(pipeline, ours["source"], len(images))
     if pipeline.mix:
         replayed = replay_mixing(replayed, pipeline.mix, ours["mixes"])
     levels = np.quantile(255 * (images[:REPLAYED] - replayed)[~replayed.isnan()].abs().numpy(), pipeline.fraction)
-    distance = max(map(measure_distance, compute_statistics(images, [draw["target"] for draw in ours["mixes"]]), statistics))
-    passes = {"pixels": levels <= pipeline.levels, "distribution": distance <= 2.3, "noise": ours["noise"] == NOISE.get(ours["recipe"], 0)}
+    distance = max(
+        map(measure_distance, compute_statistics(images, [draw["target"] for draw in ours["mixes"]]), statistics)
+    )
+    passes = {
+        "pixels": levels <= pipeline.levels,
+        "distribution": distance <= 2.3,
+        "noise": ours["noise"] == NOISE.get(ours["recipe"], 0),
+    }
     return {
         "failures": " ".join(name for name, passed in passes.items() if not passed),
-        "measured": f"{pipeline.fraction:.0%} of the values within {levels:.2f} levels; distance of the distributions {distance:.2f}",
+        "measured": f"{pipeline.fraction:.0%} of the values within {levels:.2f} levels; "
+        f"distance of the distributions {distance:.2f}",
     }
 
 

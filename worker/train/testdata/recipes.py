@@ -1,8 +1,9 @@
 """The published recipes in plain PyTorch, in float64, for recipes_test.go.
 
-Standard input is a JSON object from case names to a narrow network's initial state and some batches with their noise. The answer has, for each
-case, the losses of training on those batches, the final state, and the learning rate and momentum of every update of the full-size run.
-No constant comes from mp's recipe files. "Listed" marks where this follows a difference that a recipe file lists, instead of the authors' code.
+Standard input is a JSON object from case names to a narrow network's initial state and some batches with their noise.
+The answer has, for each case, the losses of training on those batches, the final state, and the learning rate and
+momentum of every update of the full-size run. No constant comes from mp's recipe files. "Listed" marks where this
+follows a difference that a recipe file lists, instead of the authors' code.
 """
 
 import base64
@@ -63,17 +64,25 @@ class Net:
             return F.silu(x) if dm else F.relu(x)
 
         def conv(x: Tensor, name: str, stride: int = 1) -> Tensor:
-            return F.conv2d(F.pad(x, [0, 1, 0, 1] if dm and stride == 2 else [1] * 4), s[f"{name}.weight"], stride=stride)
+            return F.conv2d(
+                F.pad(x, [0, 1, 0, 1] if dm and stride == 2 else [1] * 4), s[f"{name}.weight"], stride=stride
+            )
 
         mean, std = (torch.tensor(v).view(3, 1, 1) for v in self.normalization)
         x = conv((x - mean) / std, "init_conv" if dm else "conv1")
         for i, stride in enumerate([1, 2, 2]):
             if dm:
-                norm1, conv1, norm2, conv2, skip = (f"layer.{i}.block.0.{n}" for n in ["batchnorm_0", "conv_0", "batchnorm_1", "conv_1", "shortcut"])
+                norm1, conv1, norm2, conv2, skip = (
+                    f"layer.{i}.block.0.{n}" for n in ["batchnorm_0", "conv_0", "batchnorm_1", "conv_1", "shortcut"]
+                )
             else:
-                norm1, conv1, norm2, conv2, skip = (f"block{i + 1}.layer.0.{n}" for n in ["bn1", "conv1", "bn2", "conv2", "convShortcut"])
+                norm1, conv1, norm2, conv2, skip = (
+                    f"block{i + 1}.layer.0.{n}" for n in ["bn1", "conv1", "bn2", "conv2", "convShortcut"]
+                )
             h = activate(x, norm1)
-            x = conv(activate(conv(h, conv1, stride), norm2), conv2) + (x if stride == 1 else F.conv2d(h, s[f"{skip}.weight"], stride=stride))
+            x = conv(activate(conv(h, conv1, stride), norm2), conv2) + (
+                x if stride == 1 else F.conv2d(h, s[f"{skip}.weight"], stride=stride)
+            )
         return activate(x, "batchnorm" if dm else "bn1").mean((2, 3))
 
 
@@ -93,7 +102,9 @@ class Ball:
 
     def project(self, x: Tensor) -> Tensor:
         d = x - self.center
-        return (self.center + (d * (self.eps / length(d)).clamp(max=1) if self.l2 else d.clamp(-self.eps, self.eps))).clamp(0, 1)
+        return (
+            self.center + (d * (self.eps / length(d)).clamp(max=1) if self.l2 else d.clamp(-self.eps, self.eps))
+        ).clamp(0, 1)
 
     def step(self, x: Tensor, grad: Tensor, size: float | Tensor) -> Tensor:
         return self.project(x + size * (grad / length(grad) if self.l2 else grad.sign()))
@@ -123,7 +134,12 @@ def apgd(objective: Objective, ball: Ball, steps: int) -> Tensor:
     """Algorithm 1 of Croce & Hein, 2020, from the clean image. Returns the iterates of highest loss."""
     x = before = best_x = ball.center
     best, grad = gradient(objective, x)
-    best_grad, checked, halved, size = grad, best, torch.ones_like(best, dtype=torch.bool), torch.full_like(best, 2 * ball.eps)
+    best_grad, checked, halved, size = (
+        grad,
+        best,
+        torch.ones_like(best, dtype=torch.bool),
+        torch.full_like(best, 2 * ball.eps),
+    )
     losses = [torch.zeros_like(best)]  # the authors compare the first step's loss with 0
     period = due = max(int(0.22 * steps), 1)
     for i in range(1, steps + 1):
@@ -233,12 +249,16 @@ def matrices(name: str, p: Tensor) -> bool:
     return p.ndim > 1
 
 
-def uniform_pgd(net: Net, b: Batch, steps: int = 10, size: float = 2 / 255, eps: float = 8 / 255, l2: bool = False) -> Tensor:
+def uniform_pgd(
+    net: Net, b: Batch, steps: int = 10, size: float = 2 / 255, eps: float = 8 / 255, l2: bool = False
+) -> Tensor:
     ball = Ball(b.x, eps, l2)
     return pgd(cross_entropy(net, b.y, "update"), ball, ball.uniform(b), steps, size)[-1]
 
 
-def trades_pgd(net: Net, b: Batch, steps: int = 10, size: float = 0.007, eps: float = 0.031, l2: bool = False) -> Tensor:
+def trades_pgd(
+    net: Net, b: Batch, steps: int = 10, size: float = 0.007, eps: float = 0.031, l2: bool = False
+) -> Tensor:
     ball = Ball(b.x, eps, l2)
     return pgd(divergence(net, b.x, "eval"), ball, ball.nearby(b), steps, size)[-1]
 
@@ -261,7 +281,9 @@ def wong2020() -> Recipe:
 
 def nfgsm2022() -> Recipe:
     def attack(net: Net, b: Batch) -> Tensor:
-        return pgd(cross_entropy(net, b.y, "update"), Ball(b.x, math.inf), Ball(b.x, 16 / 255).uniform(b), 1, 8 / 255)[-1]
+        return pgd(cross_entropy(net, b.y, "update"), Ball(b.x, math.inf), Ball(b.x, 16 / 255).uniform(b), 1, 8 / 255)[
+            -1
+        ]
 
     return replace(wong2020(), epochs=30, attack=attack)
 
@@ -298,7 +320,14 @@ def wang2023() -> Recipe:
         return min(0.995, (1 + since) / (10 + since)) if since >= 0 else 0
 
     # Listed: their batch norm momentum is 1 in the first update, and they decay the last bias too.
-    r = Recipe("dm-wrn-28-10-silu", 400, sgd(0.2, 5e-4, nesterov=True), schedule, wang_pgd, partial(trades_loss, beta=5, smoothing=0.1))
+    r = Recipe(
+        "dm-wrn-28-10-silu",
+        400,
+        sgd(0.2, 5e-4, nesterov=True),
+        schedule,
+        wang_pgd,
+        partial(trades_loss, beta=5, smoothing=0.1),
+    )
     return replace(r, batch_size=512, decays=matrices, bn_momentum=0.01, ema=ema)
 
 
@@ -308,11 +337,15 @@ def salman2020(size: float = 2 / 3 * 4 / 255) -> Recipe:
         path = torch.stack(pgd(objective, Ball(b.x, 4 / 255), b.x, 3, size))
         return path[torch.stack([objective(x) for x in path]).argmax(0), torch.arange(len(b.x))]
 
-    return Recipe("resnet50", 90, sgd(0.1, 1e-4), every_30, attack, normalization=IMAGENET, batch_size=512, images=IMAGENET_IMAGES)
+    return Recipe(
+        "resnet50", 90, sgd(0.1, 1e-4), every_30, attack, normalization=IMAGENET, batch_size=512, images=IMAGENET_IMAGES
+    )
 
 
 def singh2023(steps: int = 2, eps: float = 4 / 255, l2: bool = False) -> Recipe:
-    at = [1e-7 + (1e-3 - 1e-7) * e / 20 for e in range(20)] + [5e-6 + (1e-3 - 5e-6) * (1 + math.cos(math.pi * e / 280)) / 2 for e in range(281)]
+    at = [1e-7 + (1e-3 - 1e-7) * e / 20 for e in range(20)] + [
+        5e-6 + (1e-3 - 5e-6) * (1 + math.cos(math.pi * e / 280)) / 2 for e in range(281)
+    ]
 
     @by_update
     def schedule(t: int, steps: int) -> float:
@@ -329,7 +362,15 @@ def singh2023(steps: int = 2, eps: float = 4 / 255, l2: bool = False) -> Recipe:
         return F.cross_entropy(net(attacked), smoothed(b))
 
     # Listed: the authors do not normalise, decay the weights of norms too, and drop an epoch's partial batch.
-    r = Recipe("timm/convnext_tiny.fb_in1k", 300, partial(AdamW, lr=1e-3, betas=(0.9, 0.95), weight_decay=0.05), schedule, attack, loss, IMAGENET)
+    r = Recipe(
+        "timm/convnext_tiny.fb_in1k",
+        300,
+        partial(AdamW, lr=1e-3, betas=(0.9, 0.95), weight_decay=0.05),
+        schedule,
+        attack,
+        loss,
+        IMAGENET,
+    )
     return replace(r, batch_size=640, images=IMAGENET_IMAGES, decays=matrices, ema=lambda done, total: 0.9999)
 
 
@@ -341,7 +382,9 @@ def cohen2019() -> Recipe:
 # Options that no recipe uses. Every other case is the function of its name.
 VARIANTS: dict[str, Callable[[], Recipe]] = {
     "pgd-l2": lambda: replace(rice2020(), attack=partial(uniform_pgd, steps=3, size=60 / 255, eps=128 / 255, l2=True)),
-    "trades-l2-awp": lambda: replace(trades2019(), attack=partial(trades_pgd, steps=3, size=0.3, eps=0.5, l2=True), awp=0.005, awp_start=1),
+    "trades-l2-awp": lambda: replace(
+        trades2019(), attack=partial(trades_pgd, steps=3, size=0.3, eps=0.5, l2=True), awp=0.005, awp_start=1
+    ),
     "trades-cutmix": lambda: replace(wang2023(), attack=partial(wang_pgd, steps=2), loss=partial(trades_loss, beta=5)),
     "pgd-best": lambda: salman2020(8 / 255),  # with its own step size the last iterate is nearly always the best
     "apgd-14": lambda: singh2023(14),
@@ -359,7 +402,11 @@ def perturbed(r: Recipe, net: Net, b: Batch, attacked: Tensor) -> Net:
     proxy = replace(net, state={name: t.clone() for name, t in net.state.items()})
     weights = {name: w for name, w in net.state.items() if w.ndim > 1}
     grads = torch.autograd.grad(r.loss(proxy, b, attacked), list(weights.values()))
-    return replace(net, state=net.state | {name: w + r.awp * w.detach().norm() * g / g.norm() for (name, w), g in zip(weights.items(), grads)})
+    return replace(
+        net,
+        state=net.state
+        | {name: w + r.awp * w.detach().norm() * g / g.norm() for (name, w), g in zip(weights.items(), grads)},
+    )
 
 
 def train(r: Recipe, state: State, batches: list[Batch], steps: int) -> tuple[list[float], State]:
@@ -396,7 +443,9 @@ def answer(r: Recipe, case: dict[str, Any]) -> dict[str, Any]:
     if case["schedule"]:
         optimizer = optimizer_of(r, {"weight": torch.zeros(1, 1)})
         group, steps = optimizer.param_groups[0], math.ceil(r.images / r.batch_size)
-        values = array("d", (group.get(key, 0) for _ in r.schedule(optimizer, r.epochs, steps) for key in ["lr", "momentum"]))
+        values = array(
+            "d", (group.get(key, 0) for _ in r.schedule(optimizer, r.epochs, steps) for key in ["lr", "momentum"])
+        )
         tensors["lr"], tensors["momentum"] = torch.frombuffer(values, dtype=torch.float64).view(-1, 2).T
     return {"model": r.model, "images": r.images, "tensors": {name: encode(t) for name, t in tensors.items()}}
 
@@ -405,4 +454,7 @@ if __name__ == "__main__":
     warnings.filterwarnings("ignore", "Detected call of `lr_scheduler.step")
     torch.set_default_dtype(torch.float64)
     torch.set_num_threads(1)
-    json.dump({name: answer((VARIANTS.get(name) or globals()[name])(), case) for name, case in json.load(sys.stdin).items()}, sys.stdout)
+    json.dump(
+        {name: answer((VARIANTS.get(name) or globals()[name])(), case) for name, case in json.load(sys.stdin).items()},
+        sys.stdout,
+    )

@@ -20,7 +20,9 @@ def update(step: dict[str, Any]) -> dict[str, Any]:
         logits.append(Net(params | statistics, PIXELS, 0.1)(x))
         statistics_by_image += [statistics] * len(x)
     loss = F.cross_entropy(torch.cat(logits), torch.cat([decode(t) for t in step["targets"]]))
-    params = {name: p - LR * g for (name, p), g in zip(params.items(), torch.autograd.grad(loss, list(params.values())))}
+    params = {
+        name: p - LR * g for (name, p), g in zip(params.items(), torch.autograd.grad(loss, list(params.values())))
+    }
     means = {name: torch.stack([s[name] for s in statistics_by_image]).mean(0) for name in statistics_by_image[0]}
     return {name: encode(t) for name, t in (params | means).items()}
 

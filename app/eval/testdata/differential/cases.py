@@ -46,7 +46,13 @@ def draw(seed, number):
     model_size = r.choice([16, 28, 32, 40]) if fixed or exported and r.random() < 0.4 else None
     image_size = r.choice([24, 32, 48]) if not fixed and r.random() < 0.3 else None
     val_size = r.choice([20, 32, 56]) if not fixed and r.random() < 0.25 else None
-    normalization = r.choice([None, ([0.0] * channels, [1.0] * channels), tuple([round(r.uniform(0.2, 0.6), 3) for _ in range(channels)] for _ in "ms")])
+    normalization = r.choice(
+        [
+            None,
+            ([0.0] * channels, [1.0] * channels),
+            tuple([round(r.uniform(0.2, 0.6), 3) for _ in range(channels)] for _ in "ms"),
+        ]
+    )
     return Case(
         number=number,
         shape=shape,
@@ -60,7 +66,9 @@ def draw(seed, number):
         model_size=model_size,
         image_size=image_size,
         val_size=val_size,
-        crop_pct=r.choice([1, 1, 0.875]) if (val_size or image_size or model_size or shape) not in ("128", "non-square") else 1,
+        crop_pct=r.choice([1, 1, 0.875])
+        if (val_size or image_size or model_size or shape) not in ("128", "non-square")
+        else 1,
         interpolation=r.choice(["bilinear", "bilinear", "bicubic", "nearest"]),
         normalization=normalization,
         in_file=model_size is not None and not image_size and not val_size and r.random() < 0.7,

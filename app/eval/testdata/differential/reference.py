@@ -1,4 +1,7 @@
-"""What PyTorch, torchvision and Pillow compute from the original files. It uses no code of mp, and reads no size or normalisation from it."""
+"""What PyTorch, torchvision and Pillow compute from the original files.
+
+It uses no code of mp, and reads no size or normalisation from it.
+"""
 
 import torch
 import torch.nn.functional as F
@@ -12,7 +15,9 @@ from torchvision.models.resnet import BasicBlock
 
 def input_size(case):
     """The evaluation size by the rule in docs/dataset-reference.md."""
-    return case.val_size or case.image_size or case.model_size or (128 if case.shape == "non-square" else int(case.shape))
+    return (
+        case.val_size or case.image_size or case.model_size or (128 if case.shape == "non-square" else int(case.shape))
+    )
 
 
 def resize_size(case):
@@ -24,7 +29,10 @@ def normalization(case):
 
 
 def load_images(case, paths):
-    steps = [transforms.Resize(resize_size(case), transforms.InterpolationMode(case.interpolation)), transforms.CenterCrop(input_size(case))]
+    steps = [
+        transforms.Resize(resize_size(case), transforms.InterpolationMode(case.interpolation)),
+        transforms.CenterCrop(input_size(case)),
+    ]
     transform = transforms.Compose(steps + [transforms.Grayscale()] * (case.channels == 1) + [transforms.ToTensor()])
     return torch.stack([transform(Image.open(path).convert("RGB")) for path in paths])
 
@@ -34,7 +42,14 @@ class SimpleNet(nn.Module):
         super().__init__()
         layers = [nn.Conv2d(3, 64, 7, 2, 3), nn.ReLU(), nn.MaxPool2d(3, 2, 1)]
         for width, middle, out in (64, 64, 256), (256, 128, 512):
-            layers += [nn.Conv2d(width, middle, 1), nn.ReLU(), nn.Conv2d(middle, middle, 3, 1, 1), nn.ReLU(), nn.Conv2d(middle, out, 1), nn.ReLU()]
+            layers += [
+                nn.Conv2d(width, middle, 1),
+                nn.ReLU(),
+                nn.Conv2d(middle, middle, 3, 1, 1),
+                nn.ReLU(),
+                nn.Conv2d(middle, out, 1),
+                nn.ReLU(),
+            ]
             layers.append(nn.MaxPool2d(3, 2, 1))
         self.features, self.fc = nn.Sequential(*layers[:-1]), nn.Linear(512, classes)
 
@@ -52,7 +67,12 @@ class SceneNet(nn.Module):
 
         def down(inputs, outputs):
             pool = nn.AvgPool2d(2, ceil_mode=True, count_include_pad=False)
-            return BasicBlock(inputs, outputs, 2, nn.Sequential(pool, nn.Conv2d(inputs, outputs, 1, bias=False), nn.BatchNorm2d(outputs)))
+            return BasicBlock(
+                inputs,
+                outputs,
+                2,
+                nn.Sequential(pool, nn.Conv2d(inputs, outputs, 1, bias=False), nn.BatchNorm2d(outputs)),
+            )
 
         self.stem = nn.Sequential(*conv_block(3, 32, 2), *conv_block(32, 64, 2))
         self.layer1, self.layer2 = nn.Sequential(BasicBlock(64, 64)), nn.Sequential(down(64, 128))
@@ -86,7 +106,11 @@ class Small(nn.Module):
 def network(case):
     if case.exported:
         return Small(case)
-    return {"simplenet": SimpleNet, "scenenet": SceneNet, "resnet18": lambda k: torchvision.models.resnet18(num_classes=k)}[case.model](case.classes)
+    return {
+        "simplenet": SimpleNet,
+        "scenenet": SceneNet,
+        "resnet18": lambda k: torchvision.models.resnet18(num_classes=k),
+    }[case.model](case.classes)
 
 
 def classifier(case, weights):
@@ -100,7 +124,8 @@ def fgsm(net, images, labels, eps):
     """Returns the adversarial images and the gradient."""
     images = images.clone().requires_grad_()
     logits, own = net(images), labels[:, None]
-    # The cross-entropy is the softplus of this, so it has the same gradient sign; but it saturates in float32 on confident networks.
+    # The cross-entropy is the softplus of this, so it has the same gradient sign; but it saturates in float32 on
+    # confident networks.
     log_odds = logits.scatter(1, own, -torch.inf).logsumexp(1) - logits.gather(1, own)[:, 0]
     (gradient,) = torch.autograd.grad(log_odds.sum(), images)
     return (images.detach() + eps * gradient.sign()).clamp(0, 1), gradient

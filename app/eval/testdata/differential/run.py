@@ -1,8 +1,10 @@
-"""The differential test: trains a few steps through mp's command line, and holds its results to those of PyTorch on the original files.
+"""The differential test: trains a few steps through mp's command line, and holds its results to those of PyTorch on the
+original files.
 
     python run.py MP [--seed N] [--cases N] [--first N]
 
-To cover a new option, draw it in cases.py, pass it in train_flags and, if it changes what is measured, compute it in reference.py.
+To cover a new option, draw it in cases.py, pass it in train_flags and, if it changes what is measured, compute it in
+reference.py.
 """
 
 import argparse
@@ -29,7 +31,10 @@ class Mismatch(Exception):
 
 
 class Diverged(Exception):
-    """Batch norm over two images of one pixel can blow up. mp evaluate rightly refuses such weights, so there is nothing to compare."""
+    """Batch norm over two images of one pixel can blow up.
+
+    mp evaluate rightly refuses such weights, so there is nothing to compare.
+    """
 
 
 def expect(holds, what):
@@ -39,7 +44,15 @@ def expect(holds, what):
 
 def run(program, folder, *args):
     environment = {name: value for name, value in os.environ.items() if not name.startswith("MP_")}
-    done = subprocess.run([program, *map(str, args), "--json"], cwd=folder, env=environment, capture_output=True, text=True, timeout=900, check=False)
+    done = subprocess.run(
+        [program, *map(str, args), "--json"],
+        cwd=folder,
+        env=environment,
+        capture_output=True,
+        text=True,
+        timeout=900,
+        check=False,
+    )
     expect(done.returncode == 0, f"mp {' '.join(map(str, args))}: exit code {done.returncode}\n{done.stderr[-2000:]}")
     return json.loads(done.stdout)
 
@@ -61,18 +74,35 @@ def model_flag(case, folder):
             }
             options = {}
         else:
-            options |= {"channels": case.channels, "mean": mean, "std": std, "resize": reference.resize_size(case), "interpolation": case.interpolation}
+            options |= {
+                "channels": case.channels,
+                "mean": mean,
+                "std": std,
+                "resize": reference.resize_size(case),
+                "interpolation": case.interpolation,
+            }
     export(net, folder / "net.safetensors", **options)
     return "net.safetensors"
 
 
 def train_flags(case):
-    flags = {"image-size": case.image_size, "val-size": case.val_size, "store": case.store, "channels-last": str(case.channels_last).lower()}
+    flags = {
+        "image-size": case.image_size,
+        "val-size": case.val_size,
+        "store": case.store,
+        "channels-last": str(case.channels_last).lower(),
+    }
     flags |= {"batch-size": 8, "shards": 2, "precision": "fp32", "epochs": 2, "lr": 0.005}
     if not case.in_file:
-        flags |= {"interpolation": case.interpolation, "scale": reference.resize_size(case) if case.crop_pct < 1 else None}
+        flags |= {
+            "interpolation": case.interpolation,
+            "scale": reference.resize_size(case) if case.crop_pct < 1 else None,
+        }
         if case.normalization:
-            flags |= {name: ",".join(map(str, values)) for name, values in zip(("mean", "std"), case.normalization, strict=True)}
+            flags |= {
+                name: ",".join(map(str, values))
+                for name, values in zip(("mean", "std"), case.normalization, strict=True)
+            }
     if case.layout == "unsplit":
         flags |= {"val-split": 0.3, "ignore": "prefix"}  # the file names start with train and val
     if case.adversarial:
@@ -104,11 +134,18 @@ def check(case, program, folder):
     if case.resume:
         mp("train", "--resume", directory, "--epochs=3", *machine)
     mp("checkpoint", "convert", directory, "best.pth", "--weights=best")
-    attack = mp("attack", "data", "--checkpoint", directory, "--attack=fgsm", f"--eps={EPS}", "--save=attacked", "--threads=1")["rows"][0]
+    attack = mp(
+        "attack", "data", "--checkpoint", directory, "--attack=fgsm", f"--eps={EPS}", "--save=attacked", "--threads=1"
+    )["rows"][0]
 
     saved = {path.stem.split("-")[-1]: path for path in (folder / "attacked").rglob("*.png")}
-    paths = [path for path in candidates if path.stem in saved]  # of an unsplit folder, mp chooses the validation images
-    expect(len(paths) == len(saved) and (len(paths) == len(candidates) or case.layout == "unsplit" and 0 < len(paths) < 24), f"attacked {sorted(saved)}")
+    # of an unsplit folder, mp chooses the validation images
+    paths = [path for path in candidates if path.stem in saved]
+    expect(
+        len(paths) == len(saved)
+        and (len(paths) == len(candidates) or case.layout == "unsplit" and 0 < len(paths) < 24),
+        f"attacked {sorted(saved)}",
+    )
     labels, images = torch.tensor([candidates[path] for path in paths]), reference.load_images(case, paths)
     net = reference.classifier(case, folder / "best.pth")
     with torch.no_grad():
@@ -122,12 +159,20 @@ def check(case, program, folder):
     expect_score("evaluate", mp("evaluate", directory, "--threads=1"), logits, labels)
     if case.layout != "unsplit":  # the converted file alone must carry the input specification
         model = ["--model", "net.safetensors"] if case.exported else []
-        expect_score("evaluate best.pth", mp("evaluate", "data", "--checkpoint", "best.pth", *model, "--threads=1"), logits, labels)
+        expect_score(
+            "evaluate best.pth",
+            mp("evaluate", "data", "--checkpoint", "best.pth", *model, "--threads=1"),
+            logits,
+            labels,
+        )
 
     predicted = mp("predict", *paths, "--checkpoint", directory, "--threads=1")["images"]
     for row, probabilities in zip(predicted, logits.softmax(1), strict=True):
         want = probabilities[[int(name.removeprefix("class")) for name in row["classes"]]]
-        expect(torch.allclose(torch.tensor(row["probabilities"]), want, atol=5e-5), f"predict {row}, PyTorch has {want.tolist()}")
+        expect(
+            torch.allclose(torch.tensor(row["probabilities"]), want, atol=5e-5),
+            f"predict {row}, PyTorch has {want.tolist()}",
+        )
 
     got = torch.stack([to_tensor(Image.open(saved[path.stem])) for path in paths])
     expect(got.shape == images.shape, f"saved images of shape {list(got.shape)}, want {list(images.shape)}")
@@ -161,7 +206,10 @@ def main():
             except Mismatch as mismatch:
                 failed += 1
                 print(f"FAILED --seed {options.seed} --first {number} --cases 1\n  {case}\n  {mismatch}", flush=True)
-    print(f"{options.cases - failed - diverged} of {options.cases} cases agree with PyTorch, {diverged} diverged in training (seed {options.seed})")
+    print(
+        f"{options.cases - failed - diverged} of {options.cases} cases agree with PyTorch, "
+        f"{diverged} diverged in training (seed {options.seed})"
+    )
     return int(failed > 0 or diverged > options.cases / 10)
 
 

@@ -16,9 +16,14 @@ def describe(logits: NDArray[Any], labels: NDArray[Any]) -> dict[str, Any]:
     probabilities = softmax(logits, axis=1).round(15)
     predicted, confidence = logits.argmax(1), probabilities.max(1)
     precision, recall, f1, support = metrics.precision_recall_fscore_support(labels, predicted, labels=classes)
-    aucs = [metrics.roc_auc_score(labels == c, probabilities[:, c]) if 0 < support[c] < len(labels) else None for c in classes]
+    aucs = [
+        metrics.roc_auc_score(labels == c, probabilities[:, c]) if 0 < support[c] < len(labels) else None
+        for c in classes
+    ]
     defined = [auc for auc in aucs if auc is not None]
-    accuracy, mean_confidence = calibration.calibration_curve(predicted == labels, confidence, n_bins=15, pos_label=True)
+    accuracy, mean_confidence = calibration.calibration_curve(
+        predicted == labels, confidence, n_bins=15, pos_label=True
+    )
     sizes = np.bincount(np.searchsorted(np.linspace(0, 1, 16)[1:-1], confidence))
     return {
         "logits": logits.ravel().tolist(),
@@ -28,7 +33,14 @@ def describe(logits: NDArray[Any], labels: NDArray[Any]) -> dict[str, Any]:
         "auc": np.mean(defined) if defined else None,
         "calibration_error": 100 * np.average(abs(accuracy - mean_confidence), weights=sizes[sizes > 0]),
         "per_class": [
-            {"precision": 100 * precision[c], "recall": 100 * recall[c], "f1": 100 * f1[c], "support": int(support[c]), "auc": aucs[c]} for c in classes
+            {
+                "precision": 100 * precision[c],
+                "recall": 100 * recall[c],
+                "f1": 100 * f1[c],
+                "support": int(support[c]),
+                "auc": aucs[c],
+            }
+            for c in classes
         ],
     }
 
