@@ -134,7 +134,7 @@ mlflow-check: $(BUILD)/mlflow/installed ## log a run to an MLflow server
 s3-check: all ## copy checkpoints to versitygw (S3_ENDPOINT=URL: your own server)
 	scripts/interop/s3check.sh $(BUILD)
 
-slurm-check: all gpu-pretend ## run the Slurm scripts on a local Slurm
+slurm-check: all gpu-pretend ## run the Slurm scripts on a local Slurm; needs root, slurm-wlm and munge
 	scripts/interop/slurmcheck.sh
 
 # A module of its own: mp needs no client of Kubernetes. The image that a cluster is upgraded to has the same program under another version.
@@ -148,6 +148,6 @@ kube-check: image-root gpu-pretend peers ## run the manual's commands and the ma
 		EARLIER_IMAGE=$(abspath $(EARLIER_IMAGE)) MP_PYTHON=$(BUILD)/pretrained/bin/python go test -count=1 -timeout 90m -v -run '$(ONLY)' ./...
 
 # The earlier version is built once, in a checkout of its own.
-EARLIER ?= f326a48
-upgrade-check: all ## upgrade a training cluster from an earlier version, ten minutes (EARLIER=COMMIT)
+EARLIER ?= b4f0a12
+upgrade-check: all ## upgrade a training cluster from the latest release, ten minutes (EARLIER=COMMIT)
 	scripts/upgrade/check.sh "$$(scripts/upgrade/earlier.sh $(EARLIER) $(BUILD) $(LIBTORCH))"

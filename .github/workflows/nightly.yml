@@ -31,18 +31,28 @@ jobs:
     env:
       TARGET: ${{ matrix.target }}
       FUZZTIME: 3m
+      NEEDS_ROOT: ${{ matrix.target == 'kube-check' || matrix.target == 'slurm-check' }}
+      PROCTRACK: linuxproc # slurm-check's two nodes would share one systemd scope under cgroup v2
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0
+          fetch-depth: 0 # upgrade-check builds an earlier release
       - uses: ./.github/actions/setup
         with:
           reference-files: ${{ secrets.REFERENCE_FILES_URL }}
       - if: startsWith(matrix.target, 'install-')
         uses: mamba-org/setup-micromamba@v2
+      - if: matrix.target == 'slurm-check'
+        run: sudo apt-get install -y -qq slurm-wlm munge
+      - if: matrix.target == 'kube-check'
+        run: sudo apt-get install -y -qq iproute2
       - if: ${{ !startsWith(matrix.target, 'install-') }}
         run: make
-      - run: scripts/ci/nightly.sh "$TARGET"
+      - if: env.NEEDS_ROOT != 'true'
+        run: scripts/ci/nightly.sh "$TARGET"
+      # sudo resets PATH, which selects Go and Python.
+      - if: env.NEEDS_ROOT == 'true'
+        run: sudo --preserve-env env "PATH=$PATH:/usr/sbin" scripts/ci/nightly.sh "$TARGET"
       - if: always()
         run: cat build/nightly.md >>"$GITHUB_STEP_SUMMARY"
       - if: failure()

@@ -7,7 +7,8 @@
 set -uo pipefail
 cd "$(dirname "$0")/../.."
 
-targets=(speed-check ratios cuda slow-tests differential pretrained-check sweep layouts race fuzz sequences drills soak install-{oldest,debian,conda} torch-{oldest,newest})
+targets=(speed-check ratios cuda slow-tests differential pretrained-check sweep layouts race fuzz sequences drills soak install-{oldest,debian,conda} torch-{oldest,newest}
+	{kube,slurm,s3,mlflow,tensorboard,upgrade}-check)
 if [ "${1:-}" = --list ]; then echo "${targets[*]}" && exit; fi
 if [ $# = 0 ]; then set -- "${targets[@]}"; fi
 logs=build/nightly
