@@ -18,7 +18,7 @@ func readReleasedEvaluation(t *testing.T, name string) (r eval.Result) {
 	return r
 }
 
-// Runs of release 108791f8 keep their splits and classes, even after their dataset is packed by today's rules.
+// Runs of versions before release b4f0a12 keep their splits and classes, even after their dataset is packed by today's rules.
 func TestReleasedRunsKeepTheirSplits(t *testing.T) {
 	unpackRelease(t, "splits")
 	for name, flags := range map[string]string{
@@ -39,7 +39,7 @@ func TestReleasedRunsKeepTheirSplits(t *testing.T) {
 			repack()
 			got, want := cmdtest.Evaluate(t, run), readReleasedEvaluation(t, name)
 			if got.SHA256 != want.SHA256 || len(got.Warnings) > 0 {
-				t.Errorf("evaluated %d images with the warnings %q, want the release's %d and none", got.Images, got.Warnings, want.Images)
+				t.Errorf("evaluated %d images with the warnings %q, want the recorded %d and none", got.Images, got.Warnings, want.Images)
 			}
 			if isLimited := os.Getenv("ONEDNN_MAX_CPU_ISA")+os.Getenv("ATEN_CPU_CAPABILITY") != ""; isProcessorOf88f985b() && !isLimited { // the same model wrote these files
 				checkVerifies(t, run)

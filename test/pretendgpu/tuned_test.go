@@ -85,7 +85,7 @@ func TestSmallShardsFillTheGPU(t *testing.T) {
 	}
 }
 
-// The checksum is that of release cba7b475. Only mp's kernels round here, so it is the same on every processor.
+// The checksum was recorded before release b4f0a12. Only mp's kernels round here, so it is the same on every processor.
 func TestFusedNormKeepsReleasedRounding(t *testing.T) {
 	if !onSimulator(t) {
 		return

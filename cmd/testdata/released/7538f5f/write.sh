@@ -1,5 +1,6 @@
 #!/bin/bash
-# Writes files.tar.gz with the mp of this release: write.sh MP OUT. It has a coordinator directory of level 5 and a backup of format 2,
+# Writes files.tar.gz with the mp of this commit, which precedes release 941b02d: write.sh MP OUT.
+# It has a coordinator directory of level 5 and a backup of format 2,
 # each with an uploaded dataset. The jobs are queued, because a job that has started is bound to one kind of CPU.
 set -euo pipefail
 if [ $# != 2 ]; then echo "usage: write.sh MP OUT" >&2; exit 64; fi

@@ -1,6 +1,7 @@
 #!/bin/bash
-# Writes grid.tar.gz with the mp of this release: write.sh MP OUT. It has a finished grid with the records of its attacks, and the
-# table that the release printed. The images and the network are those of 07b6f33.
+# Writes grid.tar.gz with the mp of this commit, which precedes release b4f0a12: write.sh MP OUT.
+# It has a finished grid with the records of its attacks, and the table that mp printed.
+# The images and the network are those of 07b6f33.
 set -euo pipefail
 if [ $# != 2 ]; then echo "usage: write.sh MP OUT" >&2; exit 64; fi
 if [ "$(uname -n)" != machine ]; then # events record the host name

@@ -1,6 +1,7 @@
 #!/bin/bash
-# Writes files.tar.gz with release 108791f8: write.sh MP OUT. The archive has datasets that later versions split or label
-# differently, and a run of one epoch on each. Only "automatic" keeps its packs. The folder "said" has the evaluation of each run.
+# Writes files.tar.gz with commit 108791f8, which precedes release b4f0a12: write.sh MP OUT.
+# The archive has datasets that later versions split or label differently, and a run of one epoch on each.
+# Only "automatic" keeps its packs. The folder "said" has the evaluation of each run.
 set -euo pipefail
 if [ $# != 2 ]; then echo "usage: write.sh MP OUT" >&2; exit 64; fi
 if [ "$(uname -n)" != machine ]; then # events record the host name
