@@ -25,6 +25,7 @@ import (
 	"mp/run/job"
 	"mp/run/metrics"
 	"mp/test/testjob"
+	"mp/test/testutil"
 )
 
 // testCluster runs several engines in one process, without a coordinator. It issues a new view
@@ -37,7 +38,6 @@ type testCluster struct {
 	packs testjob.Packs
 
 	mu             sync.Mutex
-	changed        *sync.Cond
 	viewNumber     uint64
 	lastID         uint64
 	workers        []*testWorker // in order of joining, including dead ones
@@ -97,7 +97,6 @@ func newTestCluster(t *testing.T, s job.Spec, p testjob.Packs) *testCluster {
 		t.Fatal(err)
 	}
 	c := &testCluster{t: t, job: "j", spec: text, dir: t.TempDir(), packs: p, groups: map[uint64][]allreduce.Group{}, sink: discardSink{}}
-	c.changed = sync.NewCond(&c.mu)
 	t.Cleanup(c.stop)
 	return c
 }
@@ -262,7 +261,6 @@ func (c *testCluster) issueView(members []*testWorker, reason string) {
 		}
 		h.views <- assignment{view: h.customizeView(v), rank: slices.Index(members, h)}
 	}
-	c.changed.Broadcast()
 }
 
 // customizeView applies editSpec to a copy of v.
@@ -297,25 +295,25 @@ func (c *testCluster) minUpdate(members []*testWorker) uint64 {
 // awaitTimeout detects a hang. A busy CPU that emulates fp16 needs minutes for a short job.
 const awaitTimeout = 10 * time.Minute
 
-// await blocks until condition is true, and fails the test after awaitTimeout.
+// await polls condition with c.mu held, and fails the test after awaitTimeout.
 func (c *testCluster) await(what string, condition func() bool) {
 	c.t.Helper()
-	deadline := time.Now().Add(awaitTimeout)
-	late := time.AfterFunc(awaitTimeout, func() {
-		c.mu.Lock()
-		c.manual = true
-		c.changed.Broadcast()
-		c.mu.Unlock()
-	})
-	defer late.Stop()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for !condition() {
-		if time.Now().After(deadline) {
-			c.t.Fatalf("%s did not happen; views: %s", what, strings.Join(c.views, "; "))
+	happened := false
+	defer func() {
+		if happened {
+			return
 		}
-		c.changed.Wait()
-	}
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.manual = true
+		c.t.Log("views:", strings.Join(c.views, "; "))
+	}()
+	testutil.WaitWithin(c.t, awaitTimeout, what+" has happened", func() bool {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		happened = condition()
+		return happened
+	})
 }
 
 // outcome waits for the job to finish, checks that all live workers agree, and returns their
@@ -379,7 +377,6 @@ func (h *testWorker) updateStatus(change func(*mppb.Status)) {
 			c.rebalance(fmt.Sprintf("worker %d caught up", h.id))
 		}
 	}
-	c.changed.Broadcast()
 }
 
 // The following methods implement checkpointStore.
@@ -409,7 +406,6 @@ func (h *testWorker) publish(_ context.Context, k writtenCheckpoint) error {
 		return err
 	}
 	c.checkpoint = name
-	c.changed.Broadcast()
 	return checkpoint.SetLatest(c.dir, name)
 }
 

@@ -45,11 +45,12 @@ func (s *syncBuffer) String() string {
 // waitFor waits until the buffer contains text.
 func (s *syncBuffer) waitFor(t *testing.T, text string) {
 	t.Helper()
-	for end := time.Now().Add(5 * time.Minute); !strings.Contains(s.String(), text); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("no %q within five minutes in\n%s", text, s)
+	defer func() {
+		if t.Failed() {
+			t.Logf("output:\n%s", s)
 		}
-	}
+	}()
+	testutil.WaitWithin(t, 5*time.Minute, fmt.Sprintf("%q is printed", text), func() bool { return strings.Contains(s.String(), text) })
 }
 
 // runningWatch is an `mp watch` that runs in the background.

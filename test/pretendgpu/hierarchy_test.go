@@ -11,6 +11,7 @@ import (
 	"mp/internal/exitcode"
 	"mp/model"
 	"mp/test/testenv"
+	"mp/test/testutil"
 )
 
 const hierarchyIsActive = "within machines, and over gRPC rings between them"
@@ -41,12 +42,12 @@ func loseGPU(t *testing.T, data string, args []string) *machineCluster {
 	c.addMachine("b", 4, data, "PRETEND_NCCL=kill", "PRETEND_NCCL_AT=16")
 	c.submit(data, args...)
 	var before int // communicators until the GPU died
-	c.await("the death of a GPU", func() bool {
+	testutil.WaitUntil(t, "a GPU has failed", func() bool {
 		_, err := os.Stat(c.logOf("b", 1) + ".fault")
 		before = len(c.stepsOf("b", 1))
 		return err == nil && before > 0
 	})
-	c.await("steps on seven GPUs", func() bool {
+	testutil.WaitUntil(t, "seven GPUs train", func() bool {
 		steps := c.stepsOf("b", 0)
 		return len(steps) > before && len(steps[len(steps)-1]) >= 3
 	})
@@ -78,7 +79,7 @@ func TestTwoMachinesReshardAndVerify(t *testing.T) {
 	data := generateImages(t, 280)
 	args, _ := withWideNet(t, 16, pgdOnEightShards+" --batch-size 56 --epochs 10 --reshard-after 1ms")
 	c := loseGPU(t, data, args)
-	c.await("resharding", func() bool { return strings.Contains(c.outputOf("coordinator"), "7 shards instead of 8") })
+	testutil.WaitUntil(t, "the job is resharded", func() bool { return strings.Contains(c.outputOf("coordinator"), "7 shards instead of 8") })
 	c.kill("b")
 	run, events := c.finish("job-1")
 	for _, text := range []string{"7 shards instead of 8", "8 shards instead of 7"} {

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"mp/cmd"
 	"mp/internal/exitcode"
@@ -88,22 +87,13 @@ func (c *machineCluster) addMachine(name string, gpus int, data string, settings
 	}
 	for gpu := range gpus {
 		worker := fmt.Sprint("gpu-", name, gpu)
-		c.await(worker, func() bool { return strings.Contains(c.outputOf("coordinator"), worker) })
+		testutil.WaitUntil(c.t, worker+" has joined", func() bool { return strings.Contains(c.outputOf("coordinator"), worker) })
 	}
 }
 
 func (c *machineCluster) kill(machine string) {
 	for _, worker := range c.workers[machine] {
 		_ = worker.Process.Kill() // It may have exited already.
-	}
-}
-
-func (c *machineCluster) await(what string, condition func() bool) {
-	c.t.Helper()
-	for deadline := time.Now().Add(3 * time.Minute); !condition(); time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			c.t.Fatal("timed out waiting for", what)
-		}
 	}
 }
 
@@ -125,7 +115,7 @@ func (c *machineCluster) submit(data string, args ...string) {
 // finish waits for a job, and returns its run directory and its event log.
 func (c *machineCluster) finish(job string) (run, events string) {
 	c.t.Helper()
-	c.await("the end of "+job, func() bool { return strings.Contains(c.outputOf("coordinator"), job+" is done") })
+	testutil.WaitUntil(c.t, job+" is done", func() bool { return strings.Contains(c.outputOf("coordinator"), job+" is done") })
 	run = filepath.Join(c.dir, job)
 	c.mp("jobs", "fetch", job, "--out", run)
 	text, err := os.ReadFile(filepath.Join(run, rundir.EventsFile))

@@ -10,6 +10,7 @@ import (
 	"mp/coordinator/server"
 	"mp/run/result"
 	"mp/test/testenv"
+	"mp/test/testutil"
 )
 
 // A PGD job on two machines loses one GPU and then its whole machine. One GPU reproduces every step.
@@ -24,7 +25,7 @@ func TestReshardedJobVerifies(t *testing.T) {
 	show := func() server.JobDetail { return decodeOutput[server.JobDetail](t, c.mp("jobs", "show", "1", "--json")) }
 	awaitStep := func(gpus, shards int) {
 		var d server.JobDetail
-		c.await(fmt.Sprint(shards, " shards"), func() bool {
+		testutil.WaitUntil(t, fmt.Sprint("the job has ", shards, " shards"), func() bool {
 			time.Sleep(200 * time.Millisecond) // a command is too expensive to repeat faster
 			d = show()
 			return d.GPUUse != nil && d.GPUUse.GPUs == gpus && d.GPUUse.Shards == shards
@@ -32,7 +33,7 @@ func TestReshardedJobVerifies(t *testing.T) {
 		if d.GPUUse.Utilization < 0.95 {
 			t.Errorf("got %s, want at least 95 %%", d.GPUUse)
 		}
-		c.await("a step", func() bool { return show().Job.Update > d.Job.Update })
+		testutil.WaitUntil(t, "a step has finished", func() bool { return show().Job.Update > d.Job.Update })
 	}
 	awaitStep(4, 4)
 	_ = c.workers["a"][0].Process.Kill() // awaitStep fails if it still runs
@@ -43,7 +44,7 @@ func TestReshardedJobVerifies(t *testing.T) {
 		t.Errorf("the use of the GPUs is not stated:\n%s", text)
 	}
 	c.mp("jobs", "drain", "1")
-	c.await("the drain", func() bool { return show().Job.State == "paused" })
+	testutil.WaitUntil(t, "the job is drained", func() bool { return show().Job.State == "paused" })
 	run := filepath.Join(c.dir, "fetched")
 	c.mp("jobs", "fetch", "1", "--out", run)
 	v := decodeOutput[result.VerifyResult](t, runOnGPUs(t, nil, "verify", run, "--all", "--json"))

@@ -296,7 +296,7 @@ func TestFetchFinishedRunFromAnyNode(t *testing.T) {
 	out := k.Finish(id)
 	for i := range 3 {
 		best, latest := "", ""
-		k.Eventually(fmt.Sprintf("node %d to have the complete run", i), func() bool {
+		k.Eventually(fmt.Sprintf("node %d has the complete run", i), func() bool {
 			dir, err := k.Fetch(i, id)
 			if err == nil {
 				best, _, err = checkpoint.Best(dir)

@@ -148,7 +148,7 @@ func TestAttackJobWithFaults(t *testing.T) {
 	k.WaitForWorkers(0)
 	ended := make(chan error)
 	go func() { _, _, err := a.run(nil); ended <- err }()
-	k.Eventually("a fourth job", func() bool {
+	k.Eventually("there is a fourth job", func() bool {
 		return k.Client().Do(t.Context(), func(ctx context.Context, conn grpc.ClientConnInterface) error {
 			_, err := mppb.NewClusterClient(conn).Steer(ctx, &mppb.SteerRequest{Id: "job-4", Verb: mppb.SteerRequest_CANCEL})
 			return err

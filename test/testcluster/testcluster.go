@@ -269,7 +269,7 @@ func (k *Cluster) Val() *pack.Pack { return k.val }
 // WaitForWorkers waits until the cluster has exactly n workers.
 func (k *Cluster) WaitForWorkers(n int) {
 	k.t.Helper()
-	k.Eventually(fmt.Sprintf("%d workers", n), func() bool {
+	k.Eventually(fmt.Sprintf("there are %d workers", n), func() bool {
 		var r *mppb.WorkersReply
 		k.callLeader(func(ctx context.Context, c mppb.ClusterClient) error {
 			var err error
@@ -337,11 +337,7 @@ func (k *Cluster) WaitForJob(id, what string, ok func(*mppb.JobDetail) bool) *mp
 // Eventually polls ok until it returns true, and fails the test on timeout.
 func (k *Cluster) Eventually(what string, ok func() bool) {
 	k.t.Helper()
-	for deadline := time.Now().Add(waitTimeout); !ok(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			k.t.Fatalf("timed out waiting for %s", what)
-		}
-	}
+	testutil.WaitWithin(k.t, waitTimeout, what, ok)
 }
 
 // Fetch downloads a job's run from coordinator i into a temporary directory. It returns an error if

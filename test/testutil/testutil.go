@@ -18,16 +18,22 @@ import (
 	"mp/run/metrics"
 )
 
-// waitTimeout bounds every wait. It is generous, because a busy machine can be very slow.
+// waitTimeout bounds WaitUntil. It is generous, because a busy machine can be very slow.
 const waitTimeout = 3 * time.Minute
 
 // WaitUntil polls ok until it returns true, and fails the test on timeout.
 func WaitUntil(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	deadline := time.Now().Add(waitTimeout)
+	WaitWithin(t, waitTimeout, what, ok)
+}
+
+// WaitWithin is WaitUntil with another timeout.
+func WaitWithin(t testing.TB, timeout time.Duration, what string, ok func() bool) {
+	t.Helper()
+	deadline := time.Now().Add(timeout)
 	for start := time.Now(); !ok(); start = time.Now() {
 		if time.Now().After(deadline) {
-			t.Fatalf("timed out after %v waiting until %s", waitTimeout, what)
+			t.Fatalf("timed out after %v waiting until %s", timeout, what)
 		}
 		// A costly check, such as a command, must leave the CPU to the process that it waits for.
 		time.Sleep(min(max(8*time.Since(start), 5*time.Millisecond), 150*time.Millisecond))

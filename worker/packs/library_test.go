@@ -2,19 +2,20 @@ package packs
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"mp/data"
 	"mp/data/pack"
 	"mp/data/synth"
 	"mp/protocol/mppb"
 	"mp/test/testjob"
+	"mp/test/testutil"
 )
 
 func newTinyDataset(t *testing.T, seed uint64) pack.Dataset {
@@ -55,15 +56,22 @@ func startLibrary(t *testing.T, c Config, local pack.Dataset) *testLibrary {
 // the job is prepared.
 func (l *testLibrary) waitForStatus(job, waiting string) *mppb.Prepared {
 	l.t.Helper()
-	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(time.Millisecond) {
+	var found *mppb.Prepared
+	defer func() {
+		if found == nil {
+			l.t.Log("reported:", *l.reported.Load())
+		}
+	}()
+	testutil.WaitUntil(l.t, fmt.Sprintf("%s has the wait reason %q", job, waiting), func() bool {
 		for _, p := range *l.reported.Load() {
 			if p.Job == job && strings.Contains(p.Waiting, waiting) && (waiting == "") == (p.Waiting == "") {
-				return p
+				found = p
+				return true
 			}
 		}
-	}
-	l.t.Fatalf("%s is not waiting for %q: %v", job, waiting, *l.reported.Load())
-	return nil
+		return false
+	})
+	return found
 }
 
 func newNeed(job string, d pack.Dataset) *mppb.Need { return &mppb.Need{Job: job, Data: Describe(d)} }
