@@ -46,7 +46,7 @@ func TestFilesOfEarlierReleases(t *testing.T) {
 		t.Run("runs", testRuns07b6f33)
 		t.Run("cluster", testClusterUpgrade)
 	})
-	t.Run("7538f5f", func(t *testing.T) {
+	t.Run("7538f5f", func(t *testing.T) { // a version before release 941b02d
 		unpackRelease(t, "7538f5f")
 		t.Run("directory", func(t *testing.T) { testQueuedJobs(t, "coordinator", "cluster-runs") })
 		if code, _, stderr := cmdtest.Run("coordinator", "restore", "mp.backup", "--data-dir", "restored", "--runs", "restored-runs"); code != exitcode.Done {
@@ -56,6 +56,7 @@ func TestFilesOfEarlierReleases(t *testing.T) {
 	})
 	t.Run("941b02d", testFiles941b02d)
 	t.Run("88f985b", testFiles88f985b)
+	t.Run("b4f0a12", testFilesB4f0a12)
 }
 
 // testQueuedJobs runs two queued jobs on a worker that gets their uploaded dataset from the coordinator. The second has the higher priority.
@@ -76,7 +77,7 @@ func testQueuedJobs(t *testing.T, data, runs string) {
 	}
 }
 
-// unpackRelease changes to a temporary directory with the files of a release.
+// unpackRelease changes to a temporary directory with the files of a folder in testdata/released.
 func unpackRelease(t *testing.T, commit string) {
 	t.Helper()
 	from, err := filepath.Abs(filepath.Join("testdata/released", commit, "files.tar.gz"))
