@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 # Documented modules, by the name under which users import their contents.
-MODULES = {"launch": "mp_trainer", "export": "mp_trainer", "exported": "mp_trainer.exported"}
+MODULES = dict.fromkeys(("api", "export", "launch", "method", "methodexport", "tables"), "mp_trainer") | {"exported": "mp_trainer.exported"}
 
 
 def exports(tree: ast.Module) -> list[str]:
@@ -22,8 +22,16 @@ def describe(name: str, arguments: ast.arguments) -> Iterator[str]:
     yield from (f"{name} keyword {a.arg}" for a in arguments.args + arguments.kwonlyargs)
 
 
+def describe_methods(name: str, definition: ast.ClassDef) -> Iterator[str]:
+    """The public methods and properties of a class."""
+    for node in definition.body:
+        if isinstance(node, ast.FunctionDef) and not node.name.startswith("_"):
+            yield from describe(f"{name}.{node.name}", node.args)
+
+
 def surface(folder: Path) -> Iterator[str]:
     package = exports(ast.parse((folder / "__init__.py").read_text()))
+    yield from (f"mp_trainer.{name}" for name in package)
     if (folder / "__main__.py").exists():
         yield "-m mp_trainer"
     for module, prefix in MODULES.items():
@@ -35,6 +43,8 @@ def surface(folder: Path) -> Iterator[str]:
             yield f"{prefix}.{node.name}"
             if isinstance(node, ast.FunctionDef):
                 yield from describe(f"{prefix}.{node.name}", node.args)
+            elif node.name in package:
+                yield from describe_methods(f"{prefix}.{node.name}", node)
 
 
 sys.stdout.writelines(f"{line}\n" for line in surface(Path(sys.argv[1])))
