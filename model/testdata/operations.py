@@ -79,7 +79,7 @@ assign(z, y)
 without_gradient(z, w)
 write_without_gradient(z, w)
 write_through_views(z, w)
-binarise(z) * w + Spike.apply(z, w, 2.0) + Exp.apply(z) + Matmul.apply(z, net.table)
+binarize(z) * w + Spike.apply(z, w, 2.0) + Exp.apply(z) + Matmul.apply(z, net.table)
 """.strip().splitlines()
 
 
