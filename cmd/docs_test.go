@@ -334,7 +334,7 @@ func TestDocumentedErrorMessagesExist(t *testing.T) {
 	for _, pattern := range []string{
 		"*.go", "*/*.go", "../coordinator/*.go", "../coordinator/*/*.go", "../worker/*.go",
 		"../worker/*/*.go", "../app/admin/*/*.go", "../protocol/*/*.go", "../app/localcluster/*.go", "../internal/process/*.go",
-		"../internal/exitcode/*.go", "../ops/*.go", "../python/mp_trainer/*.py",
+		"../internal/exitcode/*.go", "../ops/*.go", "../python/mp_trainer/*.py", "../python/mp_trainer/*/*.py",
 		"../app/bench/*.go", "../app/doctor/*.go", "../app/drill/*.go", "../app/faultcluster/*.go", "../app/verify/*.go",
 	} {
 		files, err := filepath.Glob(pattern)

@@ -36,11 +36,8 @@ func (c *attackService) Attend(ctx context.Context, req *mppb.AttendRequest) (*m
 	}
 
 	var command membership.Command
-	finalStates := map[mppb.Job_State]membership.JobState{
-		mppb.Job_DONE: membership.JobDone, mppb.Job_FAILED: membership.JobFailed, mppb.Job_CANCELLED: membership.JobCanceled,
-	}
-	switch end := finalStates[req.End]; {
-	case end != "":
+	switch end := membership.JobState(req.End.Name()); {
+	case end.Ended():
 		command.SetAttack = &membership.SetAttack{Job: req.Job, State: end, Reason: req.Reason, Done: req.Done}
 	case req.Job == "":
 		if err := c.checkAttackSubmission(ctx, loop, req); err != nil {

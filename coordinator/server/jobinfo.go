@@ -21,7 +21,7 @@ type (
 	// JobInfo summarizes a job.
 	JobInfo struct {
 		ID              string          `json:"id"`
-		State           string          `json:"state"`            // queued, running, paused, draining, copying, done, failed, cancelled
+		State           string          `json:"state"`            // one of jobstate.All
 		Reason          string          `json:"reason,omitempty"` // why it is in that state
 		Directory       string          `json:"directory"`
 		Update          uint64          `json:"update"`  // updates so far

@@ -126,7 +126,11 @@ func newAttackMethods(spec job.Spec) (own, pgd *training.Method, err error) {
 	if own, err = training.New(c); err != nil {
 		return nil, nil, fmt.Errorf("%w: %w", job.ErrConfig, err)
 	}
-	c.Strategy, c.Steps, c.StepSize, c.Beta = training.PGD, 7, c.Eps/4, 0 // the settings of Madry et al.
+	// The settings of Madry et al.
+	c.Strategy = training.PGD
+	c.Steps = 7
+	c.StepSize = c.Eps / 4
+	c.Beta = 0
 	if pgd, err = training.New(c); err != nil {
 		return nil, nil, fmt.Errorf("%w: %w", job.ErrConfig, err)
 	}
