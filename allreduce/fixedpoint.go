@@ -18,6 +18,10 @@ type Kernels struct {
 	Dequantize func(x []float32, q []int32, exponents []byte, bits int)
 	// Add adds src to dst. The lengths must be equal.
 	Add func(dst, src []int32)
+
+	// Encode and Decode convert between whole blocks of integers and the Encoding Int16 or Int8, whichever has the length of encoded.
+	Encode func(encoded []byte, q []int32)
+	Decode func(q []int32, encoded []byte)
 }
 
 // WithDefaults returns k with nil functions replaced by the reference implementations.
@@ -33,6 +37,12 @@ func (k Kernels) WithDefaults() Kernels {
 	}
 	if k.Add == nil {
 		k.Add = refAdd
+	}
+	if k.Encode == nil {
+		k.Encode = refEncode
+	}
+	if k.Decode == nil {
+		k.Decode = refDecode
 	}
 	return k
 }

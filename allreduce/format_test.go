@@ -8,11 +8,12 @@ import (
 
 // Stored runs depend on these values.
 func TestFormatsAreStable(t *testing.T) {
-	for total, want := range map[int][2]Format{
+	for total, want := range map[int][2][2]int{
 		1: {{30, 1}, {30, 1}}, 4: {{28, 1}, {28, 1}}, 5: {{28, 1}, {28, 3}}, 8: {{27, 1}, {28, 3}}, 16: {{26, 1}, {27, 4}},
 		64: {{24, 1}, {25, 5}}, 128: {{23, 1}, {24, 5}}, 256: {{22, 1}, {22, 6}}, MaxShards: {{15, 1}, {15, 6}},
 	} {
-		if got := [2]Format{NewFormat(total, false), NewFormat(total, true)}; got != want {
+		fine, coarse := NewFormat(total, false), NewFormat(total, true)
+		if got := [2][2]int{{fine.Bits, fine.Step}, {coarse.Bits, coarse.Step}}; got != want {
 			t.Errorf("%d shards have the formats %v, want %v", total, got, want)
 		}
 	}
@@ -34,6 +35,29 @@ func TestCoarseFormatsNeverOverflow(t *testing.T) {
 		}
 		if exactBits := f.Bits - f.Step + 1; exactBits < 8 {
 			t.Fatalf("%d shards do not sum bytes exactly, as metrics require", total)
+		}
+	}
+}
+
+func TestNarrowFormatsAreStable(t *testing.T) {
+	for total, want := range map[int][2]int{1: {14, 1}, 2: {13, 1}, 8: {11, 1}, 16: {10, 2}, 64: {8, 2}, MaxNarrowShards: {8, 2}} {
+		f := NewFormat(total, true).Narrow(total, Narrowing{Len: 2*Block - 1, Encoding: Int16})
+		if got := f.At(Block - 1); [2]int{got.Bits, got.Step} != want {
+			t.Errorf("%d shards have the format %v, want %v", total, got, want)
+		}
+		if got := f.At(Block); got != NewFormat(total, true) {
+			t.Errorf("an incomplete block of %d shards has the format %v, want 32 bits", total, got)
+		}
+	}
+}
+
+func TestNarrowSumsCannotOverflow(t *testing.T) {
+	for total := 1; total <= MaxNarrowShards; total++ {
+		f := NewFormat(total, true).Narrow(total, Narrowing{Len: Block, Encoding: Int16})
+		largest := make([]int32, 1)
+		refQuantize(largest, []float32{math.MaxFloat32}, []byte{254}, f.NarrowBits, false)
+		if sum := total * int(largest[0]); sum > math.MaxInt16 {
+			t.Errorf("%d shards can sum to %d", total, sum)
 		}
 	}
 }

@@ -15,7 +15,7 @@ type Splitter interface {
 	Group
 	// FormSubring blocks until the members with the given ranks, which include the caller, have
 	// formed a group of their own. A name can be used once. The subring's errors do not break the Group.
-	FormSubring(ctx context.Context, name string, ranks []int) (Group, error)
+	FormSubring(ctx context.Context, name string, ranks []int) (Streamer, error)
 	// FormVoter connects to the VotePartners. All members must call it, once.
 	FormVoter(ctx context.Context) (Voter, error)
 }
@@ -40,15 +40,17 @@ type Hierarchy struct {
 	BucketBlocks int    // blocks per bucket; the last bucket is padded
 	PartBlocks   int    // blocks per part on this machine; the last parts are padded
 	Lanes        []Lane // cover this member's part, except for its padding
+
+	partStart int // first block of this member's part in a bucket
 }
 
 // Lane is a range of every bucket that has one owner on each machine. The owners sum it over a ring.
 // A member has one lane if the machines are equal, and otherwise one for each part that overlaps its own.
 type Lane struct {
 	Name   string
-	Lo, Hi int   // blocks, counted from the start of this member's part
-	Ranks  []int // the owners
-	Ring   Group // set by Connect
+	Lo, Hi int      // blocks, counted from the start of this member's part
+	Ranks  []int    // the owners
+	Ring   Streamer // set by Connect
 }
 
 // RanksByMachine groups ranks by the name of their machine. An empty name denotes a separate machine.
@@ -77,6 +79,7 @@ func NewHierarchy(machines [][]int, rank, length int) *Hierarchy {
 	h.BucketBlocks = ceilDiv(numBlocks(length), h.Buckets)
 	h.PartBlocks = ceilDiv(h.BucketBlocks, len(h.LocalRanks))
 	start := slices.Index(h.LocalRanks, rank) * h.PartBlocks
+	h.partStart = start
 	end := min(start+h.PartBlocks, h.BucketBlocks)
 	for lo := start; lo < end; {
 		hi := end
@@ -119,13 +122,15 @@ func (h *Hierarchy) forEachLane(ctx context.Context, f func(context.Context, *La
 // Sum runs one all-reduce, from the last bucket to the first. The rings sum a bucket while the machine
 // scatters the next. Success is local, as for NCCL, and after an error h must not be used again.
 // To interrupt it, cancel ctx and abort the machine's collectives.
-func (h *Hierarchy) Sum(ctx context.Context, m Machine) error {
+func (h *Hierarchy) Sum(ctx context.Context, m Machine, f Format) error {
 	stages, ctx := errgroup.WithContext(ctx)
 	scattered := make(chan []int32, h.Buckets)
 	summed := make(chan struct{}, h.Buckets)
 	stages.Go(func() error {
+		bucket := h.Buckets
 		for part := range scattered {
-			if err := h.forEachLane(ctx, func(ctx context.Context, l *Lane) error { return l.Ring.Sum(ctx, part[l.Lo*Block:l.Hi*Block]) }); err != nil {
+			bucket--
+			if err := h.sumPart(ctx, part, bucket, f); err != nil {
 				return err
 			}
 			summed <- struct{}{}
@@ -155,6 +160,19 @@ func (h *Hierarchy) Sum(ctx context.Context, m Machine) error {
 		return nil
 	})
 	return stages.Wait()
+}
+
+// sumPart sums this member's part of a bucket over all machines. Only here do the narrow integers of f take fewer bytes.
+func (h *Hierarchy) sumPart(ctx context.Context, part []int32, bucket int, f Format) error {
+	first := (bucket*h.BucketBlocks + h.partStart) * Block
+	return h.forEachLane(ctx, func(ctx context.Context, l *Lane) error {
+		for _, s := range f.split(first+l.Lo*Block, first+l.Hi*Block) {
+			if err := SumEncoded(ctx, l.Ring, part[s.lo-first:s.hi-first], s.encoding); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
 }
 
 // scatter agrees on a bucket's exponents, and returns this member's part of its machine's sum.

@@ -47,6 +47,9 @@ type Terms struct {
 	Total int
 	// Coarse selects the format that allows an Accumulator; see NewFormat. It must be the same on every member.
 	Coarse bool
+
+	// Narrowing must also be the same on every member.
+	Narrowing Narrowing
 	// Shards lists the indices of this member's shards, for error messages. It may be empty.
 	Shards []int
 	// Vectors holds one vector per shard, each as long as the output. They are not modified.
@@ -93,7 +96,7 @@ func SumShards(ctx context.Context, g Group, t Terms, out []float32) error {
 	if err := t.validate(len(out)); err != nil {
 		return err
 	}
-	s := shardSum{Terms: t, group: g, out: out, format: NewFormat(t.Total, t.Coarse),
+	s := shardSum{Terms: t, group: g, out: out, format: NewFormat(t.Total, t.Coarse).Narrow(t.Total, t.Narrowing),
 		exponents: make([]byte, numBlocks(len(out))), readyFrom: len(out)}
 	s.Kernels = t.Kernels.WithDefaults()
 	if s.Source == nil {
@@ -144,6 +147,8 @@ func (t Terms) validate(length int) error {
 	switch {
 	case t.Total < 1 || t.Total > MaxShards:
 		return fmt.Errorf("sum %d shards: want 1 to %d", t.Total, MaxShards)
+	case t.Narrowing.Encoding != Int32 && t.Total > MaxNarrowShards:
+		return fmt.Errorf("sum %d shards in 16 bits: want at most %d", t.Total, MaxNarrowShards)
 	case t.Source != nil && !suitsSource:
 		return fmt.Errorf("sum %d shards from a source with %d vectors in a step of %d shards: want no vectors and no extra shards",
 			len(t.Shards), len(t.Vectors), t.Total)
@@ -176,14 +181,15 @@ type shardSum struct {
 }
 
 // bucketStart returns the first element of the bucket that ends at hi. The first buckets are small,
-// so that the sum starts early.
+// so that the sum starts early. A bucket has one format.
 func (s *shardSum) bucketStart(hi int) int {
 	n := s.Bucket
 	for n > s.firstBucket && n > 2*(len(s.out)-hi) {
 		n /= 2
 	}
 	n = n / Block * Block
-	return max(0, (hi-1)/Block*Block-n+Block)
+	lo := max(0, (hi-1)/Block*Block-n+Block)
+	return s.format.split(lo, hi)[0].lo
 }
 
 // numBuckets returns the number of buckets that cover the output.
@@ -215,9 +221,9 @@ func (s *shardSum) reduceExponents(ctx context.Context, ready chan<- int) error 
 		if err := s.group.Max(ctx, e); err != nil {
 			return err
 		}
-		s.format.RoundUp(e)
+		s.format.At(lo).RoundUp(e)
 		if !slices.Contains(e, nonFiniteExponent) {
-			if err := s.Source.SetExponents(e, lo, hi, s.format.Bits); err != nil {
+			if err := s.Source.SetExponents(e, lo, hi, s.format.At(lo).Bits); err != nil {
 				return fmt.Errorf("quantize elements %d to %d: %w", lo, hi, err)
 			}
 		}
@@ -231,7 +237,7 @@ func (s *shardSum) reduceExponents(ctx context.Context, ready chan<- int) error 
 var errNoExponents = errors.New("no exponents")
 
 // reduceValues sums the quantized vectors as their exponents become ready. It uses one streaming
-// collective if the group supports that, and otherwise one collective per bucket.
+// collective per format if the group supports that, and otherwise one collective per bucket.
 func (s *shardSum) reduceValues(ctx context.Context, ready <-chan int) error {
 	wait := func(lo int) error {
 		for s.readyFrom > lo {
@@ -244,12 +250,12 @@ func (s *shardSum) reduceValues(ctx context.Context, ready <-chan int) error {
 		return nil
 	}
 	if g, ok := s.group.(Streamer); ok {
-		return g.SumStream(ctx, len(s.out), Stream{Store: s.store, Load: func(q []int32, lo int) error {
-			if err := wait(lo); err != nil {
+		for _, part := range s.format.split(0, len(s.out)) {
+			if err := g.SumStream(ctx, part.hi-part.lo, s.newStream(part, wait)); err != nil {
 				return err
 			}
-			return s.load(q, lo)
-		}})
+		}
+		return nil
 	}
 	buf := make([]int32, min(s.Bucket, len(s.out)))
 	for hi := len(s.out); hi > 0; hi = s.readyFrom {
@@ -263,9 +269,24 @@ func (s *shardSum) reduceValues(ctx context.Context, ready <-chan int) error {
 		if err := s.group.Sum(ctx, q); err != nil {
 			return err
 		}
+		s.Kernels.Round(q, s.format.split(s.readyFrom, hi)[0].encoding)
 		s.store(q, s.readyFrom)
 	}
 	return nil
+}
+
+// newStream returns the callbacks for a part of the vector. wait blocks until the exponents from lo on are known.
+func (s *shardSum) newStream(part span, wait func(lo int) error) Stream {
+	return Stream{
+		Encoding: part.encoding,
+		Load: func(q []int32, offset int) error {
+			if err := wait(part.lo + offset); err != nil {
+				return err
+			}
+			return s.load(q, part.lo+offset)
+		},
+		Store: func(q []int32, offset int) { s.store(q, part.lo+offset) },
+	}
 }
 
 // load sets q to the sum of this member's quantized shards, starting at element lo. If the range has
@@ -280,7 +301,7 @@ func (s *shardSum) load(q []int32, lo int) error {
 		clear(q)
 		return nil
 	}
-	if err := s.Source.Quantize(q, e, lo, s.format.Bits); err != nil {
+	if err := s.Source.Quantize(q, e, lo, s.format.At(lo).Bits); err != nil {
 		return fmt.Errorf("quantize elements %d to %d: %w", lo, lo+len(q), err)
 	}
 	return nil
@@ -291,7 +312,7 @@ func (s *shardSum) store(q []int32, lo int) {
 	if s.hasNonFinite { // The output may be an input, in which checkFinite has to find the value.
 		return
 	}
-	s.Kernels.Dequantize(s.out[lo:][:len(q)], q, s.exponents[lo/Block:][:numBlocks(len(q))], s.format.Bits)
+	s.Kernels.Dequantize(s.out[lo:][:len(q)], q, s.exponents[lo/Block:][:numBlocks(len(q))], s.format.At(lo).Bits)
 	if s.OnSummed != nil && len(q) > 0 {
 		s.OnSummed(lo, lo+len(q))
 	}

@@ -50,10 +50,12 @@ func (a *Accumulator) Exponents(exponents []byte, lo int) {
 	C.mp_accumulator_exponents(cPointer[C.uint8_t](exponents), a.rows(lo, len(exponents)), C.int64_t(len(exponents)*FixedBlock))
 }
 
-// AddQuantized adds the quantized vectors from element lo on to q. It needs an accumulator on the CPU.
+// AddQuantized adds the quantized vectors from element lo on to q, which must not span a change of format. It needs
+// an accumulator on the CPU.
 func (a *Accumulator) AddQuantized(q []int32, exponents []byte, lo int) {
 	checkFixedLengths(len(exponents), len(q), len(q))
-	C.mp_accumulator_quantize(cPointer[C.int32_t](q), a.rows(lo, len(exponents)), cPointer[C.uint8_t](exponents), C.int64_t(len(q)), a.format.toC(), 1)
+	format := C.mp_fixed_format_at(a.format.toC(), C.int64_t(lo))
+	C.mp_accumulator_quantize(cPointer[C.int32_t](q), a.rows(lo, len(exponents)), cPointer[C.uint8_t](exponents), C.int64_t(len(q)), format, 1)
 }
 
 // rows returns the address of the rows from element lo on, and panics if there are fewer than n.

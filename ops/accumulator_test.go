@@ -36,9 +36,22 @@ func accumulatorTerms(r *rand.Rand, count int) [][]float32 {
 // The reference quantizes each vector separately, in Go, with exponents that other workers may have raised by any amount.
 func TestAccumulatorEqualsSeparateVectors(t *testing.T) {
 	reference := allreduce.Kernels{}.WithDefaults()
-	for _, total := range []int{5, 8, 9, 16, 32, 64, 128, 255, 511, 1023, 4095} {
-		t.Run(fmt.Sprint(total, " shards"), func(t *testing.T) {
-			format, vectors := allreduce.NewFormat(total, true), accumulatorTerms(rand.New(rand.NewPCG(1, uint64(total))), total-1)
+	type sum struct {
+		total  int
+		format allreduce.Format
+	}
+	var sums []sum
+	for _, total := range []int{5, 7, 8, 9, 15, 16, 32, 64, 127, 128, 255, 511, 1023, 4095} {
+		wide := allreduce.NewFormat(total, true)
+		sums = append(sums, sum{total, wide})
+		if total <= allreduce.MaxNarrowShards {
+			sums = append(sums, sum{total, wide.Narrow(total, allreduce.Narrowing{Len: FixedBlock, Encoding: allreduce.Int16}).At(0)})
+		}
+	}
+	for _, c := range sums {
+		total, format := c.total, c.format
+		t.Run(fmt.Sprintf("%d shards of %d bits", total, format.Bits), func(t *testing.T) {
+			vectors := accumulatorTerms(rand.New(rand.NewPCG(1, uint64(total))), total-1)
 			length := len(vectors[0])
 			withCPUScope(t, func(s *Scope) error {
 				a := NewAccumulator(s, length, FixedFormat(format))

@@ -19,10 +19,18 @@ import (
 const FixedBlock = C.MP_FIXED_BLOCK
 
 // FixedFormat is allreduce.Format.
-type FixedFormat struct{ Bits, Step int }
+type FixedFormat struct {
+	Bits, Step                        int
+	NarrowLen, NarrowBits, NarrowStep int
+	ByteResult                        bool
+}
 
 func (f FixedFormat) toC() C.mp_fixed_format {
-	return C.mp_fixed_format{bits: C.int(f.Bits), step: C.int(f.Step)}
+	return C.mp_fixed_format{
+		bits: C.int(f.Bits), step: C.int(f.Step),
+		narrow_length: C.int64_t(f.NarrowLen), narrow_bits: C.int(f.NarrowBits), narrow_step: C.int(f.NarrowStep),
+		byte_result: C.int(boolToInt(f.ByteResult)),
+	}
 }
 
 // FixedExponents raises exponents, one per FixedBlock elements of x, to the largest biased exponent
@@ -53,6 +61,27 @@ func FixedDequantize(x []float32, q []int32, exponents []byte, bits int) {
 func FixedAdd(dst, src []int32) {
 	checkFixedLengths((len(src)+FixedBlock-1)/FixedBlock, len(src), len(dst))
 	C.mp_fixed_add(cPointer[C.int32_t](dst), cPointer[C.int32_t](src), C.int64_t(len(src)))
+}
+
+// FixedEncode stores whole blocks of integers in 16 or 8 bits, whichever has the length of encoded; see allreduce.Encoding.
+func FixedEncode(encoded []byte, q []int32) {
+	C.mp_fixed_encode(cPointer[C.uint8_t](encoded), cPointer[C.int32_t](q), C.int64_t(len(q)), findEncodedBits(encoded, q))
+}
+
+// FixedDecode is the inverse of FixedEncode.
+func FixedDecode(q []int32, encoded []byte) {
+	C.mp_fixed_decode(cPointer[C.int32_t](q), cPointer[C.uint8_t](encoded), C.int64_t(len(q)), findEncodedBits(encoded, q))
+}
+
+// findEncodedBits returns 16 or 8. It panics if the lengths would make the C code read or write out of bounds.
+func findEncodedBits(encoded []byte, q []int32) C.int {
+	switch {
+	case len(encoded) == 2*len(q):
+		return 16
+	case len(q)%FixedBlock == 0 && len(encoded) == len(q)/FixedBlock*C.MP_FIXED_BYTE_BLOCK:
+		return 8
+	}
+	panic(fmt.Sprintf("fixed point: mismatched lengths: %d bytes, %d integers", len(encoded), len(q)))
 }
 
 // StartExponents starts to compute the largest exponent of each block in the elements [lo, hi) of

@@ -100,7 +100,7 @@ func TestFixedVectorsMatchHostKernels(t *testing.T) {
 				for i, v := range values {
 					FixedQuantize(sum, v[lo:hi], want, bits, i > 0)
 				}
-				if read := s.StartQuantize(vectors, lo, e, FixedFormat{bits, 1}, q); s.Err() == nil {
+				if read := s.StartQuantize(vectors, lo, e, FixedFormat{Bits: bits, Step: 1}, q); s.Err() == nil {
 					s.Fail(read.Wait())
 				}
 				if s.Err() == nil && (!slices.Equal(e, want) || !slices.Equal(q, sum)) {
@@ -156,6 +156,32 @@ func BenchmarkFixed(b *testing.B) {
 					f()
 				}
 			})
+		}
+	}
+}
+
+func TestFixedEncodingsMatchReference(t *testing.T) {
+	reference := allreduce.Kernels{}.WithDefaults()
+	r := rand.New(rand.NewPCG(1, 2))
+	var q []int32
+	for _, largest := range []int32{0, 1, 127, 128, 254, 255, 762, 5000, 32766, 32767} {
+		q = append(q, largest, -largest)
+		for range FixedBlock - 2 {
+			q = append(q, r.Int32N(2*largest+1)-largest)
+		}
+	}
+	for _, e := range []allreduce.Encoding{allreduce.Int16, allreduce.Int8} {
+		got, want := make([]byte, e.Bytes(len(q))), make([]byte, e.Bytes(len(q)))
+		FixedEncode(got, q)
+		reference.Encode(want, q)
+		if !slices.Equal(got, want) {
+			t.Errorf("the bytes of encoding %d differ", e)
+		}
+		decoded, rounded := make([]int32, len(q)), slices.Clone(q)
+		FixedDecode(decoded, got)
+		reference.Round(rounded, e)
+		if !slices.Equal(decoded, rounded) {
+			t.Errorf("the integers of encoding %d differ", e)
 		}
 	}
 }

@@ -40,7 +40,7 @@ func (n *ncclGroup) sumHierarchically(ctx context.Context, s ops.CollectiveSum) 
 		return false, err
 	}
 	defer machine.Free()
-	if err := n.hierarchy.Sum(ctx, machine); err != nil {
+	if err := n.hierarchy.Sum(ctx, machine, allreduce.Format(s.Format)); err != nil {
 		return false, err
 	}
 	return machine.Finish()
@@ -48,12 +48,12 @@ func (n *ncclGroup) sumHierarchically(ctx context.Context, s ops.CollectiveSum) 
 
 // meteredLane is a ring between machines whose sums count as all-reduce time and as progress.
 type meteredLane struct {
-	allreduce.Group
+	allreduce.Streamer
 	nccl *ncclGroup
 }
 
-func (l meteredLane) Sum(ctx context.Context, data []int32) error {
+func (l meteredLane) SumStream(ctx context.Context, n int, s allreduce.Stream) error {
 	defer l.nccl.v.group.beginOp()()
 	defer l.nccl.advanced.Store(true)
-	return l.Group.Sum(ctx, data)
+	return l.Streamer.SumStream(ctx, n, s)
 }

@@ -175,5 +175,8 @@ func (discardSink) Emit(metrics.Event) {}
 
 // fixedPointKernels returns the optimized element-wise loops of the all-reduce.
 func fixedPointKernels() allreduce.Kernels {
-	return allreduce.Kernels{Exponents: ops.FixedExponents, Quantize: ops.FixedQuantize, Dequantize: ops.FixedDequantize, Add: ops.FixedAdd}
+	return allreduce.Kernels{
+		Exponents: ops.FixedExponents, Quantize: ops.FixedQuantize, Dequantize: ops.FixedDequantize,
+		Add: ops.FixedAdd, Encode: ops.FixedEncode, Decode: ops.FixedDecode,
+	}
 }

@@ -140,13 +140,7 @@ func (o *operation) checkHeader(ds *dataStream, got *header, want header) error 
 }
 
 func (g *group) Sum(ctx context.Context, data []int32) error {
-	return g.SumStream(ctx, len(data), allreduce.Stream{
-		Load: func(q []int32, offset int) error {
-			copy(q, data[offset:])
-			return nil
-		},
-		Store: func(q []int32, offset int) { copy(data[offset:], q) },
-	})
+	return allreduce.SumEncoded(ctx, g, data, allreduce.Int32)
 }
 
 // SumStream implements allreduce.Streamer. It circulates a short vector whole, and uses
@@ -172,6 +166,7 @@ func (g *group) SumStream(ctx context.Context, n int, s allreduce.Stream) error 
 		g.Kernels.Add(data, asInt32s(received))
 	})
 	if err == nil {
+		g.Kernels.Round(data, s.Encoding)
 		s.Store(data, 0)
 	}
 	return err
@@ -188,6 +183,7 @@ func (g *group) sumSingleMember(n int, s allreduce.Stream) error {
 			g.fail(err)
 			return g.waitErr()
 		}
+		g.Kernels.Round(buffer[:hi-lo], s.Encoding)
 		s.Store(buffer[:hi-lo], lo)
 		hi = lo
 	}
@@ -322,185 +318,4 @@ func (o *operation) sendCopy(h header, data []byte) error {
 		p.body = mem.SliceBuffer(slices.Clone(data))
 	}
 	return o.send(h, p)
-}
-
-// chunkSize returns the number of elements per message in a sum of n elements. There are enough
-// chunks to overlap sending, adding and receiving, but few enough to keep the per-message overhead
-// low.
-func (g *group) chunkSize(n int) int {
-	bytes := g.chunkBytes
-	if bytes == 0 {
-		bytes = min(max(4*n/len(g.plan.Starts)/4, minChunkBytes), slotSize)
-	}
-	return max(bytes/4/allreduce.Block, 1) * allreduce.Block
-}
-
-const minChunkBytes = 32 << 10
-
-// ringAllReduce sums n elements with a reduce-scatter and an all-gather, following allreduce.Plan.
-func (ds *dataStream) ringAllReduce(n int, s allreduce.Stream) error {
-	g := ds.group
-	o := ds.newOperation(opSum, 4*n)
-	r := ringSum{operation: o, Plan: g.plan, Stream: s}
-	r.Length = n
-	r.ChunkSize = g.chunkSize(n)
-	err := r.run()
-	if r.Rounds() < r.MaxMachineSize() { // too few rounds for every rank to report its lead time
-		clear(o.lead)
-	}
-	return o.finish(err)
-}
-
-// ringSum holds the state of one ringAllReduce.
-type ringSum struct {
-	*operation
-	allreduce.Plan
-	allreduce.Stream
-}
-
-// run executes the plan tick by tick, until this member has stored all sums.
-func (r *ringSum) run() error {
-	if err := r.startRound(0); err != nil {
-		return err
-	}
-	if r.OwnSegment() < 0 { // No segment starts here, so send an empty frame from which the neighbour measures its lead time.
-		if err := r.send(header{}, sendBuffer{}); err != nil {
-			return err
-		}
-	}
-	for tick := range r.Ticks() {
-		// Send the next tick's first chunk before receiving this tick's, to hide the latency.
-		if err := r.startRound(tick + 1); err != nil {
-			return err
-		}
-		if tick == 0 && r.RecvSegment(0) < 0 {
-			f, err := r.recv(header{})
-			if err != nil {
-				return err
-			}
-			f.free()
-		}
-		first, last := r.RoundsInFlight(tick)
-		for round := last; round >= first; round-- {
-			if err := r.runStep(round, tick-r.StartTick(round)); err != nil {
-				return err
-			}
-		}
-		if err := r.sendCredits(); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// startRound sends this member's segment of the round that starts in the given tick, if there is
-// one.
-func (r *ringSum) startRound(tick int) error {
-	round := r.RoundStartingAt(tick)
-	segment := r.OwnSegment()
-	if round < 0 || segment < 0 {
-		return nil
-	}
-	lo, hi := r.Bounds(round, segment)
-	p, err := r.stream.allocBuffer(4 * (hi - lo))
-	if err != nil {
-		return err
-	}
-	h := header{offset: uint64(4 * lo)}
-	for offset := 0; offset < len(p.data); offset += strideBytes {
-		b := p.data[offset:min(offset+strideBytes, len(p.data))]
-		if err := r.Load(asInt32s(b), lo+offset/4); err != nil {
-			return err
-		}
-		h.crc = p.checksum(r.stream.group, h.crc, b)
-	}
-	return r.send(h, p)
-}
-
-// runStep receives a step's segment, if any. It adds the local values during the reduce-scatter,
-// stores complete sums, and forwards the segment as the plan requires.
-func (r *ringSum) runStep(round, step int) error {
-	segment := r.RecvSegment(step)
-	if segment < 0 {
-		return nil
-	}
-	lo, hi := r.Bounds(round, segment)
-	g := r.stream.group
-	from := r.stream
-	want := header{step: uint32(step), offset: uint64(4 * lo), length: uint32(4 * (hi - lo))}
-	if r.RecvsFromLast(step) {
-		from = g.shortcut
-		want.step = uint32(r.Size - 1)
-	}
-	f, err := r.recvOn(from, want)
-	if err != nil {
-		return err
-	}
-	reporter := r.LeadReporter(round, segment)
-	if reporter != r.Rank && r.IsAllGather(step+1) {
-		r.lead[reporter] = time.Duration(f.lead)
-	}
-	h := header{step: uint32(step) + 1, offset: uint64(4 * lo), lead: f.lead}
-	if reporter == r.Rank {
-		h.lead = int64(r.lead[reporter])
-	}
-	forward := r.SendsToRight(step)
-	var p sendBuffer
-	if forward {
-		if p, err = r.stream.allocBuffer(4 * (hi - lo)); err != nil {
-			f.free()
-			return err
-		}
-	}
-	out := asInt32s(p.data)
-	if r.IsAllGather(step) {
-		// The checksum can be reused if the chunk leaves by the same kind of transport as it
-		// arrived.
-		if same := f.shared == (p.body == nil); same {
-			h.crc = f.crc
-		}
-		recomputeCRC := h.crc == 0 && forward
-		err = from.consumeFrame(f, func(q []int32, offset int) error {
-			r.Store(q, lo+offset)
-			if forward {
-				copy(out[offset:], q)
-			}
-			if recomputeCRC {
-				h.crc = p.checksum(g, h.crc, asBytes(q))
-			}
-			return nil
-		})
-	} else {
-		err = from.consumeFrame(f, func(q []int32, offset int) error {
-			sum := out[offset:][:len(q)]
-			if err := r.Load(sum, lo+offset); err != nil {
-				return err
-			}
-			g.Kernels.Add(sum, q)
-			if r.IsAllGather(step + 1) {
-				r.Store(sum, lo+offset)
-			}
-			h.crc = p.checksum(g, h.crc, asBytes(sum))
-			return nil
-		})
-	}
-	if err == nil && r.SendsToFirst(step) {
-		err = r.sendShortcut(h, p.data)
-	}
-	if err != nil || !forward {
-		return err
-	}
-	return r.send(h, p)
-}
-
-// sendShortcut sends a copy of a complete sum to the first member of this machine.
-func (r *ringSum) sendShortcut(h header, sum []byte) error {
-	g := r.stream.group
-	p, err := g.shortcut.allocBuffer(len(sum))
-	if err != nil {
-		return err
-	}
-	copy(p.data, sum)
-	h.crc = p.checksum(g, 0, p.data)
-	return r.sendOn(g.shortcut, h, p)
 }

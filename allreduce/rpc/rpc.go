@@ -37,7 +37,7 @@ type Config struct {
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// Interceptor, if not nil, intercepts every outgoing stream, for example to add a token.
 	Interceptor grpc.StreamClientInterceptor
-	Kernels     allreduce.Kernels // inner loops of the fixed-point sum; only Add is used
+	Kernels     allreduce.Kernels // inner loops of the fixed-point sum; only Add, Encode and Decode are used
 	Logger      *slog.Logger      // may be nil
 
 	// chunkBytes is the maximum payload of a message. It must be a multiple of 4*allreduce.Block

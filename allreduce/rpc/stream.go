@@ -179,12 +179,9 @@ func (ds *dataStream) checksumError() error {
 	return &allreduce.PeerError{Rank: ds.from.rank, Kind: allreduce.KindChecksum, Err: errChecksum}
 }
 
-// strideBytes is the number of bytes processed at a time, small enough to stay in the L1 cache.
-const strideBytes = 4 * 16 * allreduce.Block
-
-// consumeFrame passes the frame's integers to fn in strides, with the element offset of each in the
+// consumeFrame passes the frame's body to fn in strides, with the byte offset of each in the
 // chunk. It then verifies the checksum and frees the frame.
-func (ds *dataStream) consumeFrame(f *inFrame, fn func(q []int32, at int) error) error {
+func (ds *dataStream) consumeFrame(f *inFrame, strideBytes int, fn func(b []byte, at int) error) error {
 	crc := uint32(0)
 	err := error(nil)
 	if f.shared {
@@ -192,7 +189,7 @@ func (ds *dataStream) consumeFrame(f *inFrame, fn func(q []int32, at int) error)
 		for lo := 0; lo < len(body) && err == nil; lo += strideBytes {
 			b := body[lo:min(lo+strideBytes, len(body))]
 			crc = ds.group.sampledChecksum(crc, b)
-			err = fn(asInt32s(b), lo/4)
+			err = fn(b, lo)
 		}
 		ds.pendingCredits++
 	} else {
@@ -203,8 +200,8 @@ func (ds *dataStream) consumeFrame(f *inFrame, fn func(q []int32, at int) error)
 		flush := func() {
 			if n > 0 && err == nil {
 				crc = ds.group.checksum(crc, scratch[:n])
-				err = fn(stride[:n/4], at)
-				at += n / 4
+				err = fn(scratch[:n], at)
+				at += n
 				n = 0
 			}
 		}

@@ -15,7 +15,7 @@ import (
 // uses the same listener, dialer and credentials.
 
 // FormSubring implements allreduce.Splitter.
-func (g *group) FormSubring(ctx context.Context, name string, ranks []int) (allreduce.Group, error) {
+func (g *group) FormSubring(ctx context.Context, name string, ranks []int) (allreduce.Streamer, error) {
 	sub, err := g.formSubring(ctx, name, ranks)
 	if err != nil {
 		return nil, err

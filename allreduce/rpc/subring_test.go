@@ -125,6 +125,10 @@ func (m *hostMachine) bucketOf(x []float32, bucket int) ([]float32, []byte) {
 	return x, m.exponents[bucket][:(len(x)+allreduce.Block-1)/allreduce.Block]
 }
 
+func (m *hostMachine) formatOf(bucket, block int) allreduce.Format {
+	return m.format.At((bucket*m.plan.BucketBlocks + block) * allreduce.Block)
+}
+
 // keepOwnPart zeroes the other members' parts, so that another reduction is an all-gather.
 func keepOwnPart[T any](g allreduce.Group, parts []T) []T {
 	n := len(parts) / g.Size()
@@ -137,7 +141,9 @@ func (m *hostMachine) ScatterExponents(bucket int) ([]byte, error) {
 	m.exponents[bucket] = make([]byte, m.plan.PartBlocks*m.local.Size())
 	x, e := m.bucketOf(m.in, bucket)
 	referenceKernels.Exponents(e, x)
-	m.format.RoundUp(e)
+	for b := range e {
+		m.formatOf(bucket, b).RoundUp(e[b:][:1])
+	}
 	err := m.local.Max(m.ctx, m.exponents[bucket])
 	return keepOwnPart(m.local, m.exponents[bucket]), err
 }
@@ -146,7 +152,9 @@ func (m *hostMachine) ScatterIntegers(bucket int) ([]int32, error) {
 	err := m.local.Max(m.ctx, m.exponents[bucket])
 	q := make([]int32, len(m.exponents[bucket])*allreduce.Block)
 	x, e := m.bucketOf(m.in, bucket)
-	referenceKernels.Quantize(q, x, e, m.format.Bits, false)
+	for b := range e {
+		referenceKernels.Quantize(q[b*allreduce.Block:], x[b*allreduce.Block:], e[b:][:1], m.formatOf(bucket, b).Bits, false)
+	}
 	m.integers[bucket], err = q, errors.Join(err, m.local.Sum(m.ctx, q))
 	return keepOwnPart(m.local, q), err
 }
@@ -154,7 +162,9 @@ func (m *hostMachine) ScatterIntegers(bucket int) ([]int32, error) {
 func (m *hostMachine) Gather(bucket int) error {
 	err := m.local.Sum(m.ctx, m.integers[bucket])
 	x, e := m.bucketOf(m.out, bucket)
-	referenceKernels.Dequantize(x, m.integers[bucket], e, m.format.Bits)
+	for b := range e {
+		referenceKernels.Dequantize(x[b*allreduce.Block:], m.integers[bucket][b*allreduce.Block:], e[b:][:1], m.formatOf(bucket, b).Bits)
+	}
 	return err
 }
 
@@ -203,7 +213,7 @@ func TestHierarchyEqualsFlatRing(t *testing.T) {
 					return err
 				}
 				terms := allreduce.Terms{Total: len(groups), Coarse: true, Shards: []int{rank}, Vectors: [][]float32{m.in}}
-				err := errors.Join(m.plan.Sum(ctx, m), allreduce.SumShards(ctx, groups[rank], terms, want))
+				err := errors.Join(m.plan.Sum(ctx, m, m.format), allreduce.SumShards(ctx, groups[rank], terms, want))
 				if !slices.Equal(m.out, want) {
 					t.Errorf("rank %d: the sum differs from the flat ring's", rank)
 				}
@@ -239,7 +249,7 @@ func TestFlatRingSurvivesFailedLanes(t *testing.T) {
 				if rank == 1 {
 					m.plan.Lanes[0].Ring.(*group).sockets[0].Close()
 				}
-				return m.plan.Sum(ctx, m)
+				return m.plan.Sum(ctx, m, m.format)
 			})
 			if rank := slices.Index(errs, nil); rank >= 0 {
 				t.Errorf("rank %d completed the sum", rank)

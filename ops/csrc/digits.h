@@ -14,7 +14,7 @@ struct Digits {
   int count;  // levels at which a term can be nonzero
   int width;  // bits of a digit: step, and room for the sum over shards
 
-  MP_HOST_DEVICE explicit Digits(mp_fixed_format f) : step(f.step), count(f.bits / f.step + 1), width(f.step + 31 - f.bits) {}
+  MP_HOST_DEVICE explicit Digits(mp_fixed_format f) : step(f.step), count(f.bits / f.step + 1), width(f.step + carry_bits(f)) {}
 
   // Returns what level j of a term adds to a word, modulo 2^64. scaled is the term in units of level 0.
   MP_HOST_DEVICE uint64_t encode(float scaled, int j) const {
@@ -36,7 +36,10 @@ struct Digits {
 
   // Returns the level at which a block with the exponent `from` is read with the exponent `to`. It is count if nothing can be read, which
   // includes the garbage exponents of an aborted collective.
-  MP_HOST_DEVICE int level(int from, int to) const { return to == kNonFiniteExponent || to < from ? count : (to - from) / step; }
+  MP_HOST_DEVICE int level(int from, int to) const {
+    if (to == kNonFiniteExponent || to < from) return count;
+    return (scale_of(static_cast<uint8_t>(from), 0) - scale_of(static_cast<uint8_t>(to), 0)) / step;
+  }
 };
 
 // Returns the new word of an element x in a block that is not finite. before is the block's previous exponent.

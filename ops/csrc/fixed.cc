@@ -86,6 +86,35 @@ MP_INLINE void add_loop(int32_t *dst, const int32_t *src, int64_t n) {
 }
 constexpr mp::Clones<add_loop> add;
 
+typedef int16_t __attribute__((may_alias, aligned(1))) half_word;
+
+MP_INLINE void encode_loop(uint8_t *__restrict encoded, const int32_t *__restrict q, int64_t n, int bits) {
+  if (bits == 16) {
+    for (int64_t i = 0; i < n; i++) reinterpret_cast<half_word *>(encoded)[i] = static_cast<int16_t>(q[i]);
+    return;
+  }
+  for (; n > 0; n -= MP_FIXED_BLOCK, q += MP_FIXED_BLOCK, encoded += MP_FIXED_BYTE_BLOCK) {
+    uint32_t largest = 0;
+    for (int i = 0; i < MP_FIXED_BLOCK; i++) largest = std::max(largest, mp::fixed::magnitude(q[i]));
+    const int32_t divisor = mp::fixed::byte_divisor(largest);
+    *reinterpret_cast<half_word *>(encoded) = static_cast<int16_t>(divisor);
+    for (int i = 0; i < MP_FIXED_BLOCK; i++) encoded[2 + i] = static_cast<uint8_t>(mp::fixed::byte_quotient(q[i], divisor));
+  }
+}
+constexpr mp::Clones<encode_loop> encode;
+
+MP_INLINE void decode_loop(int32_t *__restrict q, const uint8_t *__restrict encoded, int64_t n, int bits) {
+  if (bits == 16) {
+    for (int64_t i = 0; i < n; i++) q[i] = reinterpret_cast<const half_word *>(encoded)[i];
+    return;
+  }
+  for (; n > 0; n -= MP_FIXED_BLOCK, q += MP_FIXED_BLOCK, encoded += MP_FIXED_BYTE_BLOCK) {
+    const int32_t divisor = *reinterpret_cast<const half_word *>(encoded);
+    for (int i = 0; i < MP_FIXED_BLOCK; i++) q[i] = static_cast<int8_t>(encoded[2 + i]) * divisor;
+  }
+}
+constexpr mp::Clones<decode_loop> decode;
+
 // Adds the sum of Digits::encode over all levels to a whole block. It packs as many digits as fit into 32-bit lanes before it widens them.
 __attribute__((target("avx2"))) void encode_block(int64_t *row, const float *x, float factor, mp::fixed::Digits digits) {
   constexpr int kVectors = 4;  // independent chains of operations
@@ -160,6 +189,18 @@ void mp_fixed_dequantize(float *x, const int32_t *q, const uint8_t *exponents, i
 }
 
 void mp_fixed_add(int32_t *dst, const int32_t *src, int64_t n) { add(dst, src, n); }
+
+void mp_fixed_encode(uint8_t *encoded, const int32_t *q, int64_t n, int bits) { encode(encoded, q, n, bits); }
+
+void mp_fixed_decode(int32_t *q, const uint8_t *encoded, int64_t n, int bits) { decode(q, encoded, n, bits); }
+
+mp_fixed_format mp_fixed_format_at(mp_fixed_format format, int64_t element) {
+  const bool is_narrow = element < format.narrow_length;
+  mp_fixed_format local{};
+  local.bits = is_narrow ? format.narrow_bits : format.bits;
+  local.step = is_narrow ? format.narrow_step : format.step;
+  return local;
+}
 
 void mp_accumulator_add(int64_t *rows, const float *x, int64_t n, int index, mp_fixed_format format) {
   blocks(n, [&](int64_t lo, int length) { accumulate(rows + lo / MP_FIXED_BLOCK * MP_ACCUMULATOR_ROW, x + lo, length, index, format); });

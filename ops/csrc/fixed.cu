@@ -9,11 +9,9 @@ namespace {
 constexpr int kWarp = 32;
 constexpr uint8_t kNotFinite = 255;
 
-// Returns the largest exponent of the block to all its threads. It synchronizes them.
-__device__ int block_exponent(const float *x, int64_t n) {
+// Returns the largest value of the block to all its threads. It synchronizes them.
+__device__ uint32_t block_max(uint32_t mine) {
   __shared__ uint32_t greatest[MP_FIXED_BLOCK / kWarp];
-  const int64_t at = static_cast<int64_t>(blockIdx.x) * MP_FIXED_BLOCK + threadIdx.x;
-  uint32_t mine = at < n ? __float_as_uint(x[at]) & 0x7fffffffu : 0;
   for (int half = kWarp / 2; half > 0; half /= 2) {  // not __reduce_max_sync, which generation 7 has not
     const uint32_t other = __shfl_down_sync(0xffffffffu, mine, half);
     mine = max(mine, other);
@@ -21,7 +19,31 @@ __device__ int block_exponent(const float *x, int64_t n) {
   if (threadIdx.x % kWarp == 0) greatest[threadIdx.x / kWarp] = mine;
   __syncthreads();
   for (const uint32_t v : greatest) mine = max(mine, v);
-  return static_cast<int>(mine >> 23);
+  return mine;
+}
+
+__device__ int block_exponent(const float *x, int64_t n) {
+  const int64_t at = static_cast<int64_t>(blockIdx.x) * MP_FIXED_BLOCK + threadIdx.x;
+  return static_cast<int>(block_max(at < n ? __float_as_uint(x[at]) & 0x7fffffffu : 0) >> 23);
+}
+
+// A word is low + 65536 * high, so that a sum of words holds both sums exactly.
+__global__ void fold(int32_t *q, int64_t half, bool unfold) {
+  const int64_t at = static_cast<int64_t>(blockIdx.x) * MP_FIXED_BLOCK + threadIdx.x;
+  if (at >= half) return;
+  const uint32_t word = q[at];
+  if (unfold) {
+    q[at] = static_cast<int16_t>(word);
+    q[at + half] = static_cast<int32_t>(word + 0x8000u) >> 16;
+  } else {
+    q[at] = static_cast<int32_t>(word + (static_cast<uint32_t>(q[at + half]) << 16));
+  }
+}
+
+__global__ void round_to_bytes(int32_t *q) {
+  const int64_t at = static_cast<int64_t>(blockIdx.x) * MP_FIXED_BLOCK + threadIdx.x;
+  const int32_t divisor = mp::fixed::byte_divisor(block_max(mp::fixed::magnitude(q[at])));
+  q[at] = static_cast<int32_t>(static_cast<uint32_t>(mp::fixed::byte_quotient(q[at], divisor)) * divisor);
 }
 
 __global__ void exponents_of(uint8_t *exponents, const float *x, int64_t n, int step) {
@@ -96,6 +118,20 @@ int mp_cuda_fixed_quantize(int32_t *q, const float *x, const uint8_t *exponents,
   if (n == 0) return 0;
   if (const cudaError_t failed = cudaSetDevice(gpu); failed != cudaSuccess) return failed;
   quantize<<<blocks(n), MP_FIXED_BLOCK, 0, static_cast<cudaStream_t>(stream)>>>(q, x, exponents, n, bits, add != 0);
+  return cudaGetLastError();
+}
+
+int mp_cuda_fixed_fold(int32_t *q, int64_t n, int unfold, int gpu, void *stream) {
+  if (n == 0) return 0;
+  if (const cudaError_t failed = cudaSetDevice(gpu); failed != cudaSuccess) return failed;
+  fold<<<blocks(n / 2), MP_FIXED_BLOCK, 0, static_cast<cudaStream_t>(stream)>>>(q, n / 2, unfold != 0);
+  return cudaGetLastError();
+}
+
+int mp_cuda_fixed_round(int32_t *q, int64_t n, int gpu, void *stream) {
+  if (n == 0) return 0;
+  if (const cudaError_t failed = cudaSetDevice(gpu); failed != cudaSuccess) return failed;
+  round_to_bytes<<<blocks(n), MP_FIXED_BLOCK, 0, static_cast<cudaStream_t>(stream)>>>(q);
   return cudaGetLastError();
 }
 

@@ -33,6 +33,14 @@ MP_HOST_DEVICE inline int scale_of(uint8_t exponent, int bits) { return bits + 1
 // The integer that x is where the block's factor is power(scale_of(its exponent, bits)).
 MP_HOST_DEVICE inline int32_t integer(float x, float factor) { return static_cast<int32_t>(rintf(x * factor)); }
 
+// The bits of a sum that are left for adding shards. Only a 16-bit sum has fewer than 15 magnitude bits.
+MP_HOST_DEVICE inline int carry_bits(mp_fixed_format f) { return (f.bits < 15 ? 15 : 31) - f.bits; }
+
+// allreduce.Int8: the divisor of a block with the given largest magnitude, and the quotient of a sum.
+MP_HOST_DEVICE inline int32_t byte_divisor(uint32_t largest) { return largest == 0 ? 1 : static_cast<int32_t>((largest - 1) / 127 + 1); }
+MP_HOST_DEVICE inline int32_t byte_quotient(int32_t q, int32_t divisor) { return static_cast<int32_t>(rintf(static_cast<float>(q) / static_cast<float>(divisor))); }
+MP_HOST_DEVICE inline uint32_t magnitude(int32_t q) { return q < 0 ? -static_cast<uint32_t>(q) : q; }
+
 }  // namespace mp::fixed
 
 // The launchers of fixed.cu, found by dlsym, on memory of a GPU. stream is a cudaStream_t of that GPU; a result other than 0 is a
@@ -40,6 +48,10 @@ MP_HOST_DEVICE inline int32_t integer(float x, float factor) { return static_cas
 extern "C" {
 int mp_cuda_fixed_exponents(uint8_t *exponents, const float *x, int64_t n, int step, int gpu, void *stream);
 int mp_cuda_fixed_quantize(int32_t *q, const float *x, const uint8_t *exponents, int64_t n, int bits, int add, int gpu, void *stream);
+// Folds the second half of n 16-bit sums into the upper bits of the first half, or with unfold set separates them again.
+int mp_cuda_fixed_fold(int32_t *q, int64_t n, int unfold, int gpu, void *stream);
+// allreduce.Kernels.Round, for whole blocks.
+int mp_cuda_fixed_round(int32_t *q, int64_t n, int gpu, void *stream);
 // Sets *stopped to 1 if a result is not finite. x may be the memory of q.
 int mp_cuda_fixed_dequantize(float *x, const int32_t *q, const uint8_t *exponents, int64_t n, int bits, double *stopped, int gpu, void *stream);
 }

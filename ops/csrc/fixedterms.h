@@ -18,7 +18,10 @@ struct Terms {
   void enqueue_exponents(uint8_t *exponents, int64_t lo, int64_t hi) const;
   void enqueue_integers(int32_t *q, const uint8_t *exponents, int64_t lo, int64_t hi) const;
 
-  // The same into host memory, without our kernels.
+  // Converts the sums q of these elements to floats in out, which may be the same memory. A non-finite one sets *stopped.
+  void enqueue_floats(const at::Tensor &out, const int32_t *q, const uint8_t *exponents, int64_t lo, int64_t hi, double *stopped) const;
+
+  // The first two into host memory, without our kernels.
   void compute_exponents(uint8_t *exponents, int64_t lo, int64_t hi) const;
   void compute_integers(int32_t *q, const uint8_t *exponents, int64_t lo, int64_t hi) const;
 };

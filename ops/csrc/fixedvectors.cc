@@ -8,6 +8,7 @@
 #include <algorithm>
 #include <cmath>
 #include <cstring>
+#include <functional>
 #include <map>
 #include <memory>
 #include <mutex>
@@ -36,6 +37,22 @@ const float *elements(const at::Tensor &v, int64_t lo, int64_t hi) {
   TORCH_CHECK(v.scalar_type() == at::kFloat && v.dim() == 1 && v.is_contiguous(), "expected a contiguous one-dimensional float32 tensor");
   TORCH_CHECK(lo >= 0 && lo <= hi && hi <= v.numel() && lo % MP_FIXED_BLOCK == 0, "elements ", lo, " to ", hi, " of ", v.numel());
   return v.const_data_ptr<float>() + lo;
+}
+
+// Elements with one format.
+struct FixedPart {
+  int64_t lo, hi;
+  int64_t offset;  // of lo in the range that was split
+  mp_fixed_format format;
+  int64_t length() const { return hi - lo; }
+};
+
+std::vector<FixedPart> split_by_format(mp_fixed_format format, int64_t lo, int64_t hi) {
+  const int64_t middle = std::clamp(format.narrow_length, lo, hi);
+  std::vector<FixedPart> parts;
+  if (lo < middle) parts.push_back({lo, middle, 0, mp_fixed_format_at(format, lo)});
+  if (middle < hi) parts.push_back({middle, hi, middle - lo, mp_fixed_format_at(format, middle)});
+  return parts;
 }
 
 bool is_accumulator(const at::Tensor &t) { return t.scalar_type() == at::kLong; }
@@ -88,9 +105,10 @@ void bring(const at::Tensor &from, mp_reading *reading) {
 }
 
 // Enqueues the sum of elements lo to hi on the current stream. exponents has a zero for each block of the whole vector. The integers are stored
-// in sum itself, which must be zero without terms. all_reduce(kind, data, count) combines the exponents, then the integers, with other GPUs'.
-template <class F>
-void enqueue_sum(const mp::fixed::Terms &terms, int64_t lo, int64_t hi, const at::Tensor &sum, uint8_t *exponents, double *stopped, F &&all_reduce) {
+// in sum itself, which must be zero without terms. all_reduce(kind, data, count) combines the exponents, then the integers, with other GPUs';
+// it is empty for a lone GPU.
+void enqueue_sum(const mp::fixed::Terms &terms, int64_t lo, int64_t hi, const at::Tensor &sum, uint8_t *exponents, double *stopped,
+                 const std::function<void(int, void *, int64_t)> &all_reduce) {
   float *out = const_cast<float *>(elements(sum, lo, hi));
   auto *q = reinterpret_cast<int32_t *>(out);
   uint8_t *e = exponents + lo / MP_FIXED_BLOCK;
@@ -98,10 +116,35 @@ void enqueue_sum(const mp::fixed::Terms &terms, int64_t lo, int64_t hi, const at
   void *stream = mp::stream_of(sum);
   for (int i = 0; i < terms.count; i++) TORCH_CHECK(mp::tensor(terms.tensors[i]).device() == sum.device(), "a vector is on another device");
   terms.enqueue_exponents(e, lo, hi);
-  all_reduce(MP_NCCL_MAX_UINT8, e, blocks(hi - lo));
+  if (all_reduce) all_reduce(MP_NCCL_MAX_UINT8, e, blocks(hi - lo));
   terms.enqueue_integers(q, e, lo, hi);
-  all_reduce(MP_NCCL_SUM_INT32, q, hi - lo);
-  mp::launched(MP_CUDA(mp_cuda_fixed_dequantize)(out, q, e, hi - lo, terms.format.bits, stopped, gpu, stream), kWhat);
+  const int64_t narrow = std::clamp(terms.format.narrow_length, lo, hi) - lo;
+  if (all_reduce && narrow < hi - lo) all_reduce(MP_NCCL_SUM_INT32, q + narrow, hi - lo - narrow);
+  if (all_reduce && narrow > 0) {  // NCCL has no int16
+    mp::launched(MP_CUDA(mp_cuda_fixed_fold)(q, narrow, /*unfold=*/0, gpu, stream), kWhat);
+    all_reduce(MP_NCCL_SUM_INT32, q, narrow / 2);
+    mp::launched(MP_CUDA(mp_cuda_fixed_fold)(q, narrow, /*unfold=*/1, gpu, stream), kWhat);
+  }
+  if (terms.format.byte_result) mp::launched(MP_CUDA(mp_cuda_fixed_round)(q, narrow, gpu, stream), kWhat);
+  terms.enqueue_floats(sum, q, e, lo, hi, stopped);
+}
+
+void accumulate_part(const at::Tensor &to, const at::Tensor &from, int index, mp_fixed_format format) {
+  const int64_t n = from.numel();
+  const int carry_bits = mp::fixed::carry_bits(format), word_bits = format.bits + 1 + (format.bits / format.step + 1) * carry_bits;
+  TORCH_CHECK(word_bits <= 64 && index + 1 < (1 << carry_bits), "vector ", index, " does not fit in an accumulator of this format");
+  TORCH_CHECK(to.device() == from.device(), "the accumulator is on another device");
+  if (auto *launch = MP_CUDA(mp_cuda_accumulator_add); launch && !to.is_cpu()) {
+    return mp::launched(launch(to.mutable_data_ptr<int64_t>(), from.const_data_ptr<float>(), n, index, format, to.get_device(), mp::stream_of(to)), kWhat);
+  }
+  const at::Tensor host_to = to.cpu(), host_from = from.cpu();
+  auto *rows = host_to.mutable_data_ptr<int64_t>();
+  const auto *x = host_from.const_data_ptr<float>();
+  at::parallel_for(0, blocks(n), /*grain_size=*/128, [&](int64_t first, int64_t end) {
+    const int64_t lo = first * MP_FIXED_BLOCK;
+    mp_accumulator_add(rows + first * MP_ACCUMULATOR_ROW, x + lo, std::min<int64_t>(n, end * MP_FIXED_BLOCK) - lo, index, format);
+  });
+  if (!to.is_cpu()) to.copy_(host_to);
 }
 
 // Where NCCL's buckets start, in sixteenths of a vector. Each costs five launches. The last is small, because nothing overlaps it.
@@ -110,38 +153,58 @@ constexpr int kBucketStarts[] = {10, 4, 1, 0};
 }  // namespace
 
 void mp::fixed::Terms::enqueue_exponents(uint8_t *exponents, int64_t lo, int64_t hi) const {
-  for (int i = 0; i < count; i++) {
-    const at::Tensor t = range_of(tensors[i], lo, hi);
-    const int gpu = t.get_device();
-    launched(is_accumulator(t) ? MP_CUDA(mp_cuda_accumulator_exponents)(exponents, t.const_data_ptr<int64_t>(), hi - lo, gpu, stream_of(t))
-                               : MP_CUDA(mp_cuda_fixed_exponents)(exponents, t.const_data_ptr<float>(), hi - lo, format.step, gpu, stream_of(t)),
-             kWhat);
+  for (const FixedPart &p : split_by_format(format, lo, hi)) {
+    auto *e = exponents + p.offset / MP_FIXED_BLOCK;
+    for (int i = 0; i < count; i++) {
+      const at::Tensor t = range_of(tensors[i], p.lo, p.hi);
+      const int gpu = t.get_device();
+      launched(is_accumulator(t) ? MP_CUDA(mp_cuda_accumulator_exponents)(e, t.const_data_ptr<int64_t>(), p.length(), gpu, stream_of(t))
+                                 : MP_CUDA(mp_cuda_fixed_exponents)(e, t.const_data_ptr<float>(), p.length(), p.format.step, gpu, stream_of(t)),
+               kWhat);
+    }
   }
 }
 
 void mp::fixed::Terms::enqueue_integers(int32_t *q, const uint8_t *exponents, int64_t lo, int64_t hi) const {
-  for (int i = 0; i < count; i++) {
-    const at::Tensor t = range_of(tensors[i], lo, hi);
-    const int gpu = t.get_device();
-    launched(is_accumulator(t) ? MP_CUDA(mp_cuda_accumulator_quantize)(q, t.const_data_ptr<int64_t>(), exponents, hi - lo, format, i > 0, gpu, stream_of(t))
-                               : MP_CUDA(mp_cuda_fixed_quantize)(q, t.const_data_ptr<float>(), exponents, hi - lo, format.bits, i > 0, gpu, stream_of(t)),
-             kWhat);
+  for (const FixedPart &p : split_by_format(format, lo, hi)) {
+    auto *e = exponents + p.offset / MP_FIXED_BLOCK;
+    for (int i = 0; i < count; i++) {
+      const at::Tensor t = range_of(tensors[i], p.lo, p.hi);
+      const int gpu = t.get_device();
+      launched(is_accumulator(t) ? MP_CUDA(mp_cuda_accumulator_quantize)(q + p.offset, t.const_data_ptr<int64_t>(), e, p.length(), p.format, i > 0, gpu, stream_of(t))
+                                 : MP_CUDA(mp_cuda_fixed_quantize)(q + p.offset, t.const_data_ptr<float>(), e, p.length(), p.format.bits, i > 0, gpu, stream_of(t)),
+               kWhat);
+    }
   }
 }
 
 void mp::fixed::Terms::compute_exponents(uint8_t *exponents, int64_t lo, int64_t hi) const {
-  for (int i = 0; i < count; i++) {
-    const at::Tensor t = range_of(tensors[i], lo, hi).cpu();
-    is_accumulator(t) ? mp_accumulator_exponents(exponents, t.const_data_ptr<int64_t>(), hi - lo) : mp_fixed_exponents(exponents, t.const_data_ptr<float>(), hi - lo);
+  for (const FixedPart &p : split_by_format(format, lo, hi)) {
+    auto *e = exponents + p.offset / MP_FIXED_BLOCK;
+    for (int i = 0; i < count; i++) {
+      const at::Tensor t = range_of(tensors[i], p.lo, p.hi).cpu();
+      is_accumulator(t) ? mp_accumulator_exponents(e, t.const_data_ptr<int64_t>(), p.length()) : mp_fixed_exponents(e, t.const_data_ptr<float>(), p.length());
+    }
+    for (int64_t b = 0; b < blocks(p.length()); b++) e[b] = round_up(e[b], p.format.step);
   }
-  for (int64_t b = 0; b < blocks(hi - lo); b++) exponents[b] = round_up(exponents[b], format.step);
 }
 
 void mp::fixed::Terms::compute_integers(int32_t *q, const uint8_t *exponents, int64_t lo, int64_t hi) const {
-  for (int i = 0; i < count; i++) {
-    const at::Tensor t = range_of(tensors[i], lo, hi).cpu();
-    is_accumulator(t) ? mp_accumulator_quantize(q, t.const_data_ptr<int64_t>(), exponents, hi - lo, format, i > 0)
-                      : mp_fixed_quantize(q, t.const_data_ptr<float>(), exponents, hi - lo, format.bits, i > 0);
+  for (const FixedPart &p : split_by_format(format, lo, hi)) {
+    auto *e = exponents + p.offset / MP_FIXED_BLOCK;
+    for (int i = 0; i < count; i++) {
+      const at::Tensor t = range_of(tensors[i], p.lo, p.hi).cpu();
+      is_accumulator(t) ? mp_accumulator_quantize(q + p.offset, t.const_data_ptr<int64_t>(), e, p.length(), p.format, i > 0)
+                        : mp_fixed_quantize(q + p.offset, t.const_data_ptr<float>(), e, p.length(), p.format.bits, i > 0);
+    }
+  }
+}
+
+void mp::fixed::Terms::enqueue_floats(const at::Tensor &out, const int32_t *q, const uint8_t *exponents, int64_t lo, int64_t hi, double *stopped) const {
+  for (const FixedPart &p : split_by_format(format, lo, hi)) {
+    launched(MP_CUDA(mp_cuda_fixed_dequantize)(out.mutable_data_ptr<float>() + p.lo, q + p.offset, exponents + p.offset / MP_FIXED_BLOCK, p.length(),
+                                               p.format.bits, stopped, out.get_device(), stream_of(out)),
+             kWhat);
   }
 }
 
@@ -164,22 +227,9 @@ void mp::fixed::await_collectives(mp_nccl *comm, c10::Stream stream) {
 
 int mp_accumulate(mp_tensor accumulator, mp_tensor vector, int index, mp_fixed_format format, char *err) {
   return mp::guard(err, [&] {
-    const int64_t n = mp::tensor(vector).numel();
-    const at::Tensor to = range_of(accumulator, 0, n), from = range_of(vector, 0, n);
-    const int carry_bits = 31 - format.bits, word_bits = format.bits + 1 + (format.bits / format.step + 1) * carry_bits;
-    TORCH_CHECK(word_bits <= 64 && index + 1 < (1 << carry_bits), "vector ", index, " does not fit in an accumulator of this format");
-    TORCH_CHECK(to.device() == from.device(), "the accumulator is on another device");
-    if (auto *launch = MP_CUDA(mp_cuda_accumulator_add); launch && !to.is_cpu()) {
-      return mp::launched(launch(to.mutable_data_ptr<int64_t>(), from.const_data_ptr<float>(), n, index, format, to.get_device(), mp::stream_of(to)), kWhat);
+    for (const FixedPart &p : split_by_format(format, 0, mp::tensor(vector).numel())) {
+      accumulate_part(range_of(accumulator, p.lo, p.hi), range_of(vector, p.lo, p.hi), index, p.format);
     }
-    const at::Tensor host_to = to.cpu(), host_from = from.cpu();
-    auto *rows = host_to.mutable_data_ptr<int64_t>();
-    const auto *x = host_from.const_data_ptr<float>();
-    at::parallel_for(0, blocks(n), /*grain_size=*/128, [&](int64_t first, int64_t end) {
-      const int64_t lo = first * MP_FIXED_BLOCK;
-      mp_accumulator_add(rows + first * MP_ACCUMULATOR_ROW, x + lo, std::min<int64_t>(n, end * MP_FIXED_BLOCK) - lo, index, format);
-    });
-    if (!to.is_cpu()) to.copy_(host_to);
   });
 }
 
@@ -187,7 +237,7 @@ int mp_fixed_begin_exponents(const mp_tensor *vectors, int n, int64_t lo, int64_
   return mp::guard(err, [&] {
     const c10::Device device = mp::tensor(vectors[0]).device();
     auto made = std::make_unique<mp_reading>();
-    const mp::fixed::Terms terms{vectors, n, {0, 1}};  // the host rounds the exponents up
+    const mp::fixed::Terms terms{vectors, n, {0, 1, 0, 0, 0, 0}};  // the host rounds the exponents up
     auto *launch = MP_CUDA(mp_cuda_fixed_exponents);
     if (device.is_cpu() || !launch) {
       made->here = at::zeros({blocks(hi - lo)}, at::kByte);
@@ -269,7 +319,7 @@ int mp_fixed_sum(const mp_tensor *vectors, int n, int64_t length, mp_fixed_forma
     at::Tensor exponents = at::zeros({blocks(length)}, to.options().dtype(at::kByte));
     auto *e = exponents.mutable_data_ptr<uint8_t>();
     const mp::fixed::Terms terms{vectors, n, format};
-    if (!to.is_cpu()) return enqueue_sum(terms, 0, length, to, e, stop.mutable_data_ptr<double>(), [](int, void *, int64_t) {});
+    if (!to.is_cpu()) return enqueue_sum(terms, 0, length, to, e, stop.mutable_data_ptr<double>(), nullptr);
     terms.compute_exponents(e, 0, length);
     if (std::find(e, e + blocks(length), kNotFinite) != e + blocks(length)) {
       *stop.mutable_data_ptr<double>() = 1;
@@ -278,7 +328,12 @@ int mp_fixed_sum(const mp_tensor *vectors, int n, int64_t length, mp_fixed_forma
     at::Tensor integers = at::empty({length}, to.options().dtype(at::kInt));
     auto *q = integers.mutable_data_ptr<int32_t>();
     terms.compute_integers(q, e, 0, length);
-    mp_fixed_dequantize(out, q, e, length, format.bits);
+    for (int64_t lo = 0; format.byte_result && lo < format.narrow_length; lo += MP_FIXED_BLOCK) {
+      uint8_t encoded[MP_FIXED_BYTE_BLOCK];
+      mp_fixed_encode(encoded, q + lo, MP_FIXED_BLOCK, 8);
+      mp_fixed_decode(q + lo, encoded, MP_FIXED_BLOCK, 8);
+    }
+    for (const FixedPart &p : split_by_format(format, 0, length)) mp_fixed_dequantize(out + p.lo, q + p.lo, e + p.lo / MP_FIXED_BLOCK, p.length(), p.format.bits);
     if (!std::all_of(out, out + length, [](float x) { return std::isfinite(x); })) *stop.mutable_data_ptr<double>() = 1;
   });
 }

@@ -130,11 +130,8 @@ int mp_machine_sum_gather(mp_machine_sum *s, int64_t bucket, char *err) {
     s->on_stream([&] {
       const int64_t lo = s->start_of(bucket), hi = s->start_of(bucket + 1);
       s->gather(s->integers, s->host_integers[bucket]);
-      auto *dequantize = mp::launcher<decltype(mp_cuda_fixed_dequantize)>("mp_cuda_fixed_dequantize");
-      TORCH_CHECK(dequantize, "libmpcuda.so is not loaded");
-      mp::launched(dequantize(s->sum.mutable_data_ptr<float>() + lo, s->integers.const_data_ptr<int32_t>(), s->exponents[bucket].const_data_ptr<uint8_t>(),
-                              hi - lo, s->format.bits, s->stopped.mutable_data_ptr<double>(), s->sum.get_device(), s->stream().native_handle()),
-                   "dequantize");
+      s->terms().enqueue_floats(s->sum, s->integers.const_data_ptr<int32_t>(), s->exponents[bucket].const_data_ptr<uint8_t>(), lo, hi,
+                                s->stopped.mutable_data_ptr<double>());
     });
   });
 }

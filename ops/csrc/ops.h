@@ -190,10 +190,17 @@ int mp_profile_stop(mp_cost *rows, int max, int *n, char *err);
 
 // The loops of the sum over shards (package allreduce, Kernels), on host memory; n elements in blocks of MP_FIXED_BLOCK that
 // share an exponent, the last perhaps short. They cannot fail. No two vectors overlap.
-enum { MP_FIXED_BLOCK = 256 };
+enum { MP_FIXED_BLOCK = 256, MP_FIXED_BYTE_BLOCK = 2 + MP_FIXED_BLOCK };
 typedef struct {
   int bits, step;
+  int64_t narrow_length;
+  int narrow_bits, narrow_step, byte_result;
 } mp_fixed_format;  // allreduce.Format
+// allreduce.Format.At. Functions on raw memory take its result.
+mp_fixed_format mp_fixed_format_at(mp_fixed_format format, int64_t element);
+// allreduce.Kernels.Encode and Decode, for 16 or 8 bits.
+void mp_fixed_encode(uint8_t *encoded, const int32_t *q, int64_t n, int bits);
+void mp_fixed_decode(int32_t *q, const uint8_t *encoded, int64_t n, int bits);
 void mp_fixed_exponents(uint8_t *exponents, const float *x, int64_t n);
 void mp_fixed_quantize(int32_t *q, const float *x, const uint8_t *exponents, int64_t n, int bits, int add);
 void mp_fixed_dequantize(float *x, const int32_t *q, const uint8_t *exponents, int64_t n, int bits);

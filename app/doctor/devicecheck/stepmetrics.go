@@ -49,7 +49,7 @@ func computeStepMetrics(ctx context.Context, d *ops.Device) (out []float64, err 
 		for i := range 4 {
 			shards = append(shards, seededTensor(s, fmt.Sprint("shard ", i), ops.Float32, elements))
 		}
-		format := ops.FixedFormat{Bits: 28, Step: 3}
+		format := ops.FixedFormat{Bits: 28, Step: 3, NarrowLen: 2 * ops.FixedBlock, NarrowBits: 11, NarrowStep: 1, ByteResult: true}
 		accumulator := ops.NewAccumulator(s, elements, format)
 		accumulator.Add(s, shards[0], 0)
 		accumulator.Add(s, s.Scale(shards[1], 16), 1)                                     // raises the exponents
