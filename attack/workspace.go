@@ -19,7 +19,7 @@ type Workspace struct {
 	Capture bool   // replay the stages as CUDA graphs where that is possible; the results are the same
 	OnPass  func() // see CountPass; may be nil
 
-	// OnProgress is set on a worker, whose graphs must pass ops.Graph.CheckReplayTime. See ops.Scope.CaptureTimed.
+	// OnProgress is set on a worker, whose graphs must pass ops.Graph.CheckReplayTime. See ops.Scope.CaptureWith.
 	OnProgress func()
 
 	tensors   map[string]torch.Tensor
@@ -152,7 +152,7 @@ func (w *Workspace) capture(s *ops.Scope, name string, f func(c *ops.Scope)) {
 
 	var err error
 	g.passes = 0
-	g.Graph, err = c.CaptureTimed(eagerTime, w.OnProgress, f)
+	g.Graph, err = c.CaptureWith(ops.CaptureOptions{EagerTime: eagerTime, OnProgress: w.OnProgress}, f)
 	if err == nil && !maps.EqualFunc(w.readAll(c), want, bytes.Equal) {
 		err = errors.New("its result differs from eager execution")
 	}

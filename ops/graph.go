@@ -55,18 +55,30 @@ func (d *Device) DisableGraphs() { d.graphsDisabled.Store(true) }
 // Tensors that f creates are freed and must not be used afterwards. f must not read values back to
 // the host. It must have run once before, because libraries load and select their kernels on first
 // use. An error does not fail the scope.
-func (s *Scope) Capture(f func(c *Scope)) (*Graph, error) { return s.CaptureTimed(0, nil, f) }
+func (s *Scope) Capture(f func(c *Scope)) (*Graph, error) { return s.CaptureWith(CaptureOptions{}, f) }
 
-// CaptureTimed is Capture for work that may be slow, and has taken eagerTime without a graph. For at most that time, another
-// goroutine calls onProgress, if it is not nil, during the first replay.
-func (s *Scope) CaptureTimed(eagerTime time.Duration, onProgress func(), f func(c *Scope)) (*Graph, error) {
+// CaptureOptions configure CaptureWith.
+type CaptureOptions struct {
+	EagerTime time.Duration // of the work without a graph
+	// OnProgress, if not nil, is called by another goroutine during the first replay, for at most EagerTime.
+	OnProgress func()
+	// Partner, if valid, shares its memory pool. That is safe, because no tensor of a graph outlives its replay.
+	Partner *Graph
+}
+
+// CaptureWith is Capture for work that may be slow or large.
+func (s *Scope) CaptureWith(o CaptureOptions, f func(c *Scope)) (*Graph, error) {
 	if s.err != nil {
 		return nil, s.err
 	}
 	d, message := s.device, s.errorBuffer()
-	defer d.FastPaths().Enter(fastpath.Graphs, "the capture of a CUDA graph", captureDeadline(eagerTime))()
-	g := &Graph{device: d, eagerTime: eagerTime}
-	if err := statusError(C.mp_graph_begin(C.int(d.config.GPU), &g.graph, &message[0]), "begin CUDA graph capture", message); err != nil {
+	defer d.FastPaths().Enter(fastpath.Graphs, "the capture of a CUDA graph", captureDeadline(o.EagerTime))()
+	g := &Graph{device: d, eagerTime: o.EagerTime}
+	var partner *C.mp_graph
+	if o.Partner.IsValid() {
+		partner = o.Partner.graph
+	}
+	if err := statusError(C.mp_graph_begin(C.int(d.config.GPU), partner, &g.graph, &message[0]), "begin CUDA graph capture", message); err != nil {
 		return nil, err
 	}
 	d.capturing, d.hasCaptured = true, true
@@ -74,8 +86,8 @@ func (s *Scope) CaptureTimed(eagerTime time.Duration, onProgress func(), f func(
 	f(c)
 	c.Close()
 	d.capturing = false
-	if onProgress != nil {
-		defer startProgressReports(eagerTime, onProgress)()
+	if o.OnProgress != nil {
+		defer startProgressReports(o.EagerTime, o.OnProgress)()
 	}
 	var bytes C.int64_t
 	err := statusError(C.mp_graph_end(g.graph, &bytes, &message[0]), "end CUDA graph capture", message)
@@ -133,7 +145,7 @@ const (
 	minSaving   = 0.05            // the fraction of the eager time that a replay between the two must save
 )
 
-// CheckReplayTime returns the reason why a worker should not keep g, a result of CaptureTimed, or nil. The eager time alone
+// CheckReplayTime returns the reason why a worker should not keep g, a result of CaptureWith, or nil. The eager time alone
 // cannot tell, because it includes the launches that the graph saves.
 func (g *Graph) CheckReplayTime() error {
 	replay, eager := g.replayTime.Seconds(), g.eagerTime.Seconds()

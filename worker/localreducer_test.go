@@ -52,8 +52,12 @@ func TestLocalCommitIsBitIdentical(t *testing.T) {
 // The device detects a non-finite step after the next one is enqueued. The rollback leaves the same
 // state as on the host.
 func TestLocalCommitRollsBackNonFiniteStep(t *testing.T) {
+	t.Run("natural", func(t *testing.T) { checkRollback(t, testjob.Cheap(t)) })
+	t.Run("attacked ahead", func(t *testing.T) { checkRollback(t, aheadJob(t, testjob.Cheap(t), job.AdversarialPGD)) })
+}
+
+func checkRollback(t *testing.T, s job.Spec) {
 	p := testjob.Images(t)
-	s := testjob.Cheap(t)
 	s.LR, s.ClipGrad, s.Warmup, s.PrintFreq = 1000, 0, 0, 1000
 	var weights, optimizer, failures [2]string
 	for i := range 2 {

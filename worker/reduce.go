@@ -79,17 +79,21 @@ func (g *groupReducer) commit(sampleState []int32) (score.BatchMetrics, error) {
 // hostReducer sums vectors in host memory, in a goroutine that starts with the last shard.
 type hostReducer struct {
 	groupReducer
-	shardStart time.Time
-	dataWait   time.Duration // the meter's value at shardStart
-	done       chan error    // nil unless the goroutine is running
-	cancel     context.CancelFunc
+	shardStart  time.Time
+	timedShards int           // begun since shardStart
+	dataWait    time.Duration // the meter's value at shardStart
+	done        chan error    // nil unless the goroutine is running
+	cancel      context.CancelFunc
 }
 
 // beginShard starts the all-reduce in the background at the last shard.
 func (h *hostReducer) beginShard(ctx context.Context, shard int, last bool) (*train.ReadySignal, error) {
 	v := h.v
 	buffers := h.v.buffers()
-	h.recordShardTime()
+	if h.shardStart.IsZero() || !v.spec().AdvAhead { // The attacks of all shards follow the last one.
+		h.recordShardTime()
+	}
+	h.timedShards++
 	if err := ctx.Err(); err != nil || !last {
 		return nil, err
 	}
@@ -106,13 +110,15 @@ func (h *hostReducer) beginShard(ctx context.Context, shard int, last bool) (*tr
 	return ready, nil
 }
 
-// recordShardTime records the compute time of the shard that has just finished, if any.
+// recordShardTime records the mean compute time of the shards since the last call, if any.
 func (h *hostReducer) recordShardTime() {
 	now := time.Now()
 	meter := h.v.meter
 	if !h.shardStart.IsZero() {
-		meter.shard.add(now.Sub(h.shardStart) - (meter.dataWait - h.dataWait))
+		elapsed := now.Sub(h.shardStart) - (meter.dataWait - h.dataWait)
+		meter.shard.add(elapsed / time.Duration(h.timedShards))
 	}
+	h.timedShards = 0
 	h.shardStart = now
 	h.dataWait = meter.dataWait
 }

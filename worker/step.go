@@ -2,6 +2,7 @@ package worker
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -21,6 +22,10 @@ func (v *viewRun) step(ctx context.Context) (score.BatchMetrics, error) {
 	// Drills can make a step fail on purpose.
 	if err := v.injectedFault.trigger(v.device, v.position().Step); err != nil {
 		return score.BatchMetrics{}, train.WithAdvice(err)
+	}
+	// No all-reduce precedes an epoch, so with --adv-ahead its first step is attacked now.
+	if err := v.attackAhead(ctx, v.position()); err != nil {
+		return score.BatchMetrics{}, err
 	}
 	shards := v.loader.Missing()
 	reducer := v.newReducer(shards)
@@ -44,7 +49,11 @@ func (v *viewRun) step(ctx context.Context) (score.BatchMetrics, error) {
 		}
 		v.replica.Env.OnProgress()
 	}
-	// All-reduce.
+	// All-reduce, and meanwhile attack the next step. A new view interrupts the attack, but a complete sum is still committed.
+	err := v.attackAhead(ctx, v.replica.Job.NextPosition(v.position()))
+	if err != nil && !errors.Is(err, context.Canceled) {
+		return score.BatchMetrics{}, err
+	}
 	if err := reducer.wait(ctx); err != nil {
 		return score.BatchMetrics{}, err
 	}
@@ -61,6 +70,23 @@ func (v *viewRun) step(ctx context.Context) (score.BatchMetrics, error) {
 		return stepper.CommitShared(sampleState, v.muon.share, v.sumMuonShares(ctx))
 	}
 	return reducer.commit(sampleState)
+}
+
+// attackAhead attacks this member's shards of the step at pos, if --adv-ahead allows that now.
+func (v *viewRun) attackAhead(ctx context.Context, pos train.Position) error {
+	if !v.replica.Stepper.Ahead.CanAttack(pos) {
+		return nil
+	}
+	start := time.Now()
+	batches, err := v.loader.LoadAhead(ctx, pos.Step)
+	v.meter.dataWait += time.Since(start)
+	if err != nil {
+		return err
+	}
+	if err := v.replica.Stepper.Ahead.Attack(ctx, pos, batches); err != nil {
+		return fmt.Errorf("attack ahead: %w", train.WithAdvice(err))
+	}
+	return nil
 }
 
 // prepareLoader adapts the buffers to this worker's shards, and replaces the loader if it cannot supply

@@ -40,7 +40,7 @@ int64_t held_by(c10::Device gpu) { return c10::getDeviceAllocator(at::kCUDA)->ge
 
 int mp_graphs(void) { return mp::launcher<decltype(mp_cuda_graph_begin)>("mp_cuda_graph_begin") != nullptr; }
 
-int mp_graph_begin(int gpu, mp_graph **graph, char *err) {
+int mp_graph_begin(int gpu, const mp_graph *partner, mp_graph **graph, char *err) {
   return mp::guard(err, [&] {
     const c10::impl::VirtualGuardImpl cuda(at::kCUDA);
     const c10::Device device(at::kCUDA, static_cast<c10::DeviceIndex>(gpu));
@@ -50,7 +50,7 @@ int mp_graph_begin(int gpu, mp_graph **graph, char *err) {
     cuda.synchronizeDevice(device.index());
     allocator->emptyCache();
     std::unique_ptr<mp_graph> made(new mp_graph{device, cuda.getStream(device), held_by(device)});
-    accepted(begin(allocator, gpu, recording(device).native_handle(), &made->recorded), "begin stream capture");
+    accepted(begin(allocator, gpu, recording(device).native_handle(), partner ? partner->recorded : nullptr, &made->recorded), "begin stream capture");
     cuda.exchangeStream(recording(device));
     *graph = made.release();
   });

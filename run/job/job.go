@@ -138,6 +138,7 @@ type Spec struct {
 	AdvInit     string `yaml:"adv-init,omitempty" json:"adv-init,omitempty"` // empty: the method's default
 	AdvKeep     string `yaml:"adv-keep,omitempty" json:"adv-keep,omitempty"` // attack iterate to train on; empty: the method's default
 	AdvAWPStart int    `yaml:"adv-awp-start,omitempty" json:"adv-awp-start,omitempty"`
+	AdvAhead    bool   `yaml:"adv-ahead,omitempty" json:"adv-ahead,omitempty"` // attack with the weights from before the last update
 
 	MethodOptions `yaml:",inline"`
 
@@ -161,6 +162,7 @@ type Spec struct {
 
 	// CoarseSum selects the rounding of the gradient sum that lets a worker accumulate its shards; see allreduce.NewFormat.
 	CoarseSum bool `yaml:"coarse-sum,omitempty" json:"coarse-sum,omitempty"`
+	SumBits   int  `yaml:"sum-bits,omitempty" json:"sum-bits,omitempty"` // see SumEncoding; 0: 32
 
 	Resume      string `yaml:"resume" json:"resume"`
 	Init        string `yaml:"init" json:"init"` // checkpoint whose weights the run starts from

@@ -85,6 +85,12 @@ func adversarialOptions() []Option {
 			Choices: []string{NormEval, NormTrain, NormUpdate}, applies: appliesIf(Spec.IsAdversarial), traits: ToleratedIfUnused,
 		},
 		{
+			Name: "adv-ahead", Field: func(s *Spec) any { return &s.AdvAhead }, Optional: true,
+			Help: "attack the next batch while the gradients are summed, with weights that are one update old; hides the time of a " +
+				"slow network (see mp help scaling)",
+			applies: appliesIf(Spec.hasIterativeAttack),
+		},
+		{
 			Name: "adv-precision", Field: func(s *Spec) any { return &s.AdvPrecision },
 			Help: "precision of the attack; same follows --precision; mp bench attack --training --adv-precision bf16 measures " +
 				"whether bf16 is faster on this device",

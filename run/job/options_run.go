@@ -141,6 +141,12 @@ func machineOptions() []Option {
 			Choices: GPULayersChoices(), display: displayUnmarked, traits: DefaultFromMachine,
 		},
 		{
+			Name: "sum-bits", Field: func(s *Spec) any { return &s.SumBits }, Optional: true,
+			Help: "bits per gradient between workers; 16 halves the traffic; 8 sums in 16 bits and returns the result in 8; the final " +
+				"weights depend on it, but not on the number of workers; default: 32",
+			check: checkSumBits,
+		},
+		{
 			Name: "coarse-sum", Field: func(s *Spec) any { return &s.CoarseSum }, Hidden: true, Optional: true,
 			Help:   "the sum of more than four shards is rounded so that their number does not affect memory",
 			traits: NotInFingerprint | NotAChange | DefaultFromMachine,

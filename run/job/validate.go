@@ -21,6 +21,7 @@ func (s Spec) Validate() error {
 	s.checkClassWeights(report)
 	s.checkAugmentation(report)
 	s.checkAdversarial(report)
+	s.checkCommunication(report)
 	s.checkMethod(report)
 	switch len(problems) {
 	case 0:

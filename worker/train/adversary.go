@@ -35,9 +35,10 @@ const (
 // attackPhase determines which kernels an adversarial update launches. It is the zero value in natural training.
 type attackPhase struct {
 	method          *training.Method
-	started         bool // the natural epochs of --adv-start are over
-	perturbsImages  bool // eps is above 0
-	perturbsWeights bool // adversarial weight perturbation (AWP) is active
+	started         bool         // the natural epochs of --adv-start are over
+	perturbsImages  bool         // eps is above 0
+	perturbsWeights bool         // adversarial weight perturbation (AWP) is active
+	cache           torch.Tensor // a shard's buffer in the attackCache; undefined unless it is attacked ahead
 }
 
 func (p attackPhase) isFree() bool { return p.method != nil && p.method.Strategy == training.Free }
@@ -51,17 +52,17 @@ func (st *State) currentAttack() *training.Method {
 	return st.Job.attackMethod
 }
 
-// updatesSinceStart returns the number of updates since --adv-start. It is negative before that epoch.
-func (a *adversary) updatesSinceStart() int {
+// updatesSinceStart returns the number of updates from --adv-start to p. It is negative before that epoch.
+func (a *adversary) updatesSinceStart(p Position) int {
 	j := a.state.Job
-	return a.state.updates() - j.Spec.AdvStart*j.StepsPerEpoch()
+	return j.Updates(p) - j.Spec.AdvStart*j.StepsPerEpoch()
 }
 
-// eps returns the next update's epsilon: 0 before --adv-start, then rising linearly during --adv-warmup.
-func (a *adversary) eps() float64 {
+// eps returns the epsilon of the update at p: 0 before --adv-start, then rising linearly during --adv-warmup.
+func (a *adversary) eps(p Position) float64 {
 	j := a.state.Job
 	eps := j.attackMethod.Eps
-	updates := float64(a.updatesSinceStart())
+	updates := float64(a.updatesSinceStart(p))
 	if updates < 0 {
 		return 0
 	}
@@ -71,21 +72,21 @@ func (a *adversary) eps() float64 {
 	return eps
 }
 
-// phase returns the phase of the next update.
-func (a *adversary) phase() attackPhase {
+// phase returns the phase of the update at p, which is in the current epoch.
+func (a *adversary) phase(p Position) attackPhase {
 	if a == nil {
 		return attackPhase{}
 	}
 	st := a.state
 	j := a.state.Job
-	started := a.updatesSinceStart() >= 0
-	awpStarted := j.Spec.AdvAWP > 0 && st.Position.Step >= j.Spec.AdvAWPStart*j.StepsPerEpoch()
-	return attackPhase{method: st.currentAttack(), started: started, perturbsImages: a.eps() > 0, perturbsWeights: started && awpStarted}
+	started := a.updatesSinceStart(p) >= 0
+	awpStarted := j.Spec.AdvAWP > 0 && p.Step >= j.Spec.AdvAWPStart*j.StepsPerEpoch()
+	return attackPhase{method: st.currentAttack(), started: started, perturbsImages: a.eps(p) > 0, perturbsWeights: started && awpStarted}
 }
 
 // packInputs serializes the inputs of a shard's attack for unpackInputs. It returns nil if there is no attack.
-func (a *adversary) packInputs(b *loader.Batch) ([]byte, error) {
-	phase := a.phase()
+func (a *adversary) packInputs(b *loader.Batch, p Position) ([]byte, error) {
+	phase := a.phase(p)
 	if phase.isFree() {
 		return a.packFreeInputs(b), nil
 	}
@@ -93,11 +94,11 @@ func (a *adversary) packInputs(b *loader.Batch) ([]byte, error) {
 		return nil, nil
 	}
 	// A static attack keeps its varying arguments in tensors, so that a CUDA graph can capture it.
-	static, err := phase.method.Attack(a.eps())
+	static, err := phase.method.Attack(a.eps(p))
 	if err != nil {
 		return nil, err
 	}
-	keys := attack.StartKeys(attack.Keys(a.state.Job.Spec.Seed^saltAttack, uint64(a.state.updates()), b.Draws))
+	keys := attack.StartKeys(attack.Keys(a.state.Job.Spec.Seed^saltAttack, uint64(a.state.Job.Updates(p)), b.Draws))
 	return slices.Concat(ops.BytesOf(static.EpsAndStepSize()), ops.BytesOf(keys)), nil
 }
 
@@ -111,7 +112,7 @@ func (a *adversary) forward(ctx context.Context, s *ops.Scope, in shardInputs) (
 		result.images, result.signs = a.applyFreePerturbation(s, in)
 		attacked = result.images
 	} else if in.phase.perturbsImages {
-		attacked = s.Run(func(c *ops.Scope) torch.Tensor { return a.perturbImages(ctx, c, in) })
+		attacked = s.Run(func(c *ops.Scope) torch.Tensor { return a.attackShard(ctx, c, in) })
 	}
 	if in.phase.perturbsWeights {
 		a.perturbWeights(s, in, attacked)
@@ -147,14 +148,27 @@ func (a *adversary) attackedRows(b *loader.Batch) (rows []int64) {
 	return rows
 }
 
+// attackShard returns the attacked images [N C S S] of the current update. The running statistics change only with
+// --adv-batch-norm update.
+func (a *adversary) attackShard(ctx context.Context, s *ops.Scope, in shardInputs) torch.Tensor {
+	st := a.state
+	if st.previous != nil {
+		return a.findOrRepeatAttack(ctx, s, in)
+	}
+	attacked := a.perturbImages(ctx, s, in)
+	if st.Job.Spec.AdvBatchNorm == job.NormTrain {
+		s.CopyInto(st.Model.Buffers.Buffer(), a.backup.statistics)
+	}
+	return attacked
+}
+
 // perturbImages returns a shard's normalized images [N C S S] after the attack. --adv-batch-norm
-// selects the model's mode during the attack, and whether the attack's passes update the running
-// statistics. It also counts zero and non-finite gradients for the diagnostics.
+// selects the model's mode during the attack. It also counts zero and non-finite gradients for the diagnostics.
 func (a *adversary) perturbImages(ctx context.Context, s *ops.Scope, in shardInputs) torch.Tensor {
 	st := a.state
 	spec := &a.state.Job.Spec
 	n := in.n
-	static, err := in.phase.method.Attack(a.eps())
+	static, err := in.phase.method.Attack(in.phase.method.Eps) // The update's eps is an input.
 	if err != nil {
 		s.Fail(err)
 		return torch.Tensor{}
@@ -199,9 +213,7 @@ func (a *adversary) perturbImages(ctx context.Context, s *ops.Scope, in shardInp
 		peaks = st.scaler.Check(s, peaks, 1)
 	}
 	a.countGradients(s, peaks, n)
-	if spec.AdvBatchNorm == job.NormTrain {
-		s.CopyInto(st.Model.Buffers.Buffer(), a.backup.statistics)
-	}
+
 	attacked := net.Normalize(s, result.X)
 	if !ops.Defined(index) {
 		return attacked

@@ -84,8 +84,9 @@ type Buffers struct {
 	Sum    *Vector
 
 	env         *Env
-	totalShards int  // of the job
-	coarse      bool // job.Spec.CoarseSum
+	totalShards int                 // of the job
+	coarse      bool                // job.Spec.CoarseSum
+	narrowing   allreduce.Narrowing // of the gradients; the rest of a vector keeps 32 bits
 
 	shards   map[int]*Vector // reserved for the current step, by shard
 	computed []shardInfo     // the current step's computed shards, in the order of the report
@@ -102,6 +103,7 @@ type Buffers struct {
 func (b *Buffers) allocate(s *ops.Scope, st *State) {
 	b.Layout = newLayout(st)
 	b.coarse = st.Job.Spec.CoarseSum
+	b.narrowing = allreduce.Narrowing{Len: b.Layout.Grads, Encoding: st.Job.Spec.SumEncoding()}
 	b.report = s.Release(s.Zeros(ops.Float64, int64(reportOffset(b.totalShards))))
 }
 

@@ -21,9 +21,9 @@ func (sp *Stepper) AttackedRows(b *loader.Batch) []int64 { return sp.runner.adve
 func (sp *Stepper) PerturbImages(ctx context.Context, s *ops.Scope, b *loader.Batch, x torch.Tensor) torch.Tensor {
 	r := sp.runner
 	r.backup.saveStatistics(s)
-	packed, err := r.packInputs(b)
+	packed, err := r.packInputs(b, r.state.Position)
 	s.Fail(err)
-	in := unpackInputs(s, r.kindOf(b), ops.From(s, packed, int64(len(packed))))
+	in := unpackInputs(s, r.kindOf(b, r.state.Position), ops.From(s, packed, int64(len(packed))))
 	in.images, in.batch = x, b
-	return r.adversary.perturbImages(ctx, s, in)
+	return r.adversary.attackShard(ctx, s, in)
 }

@@ -24,12 +24,12 @@ type Array struct {
 // clamps to [0, 1]), y, targets, ids and keys instead.
 func (r *Replica) Float64Update(ctx context.Context, b *loader.Batch) (loss float64, batch map[string]Array, err error) {
 	runner, buffers := r.Stepper.runner, r.Stepper.Buffers
-	packed, err := runner.packInputs(b)
+	packed, err := runner.packInputs(b, runner.state.Position)
 	if err != nil {
 		return 0, nil, err
 	}
 	err = r.Env.Device.Do(ctx, func(s *ops.Scope) error {
-		in := unpackInputs(s, runner.kindOf(b), ops.From(s, packed, int64(len(packed))))
+		in := unpackInputs(s, runner.kindOf(b, runner.state.Position), ops.From(s, packed, int64(len(packed))))
 		in.images, in.batch = s.To(Images(s, b), ops.Float64), b
 		if in.classes > 0 {
 			in.targets = s.To(in.targets, ops.Float64)

@@ -39,7 +39,7 @@ func (a *adversary) packFreeInputs(b *loader.Batch) []byte {
 		mask[i] = 1
 	}
 	keys := attack.Keys(st.Job.Spec.Seed^saltAttack, uint64(st.Position.Step), b.Draws)
-	return slices.Concat(ops.BytesOf(keys), ops.BytesOf([]float64{a.eps()}), ops.BytesOf(isFirst), ops.BytesOf(mask), ops.BytesOf(signs))
+	return slices.Concat(ops.BytesOf(keys), ops.BytesOf([]float64{a.eps(st.Position)}), ops.BytesOf(isFirst), ops.BytesOf(mask), ops.BytesOf(signs))
 }
 
 // applyFreePerturbation returns a shard's perturbed, normalized images as an autograd leaf, and the perturbation's signs.

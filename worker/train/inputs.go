@@ -43,10 +43,13 @@ type shardKind struct {
 	trainingMethod   *method.Method // may be nil
 }
 
-// kindOf returns the shardKind of b in the next update.
-func (r *shardRunner) kindOf(b *loader.Batch) shardKind {
+// kindOf returns the shardKind of b in the update at p.
+func (r *shardRunner) kindOf(b *loader.Batch, p Position) shardKind {
 	n := len(b.IDs)
-	k := shardKind{n: n, classes: len(b.Soft) / n, weight: float64(n) / float64(r.state.Job.BatchSize(b.Step)), phase: r.adversary.phase()}
+	k := shardKind{n: n, classes: len(b.Soft) / n, weight: float64(n) / float64(r.state.Job.BatchSize(b.Step)), phase: r.adversary.phase(p)}
+	if r.attacked.holds(r.buffers, p) {
+		k.phase.cache = r.attacked.images[b.Shard]
+	}
 	k.trainingMethod = r.state.Job.method
 	if k.phase.isFree() || k.trainingMethod != nil {
 		k.sampleStateBytes = 4 * r.state.Job.sampleStateWords(n, b.Size)
@@ -55,10 +58,21 @@ func (r *shardRunner) kindOf(b *loader.Batch) shardKind {
 }
 
 // packInputs serializes a shard's inputs, except the images, so that they need only one copy to the device.
-func (r *shardRunner) packInputs(b *loader.Batch) ([]byte, error) {
-	attackInputs, err := r.adversary.packInputs(b)
+func (r *shardRunner) packInputs(b *loader.Batch, p Position) ([]byte, error) {
+	attackInputs, err := r.adversary.packInputs(b, p)
 	hash := ops.BytesOf([]uint64{SumFingerprints(b.Draws)})
 	return slices.Concat(hash, ops.BytesOf(b.Labels), ops.BytesOf(b.Keys), attackInputs, r.method.packInputs(b), ops.BytesOf(b.Soft)), err
+}
+
+// uploadInputs returns the inputs of a shard that runs without a CUDA graph. packed is from packInputs.
+func uploadInputs(s *ops.Scope, k shardKind, b *loader.Batch, packed []byte) shardInputs {
+	in := unpackInputs(s, k, ops.From(s, packed, int64(len(packed))))
+	in.images = Images(s, b)
+	in.batch = b
+	for _, view := range b.Views {
+		in.method.views = append(in.method.views, Images(s, view))
+	}
+	return in
 }
 
 // unpackInputs splits the device copy of the result of packInputs into tensors that alias it. It

@@ -189,7 +189,7 @@ func (p *LinearProbe) Commit(features []int32) (score.BatchMetrics, error) {
 				}
 			}
 		}
-		st.resetEMA(s)
+		st.resetWeightCopies(s)
 		return s.Err()
 	})
 	if err != nil {

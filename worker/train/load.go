@@ -55,7 +55,7 @@ func (st *State) loadTensors(s *ops.Scope, source string, ckpt *checkpoint.State
 	if err := st.loadModel(s, ckpt.Model); err != nil {
 		return err
 	}
-	st.resetEMA(s)
+	st.resetWeightCopies(s)
 	st.restoreMethod(s, source, ckpt)
 	if st.scaler != nil {
 		s.Fail(st.scaler.Restore(s, nil)) // Without tensors, Restore resets the loss scale.
@@ -78,11 +78,13 @@ func (st *State) loadTensors(s *ops.Scope, source string, ckpt *checkpoint.State
 	if st.scaler != nil {
 		s.Fail(st.scaler.Restore(s, tensors))
 	}
-	if st.ema == nil {
-		return s.Err()
+	for _, c := range listWeightCopies(st) {
+		checkpoint.Release(ckpt.Optimizer...)
+		if err := c.Restore(s, tensors); err != nil {
+			return err
+		}
 	}
-	checkpoint.Release(ckpt.Optimizer...)
-	return st.ema.Restore(s, tensors)
+	return s.Err()
 }
 
 // loadModel loads the weights and running statistics. The names and shapes of tensors must match the

@@ -27,6 +27,7 @@ func (sp *Stepper) CommitShared(sampleState []int32, share optim.Share, sumWords
 		var norm torch.Tensor
 		err := st.env.Device.Do(context.Background(), func(s *ops.Scope) error {
 			buffers.setSum(s, buffers.Sum.Host)
+			savePreviousWeights(s, st, torch.Tensor{})
 			update := sp.updater.newUpdate(s, torch.Tensor{}, sp.updater.computeNorm(s))
 			st.optimizer.BeginSharedStep(s, buffers.summedGrads(s), update, share)
 			if s.Err() == nil && ops.Defined(update.Norm) {

@@ -84,7 +84,7 @@ func (v *Validator) rollBackAfterCollapse() error {
 			return err
 		}
 		st.optimizer.Reset(s)
-		st.resetEMA(s)
+		st.resetWeightCopies(s)
 		return s.Err()
 	})
 	if err != nil {

@@ -84,7 +84,7 @@ func (st *State) loadPretrained(s *ops.Scope, ckpt *checkpoint.State) error {
 	if len(skipped) > 0 {
 		st.env.Log("init", fmt.Sprintf("%d tensors were not loaded from %s: %s", len(skipped), spec.Init, strings.Join(skipped, "; ")), false)
 	}
-	st.resetEMA(s)
+	st.resetWeightCopies(s)
 	return s.Err()
 }
 

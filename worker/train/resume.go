@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 
+	torch "github.com/wangkuiyi/gotorch"
+
 	"mp/data/input"
 	"mp/internal/plain"
 	"mp/model/network"
@@ -76,6 +78,9 @@ func (r *resumer) restore(s *ops.Scope) error {
 	}
 	if err := r.restorePosition(); err != nil {
 		return err
+	}
+	if r.job.isEpochStart(st.Position) { // An incomplete epoch may have been restarted.
+		savePreviousWeights(s, st, torch.Tensor{})
 	}
 	// Fail if earlier epochs were trained on images that the new job holds out.
 	return r.job.checkHeldOutUnseen(st.History.Ledger)

@@ -22,6 +22,7 @@ type shardRunner struct {
 	method      *methodRunner    // replaces the attack and the loss; nil without --training-method
 	readyEvents *ops.ReadyEvents // of the last eager backward pass
 	weights     *ops.WeightCache // shared by the calls of runEager in one step
+	attacked    attackCache
 }
 
 func newShardRunner(state *State, buffers *Buffers) *shardRunner {
@@ -35,6 +36,13 @@ func newShardRunner(state *State, buffers *Buffers) *shardRunner {
 	return r
 }
 
+func (r *shardRunner) useWeightCache(s *ops.Scope) {
+	if r.weights == nil {
+		r.weights = r.state.Model.NewWeightCache(s.Device())
+	}
+	s.SetWeightCache(r.weights)
+}
+
 func (r *shardRunner) freeWeightCache() {
 	r.weights.Free()
 	r.weights = nil
@@ -44,6 +52,7 @@ func (r *shardRunner) free() {
 	r.freeWeightCache()
 	r.readyEvents.Free()
 	r.readyEvents = nil
+	r.attacked.free()
 	r.backup.free()
 	r.adversary.free()
 	r.method.free()
@@ -79,16 +88,8 @@ func (r *shardRunner) runEager(ctx context.Context, b *loader.Batch, packed []by
 		return err
 	}
 	err = r.enqueue(func(s *ops.Scope) {
-		if r.weights == nil {
-			r.weights = r.state.Model.NewWeightCache(s.Device())
-		}
-		s.SetWeightCache(r.weights)
-		in := unpackInputs(s, r.kindOf(b), ops.From(s, packed, int64(len(packed))))
-		in.images = Images(s, b)
-		in.batch = b
-		for _, view := range b.Views {
-			in.method.views = append(in.method.views, Images(s, view))
-		}
+		r.useWeightCache(s)
+		in := uploadInputs(s, r.kindOf(b, r.state.Position), b, packed)
 		sampleState := r.compute(ctx, s, in, shardOutput{vector, len(r.buffers.computed), r.attachReadyEvents(ready)})
 		vector.SampleState = r.readSampleState(s, sampleState)
 		r.buffers.memory.accumulate(s, len(r.buffers.computed)) // last, because enqueue repeats what runs out of memory

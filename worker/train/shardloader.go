@@ -24,7 +24,7 @@ type ShardLoader struct {
 	step   int // the step of the loader's next batch
 	loaded int // number of that step's shards that the loader has returned
 
-	cached     []*loader.Batch // batches that are kept for replays in free adversarial training
+	cached     []*loader.Batch // batches that are kept for replays in free adversarial training, or by LoadAhead
 	cachedStep int
 }
 
@@ -66,19 +66,26 @@ func NewShardLoader(sp *Stepper, shards []int) (*ShardLoader, error) {
 	return l, nil
 }
 
-// load returns the loaders' next shard with all its views. After an error it continues where it stopped.
-func (l *ShardLoader) load(ctx context.Context) (*loader.Batch, error) {
+// load returns the loaders' next shard with all its views, and its step. After an error it continues where it stopped.
+func (l *ShardLoader) load(ctx context.Context) (b *loader.Batch, step int, err error) {
 	for _, from := range l.loaders[len(l.loading):] {
-		b, err := from.Next(ctx)
+		view, err := from.Next(ctx)
 		if err != nil {
-			return nil, err
+			return nil, 0, fmt.Errorf("load update %d: %w", l.step+1, err)
 		}
-		l.loading = append(l.loading, b)
+		l.loading = append(l.loading, view)
 	}
-	b := l.loading[0]
+	b = l.loading[0]
 	b.Views = l.loading[1:]
 	l.loading = nil
-	return b, nil
+
+	step = l.step
+	l.loaded++
+	if l.loaded == len(l.shards) {
+		l.loaded = 0
+		l.step++
+	}
+	return b, step, nil
 }
 
 // CanContinue reports whether l can supply the given shards of the current step. The loader cannot rewind, so every shard
@@ -128,13 +135,7 @@ func (l *ShardLoader) replaysBatches() bool { return l.state.Job.Spec.Replays() 
 // targets. The caller must pass it to Release.
 func (l *ShardLoader) Next(ctx context.Context) (*loader.Batch, error) {
 	current := l.state.Position.Step
-	if l.cachedStep != current {
-		for _, b := range l.cached {
-			b.Release()
-		}
-		l.cached = nil
-		l.cachedStep = current
-	}
+	l.setCachedStep(current)
 	for _, b := range l.cached {
 		// A staged shard has been handed to the CUDA graph, which launches it with the step's last
 		// shard.
@@ -143,16 +144,11 @@ func (l *ShardLoader) Next(ctx context.Context) (*loader.Batch, error) {
 		}
 	}
 	for {
-		b, err := l.load(ctx)
+		b, step, err := l.load(ctx)
 		if err != nil {
-			return nil, fmt.Errorf("load update %d: %w", l.step+1, err)
+			return nil, err
 		}
-		isCurrent := l.step == current && len(b.IDs) > 0
-		l.loaded++
-		if l.loaded == len(l.shards) {
-			l.loaded = 0
-			l.step++
-		}
+		isCurrent := step == current && len(b.IDs) > 0
 		missing := isCurrent && !l.stepper.Buffers.IsComputed(b.Shard)
 		replayed := isCurrent && l.replaysBatches()
 		if !missing && !replayed {
@@ -169,9 +165,39 @@ func (l *ShardLoader) Next(ctx context.Context) (*loader.Batch, error) {
 	}
 }
 
-// Release returns a batch from Next to the loader, unless it is cached for replays.
+// LoadAhead returns all non-empty shards of a step, and keeps them for Next. Earlier steps must have no missing shard.
+func (l *ShardLoader) LoadAhead(ctx context.Context, step int) ([]*loader.Batch, error) {
+	l.setCachedStep(step)
+	for l.step <= step {
+		b, loadedStep, err := l.load(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if loadedStep < step || len(b.IDs) == 0 {
+			b.Release()
+			continue
+		}
+		l.state.Job.applyClassWeights(b)
+		l.cached = append(l.cached, b)
+	}
+	return l.cached, nil
+}
+
+// setCachedStep releases the cached batches of any other step.
+func (l *ShardLoader) setCachedStep(step int) {
+	if l.cachedStep == step {
+		return
+	}
+	for _, b := range l.cached {
+		b.Release()
+	}
+	l.cached = nil
+	l.cachedStep = step
+}
+
+// Release returns a batch from Next to the loader, unless it is cached.
 func (l *ShardLoader) Release(b *loader.Batch) {
-	if !l.replaysBatches() {
+	if !slices.Contains(l.cached, b) {
 		b.Release()
 	}
 }

@@ -81,6 +81,7 @@ func (m *shardMemory) tensorsOf(vectors []*Vector) (tensors []torch.Tensor) {
 // results that are still usable.
 func (sp *Stepper) AssignShards(a Assignment) error {
 	b := sp.Buffers
+	sp.runner.attacked.isUsed = sp.state.Job.Spec.AdvAhead && !a.Alone
 	storage := a.chooseStorage(sp)
 	m := &b.memory
 	if slices.Equal(a.Shards, m.shards) && storage == m.storage && b.Format() == m.format {
@@ -187,7 +188,9 @@ func (b *Buffers) releaseShardsIf(selected func(shard int) bool) {
 }
 
 // Format returns the fixed-point format of the current step's sum.
-func (b *Buffers) Format() allreduce.Format { return allreduce.NewFormat(b.totalShards, b.coarse) }
+func (b *Buffers) Format() allreduce.Format {
+	return allreduce.NewFormat(b.totalShards, b.coarse).Narrow(b.totalShards, b.narrowing)
+}
 
 // Tensors returns the terms of a sum on the device: the vectors of Terms.Shards, and then any accumulator.
 // shards is as for Terms.
@@ -202,7 +205,7 @@ func (b *Buffers) Tensors(shards []int) []torch.Tensor {
 // Terms returns this worker's contribution to a sum over the ring. shards must be reserved, and either none or all of its
 // non-empty ones, in the order of computing. For vectors in device memory the caller sets Source.
 func (b *Buffers) Terms(shards []int) allreduce.Terms {
-	terms := allreduce.Terms{Total: b.totalShards, Coarse: b.coarse, Shards: shards}
+	terms := allreduce.Terms{Total: b.totalShards, Coarse: b.coarse, Narrowing: b.narrowing, Shards: shards}
 	if last := len(shards) - 1; b.memory.storage == accumulated && last > 0 {
 		terms.Shards = shards[last:]
 		terms.Accumulator = accumulatedShards{b.memory.accumulator, b.env.Device, shards[:last]}

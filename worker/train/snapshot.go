@@ -19,9 +19,10 @@ import (
 
 // Names of the tensors that adversarial training adds to a checkpoint's optimizer state.
 const (
-	replayTensor = "adversarial.replay" // Position.Replay
-	signsTensor  = "adversarial.signs"  // the signs of the current batch's perturbation, bit-packed as in package training
-	bestPrefix   = "best."              // the best weights, with --adv-watch rollback
+	replayTensor   = "adversarial.replay" // Position.Replay
+	signsTensor    = "adversarial.signs"  // the signs of the current batch's perturbation, bit-packed as in package training
+	bestPrefix     = "best."              // the best weights, with --adv-watch rollback
+	previousPrefix = "previous."          // State.previous, within an epoch
 )
 
 // runningVarSuffix identifies the last buffer of a batch norm layer.
@@ -161,6 +162,12 @@ func (st *State) optimizerTensors(s *ops.Scope, read optim.Reader) ([]checkpoint
 		var ema []optim.Tensor
 		ema, err = st.ema.State(read)
 		tensors = append(tensors, ema...)
+	}
+	withinEpoch := st.Position.Step%st.Job.StepsPerEpoch() != 0
+	if err == nil && st.previous != nil && withinEpoch {
+		var previous []optim.Tensor
+		previous, err = st.previous.State(read)
+		tensors = append(tensors, previous...)
 	}
 	if st.scaler != nil {
 		tensors = append(tensors, st.scaler.State()...)

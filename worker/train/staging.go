@@ -3,6 +3,7 @@ package train
 import (
 	torch "github.com/wangkuiyi/gotorch"
 
+	"mp/data/loader"
 	"mp/ops"
 	"mp/ops/pixel"
 )
@@ -15,6 +16,14 @@ type slotKind struct {
 	views            int // of each image
 	recordBytes      int // per view; 0 if the pack is cached on the device
 	gatherArgsOffset int // of the arguments for the gather kernel, which follow the serialized inputs, by view
+}
+
+func newSlotKind(shape stepShape, shard shardKind, b *loader.Batch, packed []byte) slotKind {
+	k := slotKind{stepShape: shape, shardKind: shard, spec: b.Spec, views: 1 + len(b.Views), gatherArgsOffset: align16(len(packed))}
+	if !b.IsResident() {
+		k.recordBytes = len(b.Records)
+	}
+	return k
 }
 
 // stagedBytes returns the size of the shard's serialized inputs and gather arguments.
@@ -66,6 +75,48 @@ func (a *stagingArea) replaceSlots(s *ops.Scope, index int, k slotKind) {
 	if s.Err() != nil {
 		a.freeFrom(index)
 	}
+}
+
+// fillSlot copies a shard's records to the device, and its other inputs to a.host. packed is from packInputs.
+func (a *stagingArea) fillSlot(s *ops.Scope, index int, b *loader.Batch, packed []byte) {
+	if s.Err() != nil {
+		return
+	}
+	slot := &a.slots[index]
+	staged := a.host[slot.offset:]
+	copy(staged, packed)
+	for i, v := range append([]*loader.Batch{b}, b.Views...) {
+		if err := pixel.Check(len(v.Records)/v.Spec.RecordBytes(), v.Index, v.Warps, v.Spec); err != nil {
+			s.Fail(err)
+			return
+		}
+		copy(staged[slot.kind.gatherArgsOf(i):], ops.AppendGatherArgs(nil, v.Index, v.Warps))
+		if slot.kind.recordBytes > 0 && s.Err() == nil {
+			s.CopyInto(slot.records[i], s.Records(v.Records))
+		}
+	}
+}
+
+// readSlot enqueues the augmentation of a slot's images, and returns its inputs.
+func (a *stagingArea) readSlot(s *ops.Scope, index int, j *Job) shardInputs {
+	slot := &a.slots[index]
+	k := slot.kind
+	staged := s.Narrow(a.device, 0, int64(slot.offset), int64(k.stagedBytes()))
+	views := make([]torch.Tensor, k.views)
+	for view := range views {
+		var records torch.Tensor
+		if k.recordBytes > 0 {
+			records = slot.records[view]
+		} else {
+			records = s.Resident(j.Data.Train.Hash())
+		}
+		gatherArgs := s.Narrow(staged, 0, int64(k.gatherArgsOf(view)), int64(k.n*ops.GatherArgBytes))
+		views[view] = convertChannels(s, s.GatherOnDevice(records, gatherArgs, k.n, k.spec), j.Input.Channels)
+	}
+	in := unpackInputs(s, k.shardKind, staged)
+	in.images = views[0]
+	in.method.views = views[1:]
+	return in
 }
 
 // sampleStates returns the slots' sample states, or nil if the step has none.

@@ -35,10 +35,11 @@ type State struct {
 
 	Model     *model.Model
 	optimizer *optim.Optimizer
-	ema       *optim.EMA    // nil without --ema
-	scaler    *optim.Scaler // nil unless the job trains in fp16
-	method    *method.State // the scalars, tables and rows of --training-method; may be nil
-	signs     []int32       // bit-packed signs of the current batch's perturbation, in free adversarial training
+	ema       *optim.EMA        // nil without --ema
+	previous  *optim.WeightCopy // from before the last update of this epoch, or else current; nil without --adv-ahead
+	scaler    *optim.Scaler     // nil unless the job trains in fp16
+	method    *method.State     // the scalars, tables and rows of --training-method; may be nil
+	signs     []int32           // bit-packed signs of the current batch's perturbation, in free adversarial training
 }
 
 // Origin records how a State was initialized, and whether it has changed since. It is unrelated to an
@@ -84,6 +85,11 @@ func (st *State) allocate(s *ops.Scope) error {
 			return err
 		}
 	}
+	if spec.AdvAhead {
+		if st.previous, err = optim.NewWeightCopy(s, previousPrefix, st.Model.Params, st.Model.Buffers); err != nil {
+			return err
+		}
+	}
 	if spec.Precision == job.FP16 {
 		st.scaler = optim.NewScaler(s, st.optimizer)
 	}
@@ -92,6 +98,9 @@ func (st *State) allocate(s *ops.Scope) error {
 		st.method = method.NewState(s, st.Job.method, options.Classes, samples)
 	}
 	st.env.Spool.Reserve = spoolReserveFactor*4*(st.Model.Params.Len()+st.Model.Fixed.Len()) + int64(4*samples*st.Job.method.RowWidth())
+	if spec.AdvAhead {
+		st.env.Spool.Reserve += 4 * st.Model.Params.Len()
+	}
 	return s.Err()
 }
 
@@ -100,8 +109,8 @@ func (st *State) free() {
 	if st.method != nil {
 		st.method.Free()
 	}
-	if st.ema != nil {
-		st.ema.Free()
+	for _, c := range listWeightCopies(st) {
+		c.Free()
 	}
 	if st.scaler != nil {
 		st.scaler.Free()
@@ -142,11 +151,22 @@ func (st *State) SwapEMA(ctx context.Context) error {
 	return nil
 }
 
-// resetEMA restarts the EMA, if there is one, from the current weights.
-func (st *State) resetEMA(s *ops.Scope) {
-	if st.ema != nil {
-		st.ema.Reset(s)
+// resetWeightCopies restarts the EMA and the previous weights from the current weights.
+func (st *State) resetWeightCopies(s *ops.Scope) {
+	for _, c := range listWeightCopies(st) {
+		c.Reset(s)
 	}
+}
+
+// listWeightCopies returns the EMA and the previous weights, as far as the job has them.
+func listWeightCopies(st *State) (copies []*optim.WeightCopy) {
+	if st.ema != nil {
+		copies = append(copies, st.ema.WeightCopy)
+	}
+	if st.previous != nil {
+		copies = append(copies, st.previous)
+	}
+	return copies
 }
 
 // dtype returns the type of the activations.

@@ -12,7 +12,6 @@ import (
 	"mp/data/loader"
 	"mp/internal/fastpath"
 	"mp/ops"
-	"mp/ops/pixel"
 	"mp/run/job"
 )
 
@@ -38,6 +37,7 @@ type stepGraph struct {
 	inputs      stagingArea
 
 	graph       *ops.Graph
+	partner     *ops.Graph       // of the attackGraph, which shares its memory; may be nil or freed
 	vectors     []*Vector        // the graph's outputs: each shard's gradients, running statistics and metrics
 	readyEvents *ops.ReadyEvents // of the graph's last backward pass; nil for a local step
 	eagerSteps  int              // of this kind, since there has been no graph
@@ -57,9 +57,18 @@ func (g *stepGraph) beginStep(shape stepShape) {
 	g.sumEnqueued = false
 }
 
-// canCapture reports whether the step of b can run as a graph. Partial batches and the rest of an interrupted step run
-// eagerly, and do not invalidate the graph.
-func (g *stepGraph) canCapture(b *loader.Batch) bool {
+// canStage reports whether the current step, of which b is a shard, can run as a graph. The rest of an interrupted step
+// runs eagerly, and so does one that must repeat its attack. Neither invalidates the graph.
+func (g *stepGraph) canStage(b *loader.Batch) bool {
+	r := g.runner
+	p := r.state.Position
+	noShardComputed := g.shape.shards > 0 && len(g.buffers.computed) == 0
+	missesCache := r.attacked.isUsed && r.adversary.phase(p).perturbsImages && !r.attacked.holds(g.buffers, p)
+	return g.canCapture(b, p) && noShardComputed && !missesCache
+}
+
+// canCapture reports whether the device and the step at p, of which b is a shard, allow a graph. Partial batches do not.
+func (g *stepGraph) canCapture(b *loader.Batch, p Position) bool {
 	device := g.runner.state.env.Device
 	j := g.runner.state.Job
 	if device.IsCPU() {
@@ -73,14 +82,13 @@ func (g *stepGraph) canCapture(b *loader.Batch) bool {
 		return false
 	}
 	attacksSubset := j.Spec.AdvClean > 0 && j.Spec.Adversarial != job.AdversarialFree
-	if attacksSubset && g.runner.adversary.phase().perturbsImages {
+	if attacksSubset && g.runner.adversary.phase(p).perturbsImages {
 		g.logNotCaptured("with --adv-clean the number of attacked images differs between steps")
 		return false
 	}
 	gathersOnDevice := b.X == nil
-	noShardComputed := g.shape.shards > 0 && len(g.buffers.computed) == 0
 	isFullBatch := j.BatchSize(b.Step) == j.Spec.BatchSize
-	return gathersOnDevice && noShardComputed && isFullBatch
+	return gathersOnDevice && isFullBatch
 }
 
 // logNotCaptured logs why steps run eagerly, unless the reason is unchanged.
@@ -93,38 +101,19 @@ func (g *stepGraph) logNotCaptured(reason string) {
 
 // stageShard copies a shard's inputs to the staging area. At the step's last shard it launches all of them.
 func (g *stepGraph) stageShard(ctx context.Context, b *loader.Batch, packed []byte, ready *ReadySignal) error {
-	views := append([]*loader.Batch{b}, b.Views...)
-	for _, v := range views {
-		if err := pixel.Check(len(v.Records)/v.Spec.RecordBytes(), v.Index, v.Warps, v.Spec); err != nil {
-			return err
-		}
-	}
-	index := len(g.staged)
-	kind := slotKind{stepShape: g.shape, shardKind: g.runner.kindOf(b), spec: b.Spec, views: len(views), gatherArgsOffset: align16(len(packed))}
-	if !b.IsResident() {
-		kind.recordBytes = len(b.Records)
-	}
+	kind := newSlotKind(g.shape, g.runner.kindOf(b, g.runner.state.Position), b, packed)
 	err := g.runner.enqueue(func(s *ops.Scope) {
-		if !g.inputs.hasSlot(index, kind) {
+		if !g.inputs.hasSlot(len(g.staged), kind) {
 			g.freeGraph()
-			g.inputs.replaceSlots(s, index, kind)
+			g.inputs.replaceSlots(s, len(g.staged), kind)
 		}
-		for i, v := range views {
-			if kind.recordBytes > 0 && s.Err() == nil {
-				s.CopyInto(g.inputs.slots[index].records[i], s.Records(v.Records))
-			}
-		}
+		g.inputs.fillSlot(s, len(g.staged), b, packed)
 	})
 	if err == nil {
 		_, err = g.buffers.Reserve(context.Background(), b.Shard)
 	}
 	if err != nil {
 		return err
-	}
-	dst := g.inputs.host[g.inputs.slots[index].offset:]
-	copy(dst, packed)
-	for i, v := range views {
-		copy(dst[kind.gatherArgsOf(i):], ops.AppendGatherArgs(nil, v.Index, v.Warps))
 	}
 	g.staged = append(g.staged, shardInfoOf(b))
 	if len(g.staged) < kind.shards {
@@ -202,23 +191,8 @@ func (g *stepGraph) computeStaged(ctx context.Context, s *ops.Scope, vectors []*
 		c := s.Child()
 		slot := &g.inputs.slots[i]
 		c.SetWeightCache(weights)
-		k := slot.kind
-		staged := c.Narrow(g.inputs.device, 0, int64(slot.offset), int64(k.stagedBytes()))
-		views := make([]torch.Tensor, k.views)
-		for view := range views {
-			var records torch.Tensor
-			if k.recordBytes > 0 {
-				records = slot.records[view]
-			} else {
-				records = c.Resident(j.Data.Train.Hash())
-			}
-			gatherArgs := c.Narrow(staged, 0, int64(k.gatherArgsOf(view)), int64(k.n*ops.GatherArgBytes))
-			views[view] = convertChannels(c, c.GatherOnDevice(records, gatherArgs, k.n, k.spec), j.Input.Channels)
-		}
-		in := unpackInputs(c, k.shardKind, staged)
+		in := g.inputs.readSlot(c, i, j)
 		out := shardOutput{vector: v, index: i}
-		in.images = views[0]
-		in.method.views = views[1:]
 		if i == len(vectors)-1 {
 			out.ready = ready
 		}
@@ -259,7 +233,8 @@ func (g *stepGraph) capture(s *ops.Scope, vectors []*Vector, eagerTime time.Dura
 	for _, t := range outputs { // Otherwise an output that the graph fails to write would pass the comparison.
 		s.CopyInto(t, zero)
 	}
-	graph, err := s.CaptureTimed(eagerTime, st.env.OnProgress, func(c *ops.Scope) { g.computeStaged(context.Background(), c, vectors, ready) })
+	options := ops.CaptureOptions{EagerTime: eagerTime, OnProgress: st.env.OnProgress, Partner: g.partner}
+	graph, err := s.CaptureWith(options, func(c *ops.Scope) { g.computeStaged(context.Background(), c, vectors, ready) })
 	g.graph = graph
 	g.vectors = vectors
 	if err == nil && checksumTensors(s, compared) == want && s.Err() == nil {
@@ -277,6 +252,11 @@ func (g *stepGraph) capture(s *ops.Scope, vectors []*Vector, eagerTime time.Dura
 	restore()
 	g.computeStaged(context.Background(), s, vectors, nil)
 	restore()
+	disableGraphs(s, err)
+}
+
+// disableGraphs gives up graphs for this job after a capture has returned err, or a wrong result if that is nil.
+func disableGraphs(s *ops.Scope, err error) {
 	reason := "a training step that was captured as a CUDA graph gave a different result from eager execution, so the graph is not used; training continues without it"
 	if err != nil {
 		reason = notCaptured + messageWithoutAdvice(err)

@@ -18,7 +18,8 @@ import (
 // The state does not change before the commit. Computed shards stay valid until then, so a step
 // that was interrupted can reuse them.
 type Stepper struct {
-	Buffers *Buffers // each shard's vector (gradients, running statistics and metrics), and their sum
+	Buffers *Buffers  // each shard's vector (gradients, running statistics and metrics), and their sum
+	Ahead   Lookahead // for --adv-ahead
 
 	state    *State
 	runner   *shardRunner // computes one shard
@@ -33,10 +34,12 @@ type Stepper struct {
 func newStepper(state *State) *Stepper {
 	buffers := &Buffers{env: state.env, totalShards: state.Job.Spec.Shards, shards: map[int]*Vector{}}
 	runner := newShardRunner(state, buffers)
-	return &Stepper{
+	sp := &Stepper{
 		Buffers: buffers, state: state, runner: runner, updater: updater{state, buffers},
 		graph: stepGraph{runner: runner, buffers: buffers},
 	}
+	sp.Ahead = Lookahead{runner: runner, graph: attackGraph{step: &sp.graph}}
+	return sp
 }
 
 // allocate creates the tensors that are reused by all steps. The state must be allocated.
@@ -56,6 +59,7 @@ func (sp *Stepper) freeHostMemory() {
 // free releases the tensors, also after a failed allocate. It must run on the device's thread.
 func (sp *Stepper) free() {
 	sp.Buffers.free()
+	sp.Ahead.graph.free()
 	sp.graph.free()
 	sp.pipeline.free()
 	sp.runner.free()
@@ -75,11 +79,11 @@ func (sp *Stepper) BeginStep(shards int, local bool) {
 // On a GPU the work is only enqueued; with a CUDA graph that happens at the step's last shard. ready, which may be nil,
 // signals which ranges of the vector are final. Canceling ctx only interrupts an attack, between two of its steps.
 func (sp *Stepper) ComputeShard(ctx context.Context, b *loader.Batch, ready *ReadySignal) error {
-	packed, err := sp.runner.packInputs(b)
+	packed, err := sp.runner.packInputs(b, sp.state.Position)
 	if err != nil {
 		return err
 	}
-	if sp.graph.canCapture(b) {
+	if sp.graph.canStage(b) {
 		return sp.graph.stageShard(ctx, b, packed, ready)
 	}
 	err = sp.runner.runEager(ctx, b, packed, ready)
@@ -153,11 +157,12 @@ func (sp *Stepper) flush() error {
 // reset prepares for the state to be overwritten: no result of an earlier step may arrive afterwards.
 func (sp *Stepper) reset() {
 	_ = sp.syncLossScale() // An error concerns the state that is being replaced.
+	sp.runner.attacked.invalidate()
 	sp.Buffers.releaseShards()
 }
 
 // endEpoch waits for all updates, fails if the fp16 loss scale has fallen too far, warns if most
-// updates were skipped, clears the diagnostics of the training attack, and updates the tables of a training method.
+// updates were skipped, clears the diagnostics of the training attack, resets the previous weights, and updates the tables of a training method.
 func (sp *Stepper) endEpoch() error {
 	if err := sp.Synchronize(0); err != nil {
 		return err
@@ -167,6 +172,9 @@ func (sp *Stepper) endEpoch() error {
 	}
 	sp.warnOfSkippedUpdates()
 	sp.runner.adversary.resetDiagnostics()
+	if err := resetPreviousWeights(sp.state); err != nil {
+		return err
+	}
 	return sp.state.updateMethodTables()
 }
 

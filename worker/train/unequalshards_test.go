@@ -37,15 +37,16 @@ func widenValues(values []float32, shape ...int64) train.Array {
 	return train.Array{Shape: shape, Data: ops.BytesOf(wide)}
 }
 
-func runShardedStep(t *testing.T, r *train.Replica, feed *train.ShardLoader) (step shardedStep) {
-	readState := func() map[string]train.Array {
-		state := must(r.Float64State(t.Context(), false)) // in the replica's precision
-		for name, a := range state {
-			state[name] = widenValues(decodeValues[float32](a.Data), a.Shape...)
-		}
-		return state
+func readWidenedState(t *testing.T, r *train.Replica) map[string]train.Array {
+	state := must(r.Float64State(t.Context(), false)) // in the replica's precision
+	for name, a := range state {
+		state[name] = widenValues(decodeValues[float32](a.Data), a.Shape...)
 	}
-	step.State = readState()
+	return state
+}
+
+func runShardedStep(t *testing.T, r *train.Replica, feed *train.ShardLoader) (step shardedStep) {
+	step.State = readWidenedState(t, r)
 	sum, shards := make([]float32, r.Stepper.Buffers.Layout.Length), feed.Missing()
 	r.Stepper.BeginStep(shards, false)
 	for range shards {
@@ -62,7 +63,7 @@ func runShardedStep(t *testing.T, r *train.Replica, feed *train.ShardLoader) (st
 		feed.Release(b)
 	}
 	must(r.Stepper.Commit(sum, nil))
-	step.after = readState()
+	step.after = readWidenedState(t, r)
 	return step
 }
 

@@ -18,6 +18,7 @@ type updater struct {
 // tensor with the step's outcome, is defined, its flag for non-finite values suppresses the update.
 // The result is the gradient norm, or undefined without clipping and loss scaling.
 func (u updater) apply(s *ops.Scope, report torch.Tensor) (norm torch.Tensor) {
+	savePreviousWeights(s, u.state, report)
 	norm = u.computeNorm(s)
 	u.state.optimizer.Step(s, u.buffers.summedGrads(s), u.newUpdate(s, report, norm))
 	u.accumulateMethodSums(s, report)

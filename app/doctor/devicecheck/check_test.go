@@ -72,7 +72,7 @@ func TestEveryOperationHasACase(t *testing.T) {
 		"Grad GradInto GradIntoWithInput Pullback Jacobian Gather Update StartExponents StartQuantize WriteMetrics FixedSum ReadAsync " +
 		"Records CopyPinned StartCopyBack AwaitCopyBack StartClock TF32 LibtorchConv2d " +
 		"CopyToDevice Keys GatherOnDevice GatherResident Replay Capture ViewAs WithFusedGPULayers Fork Try " +
-		"CaptureTimed WithTunedGPULayers UsesTunedGPULayers SetWeightCache WeightCache")
+		"CaptureWith WithTunedGPULayers UsesTunedGPULayers SetWeightCache WeightCache")
 	// These run only on a CPU.
 	other = append(other, "CanUsePackedLayers", "PackLayer", "ApplyPacked", "SpatialMean", "ChannelGate", "PackedPool", "PackedBatchNorm", "InterleaveChannels",
 		"ApplyPipeline", "ConcatenatePacked")

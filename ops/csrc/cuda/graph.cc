@@ -28,10 +28,10 @@ c10::MempoolId_t next_pool() {
 
 }  // namespace
 
-int mp_cuda_graph_begin(void *allocator, int gpu, void *stream, void **graph) {
+int mp_cuda_graph_begin(void *allocator, int gpu, void *stream, const void *partner, void **graph) {
   if (const cudaError_t failed = cudaSetDevice(gpu); failed != cudaSuccess) return failed;
   auto made = std::make_unique<Graph>(Graph{static_cast<Allocator *>(static_cast<c10::DeviceAllocator *>(allocator)), static_cast<c10::DeviceIndex>(gpu),
-                                            static_cast<cudaStream_t>(stream), next_pool()});
+                                            static_cast<cudaStream_t>(stream), partner ? static_cast<const Graph *>(partner)->pool : next_pool()});
   // Before the capture: memory that another thread frees would ask the stream for an event.
   made->allocator->beginAllocateToPool(made->gpu, made->pool, [own = made->stream](cudaStream_t s) { return s == own; });
   // Other threads may go on with what only this one must not do.

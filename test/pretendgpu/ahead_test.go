@@ -1,0 +1,89 @@
+package pretendgpu
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"mp/internal/exitcode"
+)
+
+const aheadWithNarrowSums = "--adv-ahead --sum-bits 8 --adv-steps 2 --adv-watch-images 0 --image-size 16"
+
+// One GPU without graphs attacks the previous weights within each step.
+func TestAttackAheadInGraphs(t *testing.T) {
+	t.Parallel()
+	data := generateImages(t, 100)
+	for _, c := range []struct {
+		flags    string
+		settings []string
+		graphs   int // per step
+	}{
+		{"--adversarial pgd --adv-warmup 0.5 --epochs 2 --shards 2", []string{"PRETEND_GPUS=2"}, 2},
+		{"--adversarial trades --adv-batch-norm train --adv-awp 0.005 --shards 8", []string{"PRETEND_GPUS=2", "MP_ALLREDUCE=ring"}, 2},
+		{"--adversarial apgd --precision bf16 --optimizer muon --sum-bits 16", []string{"PRETEND_GPUS=2"}, 2},
+		{"--adversarial mart", []string{"PRETEND_GPUS=1"}, 1},
+		{"--adversarial pgd", []string{"PRETEND_GPUS=2", "PRETEND_WRONG_GRAPHS=1"}, 0},
+	} {
+		t.Run(fmt.Sprint(c.flags, c.settings), func(t *testing.T) {
+			args, _ := withWideNet(t, 16, aheadWithNarrowSums+" --gpus all --fail-after 60s "+c.flags)
+			want := train(t, data, []string{"PRETEND_NO_GRAPHS=1"}, args...)
+			log := filepath.Join(t.TempDir(), "log")
+			got, printed := trainWithStderr(t, data, append(c.settings, "PRETEND_LOG="+log), args...)
+			if got.SHA256 != want.SHA256 {
+				t.Errorf("got the weights %s, want %s", got.SHA256, want.SHA256)
+			}
+			if strings.Contains(printed, "NCCL failed") {
+				t.Errorf("NCCL failed:\n%s", printed)
+			}
+			if graphs := countGraphsBeforeWait(t, log); graphs != c.graphs {
+				t.Errorf("a step launches %d graphs before it waits for the sum, want %d:\n%s", graphs, c.graphs, printed)
+			}
+		})
+	}
+}
+
+// countGraphsBeforeWait returns the number of graphs that a typical step launches without waiting in between.
+func countGraphsBeforeWait(t *testing.T, log string) (graphs int) {
+	events, err := ReadLog(log)
+	if err != nil {
+		t.Fatal(err)
+	}
+	step, err := SteadyStep(events, events[len(events)-1].Process)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, e := range step {
+		if e.Kind == "wait" && graphs > 0 {
+			break
+		}
+		if e.Kind == "graph" {
+			graphs++
+		}
+	}
+	return graphs
+}
+
+func TestTwoMachinesAttackAheadThroughFaults(t *testing.T) {
+	t.Parallel()
+	data := generateImages(t, 400)
+	args, _ := withWideNet(t, 32, aheadWithNarrowSums+" --adversarial pgd --shards 8 --batch-size 8 --epochs 1")
+	want := train(t, data, nil, append(args, "--gpus", "0")...)
+	c := loseGPU(t, data, args)
+	c.mp("jobs", "pause", "job-1")
+	c.addMachine("c", 1, data)
+	c.mp("jobs", "resume", "job-1")
+	run, events := c.finish("job-1")
+
+	c.checkWeights("job-1", want.SHA256)
+	if !strings.Contains(events, hierarchyIsActive) {
+		t.Errorf("the events lack %q:\n%s", hierarchyIsActive, events)
+	}
+	if len(c.stepsOf("c", 0)) == 0 {
+		t.Error("the job finished without the new machine")
+	}
+	if code, stdout, stderr := runChild(t, "mp", nil, "verify", run); code != exitcode.Done {
+		t.Errorf("mp verify exited with %d:\n%s%s", code, stdout, stderr)
+	}
+}

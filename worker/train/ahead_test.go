@@ -1,0 +1,109 @@
+package train_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"os"
+	"os/exec"
+	"slices"
+	"testing"
+
+	"mp/allreduce"
+	"mp/allreduce/inproc"
+	"mp/internal/median"
+	"mp/run/metrics/score"
+	"mp/test/testenv"
+	"mp/test/testjob"
+	"mp/worker/train"
+)
+
+// aheadRun is the input of testdata/ahead.py.
+type aheadRun struct {
+	Offsets       map[string]int64         `json:"offsets"` // of the parameters in the gradient
+	Length        int64                    `json:"length"`
+	StepsPerEpoch int                      `json:"steps_per_epoch"`
+	States        []map[string]train.Array `json:"states"` // before each step, and after the last
+	Steps         []aheadStep              `json:"steps"`
+}
+
+// aheadStep has the clean images and the labels of each shard.
+type aheadStep struct {
+	Images []train.Array `json:"images"`
+	Labels [][]int64     `json:"labels"`
+}
+
+// runAheadStep is the step of a worker that has peers.
+func runAheadStep(t *testing.T, r *train.Replica, feed *train.ShardLoader, shards []int) (step aheadStep) {
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	sp := r.Stepper
+	check(sp.AssignShards(train.Assignment{Shards: shards}))
+	sp.BeginStep(len(shards), false)
+	for range shards {
+		b := must(feed.Next(t.Context()))
+		step.Images = append(step.Images, widenValues(decodeValues[float32](b.X), int64(len(b.IDs)), 3, 16, 16))
+		step.Labels = append(step.Labels, slices.Clone(b.Labels))
+		check(sp.ComputeShard(t.Context(), b, nil))
+		feed.Release(b)
+	}
+	if next := r.Job.NextPosition(r.State.Position); sp.Ahead.CanAttack(next) {
+		check(sp.Ahead.Attack(t.Context(), next, must(feed.LoadAhead(t.Context(), next.Step))))
+	}
+	check(allreduce.SumShards(t.Context(), inproc.New(1)[0], sp.Buffers.Terms(shards), sp.Buffers.Sum.Host))
+	must(sp.Commit(sp.Buffers.Sum.Host, nil))
+	if r.Job.ValidationDue(r.State.Position) {
+		check(r.CommitValidation(score.BatchMetrics{Images: 1}, train.HeldOutMetrics{}, 0))
+	}
+	return step
+}
+
+// Ten updates, of which the eighth has a partial batch and the ninth starts an epoch.
+func TestAttackAheadWithNarrowSumsMatchesPyTorch(t *testing.T) {
+	python := testenv.Python(t)
+	const options = "model: dm-wrn-10-1-silu; bn-momentum: 0.1; batch-size: 6; shards: 2; channels-last: false; mean: 0,0,0; std: 1,1,1; " +
+		"augment: none; adversarial: pgd; adv-steps: 3; adv-step-size: 4/255; adv-init: none; adv-watch-images: 0; adv-ahead: true; sum-bits: 8"
+	r := newReplica(t, methodJob(t, options), testjob.Images(t))
+	shards := []int{0, 1}
+	feed := must(train.NewShardLoader(r.Stepper, shards))
+	defer feed.Close()
+
+	params := r.State.Model.Params
+	run := aheadRun{Offsets: map[string]int64{}, Length: params.Len(), StepsPerEpoch: r.Job.StepsPerEpoch()}
+	for _, p := range params.Params() {
+		run.Offsets[p.Name], _ = params.Span(p)
+	}
+	run.States = append(run.States, readWidenedState(t, r))
+	for range 10 {
+		run.Steps = append(run.Steps, runAheadStep(t, r, feed, shards))
+		run.States = append(run.States, readWidenedState(t, r))
+	}
+
+	script := exec.CommandContext(t.Context(), python, "-B", "testdata/ahead.py")
+	script.Stdin = bytes.NewReader(must(json.Marshal(run)))
+	script.Stderr = os.Stderr
+	var differences []struct{ Defined, Wide, Fresh float64 }
+	if err := json.Unmarshal(must(script.Output()), &differences); err != nil {
+		t.Fatal(err)
+	}
+	// A sign that flips in float32 changes one update as much as the narrow sum does, but far less than other weights do.
+	const signFlip = 0.01
+	var ratios []float64
+	for i := range run.Steps {
+		d := differences[i]
+		t.Logf("update %d: relative error %.1e; %.1e from a 32-bit sum, and %.1e from an attack on the current weights", i+1, d.Defined, d.Wide, d.Fresh)
+		if !(d.Defined < signFlip) {
+			t.Errorf("update %d differs from PyTorch", i+1)
+		}
+		if i%run.StepsPerEpoch != 0 && d.Fresh < signFlip {
+			t.Errorf("update %d also matches an attack on the current weights", i+1)
+		}
+		ratios = append(ratios, d.Defined/d.Wide)
+	}
+	if ratio := median.Lower(ratios); ratio > 0.1 {
+		t.Errorf("the error is %.2f of that from a 32-bit sum, want at most 0.1", ratio)
+	}
+}
