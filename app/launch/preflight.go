@@ -19,6 +19,7 @@ import (
 // in place it also sets the series.
 func (b *builder) preflight(ctx context.Context) (err error) {
 	b.warnOfUnusedOptions()
+	b.warnOfScaledBatch()
 	b.noteEnlargedEps()
 	if err := b.noteChanges(); err != nil {
 		return err

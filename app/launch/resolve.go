@@ -75,7 +75,7 @@ func (b *builder) resolveOptions(ctx context.Context) (err error) {
 		return err
 	}
 	b.adaptResumedCheckpoint()
-	return nil
+	return b.checkBatchScaleIsKept()
 }
 
 // Resolve returns the options of a new job, without reading its dataset or choosing devices.

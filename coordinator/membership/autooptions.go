@@ -88,7 +88,8 @@ func (l *Leader) buildStart(s *State, r request, o *choice, g grant) *Start {
 	}
 	if j.AutoShards {
 		if json.Unmarshal(start.Options["shards"], &start.Shards) != nil {
-			start.Shards = uint32(sharding.ForCPUs(workers, int(j.Plan.Batch)))
+			usable := min(workers, parseShardOptions(j.Spec).limit)
+			start.Shards = uint32(sharding.ForCPUs(usable, int(j.Plan.Batch)))
 		}
 		text := fmt.Sprintf("%s for %s; %s", plural(int(start.Shards), "shard"), plural(workers, "worker"), start.Resolution)
 		start.Resolution = strings.TrimSuffix(text, "; ")

@@ -15,7 +15,7 @@ func TestOptionNamesMatchJobSpec(t *testing.T) {
 	changes := sharding.Changes{{Step: 7, Shards: 8}}
 	spec, err := json.Marshal(job.Spec{
 		Name: "a", Model: "b", Shards: 2, BatchSize: 3, Epochs: 4, KeepCheckpoints: 5, Resume: "c", AdvWatchImages: 6, DropLast: true,
-		ShardChanges: changes.String(), ReshardAfter: "1m", Device: job.DeviceCPU,
+		ShardChanges: changes.String(), ReshardAfter: "1m", Device: job.DeviceCPU, SumBits: 16,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -32,7 +32,7 @@ func TestOptionNamesMatchJobSpec(t *testing.T) {
 		}
 	})
 	t.Run("shardOptions", func(t *testing.T) {
-		want := shardOptions{initial: 2, changes: changes, delay: time.Minute}
+		want := shardOptions{initial: 2, limit: 127, changes: changes, delay: time.Minute}
 		if got := parseShardOptions(spec); !reflect.DeepEqual(got, want) {
 			t.Errorf("got %+v, want %+v", got, want)
 		}

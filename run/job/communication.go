@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"mp/allreduce"
+	"mp/internal/sharding"
 )
 
 // This file has the rules of the options that reduce or hide the time of the all-reduce.
@@ -18,6 +19,14 @@ func (s Spec) SumEncoding() allreduce.Encoding {
 		return allreduce.Int8
 	}
 	return allreduce.Int32
+}
+
+// MaxShards returns the largest number of shards that the job's --sum-bits allows.
+func (s Spec) MaxShards() int { return sharding.Limit(s.SumBits) }
+
+// describeShardLimit explains why GPUs beyond MaxShards are idle.
+func (s Spec) describeShardLimit() string {
+	return fmt.Sprintf("--sum-bits %d allows at most %d shards; --sum-bits 32 can use more GPUs", s.SumBits, s.MaxShards())
 }
 
 func checkSumBits(value string) error {

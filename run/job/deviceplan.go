@@ -58,7 +58,7 @@ func (s *Spec) PlanDevices(o DeviceOffer) DevicePlan {
 		}
 	}
 	onGPUs := slices.ContainsFunc(processors, Processor.IsGPU)
-	switch workers := cmp.Or(o.Workers, len(p.Used)); {
+	switch workers := min(cmp.Or(o.Workers, len(p.Used)), s.MaxShards()); {
 	case o.OpenShards && onGPUs:
 		s.Shards = sharding.ForGPUs(workers, s.BatchSize)
 	case o.OpenShards:
@@ -124,6 +124,8 @@ func (s *Spec) chooseFormat(o DeviceOffer, processors []Processor) (format, fast
 		return s.Precision + ", as set in the job", faster
 	case !agree:
 		return fmt.Sprintf("%s, because the workers have different device types (%s)", s.Precision, devices), faster
+	case s.AdvAhead && slices.Contains(processors, OldGPU):
+		return fmt.Sprintf("%s, because --adv-ahead cannot use fp16 (%s)", s.Precision, devices), faster
 	}
 	return fmt.Sprintf("%s, the fastest on these devices (%s)", s.Precision, devices), faster
 }

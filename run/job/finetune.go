@@ -43,6 +43,7 @@ func ForWeights(batchNorm bool, std float64) Layer {
 		if s.LR = finetuneLR; batchNorm {
 			s.LR, err = strconv.ParseFloat(fmt.Sprintf("%.0e", min(max(0.008*std, finetuneLR), 0.003)), 64)
 		}
+		s.LR = s.scaleLR(s.BatchScale())
 		return err
 	}
 }

@@ -2,7 +2,6 @@ package job
 
 import (
 	"fmt"
-	"math"
 	"strings"
 
 	"github.com/dustin/go-humanize/english"
@@ -26,7 +25,7 @@ type GPUUse struct {
 func (s Spec) EstimateGPUUse(gpus, step int) *GPUUse {
 	split := s.split(s.ShardsAt(step))
 	u := &GPUUse{GPUs: gpus, Shards: split.Shards, BatchSize: s.BatchSize, Utilization: split.Utilization(gpus)}
-	better := s.split(s.split(s.Shards).Reshard(gpus))
+	better := s.split(s.split(s.Shards).Reshard(gpus, s.MaxShards()))
 	if u.Utilization < goodUtilization && better.Utilization(gpus) > u.Utilization {
 		split = better
 		busy := formatPercent(better.Utilization(gpus))
@@ -35,6 +34,9 @@ func (s Spec) EstimateGPUUse(gpus, step int) *GPUUse {
 			text = fmt.Sprintf("after %s with these GPUs, the job changes to %d shards, which keep them %s busy", s.ReshardAfter, better.Shards, busy)
 		}
 		u.Advice = append(u.Advice, text)
+	}
+	if gpus > s.MaxShards() {
+		u.Advice = append(u.Advice, s.describeShardLimit())
 	}
 	switch smallest, _ := split.Sizes(); {
 	case smallest >= sharding.MinGPUImages:
@@ -56,21 +58,6 @@ func (u *GPUUse) Lines() []string {
 }
 
 func formatPercent(fraction float64) string { return fmt.Sprintf("%.0f %%", 100*fraction) }
-
-// SuggestBatch returns the flags for a batch whose shards fill a GPU. The learning rate grows linearly with the batch
-// size for SGD (Goyal et al., 2017), and otherwise with its square root (Malladi et al., 2022).
-func (s Spec) SuggestBatch(shards int) string {
-	batch := sharding.MinGPUImages * shards
-	factor := float64(batch) / float64(s.BatchSize)
-	if s.Optimizer != SGD {
-		factor = math.Sqrt(factor)
-	}
-	flags := fmt.Sprintf("--batch-size %d --lr %.3g", batch, s.LR*factor)
-	if s.Recipe == RecipeFast { // --lr would otherwise select the recipe best
-		return "--recipe fast " + flags
-	}
-	return flags
-}
 
 // SmallShardWarning returns a warning if the job's shards are too small for several GPUs, or "".
 func (s Spec) SmallShardWarning(gpus int) string {

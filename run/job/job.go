@@ -36,6 +36,9 @@ type Spec struct {
 	EarlyStop int    `yaml:"early-stop" json:"early-stop"`
 	DropLast  bool   `yaml:"drop-last,omitempty" json:"drop-last,omitempty"`
 
+	// ScaleBatch is an input of Default. The other fields already include it, so training ignores it.
+	ScaleBatch float64 `yaml:"scale-batch,omitempty" json:"scale-batch,omitempty"`
+
 	ReshardAfter string `yaml:"reshard-after,omitempty" json:"reshard-after,omitempty"` // a duration; empty or 0: never
 	// ShardChanges is the text of the sharding.Changes that override Shards. The coordinator appends to it. It is empty
 	// unless the job has ever allowed them.

@@ -71,6 +71,12 @@ func lengthOptions() []Option {
 			bounds: between(1, 65_536), traits: DefaultFromData | AffectsBatches | InSummary,
 		},
 		{
+			Name: "scale-batch", Field: func(s *Spec) any { return &s.ScaleBatch }, Optional: true,
+			Help: "multiply the recipe's batch size by this factor, and adapt its learning rate, warmup, weight decay and EMA; options " +
+				"that you set are not scaled; default: 1",
+			check: checkBatchScale,
+		},
+		{
 			Name: "shards", Field: func(s *Spec) any { return &s.Shards },
 			Help: "number of parts into which each batch is split; their sizes differ by at most one image; the final weights depend on it, " +
 				"but not on the number of workers",

@@ -38,6 +38,8 @@ func (p Processor) ApplyDefaults(s *Spec, explicit Spec) (reason string) {
 		case p.HasBF16(), p == AVX2AMD && FindModel(s.Model).FastBF16:
 			s.Precision = BF16
 			return "; using bf16, which is faster here than --precision fp32"
+		case p == OldGPU && s.AdvAhead:
+			return "; using " + s.Precision + ", because --adv-ahead cannot use fp16, which is faster here"
 		case p == OldGPU:
 			s.Precision = FP16
 			return "; using fp16 with loss scaling, which is faster here than --precision fp32"

@@ -43,7 +43,7 @@ func bestBase() Spec {
 }
 
 // Default returns the recipe's defaults. They depend on these options of s: recipe, model, conv, optimizer,
-// augmentation, adversarial training and epochs. If unset, the recipe is best, conv is library, and the model is
+// augmentation, adversarial training, epochs and scale-batch. If unset, the recipe is best, conv is library, and the model is
 // the recipe's or scenenet. The error wraps ErrConfig if the recipe, model or conv is unknown.
 func Default(s Spec) (Spec, error) {
 	if s.Recipe == "" {
@@ -143,13 +143,15 @@ func Default(s Spec) (Spec, error) {
 	if usesMethod {
 		setMethodDefaults(&d, s)
 	}
-	return d, nil
+	d.ScaleBatch = s.ScaleBatch
+	return d.withScaledBatch(d.BatchScale()), nil
 }
 
 // AdaptBatchSize adapts the default batch size of a new job to the number of training images. It applies only to
 // the recipes fast and finetune, and only if every shard still gets an image.
 func (s *Spec) AdaptBatchSize(images int) {
 	size := map[string]int{RecipeFast: fastBatchFor(images), RecipeFinetune: finetuneBatchFor(images)}[s.Recipe]
+	size = scaleBatchSize(size, s.BatchScale())
 	isDefault := s.Resume == "" && !s.IsExplicit("batch-size")
 	if size > 0 && isDefault && size >= s.Shards {
 		s.BatchSize = size

@@ -212,7 +212,7 @@ func (s Spec) ShardWarning(shards int) string {
 	if shards > 0 {
 		actual = "shards have " + describeShardSize(s.split(shards))
 	}
-	if s.BatchSize%perGPU == 0 {
+	if s.BatchSize%perGPU == 0 && s.BatchSize/perGPU <= s.MaxShards() {
 		fix = fmt.Sprintf("--shards %d", s.BatchSize/perGPU)
 	}
 	return fmt.Sprintf("%s, but recipe %s has %d per GPU; batch norm statistics are per shard, so results may differ: %s matches the authors",

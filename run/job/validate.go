@@ -22,6 +22,7 @@ func (s Spec) Validate() error {
 	s.checkAugmentation(report)
 	s.checkAdversarial(report)
 	s.checkCommunication(report)
+	s.checkScaledBatch(report)
 	s.checkMethod(report)
 	switch len(problems) {
 	case 0:
