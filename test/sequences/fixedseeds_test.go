@@ -127,3 +127,20 @@ func checkSituations(t *testing.T, seeds []uint64, names []string, situationsOf 
 		t.Errorf("no fixed seed has %s; add one of %v", name, candidates)
 	}
 }
+
+func TestFixedSeedsHaveTheScalingOptions(t *testing.T) {
+	for name, has := range map[string]func(operation) bool{
+		"adv-ahead":   func(op operation) bool { return op.options.advAhead },
+		"sum-bits":    func(op operation) bool { return op.options.sumBits != 0 },
+		"scale-batch": func(op operation) bool { return op.options.scaleBatch },
+	} {
+		t.Run(name, func(t *testing.T) {
+			for _, seed := range fixedSeeds {
+				if s, _ := drawSequence(seed); slices.ContainsFunc(s.operations, has) {
+					return
+				}
+			}
+			t.Error("no fixed seed draws the option")
+		})
+	}
+}

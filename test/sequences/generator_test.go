@@ -64,13 +64,14 @@ type generator struct {
 	*rand.Rand
 	sequence
 	plan
+	seed        uint64
 	submissions int
 	kills       int
 }
 
 // drawSequence returns the sequence of a seed, and the plan before each of its operations.
 func drawSequence(seed uint64) (s sequence, plans []plan) {
-	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0))}
+	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0)), seed: seed}
 	g.gpu = g.IntN(5) == 0
 	g.addWorker()
 	for length := minOperations + g.IntN(maxOperations-minOperations+1); len(g.operations) < length; {
@@ -159,7 +160,17 @@ func (g *generator) pickJob(match func(plannedJob) bool) *plannedJob {
 }
 
 func (g *generator) drawOptions() options {
-	return options{dataset: pick(g, datasets...), adversarial: g.oneIn(4)}
+	return g.addScalingOptions(options{dataset: pick(g, datasets...), adversarial: g.oneIn(4)})
+}
+
+// addScalingOptions draws from a separate stream for each dataset. It thus affects no operation, and equal options stay equal.
+func (g *generator) addScalingOptions(o options) options {
+	const firstStream = 2 // after those of the two kinds of sequences
+	r := rand.New(rand.NewPCG(g.seed, uint64(firstStream+slices.Index(datasets, o.dataset))))
+	o.advAhead = r.IntN(2) == 0 && o.adversarial
+	o.sumBits = pick(r, 0, 0, 0, 0, 16, 8)
+	o.scaleBatch = r.IntN(4) == 0
+	return o
 }
 
 func (g *generator) submit(route action) {

@@ -97,6 +97,10 @@ type options struct {
 	adversarial bool
 	earlyBest   bool // the first epoch stays the best
 	extensions  int  // how often the finished run was resumed for one more epoch
+
+	advAhead   bool
+	sumBits    int // 0: the default
+	scaleBatch bool
 }
 
 var datasets = []string{"apples", "pears"}

@@ -65,7 +65,15 @@ func (o *oracle) settings(opts options, gpu bool) [][2]string {
 	if opts.earlyBest {
 		all = append(all, [2]string{"lr", "1e-6"}, [2]string{"freeze-stats", "true"}, [2]string{"best-metric", "top1"})
 	}
-	if opts.adversarial {
+	if opts.sumBits != 0 {
+		all = append(all, [2]string{"sum-bits", fmt.Sprint(opts.sumBits)})
+	}
+	if opts.scaleBatch { // the batch size is set, but scaling the learning rate twice would change the weights
+		all = append(all, [2]string{"scale-batch", "2"})
+	}
+	if opts.advAhead {
+		all = append(all, [][2]string{{"adversarial", "pgd"}, {"adv-steps", "2"}, {"adv-ahead", "true"}, {"adv-watch-images", "0"}}...)
+	} else if opts.adversarial {
 		all = append(all, [2]string{"adversarial", "nfgsm"}, [2]string{"adv-watch-images", "0"})
 	}
 	return all
