@@ -6,6 +6,7 @@ import (
 
 	"mp/allreduce"
 	"mp/internal/fastpath"
+	"mp/internal/machineid"
 	"mp/ops"
 	"mp/protocol/mppb"
 	"mp/run/metrics"
@@ -91,18 +92,40 @@ func allHaveSubrings(states []memberState) bool {
 	return !slices.ContainsFunc(states, func(s memberState) bool { return s.Transport == nil || !s.Transport.Subrings })
 }
 
+// describeSplitNode returns a warning if all members could use NCCL, but two on one node are in separate pods. Otherwise it returns "".
+func describeSplitNode(members []*mppb.Member, states []memberState) string {
+	if slices.ContainsFunc(states, func(s memberState) bool { return s.Transport == nil || s.Transport.NoNCCL != "" }) {
+		return ""
+	}
+	byNode := map[string]*mppb.Member{}
+	for _, m := range members {
+		node := machineid.Node(m.Machine)
+		if other := byNode[node]; other != nil && other.Machine != m.Machine {
+			return fmt.Sprintf("%s and %s share a node, but are in separate pods or containers, so they cannot use NCCL with each other; "+
+				"put the node's GPUs in one, with --gpus-per-pod of `mp deploy render`", other.Name, m.Name)
+		}
+		byNode[node] = m
+	}
+	return ""
+}
+
 // chooseTransport starts NCCL in the background if all members can use it. Until it is ready, steps use the ring.
 func (v *viewRun) chooseTransport() {
 	if len(v.memberStates) == 1 || !v.wantsNCCL() {
 		return
 	}
 	domains, reason := planNCCL(v.view.Members, v.memberStates)
+	warns := v.allReduce.Mode == AllReduceNCCL
+	if split := describeSplitNode(v.view.Members, v.memberStates); split != "" {
+		reason = split + "; " + reason
+		warns = true
+	}
 	if domains == nil {
-		v.reportRingFallback(reason, v.allReduce.Mode == AllReduceNCCL)
+		v.reportRingFallback(reason, warns)
 		return
 	}
 	v.nccl = startNCCL(v, domains)
-	if wantsRemote := v.allReduce.Mode == AllReduceNCCL; wantsRemote && len(domains) > 1 {
+	if warns && len(domains) > 1 {
 		v.reportTransport("NCCL is used only within machines: "+reason, true)
 	}
 	if len(domains) == 1 && v.replica.State.CanShareUpdate() {

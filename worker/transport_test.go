@@ -82,3 +82,25 @@ func TestOnlyAHungFirstSumSuggestsDisablingP2P(t *testing.T) {
 		}
 	}
 }
+
+func TestSeparatePodsOfOneNodeGetAWarning(t *testing.T) {
+	for name, c := range map[string]struct {
+		machine string
+		support *transportSupport
+		want    bool
+	}{
+		"same pod":     {"a/boot1", &transportSupport{}, false},
+		"other pod":    {"b/boot1", &transportSupport{}, true},
+		"other node":   {"b/boot2", &transportSupport{}, false},
+		"CPU":          {"b/boot1", nil, false},
+		"without NCCL": {"b/boot1", &transportSupport{NoNCCL: "no library"}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			members := []*mppb.Member{{Machine: "a/boot1"}, {Machine: c.machine}}
+			got := describeSplitNode(members, []memberState{{Transport: &transportSupport{}}, {Transport: c.support}})
+			if strings.Contains(got, "--gpus-per-pod") != c.want {
+				t.Errorf("got %q, want a warning: %t", got, c.want)
+			}
+		})
+	}
+}

@@ -148,6 +148,10 @@ func renderManifests(ctx context.Context, e *cli.Env, o renderOptions) error {
 	if isSubmittedByUser := o.config.JobKey != "" && o.jobFile == ""; isSubmittedByUser && o.config.MinWorkers > 1 {
 		fmt.Fprintln(e.Stderr, "warning: with --job-key alone, --min-workers only limits evictions; pass it to `mp submit` too")
 	}
+	if o.gpus > 1 && !o.flags.Changed("gpus-per-pod") {
+		fmt.Fprintln(e.Stderr, "warning: each pod gets one GPU, so the GPUs of a node cannot use NCCL and sum gradients over the slower gRPC ring; "+
+			"set --gpus-per-pod to the number of GPUs in a node, even if that is 1")
+	}
 	if o.out != "" {
 		folder, err := deploy.Write(o.config, o.out)
 		if err != nil {

@@ -462,3 +462,17 @@ func generateSecrets(t *testing.T, args ...string) map[string]map[string][]byte 
 	}
 	return all
 }
+
+func TestRenderWarnsOfOneGPUPerPod(t *testing.T) {
+	for flags, want := range map[string]bool{"--gpus 8": true, "--gpus 1": false, "--gpus 8 --gpus-per-pod 1": false, "--workers 2 --data /srv/a": false} {
+		t.Run(flags, func(t *testing.T) {
+			code, _, stderr := cmdtest.Run(strings.Fields("deploy render --image mp:1 " + flags)...)
+			if code != exitcode.Done {
+				t.Fatalf("exit code %d: %s", code, stderr)
+			}
+			if got := strings.Contains(stderr, "--gpus-per-pod"); got != want {
+				t.Errorf("got %q, want a warning: %t", stderr, want)
+			}
+		})
+	}
+}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"mp/internal/machineid"
 )
 
 // proposeTrainingView decides the members and shards of a running job, and returns nil if the
@@ -273,11 +275,12 @@ func (jc *controller) buildView(j *Job, candidates []candidate, fresh bool) *Set
 }
 
 // sortInRingOrder sorts candidates, which must be in order of ID, by rank. The oldest worker with
-// the training state comes first. Workers of one machine are adjacent, so that the ring crosses
-// between machines as rarely as possible.
+// the training state comes first. Workers of one machine are adjacent, and so are the pods of one
+// node, so that the ring crosses the network as rarely as possible.
 func (jc *controller) sortInRingOrder(candidates []candidate, fresh bool) {
 	workerKey := make(map[uint64]int, len(candidates)) // by age, with holders of the state before all others
 	machineKey := make(map[string]int, 4)              // the lowest key of the machine's workers
+	nodeKey := make(map[string]int, 4)
 	for i := range candidates {
 		w := candidates[i].worker
 		key := i
@@ -288,10 +291,16 @@ func (jc *controller) sortInRingOrder(candidates []candidate, fresh bool) {
 		if lowest, ok := machineKey[w.Hello.Machine]; !ok || key < lowest {
 			machineKey[w.Hello.Machine] = key
 		}
+		node := machineid.Node(w.Hello.Machine)
+		if lowest, ok := nodeKey[node]; !ok || key < lowest {
+			nodeKey[node] = key
+		}
 	}
 	slices.SortFunc(candidates, func(x, y candidate) int {
+		a, b := x.worker.Hello.Machine, y.worker.Hello.Machine
 		return cmp.Or(
-			cmp.Compare(machineKey[x.worker.Hello.Machine], machineKey[y.worker.Hello.Machine]),
+			cmp.Compare(nodeKey[machineid.Node(a)], nodeKey[machineid.Node(b)]),
+			cmp.Compare(machineKey[a], machineKey[b]),
 			cmp.Compare(workerKey[x.worker.ID], workerKey[y.worker.ID]),
 		)
 	})

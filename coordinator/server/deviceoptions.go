@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"mp/coordinator/membership"
+	"mp/internal/machineid"
 	"mp/run/job"
 )
 
@@ -112,13 +113,13 @@ func planDevices(s *job.Spec, o membership.UnresolvedJob) job.DevicePlan {
 func threadsPerWorker(o membership.UnresolvedJob, shards int) int {
 	perMachine := map[string]int{} // workers by machine
 	for _, w := range o.Workers {
-		perMachine[machineID(w)]++
+		perMachine[machineid.Node(w.Machine)]++
 	}
 	least := 0
 	for _, w := range o.Workers {
 		n := int(w.Cores)
 		if w.Cores >= w.MachineCores { // not pinned, so it shares the cores with the machine's other workers
-			n /= perMachine[machineID(w)]
+			n /= perMachine[machineid.Node(w.Machine)]
 		}
 		if job.Processor(w.Processor).IsGPU() && shards > 1 {
 			n = 1
@@ -128,13 +129,4 @@ func threadsPerWorker(o membership.UnresolvedJob, shards int) int {
 		}
 	}
 	return least
-}
-
-// machineID identifies a worker's physical machine. Containers on one machine have different names,
-// followed by the same boot ID.
-func machineID(w membership.Hello) string {
-	if _, boot, ok := strings.Cut(w.Machine, "/"); ok {
-		return boot
-	}
-	return w.Machine
 }
