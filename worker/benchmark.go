@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"net"
 	"time"
 
 	"mp/allreduce"
@@ -33,7 +34,7 @@ func (w *Worker) Address() string {
 
 // Join forms a group with the workers at addresses, which are ordered by rank, divides the shards
 // into equal contiguous ranges, and brings all workers to the same training state. It blocks until
-// all have joined.
+// all have joined. Workers whose addresses have the same host count as one machine.
 func (w *Worker) Join(ctx context.Context, addresses []string) error {
 	size := max(w.Size, 1)
 	if len(addresses) != size {
@@ -41,7 +42,8 @@ func (w *Worker) Join(ctx context.Context, addresses []string) error {
 	}
 	view := &mppb.View{Number: 1, Job: "steps"}
 	for rank, a := range addresses {
-		m := &mppb.Member{Name: fmt.Sprint("rank ", rank), Address: a, Machine: "here"}
+		host, _, _ := net.SplitHostPort(a) // a lone worker has no address
+		m := &mppb.Member{Name: fmt.Sprint("rank ", rank), Address: a, Machine: "host " + host}
 		for shard := w.Spec.Shards * rank / size; shard < w.Spec.Shards*(rank+1)/size; shard++ {
 			m.Shards = append(m.Shards, uint32(shard))
 		}

@@ -25,8 +25,8 @@ type Config struct {
 	Spec      job.Spec
 	Directory string       // the run directory
 	Sink      metrics.Sink // if nil, events are discarded
-	// Rank, from 0, and Size make a standalone worker a member of a fixed group on this machine,
-	// for benchmarks: see Join. Both are 0 without a group.
+	// Rank, from 0, and Size make a standalone worker a member of a fixed group, for benchmarks: see Join.
+	// Both are 0 without a group. A member also uses Trust, and Listen, which defaults to loopback.
 	Rank, Size int
 
 	ClusterConfig

@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,7 +33,8 @@ func (w *Worker) setUpStandalone(ctx context.Context) (err error) {
 		newSink: func(string, metrics.Sink) metrics.Sink { return w.Sink }, standalone: true,
 	}
 	if w.Size > 1 {
-		if w.server, err = newPeerServer(ClusterConfig{Listen: "127.0.0.1:0", Scratch: w.Directory, Logger: w.Logger}); err != nil {
+		peers := ClusterConfig{Listen: cmp.Or(w.Listen, "127.0.0.1:0"), Trust: w.Trust, Scratch: w.Directory, Logger: w.Logger}
+		if w.server, err = newPeerServer(peers); err != nil {
 			return err
 		}
 		c.groups = ringFactory{w.server, func() time.Duration { return groupPeerTimeout }}

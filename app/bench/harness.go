@@ -58,6 +58,13 @@ type stepSpec struct {
 	Profile      bool   `json:"profile,omitempty"`       // also time each operation
 
 	LibraryGPULayers bool `json:"library_gpu_layers,omitempty"` // --gpu-layers library; mp only
+
+	// Linked makes each rank a resident process on its own machine of links. A task is a number of steps.
+	Linked   bool `json:"linked,omitempty"`
+	SumBits  int  `json:"sum_bits,omitempty"`  // --sum-bits; in Python, 16 selects the fp16 hook
+	AdvAhead bool `json:"adv_ahead,omitempty"` // mp only
+
+	minEpochSteps int // for generateData
 }
 
 // device returns the value of --device for s.CUDA.
@@ -231,7 +238,7 @@ func (s *stepSpec) generateData(ctx context.Context, classes int) (err error) {
 			os.RemoveAll(s.Data)
 		}
 	}()
-	n := s.Batch * max(8, (classes+s.Batch-1)/s.Batch)
+	n := s.Batch * max(8, s.minEpochSteps, (classes+s.Batch-1)/s.Batch)
 	if err := synth.Generate(ctx, synth.Config{Dir: s.Data, Classes: classes, Train: n, Val: 1, Seed: 1}); err != nil {
 		return err
 	}

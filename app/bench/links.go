@@ -2,15 +2,18 @@ package bench
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
 	"runtime"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 
+	"mp/protocol/trust"
 	"mp/run/job"
 )
 
@@ -23,14 +26,18 @@ type links struct {
 // linkInterface is the name of every machine's interface.
 const linkInterface = "eth0"
 
-func linkAddress(machine int) string { return fmt.Sprint("10.78.0.", machine+1) }
+const linkPrefix = "10.78.0."
+
+func linkAddress(machine int) string { return fmt.Sprint(linkPrefix, machine+1) }
+
+func switchPort(machine int) string { return fmt.Sprint("port", machine) }
 
 // newLinks gives each machine a full-duplex link of mbit Mbit/s. The caller must close the result.
 func newLinks(ctx context.Context, machines int, mbit float64) (*links, error) {
 	l := &links{}
 	if err := l.connect(ctx, machines, mbit); err != nil {
 		l.close()
-		return nil, fmt.Errorf("%w: --link-speed needs root, nsenter, and ip and tc of iproute2: %w", job.ErrConfig, err)
+		return nil, fmt.Errorf("%w: simulated links need root, nsenter, and ip and tc of iproute2: %w", job.ErrConfig, err)
 	}
 	return l, nil
 }
@@ -43,29 +50,88 @@ func (l *links) connect(ctx context.Context, machines int, mbit float64) error {
 		}
 		l.namespaces = append(l.namespaces, namespace)
 	}
-	var err error
-	run := func(namespace int, format string, args ...any) {
-		if err != nil {
-			return
-		}
-		line := fmt.Sprintf(format, args...)
-		if out, failed := l.command(ctx, namespace, strings.Fields(line)).CombinedOutput(); failed != nil {
-			err = fmt.Errorf("%s: %w: %s", line, failed, strings.TrimSpace(string(out)))
-		}
-	}
-	const limit = "tc qdisc add dev %s root tbf rate %fmbit burst %d latency 50ms"
-	burst, hub := max(128<<10, int(mbit*125)), machines // the bytes of a millisecond, and at least two offloaded segments
-	run(hub, "ip link add name switch up type bridge")
+	script := linkScript{links: l}
+	hub := machines
+	script.run(ctx, hub, "ip link add name switch up type bridge")
 	for m := range machines {
-		port := fmt.Sprint("port", m)
-		run(hub, "ip link add name %s up master switch type veth peer name %s netns %s", port, linkInterface, l.path(m))
-		run(hub, limit, port, mbit, burst)
-		run(m, "ip address add %s/24 dev %s", linkAddress(m), linkInterface)
-		run(m, "ip link set dev lo up")
-		run(m, "ip link set dev %s up", linkInterface)
-		run(m, limit, linkInterface, mbit, burst)
+		script.run(ctx, hub, "ip link add name %s up master switch type veth peer name %s netns %s", switchPort(m), linkInterface, l.path(m))
+		script.run(ctx, m, "ip address add %s/24 dev %s", linkAddress(m), linkInterface)
+		script.run(ctx, m, "ip link set dev lo up")
+		script.run(ctx, m, "ip link set dev %s up", linkInterface)
 	}
-	return err
+	if script.err != nil {
+		return script.err
+	}
+	return l.setSpeed(ctx, mbit, max(128<<10, int(mbit*125))) // the bytes of a millisecond, and at least two offloaded segments
+}
+
+// setSpeed limits every link to mbit Mbit/s in each direction. An idle link sends burst bytes without delay.
+func (l *links) setSpeed(ctx context.Context, mbit float64, burst int) error {
+	const limit = "tc qdisc replace dev %s root tbf rate %fmbit burst %d latency 50ms"
+	script := linkScript{links: l}
+	hub := len(l.namespaces) - 1
+	for m := range hub {
+		script.run(ctx, hub, limit, switchPort(m), mbit, burst)
+		script.run(ctx, m, limit, linkInterface, mbit, burst)
+	}
+	return script.err
+}
+
+// jumboMTU is the usual MTU of data centers, in bytes.
+const jumboMTU = 9000
+
+// tuneTCP lets TCP reach the links' speed. Jumbo frames lower the cost of headers from 5 % to 1 %, and CUBIC replaces the
+// host's congestion control, since BBR does not keep these links busy.
+func (l *links) tuneTCP(ctx context.Context) error {
+	script := linkScript{links: l}
+	hub := len(l.namespaces) - 1
+	for m := range hub {
+		script.run(ctx, hub, "ip link set dev %s mtu %d", switchPort(m), jumboMTU)
+		script.run(ctx, m, "ip link set dev %s mtu %d", linkInterface, jumboMTU)
+		script.run(ctx, m, "ip route replace %s0/24 dev %s congctl cubic", linkPrefix, linkInterface)
+	}
+	return script.err
+}
+
+// readSentBytes returns the bytes that a machine has sent, including packet headers.
+func (l *links) readSentBytes(ctx context.Context, machine int) (int64, error) {
+	c := l.command(ctx, machine, []string{"ip", "-json", "-statistics", "link", "show", "dev", linkInterface})
+	out, err := c.Output()
+	if err != nil {
+		return 0, fmt.Errorf("read the counters of a link: %w", wrapExitError(c, err))
+	}
+	var interfaces [1]struct {
+		Stats64 struct{ TX struct{ Bytes int64 } }
+	}
+	if err := json.Unmarshal(out, &interfaces); err != nil {
+		return 0, fmt.Errorf("parse the counters of a link: %w", err)
+	}
+	return interfaces[0].Stats64.TX.Bytes, nil
+}
+
+// linkScript runs commands in namespaces until one fails.
+type linkScript struct {
+	links *links
+	err   error
+}
+
+func (s *linkScript) run(ctx context.Context, namespace int, format string, args ...any) {
+	if s.err != nil {
+		return
+	}
+	line := fmt.Sprintf(format, args...)
+	if out, err := s.links.command(ctx, namespace, strings.Fields(line)).CombinedOutput(); err != nil {
+		s.err = fmt.Errorf("%s: %w: %s", line, err, strings.TrimSpace(string(out)))
+	}
+}
+
+// newLinkIdentity returns a worker's certificate, which the other ranks accept.
+func newLinkIdentity() (*trust.Identity, error) {
+	authority, err := trust.NewAuthority("only the benchmark can reach these links", time.Now)
+	if err != nil {
+		return nil, err
+	}
+	return authority.Identity(trust.Principal{Role: trust.Worker, Name: "bench"})
 }
 
 func newNetworkNamespace() (namespace *os.File, err error) {

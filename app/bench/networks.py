@@ -100,6 +100,37 @@ def resnet18():
     )
 
 
+class Bottleneck(nn.Module):
+    def __init__(self, cin: int, width: int, stride: int) -> None:
+        super().__init__()
+        cout = 4 * width
+        self.branch = nn.Sequential(
+            *conv_norm(cin, width, 1),
+            nn.ReLU(inplace=True),
+            *conv_norm(width, width, 3, stride),
+            nn.ReLU(inplace=True),
+            *conv_norm(width, cout, 1),
+        )
+        self.skip = nn.Identity() if cin == cout else nn.Sequential(*conv_norm(cin, cout, 1, stride))
+
+    def forward(self, x: torch.Tensor) -> torch.Tensor:
+        return self.branch(x).add_(self.skip(x)).relu_()
+
+
+def conv_norm(cin: int, cout: int, kernel: int, stride: int = 1) -> list[nn.Module]:
+    return [nn.Conv2d(cin, cout, kernel, stride, kernel // 2, bias=False), nn.BatchNorm2d(cout)]
+
+
+def resnet50() -> nn.Module:
+    cin = 64
+    layers = [*conv_norm(3, cin, 7, 2), nn.ReLU(inplace=True), nn.MaxPool2d(3, 2, 1)]
+    for width, blocks, stride in ((64, 3, 1), (128, 4, 2), (256, 6, 2), (512, 3, 2)):
+        for block in range(blocks):
+            layers.append(Bottleneck(cin, width, stride if block == 0 else 1))
+            cin = 4 * width
+    return nn.Sequential(*layers, nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Linear(cin, CLASSES))
+
+
 def scenenet():
     layers, cin = [], 3
     for cout in (32, 64):
@@ -144,6 +175,8 @@ def network(name: str) -> nn.Module:
     """One of NETWORKS, or a common CIFAR network by its name."""
     if name in NETWORKS:
         return NETWORKS[name]()
+    if name == "resnet50":
+        return resnet50()
     if name == "smallnet-silu":
         return smallnet(nn.SiLU)
     match = re.fullmatch(r"(dm-)?wrn-(\d+)-(\d+)(?:-silu)?|preactresnet18(?:-silu)?|cifar-resnet18|resnet(8|20|32|44|56|110)", name)

@@ -20,6 +20,8 @@ import (
 type readiness struct {
 	Name   string    `json:"name,omitempty"`   // the configuration that a baseline found fastest
 	Logits []float32 `json:"logits,omitempty"` // [N K], for `mp bench predict`
+
+	Parameters int64 `json:"parameters,omitempty"` // elements of the gradient, from a rank of DistributedDataParallel
 }
 
 // residentProcess is one rank of a variant.
@@ -158,6 +160,18 @@ func serveTasks(h Host, tasks io.Reader, ready readiness, measure func(task stri
 		}
 	}
 	return lines.Err()
+}
+
+// repeatTimes calls run, which returns its duration in seconds, n times.
+func repeatTimes(n int, run func() (float64, error)) (t timings, err error) {
+	for range n {
+		took, err := run()
+		if err != nil {
+			return t, err
+		}
+		t.Seconds = append(t.Seconds, took)
+	}
+	return t, nil
 }
 
 // repeatFor calls run, which returns its duration in seconds, at least once and until the durations add up to seconds.

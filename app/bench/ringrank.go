@@ -119,11 +119,7 @@ func listenForRing(spec ringSpec, c *rpc.Config) (net.Listener, error) {
 	if spec.LinkSpeed == 0 {
 		return net.Listen("tcp", "127.0.0.1:0")
 	}
-	authority, err := trust.NewAuthority("only the benchmark can reach these links", time.Now)
-	if err != nil {
-		return nil, err
-	}
-	identity, err := authority.Identity(trust.Principal{Role: trust.Worker, Name: "bench"})
+	identity, err := newLinkIdentity()
 	if err != nil {
 		return nil, err
 	}

@@ -32,7 +32,8 @@ type StepOptions struct {
 	Device          string // cpu, auto or a GPU index
 	ExplicitSize    bool   // Size was chosen, so a network with another fixed size is an error
 	Python          Python
-	ByCPU, Compiled bool // --cpu-time, --compile
+	ByCPU, Compiled bool  // --cpu-time, --compile
+	LinkGPUs        []int // for Scaling: sizes of the clusters whose links are simulated
 }
 
 // specOf returns the settings for a model, without a mode and data.

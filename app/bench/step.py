@@ -1,12 +1,10 @@
-"""One measurement of PyTorch's own training step, for `mp bench step`: forward, loss, backward, clip, update of one batch in
-memory, as a training script written with care does it. Prints {"seconds": [...], "cpu": s}, per step.
+"""PyTorch's training step, for `mp bench step`: forward, loss, backward, clip and update of one batch in memory.
 
-    cat networks.py step.py | python - '{"model": "simplenet", "mode": "fp32", "batch": 32, "size": 128, "threads": 2, "seconds": 3, "cuda": -1}'
+It runs after networks.py, takes a stepSpec as JSON, and prints {"seconds": [...], "cpu": seconds per step}.
 
-"load" takes each batch from uint8 images in the file "data"/records instead, varied as for training: the data path. With
-"workers" of at least 2 it is rank "rank" of DistributedDataParallel on gloo instead, which meets the others in the folder
-"dir" and takes its part of the batch; it prints {"seconds": [...], "working": s, "waited": s, "cpu": s}, the last three a step.
-With "resident" it follows the protocol of resident.go.
+"load" reads and augments each batch from the uint8 images in "data"/records. With at least 2 "workers" it is one rank
+of DistributedDataParallel on gloo, with its rendezvous in "dir", and also prints "working" and "waited" per step.
+With "resident" it follows the protocol of resident.go. With "linked" a rank does, and each task is a number of steps.
 """
 
 import contextlib
@@ -16,17 +14,21 @@ import os
 import sys
 import time
 from collections.abc import Callable
+from typing import Any
 
 import torch
-import torch.nn as nn
+import torch.distributed as dist
 import torch.nn.functional as F
+from torch import nn
+from torch.nn.parallel import DistributedDataParallel
+
+load_network: Callable[[dict[str, Any]], tuple[nn.Module, int]] = globals()["load_network"]  # from networks.py
 
 RECORD, MARGIN = 128, 8  # side of an image in the file, and how far a crop may go beyond it
 
 
 def loader(path, n, size, form, channels):
-    """A function that draws n images, crops, flips and normalises them: the leanest data path that PyTorch has, which reads no
-    JPEG and starts no process."""
+    """A function that draws, crops, flips and normalises n images, without JPEG decoding or worker processes."""
     records = torch.from_file(path, size=os.path.getsize(path), dtype=torch.uint8).view(-1, RECORD, RECORD, 3)
     canvas = torch.zeros(n, RECORD + 2 * MARGIN, RECORD + 2 * MARGIN, 3, dtype=torch.uint8)
     inside = canvas[:, MARGIN:-MARGIN, MARGIN:-MARGIN]
@@ -39,7 +41,7 @@ def loader(path, n, size, form, channels):
         corners = torch.randint(RECORD + 2 * MARGIN - size + 1, (n, 2)).tolist()
         flips = (torch.rand(n) < 0.5).tolist()
         for i, ((y, x), flip) in enumerate(zip(corners, flips)):
-            part = canvas[i, y:y + size, x:x + size]
+            part = canvas[i, y : y + size, x : x + size]
             crop[i] = part.flip(1) if flip else part
         x = crop.float().sub_(mean).div_(std)  # [N H W C]
         return x[..., :channels].permute(0, 3, 1, 2).contiguous(memory_format=form)
@@ -77,17 +79,21 @@ def make(spec):
     batch = spec["batch"] // max(spec.get("workers", 0), 1)
     if spec.get("compile"):
         net.compile(fullgraph=True)  # otherwise a graph break would silently measure eager mode
-    form = torch.contiguous_format if (spec["mode"] == "fp32") != spec.get("other_format", False) else torch.channels_last
+    form = (
+        torch.contiguous_format if (spec["mode"] == "fp32") != spec.get("other_format", False) else torch.channels_last
+    )
     net = net.to(memory_format=form)
     if spec.get("load"):
         images = loader(os.path.join(spec["data"], "records"), batch, spec["size"], form, spec.get("channels", 3))
     else:
-        x = torch.randn(batch, spec.get("channels", 3), spec["size"], spec["size"], device=device).contiguous(memory_format=form)
-        images = lambda: x  # noqa: E731
+        x = torch.randn(batch, spec.get("channels", 3), spec["size"], spec["size"], device=device).contiguous(
+            memory_format=form
+        )
+        images = lambda: x
     labels = torch.randint(classes, (batch,), device=device)
     precision = contextlib.nullcontext
     if spec["mode"] == "bf16":
-        precision = lambda: torch.autocast(device.type, dtype=torch.bfloat16)  # noqa: E731
+        precision = lambda: torch.autocast(device.type, dtype=torch.bfloat16)
     if spec.get("steps"):
         images = attacked(net, images, labels, precision, spec["steps"])
     if spec["model"] == "simplevit":
@@ -126,18 +132,38 @@ def union(spans):
     return total
 
 
-def rank(spec):
-    """One rank of DistributedDataParallel: its seconds, then more steps with a hook that sees when buckets go and come."""
-    import torch.distributed as dist
-
+def join_group(spec: dict[str, Any]) -> None:
     if not dist.is_available() or not dist.is_gloo_available():
-        sys.exit("this PyTorch has no torch.distributed with gloo, which DistributedDataParallel needs on a CPU: take another --python")
-    from torch.distributed.algorithms.ddp_comm_hooks import default_hooks
-    from torch.nn.parallel import DistributedDataParallel
-
-    net, images, labels, optimizer, precision = make(spec)
+        sys.exit("this PyTorch has no gloo, which DistributedDataParallel needs on a CPU: specify another --python")
     store = dist.FileStore(os.path.join(spec["dir"], "store"), spec["workers"])
     dist.init_process_group("gloo", store=store, rank=spec["rank"], world_size=spec["workers"])
+
+
+def serve_linked_rank(spec: dict[str, Any]) -> None:
+    """A resident rank that sends only gradients. The attack calls the unwrapped network, so it never synchronizes."""
+    join_group(spec)
+    from torch.distributed.algorithms.ddp_comm_hooks import default_hooks
+
+    net, images, labels, optimizer, precision = make(spec)
+    parallel = DistributedDataParallel(net, gradient_as_bucket_view=True, broadcast_buffers=False)
+    if spec.get("sum_bits") == 16:
+        parallel.register_comm_hook(None, default_hooks.fp16_compress_hook)
+    step = stepper(parallel, images, labels, optimizer, precision)
+    for _ in range(2):  # the second step rebuilds the buckets
+        step()
+
+    print(json.dumps({"parameters": sum(p.numel() for p in net.parameters() if p.requires_grad)}), flush=True)
+    for task in sys.stdin:
+        print(json.dumps({"seconds": [timed(step) for _ in range(int(task))]}), flush=True)
+    dist.destroy_process_group()
+
+
+def rank(spec):
+    """One rank of DistributedDataParallel: its seconds, then more steps with a hook that times the buckets."""
+    join_group(spec)
+    from torch.distributed.algorithms.ddp_comm_hooks import default_hooks
+
+    net, images, labels, optimizer, precision = make(spec)
     step = stepper(DistributedDataParallel(net, gradient_as_bucket_view=True), images, labels, optimizer, precision)
     for _ in range(2):  # buckets are laid anew after the first
         step()
@@ -180,13 +206,16 @@ def rank(spec):
 
 def measure(step: Callable[[], float], duration: float) -> None:
     cpu = time.process_time()
-    seconds, end = [], time.perf_counter() + duration
+    seconds: list[float] = []
+    end = time.perf_counter() + duration
     while not seconds or time.perf_counter() < end:
         seconds.append(timed(step))
     print(json.dumps({"seconds": seconds, "cpu": (time.process_time() - cpu) / len(seconds)}), flush=True)
 
 
 def main(spec):
+    if spec.get("linked"):
+        return serve_linked_rank(spec)
     if spec.get("workers", 0) > 1:
         return rank(spec)
     step = stepper(*make(spec))

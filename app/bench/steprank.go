@@ -85,6 +85,11 @@ func (s stepSpec) jobSpec() (job.Spec, error) {
 			j.AdvPrecision = s.AdvPrecision
 		}
 	}
+	if s.Linked {
+		j.AdvSteps = s.Steps
+		j.AdvAhead = s.AdvAhead
+		j.SumBits = s.SumBits
+	}
 	return j, j.Validate()
 }
 
@@ -119,19 +124,30 @@ func MeasureStep(ctx context.Context, h Host, text string, tasks io.Reader) erro
 	return printMeasurement(h, t)
 }
 
-// serveSteps is the loop of a single resident worker.
+const residentWarmUpSteps = 2
+
+// serveSteps is the loop of a resident worker.
 func serveSteps(ctx context.Context, h Host, w *worker.Worker, spec stepSpec, tasks io.Reader) error {
 	step := func() (float64, error) {
 		start := time.Now()
 		_, err := w.Step(ctx)
 		return time.Since(start).Seconds(), err
 	}
-	for range 2 { // warm-up
+	for range residentWarmUpSteps {
 		if _, err := step(); err != nil {
 			return err
 		}
 	}
-	return serveTasks(h, tasks, readiness{}, func(string) (timings, error) { return repeatFor(spec.Seconds, step) })
+	return serveTasks(h, tasks, readiness{}, func(task string) (timings, error) {
+		if !spec.Linked {
+			return repeatFor(spec.Seconds, step)
+		}
+		steps, err := strconv.Atoi(task)
+		if err != nil {
+			return timings{}, fmt.Errorf("parse the number of steps: %w", err)
+		}
+		return repeatTimes(steps, step)
+	})
 }
 
 // timeSteps runs steps for about spec.Seconds after a warm-up, and returns their timings. All ranks
@@ -204,6 +220,12 @@ func joinGroup(ctx context.Context, h Host, spec stepSpec) (stepper *worker.Work
 		return nil, nil, err
 	}
 	closers = append(closers, c.Data.Val.Close)
+	if spec.Linked {
+		c.Listen = linkAddress(spec.Rank) + ":0"
+		if c.Trust, err = newLinkIdentity(); err != nil {
+			return nil, nil, err
+		}
+	}
 	c.AllReduce.Mode = worker.AllReduceAuto
 	if err = h.ConfineNCCL(); err != nil {
 		return nil, nil, err

@@ -56,6 +56,15 @@ func (p *Python) locatePeers(packages string) (err error) {
 	return nil
 }
 
+// checkGloo returns an error unless the interpreter can run DistributedDataParallel on a CPU.
+func (p *Python) checkGloo(ctx context.Context) error {
+	c := p.command(ctx, "from torch.distributed import ProcessGroupGloo", "")
+	if _, err := c.Output(); err != nil {
+		return fmt.Errorf("%w: %s has no PyTorch with gloo; specify another with --python: %w", job.ErrConfig, p.Interpreter, wrapExitError(c, err))
+	}
+	return nil
+}
+
 // command returns a command that runs script with one argument.
 func (p *Python) command(ctx context.Context, script, argument string) *exec.Cmd {
 	return exec.CommandContext(ctx, p.Interpreter, "-c", script, argument)

@@ -29,12 +29,16 @@ func newBenchStepCommand(e *cli.Env) *cobra.Command {
 			"\"hidden\" is the fraction of the all-reduce that overlaps computation: 1 - waited/working, over all steps and ranks. Working is\n" +
 			"the time from a rank's contribution of a bucket to its result, including waits for slower ranks and mp's fixed-point\n" +
 			"conversion. Waited is the time from the rank's last gradient to the complete sum. For DistributedDataParallel a hook measures\n" +
-			"both in separate steps. \"by processor time\" is images per CPU second of all ranks.",
-		Example: "  mp bench step\n  mp bench step --model resnet18 --mode bf16 --repetitions 5\n  mp bench step --workers 2 --seconds 5\n  mp bench step --workers 2 --data-path --compile\n  mp bench step --profile --model simplenet --mode channels_last",
+			"both in separate steps. \"by processor time\" is images per CPU second of all ranks.\n\n" + scalingHelp,
+		Example: "  mp bench step\n  mp bench step --model resnet18 --mode bf16 --repetitions 5\n  mp bench step --workers 2 --seconds 5\n  mp bench step --workers 2 --data-path --compile\n  mp bench step --link-gpus 16,64\n  mp bench step --profile --model simplenet --mode channels_last",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if childSpec != "" {
 				return bench.MeasureStep(c.Context(), newHost(e), childSpec, c.InOrStdin())
+			}
+			o.ExplicitSize = c.Flags().Changed("image-size")
+			if len(o.LinkGPUs) > 0 {
+				return runScaling(e, c, o)
 			}
 			group := c.Flags().Changed("workers") // measure several worker processes
 			switch {
@@ -50,7 +54,6 @@ func newBenchStepCommand(e *cli.Env) *cobra.Command {
 					return err
 				}
 			}
-			o.ExplicitSize = c.Flags().Changed("image-size")
 			if o.Profile {
 				return printProfiles(c.Context(), e, o)
 			}
@@ -65,9 +68,11 @@ func newBenchStepCommand(e *cli.Env) *cobra.Command {
 	f.IntVar(&o.Threads, "threads", 0, "CPU threads per process; 0: one per core, with --workers 1")
 	f.IntVar(&o.Workers, "workers", 0, "worker processes, compared with DistributedDataParallel; 0: a single process")
 	f.IntVar(&o.Shards, "shards", 0, "with --workers: shards per batch; 0: as in mp train")
+	f.IntSliceVar(&o.LinkGPUs, "link-gpus", nil, "measure the efficiency of adversarial training on links throttled as for these numbers of GPUs, "+
+		"such as 16,64; needs root")
 	f.BoolVar(&o.ByCPU, "cpu-time", false, "compare the CPU time of one thread, which other load affects less")
 	f.Float64Var(&o.Seconds, "seconds", 3, "seconds per measurement, at least one step after the warm-up")
-	f.IntVar(&o.Repetitions, "repetitions", 3, "pairs of measurements")
+	f.IntVar(&o.Repetitions, "repetitions", 3, "pairs of measurements; with --link-gpus: steps per measurement, 5")
 	f.StringVar(&o.Device, "device", job.DeviceAuto, "cpu, auto or a GPU index")
 	f.BoolVar(&o.Profile, "profile", false, "time each operation of mp's step instead")
 	f.BoolVar(&o.Compiled, "compile", false, "also compare with torch.compile; takes minutes per model and mode")

@@ -1,0 +1,134 @@
+package bench
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"sync"
+
+	"golang.org/x/sys/unix"
+
+	"mp/internal/host"
+)
+
+// pinnedMachines are simulated machines with one CPU each.
+type pinnedMachines struct {
+	links *links
+	cpus  []int // by machine
+}
+
+// pickCPUs returns n CPUs that this process may use. If there are too few, it warns and repeats them.
+func pickCPUs(h Host, n int) ([]int, error) {
+	var allowed unix.CPUSet
+	if err := unix.SchedGetaffinity(0, &allowed); err != nil {
+		return nil, fmt.Errorf("read the CPU affinity: %w", err)
+	}
+	if cores := host.Local.Cores(); cores < n {
+		fmt.Fprintf(h.Stderr, "warning: %d workers share %d cores, so the figures measure oversubscription\n", n, cores)
+	}
+	var cpus []int
+	for cpu := 0; len(cpus) < allowed.Count(); cpu++ {
+		if allowed.IsSet(cpu) {
+			cpus = append(cpus, cpu)
+		}
+	}
+	return slices.Repeat(cpus, n)[:n], nil
+}
+
+// throttle sets the speed of the links in Mbit/s, with a burst that is negligible in a step but covers late timers.
+func (m pinnedMachines) throttle(ctx context.Context, mbit float64) error {
+	const burstSeconds = 0.002
+	return m.links.setSpeed(ctx, mbit, max(2*jumboMTU, int(burstSeconds*mbit*1e6/8)))
+}
+
+// linkedGroup is a resident whose ranks train together, one on each machine.
+type linkedGroup struct {
+	resident
+	machines   pinnedMachines
+	parameters int64 // see readiness
+	kill       context.CancelCauseFunc
+}
+
+// startGroup starts the ranks of v and waits for their warm-up. The caller must stop the result.
+func (m pinnedMachines) startGroup(ctx context.Context, v variant) (g *linkedGroup, err error) {
+	if err := m.throttle(ctx, unthrottledSpeed); err != nil {
+		return nil, err
+	}
+	if v.spec.Dir, err = os.MkdirTemp("", "mp-bench-"); err != nil {
+		return nil, err
+	}
+	ctx, kill := context.WithCancelCause(ctx)
+	g = &linkedGroup{resident: resident{variant: v}, machines: m, kill: kill}
+
+	// A failure kills all ranks, which would otherwise wait for the missing one.
+	ready := make([]readiness, len(m.cpus))
+	var warmUps sync.WaitGroup
+	for rank := range ready {
+		p, err := g.startRank(ctx, rank)
+		if err != nil {
+			kill(err)
+			break
+		}
+		g.ranks = append(g.ranks, p)
+		warmUps.Go(func() {
+			if err := p.receive(&ready[rank]); err != nil {
+				kill(fmt.Errorf("rank %d: %w", rank, err))
+			}
+		})
+	}
+	warmUps.Wait()
+	if err := context.Cause(ctx); err != nil {
+		g.stop()
+		return nil, err
+	}
+	g.parameters = ready[0].Parameters
+	return g, nil
+}
+
+func (g *linkedGroup) startRank(ctx context.Context, rank int) (*residentProcess, error) {
+	spec := g.spec
+	spec.Rank = rank
+	text, err := json.Marshal(spec)
+	if err != nil {
+		return nil, err
+	}
+	pin := []string{"taskset", "--cpu-list", strconv.Itoa(g.machines.cpus[rank])}
+	c := g.machines.links.command(ctx, rank, slices.Concat(pin, g.command(string(text)).Args))
+	c.Env = append(c.Environ(), "GLOO_SOCKET_IFNAME="+linkInterface)
+	return startResidentProcess(c)
+}
+
+// linkedStep is the cost of a step on rank 0.
+type linkedStep struct {
+	seconds   float64 // median
+	sentBytes int64   // mean
+}
+
+// measureSteps runs consecutive steps on links of mbit Mbit/s.
+func (g *linkedGroup) measureSteps(ctx context.Context, steps int, mbit float64) (linkedStep, error) {
+	if err := g.machines.throttle(ctx, mbit); err != nil {
+		return linkedStep{}, err
+	}
+	before, err := g.machines.links.readSentBytes(ctx, 0)
+	if err != nil {
+		return linkedStep{}, err
+	}
+	m, err := g.measureTask(strconv.Itoa(steps))
+	if err != nil {
+		return linkedStep{}, err
+	}
+	after, err := g.machines.links.readSentBytes(ctx, 0)
+	if err != nil {
+		return linkedStep{}, err
+	}
+	return linkedStep{seconds: m.medianStep(), sentBytes: (after - before) / int64(steps)}, nil
+}
+
+func (g *linkedGroup) stop() {
+	g.kill(nil)
+	residents{&g.resident}.stop()
+	os.RemoveAll(g.spec.Dir)
+}

@@ -1,0 +1,67 @@
+package bench
+
+import (
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"mp/app/bench"
+	"mp/cmd/cli"
+	"mp/internal/table"
+	"mp/run/job"
+)
+
+const scalingHelp = "--link-gpus trains ResNet-50 with PGD-3 on two workers, each with eight images, one pinned thread and its own network\n" +
+	"namespace. It compares mp over TLS, also with --sum-bits and --adv-ahead, with DistributedDataParallel, also with its fp16\n" +
+	"hook. For each it measures the unthrottled step time C, and then the step time T on a link of G/(rC), for G bits of float32\n" +
+	"gradients. r is the ratio of communication to computation of that many A100s, eight per machine, at 25 Gbit/s: 0.61 for 16\n" +
+	"and 4.25 for 64. The efficiency is C/T, so faster kernels do not count. It needs root, iproute2 and two idle cores."
+
+// runScaling runs `mp bench step --link-gpus`.
+func runScaling(e *cli.Env, c *cobra.Command, o bench.StepOptions) error {
+	isSet := c.Flags().Changed
+	for _, flag := range []string{"profile", "cpu-time", "compile", "data-path", "seconds"} {
+		if isSet(flag) {
+			return fmt.Errorf("%w: --%s does not apply to --link-gpus: leave it out", job.ErrConfig, flag)
+		}
+	}
+	applyGroupDefaults(&o, c)
+	if !isSet("model") {
+		o.Models = []string{"resnet50"}
+	}
+	if !isSet("batch-size") {
+		o.Batch = 16
+	}
+	if !isSet("repetitions") {
+		o.Repetitions = 5
+	}
+
+	rows, err := bench.Scaling(c.Context(), newHost(e), o)
+	if err != nil {
+		return err
+	}
+	return printScaling(e, rows)
+}
+
+func printScaling(e *cli.Env, rows []bench.ScalingRow) error {
+	if e.JSON {
+		return e.PrintJSON(map[string][]bench.ScalingRow{"rows": rows})
+	}
+	lines := [][]string{{"name", "Mbit/s", "C (s)", "T (s)", "efficiency", "calculated", "MB sent", "over DDP", "over the hook"}}
+	for _, r := range rows {
+		lines = append(lines, []string{
+			r.Name,
+			fmt.Sprintf("%.1f", r.LinkSpeed),
+			fmt.Sprintf("%.3f", r.Unthrottled),
+			fmt.Sprintf("%.3f", r.Throttled),
+			fmt.Sprintf("%.1f %%", 100*r.Value),
+			fmt.Sprintf("%.1f %%", 100*r.Calculated),
+			fmt.Sprintf("%.2f", float64(r.SentBytes)/1e6),
+			fmt.Sprintf("%.2fx", r.Ratio),
+			fmt.Sprintf("%.2fx", r.HookRatio),
+		})
+	}
+	_, err := io.WriteString(e.Stdout, table.Align("  ", lines, false, true, true, true, true, true, true, true, true))
+	return err
+}
