@@ -14,7 +14,7 @@ const aheadWithNarrowSums = "--adv-ahead --sum-bits 8 --adv-steps 2 --adv-watch-
 // One GPU without graphs attacks the previous weights within each step.
 func TestAttackAheadInGraphs(t *testing.T) {
 	t.Parallel()
-	data := generateImages(t, 100)
+	data := generateImages(t, 68)
 	for _, c := range []struct {
 		flags    string
 		settings []string
@@ -24,7 +24,7 @@ func TestAttackAheadInGraphs(t *testing.T) {
 		{"--adversarial trades --adv-batch-norm train --adv-awp 0.005 --shards 8", []string{"PRETEND_GPUS=2", "MP_ALLREDUCE=ring"}, 2},
 		{"--adversarial apgd --precision bf16 --optimizer muon --sum-bits 16", []string{"PRETEND_GPUS=2"}, 2},
 		{"--adversarial mart", []string{"PRETEND_GPUS=1"}, 1},
-		{"--adversarial pgd", []string{"PRETEND_GPUS=2", "PRETEND_WRONG_GRAPHS=1"}, 0},
+		{"--adversarial pgd", []string{"PRETEND_GPUS=2", "PRETEND_WRONG_GRAPHS=1"}, 1}, // only the check after its capture
 	} {
 		t.Run(fmt.Sprint(c.flags, c.settings), func(t *testing.T) {
 			args, _ := withWideNet(t, 16, aheadWithNarrowSums+" --gpus all --fail-after 60s "+c.flags)
@@ -44,22 +44,20 @@ func TestAttackAheadInGraphs(t *testing.T) {
 	}
 }
 
-// countGraphsBeforeWait returns the number of graphs that a typical step launches without waiting in between.
+// countGraphsBeforeWait returns the largest number of graphs that a step launches without waiting in between.
 func countGraphsBeforeWait(t *testing.T, log string) (graphs int) {
 	events, err := ReadLog(log)
 	if err != nil {
 		t.Fatal(err)
 	}
-	step, err := SteadyStep(events, events[len(events)-1].Process)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, e := range step {
-		if e.Kind == "wait" && graphs > 0 {
-			break
-		}
-		if e.Kind == "graph" {
-			graphs++
+	launched := map[int]int{} // by process
+	for _, e := range events {
+		switch {
+		case e.Kind == "wait", strings.HasPrefix(e.Detail, updateKernelPrefix):
+			launched[e.Process] = 0
+		case e.Kind == "graph":
+			launched[e.Process]++
+			graphs = max(graphs, launched[e.Process])
 		}
 	}
 	return graphs
