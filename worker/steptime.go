@@ -16,6 +16,7 @@ type stepTimer struct {
 	// per step: total time, wait for the data loader, and wait for the all-reduce
 	total, data, wait movingMean
 	minWait           movingMean // the group's minimum of wait; it arrives one step late
+	slowSteps         int        // see reportNetworkWait
 }
 
 // endStep records a step with the given total duration and data loading wait. It reads the group's

@@ -182,6 +182,7 @@ func (v *viewRun) runUpdate(ctx context.Context) error {
 	m.addUpdate(tally, now)
 	m.reduce.add(v.group.endStep())
 	v.timer.endStep(v.group, now.Sub(start), m.dataWait-dataWait)
+	v.reportNetworkWait()
 	if seconds := m.shard.seconds; seconds > 0 {
 		// Record the job's speed for mp doctor.
 		imageSeconds := seconds * float64(v.totalShards()) / float64(r.Job.BatchSize(0))

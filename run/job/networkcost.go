@@ -1,0 +1,96 @@
+package job
+
+import (
+	"fmt"
+	"strings"
+
+	"mp/allreduce"
+)
+
+// StepCost describes a worker's step on a network that is limited by its bandwidth. Both times are in seconds.
+type StepCost struct {
+	Compute float64
+	Wire    float64 // for sending the gradient in 32 bits
+	Shards  int     // of this worker
+	NCCL    bool    // connects the machines, and so returns a narrow sum in 16 bits
+}
+
+// EstimateStep returns the seconds of a step of the job.
+func (s Spec) EstimateStep(c StepCost) float64 {
+	exposed := c.Wire*s.estimateTraffic(c) - c.Compute*s.estimateOverlap(c)
+	return c.Compute + max(0, exposed)
+}
+
+// estimateTraffic returns the bytes of a sum as a fraction of those in 32 bits.
+func (s Spec) estimateTraffic(c StepCost) float64 {
+	result := s.SumEncoding()
+	if c.NCCL {
+		result = result.Partial()
+	}
+	const n = allreduce.Block
+	return float64(result.Partial().Bytes(n)+result.Bytes(n)) / float64(2*allreduce.Int32.Bytes(n))
+}
+
+// estimateOverlap returns the fraction of the computation during which the sum can run. A forward pass, the
+// gradient of the images and that of the weights each count as one unit.
+func (s Spec) estimateOverlap(c StepCost) float64 {
+	attack := 0.0
+	if s.hasSeparateAttack() {
+		attack = 2 * float64(s.AdvSteps)
+	}
+	training := 3.0
+	if s.hasRobustLossTerm() { // Gradients are final only in the second of its backward passes.
+		training *= 2
+	}
+	if s.AdvAWP > 0 {
+		training *= 2
+	}
+	overlap := 2 / float64(c.Shards)
+	if s.AdvAhead {
+		overlap += attack
+	}
+	return overlap / (attack + training)
+}
+
+// AdviseOnNetwork lists the options that would speed up a job whose steps wait for the network for the given seconds,
+// each with its gain in images per second. It derives c.Wire from that wait.
+func (s Spec) AdviseOnNetwork(c StepCost, wait float64) string {
+	const minGain = 1.05
+	c.Wire = (wait + c.Compute*s.estimateOverlap(c)) / s.estimateTraffic(c)
+	var gains []string
+	suggest := func(flags string, step float64) {
+		if gain := (c.Compute + wait) / step; gain >= minGain {
+			gains = append(gains, fmt.Sprintf("%.1fx with %s", gain, flags))
+		}
+	}
+
+	narrow := s
+	for _, bits := range []int{16, 8} {
+		narrower := s
+		narrower.SumBits = bits
+		if s.Shards <= narrower.MaxShards() && minGain*narrower.EstimateStep(c) <= narrow.EstimateStep(c) {
+			narrow = narrower
+			suggest(fmt.Sprint("--sum-bits ", bits), narrow.EstimateStep(c))
+		}
+	}
+
+	if !s.AdvAhead && s.FindAheadObstacle() == "" {
+		ahead := s
+		ahead.AdvAhead = true
+		suggest("--adv-ahead", ahead.EstimateStep(c))
+		both := narrow
+		both.AdvAhead = true
+		if minGain*both.EstimateStep(c) <= min(ahead.EstimateStep(c), narrow.EstimateStep(c)) {
+			suggest(fmt.Sprint("--adv-ahead --sum-bits ", both.SumBits), both.EstimateStep(c))
+		}
+	}
+
+	doubled := c
+	doubled.Wire /= 2 // per image
+	flag := "--scale-batch"
+	if s.FindScalingObstacle() != "" {
+		flag = "--batch-size"
+	}
+	suggest("twice the batch ("+flag+")", s.EstimateStep(doubled))
+	return "estimated speed-up, if bandwidth is the limit: " + strings.Join(gains, ", ") + "; these change the weights: see mp help scaling"
+}

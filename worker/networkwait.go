@@ -1,0 +1,59 @@
+package worker
+
+import (
+	"fmt"
+	"slices"
+
+	"mp/protocol/mppb"
+	"mp/run/job"
+	"mp/run/metrics"
+)
+
+// A job reports its wait for the network once that has taken this fraction of so many consecutive steps.
+const (
+	slowNetworkFraction = 0.15
+	slowNetworkSteps    = 20
+)
+
+// reportNetworkWait follows each step. The writer logs the wait and its remedies once for each number of workers.
+func (v *viewRun) reportNetworkWait() {
+	t := v.timer.breakdown()
+	if t.Communication < slowNetworkFraction*t.Step || !v.canJudgeNetwork() {
+		v.timer.slowSteps = 0
+		return
+	}
+	v.timer.slowSteps++
+	kind := fmt.Sprint("network of ", len(v.view.Members))
+	if v.timer.slowSteps < slowNetworkSteps || slices.Contains(v.loggedWarnings, kind) {
+		return
+	}
+	v.loggedWarnings = append(v.loggedWarnings, kind)
+
+	spec := *v.spec()
+	spec.Shards = v.totalShards()
+	cost := job.StepCost{
+		Compute: t.Step - t.Communication,
+		Shards:  max(1, len(v.self().Shards)),
+		NCCL:    v.nccl.isActive() && v.nccl.hierarchy == nil,
+	}
+	v.emitMessage(metrics.Message{
+		Topic:  "network",
+		Text:   fmt.Sprintf("%d workers wait for the network for %.0f %% of each step", len(v.view.Members), 100*t.Communication/t.Step),
+		Advice: spec.AdviseOnNetwork(cost, t.Communication),
+	})
+}
+
+// canJudgeNetwork reports whether this is the writer of a view with several machines, and its steps are typical of the job.
+func (v *viewRun) canJudgeNetwork() bool {
+	isRemote := func(m *mppb.Member) bool { return m.Machine != v.self().Machine }
+	if !v.isWriter || !slices.ContainsFunc(v.view.Members, isRemote) {
+		return false
+	}
+	for rank, m := range v.view.Members {
+		if mayBeCopying := len(m.Shards) == 0 && !slices.Contains(v.plan.holders, rank); mayBeCopying {
+			return false
+		}
+	}
+	startsNCCL := v.nccl != nil && v.nccl.phase < ncclActive
+	return !startsNCCL && v.position().Epoch >= v.spec().AdvStart
+}
