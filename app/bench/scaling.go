@@ -60,13 +60,8 @@ func scalingSystems() []scalingSystem {
 
 // calculateEfficiency returns the efficiency at a wireRatio, if the link is busy from the start of the backward pass.
 func (s scalingSystem) calculateEfficiency(ratio float64) float64 {
-	const attack, forward, backward = 2. * scalingAttackSteps, 1., 2. // costs in forward passes
-	exposed := forward
-	if !s.advAhead {
-		exposed += attack
-	}
-	meanBits := float64(max(s.sumBits, 16)+s.sumBits) / 2 // the reduce-scatter needs at least 16
-	return 1 / max(1, exposed/(attack+forward+backward)+ratio*meanBits/32)
+	spec := job.Spec{Adversarial: job.AdversarialPGD, AdvSteps: scalingAttackSteps, AdvAhead: s.advAhead, SumBits: s.sumBits}
+	return 1 / spec.EstimateStep(job.StepCost{Compute: 1, Wire: ratio, Shards: 1})
 }
 
 // Scaling compares the efficiency of adversarial training on throttled links with DistributedDataParallel's. Each system's
