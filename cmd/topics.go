@@ -30,6 +30,7 @@ func manualParts() []manualPart {
 		{"Guides", []topic{
 			{"datasets", "Layouts, labels, splits and sizes of your images"},
 			{"training", "Train, resume, balance, augment and use GPUs"},
+			{"scaling", "From one GPU to 64, also on slow networks"},
 			{"models", "Built-in networks, checkpoints and fine-tuning"},
 			{"own-networks", "Train your own PyTorch model"},
 			{"evaluation", "Metrics, predictions, explanations and export"},
