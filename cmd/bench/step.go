@@ -68,8 +68,8 @@ func newBenchStepCommand(e *cli.Env) *cobra.Command {
 	f.IntVar(&o.Threads, "threads", 0, "CPU threads per process; 0: one per core, with --workers 1")
 	f.IntVar(&o.Workers, "workers", 0, "worker processes, compared with DistributedDataParallel; 0: a single process")
 	f.IntVar(&o.Shards, "shards", 0, "with --workers: shards per batch; 0: as in mp train")
-	f.IntSliceVar(&o.LinkGPUs, "link-gpus", nil, "measure the efficiency of adversarial training on links throttled as for these numbers of GPUs, "+
-		"such as 16,64; needs root")
+	f.IntSliceVar(&o.LinkGPUs, "link-gpus", nil, "measure the efficiency of adversarial training on links throttled as for each number of GPUs, "+
+		"such as 16,64; needs root; default: measure the speed of a step")
 	f.BoolVar(&o.ByCPU, "cpu-time", false, "compare the CPU time of one thread, which other load affects less")
 	f.Float64Var(&o.Seconds, "seconds", 3, "seconds per measurement, at least one step after the warm-up")
 	f.IntVar(&o.Repetitions, "repetitions", 3, "pairs of measurements; with --link-gpus: steps per measurement, 5")
