@@ -69,11 +69,14 @@ func summarizeModel(ctx context.Context, s job.Spec, options model.Options, size
 		return nil, err
 	}
 	defer device.Close()
-	tensorsPerParam := int64(1) // of the optimizer and the EMA
+	tensorsPerParam := int64(1) // of the optimizer, the EMA and the previous weights
 	if s.Optimizer != job.SGD {
 		tensorsPerParam = 2
 	}
 	if s.EMA > 0 {
+		tensorsPerParam++
+	}
+	if s.AdvAhead {
 		tensorsPerParam++
 	}
 	err = device.Do(ctx, func(scope *ops.Scope) error {
