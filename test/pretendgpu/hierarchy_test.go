@@ -76,8 +76,15 @@ func TestTwoMachinesLoseAGPUAndThenAMachine(t *testing.T) {
 
 func TestTwoMachinesReshardAndVerify(t *testing.T) {
 	testenv.Long(t)
+	t.Run("plain", func(t *testing.T) { checkReshardedRunVerifies(t, pgdOnEightShards) })
+	t.Run("attacked ahead", func(t *testing.T) {
+		checkReshardedRunVerifies(t, aheadWithNarrowSums+" --adversarial pgd --shards 8 --scale-batch 2")
+	})
+}
+
+func checkReshardedRunVerifies(t *testing.T, flags string) {
 	data := generateImages(t, 280)
-	args, _ := withWideNet(t, 16, pgdOnEightShards+" --batch-size 56 --epochs 10 --reshard-after 1ms")
+	args, _ := withWideNet(t, 16, flags+" --batch-size 56 --epochs 10 --reshard-after 1ms")
 	c := loseGPU(t, data, args)
 	testutil.WaitUntil(t, "the job is resharded", func() bool { return strings.Contains(c.outputOf("coordinator"), "7 shards instead of 8") })
 	c.kill("b")
