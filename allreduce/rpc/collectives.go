@@ -53,11 +53,14 @@ func (o *operation) finish(err error) error {
 	return nil
 }
 
-// sendCredits tells the senders of both incoming streams which of their shared-memory buffers can
+// sendCredits tells the senders of the operation's streams which of their shared-memory buffers can
 // be reused.
 func (o *operation) sendCredits() error {
 	if err := o.stream.sendCredits(); err != nil {
 		return err
+	}
+	if o.op != opSum { // The shortcut belongs to the sum, which may run concurrently with a Max.
+		return nil
 	}
 	return o.stream.group.shortcut.sendCredits()
 }
