@@ -190,7 +190,7 @@ func TestAddAndRemoveCoordinators(t *testing.T) {
 			if id != "a" {
 				address = listeners[id].Addr().String()
 			}
-			cfg.Peers = append(cfg.Peers, Peer{id, address})
+			cfg.Peers = append(cfg.Peers, Peer{ID: id, Address: address})
 		}
 		n := &testNode{cfg: cfg, faults: newFaultyStore()}
 		n.cfg.hooks.logs = n.faults.wrap

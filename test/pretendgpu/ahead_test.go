@@ -20,7 +20,7 @@ func TestAttackAheadInGraphs(t *testing.T) {
 		settings []string
 		graphs   int // per step
 	}{
-		{"--adversarial pgd --adv-warmup 0.5 --epochs 2 --shards 2", []string{"PRETEND_GPUS=2"}, 2},
+		{"--adversarial pgd --adv-warmup 0.5 --epochs 2 --shards 2", []string{"PRETEND_GPUS=2"}, 3}, // the first step of an epoch attacks twice
 		{"--adversarial trades --adv-batch-norm train --adv-awp 0.005 --shards 8", []string{"PRETEND_GPUS=2", "MP_ALLREDUCE=ring"}, 2},
 		{"--adversarial apgd --precision bf16 --optimizer muon --sum-bits 16", []string{"PRETEND_GPUS=2"}, 2},
 		{"--adversarial mart", []string{"PRETEND_GPUS=1"}, 1},
