@@ -53,10 +53,15 @@ type Device struct {
 	uuid       string
 	libraries  cudalibs.Versions
 
+	computeCapability int // of a GPU: 10*major + minor
+
 	graphBytes       atomic.Int64 // memory held by CUDA graphs
 	graphsDisabled   atomic.Bool  // by the user
 	reportedFailures atomic.Int64 // failed allocations that were returned as errors since the last checkAllocations
 	allocating       sync.RWMutex // held for reading by other threads from an allocation until its failure is counted
+	communicators    atomic.Int64 // open NCCL communicators
+
+	failure atomic.Pointer[DeviceError] // the GPU's first persistent error; nil: none
 
 	// Only the device's thread accesses the following fields.
 	activeThreads     int                     // current intra-op threads; differs from threads during DoYielding's long tasks
@@ -140,6 +145,7 @@ func (d *Device) initialize() error {
 		return err
 	}
 	d.activeThreads = d.config.Threads
+	d.libraries.Libtorch = LibtorchVersion()
 	if d.config.GPU == CPU {
 		var native C.int
 		err := statusError(C.mp_cpu_bf16(&native, &message[0]), "query bfloat16 support", &message)
@@ -147,6 +153,7 @@ func (d *Device) initialize() error {
 		d.arithmetic = "a CPU with " + C.GoString(C.mp_cpu_kind())
 		return err
 	}
+	d.watchForFailure()
 	return d.initializeGPU(&message)
 }
 
@@ -175,7 +182,11 @@ func (d *Device) Do(ctx context.Context, f func(s *Scope) error) error {
 // submit runs work on the device's thread and returns its error.
 func (d *Device) submit(ctx context.Context, work func() error) error {
 	result := make(chan error, 1)
-	run := func() { result <- work() }
+	run := func() {
+		err := work()
+		d.exitIfFailed(err)
+		result <- err
+	}
 	select {
 	case d.work <- run:
 		return <-result

@@ -34,7 +34,17 @@ type DeviceError struct {
 	Advice string // how to fix it; may be empty
 
 	counted bool // by Device.countReported
+	origin  origin
 }
+
+// origin is the cause of a persistent CUDA error, after which the process cannot use its GPU.
+type origin int
+
+const (
+	originNone     origin = iota // the error is not persistent
+	originKernel                 // probably a bug in a kernel, which would recur on another GPU
+	originHardware               // the GPU or its driver
+)
 
 func (t *DeviceError) Error() string {
 	text := fmt.Sprintf("%s: %v", t.Text, t.Kind)
@@ -57,15 +67,40 @@ type knownError struct {
 	advice string
 }
 
+// faultyAdvice is for an error that the GPU may or may not have caused.
+const faultyAdvice = "start again; if the error recurs, check nvidia-smi -q and the kernel log, and use another --gpu"
+
+// hardwareAdvice is for originHardware.
+const hardwareAdvice = "the GPU or its driver is at fault, not the job; check nvidia-smi -q and the Xid errors in the kernel log, " +
+	"and reset the GPU or use another"
+
+// findOrigin returns the cause of the persistent error that a message contains, by the texts of cudaGetErrorString.
+func findOrigin(message string) origin {
+	contains := func(part string) bool { return strings.Contains(message, part) }
+	hardware := []string{
+		"uncorrectable ECC error", "uncorrectable NVLink error", "over nvlink or a hardware error",
+		"CUDA error: unknown error", "failed to initialise: unknown error", // as after a GPU has fallen off the bus
+	}
+	kernel := []string{
+		"illegal memory access", "illegal instruction", "misaligned address", "device-side assert", "hardware stack error",
+		"invalid program counter", "operation not supported on global/shared address space",
+		"unspecified launch failure", "launch timed out", // Hardware causes these too, and then fails in the next process.
+	}
+	switch {
+	case slices.ContainsFunc(hardware, contains):
+		return originHardware
+	case slices.ContainsFunc(kernel, contains):
+		return originKernel
+	}
+	return originNone
+}
+
 // knownErrors returns the errors that are recognised by a substring of their message. The first match
 // wins. Any other error of CUDA or its libraries is attributed to this GPU, so that another GPU may
 // retry the work.
 func knownErrors() []knownError {
 	update := driverUpdateAdvice()
-	const (
-		busy   = "the GPU is in exclusive or prohibited compute mode (see nvidia-smi); wait, or use another --gpu"
-		faulty = "start again; if the error recurs, check nvidia-smi -q and the kernel log, and use another --gpu"
-	)
+	const busy = "the GPU is in exclusive or prohibited compute mode (see nvidia-smi); wait, or use another --gpu"
 	return []knownError{
 		{"can't allocate memory", ErrOutOfMemory, ""}, // the CPU's allocator
 		{"out of memory", ErrOutOfMemory, ""},
@@ -85,15 +120,11 @@ func knownErrors() []knownError {
 		{"busy or unavailable", ErrDevice, busy},
 		{"exclusive-thread device already in use", ErrDevice, busy},
 		{"system not yet initialized", ErrDevice, "start nvidia-fabricmanager, which GPUs joined by NVSwitch need"},
-		{"uncorrectable", ErrDevice, faulty},
-		{"illegal memory access", ErrDevice, faulty},
-		{"device-side assert", ErrDevice, faulty},
-		{"unspecified launch failure", ErrDevice, faulty},
-		{"CUDA error", ErrDevice, faulty},
-		{"CUDA driver error", ErrDevice, faulty},
-		{"CUDA unknown error", ErrDevice, faulty},
-		{"cudaGetDeviceCount()", ErrDevice, faulty},
-		{"cuDNN error", ErrDevice, faulty},
+		{"CUDA error", ErrDevice, faultyAdvice},
+		{"CUDA driver error", ErrDevice, faultyAdvice},
+		{"CUDA unknown error", ErrDevice, faultyAdvice},
+		{"cudaGetDeviceCount()", ErrDevice, faultyAdvice},
+		{"cuDNN error", ErrDevice, faultyAdvice},
 	}
 }
 
@@ -105,14 +136,23 @@ var invalidCallMessages = []string{
 }
 
 // classifyError converts a message from libtorch or CUDA into an error, which is a *DeviceError if the
-// message is recognised.
-func classifyError(text string) error {
+// message is recognised or the GPU has failed. After a hardware error it may end the process: see failure.go.
+func classifyError(text string) error { return checkWatchedGPU(matchError(text)) }
+
+// matchError is classifyError by the message alone.
+func matchError(text string) error {
 	text, _, _ = strings.Cut(text, "\n")
 	for _, paragraph := range []string{" Including non-PyTorch memory", " Of the allocated memory"} { // allocator details
 		text, _, _ = strings.Cut(text, paragraph)
 	}
 	if slices.ContainsFunc(invalidCallMessages, func(part string) bool { return strings.Contains(text, part) }) {
 		return errors.New(text)
+	}
+	switch o := findOrigin(text); o {
+	case originHardware:
+		return &DeviceError{Text: text, Kind: ErrDevice, Advice: hardwareAdvice, origin: o}
+	case originKernel:
+		return &DeviceError{Text: text, Kind: ErrDevice, Advice: faultyAdvice, origin: o}
 	}
 	for _, t := range knownErrors() {
 		if strings.Contains(text, t.text) {

@@ -39,6 +39,7 @@ func (d *Device) initializeGPU(message *[C.MP_ERR]C.char) error {
 	}
 	g := driver.GPUs[gpu]
 	d.arithmetic = g.Arithmetic()
+	d.computeCapability = 10*g.Major + g.Minor
 	// libtorch's default for matrix products depends on the environment.
 	if err := statusError(C.mp_tf32(0, &message[0]), "disable TF32", message); err != nil {
 		return err
@@ -46,7 +47,8 @@ func (d *Device) initializeGPU(message *[C.MP_ERR]C.char) error {
 	d.tryKernels(driver, message)
 	var cudnn, cublas C.int64_t
 	C.mp_cuda_versions(&cudnn, &cublas)
-	d.libraries = cudalibs.Versions{CuDNN: formatVersion(int64(cudnn)), CuBLAS: formatVersion(int64(cublas))}
+	d.libraries.CuDNN = formatVersion(int64(cudnn))
+	d.libraries.CuBLAS = formatVersion(int64(cublas))
 	d.uuid, d.monitor = g.UUID, openMonitor(g.BusID)
 	return nil
 }
@@ -108,7 +110,7 @@ func (s *Scope) TF32(allow bool) (before bool) {
 // reproducibility only for the same architecture and number of multiprocessors.
 func (d *Device) Arithmetic() string { return d.arithmetic }
 
-// Libraries returns the versions of cuDNN and cuBLAS, such as "9.19.0", which affect rounding too; empty for a CPU.
+// Libraries returns the versions of libtorch and, for a GPU, of cuDNN and cuBLAS, which affect rounding too.
 func (d *Device) Libraries() cudalibs.Versions { return d.libraries }
 
 // formatVersion formats a version of the form major*10000 + minor*100 + patch; empty for 0.

@@ -1,10 +1,12 @@
 package ops
 
 // #include "csrc/collectives.h"
+// #include "csrc/fallback.h"
 // #include "csrc/wordsum.h"
 import "C"
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"runtime"
@@ -13,6 +15,8 @@ import (
 	"unsafe"
 
 	torch "github.com/wangkuiyi/gotorch"
+
+	"mp/internal/fastpath"
 )
 
 // NCCLEnvironment returns the variables that a process must set before its first use of NCCL, which reads them once; an empty value
@@ -61,18 +65,36 @@ type Communicator struct {
 
 var errCommunicatorClosed = errors.New("the NCCL communicator is closed")
 
-// NewCommunicator starts to initialise a communicator in the background; see Ready.
+// NCCLInitTimeout limits the initialisation of a communicator.
+const NCCLInitTimeout = 2 * time.Minute
+
+// NewCommunicator starts to initialise a communicator in the background; see Ready. It waits for the device's
+// thread, which must not be the caller.
 func (d *Device) NewCommunicator(id []byte, rank, size int) (*Communicator, error) {
 	if len(id) != C.MP_NCCL_ID {
 		return nil, fmt.Errorf("initialise NCCL: the ID has %d bytes, not %d", len(id), C.MP_NCCL_ID)
 	}
+	if err := d.emptyCache(); err != nil {
+		return nil, err
+	}
+
+	defer d.FastPaths().Enter(fastpath.NCCL, "ncclCommInitRankConfig", NCCLInitTimeout)()
 	var message [C.MP_ERR]C.char
 	var comm *C.mp_nccl
 	status := C.mp_nccl_init(cPointer[C.char](id), C.int(rank), C.int(size), C.int(d.config.GPU), &comm, &message[0])
 	if err := ncclError(status, "initialise NCCL", &message); err != nil {
 		return nil, err
 	}
+	d.communicators.Add(1)
 	return &Communicator{comm: comm, device: d, rank: rank, size: size}, nil
+}
+
+// emptyCache returns the memory that libtorch has cached to the driver, from which NCCL allocates. It uses the
+// device's thread, because libtorch frees nothing during a capture.
+func (d *Device) emptyCache() error {
+	return d.submit(context.Background(), func() error {
+		return statusError(C.mp_cuda_empty_cache(C.int(d.config.GPU), &d.errorBuffer[0]), "free cached GPU memory", &d.errorBuffer)
+	})
 }
 
 // Ready reports whether initialisation is complete. It does not block.
@@ -151,13 +173,18 @@ func (c *Communicator) Close() {
 	defer c.mu.Unlock()
 	C.mp_nccl_free(c.comm)
 	c.comm = nil
+	c.device.communicators.Add(-1)
 }
 
-// ncclError is like statusError but does not diagnose the device: the caller falls back to the
-// ring, where a faulty GPU fails again.
+// ncclError is like statusError but blames the device only for a persistent error. After any other, the caller
+// falls back to the ring.
 func ncclError(status C.int, what string, message *[C.MP_ERR]C.char) error {
 	if status == C.MP_OK {
 		return nil
 	}
-	return fmt.Errorf("%s: %s", what, C.GoString(&message[0]))
+	text := C.GoString(&message[0])
+	if failure := asPersistent(classifyError(text)); failure != nil {
+		return fmt.Errorf("%s: %w", what, failure)
+	}
+	return fmt.Errorf("%s: %s", what, text)
 }

@@ -23,7 +23,7 @@ import (
 	"mp/internal/fastpath"
 )
 
-// CUDA graphs and the resident dataset use GPU memory only for speed. This file makes them yield when
+// CUDA graphs, the resident dataset and NCCL use GPU memory only for speed. This file makes them yield when
 // any allocation fails.
 //
 // A failed allocation is not always reported. If a convolution's workspace does not fit, libtorch tries
@@ -41,7 +41,7 @@ const otherAlgorithmWarning = "a convolution's workspace did not fit in GPU memo
 	"from those of a GPU with more free memory, and from the replay of `mp verify`; lower --batch-size or raise --shards to avoid that"
 
 // errMustRestart fails all work in a worker that gets the usual bits only in a new process.
-var errMustRestart = fmt.Errorf("a convolution's workspace did not fit beside CUDA graphs and the resident dataset, "+
+var errMustRestart = fmt.Errorf("a convolution's workspace did not fit beside CUDA graphs, the resident dataset or NCCL, "+
 	"so the process must restart without them: %w", ErrOutOfMemory)
 
 // FastPaths returns the journal of the device's fast paths.
@@ -89,6 +89,9 @@ func (d *Device) checkAllocations(err error) error {
 		d.disableForMemory(fastpath.Graphs)
 		d.disableForMemory(fastpath.Resident)
 		d.mustRestart = true
+	case d.hasNCCL() && d.FastPaths().SurvivesRestart():
+		d.disableForMemory(fastpath.NCCL)
+		d.mustRestart = true
 	case err != nil && strings.Contains(err.Error(), "unable to find an engine"):
 		d.algorithmChanged = d.algorithmChanged || holdsMemory // The work is repeated, and earlier layers may have switched.
 		return &DeviceError{Text: "no convolution algorithm has a workspace that fits: " + err.Error(), Kind: ErrOutOfMemory, counted: true}
@@ -105,7 +108,7 @@ func (d *Device) checkAllocations(err error) error {
 }
 
 // yieldMemory disables one fast path if err is a lack of GPU memory: CUDA graphs first, because they gain
-// less per byte. It then returns a YieldError, and otherwise err.
+// less per byte, and NCCL last, because all workers lose it. It then returns a YieldError, and otherwise err.
 func (d *Device) yieldMemory(err error) error {
 	if d.IsCPU() || d.mustRestart || !errors.Is(err, ErrOutOfMemory) {
 		return err
@@ -121,6 +124,8 @@ func (d *Device) yieldMemory(err error) error {
 		d.freeGraphs()
 	case d.hasResidents():
 		d.disableForMemory(fastpath.Resident)
+	case d.hasNCCL():
+		d.disableForMemory(fastpath.NCCL)
 	default:
 		return err
 	}
@@ -128,10 +133,15 @@ func (d *Device) yieldMemory(err error) error {
 }
 
 func (d *Device) disableForMemory(p fastpath.Path) {
-	isInUse := p == fastpath.Graphs && d.GraphsEnabled() || p == fastpath.Resident && d.hasResidents()
-	if isInUse {
+	isInUse := map[fastpath.Path]bool{fastpath.Graphs: d.GraphsEnabled(), fastpath.Resident: d.hasResidents(), fastpath.NCCL: d.hasNCCL()}
+	if isInUse[p] {
 		d.FastPaths().DisableForJob(p, fmt.Sprintf("GPU memory ran out, so this job continues without %s, with the same weights", p))
 	}
+}
+
+// hasNCCL reports whether a communicator holds memory that it has not been asked to yield yet.
+func (d *Device) hasNCCL() bool {
+	return d.communicators.Load() > 0 && d.FastPaths().Enabled(fastpath.NCCL)
 }
 
 func (d *Device) hasResidents() bool {

@@ -47,6 +47,7 @@ type ClusterConfig struct {
 	DeviceName string // "cpu:0", "cuda:1"; unique on a machine
 	Name       string // for display; may be empty
 	Token      string // may be empty
+	SharesGPU  bool   // workers with other names may use the same GPU
 	// The coordinator resolves a job's automatic options from the processor type and the core
 	// counts of this process and machine.
 	Processor           job.Processor

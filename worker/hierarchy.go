@@ -20,7 +20,7 @@ func (n *ncclGroup) connectSubrings(ctx context.Context) (allreduce.Voter, error
 	if !ok {
 		return nil, errors.New("the group cannot form subrings")
 	}
-	ctx, cancel := context.WithTimeout(ctx, ncclInitTimeout)
+	ctx, cancel := context.WithTimeout(ctx, ops.NCCLInitTimeout)
 	defer cancel()
 	if h := n.hierarchy; h != nil {
 		if err := h.Connect(ctx, group); err != nil {

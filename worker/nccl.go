@@ -17,7 +17,6 @@ import (
 )
 
 const (
-	ncclInitTimeout = 2 * time.Minute
 	// ncclSumTimeout starts once every member has started the sum, so a slow loader cannot trigger
 	// it. In a hierarchical sum it applies to each bucket.
 	ncclSumTimeout = 30 * time.Second
@@ -120,7 +119,7 @@ func (n *ncclGroup) run(ctx context.Context) {
 func (n *ncclGroup) createCommunicator(ctx context.Context) (comm *ops.Communicator, err error) {
 	v := n.v
 	if v.rank == n.ranks[0] && ctx.Err() == nil {
-		leave := v.device.FastPaths().Enter(fastpath.NCCL, "ncclGetUniqueId", ncclInitTimeout)
+		leave := v.device.FastPaths().Enter(fastpath.NCCL, "ncclGetUniqueId", ops.NCCLInitTimeout)
 		id, err := ops.NewCommunicatorID()
 		leave()
 		if err != nil {
@@ -132,8 +131,8 @@ func (n *ncclGroup) createCommunicator(ctx context.Context) (comm *ops.Communica
 	}
 	select {
 	case id := <-n.id:
-		defer v.device.FastPaths().Enter(fastpath.NCCL, "the initialisation of NCCL", ncclInitTimeout+ncclAbortTimeout)()
 		comm, err = v.device.NewCommunicator(id, slices.Index(n.ranks, v.rank), len(n.ranks))
+		defer v.device.FastPaths().Enter(fastpath.NCCL, "the initialisation of NCCL", ops.NCCLInitTimeout+ncclAbortTimeout)()
 	case <-ctx.Done():
 		err = ctx.Err()
 	}
@@ -143,8 +142,8 @@ func (n *ncclGroup) createCommunicator(ctx context.Context) (comm *ops.Communica
 		if ready, err = comm.Ready(); ready {
 			break
 		}
-		if err == nil && time.Since(start) > ncclInitTimeout {
-			err = fmt.Errorf("initialisation did not complete within %s", ncclInitTimeout)
+		if err == nil && time.Since(start) > ops.NCCLInitTimeout {
+			err = fmt.Errorf("initialisation did not complete within %s", ops.NCCLInitTimeout)
 		}
 		time.Sleep(10 * time.Millisecond)
 	}

@@ -102,10 +102,9 @@ func (a *ConsoleFilter) goodput() metrics.GoodputReport {
 // files, which cover earlier invocations, with the events of this one.
 func (a *ConsoleFilter) Findings(dir string) metrics.Findings {
 	var all metrics.Findings
-	for name, keyword := range map[string]string{rundir.EventsFile: metrics.TopicOverfitting,
-		rundir.MetricsFile: string(metrics.KindValidation)} {
-		scanEvents(filepath.Join(dir, name), keyword, all.Add)
-	}
+	scanEvents(filepath.Join(dir, rundir.EventsFile), metrics.TopicOverfitting, all.Add)
+	scanEvents(filepath.Join(dir, rundir.EventsFile), metrics.TopicGPUCheck, all.Add)
+	scanEvents(filepath.Join(dir, rundir.MetricsFile), string(metrics.KindValidation), all.Add)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	all.Merge(a.findings)

@@ -306,6 +306,8 @@ func (t *Trainer) waitForJob(userCtx, ctx context.Context, srv *server.Server, p
 		if gone, why := processes.allExited(); gone {
 			if j.Update == 0 && t.Fresh {
 				why = fmt.Errorf("%w: %w", ErrNotStarted, why)
+			} else if errors.As(why, new(deviceError)) {
+				why = fmt.Errorf("%w; resume with: %s", why, shell.Command("mp train --resume {}", t.runDir.currentPath()))
 			}
 			return nil, fmt.Errorf("%w: %w", errWorkersExited, why)
 		}

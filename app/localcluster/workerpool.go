@@ -26,6 +26,9 @@ type workerPool struct {
 	err     error                        // most significant error of the workers that are not restarted
 }
 
+// deviceError is the error of a worker whose GPU failed. The run can be resumed on another.
+type deviceError struct{ error }
+
 // tryDrop removes s from the live workers unless it is the last one, and reports whether it did.
 func (c *workerPool) tryDrop(s *process.Supervisor) bool {
 	c.mu.Lock()
@@ -98,6 +101,8 @@ func (c *workerPool) recordExit(s *process.Supervisor, last *process.Process, lo
 			s.Config.Name, last.ExitReason())
 	case err != nil:
 		c.err = err
+	case lost && last.DeviceFailure != "":
+		c.err = deviceError{fmt.Errorf("%s: %s", s.Config.Name, last.DeviceFailure)}
 	case lost && last.Code == exitcode.BadInput:
 		c.err = fmt.Errorf("%w: %s", job.ErrConfig, process.LastLine(last.Log, s.Config.Name))
 	case lost && c.err == nil:

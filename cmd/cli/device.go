@@ -88,7 +88,7 @@ func OpenDevice(name string, threads int) (*ops.Device, error) {
 }
 
 // newUnsupervisedJournal returns the journal of fast paths of a command that nothing restarts. A
-// native call cannot be canceled, so one that is stuck ends the process with advice.
+// native call cannot be canceled, so one that is stuck ends the process with advice, as does a failed GPU.
 func newUnsupervisedJournal() *fastpath.Journal {
 	journal := fastpath.New()
 	journal.OnStuck = func(p fastpath.Path, cause string) {
@@ -97,6 +97,10 @@ func newUnsupervisedJournal() *fastpath.Journal {
 			advice = "run the command again with --cuda-graphs=false"
 		}
 		fmt.Fprintf(os.Stderr, "mp: %s: %s\n", cause, advice)
+		os.Exit(exitcode.Failed)
+	}
+	journal.OnDeviceFailure = func(cause error) {
+		fmt.Fprintf(os.Stderr, "mp: %v\n", cause)
 		os.Exit(exitcode.Failed)
 	}
 	return journal

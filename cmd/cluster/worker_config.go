@@ -68,23 +68,30 @@ func runWorker(ctx context.Context, e *cli.Env, o workerOptions, m *health.Monit
 	return service.Run(ctx, service.Config{Worker: c, NATSCreds: o.natsCreds, Monitor: m, Scraped: o.monitor != "", OnCreate: node.Store})
 }
 
-// stuckReportTimeout limits how long a stuck worker delays its exit for an unreachable coordinator.
-const stuckReportTimeout = 10 * time.Second
+// exitReportTimeout limits how long a worker that cannot use its GPU delays its exit for an unreachable coordinator.
+const exitReportTimeout = 10 * time.Second
 
-// openJournal returns the journal of fast paths that the supervisor keeps. A native call that is stuck
-// ends the process at once, because an orderly shutdown would wait for the same GPU. If node is set by
+// openJournal returns the journal of fast paths that the supervisor keeps. A native call that is stuck or
+// a failed GPU ends the process at once, because an orderly shutdown needs the same GPU. If node is set by
 // then, it first tells the coordinator, which would otherwise take the worker for killed.
 func openJournal(e *cli.Env, log *slog.Logger, node *atomic.Pointer[worker.Worker]) *fastpath.Journal {
+	reportAndExit := func(cause error) {
+		if w := node.Load(); w != nil {
+			ctx, cancel := context.WithTimeout(context.Background(), exitReportTimeout)
+			w.ReportFailure(ctx, cause)
+			cancel()
+		}
+		os.Exit(exitcode.Failed)
+	}
 	descriptor, _ := e.Lookup(fastpath.Variable)
 	journal := fastpath.Inherit(descriptor)
 	journal.OnStuck = func(p fastpath.Path, cause string) {
 		log.Error(cause, "disabled", p)
-		if w := node.Load(); w != nil {
-			ctx, cancel := context.WithTimeout(context.Background(), stuckReportTimeout)
-			w.ReportFailure(ctx, errors.New(cause))
-			cancel()
-		}
-		os.Exit(exitcode.Failed)
+		reportAndExit(errors.New(cause))
+	}
+	journal.OnDeviceFailure = func(cause error) {
+		log.Error(cause.Error())
+		reportAndExit(cause)
 	}
 	return journal
 }
@@ -95,6 +102,7 @@ func (o workerOptions) baseConfig(ctx context.Context, e *cli.Env) (c worker.Con
 	c = worker.DefaultConfig()
 	c.Name, c.Listen, c.Advertise, c.Scratch, c.LocalPaths = o.name, o.listen, o.advertise, o.scratch, o.localPaths
 	c.JobKey, c.ThenShare, c.ExpectedWorkers = o.jobKey, o.thenShare, o.expectedWorkers
+	c.SharesGPU = o.sharesGPU
 	c.Version, c.Logger = cli.Version(), e.Logger(slog.LevelInfo)
 	// Only the first process reports its join to the supervisor; arithmeticJSON is set in one that
 	// has re-executed itself with another arithmetic.

@@ -47,6 +47,14 @@ type record struct {
 	job   [sha256.Size]byte
 	paths [numPaths]pathRecord
 	stuck [256]byte // the call that ended the last process, padded with zeros
+
+	failure failureRecord
+}
+
+// failureRecord is the persistent device error that ended the last process.
+type failureRecord struct {
+	cause      [1024]byte // padded with zeros
+	isHardware bool
 }
 
 type pathRecord struct {
@@ -60,8 +68,12 @@ type Journal struct {
 	// OnStuck is called when a call exceeds the deadline of Enter, and must end the process, because a
 	// blocked native call cannot be canceled. If it is nil there are no deadlines. Set it before first use.
 	OnStuck func(p Path, cause string)
+	// OnDeviceFailure is called once by FailDevice, and must end the process without using the device or
+	// freeing a tensor. It may be nil. Set it before first use.
+	OnDeviceFailure func(cause error)
 
 	inherited bool // a supervisor holds the record
+	failed    sync.Once
 
 	mu     sync.Mutex
 	record *record
@@ -138,8 +150,7 @@ func (j *Journal) TakeReport(p Path) string {
 func (j *Journal) Enter(p Path, what string, deadline time.Duration) (leave func()) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	r := &j.record.paths[p]
-	r.active++
+	j.record.paths[p].active++
 	var timer *time.Timer
 	if j.OnStuck != nil && deadline > 0 {
 		timer = time.AfterFunc(deadline, func() {
@@ -154,6 +165,7 @@ func (j *Journal) Enter(p Path, what string, deadline time.Duration) (leave func
 		}
 		j.mu.Lock()
 		defer j.mu.Unlock()
+		r := &j.record.paths[p]
 		r.active--
 		if r.completed++; r.completed >= forgiveAfter {
 			r.crashes, r.completed = 0, 0
@@ -168,6 +180,34 @@ func (j *Journal) recordStuck(p Path, cause string) {
 	defer j.mu.Unlock()
 	if j.record.stuck[0] == 0 {
 		copy(j.record.stuck[:], cause)
+	}
+}
+
+// FailDevice records a persistent error of the device, and calls OnDeviceFailure. Later calls block until that
+// returns. Like a crash, the error counts against the paths in use, unless the hardware caused it.
+func (j *Journal) FailDevice(cause error, isHardware bool) {
+	j.failed.Do(func() {
+		j.recordFailure(cause.Error(), isHardware)
+		if j.OnDeviceFailure != nil {
+			j.OnDeviceFailure(cause)
+		}
+	})
+}
+
+// recordFailure leaves the cause for the supervisor: see TakeDeviceFailure. It then continues on a private copy of
+// the record, because whatever fails from now on says nothing about a path.
+func (j *Journal) recordFailure(cause string, isHardware bool) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	shared := j.record
+	j.record = new(*shared)
+
+	copy(shared.failure.cause[:], cause)
+	shared.failure.isHardware = isHardware
+	if isHardware {
+		for p := range shared.paths {
+			shared.paths[p].active = 0
+		}
 	}
 }
 

@@ -1,6 +1,7 @@
 package fastpath
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -79,5 +80,29 @@ func TestInheritIgnoresOtherDescriptors(t *testing.T) {
 		if Inherit(descriptor).Disable(NCCL, "x"); !Inherit(descriptor).Enabled(NCCL) || Inherit(descriptor).SurvivesRestart() {
 			t.Errorf("descriptor %q was used as a journal", descriptor)
 		}
+	}
+}
+
+func TestOnlyKernelErrorsCountAgainstAPath(t *testing.T) {
+	for name, isHardware := range map[string]bool{"hardware": true, "kernel": false} {
+		t.Run(name, func(t *testing.T) {
+			start := newSupervisor(t)
+			for range maxCrashes {
+				j := start()
+				leave := j.Enter(NCCL, "a sum", 0)
+				j.FailDevice(errors.New("an error"), isHardware)
+				// Other goroutines run until the process exits.
+				leave()
+				j.Enter(Resident, "an upload", 0)
+				j.Disable(Graphs, "a capture failed")
+			}
+
+			j := start()
+			for path, want := range map[Path]bool{NCCL: isHardware, Resident: true, Graphs: true} {
+				if got := j.Enabled(path); got != want {
+					t.Errorf("%s enabled: got %v, want %v", path, got, want)
+				}
+			}
+		})
 	}
 }

@@ -34,14 +34,28 @@ func NewFile() (*os.File, error) {
 // deadline, or "" if none did. That process must have exited.
 func TakeStuckCall(journal *os.File) string {
 	var r record
-	offset := int64(unsafe.Offsetof(r.stuck))
-	if _, err := journal.ReadAt(r.stuck[:], offset); err != nil {
-		return ""
-	}
-	if _, err := journal.WriteAt(make([]byte, len(r.stuck)), offset); err != nil {
-		return ""
-	}
+	takeField(journal, unsafe.Offsetof(r.stuck), &r.stuck)
 	return string(bytes.TrimRight(r.stuck[:], "\x00"))
+}
+
+// TakeDeviceFailure returns, once, the arguments with which the journal's last process called FailDevice, or ""
+// if it did not. That process must have exited.
+func TakeDeviceFailure(journal *os.File) (cause string, isHardware bool) {
+	var r record
+	takeField(journal, unsafe.Offsetof(r.failure), &r.failure)
+	return string(bytes.TrimRight(r.failure.cause[:], "\x00")), r.failure.isHardware
+}
+
+// takeField reads a field of the record at offset, and zeroes it in the journal. After an error the field is zero.
+func takeField[T any](journal *os.File, offset uintptr, field *T) {
+	memory := unsafe.Slice((*byte)(unsafe.Pointer(field)), unsafe.Sizeof(*field))
+	_, err := journal.ReadAt(memory, int64(offset))
+	if err == nil {
+		_, err = journal.WriteAt(make([]byte, len(memory)), int64(offset))
+	}
+	if err != nil {
+		clear(memory)
+	}
 }
 
 // Inherit opens the journal whose descriptor is the value of Variable. The descriptor stays open,

@@ -47,6 +47,10 @@ type Process struct {
 	uptime      time.Duration
 	stuckCall   string // set by a Supervisor if the process exited because this call missed its deadline
 
+	// DeviceFailure is set by a Supervisor to the persistent GPU error for which the process exited.
+	DeviceFailure  string
+	HardwareFailed bool // the GPU or its driver caused DeviceFailure
+
 	handle *os.Process
 }
 
@@ -117,7 +121,7 @@ func (p *Process) ExitReason() string {
 	if p.OutOfMemory {
 		return "out of memory (killed by the kernel)"
 	}
-	return cmp.Or(p.stuckCall, p.Cause)
+	return cmp.Or(p.DeviceFailure, p.stuckCall, p.Cause)
 }
 
 // Signal sends s to the child. It does nothing if the child has exited.

@@ -32,6 +32,13 @@ const (
 	oomResetAfter = 10 * time.Minute
 )
 
+// A child is abandoned after maxHardwareFailures consecutive failures of its GPU. One restart is worthwhile, because
+// a new process can use a GPU that has retired a bad page. Running for hardwareResetAfter resets the count.
+const (
+	maxHardwareFailures = 2
+	hardwareResetAfter  = time.Hour
+)
+
 // StopGrace is how long a child may take to exit after SIGTERM. A worker releases its shards within
 // 10 s.
 const StopGrace = 12 * time.Second
@@ -49,6 +56,20 @@ type RestartPolicy struct {
 	Crashes   int  // crashes since the child last ran for StableAfter
 	WasStable bool // the child has run for StableAfter at least once
 	oomKills  int  // consecutive out-of-memory kills
+
+	hardwareFailures int // consecutive failures of its GPU
+}
+
+// onHardwareFailure handles a failure of the child's GPU after the given uptime.
+func (c *RestartPolicy) onHardwareFailure(uptime time.Duration) Decision {
+	if uptime >= hardwareResetAfter {
+		c.hardwareFailures = 0
+	}
+	c.hardwareFailures++
+	if c.hardwareFailures >= maxHardwareFailures {
+		return Decision{Failed: true}
+	}
+	return Decision{Restart: true, Backoff: InitialBackoff}
 }
 
 // OnOOMKill handles an out-of-memory kill after the given uptime. If other workers remain, the
@@ -98,8 +119,8 @@ type Supervisor struct {
 	// Joined reports whether the child that has just exited had joined a cluster. After a failure
 	// other than exitcode.BadInput, such a child is restarted with the initial backoff, because the
 	// coordinator quarantines a bad device and fails a bad job. A child that exits with an error
-	// before its first join is not restarted, unless it gave up a fast path. If Joined is nil, only
-	// exit codes and uptimes count.
+	// before its first join is not restarted, unless it gave up a fast path or its GPU failed. If
+	// Joined is nil, only exit codes and uptimes count.
 	Joined func() bool
 
 	mu      sync.Mutex
@@ -133,6 +154,7 @@ func (s *Supervisor) Run(ctx context.Context) (last *Process, lost bool, err err
 	defer journal.Close()
 
 	var policy RestartPolicy
+	var previous *Process
 	joined := false
 	kills := s.OOMKills
 	if kills == nil {
@@ -157,13 +179,22 @@ func (s *Supervisor) Run(ctx context.Context) (last *Process, lost bool, err err
 		var decision Decision
 		p.OutOfMemory = p.KilledBy == syscall.SIGKILL && kills() > before
 		p.stuckCall = fastpath.TakeStuckCall(journal)
+		p.readDeviceFailure(journal, previous)
+		previous = p
+		hasJoined := s.Joined != nil && s.Joined()
+		joined = joined || hasJoined
+		neverJoined := s.Joined != nil && !joined
 		switch {
-		case s.Joined != nil && s.Joined():
-			joined, policy = true, RestartPolicy{}
+		case p.HardwareFailed:
+			decision = policy.onHardwareFailure(p.uptime)
+		case hasJoined:
+			policy = RestartPolicy{hardwareFailures: policy.hardwareFailures}
 			decision = policy.OnExit(p.Code, 0)
 		case p.stuckCall != "": // cannot recur, because the next process does without that fast path
 			decision = Decision{Restart: true, Backoff: InitialBackoff}
-		case s.Joined != nil && !joined && (p.Code == exitcode.Failed || p.Code == exitcode.BadInput):
+		case p.DeviceFailure != "": // like a crash, it may make the next process give up a fast path
+			decision = policy.OnExit(p.Code, p.uptime)
+		case neverJoined && (p.Code == exitcode.Failed || p.Code == exitcode.BadInput):
 			return p, true, nil
 		case p.OutOfMemory:
 			decision = policy.OnOOMKill(p.uptime, s.TryDrop != nil && s.TryDrop())
@@ -183,6 +214,18 @@ func (s *Supervisor) Run(ctx context.Context) (last *Process, lost bool, err err
 			timer.Stop()
 			return nil, false, nil
 		}
+	}
+}
+
+// readDeviceFailure sets DeviceFailure and HardwareFailed of p, which has exited. previous may be nil.
+func (p *Process) readDeviceFailure(journal *os.File, previous *Process) {
+	p.DeviceFailure, p.HardwareFailed = fastpath.TakeDeviceFailure(journal)
+
+	// A GPU that has fallen off the bus is missing for the next process, which takes that for a wrong --gpu.
+	refusedAtStart := p.Code == exitcode.BadInput && p.uptime < StableAfter
+	if refusedAtStart && previous != nil && previous.HardwareFailed {
+		p.DeviceFailure = previous.DeviceFailure
+		p.HardwareFailed = true
 	}
 }
 
@@ -220,7 +263,8 @@ func (s *Supervisor) reportFailure(p *Process, decision Decision) {
 	var lines []string
 	abandoned := decision.Failed && !p.OutOfMemory
 	exitedEarly := p.uptime < StableAfter && p.Code >= 0
-	if abandoned || exitedEarly || p.Code == exitCrashed {
+	needsOutput := abandoned || exitedEarly || p.Code == exitCrashed
+	if needsOutput && p.DeviceFailure == "" {
 		lines = LastLines(p.Log, failureLogLines)
 	}
 	s.OnFailure(fmt.Sprintf("%s (pid %d) exited after %.1f s: %s; %s", p.Name, p.Pid, p.uptime.Seconds(), p.ExitReason(), next), lines)

@@ -14,4 +14,11 @@ int mp_cuda_failed_allocations(int gpu, int64_t *count, char *err) {
   });
 }
 
+int mp_cuda_empty_cache(int gpu, char *err) {
+  return mp::guard(err, [&] {
+    c10::impl::VirtualGuardImpl(at::kCUDA).synchronizeDevice(static_cast<c10::DeviceIndex>(gpu));
+    c10::getDeviceAllocator(at::kCUDA)->emptyCache();
+  });
+}
+
 void mp_disable_own_cuda(void) { mp::own_cuda = nullptr; }

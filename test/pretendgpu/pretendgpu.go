@@ -9,7 +9,8 @@
 //
 // CUDA graphs follow CUDA's rules. Capture executes nothing, synchronizing during a capture fails and
 // invalidates it, and a launch reads the memory's contents at that time. Only one stream can be
-// captured at a time. csrc/nccl.cc is an inter-process NCCL that enforces NVIDIA's rules.
+// captured at a time. csrc/nccl.cc is an inter-process NCCL that enforces NVIDIA's rules. Ranks
+// share a GPU only with different values of NCCL_HOSTID; the faults of GPU 1 are then those of rank 1.
 //
 // A process selects the simulator through the environment that Environ returns. These variables
 // configure it, with defaults in parentheses:
@@ -27,7 +28,12 @@
 //	PRETEND_DRIVER=12080     the CUDA version that the driver supports (13000)
 //	PRETEND_RUNTIME=12080    the CUDA version that libtorch's runtime reports (13000)
 //	PRETEND_TOOLKIT=12080    the CUDA version that mp's kernels count as compiled with (13000)
-//	PRETEND_SICK=1           every synchronization returns an unknown error
+//	PRETEND_SICK=1           the first synchronization returns an unknown error, which is persistent
+//	PRETEND_ERROR=ecc        a persistent error, "ecc", "unknown" or an illegal "address". The host sees it when it next waits or polls
+//	PRETEND_ERROR_GPU=1      the GPU that has it (0)
+//	PRETEND_ERROR_AFTER=x    it follows a line of PRETEND_LOG that starts with x, such as "graph" or "collective", even without a log
+//	PRETEND_ERROR_AT=30      the number of that line among those of the process (1)
+//	PRETEND_ERROR_ONCE=FILE  only the process that creates this file has the error
 //	PRETEND_NO_WAIT=1        streams do not wait for events, so that results must change: this shows that a test can fail
 //	PRETEND_NCCL=hang        a fault of NCCL: its version is too "old"; on GPU 1, initialisation is "slow" and never completes, or it may "refuse"; sums
 //	                         are "wrong"; or, in one collective, an "error", a "hang", or a "kill" of the process (once, and only with PRETEND_LOG)
@@ -35,20 +41,25 @@
 //	PRETEND_NCCL_AT=30       the number of that collective in its communicator (12)
 //	PRETEND_NCCL_LATER=1     that number grows by this much with each communicator of a process (0)
 //	PRETEND_NCCL_BYTES=64    count only collectives of this size
+//	PRETEND_NCCL_MEMORY=1e8  bytes that a communicator allocates on its GPU (32 MiB)
 //	PRETEND_NO_GRAPHS=1      no stream can be captured
 //	PRETEND_WRONG_GRAPHS=1   a graph skips its last operation
 //	PRETEND_CAPTURE_CRASH=1  every capture kills the process
 //	PRETEND_CAPTURE_HANG=1   every capture blocks forever
 //	PRETEND_HUNG_KERNEL=x    the launch of mp's kernels whose names contain x blocks forever
 //	PRETEND_WRONG_KERNEL=x   mp's kernels whose names contain x are not run
+//	PRETEND_WRONG_OPERATION=x a fault of libtorch's kernels (csrc/faults.h): an average "pool" with padding shifts its channels-last gradient, or "pool-any" in every
+//	                         layout; a convolution has one wrong "channel", one "nan", a "gradient" that is 10 % too large, or a "drift" of 0.1 %
+//	PRETEND_ROUNDING=1       operations round differently from the CPU's, and TF32 truncates operands
 //	PRETEND_WORKSPACE=1e6    bytes that a convolution allocates; where that fails, it rounds differently from then on
 //	PRETEND_IDLE=1           kernels are logged but not run, and results are 0, which leaves the host's part of a step
 //	PRETEND_CUDNN=92000      the version that cuDNN reports (91900)
+//	PRETEND_LIBTORCH=2.12.0  the version that libtorch reports
 //	PRETEND_LOG=FILE         every copy, wait, launch and allocation is written there; ReadLog reads it
 //	PRETEND_LOG_WAITS=1      log only waits, because logging takes time
 //	PRETEND_LOG_BYTES=1      also log the bytes that each operation reads and writes (csrc/traffic.h), and the blocks of mp's kernels
 //
-// MODEL, MEMORY, CAPABILITY, SMS and SPEED take a list for unequal GPUs, such as PRETEND_MEMORY=141,80; its last item repeats.
+// MODEL, MEMORY, CAPABILITY, SMS, SPEED and WRONG_OPERATION take a list for unequal GPUs, such as PRETEND_MEMORY=141,80; its last item repeats.
 // SPEED or either time starts the simulated clock (csrc/clock.cc), which CUDA events read. Without it every interval is 1 ms.
 //
 // It must never be imported outside tests. Start reading at Environ, and at csrc/runtime.h for the runtime.

@@ -69,6 +69,8 @@ func superviseChild(ctx context.Context, c process.Config, log *slog.Logger) (er
 		return err
 	case last == nil, ctx.Err() != nil && last.KilledBy == syscall.SIGTERM: // before it installed its signal handler
 		return fmt.Errorf("stopped while the worker was starting: %w", exitcode.ErrDrained)
+	case last.HardwareFailed: // never 64, which would stop all workers of a Kubernetes job
+		return ChildExit(exitcode.Failed)
 	case last.KilledBy != 0:
 		return ChildExit(128 + last.KilledBy) // as a shell reports it
 	case last.Code != exitcode.Done:

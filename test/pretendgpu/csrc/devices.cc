@@ -1,4 +1,4 @@
-// GPUs, errors and the log of the pretend CUDA runtime. What a GPU is, the driver says.
+// GPUs, error messages and the log of the pretend CUDA runtime. What a GPU is, the driver says.
 #include <cuda.h>
 #include <dlfcn.h>
 #include <unistd.h>
@@ -17,7 +17,6 @@ using namespace pretend;
 namespace {
 
 thread_local int current_gpu;
-thread_local cudaError_t last_error;
 
 int attribute(CUdevice_attribute a, int gpu) {
   int value = 0;
@@ -55,20 +54,19 @@ void pretend::use_context() {
   log("context");
 }
 
-cudaError_t pretend::failed(cudaError_t error) { return last_error = error; }
-
 void pretend::log(const char *format, ...) {
   static FILE *file = getenv("PRETEND_LOG") ? fopen(getenv("PRETEND_LOG"), "ae") : nullptr;
   static const bool only_waits = setting("PRETEND_LOG_WAITS", 0) != 0;
   const Lock lock(mutex());
   Graph *graph = capturing();
   const bool is_written = file && (!only_waits || std::strncmp(format, "wait ", 5) == 0);
-  if (!is_written && !graph && !has_clock()) return;
+  if (!is_written && !graph && !has_clock() && !plants_error()) return;
   char line[512];
   va_list values;
   va_start(values, format);
   vsnprintf(line, sizeof line, format, values);
   va_end(values);
+  if (plants_error() && !graph) count_towards_error(line);
   bool is_launch = false;
   for (const char *work : {"kernel ", "library ", "set ", "copy device ", "collective "}) is_launch |= std::strncmp(line, work, std::strlen(work)) == 0;
   if (is_launch) count_launch();
@@ -140,6 +138,7 @@ cudaError_t cudaDeviceGetStreamPriorityRange(int *least, int *greatest) { return
 cudaError_t cudaDeviceSynchronize() {
   HostWait wait;
   const Lock lock(mutex());
+  if (const cudaError_t lost = error_of_wait(); lost != cudaSuccess) return lost;
   use_context();
   if (const cudaError_t no = refused_in_capture(); no != cudaSuccess) return no;
   log("wait device");
@@ -165,16 +164,10 @@ const char *cudaGetErrorString(cudaError_t error) {
     case cudaErrorNoDevice: return "no CUDA-capable device is detected";
     case cudaErrorNoKernelImageForDevice: return "no kernel image is available for execution on the device";
     case cudaErrorIllegalAddress: return "an illegal memory access was encountered";
+    case cudaErrorECCUncorrectable: return "uncorrectable ECC error encountered";
+    case cudaErrorUnknown: return "unknown error";
     case cudaErrorNotReady: return "device not ready";
     case cudaErrorNotSupported: return "operation not supported";
     default: return "a pretend CUDA error";
   }
-}
-
-cudaError_t cudaPeekAtLastError() { return last_error; }
-
-cudaError_t cudaGetLastError() {
-  const cudaError_t error = last_error;
-  last_error = cudaSuccess;
-  return error;
 }

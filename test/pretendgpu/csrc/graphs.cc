@@ -50,6 +50,7 @@ void Stream::ask(std::function<void()> f) {
 cudaError_t cudaStreamBeginCapture(cudaStream_t handle, cudaStreamCaptureMode how) {
   while (setting("PRETEND_CAPTURE_HANG", 0) != 0) pause();
   const Lock lock(mutex());
+  if (const cudaError_t lost = persistent_error(); lost != cudaSuccess) return lost;
   static unsigned long long last;
   Stream &s = stream_of(handle);
   if (setting("PRETEND_NO_GRAPHS", 0) != 0) return failed(cudaErrorNotSupported);
@@ -102,6 +103,7 @@ cudaError_t cudaGraphGetNodes(cudaGraph_t graph, cudaGraphNode_t *, size_t *n) {
 
 cudaError_t cudaGraphInstantiateWithFlags(cudaGraphExec_t *made, cudaGraph_t graph, unsigned long long) {
   const Lock lock(mutex());
+  if (const cudaError_t lost = persistent_error(); lost != cudaSuccess) return lost;
   if (const cudaError_t no = refused_in_capture(); no != cudaSuccess) return no;
   *made = reinterpret_cast<cudaGraphExec_t>(new std::shared_ptr<Graph>(graph_of(graph)));
   return cudaSuccess;
@@ -109,6 +111,7 @@ cudaError_t cudaGraphInstantiateWithFlags(cudaGraphExec_t *made, cudaGraph_t gra
 
 cudaError_t cudaGraphLaunch(cudaGraphExec_t graph, cudaStream_t handle) {
   const Lock lock(mutex());
+  if (const cudaError_t lost = persistent_error(); lost != cudaSuccess) return lost;
   use_context();
   log("graph %zu", graph_of(graph)->calls);
   const std::shared_ptr<Graph> g = graph_of(graph);

@@ -16,6 +16,7 @@ std::unordered_map<const void *, std::string> &names() {
 
 cudaError_t launch(const void *kernel, dim3 grid, dim3 block) {
   const Lock lock(mutex());
+  if (const cudaError_t lost = persistent_error(); lost != cudaSuccess) return lost;
   use_context();
   const auto name = names().find(kernel);
   log("kernel %s", name == names().end() ? "?" : name->second.c_str());

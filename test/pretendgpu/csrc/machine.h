@@ -52,7 +52,11 @@ inline std::string gpu_setting(const char *name, int gpu, const char *otherwise)
   return {item, strcspn(item, ",")};
 }
 
-inline std::string model(int gpu) { return "Pretend " + gpu_setting("PRETEND_MODEL", gpu, "H200"); }
+// A GPU with a planted fault is another model, because mp remembers which models compute a network correctly.
+inline std::string model(int gpu) {
+  const std::string fault = gpu_setting("PRETEND_WRONG_OPERATION", gpu, "none");
+  return "Pretend " + gpu_setting("PRETEND_MODEL", gpu, "H200") + (fault == "none" ? "" : " (" + fault + ")");
+}
 inline int capability(int gpu) { return std::stoi(gpu_setting("PRETEND_CAPABILITY", gpu, "90")); }
 inline size_t memory(int gpu) { return static_cast<size_t>(std::stod(gpu_setting("PRETEND_MEMORY", gpu, "141")) * (1ull << 30)); }
 inline double speed(int gpu) { return std::stod(gpu_setting("PRETEND_SPEED", gpu, "1")); }

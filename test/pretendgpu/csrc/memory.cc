@@ -80,6 +80,7 @@ bool pretend::is_locked(const void *address, size_t bytes) { return within(locke
 
 cudaError_t cudaMalloc(void **address, size_t bytes) {
   const Lock lock(mutex());
+  if (const cudaError_t lost = persistent_error(); lost != cudaSuccess) return lost;
   if (const cudaError_t no = refused_in_capture(); no != cudaSuccess) return no;
   use_context();
   void *p = used[current()] + bytes > memory(current_in_machine()) ? nullptr : map_pages(bytes);
@@ -94,6 +95,7 @@ cudaError_t cudaMalloc(void **address, size_t bytes) {
 
 cudaError_t cudaFree(void *address) {
   const Lock lock(mutex());
+  if (const cudaError_t lost = persistent_error(); lost != cudaSuccess) return lost;
   if (const cudaError_t no = refused_in_capture(); no != cudaSuccess) return no;
   if (!address) return cudaSuccess;
   const auto found = device_regions().find(reinterpret_cast<uintptr_t>(address));
@@ -106,6 +108,7 @@ cudaError_t cudaFree(void *address) {
 
 cudaError_t cudaMemGetInfo(size_t *free, size_t *total) {
   const Lock lock(mutex());
+  if (const cudaError_t lost = persistent_error(); lost != cudaSuccess) return lost;
   use_context();
   log("ask memory");
   *total = memory(current_in_machine());
@@ -115,6 +118,7 @@ cudaError_t cudaMemGetInfo(size_t *free, size_t *total) {
 
 cudaError_t cudaHostAlloc(void **address, size_t bytes, unsigned) {
   const Lock lock(mutex());
+  if (const cudaError_t lost = persistent_error(); lost != cudaSuccess) return lost;
   if (const cudaError_t no = refused_in_capture(); no != cudaSuccess) return no;
   use_context();
   *address = map_pages(bytes);
@@ -126,6 +130,7 @@ cudaError_t cudaHostAlloc(void **address, size_t bytes, unsigned) {
 
 cudaError_t cudaFreeHost(void *address) {
   const Lock lock(mutex());
+  if (const cudaError_t lost = persistent_error(); lost != cudaSuccess) return lost;
   if (const cudaError_t no = refused_in_capture(); no != cudaSuccess) return no;
   const auto found = locked_regions().find(reinterpret_cast<uintptr_t>(address));
   if (found == locked_regions().end()) return failed(cudaErrorInvalidValue);
@@ -145,16 +150,19 @@ cudaError_t cudaPointerGetAttributes(cudaPointerAttributes *about, const void *a
 
 cudaError_t cudaMemcpyAsync(void *to, const void *from, size_t bytes, cudaMemcpyKind, cudaStream_t s) {
   const Lock lock(mutex());
+  if (const cudaError_t lost = persistent_error(); lost != cudaSuccess) return lost;
   return copy(to, from, bytes, s);
 }
 
 cudaError_t cudaMemcpyPeerAsync(void *to, int, const void *from, int, size_t bytes, cudaStream_t s) {
   const Lock lock(mutex());
+  if (const cudaError_t lost = persistent_error(); lost != cudaSuccess) return lost;
   return copy(to, from, bytes, s);
 }
 
 cudaError_t cudaMemcpy(void *to, const void *from, size_t bytes, cudaMemcpyKind) {
   const Lock lock(mutex());
+  if (const cudaError_t lost = error_of_wait(); lost != cudaSuccess) return lost;
   if (const cudaError_t no = refused_in_capture(); no != cudaSuccess) return no;
   const cudaError_t error = copy(to, from, bytes, nullptr);
   log("wait copy");
@@ -164,6 +172,7 @@ cudaError_t cudaMemcpy(void *to, const void *from, size_t bytes, cudaMemcpyKind)
 
 cudaError_t cudaMemsetAsync(void *address, int value, size_t bytes, cudaStream_t s) {
   const Lock lock(mutex());
+  if (const cudaError_t lost = persistent_error(); lost != cudaSuccess) return lost;
   log("set %zu", bytes);
   if (!idle()) stream_of(s).ask([=, target = host_address(address)] { memset(target, value, bytes); });
   return cudaSuccess;

@@ -46,6 +46,7 @@ struct Rank {
   std::atomic<long> started;  // collectives
   char bus[32];
   char host[65];
+  char host_id[256];  // what NCCL takes for the host: NCCL_HOSTID, or else the name
   Call calls[2];
   alignas(4096) char data[2][kLargest];
 };
@@ -56,10 +57,10 @@ void require(bool rule, const char *violation) {
   abort();
 }
 
-// Whether PRETEND_NCCL names this fault. Only the process of GPU 1 has faults.
-bool faulty(const char *fault, int gpu) {
+// Whether PRETEND_NCCL names this fault. Only number 1 has faults: see ncclComm::number.
+bool faulty(const char *fault, int number) {
   const char *wanted = getenv("PRETEND_NCCL");
-  return gpu == 1 && wanted && std::strcmp(wanted, fault) == 0;
+  return number == 1 && wanted && std::strcmp(wanted, fault) == 0;
 }
 
 // True once for all processes that share a log, so that a restarted worker survives.
@@ -75,6 +76,8 @@ bool first_time() {
 struct ncclComm {
   Rank *ranks;
   int rank, size, gpu;
+  int number;              // for PRETEND_NCCL: the GPU, or the rank if it shares that
+  void *buffers = nullptr;  // on the GPU
   std::atomic<ncclResult_t> state{ncclInProgress};
   std::atomic<bool> busy{false}, aborted{false};
   std::function<void()> enqueue;                          // of the call in progress; empty during initialisation
@@ -95,17 +98,22 @@ struct Use {
   ~Use() { c->busy = false; }
 };
 
-ncclResult_t initialised(const ncclComm &c) {
-  if (faulty("slow", c.gpu)) return ncclInProgress;
+std::atomic<const char *> last_error{""};
+
+ncclResult_t initialised(ncclComm &c) {
+  if (!c.buffers) return last_error = "Cuda failure 'out of memory'", ncclUnhandledCudaError;
   for (int r = 0; r < c.size; r++) {
     if (c.ranks[r].size == 0) return ncclInProgress;
     require(c.ranks[r].size == c.size, "ranks disagree on the size of a communicator");
     const bool same_host = std::strcmp(c.ranks[r].host, c.ranks[c.rank].host) == 0;
     const char *interface = getenv("NCCL_SOCKET_IFNAME");
     require(same_host || !interface || std::strcmp(interface, "=lo") != 0, "a communicator on loopback spans two machines");
-    if (r != c.rank && same_host && std::strcmp(c.ranks[r].bus, c.ranks[c.rank].bus) == 0) return ncclInvalidUsage;  // two ranks on one GPU
+    if (r == c.rank || std::strcmp(c.ranks[r].bus, c.ranks[c.rank].bus) != 0) continue;
+    if (std::strcmp(c.ranks[r].host_id, c.ranks[c.rank].host_id) == 0) return last_error = "Duplicate GPU detected", ncclInvalidUsage;
+    if (same_host) c.number = c.rank;
   }
-  return faulty("refuse", c.gpu) ? ncclSystemError : ncclSuccess;
+  if (faulty("slow", c.number)) return ncclInProgress;
+  return faulty("refuse", c.number) ? ncclSystemError : ncclSuccess;
 }
 
 // A collective as the GPU runs it.
@@ -121,12 +129,12 @@ struct Collective {
     number = mine.started + 1;
     const auto bytes = static_cast<size_t>(setting("PRETEND_NCCL_BYTES", 0));
     if ((bytes == 0 || bytes == call.bytes()) && ++c->counted == static_cast<long>(setting("PRETEND_NCCL_AT", 12))) {
-      if (faulty("kill", c->gpu) && first_time()) raise(SIGKILL);
-      if (faulty("crash", c->gpu)) raise(SIGKILL);
-      if (faulty("stuck", c->gpu)) c->state = ncclRemoteError;
-      if (faulty("stuck", c->gpu)) return;
-      if (faulty("error", c->gpu)) c->state = ncclRemoteError;
-      if (faulty("error", c->gpu) || faulty("hang", c->gpu)) return;
+      if (faulty("kill", c->number) && first_time()) raise(SIGKILL);
+      if (faulty("crash", c->number)) raise(SIGKILL);
+      if (faulty("stuck", c->number)) c->state = ncclRemoteError;
+      if (faulty("stuck", c->number)) return;
+      if (faulty("error", c->number)) c->state = ncclRemoteError;
+      if (faulty("error", c->number) || faulty("hang", c->number)) return;
     }
     log("overlap %zu", stream_of(nullptr).work.size());
     mine.calls[number % 2] = call;
@@ -158,7 +166,7 @@ struct Collective {
         combine<uint8_t, uint8_t>(theirs, r == 0);
       }
     }
-    if (faulty("wrong", c->gpu) && call.type == ncclInt32) out[2] ^= 1;
+    if (faulty("wrong", c->number) && call.type == ncclInt32) out[2] ^= 1;
     return true;
   }
 
@@ -186,7 +194,7 @@ struct Blocking {
 // Any thread may ask, whatever its current GPU, so this fault applies to every process.
 ncclResult_t ncclGetVersion(int *version) { return *version = faulty("old", 1) ? NCCL_VERSION(2, 10, 3) : NCCL_VERSION_CODE, ncclSuccess; }
 const char *ncclGetErrorString(ncclResult_t result) { return result == ncclRemoteError ? "simulated remote error" : "simulated error"; }
-const char *ncclGetLastError(ncclComm_t) { return ""; }
+const char *ncclGetLastError(ncclComm_t) { return last_error; }
 
 ncclResult_t ncclGetUniqueId(ncclUniqueId *id) {
   const int file = memfd_create("nccl", MFD_CLOEXEC);
@@ -207,11 +215,14 @@ ncclResult_t ncclCommInitRankConfig(ncclComm_t *comm, int size, ncclUniqueId id,
   close(file);
   if (shared == MAP_FAILED) return ncclSystemError;
   auto *c = *comm = new ncclComm;
-  c->ranks = static_cast<Rank *>(shared), c->rank = rank, c->size = size, c->gpu = current();
+  c->ranks = static_cast<Rank *>(shared), c->rank = rank, c->size = size, c->number = c->gpu = current();
+  last_error = "";
+  if (cudaMalloc(&c->buffers, static_cast<size_t>(setting("PRETEND_NCCL_MEMORY", 32 << 20))) != cudaSuccess) cudaGetLastError();
   static long earlier = 0;  // communicators of this process
   c->counted = -earlier++ * static_cast<long>(setting("PRETEND_NCCL_LATER", 0));
   cudaDeviceGetPCIBusId(c->ranks[rank].bus, sizeof c->ranks[rank].bus, c->gpu);
   gethostname(c->ranks[rank].host, sizeof c->ranks[rank].host);
+  snprintf(c->ranks[rank].host_id, sizeof c->ranks[rank].host_id, "%s", getenv("NCCL_HOSTID") ? getenv("NCCL_HOSTID") : c->ranks[rank].host);
   require(c->ranks[rank].size.exchange(size) == 0, "a rank joins twice with one ID");
   log("nccl init %s", getenv("NCCL_SOCKET_IFNAME") ? getenv("NCCL_SOCKET_IFNAME") : "any");
   return ncclInProgress;
@@ -233,6 +244,7 @@ ncclResult_t ncclCommGetAsyncError(ncclComm_t c, ncclResult_t *state) {
 static ncclResult_t submit(Kind kind, const void *in, void *out, size_t count, ncclDataType_t type, ncclRedOp_t op, ncclComm_t c, cudaStream_t handle) {
   const Use use(c);
   require(c->state != ncclInProgress, "a communicator is used before its previous call has completed");
+  if (persistent_error() != cudaSuccess) return ncclUnhandledCudaError;
   ncclResult_t healthy = ncclSuccess;
   if (!c->state.compare_exchange_strong(healthy, ncclInProgress)) return healthy;
   const Lock lock(mutex());
@@ -281,7 +293,8 @@ ncclResult_t ncclCommAbort(ncclComm_t c) {
     c->aborted = true, c->ranks[c->rank].aborted = true;
   }
   log("nccl abort");
-  while (faulty("stuck", c->gpu)) pause();
-  if (faulty("slow", c->gpu)) sleep(2);  // it joins the thread that initialises
+  cudaFree(c->buffers);
+  while (faulty("stuck", c->number)) pause();
+  if (faulty("slow", c->number)) sleep(2);  // it joins the thread that initialises
   return ncclSuccess;
 }

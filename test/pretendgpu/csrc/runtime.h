@@ -81,6 +81,12 @@ Graph *capturing();                             // what is being recorded; null:
 // Keeps an error for cudaGetLastError, and returns it.
 cudaError_t failed(cudaError_t error);
 
+// Persistent errors (errors.cc).
+cudaError_t persistent_error();              // what every call that needs the GPU returns; cudaSuccess: the GPU works
+cudaError_t error_of_wait();                 // the same for a call that waits or polls, which is the first to see a planted error
+bool plants_error();                         // PRETEND_ERROR is set
+void count_towards_error(const char *line);  // of the log; the mutex must be held
+
 // Writes a line to PRETEND_LOG, if that is set. What a capture records is "captured".
 void log(const char *format, ...) __attribute__((format(printf, 1, 2)));
 

@@ -62,6 +62,7 @@ Stream &pretend::stream_of(cudaStream_t handle) {
 
 cudaError_t cudaStreamCreateWithPriority(cudaStream_t *handle, unsigned, int) {
   const Lock lock(mutex());
+  if (const cudaError_t lost = persistent_error(); lost != cudaSuccess) return lost;
   use_context();
   static int last;
   *handle = reinterpret_cast<cudaStream_t>(created().emplace_back(new Stream{++last, current(), {}, nullptr}));
@@ -70,6 +71,7 @@ cudaError_t cudaStreamCreateWithPriority(cudaStream_t *handle, unsigned, int) {
 
 cudaError_t cudaStreamDestroy(cudaStream_t handle) {
   const Lock lock(mutex());
+  if (const cudaError_t lost = persistent_error(); lost != cudaSuccess) return lost;
   stream_of(handle).drain();
   return cudaSuccess;
 }
@@ -77,16 +79,18 @@ cudaError_t cudaStreamDestroy(cudaStream_t handle) {
 cudaError_t cudaStreamSynchronize(cudaStream_t handle) {
   HostWait wait;
   const Lock lock(mutex());
+  if (const cudaError_t lost = error_of_wait(); lost != cudaSuccess) return lost;
   if (const cudaError_t no = refused_for(stream_of(handle)); no != cudaSuccess) return no;
   if (const cudaError_t no = refused_in_capture(); no != cudaSuccess) return no;
   log("wait stream %d", stream_of(handle).number);
   wait.until = finish_time();
   stream_of(handle).drain();
-  return sick() ? failed(cudaErrorUnknown) : cudaSuccess;
+  return cudaSuccess;
 }
 
 cudaError_t cudaStreamQuery(cudaStream_t handle) {
   const Lock lock(mutex());
+  if (const cudaError_t lost = error_of_wait(); lost != cudaSuccess) return lost;
   Stream &s = stream_of(handle);
   if (const cudaError_t no = refused_for(s); no != cudaSuccess) return no;
   if (const cudaError_t no = refused_in_capture(); no != cudaSuccess) return no;
@@ -97,6 +101,7 @@ cudaError_t cudaStreamQuery(cudaStream_t handle) {
 
 cudaError_t cudaStreamWaitEvent(cudaStream_t handle, cudaEvent_t event, unsigned) {
   const Lock lock(mutex());
+  if (const cudaError_t lost = persistent_error(); lost != cudaSuccess) return lost;
   Stream &s = stream_of(handle);
   const auto mark = event_of(event)->mark;
   if (!mark) return cudaSuccess;
@@ -110,6 +115,7 @@ cudaError_t cudaStreamWaitEvent(cudaStream_t handle, cudaEvent_t event, unsigned
 
 cudaError_t cudaStreamAddCallback(cudaStream_t handle, cudaStreamCallback_t f, void *data, unsigned) {
   const Lock lock(mutex());
+  if (const cudaError_t lost = persistent_error(); lost != cudaSuccess) return lost;
   if (const cudaError_t no = refused_for(stream_of(handle)); no != cudaSuccess) return no;
   stream_of(handle).ask([=] { f(handle, cudaSuccess, data); });
   return cudaSuccess;
@@ -117,6 +123,7 @@ cudaError_t cudaStreamAddCallback(cudaStream_t handle, cudaStreamCallback_t f, v
 
 cudaError_t cudaEventCreateWithFlags(cudaEvent_t *event, unsigned) {
   const Lock lock(mutex());
+  if (const cudaError_t lost = persistent_error(); lost != cudaSuccess) return lost;
   use_context();
   *event = reinterpret_cast<cudaEvent_t>(new Event);
   return cudaSuccess;
@@ -126,12 +133,14 @@ cudaError_t cudaEventCreate(cudaEvent_t *event) { return cudaEventCreateWithFlag
 
 cudaError_t cudaEventDestroy(cudaEvent_t event) {
   const Lock lock(mutex());
+  if (const cudaError_t lost = persistent_error(); lost != cudaSuccess) return lost;
   delete event_of(event);
   return cudaSuccess;
 }
 
 cudaError_t cudaEventRecordWithFlags(cudaEvent_t event, cudaStream_t handle, unsigned flags) {
   const Lock lock(mutex());
+  if (const cudaError_t lost = persistent_error(); lost != cudaSuccess) return lost;
   Stream &s = stream_of(handle);
   if (flags & cudaEventRecordExternal) {
     if (!s.capture) return failed(cudaErrorIllegalState);
@@ -149,6 +158,7 @@ cudaError_t cudaEventRecord(cudaEvent_t event, cudaStream_t handle) { return cud
 
 cudaError_t cudaEventQuery(cudaEvent_t event) {
   const Lock lock(mutex());
+  if (const cudaError_t lost = error_of_wait(); lost != cudaSuccess) return lost;
   const auto mark = event_of(event)->mark;
   if (const cudaError_t no = refused_in_capture(); no != cudaSuccess) return no;
   if (mark && mark->captured) return failed(cudaErrorCapturedEvent);
@@ -159,13 +169,14 @@ cudaError_t cudaEventQuery(cudaEvent_t event) {
 cudaError_t cudaEventSynchronize(cudaEvent_t event) {
   HostWait wait;
   const Lock lock(mutex());
+  if (const cudaError_t lost = error_of_wait(); lost != cudaSuccess) return lost;
   if (const cudaError_t no = refused_in_capture(); no != cudaSuccess) return no;
   if (event_of(event)->mark && event_of(event)->mark->captured) return failed(cudaErrorCapturedEvent);
   timespec used;
   clock_gettime(CLOCK_PROCESS_CPUTIME_ID, &used);
   log("wait event %ld.%09ld", static_cast<long>(used.tv_sec), used.tv_nsec);
   if (const auto mark = event_of(event)->mark) mark->reach(), wait.until = mark->time;
-  return sick() ? failed(cudaErrorUnknown) : cudaSuccess;
+  return cudaSuccess;
 }
 
 cudaError_t cudaEventElapsedTime(float *milliseconds, cudaEvent_t from, cudaEvent_t to) {

@@ -112,6 +112,7 @@ void pretend::barrier(int kind) {
 
 void pretend::enqueue(const char *name, dim3 grid, dim3 block, cudaStream_t stream, int64_t bytes, std::function<void()> body) {
   const Lock lock(mutex());
+  if (persistent_error() != cudaSuccess) return;
   if (driver() / 1000 < static_cast<int>(setting("PRETEND_TOOLKIT", CUDART_VERSION)) / 1000) {  // mp's library has its own runtime
     failed(cudaErrorInsufficientDriver);
     return;
