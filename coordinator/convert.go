@@ -256,6 +256,7 @@ func fromJob(s *membership.State, j *membership.Job) *mppb.Job {
 		Priority:         j.Priority,
 		MixedDevices:     j.MixedDevices,
 		Arithmetic:       j.Binding.Arithmetic,
+		Libtorch:         j.Binding.Libtorch,
 		Data:             fromDataset(j.Data),
 		Waiting:          s.Waiting(j),
 		Uid:              j.UID(),

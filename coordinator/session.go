@@ -187,7 +187,7 @@ func (c *controlService) receive(ctx context.Context, loop *leaderLoop, stream m
 	s := newSession(toHello(h))
 	s.credential = h.Pass
 	s.capabilities = membership.Capabilities{
-		Prepares: h.Prepares, Arithmetics: h.Arithmetics, TestVector: h.TestVector,
+		Prepares: h.Prepares, Arithmetics: h.Arithmetics, TestVector: h.TestVector, Libtorch: h.Libtorch,
 		JobKey: h.JobKey, ThenShare: h.ThenShare, ExpectedWorkers: int(h.ExpectedWorkers),
 	}
 	hello <- s
@@ -284,7 +284,7 @@ func (c *controlService) checkHello(ctx context.Context, h *mppb.Hello) *members
 	}
 	d := h.Data
 	fields := []string{
-		h.Version, h.Host, h.Machine, h.Device, h.Address, h.UnixSocket, h.Name, h.Processor, h.TestVector,
+		h.Version, h.Host, h.Machine, h.Device, h.Address, h.UnixSocket, h.Name, h.Processor, h.TestVector, h.Libtorch,
 		strings.Join(h.Arithmetics, ","), d.GetExtraSha256(), d.GetTrainSha256(), d.GetValSha256(), d.GetDirectory(),
 	}
 	for _, text := range fields {

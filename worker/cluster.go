@@ -198,10 +198,14 @@ func exitReason(ctx context.Context, err error) error {
 
 // newHello returns the message with which the worker registers.
 func (w *Worker) newHello() *mppb.Hello {
+	uuid := w.Device.UUID()
+	if w.SharesGPU && uuid != "" { // The coordinator admits one worker per UUID.
+		uuid += "/" + w.Name
+	}
 	return &mppb.Hello{
-		Protocol: mppb.Protocol, Version: w.Version, Host: w.Host, Machine: w.Machine, Device: w.DeviceName, DeviceUuid: w.Device.UUID(),
+		Protocol: mppb.Protocol, Version: w.Version, Host: w.Host, Machine: w.Machine, Device: w.DeviceName, DeviceUuid: uuid,
 		Address: w.server.address, Token: w.Token, Pid: uint32(os.Getpid()), Name: w.Name, Arithmetic: w.Device.Arithmetic(),
-		Cudnn: w.Device.Libraries().CuDNN, Cublas: w.Device.Libraries().CuBLAS,
+		Cudnn: w.Device.Libraries().CuDNN, Cublas: w.Device.Libraries().CuBLAS, Libtorch: w.Device.Libraries().Libtorch,
 		Processor: string(w.Processor), Cores: uint32(w.Cores), MachineCores: uint32(w.MachineCores),
 		JobKey: w.JobKey, ThenShare: w.ThenShare, ExpectedWorkers: w.ExpectedWorkers,
 		// Prepares declares that this worker can prefetch datasets and switch its arithmetic on

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"time"
 
+	"mp/internal/cudalibs"
+	"mp/internal/exitcode"
 	"mp/internal/glob"
 	"mp/internal/rundir"
 	"mp/run/checkpoint"
@@ -218,6 +220,8 @@ func (r *recording) checkBest(ctx context.Context, v *result.VerifyResult, o Opt
 	problem := ""
 	if err := p.Run(); ctx.Err() != nil {
 		return ctx.Err()
+	} else if p.ProcessState.ExitCode() == exitcode.Failed { // this machine failed, for example its GPU
+		return fmt.Errorf("validate the best checkpoint: %s", lastLine(stderr))
 	} else if err != nil {
 		problem = lastLine(stderr)
 	} else if err := json.Unmarshal(out.Bytes(), &got); err != nil {
@@ -225,6 +229,15 @@ func (r *recording) checkBest(ctx context.Context, v *result.VerifyResult, o Opt
 	} else if !sameValidation(&got, recorded) {
 		problem = fmt.Sprintf("recorded top-1 %.2f %% and loss %.4f, measured %.2f %% and %.4f",
 			recorded.Top1, recorded.Loss, got.Top1, got.Loss)
+	}
+	if problem != "" {
+		if d := r.describeOtherLibraries(s); d != "" {
+			v.Unchecked = append(v.Unchecked, what+": its checksums are valid, but it was validated with "+d)
+			return nil
+		}
+		if err := compareLibraries(cudalibs.Versions{Libtorch: o.Libtorch}, assumedVersions(s.startEvent)); err != nil {
+			return err
+		}
 	}
 	check := newCheck(what, problem)
 	check.Seconds = time.Since(start).Seconds()

@@ -3,8 +3,19 @@ package verify
 import (
 	"slices"
 
+	"mp/internal/cudalibs"
 	"mp/run/job"
+	"mp/run/metrics"
 )
+
+// releasedLibtorch is the version that all releases required which did not record it.
+const releasedLibtorch = "2.11.0"
+
+// assumedVersions returns the libraries with which training started. A guess for an earlier release may explain a
+// difference, but never prevents a replay.
+func assumedVersions(start metrics.Start) cudalibs.Versions {
+	return start.WithDefaults(cudalibs.Versions{Libtorch: releasedLibtorch})
+}
 
 // withoutValidations is the rerunProblem of a segment whose missing validations are expected.
 const withoutValidations = "an earlier version resumed the run with a batch size that left it without validations"

@@ -74,8 +74,8 @@ func (r *recording) rerun(ctx context.Context, x *span, o Options, dir string, p
 			return nil, fmt.Errorf("%w: the run was computed on %s, but this machine has %s; verify it on the same type of hardware",
 				job.ErrConfig, x.startEvent.Arithmetic, rerunLog.startEvent.Arithmetic)
 		}
-		if d := rerunLog.startEvent.Difference(x.startEvent.Versions); d != "" { // the library versions that differ
-			return nil, fmt.Errorf("%w: this machine has %s, which the run used: verify it with the same versions", job.ErrConfig, d)
+		if err := compareLibraries(rerunLog.startEvent.Versions, x.startEvent.Versions); err != nil {
+			return nil, err
 		}
 		progress(rerunLog.end.update)
 		wait = max(minPollInterval, 50*time.Since(readStart)) // the files of a long run take long to read

@@ -95,7 +95,7 @@ func applyStart(all []*segment, start metrics.Start, spec job.Spec) []*segment {
 	if len(all) > 0 {
 		newest := all[len(all)-1]
 		previous := newest.startEvent
-		sameEnvironment := previous.Arithmetic == start.Arithmetic && previous.Difference(start.Versions) == ""
+		sameEnvironment := previous.Arithmetic == start.Arithmetic && assumedVersions(previous).Matches(assumedVersions(start))
 		same := len(newest.job.Changes(spec)) == 0 && sameEnvironment && sameDatasets(previous, start)
 		if same && (s.parent == newest || s.sameOrigin(newest)) {
 			newest.handoffs = append(newest.handoffs, start.Update)

@@ -83,6 +83,9 @@ func (r *recording) allSpans() []*span {
 	for _, s := range r.segments {
 		next := &span{segment: s, from: s.begin}
 		i := slices.IndexFunc(out, func(x *span) bool { return x.segment == s.parent && x.to == s.from })
+		if i >= 0 && !assumedVersions(s.startEvent).Matches(assumedVersions(s.parent.startEvent)) {
+			i = -1 // no machine can rerun both
+		}
 		if entries := r.entryPoints(s); i >= 0 && s.originProblem == "" && s.rerunProblem == "" {
 			next.prev = out[i]
 		} else if len(entries) > 0 {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math/big"
 	"os"
@@ -14,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"mp/internal/cudalibs"
 	"mp/internal/fspath"
 	"mp/internal/rundir"
 	"mp/run/job"
@@ -30,7 +32,8 @@ type Options struct {
 	Workers   int    // CPU workers of a rerun; 0: the default of `mp train`
 	GPUs      string // as --gpus of `mp train`
 
-	Version string // of this build
+	Version  string // of this build
+	Libtorch string // the version that it has loaded
 	// ChildEnv returns the environment of an mp process that must compute in the given arithmetic.
 	ChildEnv func(arithmetic string) []string
 	Progress func(title string, total int64) *metrics.Progress
@@ -46,6 +49,9 @@ func Run(ctx context.Context, dir string, o Options) (result.VerifyResult, error
 	}
 	spans, err := o.selectSpans(r)
 	if err != nil {
+		return result.VerifyResult{}, err
+	}
+	if err := compareLibraries(cudalibs.Versions{Libtorch: o.Libtorch}, r.lastSegment().startEvent.Versions); err != nil {
 		return result.VerifyResult{}, err
 	}
 	if data := cmp.Or(o.Data, r.job.Data); !fspath.Exists(data) {
@@ -70,6 +76,9 @@ func Run(ctx context.Context, dir string, o Options) (result.VerifyResult, error
 		v.Recorded += s.end.update - s.begin.update // the run's updates; v.Updates counts those that are rerun
 		if s.parent != nil {
 			changes := cmp.Or(strings.Join(s.parent.job.Changes(s.job), ", "), "the same options")
+			if d := assumedVersions(s.startEvent).Difference(assumedVersions(s.parent.startEvent)); d != "" {
+				changes += ", and " + d
+			}
 			v.Segments = append(v.Segments, fmt.Sprintf("segment %d resumes after update %d with %s", i+1, s.from.update, changes))
 		}
 	}
@@ -118,8 +127,8 @@ func Run(ctx context.Context, dir string, o Options) (result.VerifyResult, error
 	return v, nil
 }
 
-// checkSpan calls rerun and adds its comparison with span x to v. A span whose starting state or
-// data is unavailable is added to v.Unchecked instead.
+// checkSpan calls rerun and adds its comparison with span x to v. A span whose starting state,
+// data or libraries are unavailable is added to v.Unchecked instead.
 func (r *recording) checkSpan(ctx context.Context, v *result.VerifyResult, x *span, rerun func(context.Context) (*segment, error)) error {
 	skip := func(why string) error {
 		x.resultCheckpoint, v.Unchecked = "", append(v.Unchecked, r.spanName(x)+": "+why)
@@ -131,6 +140,16 @@ func (r *recording) checkSpan(ctx context.Context, v *result.VerifyResult, x *sp
 	}
 	start := time.Now()
 	rerunLog, err := rerun(ctx)
+	var differences []string
+	if err == nil {
+		differences = compareRerun(x, rerunLog)
+	}
+	if len(differences) > 0 {
+		err = compareLibraries(rerunLog.startEvent.Versions, assumedVersions(x.startEvent))
+	}
+	if d := r.describeOtherLibraries(x.segment); d != "" && errors.As(err, new(libraryError)) {
+		return skip("they were computed with " + d)
+	}
 	if err != nil {
 		return err
 	}
@@ -146,7 +165,6 @@ func (r *recording) checkSpan(ctx context.Context, v *result.VerifyResult, x *sp
 	case fromOtherRun && (repeated.From == nil || *repeated.From != *recorded.From):
 		return skip(fmt.Sprintf("%q is no longer the checkpoint that the run started from", r.job.Resume))
 	}
-	differences := compareRerun(x, rerunLog)
 	switch {
 	case len(differences) == 0:
 	case r.hasRoundingChange(): // still a failure, or a forged event would excuse any weights
@@ -154,6 +172,8 @@ func (r *recording) checkSpan(ctx context.Context, v *result.VerifyResult, x *sp
 	case rerunLog.roundingChanged:
 		return fmt.Errorf("%w: the replay lacked GPU memory for a convolution's workspace, which changes the rounding; "+
 			"verify the run on a GPU with more free memory", job.ErrConfig)
+	case x.segment.mayPredateGuards():
+		differences = append(differences, "possible cause: "+correctedGradients)
 	}
 	check := newCheck(r.spanName(x), differences...)
 	check.Seconds = time.Since(start).Seconds()

@@ -88,6 +88,9 @@ func writeJobFacts(out io.Writer, j server.JobInfo) {
 		end := cmp.Or(j.Ended, new(time.Now()))
 		line("time", "%s since %s", quantity.FormatDuration(end.Sub(*j.Started)), formatTime(j.Started))
 	}
+	if j.Libtorch != "" {
+		line("libtorch", "%s", j.Libtorch)
+	}
 	p := j.Progress
 	if p == nil {
 		return

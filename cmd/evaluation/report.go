@@ -13,6 +13,7 @@ import (
 	"mp/cmd/cli"
 	"mp/internal/fspath"
 	"mp/internal/host"
+	"mp/ops"
 	"mp/run/report"
 )
 
@@ -74,7 +75,7 @@ func describeMachine() []report.Fact {
 	if name, _ := host.ParseCPUInfo(string(text)); err == nil && name != "" {
 		facts = append(facts, report.Fact{Name: "processor", Value: fmt.Sprintf("%s, %d threads", name, cli.Cores())})
 	}
-	return append(facts, report.Fact{Name: "libtorch", Value: host.TorchVersion})
+	return append(facts, report.Fact{Name: "libtorch", Value: ops.LibtorchVersion()})
 }
 
 // printReport prints the problems found in the runs' files (Remarks), the number of missing

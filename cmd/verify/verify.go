@@ -14,6 +14,7 @@ import (
 	"mp/internal/process"
 	"mp/internal/rundir"
 	"mp/internal/table"
+	"mp/ops"
 	"mp/run/result"
 )
 
@@ -22,7 +23,7 @@ var errVerifyFailed = errors.New("verification failed")
 
 // NewVerifyCommand returns `mp verify`.
 func NewVerifyCommand(e *cli.Env) *cobra.Command {
-	o := verify.Options{Version: cli.Version(), ChildEnv: childEnv, Progress: e.Progress}
+	o := verify.Options{Version: cli.Version(), Libtorch: ops.LibtorchVersion(), ChildEnv: childEnv, Progress: e.Progress}
 	c := &cobra.Command{
 		Use:   "verify RUN",
 		Short: "Replay parts of a run and check that they are bit-identical",

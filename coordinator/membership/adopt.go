@@ -47,10 +47,7 @@ func (a *applier) applyAdopt(c *Adopt) Result {
 			return Result{Err: fmt.Errorf("adopt checkpoints: %w: %w", ErrJob, err)}
 		}
 		j.Data = cmp.Or(j.Data, c.Data)
-		// A job that mixes GPU models has no binding.
-		if !j.MixedDevices {
-			j.Binding = c.Binding
-		}
+		j.Binding = c.Binding.restrictTo(j)
 	}
 	var changes string
 	if a.Level >= ReshardLevel && json.Unmarshal(c.Options[ShardChangesOption], &changes) == nil {

@@ -48,6 +48,9 @@ func (s *State) Apply(index uint64, c Command) Result {
 	if s.Level < ConcurrentLevel {
 		c.downgrade()
 	}
+	if s.Level < libtorchLevel {
+		c.dropLibtorch()
+	}
 	if s.Level < identityLevel && c.Submit != nil { // older coordinators do not decode the job's unique ID and options hash
 		c.Submit = new(*c.Submit)
 		c.Submit.Identity = Identity{}

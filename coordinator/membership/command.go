@@ -60,7 +60,7 @@ type Hello struct {
 	Cores             uint32 `json:"cores,omitempty"`        // CPU cores that it may use
 	MachineCores      uint32 `json:"machineCores,omitempty"` // CPU cores of the entire machine
 	DeviceUUID        string `json:"deviceUUID,omitempty"`   // of a GPU; unlike Device, the same in every process
-	cudalibs.Versions        // of cuDNN and cuBLAS
+	cudalibs.Versions        // of cuDNN and cuBLAS; libtorch's is in Capabilities
 }
 
 // deviceKey identifies the worker's device. A device has at most one worker, and is the unit of

@@ -30,6 +30,25 @@ func (c *Command) downgrade() {
 	}
 }
 
+// dropLibtorch drops the version of libtorch, which coordinators below libtorchLevel do not decode. The leader
+// still keeps other versions out of a running job, whose next view records it.
+func (c *Command) dropLibtorch() {
+	switch {
+	case c.Start != nil:
+		c.Start = new(*c.Start)
+		c.Start.Binding.Libtorch = ""
+	case c.SetView != nil:
+		c.SetView = new(*c.SetView)
+		c.SetView.Binding.Libtorch = ""
+	case c.SetAttack != nil:
+		c.SetAttack = new(*c.SetAttack)
+		c.SetAttack.Binding.Libtorch = ""
+	case c.Adopt != nil:
+		c.Adopt = new(*c.Adopt)
+		c.Adopt.Binding.Libtorch = ""
+	}
+}
+
 // isLegacy reports whether the worker's version predates the credentials that the leader issues at
 // admission, so that it cannot prove its previous ID. Such versions report no arithmetic.
 func (h *Hello) isLegacy() bool { return h.Arithmetic == "" }

@@ -42,16 +42,25 @@ func (w wantedDevice) describeWait() string {
 	return "waiting for workers; start one with `mp worker`"
 }
 
-// describeOtherGPUs returns a clause about the free GPUs that a job on GPUs cannot use because of their type, or "".
-func (jc *controller) describeOtherGPUs() string {
+// describeUnusedWorkers returns a clause about the free workers that a job cannot use because of their GPU model or
+// their libraries, or "".
+func (jc *controller) describeUnusedWorkers() string {
+	isOnGPUs := jc.candidates[0].peer.isGPU()
 	var names []string
 	for _, p := range jc.peerList {
-		if p.isGPU() && p.candidateOf == nil && !jc.binding.matches(p.binding()) {
+		isUnlike := !jc.binding.Versions.Matches(p.binding().Versions)
+		if isOnGPUs {
+			isUnlike = !jc.binding.matches(p.binding())
+		}
+		if isUnlike && p.isGPU() == isOnGPUs && p.candidateOf == nil {
 			names = append(names, p.worker.shortName())
 		}
 	}
-	if len(names) == 0 || !jc.candidates[0].peer.isGPU() {
+	switch {
+	case len(names) == 0:
 		return ""
+	case isOnGPUs:
+		return fmt.Sprintf(", and without %s: another GPU model or library would round differently", formatList(names))
 	}
-	return fmt.Sprintf(", and without %s: another GPU model or library would round differently", formatList(names))
+	return fmt.Sprintf(", and without %s: another version of libtorch would round differently", formatList(names))
 }

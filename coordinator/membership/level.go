@@ -14,7 +14,11 @@ package membership
 //  8. epochs without their incomplete batch (DropLastLevel), changes to the number of shards (ReshardLevel),
 //     and the time of a revocation (revokeTimeLevel)
 //  9. jobs that have ended before their copy (copyLevel)
-const Level = 9
+//  10. the version of libtorch in a job's Binding (libtorchLevel)
+const Level = 10
+
+// libtorchLevel is the Level from which Binding.Libtorch is recorded.
+const libtorchLevel = 10
 
 // copyLevel is the Level from which Job.Uncopied is recorded.
 const copyLevel = 9

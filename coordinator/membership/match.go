@@ -23,8 +23,7 @@ type Binding struct {
 
 func (b Binding) matches(o Binding) bool {
 	match := func(x, y string) bool { return x == y || x == "" || y == "" }
-	sameLibraries := match(b.CuDNN, o.CuDNN) && match(b.CuBLAS, o.CuBLAS)
-	return match(b.Arithmetic, o.Arithmetic) && match(b.TestVector, o.TestVector) && sameLibraries
+	return match(b.Arithmetic, o.Arithmetic) && match(b.TestVector, o.TestVector) && b.Versions.Matches(o.Versions)
 }
 
 // withDefaults returns b with its unknown fields filled in from o.
@@ -32,8 +31,25 @@ func (b Binding) withDefaults(o Binding) Binding {
 	return Binding{
 		Arithmetic: cmp.Or(b.Arithmetic, o.Arithmetic),
 		TestVector: cmp.Or(b.TestVector, o.TestVector),
-		Versions:   cudalibs.Versions{CuDNN: cmp.Or(b.CuDNN, o.CuDNN), CuBLAS: cmp.Or(b.CuBLAS, o.CuBLAS)},
+		Versions:   b.Versions.WithDefaults(o.Versions),
 	}
+}
+
+// describe returns what a worker needs, such as "a CPU with AVX2 and libtorch 2.11.0".
+func (b Binding) describe() string {
+	device := cmp.Or(b.Arithmetic, "a GPU")
+	if b.Libtorch == "" {
+		return device
+	}
+	return device + " and libtorch " + b.Libtorch
+}
+
+// restrictTo returns the fields of b that bind j. A job that mixes GPU models is bound only to a version of libtorch.
+func (b Binding) restrictTo(j *Job) Binding {
+	if j.MixedDevices {
+		return Binding{Versions: cudalibs.Versions{Libtorch: b.Libtorch}}
+	}
+	return b
 }
 
 // Capabilities holds the fields of a worker's first message, its Hello, that are not in the raft
@@ -42,6 +58,7 @@ type Capabilities struct {
 	Prepares    bool     // it replies to a Need with Prepared
 	Arithmetics []string // that it can restart with, newest first
 	TestVector  string   // hash of the result of a fixed computation
+	Libtorch    string   // its version
 
 	JobKey          string // idempotency key of the only job that it trains; empty: any job
 	ThenShare       bool   // after that job, it trains those without dedicated workers
@@ -115,7 +132,9 @@ func (l *Leader) Assignments(worker uint64) (needs []Need, switchTo string) {
 }
 
 func (p *peer) binding() Binding {
-	return Binding{Arithmetic: p.worker.Hello.Arithmetic, TestVector: p.capabilities.TestVector, Versions: p.worker.Hello.Versions}
+	b := Binding{Arithmetic: p.worker.Hello.Arithmetic, TestVector: p.capabilities.TestVector, Versions: p.worker.Hello.Versions}
+	b.Libtorch = p.capabilities.Libtorch
+	return b
 }
 
 func (p *peer) isGPU() bool { return strings.HasPrefix(p.worker.Hello.Device, "cuda") }
@@ -147,6 +166,8 @@ func (p *peer) deviceFit(j *Job, b Binding) fitness {
 		return fitNone
 	case b.matches(p.binding()):
 		return fitReady
+	case !b.Versions.Matches(p.binding().Versions): // a restart does not change them
+		return fitNone
 	case b.Arithmetic != p.worker.Hello.Arithmetic && slices.Contains(p.capabilities.Arithmetics, b.Arithmetic):
 		return fitAfterRestart
 	}
@@ -331,13 +352,10 @@ func (d *Dataset) isIdentified() bool {
 // dataset, newest instruction set first. There is at least one.
 func (l *Leader) candidateBindings(s *State, j *Job, fits []fitness) []Binding {
 	required := l.requiredBinding(j)
-	// A job that mixes GPU models is bound to nothing.
-	if j.MixedDevices {
-		return []Binding{{}}
-	}
 	if jc := l.controllers[j.ID]; jc != nil {
 		if i := slices.IndexFunc(l.peerList, func(p *peer) bool { return p.ownedBy == jc }); i >= 0 {
-			return []Binding{required.withDefaults(l.peerList[i].binding())}
+			isOwned := func(i int) bool { return l.peerList[i].ownedBy == jc }
+			return []Binding{l.withLibtorch(required.withDefaults(l.peerList[i].binding()).restrictTo(j), isOwned)}
 		}
 	}
 
@@ -345,14 +363,15 @@ func (l *Leader) candidateBindings(s *State, j *Job, fits []fitness) []Binding {
 
 	var bindings []Binding
 	for i, p := range l.peerList {
-		if b := required.withDefaults(p.binding()); usable(i) && required.matches(p.binding()) && !slices.Contains(bindings, b) {
+		b := required.withDefaults(p.binding()).restrictTo(j)
+		if usable(i) && required.matches(p.binding()) && !slices.Contains(bindings, b) {
 			bindings = append(bindings, b)
 		}
 	}
 
 	// Add the instruction sets that workers can restart with.
 	homogeneous := len(bindings) == 1
-	canSwitch := s.Level >= ConcurrentLevel && required.Arithmetic == ""
+	canSwitch := s.Level >= ConcurrentLevel && required.Arithmetic == "" && !j.MixedDevices
 	generation := map[string]int{}
 	for i, p := range l.peerList {
 		for k, name := range p.capabilities.Arithmetics {
@@ -362,8 +381,10 @@ func (l *Leader) candidateBindings(s *State, j *Job, fits []fitness) []Binding {
 			if homogeneous && k > 0 {
 				continue
 			}
-			if canSwitch && usable(i) && !slices.ContainsFunc(bindings, func(b Binding) bool { return b.Arithmetic == name }) {
-				bindings = append(bindings, Binding{Arithmetic: name})
+			switched := Binding{Arithmetic: name, Versions: p.binding().Versions}
+			isSame := func(b Binding) bool { return b.Arithmetic == name && b.Versions.Matches(switched.Versions) }
+			if canSwitch && usable(i) && !slices.ContainsFunc(bindings, isSame) {
+				bindings = append(bindings, switched)
 			}
 		}
 	}
@@ -371,8 +392,23 @@ func (l *Leader) candidateBindings(s *State, j *Job, fits []fitness) []Binding {
 	if len(bindings) == 0 {
 		return []Binding{required}
 	}
+	for i, b := range bindings {
+		bindings[i] = l.withLibtorch(b, usable)
+	}
 	slices.SortStableFunc(bindings, func(x, y Binding) int { return generation[y.Arithmetic] - generation[x.Arithmetic] })
 	return bindings
+}
+
+// withLibtorch returns b with the version of the first eligible worker that matches it, if it has none. Otherwise
+// a worker that reports no version would let two versions into one job. isEligible takes an index of peerList.
+func (l *Leader) withLibtorch(b Binding, isEligible func(int) bool) Binding {
+	for i := 0; i < len(l.peerList) && b.Libtorch == ""; i++ {
+		p := l.peerList[i]
+		if p.capabilities.Libtorch != "" && isEligible(i) && b.matches(p.binding()) {
+			b.Libtorch = p.capabilities.Libtorch
+		}
+	}
+	return b
 }
 
 // otherDeviceRemedy is appended to the wait reason of a job for which no worker has the right
@@ -406,14 +442,14 @@ func (l *Leader) explainMismatch(j *Job, b Binding) (WaitReason, string) {
 		case p.deviceFit(j, b) != fitNone:
 			detail := cmp.Or(j.Data.describeDifference(h.Data), "it has not opened the dataset")
 			return WaitWorkers, "waiting for workers that have the job's dataset; " + p.worker.displayName() + ": " + detail
-		case j.MixedDevices:
+		case j.MixedDevices && p.deviceFit(j, Binding{}) == fitNone:
 			reason = "waiting for workers with a GPU (--mixed-devices)"
 		default:
-			reason = "waiting for workers with " + b.Arithmetic + ", which the job is bound to; " + p.worker.displayName() + " has "
-			if b.Arithmetic != h.Arithmetic {
+			reason = "waiting for workers with " + b.describe() + ", which the job is bound to; " + p.worker.displayName() + " has "
+			if !j.MixedDevices && b.Arithmetic != h.Arithmetic {
 				reason += h.Arithmetic
 			} else {
-				reason += cmp.Or(h.Difference(b.Versions), "another result for the test vector")
+				reason += cmp.Or(p.binding().Difference(b.Versions), "another result for the test vector")
 			}
 			reason += otherDeviceRemedy
 		}

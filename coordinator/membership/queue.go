@@ -104,8 +104,8 @@ func (s *State) Waiting(j *Job) string {
 		return ""
 	case j.State == JobRunning && v == nil:
 		return "waiting for its workers to open the dataset, restart or leave other jobs"
-	case j.State == JobRunning && v.Waiting == WaitWorkers && j.Binding.Arithmetic != "":
-		return v.Reason + s.pausedRemedy(j) + "; it needs workers with " + j.Binding.Arithmetic + otherDeviceRemedy
+	case j.State == JobRunning && v.Waiting == WaitWorkers && j.Binding != Binding{}:
+		return v.Reason + s.pausedRemedy(j) + "; it needs workers with " + j.Binding.describe() + otherDeviceRemedy
 	case j.State == JobRunning && v.Waiting == WaitWorkers:
 		return v.Reason + s.pausedRemedy(j)
 	case j.State == JobRunning && len(v.Members) == 0:

@@ -227,6 +227,8 @@ func (s *testCluster) exec(args []string) error {
 		s.converge()
 	case "option": // NAME key=value: changes an option of worker
 		maps.Copy(s.worker(words[0]).options, o)
+	case "binding": // JOB
+		s.printf("%s", s.state.Job(words[0]).Binding.describe())
 	case "spec": // JOB
 		s.printf("%s", s.state.Job(words[0]).Spec)
 	case "ledger": // JOB

@@ -153,7 +153,7 @@ func (s *testCluster) sendHello(a *testWorker) {
 	a.session = s.leader.Connected(s.now, a.id)
 	if offers := a.options["offers"]; offers != "" {
 		s.leader.SetCapabilities(a.id, Capabilities{
-			Prepares: true, Arithmetics: strings.Split(offers, ","), TestVector: a.options["vector"],
+			Prepares: true, Arithmetics: strings.Split(offers, ","), TestVector: a.options["vector"], Libtorch: a.options["libtorch"],
 			JobKey: a.options["key"], ThenShare: a.options["share"] != "", ExpectedWorkers: atoi(a.options["expect"], 0),
 		})
 	}

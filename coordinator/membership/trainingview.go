@@ -215,7 +215,7 @@ func (jc *controller) explainView(s *State, j *Job, hadMembers, isRetry bool, de
 		}
 		return fmt.Sprintf("%s %s: %s (%s); all workers are alive, retrying", text, j.describePosition(), report.fault.Text, report.fault.Kind), advice
 	case !hadMembers && jc.view.Job != j.ID && j.Update == 0:
-		return fmt.Sprintf("%s starts with %s", j.ID, plural(len(jc.candidates), "worker")) + jc.describeOtherGPUs(), ""
+		return fmt.Sprintf("%s starts with %s", j.ID, plural(len(jc.candidates), "worker")) + jc.describeUnusedWorkers(), ""
 	case !hadMembers:
 		return fmt.Sprintf("%s resumes with %s", j.ID, plural(len(jc.candidates), "worker")), ""
 	}

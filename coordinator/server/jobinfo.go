@@ -44,6 +44,7 @@ type (
 		MaxWorkers   uint32   `json:"max_workers"`             // 0: no limit
 		MixedDevices bool     `json:"mixed_devices,omitempty"` // its workers may differ in arithmetic
 		Arithmetic   string   `json:"arithmetic,omitempty"`    // the device type that it is bound to
+		Libtorch     string   `json:"libtorch,omitempty"`      // the version that it is bound to
 		WorkerNames  []string `json:"worker_names,omitempty"`  // in rank order
 		Waiting      string   `json:"waiting,omitempty"`       // why it has no workers
 
@@ -140,7 +141,7 @@ func NewJobInfo(j *mppb.Job) JobInfo {
 		EpochsDone: j.EpochsDone, Workers: j.Workers, View: j.View, ImagesPerSecond: j.ImagesPerSecond, Decided: j.Decided,
 		Submitted: optionalTime(j.Submitted), Started: optionalTime(j.Started), Ended: optionalTime(j.Ended),
 		Kind: j.Kind, Priority: j.Priority, MinWorkers: j.MinWorkers, MaxWorkers: j.MaxWorkers, MixedDevices: j.MixedDevices,
-		Arithmetic: j.Arithmetic, WorkerNames: j.WorkerNames, Waiting: j.Waiting,
+		Arithmetic: j.Arithmetic, Libtorch: j.Libtorch, WorkerNames: j.WorkerNames, Waiting: j.Waiting,
 	}
 	if json.Unmarshal(j.Spec, &i.Parsed) == nil {
 		i.Spec = []byte(job.RemoveGuard(string(j.Spec)))

@@ -925,6 +925,7 @@ type Hello struct {
 	JobKey          string   `protobuf:"bytes,24,opt,name=job_key,json=jobKey,proto3" json:"job_key,omitempty"`                             // SubmitRequest.key of the only job that it trains; empty: any job
 	ExpectedWorkers uint32   `protobuf:"varint,25,opt,name=expected_workers,json=expectedWorkers,proto3" json:"expected_workers,omitempty"` // started together with it; 0: unknown
 	ThenShare       bool     `protobuf:"varint,26,opt,name=then_share,json=thenShare,proto3" json:"then_share,omitempty"`                   // after the job with job_key, it trains those without dedicated workers
+	Libtorch        string   `protobuf:"bytes,27,opt,name=libtorch,proto3" json:"libtorch,omitempty"`                                       // its version, such as "2.11.0". Workers of a job that report one must agree. Empty: unknown
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1139,6 +1140,13 @@ func (x *Hello) GetThenShare() bool {
 		return x.ThenShare
 	}
 	return false
+}
+
+func (x *Hello) GetLibtorch() string {
+	if x != nil {
+		return x.Libtorch
+	}
+	return ""
 }
 
 // Dataset identifies images by content.
@@ -2769,6 +2777,7 @@ type Job struct {
 	CoordinatorLevel uint32                 `protobuf:"varint,33,opt,name=coordinator_level,json=coordinatorLevel,proto3" json:"coordinator_level,omitempty"` // membership.Level of the program that answers. 0 below level 8
 	Uncopied         bool                   `protobuf:"varint,34,opt,name=uncopied,proto3" json:"uncopied,omitempty"`                                         // with DONE: its copy to --checkpoints is incomplete, and users see the state "copying"
 	Key              string                 `protobuf:"bytes,35,opt,name=key,proto3" json:"key,omitempty"`                                                    // as submitted. Empty from coordinators of earlier versions
+	Libtorch         string                 `protobuf:"bytes,36,opt,name=libtorch,proto3" json:"libtorch,omitempty"`                                          // the version that it is bound to; empty before it starts, and for a job of an earlier version
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -3037,6 +3046,13 @@ func (x *Job) GetUncopied() bool {
 func (x *Job) GetKey() string {
 	if x != nil {
 		return x.Key
+	}
+	return ""
+}
+
+func (x *Job) GetLibtorch() string {
+	if x != nil {
+		return x.Libtorch
 	}
 	return ""
 }
@@ -4681,7 +4697,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\vUNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fDATASET_PENDING\x10\x01\x12\x12\n" +
 	"\x0eDATASET_FAILED\x10\x02\x12\f\n" +
-	"\bDECLINED\x10\x03\"\xd8\x05\n" +
+	"\bDECLINED\x10\x03\"\xf4\x05\n" +
 	"\x05Hello\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x12\n" +
@@ -4715,7 +4731,8 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\ajob_key\x18\x18 \x01(\tR\x06jobKey\x12)\n" +
 	"\x10expected_workers\x18\x19 \x01(\rR\x0fexpectedWorkers\x12\x1d\n" +
 	"\n" +
-	"then_share\x18\x1a \x01(\bR\tthenShare\"\xa6\x02\n" +
+	"then_share\x18\x1a \x01(\bR\tthenShare\x12\x1a\n" +
+	"\blibtorch\x18\x1b \x01(\tR\blibtorch\"\xa6\x02\n" +
 	"\aDataset\x12!\n" +
 	"\ftrain_sha256\x18\x01 \x01(\tR\vtrainSha256\x12\x1d\n" +
 	"\n" +
@@ -4880,7 +4897,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	".mp.v1.JobR\x04jobs\x12\x1b\n" +
 	"\tnext_page\x18< \x01(\x04R\bnextPage\"\x19\n" +
 	"\aJobName\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\xcb\b\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xe7\b\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12&\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x10.mp.v1.Job.StateR\x05state\x12\x12\n" +
@@ -4922,7 +4939,8 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\x04open\x18  \x03(\tR\x04open\x12+\n" +
 	"\x11coordinator_level\x18! \x01(\rR\x10coordinatorLevel\x12\x1a\n" +
 	"\buncopied\x18\" \x01(\bR\buncopied\x12\x10\n" +
-	"\x03key\x18# \x01(\tR\x03key\"_\n" +
+	"\x03key\x18# \x01(\tR\x03key\x12\x1a\n" +
+	"\blibtorch\x18$ \x01(\tR\blibtorch\"_\n" +
 	"\x05State\x12\n" +
 	"\n" +
 	"\x06QUEUED\x10\x00\x12\v\n" +

@@ -177,11 +177,12 @@ func (h *History) endOfEpoch(epoch, recorded int) int {
 	return recorded
 }
 
-// sameComputation reports whether two starts have the same job, data and arithmetic, and so give
+// sameComputation reports whether two starts have the same job, data, arithmetic and libraries, and so give
 // identical results.
 func (s *Start) sameComputation(o *Start) bool {
 	sameData := s.TrainSHA256 == o.TrainSHA256 && s.ValSHA256 == o.ValSHA256 && s.ExtraSHA256 == o.ExtraSHA256
-	return sameData && s.Arithmetic == o.Arithmetic && bytes.Equal(s.Job, o.Job)
+	sameRounding := s.Arithmetic == o.Arithmetic && s.Matches(o.Versions)
+	return sameData && sameRounding && bytes.Equal(s.Job, o.Job)
 }
 
 // updatesPerEpoch returns 0 if the event has no valid job.

@@ -70,6 +70,10 @@ func (r *resumer) restore(s *ops.Scope) error {
 	if d := st.env.Device.Libraries().Difference(meta.Versions); d != "" {
 		st.env.Log("resume", fmt.Sprintf("resuming with %s: the weights may differ in the last bits from those of an uninterrupted run", d), true)
 	}
+	isEarlierGPURun := meta.Libtorch == "" && !st.env.Device.IsCPU()
+	if isEarlierGPURun && r.saved.MayMeetLibtorchBugs() {
+		st.env.Log("resume", "this run may have to be repeated: "+job.WrongGPUGradients, true)
+	}
 	st.Origin.Checkpoint = &metrics.State{Epoch: meta.Epoch, Update: meta.Step, Replay: savedReplay(r.ckpt), SHA256: checkpoint.Digest(r.ckpt.Model)}
 	if len(meta.Ledger) > 0 {
 		if err := json.Unmarshal(meta.Ledger, &st.History.Ledger); err != nil {
