@@ -5,6 +5,10 @@ import (
 	"go/token"
 )
 
+// processWideVariable is the one exception. It mirrors state that native code keeps for the whole process: the handler
+// of std::terminate, and a persistent CUDA error, which ends every run of the process.
+const processWideVariable = "ops.watchedGPU"
+
 // checkState reports mutable package variables: those without an initializer and those that are
 // assigned later. Read-only tables and errors are allowed.
 func checkState(files []sourceFile, report reporter) {
@@ -24,7 +28,7 @@ func checkState(files []sourceFile, report reporter) {
 					continue
 				}
 				for _, name := range v.Names {
-					if name.Name == "_" {
+					if name.Name == "_" || f.pkg+"."+name.Name == processWideVariable {
 						continue
 					}
 					variables[f.pkg][name.Name] = v
