@@ -96,5 +96,5 @@ func drawNumbers(s *ops.Scope, law ops.Text, shape []int64, samples int64, dtype
 
 // largestBelowOne returns the largest number below 1 that a floating-point dtype has.
 func largestBelowOne(d ops.DType) float64 {
-	return 1 - map[ops.DType]float64{ops.BFloat16: 0x1p-8, ops.Float16: 0x1p-11, ops.Float32: 0x1p-24, ops.Float64: 0x1p-53}[d]
+	return 1 - ops.FormatOf(d).Roundoff
 }

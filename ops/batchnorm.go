@@ -84,6 +84,12 @@ func hasOneValuePerChannel(shape []int64) bool {
 }
 
 func (s *Scope) libtorchBatchNorm(x torch.Tensor, n Norm, training bool) torch.Tensor {
+	if y, ok := s.tryGuards("batch_norm", x, n.Weight, n.Bias, n.Mean, n.Var, training, n.constants().Momentum, n.constants().Eps, true); ok {
+		return y
+	}
+	if s.observer != nil {
+		return s.observedBatchNorm(x, n, training)
+	}
 	return s.callGotorch("batch_norm", []torch.Tensor{x, n.Weight, n.Bias, n.Mean, n.Var}, func() torch.Tensor {
 		return F.BatchNorm(x, n.Mean, n.Var, n.Weight, n.Bias, training, n.constants().Momentum, n.constants().Eps)
 	}, n.constants().Momentum, n.constants().Eps)

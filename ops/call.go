@@ -14,12 +14,12 @@ import (
 type Text string
 
 // Call runs the ATen operation name ("conv2d" or "sum.dim_IntList") and returns its first result. See setValue for
-// the argument types. Omitted trailing arguments take ATen's defaults. Unlike call, it works around a buffer
-// overflow in oneDNN's convolution, and on a GPU it replaces operations whose backward pass is not deterministic,
+// the argument types. Omitted trailing arguments take ATen's defaults. Unlike call, it avoids libtorchBugs,
+// and on a GPU it replaces operations whose backward pass is not deterministic,
 // that synchronize with the host, or that need run-time compilation.
 func (s *Scope) Call(name string, args ...any) torch.Tensor {
-	if name == "conv2d" {
-		args = s.avoidOneDNNOverflow(args)
+	if y, ok := s.tryGuards(name, args...); ok {
+		return y
 	}
 	if name == "linalg_svdvals" {
 		return s.singularValues(args[0].(torch.Tensor))

@@ -41,7 +41,7 @@ func (s *Scope) tryDeterministicOp(name string, args []any) (y torch.Tensor, ok 
 			f = func(c *Scope) torch.Tensor { return c.padEdges(x, sizes, args[2] == Text("reflect")) }
 		}
 	case "scaled_dot_product_attention":
-		if SizeOf(x.Dtype()) > 2 && !s.canFuseAttention(x, args) {
+		if SizeOf(x.Dtype()) > 2 && !s.canFuseAttention(x) {
 			f = func(c *Scope) torch.Tensor { return c.unfusedAttention(x, args) }
 		}
 	}
@@ -114,19 +114,9 @@ func (s *Scope) gatheredMaxPool(x torch.Tensor, size any) []torch.Tensor {
 
 // canFuseAttention reports whether libtorch may choose its memory-efficient kernel for float32 queries q. That kernel has
 // float32's accuracy, from three TF32 products, and in strict mode its backward pass does not split the keys, so it is deterministic.
-func (s *Scope) canFuseAttention(q torch.Tensor, args []any) bool {
+func (s *Scope) canFuseAttention(q torch.Tensor) bool {
 	const maxBatch = 65535 // CUDA's limit on gridDim.z
-	requiresGrad := func(arg any) bool {
-		t, _ := arg.(torch.Tensor)
-		info, err := Describe(t)
-		return err == nil && info.RequiresGrad
-	}
-	if !s.UsesTunedGPULayers() || len(q.Shape()) != 4 || q.Shape()[0] > maxBatch {
-		return false
-	}
-	// libtorch saves what the backward pass needs only if the queries, keys or values require grad.
-	onlyMaskIsTrained := len(args) > 3 && requiresGrad(args[3]) && !slices.ContainsFunc(args[:3], requiresGrad)
-	return !onlyMaskIsTrained
+	return s.UsesTunedGPULayers() && len(q.Shape()) == 4 && q.Shape()[0] <= maxBatch
 }
 
 // unfusedAttention implements scaled_dot_product_attention with matrix products.

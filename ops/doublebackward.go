@@ -12,6 +12,10 @@ func (s *Scope) WithDoubleBackward(f func(c *Scope) torch.Tensor) torch.Tensor {
 	return s.Run(f)
 }
 
+// AllowThirdDerivatives makes the norms and average pools of s and its later children give correct third derivatives,
+// which libtorch's do not; see libtorchBugs. The norms are then slower and round differently.
+func (s *Scope) AllowThirdDerivatives() { s.thirdDerivatives = true }
+
 // RetainedGrad is like Grad but keeps the autograd graph, and returns zeros for an input that loss does not depend
 // on. If differentiable is set, the gradients have a graph of their own (create_graph), and loss must have been
 // computed under WithDoubleBackward.

@@ -64,16 +64,14 @@ func (s *Scope) Conv2d(x, w, b torch.Tensor, g ConvGeometry) torch.Tensor {
 func (s *Scope) LibtorchConv2d(x, w, b torch.Tensor, g ConvGeometry) torch.Tensor {
 	stride, groups := max(g.Stride, 1), max(g.Groups, 1)
 	return s.withEmulatedPrecision(x, func(s *Scope, x torch.Tensor) torch.Tensor {
-		// oneDNN overflows a buffer for some strided 1 x 1 kernels. Subsampling first gives the same result.
-		if g.Padding == 0 && s.triggersOneDNNOverflow(x, w, stride, stride) {
-			return s.Run(func(c *Scope) torch.Tensor {
-				return c.LibtorchConv2d(c.subsample(x, stride, stride), w, b, ConvGeometry{Groups: g.Groups})
-			})
-		}
 		w, b := s.castLike(w, x), s.castLike(b, x)
+		strides, padding, dilation := []int64{stride, stride}, []int64{g.Padding, g.Padding}, []int64{1, 1}
+		if y, ok := s.tryGuards("conv2d", x, w, optional(b), strides, padding, dilation, groups); ok {
+			return y
+		}
 		return s.callGotorch("conv2d", []torch.Tensor{x, w}, func() torch.Tensor {
-			return F.Conv2d(x, w, b, []int64{stride, stride}, []int64{g.Padding, g.Padding}, []int64{1, 1}, groups)
-		}, b, []int64{stride, stride}, []int64{g.Padding, g.Padding}, []int64{1, 1}, groups)
+			return F.Conv2d(x, w, b, strides, padding, dilation, groups)
+		}, b, strides, padding, dilation, groups)
 	})
 }
 
@@ -162,7 +160,7 @@ func (s *Scope) MaxPool2d(x torch.Tensor, kernel, stride, padding int64) torch.T
 // AvgPool2d returns the mean over windows of x [N C H W]. A partial window at the bottom or right
 // edge averages only its valid elements (ceil_mode).
 func (s *Scope) AvgPool2d(x torch.Tensor, kernel, stride int64) torch.Tensor {
-	return s.call("avg_pool2d", x, []int64{kernel, kernel}, []int64{stride, stride}, []int64{0, 0}, true, false)
+	return s.Call("avg_pool2d", x, []int64{kernel, kernel}, []int64{stride, stride}, []int64{0, 0}, true, false)
 }
 
 // GlobalAvgPool returns the mean of x [N C H W] over H and W: [N C].
@@ -175,16 +173,19 @@ func (s *Scope) LayerNorm(x, w, b torch.Tensor, eps float64) torch.Tensor {
 	if s.err != nil || !Defined(w) {
 		return s.call("layer_norm", x, []int64{}, w, b, eps)
 	}
-	return s.call("layer_norm", x, w.Shape(), s.castLike(w, x), s.castLike(b, x), eps)
+	return s.Call("layer_norm", x, w.Shape(), s.castLike(w, x), s.castLike(b, x), eps)
 }
 
 // Softmax applies the softmax along dimension dim.
 func (s *Scope) Softmax(x torch.Tensor, dim int64) torch.Tensor {
-	return s.call("softmax.int", x, dim, nil)
+	return s.Call("softmax.int", x, dim, nil)
 }
 
 // LogSoftmax applies the log-softmax along dimension dim.
 func (s *Scope) LogSoftmax(x torch.Tensor, dim int64) torch.Tensor {
+	if y, ok := s.tryGuards("log_softmax.int", x, dim); ok {
+		return y
+	}
 	return s.callGotorch("log_softmax", []torch.Tensor{x}, func() torch.Tensor { return x.LogSoftmax(dim) }, dim)
 }
 

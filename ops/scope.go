@@ -32,6 +32,9 @@ type Scope struct {
 	fusedGPULayers bool         // see WithFusedGPULayers
 	tunedGPULayers bool         // see WithTunedGPULayers
 	weights        *WeightCache // may be nil
+
+	thirdDerivatives bool     // see AllowThirdDerivatives
+	observer         Observer // see Observe; may be nil
 }
 
 // Device returns the device of the scope's tensors.
@@ -55,6 +58,7 @@ func (s *Scope) Child() *Scope {
 	return &Scope{
 		device: s.device, parent: s, err: s.err, noise: s.noise,
 		fusedGPULayers: s.fusedGPULayers, tunedGPULayers: s.tunedGPULayers, weights: s.weights,
+		thirdDerivatives: s.thirdDerivatives, observer: s.observer,
 	}
 }
 
@@ -156,6 +160,9 @@ func (s *Scope) callGotorch(op string, inputs []torch.Tensor, f func() torch.Ten
 			return torch.Tensor{}
 		}
 	}
+	if s.observer != nil {
+		return s.callByName(op, inputs, rest)
+	}
 	defer func() {
 		if p := recover(); p != nil {
 			out = torch.Tensor{}
@@ -186,6 +193,9 @@ func (s *Scope) callMulti(name string, n int, args ...any) []torch.Tensor {
 	out := make([]torch.Tensor, n)
 	if s.err != nil {
 		return out
+	}
+	if s.observer != nil {
+		defer s.observer(name, args)(out)
 	}
 	op, overload, _ := strings.Cut(name, ".")
 	qualified := op

@@ -53,7 +53,7 @@ func TestDoYieldingRunsOtherWork(t *testing.T) {
 				yield()
 			}
 			x := s.Leaf(From(s, []float32{3}, 1))
-			if y := s.Mul(x, x); Defined(y) && requiresGrad(s, y) {
+			if y := s.Mul(x, x); Defined(y) && recordsGradient(s, y) {
 				t.Error("autograd is enabled in NoGrad after yielding")
 			}
 		})
@@ -76,8 +76,8 @@ func TestDoYieldingRunsOtherWork(t *testing.T) {
 	}
 }
 
-// requiresGrad reports whether y can be differentiated.
-func requiresGrad(s *Scope, y torch.Tensor) bool {
+// recordsGradient reports whether y can be differentiated.
+func recordsGradient(s *Scope, y torch.Tensor) bool {
 	c := s.Child()
 	c.Grad(c.Sum(y), y)
 	failed := c.err != nil

@@ -49,6 +49,38 @@ func gradientUses(nodes []model.ProgramNode, kind Kind) []gradientUse {
 	return uses
 }
 
+// hasThirdDerivatives reports whether a backward pass reaches the gradient of a gradient.
+func hasThirdDerivatives(nodes []model.ProgramNode, uses []gradientUse) bool {
+	for i, n := range nodes {
+		isDifferentiatedGradient := n.Op == opGrad && n.Args[2] == true && uses[i] != 0
+		if isDifferentiatedGradient && dependsThroughGradient(nodes, n.Inputs[0], n.Inputs[1]) {
+			return true
+		}
+	}
+	return false
+}
+
+// dependsThroughGradient reports whether a path from a leaf to a loss passes through a differentiable opGrad.
+func dependsThroughGradient(nodes []model.ProgramNode, loss, leaf int) bool {
+	const unrelated, direct, throughGradient = 0, 1, 2
+	dependence := make([]int, len(nodes))
+	dependence[leaf] = direct
+	for i := leaf + 1; i <= loss; i++ {
+		switch n := nodes[i]; n.Op {
+		case opGrad:
+			if n.Args[2] == true && dependence[n.Inputs[0]] != unrelated {
+				dependence[i] = throughGradient
+			}
+		case "detach", opLeaf, opUniform, opNormal, opTable, opRows, opAscend:
+		default:
+			for _, input := range n.Inputs {
+				dependence[i] = max(dependence[i], dependence[input])
+			}
+		}
+	}
+	return dependence[loss] == throughGradient
+}
+
 // isDifferentiated reports whether a backward pass of this use reaches an operation.
 func (m *Method) isDifferentiated(op string, use gradientUse) bool {
 	for i, n := range m.program.Nodes {

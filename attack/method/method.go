@@ -111,7 +111,8 @@ type Method struct {
 	streams []uint64      // of random numbers, one per node that draws any
 	keyRows map[int]int   // node -> index in streams
 
-	hasFeatures map[int]bool // the network calls whose features are read
+	hasFeatures         map[int]bool // the network calls whose features are read
+	hasThirdDerivatives bool
 
 	scalars, tables, rows []field
 }
@@ -208,6 +209,7 @@ func read(text string, kind Kind) (*Method, error) {
 	}
 
 	m.uses = gradientUses(m.program.Nodes, kind)
+	m.hasThirdDerivatives = hasThirdDerivatives(m.program.Nodes, m.uses)
 	if kind == Training && !m.isDifferentiated(opNet, forUpdate) {
 		return nil, errors.New("its loss does not depend on the network")
 	}

@@ -147,6 +147,9 @@ func (r *Runner) start(s *ops.Scope, current *run) Outputs {
 	current.stored = make([]torch.Tensor, len(r.method.rows))
 	current.out.Statistics = r.Net.Model.Buffers.Buffer()
 	current.features = map[int]torch.Tensor{}
+	if r.method.hasThirdDerivatives {
+		s.AllowThirdDerivatives()
+	}
 	r.program.Run(s, images, current)
 	if len(current.stored) > 0 {
 		current.out.Rows = s.Concat(1, current.stored...)

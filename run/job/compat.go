@@ -168,3 +168,14 @@ func (s Spec) ListLateUnguardedFlags() []string {
 // adversarialByMethod is the value of Adversarial with which a job with a training method is submitted. Unlike a guard,
 // it is accepted by all releases that have training methods.
 const adversarialByMethod = "training-method (upgrade the cluster)"
+
+// WrongGPUGradients explains why a run for which MayMeetLibtorchBugs is true may not be reproducible.
+const WrongGPUGradients = "the release that trained it could compute wrong gradients for such a network on a GPU; see `mp help upgrading`"
+
+// MayMeetLibtorchBugs reports whether a GPU job can reach a bug that the releases up to b4f0a12 did not avoid. Those
+// releases recorded no version of libtorch. Built-in networks reach only the one in libtorch's bfloat16 batch norm.
+func (s Spec) MayMeetLibtorchBugs() bool {
+	hasOwnOperations := IsExported(s.Model) || s.TrainingMethod != ""
+	usesLibtorchNorm := !s.ChannelsLast || cmp.Or(s.GPULayers, LayersLibrary) == LayersLibrary
+	return hasOwnOperations || s.Precision == BF16 && usesLibtorchNorm
+}

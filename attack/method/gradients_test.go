@@ -1,0 +1,29 @@
+package method
+
+import "testing"
+
+func TestThirdDerivativesAreRecognized(t *testing.T) {
+	// Value 5 is a differentiable gradient of the network, with respect to the leaf 1. Value 2 is another leaf.
+	const start = `{"version":1,"name":"m","hyperparameters":{},"values":[["mp.images",0],["mp.leaf","%0"],["mp.leaf","%0"],` +
+		`["mp.net","%1","train",null],["square","%3"],["mp.grad","%4","%1",true],["mul.Tensor","%5","%2"],`
+	const end = `,["square","%7"],["add.Tensor","%8","%4"],["mp.result","%9","%3",[]]]}`
+	for _, c := range []struct {
+		name, value string
+		want        bool
+	}{
+		{"gradient penalty", `["square","%6"]`, false},
+		{"Hessian penalty", `["mp.grad","%6","%1",true]`, true},
+		{"detached Hessian-vector product", `["mp.grad","%6","%1",false]`, false},
+		{"gradient for another leaf", `["mp.grad","%6","%2",true]`, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			m, err := Read(start + c.value + end)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if m.hasThirdDerivatives != c.want {
+				t.Errorf("got %t, want %t", m.hasThirdDerivatives, c.want)
+			}
+		})
+	}
+}

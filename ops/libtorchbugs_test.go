@@ -1,0 +1,131 @@
+package ops
+
+import (
+	"errors"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+
+	torch "github.com/wangkuiyi/gotorch"
+)
+
+// The guards that need a GPU are tested in test/pretendgpu. The conformance suite of app/doctor/devicecheck checks their
+// values there, and on the CPU it fails without guardAmbiguousLayout or guardNarrowConv.
+
+func TestLayerNormSumsManyRowsInBFloat16(t *testing.T) {
+	const rows = 4096
+	withCPUScope(t, func(s *Scope) error {
+		x := s.To(patternTensor(s, rows, 8), BFloat16)
+		weight, bias := s.Leaf(patternTensor(s, 8)), s.Leaf(patternTensor(s, 8))
+		gradient := Values[float64](s, s.Grad(s.Sum(s.LayerNorm(x, weight, bias, 1e-5)), bias)[0])
+		if want := slices.Repeat([]float64{rows}, 8); !slices.Equal(gradient, want) {
+			t.Errorf("the gradient of the bias is %v, want %v", gradient, want)
+		}
+		return s.Err()
+	})
+}
+
+func TestSplitCallsKeepTheirResults(t *testing.T) {
+	const limit = 50
+	for name, rest := range map[string][]any{
+		"softmax.int":        {int64(0)},
+		"log_softmax.int":    {int64(-3)},
+		"layer_norm":         {[]int64{4, 2}},
+		"upsample_nearest2d": {[]int64{8, 6}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withCPUScope(t, func(s *Scope) error {
+				x := s.Leaf(s.To(patternTensor(s, 3, 5, 4, 2), Float64))
+				call := operationCall{name: name, args: append([]any{x}, rest...)}
+				valuesAndGradient := func(y torch.Tensor) []float64 {
+					return append(Values[float64](s, y), Values[float64](s, s.Grad(s.Sum(s.Tanh(y)), x)[0])...)
+				}
+				want := valuesAndGradient(call.run(s))
+
+				var largest int64
+				c := s.Child()
+				defer c.Close()
+				var y torch.Tensor
+				c.Record(func(called string, _ []any, result torch.Tensor) {
+					if called == name {
+						largest = max(largest, Numel(result.Shape()))
+					}
+				}, func() { y = splitAbove(call, limit)(c) })
+				if largest == 0 || largest > limit {
+					t.Errorf("the largest part has %d elements, want 1 to %d", largest, limit)
+				}
+				if got := valuesAndGradient(y); !slices.EqualFunc(got, want, func(a, b float64) bool { return math.Abs(a-b) < 1e-12 }) {
+					t.Errorf("got %v, want %v", got, want)
+				}
+				return c.Err()
+			})
+		})
+	}
+}
+
+func TestOneHugeRowIsRefused(t *testing.T) {
+	withCPUScope(t, func(s *Scope) error {
+		call := operationCall{name: "softmax.int", args: []any{patternTensor(s, 2, 60), int64(1)}}
+		err := s.Try(func(c *Scope) { splitAbove(call, 50)(c) })
+		if err == nil || !strings.Contains(err.Error(), "at most 50 elements") {
+			t.Errorf("got %v, want the limit", err)
+		}
+		return s.Err()
+	})
+}
+
+// The reference is a central difference of libtorch's second derivative, which is correct.
+func TestThirdDerivativesOfNorms(t *testing.T) {
+	for name, rest := range map[string]func(w torch.Tensor) []any{
+		"layer_norm":    func(w torch.Tensor) []any { return []any{[]int64{3}, w, w, .01} },
+		"batch_norm":    func(w torch.Tensor) []any { return []any{w, w, nil, nil, true, .1, .01, true} },
+		"instance_norm": func(w torch.Tensor) []any { return []any{w, w, nil, nil, true, .1, .01, true} },
+		"group_norm":    func(w torch.Tensor) []any { return []any{1, w, w, .01} },
+		"rms_norm":      func(w torch.Tensor) []any { return []any{[]int64{3}, w, .01} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withCPUScope(t, func(s *Scope) error {
+				start := s.To(patternTensor(s, 2, 3, 4, 3), Float64)
+				direction := s.Call("sin", s.Scale(start, 7))
+				weight := s.To(patternTensor(s, 3), Float64)
+				derivative := func(s *Scope, order int, at float64) float64 {
+					step := s.Leaf(s.Offset(s.Zeros(Float64, 1), at))
+					x := s.Add(start, s.Mul(step, direction))
+					y := s.Sum(s.Tanh(s.Call(name, append([]any{x}, rest(weight)...)...)))
+					for range order {
+						y = s.RetainedGrad(y, true, step)[0]
+					}
+					return s.Item(y)
+				}
+				const h = 1e-5
+				want := (derivative(s, 2, h) - derivative(s, 2, -h)) / (2 * h)
+				s.AllowThirdDerivatives()
+				if got := derivative(s, 3, 0); !(math.Abs(got-want) <= 1e-6*math.Abs(want)) {
+					t.Errorf("got %g, want %g", got, want)
+				}
+				return s.Err()
+			})
+		})
+	}
+}
+
+func TestFaultyCuBLASIsRefused(t *testing.T) {
+	for _, c := range []struct {
+		capability int
+		cublas     string
+		isRefused  bool
+	}{{120, "13.5.1", true}, {120, "13.1.0", false}, {120, "13.6.1", false}, {90, "13.5.1", false}} {
+		withCPUScope(t, func(s *Scope) error {
+			s.device.computeCapability = c.capability
+			s.device.libraries.CuBLAS = c.cublas
+			err := s.Try(func(c *Scope) {
+				c.Conv2d(patternTensor(c, 1, 2, 3, 3), patternTensor(c, 2, 2, 1, 1), torch.Tensor{}, ConvGeometry{})
+			})
+			if errors.Is(err, ErrNoDevice) != c.isRefused {
+				t.Errorf("%+v: got %v", c, err)
+			}
+			return s.Err()
+		})
+	}
+}

@@ -1,0 +1,84 @@
+package ops
+
+import (
+	"slices"
+
+	torch "github.com/wangkuiyi/gotorch"
+)
+
+// This file has the guards of the libtorchBugs that only the CPU has.
+
+// guardAmbiguousLayout changes the layout of a gradient that the kernel would misread. The kernel compares only the formats
+// that libtorch infers, and infers the contiguous one for a channels-last view with small strides in dimensions of size 1.
+func (s *Scope) guardAmbiguousLayout(call operationCall) replacement {
+	x := call.tensor(0)
+	if !s.device.IsCPU() || len(x.Shape()) != 4 || !needsGradient(x, call.tensor(1), call.tensor(2)) {
+		return nil
+	}
+	shape := x.Shape()
+	if call.name == "instance_norm" { // a batch norm of a contiguous copy [1 N*C H W], whose gradient is such a view
+		if !slices.Contains(shape[:2], 1) {
+			return nil
+		}
+		return func(c *Scope) torch.Tensor { return c.withLayout(call.run(c), false) }
+	}
+	if !slices.Contains(shape, 1) || isChannelsLast(x) {
+		return nil
+	}
+	return func(c *Scope) torch.Tensor { return c.call("mp::with_evident_layout", call.run(c), x) }
+}
+
+// guardLayerNormSums computes in float32 if a thread sums so many rows that a term can vanish in the rounding of the sum.
+func (s *Scope) guardLayerNormSums(call operationCall) replacement {
+	x := call.tensor(0)
+	if !s.device.IsCPU() || !s.is16Bit(x) || !needsGradient(call.tensor(2), call.tensor(3)) {
+		return nil
+	}
+	rowsPerThread := float64(Numel(x.Shape())) / float64(Numel(call.ints(1))) / float64(s.device.Threads())
+	if rowsPerThread*FormatOf(x.Dtype()).Roundoff <= 1 {
+		return nil
+	}
+	return call.runInFloat32
+}
+
+// guardNarrowConv computes in float32.
+func (s *Scope) guardNarrowConv(call operationCall) replacement {
+	x, stride := call.tensor(0), call.ints(3)
+	if !s.device.IsCPU() || !s.hasDType(x, BFloat16) || !call.hasPadding(4) || !needsGradient(call.tensor(1)) {
+		return nil
+	}
+	shape := x.Shape()
+	isNarrow := len(shape) > 0 && shape[len(shape)-1] == 1
+	isStrided := len(stride) > 0 && stride[len(stride)-1] > 1
+	if !isNarrow || !isStrided {
+		return nil
+	}
+	return call.runInFloat32
+}
+
+// guardStridedPointwiseConv avoids a buffer overflow in oneDNN 3.10. It occurs in the gradient of an unpadded, strided
+// 1 x 1 kernel when the channels do not fill a SIMD vector. Subsampling the input first gives the same result.
+func (s *Scope) guardStridedPointwiseConv(call operationCall) replacement {
+	const simdWidth = 16
+	x, w, stride := call.tensor(0), call.tensor(1), call.ints(3)
+	if !s.device.IsCPU() || !Defined(w) || len(stride) == 0 || call.hasPadding(4) {
+		return nil
+	}
+	strideH, strideW := stride[0], stride[len(stride)-1]
+	if strideH*strideW == 1 {
+		return nil
+	}
+	shape := w.Shape()
+	isPointwise := len(shape) == 4 && shape[2]*shape[3] == 1
+	if !isPointwise || shape[1]%simdWidth == 0 || len(x.Shape()) != 4 {
+		return nil
+	}
+	return func(c *Scope) torch.Tensor {
+		return call.with(0, c.subsample(x, strideH, strideW)).with(3, []int64{1, 1}).run(c)
+	}
+}
+
+// subsample returns x[:, :, ::strideH, ::strideW].
+func (s *Scope) subsample(x torch.Tensor, strideH, strideW int64) torch.Tensor {
+	return s.call("slice.Tensor", s.call("slice.Tensor", x, 2, nil, nil, strideH), 3, nil, nil, strideW)
+}
