@@ -1,6 +1,6 @@
 // Package devicecheck compares a device's results with a float64 CPU reference: every operation and
-// its gradient, every model, attack and attribution method, the optimizer updates and image
-// preprocessing.
+// its gradients in every layout and precision (conformance.go), every model, attack and attribution
+// method, the optimizer updates and image preprocessing.
 //
 // It is the suite of `mp doctor --compute`; CheckKernels runs a part of it at every start.
 // It must never read datasets or checkpoints, or import
@@ -90,10 +90,15 @@ func (c *suite) runCheck(ctx context.Context, group, name string, tolerance floa
 	}
 	start := time.Now()
 	diff, err := f()
-	row := Row{Group: group, Name: name, Difference: diff, Tolerance: tolerance, Seconds: time.Since(start).Seconds()}
+	return c.addRow(Row{Group: group, Name: name, Difference: diff, Tolerance: tolerance, Seconds: time.Since(start).Seconds()}, err)
+}
+
+// addRow appends the row of a check that has ended with err, and passes it to OnRow. It returns err if that must abort
+// the suite.
+func (c *suite) addRow(row Row, err error) error {
 	if err != nil {
 		row.Difference, row.Error = -1, err.Error()
-	} else if math.IsNaN(diff) || math.IsInf(diff, 0) { // JSON cannot encode non-finite numbers
+	} else if math.IsNaN(row.Difference) || math.IsInf(row.Difference, 0) { // JSON cannot encode non-finite numbers
 		row.Difference, row.Error = -1, "results contain NaN"
 	}
 	c.rows = append(c.rows, row)
@@ -168,7 +173,5 @@ func (c *suite) saveTensor(s *ops.Scope, name string, t torch.Tensor) {
 	}
 }
 
-// dtypeName returns PyTorch's name for d.
-func dtypeName(d ops.DType) string {
-	return map[ops.DType]string{ops.Float64: "float64", ops.Float32: "float32", ops.BFloat16: "bfloat16", ops.Float16: "float16"}[d]
-}
+// dtypeName returns PyTorch's name for a floating-point dtype.
+func dtypeName(d ops.DType) string { return ops.FormatOf(d).Name }

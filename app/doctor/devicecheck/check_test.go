@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"math"
-	"reflect"
-	"strings"
 	"testing"
 
 	"mp/model"
@@ -16,15 +14,7 @@ import (
 // Runs the suite with the CPU as the device, which compares float32 with float64. Every group must
 // produce rows.
 func TestSuitePassesOnCPU(t *testing.T) {
-	open := func() *ops.Device {
-		d, err := ops.OpenDevice(ops.DeviceConfig{GPU: ops.CPU, Threads: 1})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(d.Close)
-		return d
-	}
-	c := &suite{Config: Config{Device: open(), Host: open()}}
+	c := newCPUSuite(t)
 	groups := []func(context.Context) error{c.checkOperations, c.checkUpdates, c.checkFixedPointSum, c.checkStepMetrics, c.checkRandom, c.checkGather}
 	if !testenv.Race {
 		groups = append(groups, c.checkExplanations)
@@ -38,7 +28,25 @@ func TestSuitePassesOnCPU(t *testing.T) {
 			t.Error("a group produced no rows")
 		}
 	}
-	for _, r := range c.rows {
+	reportFailures(t, c.rows)
+}
+
+// newCPUSuite returns a suite whose device is a CPU.
+func newCPUSuite(t *testing.T) *suite {
+	open := func() *ops.Device {
+		d, err := ops.OpenDevice(ops.DeviceConfig{GPU: ops.CPU, Threads: 1})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(d.Close)
+		return d
+	}
+	return &suite{Config: Config{Device: open(), Host: open()}}
+}
+
+func reportFailures(t *testing.T, rows []Row) {
+	t.Helper()
+	for _, r := range rows {
 		if !r.Passed() {
 			t.Errorf("%s: %s has error %g, want at most %g: %s", r.Group, r.Name, r.Difference, r.Tolerance, r.Error)
 		}
@@ -55,36 +63,6 @@ func TestEveryModelGetsSeededWeights(t *testing.T) {
 	for _, arch := range model.Names() {
 		if err := withModel(t.Context(), d, arch, model.Options{}, func(*ops.Scope, *model.Model) error { return nil }); err != nil {
 			t.Error(err)
-		}
-	}
-}
-
-// A new method of ops.Scope that computes something needs a case in operationCases.
-func TestEveryOperationHasACase(t *testing.T) {
-	var cases []string
-	for _, o := range operationCases() {
-		cases = append(cases, strings.Fields(o.name)...)
-	}
-	// Methods that manage memory and scopes, or that the other groups and the gradient checks cover.
-	// The last line is covered by training and Conv2d on a GPU.
-	other := strings.Fields("Adopt Child Close Device Drop Err Fail FreeConstants FreeResident Resident Item Leaf Like NoGrad " +
-		"KeyNoise FreshKeys WithDoubleBackward RetainedGrad Record Release Run Share FreeExcept To ToDevice Wrap Zeros " +
-		"Grad GradInto GradIntoWithInput Pullback Jacobian Gather Update StartExponents StartQuantize WriteMetrics FixedSum ReadAsync " +
-		"Records CopyPinned StartCopyBack AwaitCopyBack StartClock TF32 LibtorchConv2d " +
-		"CopyToDevice Keys GatherOnDevice GatherResident Replay Capture ViewAs WithFusedGPULayers Fork Try " +
-		"CaptureWith WithTunedGPULayers UsesTunedGPULayers SetWeightCache WeightCache")
-	// These run only on a CPU.
-	other = append(other, "CanUsePackedLayers", "PackLayer", "ApplyPacked", "SpatialMean", "ChannelGate", "PackedPool", "PackedBatchNorm", "InterleaveChannels",
-		"ApplyPipeline", "ConcatenatePacked")
-	all := reflect.TypeFor[*ops.Scope]()
-	for i := range all.NumMethod() {
-		name := all.Method(i).Name
-		found := false
-		for _, known := range append(cases, other...) {
-			found = found || known == name
-		}
-		if !found {
-			t.Errorf("ops.Scope.%s has no case", name)
 		}
 	}
 }

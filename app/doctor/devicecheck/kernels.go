@@ -16,7 +16,12 @@ func CheckKernels(ctx context.Context, gpu *ops.Device) error {
 		return nil
 	}
 	defer gpu.FastPaths().Enter(fastpath.Kernels, "the check of mp's CUDA kernels", fastpath.KernelDeadline)()
-	if returnsValues, err := copiesValues(ctx, gpu); !returnsValues {
+	returnsValues := false
+	err := gpu.Do(ctx, func(s *ops.Scope) error {
+		returnsValues = s.ReturnsValues()
+		return s.Err()
+	})
+	if !returnsValues {
 		return err
 	}
 	host, err := ops.OpenDevice(ops.DeviceConfig{GPU: ops.CPU, Threads: gpu.Threads()})
@@ -37,16 +42,6 @@ func CheckKernels(ctx context.Context, gpu *ops.Device) error {
 			"report this with the output of `mp doctor`", c.rows[i].Group, c.rows[i].Name+c.rows[i].Error))
 	}
 	return nil
-}
-
-// copiesValues reports whether a value survives a copy to the device and back. A simulated GPU that only
-// counts launches returns zeros, which says nothing about the kernels.
-func copiesValues(ctx context.Context, d *ops.Device) (ok bool, err error) {
-	err = d.Do(ctx, func(s *ops.Scope) error {
-		ok = s.Item(ops.From(s, []float32{1}, 1)) != 0
-		return s.Err()
-	})
-	return ok, err
 }
 
 // checkRandom checks the keyed random numbers, which must be bit-identical to the CPU's.

@@ -68,6 +68,9 @@ func (c *suite) checkNetworks(ctx context.Context) error {
 			return fmt.Errorf("compute %s on the CPU: %w", arch, err)
 		}
 		for _, f := range variants() {
+			if f.inputType == ops.BFloat16 && !c.Device.SupportsBF16() {
+				continue
+			}
 			var got passResult
 			err := c.runCheck(ctx, "networks, "+f.name, arch, f.logitsTol, func() (float64, error) {
 				got, err = c.runPass(ctx, c.Device, arch, f)
