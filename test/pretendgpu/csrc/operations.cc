@@ -4,6 +4,7 @@
 #include <ATen/Parallel.h>
 #include <ATen/core/Tensor.h>
 #include <ATen/core/dispatch/Dispatcher.h>
+#include <ATen/ops/_fused_rms_norm_compositeimplicitautograd_dispatch.h>
 #include <ATen/ops/empty.h>
 #include <ATen/ops/empty_strided.h>
 #include <ATen/ops/from_blob.h>
@@ -19,6 +20,7 @@
 #include <vector>
 
 #include "attention.h"
+#include "faults.h"
 #include "machine.h"
 #include "runtime.h"
 #include "traffic.h"
@@ -151,13 +153,13 @@ void capture(const c10::OperatorHandle &operation, Stack *stack, pretend::Stream
     }
   }
   pretend::log("kernel %s", call.schema.name().c_str());
-  stream.ask([operation, again, made, threads = at::get_num_threads()] {
+  stream.ask([operation, again, made, threads = at::get_num_threads(), deviations = pretend::Deviations::of_current_gpu()] {
     const int before = at::get_num_threads();  // sums depend on it
     if (before != threads) at::set_num_threads(threads);
     const at::AutoDispatchBelowADInplaceOrView plain;
     const at::NoGradGuard no_grad;
     Stack now = again;
-    operation.redispatchBoxed(c10::DispatchKeySet(c10::DispatchKey::CPU), &now);
+    deviations.compute(operation, &now);
     for (size_t i = 0; i < made.size(); i++) {
       if (made[i].empty()) continue;
       const std::vector<at::Tensor> got = now[i].isTensorList() ? now[i].toTensorVector() : std::vector<at::Tensor>{now[i].toTensor()};
@@ -187,6 +189,8 @@ bool uses_second_engine(const c10::OperatorHandle &operation) {
 }
 
 void compute(const c10::OperatorHandle &operation, Stack *stack) {
+  const cudaError_t lost = pretend::persistent_error();
+  TORCH_CHECK(lost == cudaSuccess, "CUDA error: ", cudaGetErrorString(lost));
   // Autograd's device thread keeps the thread count with which it started, but sums must depend only on the job's.
   static std::atomic<int> forward_threads = 1;
   if (torch::autograd::get_current_graph_task_id() < 0) {
@@ -203,7 +207,7 @@ void compute(const c10::OperatorHandle &operation, Stack *stack) {
     c10::IValue &v = (*stack)[stack->size() - n + i];
     v = call.take(v, i);
   }
-  operation.redispatchBoxed(c10::DispatchKeySet(c10::DispatchKey::CPU), stack);
+  pretend::Deviations::of_current_gpu().compute(operation, stack);
   if (second_engine) stack->back().toTensor().mul_(1 + 0x1p-20);
   call.resize_outputs();
   for (size_t i = stack->size() - results; i < stack->size(); i++) (*stack)[i] = call.result((*stack)[i]);
@@ -256,6 +260,14 @@ bool is_nondeterministic(const std::string &name) {
   return all.count(name) > 0;
 }
 
+// The CPU has no kernel for RMS norm, so a GPU composes it as the CPU does.
+void compose_rms_norm() {
+  for (const c10::DispatchKey key : {c10::DispatchKey::AutogradCUDA, c10::DispatchKey::CUDA}) {
+    auto *library = new torch::Library(torch::Library::IMPL, "aten", key, __FILE__, __LINE__);  // its destruction would undo this
+    library->impl("_fused_rms_norm", &at::compositeimplicitautograd::_fused_rms_norm);
+  }
+}
+
 struct Silent : c10::WarningHandler {
   void process(const c10::Warning &) override {}
 };
@@ -286,6 +298,7 @@ struct Operations {
         take(name, pretend::logs_bytes() ? c10::KernelFunction::makeFromBoxedFunction<&compute_and_log_bytes>() : c10::KernelFunction::makeFromBoxedFunction<&compute>());
       }
     }
+    compose_rms_norm();
     take({"aten::copy_", ""}, c10::KernelFunction::makeFromBoxedFunction<&copy>());
   }
 };
