@@ -140,11 +140,8 @@ func (m *Model) recordForward(s *ops.Scope, x torch.Tensor) (values []any) {
 	}
 	put(x, "input")
 
-	// A graph has no in-place operations, and its operation names include the overload.
-	renamed := map[string]string{
-		"relu_": "relu", "add_.Tensor": "add.Tensor",
-		"add": "add.Tensor", "sub": "sub.Tensor", "mul": "mul.Tensor", "log_softmax": "log_softmax.int",
-	}
+	// A graph has no in-place operations.
+	renamed := map[string]string{"relu_": "relu", "add_.Tensor": "add.Tensor"}
 	s.Record(func(name string, args []any, y torch.Tensor) {
 		if name == "alias" || name == "contiguous" {
 			refs[y.T] = refs[args[0].(torch.Tensor).T]

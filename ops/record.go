@@ -19,7 +19,18 @@ func (s *Scope) Record(r Recorder, f func()) {
 // record reports an ATen call to the active Recorder, if there is one, and returns result.
 func (s *Scope) record(result torch.Tensor, name string, args ...any) torch.Tensor {
 	if s.device.recorder != nil && s.err == nil {
-		s.device.recorder(name, args, result)
+		s.device.recorder(withOverload(name), args, result)
 	}
 	return result
+}
+
+// withOverload returns the dispatcher's name for an operation of callGotorch, and any other name unchanged.
+func withOverload(name string) string {
+	switch name {
+	case "add", "sub", "mul":
+		return name + ".Tensor"
+	case "log_softmax":
+		return name + ".int"
+	}
+	return name
 }
