@@ -13,6 +13,7 @@ import (
 
 	"mp/allreduce"
 	"mp/data/pack"
+	"mp/model/gpucheck"
 	"mp/model/optim"
 	"mp/ops"
 	"mp/protocol/mppb"
@@ -58,6 +59,8 @@ type engineConfig struct {
 	// standalone makes a failed job or checkpoint stop the engine, because there is no coordinator to handle it.
 	standalone    bool
 	injectedFault *Fault // may be nil
+	// declineJob leaves a job to other workers. If it is nil, a job that this worker cannot train fails.
+	declineJob func(job, reason string)
 }
 
 // engine executes views one after another, for a standalone worker and in a cluster. It holds the
@@ -235,7 +238,7 @@ func (e *engine) reportViewResult(ctx context.Context, a assignment, err error) 
 	if err == nil || superseded {
 		return nil
 	}
-	if e.dropCorruptDataset(a, err) || e.restartWithLessMemory(a, err) {
+	if e.dropCorruptDataset(a, err) || e.restartWithLessMemory(a, err) || e.declineIfGPUIsWrong(a, err) {
 		return nil
 	}
 	switch {
@@ -246,7 +249,7 @@ func (e *engine) reportViewResult(ctx context.Context, a assignment, err error) 
 		return e.failJob(e.divergedError(a, notFinite))
 	case errors.Is(err, optim.ErrScaleCollapsed):
 		return e.failJob(fmt.Errorf("%w: %w", err, ErrDiverged))
-	case errors.Is(err, errJobFailed):
+	case errors.Is(err, errJobFailed), errors.Is(err, gpucheck.ErrWrongResults):
 		return e.failJob(err)
 	case groupBroken:
 		e.reportFault(a, err)
@@ -304,7 +307,7 @@ func (e *engine) sendFault(f *mppb.Fault) {
 
 // asJobFailure wraps err in errJobFailed, unless it concerns only this worker's device.
 func asJobFailure(err error) error {
-	if errors.Is(err, ops.ErrOutOfMemory) || errors.Is(err, ops.ErrDevice) {
+	if errors.Is(err, ops.ErrOutOfMemory) || errors.Is(err, ops.ErrDevice) || errors.Is(err, gpucheck.ErrWrongResults) {
 		return err
 	}
 	return fmt.Errorf("%w: %w", errJobFailed, err)
@@ -363,8 +366,8 @@ func (e *engine) buildReplica(ctx context.Context, v *mppb.View, spec job.Spec) 
 	}
 	env := train.Env{
 		Device: e.device, DeviceBuffers: e.deviceBuffers || !e.device.IsCPU(), RunDir: v.Directory, Spool: e.spool,
-		OnProgress: e.control.reportProgress,
-		LocalPath:  func(ctx context.Context, name string) (string, error) { return e.checkpoints.fetchInput(ctx, v, name) },
+		OnProgress: e.control.reportProgress, GPUChecker: e.newGPUChecker(),
+		LocalPath: func(ctx context.Context, name string) (string, error) { return e.checkpoints.fetchInput(ctx, v, name) },
 		Log: func(topic, text string, warning bool) {
 			e.emitMessage(metrics.Message{Topic: topic, Text: text, Warning: warning})
 		},

@@ -7,9 +7,10 @@ import (
 )
 
 // The components that contribute to Status.Prepared, which tells the coordinator whether this
-// worker is ready for each need.
+// worker is ready for each need. It reads a job's first entry.
 const (
-	fromLibrary    = iota // the dataset of a training job is ready or pending
+	fromGPUCheck   = iota // the job is declined, because this GPU computes its network wrongly
+	fromLibrary           // the dataset of a training job is ready or pending
 	fromAttacks           // the same for an `mp attack` job
 	fromTestVector        // the job is declined, because this CPU would compute other results
 	numPreparedSources
@@ -32,6 +33,7 @@ func (w *Worker) handleNeeds(all []*mppb.Need) {
 			training = append(training, n)
 		}
 	}
+	w.forgetDeclinedJobs(all)
 	w.preparedSetter(fromTestVector)(declined)
 	w.attacks.SetAssignments(attacks)
 	w.library.SetNeeds(training)
@@ -40,9 +42,14 @@ func (w *Worker) handleNeeds(all []*mppb.Need) {
 // preparedSetter returns a function that replaces one component's entries in Status.Prepared.
 func (w *Worker) preparedSetter(source int) func([]*mppb.Prepared) {
 	return func(all []*mppb.Prepared) {
-		w.session.updateStatus(func(s *mppb.Status) {
-			w.prepared[source] = all
-			s.Prepared = slices.Concat(w.prepared[:]...)
-		})
+		w.updatePrepared(source, func([]*mppb.Prepared) []*mppb.Prepared { return all })
 	}
+}
+
+// updatePrepared replaces one component's entries in Status.Prepared by the result of change.
+func (w *Worker) updatePrepared(source int, change func([]*mppb.Prepared) []*mppb.Prepared) {
+	w.session.updateStatus(func(s *mppb.Status) {
+		w.prepared[source] = change(w.prepared[source])
+		s.Prepared = slices.Concat(w.prepared[:]...)
+	})
 }

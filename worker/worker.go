@@ -86,6 +86,9 @@ func (w *Worker) startEngine(c engineConfig) {
 	c.kernels = fixedPointKernels()
 	c.log = w.Logger
 	c.injectedFault = w.Fault
+	if !c.standalone && !w.LocalPaths { // mp train would wait forever for another worker.
+		c.declineJob = w.declineJob
+	}
 	c.spool = newSpool(cmp.Or(w.Scratch, w.Directory))
 	var background context.Context
 	background, w.cancelSaves = context.WithCancel(context.Background())

@@ -103,7 +103,7 @@ func (a attack) split() (parts []attack) {
 func (a attack) hash(ctx context.Context) (string, error) {
 	h := sha256.New()
 	for _, name := range slices.Sorted(maps.Keys(a.flags)) {
-		if slices.Contains([]string{"device", "cuda-graphs", "wait", "quiet", "verbose"}, name) {
+		if slices.Contains([]string{"device", "cuda-graphs", "skip-gpu-check", "wait", "quiet", "verbose"}, name) {
 			continue
 		}
 		fmt.Fprintf(h, "%q=%q\n", name, a.flags[name])

@@ -114,7 +114,7 @@ type Result struct {
 	Seconds     float64   // device time
 	Kept        []int     // batch indices of Images
 	Images      []float32 // the selected adversarial images, [len(Kept) C S S]
-	Warnings    []string  `json:",omitempty"` // the device's RoundingWarnings, which the caller of Attack sets
+	Warnings    []string  `json:",omitempty"` // of the device's RoundingWarnings and CheckGPU, which the caller of Attack sets
 }
 
 // CheckShapes validates a decoded result against its batch: n images of the input in.

@@ -38,7 +38,7 @@ var ErrRefused = badinput.New("rejected by the cluster")
 // it.
 var ErrNoWorkers = errors.New("no worker is left")
 
-// Cluster runs attacks as jobs of a cluster. All fields but Teacher are required.
+// Cluster runs attacks as jobs of a cluster. All fields but Teacher and SkipGPUCheck are required.
 type Cluster struct {
 	Client *client.Client // connects to the coordinators
 
@@ -47,6 +47,8 @@ type Cluster struct {
 	Teacher   *network.Network
 	Precision string
 	Threads   int // intra-op threads on the CPU
+
+	SkipGPUCheck bool // see measure.Networks.CheckGPU
 
 	Wait   time.Duration // timeout for a coordinator to accept the job, and for a worker to join an empty cluster
 	Logger *slog.Logger
@@ -215,7 +217,7 @@ func (r *submission) transfer(ctx context.Context, reply *mppb.AttendReply) erro
 // upload uploads file n: the setup for 0, and otherwise part n-1.
 func (r *submission) upload(ctx context.Context, n uint64) error {
 	if n == 0 {
-		s := setup{Version: r.Version, Precision: r.Precision, Threads: r.Threads}
+		s := setup{Version: r.Version, Precision: r.Precision, Threads: r.Threads, SkipGPUCheck: r.SkipGPUCheck}
 		for _, n := range r.Networks {
 			s.Networks = append(s.Networks, weightsOf(n))
 		}

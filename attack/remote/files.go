@@ -27,6 +27,7 @@ type (
 		Threads            int
 		Networks           []weights
 		Teacher            *weights // may be nil
+		SkipGPUCheck       bool
 	}
 	// weights is a network: its architecture's name or its graph as text, and its tensors by name.
 	weights struct {

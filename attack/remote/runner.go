@@ -19,6 +19,7 @@ import (
 	"mp/internal/fastpath"
 	"mp/internal/transfer"
 	"mp/model"
+	"mp/model/gpucheck"
 	"mp/model/network"
 	"mp/ops"
 	"mp/protocol/client"
@@ -58,6 +59,9 @@ type runnerJob struct {
 	threads int
 	stop    context.CancelFunc
 	wake    chan struct{} // signals a new assignment
+
+	needsGPUCheck bool
+	gpuWarnings   []string // of that check, for every result
 
 	// Guarded by Runner.mu.
 	part    uint64 // the assigned part; 0 if none
@@ -214,6 +218,9 @@ func (r *Runner) compute(ctx context.Context, t *runnerJob, part uint64) (res me
 	if err != nil {
 		return res, fmt.Errorf("%w: %w", job.ErrConfig, err)
 	}
+	if err := r.checkGPU(ctx, t, p); err != nil {
+		return res, err
+	}
 	paths := r.c.Device.FastPaths()
 	hadGraphs := paths.Enabled(fastpath.Graphs)
 	err = measure.RetryIfOutOfMemory(func() error {
@@ -223,11 +230,25 @@ func (r *Runner) compute(ctx context.Context, t *runnerJob, part uint64) (res me
 			return err
 		})
 	})
-	res.Warnings = measure.RoundingWarnings(paths)
+	res.Warnings = append(measure.RoundingWarnings(paths), t.gpuWarnings...)
 	if hadGraphs && !paths.Enabled(fastpath.Graphs) {
 		r.c.Logger.Warn("remote attack continues without CUDA graphs", "job", t.files.job, "reason", paths.Reason(fastpath.Graphs))
 	}
 	return res, err
+}
+
+// checkGPU compares the job's networks with the CPU before its first part. After an error, the leader excludes this worker
+// from the job.
+func (r *Runner) checkGPU(ctx context.Context, t *runnerJob, p measure.Part) error {
+	if !t.needsGPUCheck {
+		return nil
+	}
+	return r.onDevice(ctx, t.threads, func(s *ops.Scope, _ func()) (err error) {
+		checker := gpucheck.Checker{Version: r.c.Version, OnProgress: r.c.OnProgress}
+		t.gpuWarnings, err = t.networks.CheckGPU(ctx, s, checker, p.Config, len(p.IDs))
+		t.needsGPUCheck = err != nil
+		return err
+	})
 }
 
 // loadNetworks downloads the job's setup and builds its networks. It rejects a setup from another
@@ -253,6 +274,7 @@ func (r *Runner) loadNetworks(ctx context.Context, t *runnerJob) error {
 			return err
 		}
 		t.threads = c.Threads
+		t.needsGPUCheck = !c.SkipGPUCheck
 		r.c.Logger.Info("remote attack started",
 			"job", t.files.job, "networks", len(c.Networks), "threads", c.Threads, "precision", c.Precision)
 		return nil

@@ -137,6 +137,7 @@ func (o *attackFlags) addFlags(f *pflag.FlagSet) {
 	f.Uint64Var(&o.AttackSeed, "seed", 0, "random seed")
 	f.StringVar(&o.GPULayers, "gpu-layers", job.LayersTuned, "GPU kernels, as in mp train: fused, library or tuned; they round differently")
 	f.Lookup("gpu-layers").Annotations = map[string][]string{cli.FlagChoices: job.GPULayersChoices()}
+	f.BoolVar(&o.SkipGPUCheck, "skip-gpu-check", false, job.SkipGPUCheckHelp)
 	f.StringVar(&o.cluster.Coordinator, "coordinator", "", "run the attack on a cluster's workers, also while they train; comma-separated coordinator addresses as HOST:PORT; default: run locally")
 	cli.AddCredentialFlags(&o.cluster.Trust, f, cli.TokenHelp)
 	f.DurationVar(&o.cluster.Wait, "wait", 10*time.Second, "with --coordinator, how long to wait for a leader and for workers")

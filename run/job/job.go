@@ -163,6 +163,8 @@ type Spec struct {
 
 	GPULayers string `yaml:"gpu-layers,omitempty" json:"gpu-layers,omitempty"` // empty in CPU jobs and older ones: LayersLibrary
 
+	SkipGPUCheck bool `yaml:"skip-gpu-check,omitempty" json:"skip-gpu-check,omitempty"`
+
 	// CoarseSum selects the rounding of the gradient sum that lets a worker accumulate its shards; see allreduce.NewFormat.
 	CoarseSum bool `yaml:"coarse-sum,omitempty" json:"coarse-sum,omitempty"`
 	SumBits   int  `yaml:"sum-bits,omitempty" json:"sum-bits,omitempty"` // see SumEncoding; 0: 32

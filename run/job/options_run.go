@@ -114,6 +114,9 @@ func lengthOptions() []Option {
 	})
 }
 
+// SkipGPUCheckHelp is the usage text of --skip-gpu-check, which attacks have too.
+const SkipGPUCheckHelp = "do not first compare the network on the GPU with the CPU; a wrong kernel then goes unnoticed"
+
 func machineOptions() []Option {
 	return inGroup(groupMachine, []Option{
 		{
@@ -145,6 +148,11 @@ func machineOptions() []Option {
 			Help: "GPU kernels; fused joins batch norm, residual addition and ReLU, and has its own max pooling; tuned adds SiLU, " +
 				"layer scale, fp32 attention and more blocks for small shards; the final weights depend on it; default: tuned for a new run on GPUs",
 			Choices: GPULayersChoices(), display: displayUnmarked, traits: DefaultFromMachine,
+		},
+		{
+			Name: "skip-gpu-check", Field: func(s *Spec) any { return &s.SkipGPUCheck }, Optional: true,
+			Help:   SkipGPUCheckHelp,
+			traits: NotInFingerprint | NotAChange | SafeToIgnore,
 		},
 		{
 			Name: "sum-bits", Field: func(s *Spec) any { return &s.SumBits }, Optional: true,

@@ -10,23 +10,41 @@ import (
 // TopicDiagnostics is the topic of the messages that report a Validation's warnings.
 const TopicDiagnostics = "diagnostics"
 
+// TopicGPUCheck is the topic of the warnings from the comparison of a job's network on a GPU with the CPU.
+const TopicGPUCheck = "gpu check"
+
+// WarningPrefix precedes the warning in the text of a message of TopicGPUCheck.
+const WarningPrefix = "warning: "
+
+// GPUCheckWarning returns the warning of an event of TopicGPUCheck, and otherwise "".
+func (e Event) GPUCheckWarning() string {
+	if e.Message == nil || e.Message.Topic != TopicGPUCheck {
+		return ""
+	}
+	return strings.TrimPrefix(e.Message.Text, WarningPrefix)
+}
+
 // WarningKind returns the "subject: kind" prefix of a Validation's warning.
 func WarningKind(warning string) string {
 	parts := strings.SplitN(warning, ": ", 3)
 	return strings.Join(parts[:min(2, len(parts))], ": ")
 }
 
-// Findings collects the robustness results for a run's summary from its events. The zero value is
+// Findings collects the robustness results and warnings for a run's summary from its events. The zero value is
 // ready for use. It is not safe for concurrent use.
 type Findings struct {
 	headline    string             // the latest non-empty Message.Headline
 	validations map[int]Validation // the latest of each epoch
+	gpuWarnings []string           // of all workers
 }
 
 // Add records the next event.
 func (f *Findings) Add(e Event) {
 	if e.Message != nil {
 		f.headline = cmp.Or(e.Message.Headline(), f.headline)
+	}
+	if w := e.GPUCheckWarning(); w != "" {
+		f.gpuWarnings = append(f.gpuWarnings, w)
 	}
 	if v := e.Validation; v != nil {
 		if f.validations == nil {
@@ -39,23 +57,29 @@ func (f *Findings) Add(e Event) {
 // Merge adds the findings of later events.
 func (f *Findings) Merge(later Findings) {
 	f.headline = cmp.Or(later.headline, f.headline)
+	f.gpuWarnings = append(f.gpuWarnings, later.gpuWarnings...)
 	for _, v := range later.validations {
 		f.Add(Event{Validation: &v})
 	}
 }
 
 // Fill sets the headline of a summary, the robust accuracy and class metric of its best epoch, and the warnings of
-// its best and last epochs. It keeps one warning of each kind.
+// the GPU check and of its best and last epochs. It keeps one warning of each kind.
 func (f Findings) Fill(s *Summary) {
 	s.Headline, s.Robust, s.Warnings = f.headline, f.validations[s.BestEpoch].Robust, nil
 	s.ClassMetric = f.validations[s.BestEpoch].ClassMetric
 	var kinds []string
-	for _, epoch := range []int{s.BestEpoch, s.Epochs} {
-		for _, w := range f.validations[epoch].Warnings {
+	add := func(prefix string, warnings []string) {
+		for _, w := range warnings {
 			if !slices.Contains(kinds, WarningKind(w)) {
-				kinds, s.Warnings = append(kinds, WarningKind(w)), append(s.Warnings, fmt.Sprintf("epoch %d, %s", epoch, w))
+				kinds = append(kinds, WarningKind(w))
+				s.Warnings = append(s.Warnings, prefix+w)
 			}
 		}
+	}
+	add("", f.gpuWarnings)
+	for _, epoch := range []int{s.BestEpoch, s.Epochs} {
+		add(fmt.Sprintf("epoch %d, ", epoch), f.validations[epoch].Warnings)
 	}
 }
 

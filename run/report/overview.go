@@ -177,11 +177,14 @@ func describeAccuracy(top1, top5 float64, withTop5 bool) string {
 	return text
 }
 
-// robustFindings returns the robust accuracy of a run's best validation, and the warnings of its
-// best and last ones.
+// robustFindings returns the robust accuracy of a run's best validation, and the warnings of the GPU check and of its
+// best and last validations.
 func (r *Run) robustFindings(best *metrics.Validation) (out [][]Span) {
 	var findings metrics.Findings
 	s := metrics.Summary{BestEpoch: best.Epoch}
+	for _, e := range r.gpuChecks {
+		findings.Add(e)
+	}
 	for _, v := range r.validations {
 		findings.Add(metrics.Event{Validation: &v})
 		s.Epochs = v.Epoch

@@ -34,6 +34,8 @@ type Run struct {
 	startTime       time.Time      // zero if unknown
 	resumes         int
 	roundingChanged bool // a worker logged metrics.TopicRounding
+
+	gpuChecks       []metrics.Event // with a warning
 	steps           []metrics.Step
 	epochs          []metrics.Epoch
 	validations     []metrics.Validation
@@ -136,6 +138,9 @@ func (r *Run) applyEvent(e metrics.Event) {
 		r.headline = cmp.Or(e.Message.Headline(), r.headline)
 	}
 	r.roundingChanged = r.roundingChanged || e.ChangesRounding()
+	if e.GPUCheckWarning() != "" {
+		r.gpuChecks = append(r.gpuChecks, e)
+	}
 	if e.View != nil {
 		r.maxMembers = max(r.maxMembers, len(e.View.Members))
 	}

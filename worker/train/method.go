@@ -100,6 +100,8 @@ type methodRunner struct {
 	state   *State
 	runner  *method.Runner
 	teacher *model.Model // may be nil
+
+	teacherSize int // to which its images are resized; 0: they are not
 }
 
 // methodInputs are the additional inputs of a shard with a training method; see method.Inputs.
@@ -121,6 +123,7 @@ func (m *methodRunner) allocate(s *ops.Scope, source *teacher) (err error) {
 			return err
 		}
 		m.teacher = c.Teacher.Model
+		m.teacherSize = c.Teacher.Size
 	}
 	m.runner = method.NewRunner(s, st.method, c)
 	m.runner.DryRun(s, int64(j.Input.Channels), int64(j.Sizes.Max()), int64(j.Sizes.Max()))

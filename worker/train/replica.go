@@ -7,6 +7,7 @@ import (
 	"runtime/debug"
 
 	"mp/data/pack"
+	"mp/model/gpucheck"
 	"mp/ops"
 	"mp/run/checkpoint"
 	"mp/run/job"
@@ -37,6 +38,8 @@ type Env struct {
 	Log func(topic, text string, warning bool)
 	// OnProgress is called in each iteration of a long loop, such as an attack, to show that the worker is not stalled.
 	OnProgress func()
+	// GPUChecker compares the job's networks on a GPU with the CPU. It may be nil.
+	GPUChecker *gpucheck.Checker
 }
 
 // Replica trains one job on one device. All replicas of a job at the same position are
@@ -76,7 +79,7 @@ func New(ctx context.Context, c Config) (*Replica, error) {
 	return r, nil
 }
 
-// allocate creates the tensors of all components and caches the datasets on the device.
+// allocate creates the tensors of all components, checks the GPU, and caches the datasets on the device.
 func (r *Replica) allocate(ctx context.Context) error {
 	teacher, err := readTeacher(ctx, r.Env, r.Job)
 	if err != nil {
@@ -92,6 +95,9 @@ func (r *Replica) allocate(ctx context.Context) error {
 		}
 		return s.Err()
 	})
+	if err == nil {
+		err = r.checkGPU(ctx) // before the datasets take the free memory
+	}
 	if err == nil {
 		err = r.cachePacks(ctx)
 	}

@@ -13,6 +13,7 @@ import (
 	"mp/attack/remote"
 	"mp/internal/fastpath"
 	"mp/model"
+	"mp/model/gpucheck"
 	"mp/ops"
 	"mp/run/job"
 )
@@ -52,6 +53,22 @@ func (ev *evaluation) loadModels(ctx context.Context) (*localModels, error) {
 		return nil, fmt.Errorf("--teacher %s: %w", ev.Teacher, err)
 	}
 	return l, nil
+}
+
+// checkGPU compares the networks on the local GPU with the CPU, and adds the warnings to the session.
+func (ev *evaluation) checkGPU(ctx context.Context, l *localModels) error {
+	if ev.SkipGPUCheck {
+		return nil
+	}
+	checker := gpucheck.Checker{Version: ev.session.Version}
+	config := ev.measureConfig(ev.plans[0]) // All plans have the same inputs and kernels.
+	return l.Device.Do(ctx, func(s *ops.Scope) error {
+		warnings, err := l.networks.CheckGPU(ctx, s, checker, config, ev.Batch)
+		for _, text := range warnings {
+			ev.session.AddWarning(text)
+		}
+		return err
+	})
 }
 
 // Close frees the graphs, the models and the device.
@@ -114,6 +131,7 @@ func (ev *evaluation) attackOnCluster(ctx context.Context) error {
 	}
 	defer disconnect()
 	c.Version, c.Precision = ev.session.Version, ev.Precision
+	c.SkipGPUCheck = ev.SkipGPUCheck
 	for _, n := range ev.session.Networks {
 		c.Networks = append(c.Networks, n.Network)
 	}

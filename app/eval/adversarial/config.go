@@ -38,7 +38,8 @@ type Config struct {
 	Graphs      bool   // replay the stages of an attack as CUDA graphs on a local GPU
 	AttackSeed  uint64
 
-	GPULayers string // see measure.Config.SetGPULayers
+	GPULayers    string // see measure.Config.SetGPULayers
+	SkipGPUCheck bool   // see measure.Networks.CheckGPU
 
 	Attacks         []string // nil: the course attack, and PGD at the same eps
 	Universal       string   // instead of Attacks: attack.Universal, attack.Patch, or a file with a trained perturbation

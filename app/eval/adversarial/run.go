@@ -133,6 +133,9 @@ func (ev *evaluation) execute(ctx context.Context) (*Result, error) {
 			return nil, err
 		}
 		defer models.Close()
+		if err := ev.checkGPU(ctx, models); err != nil {
+			return nil, err
+		}
 	}
 	if ev.Universal != "" {
 		if err := ev.prepareUniversal(ctx, models); err != nil {

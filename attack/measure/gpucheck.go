@@ -1,0 +1,50 @@
+package measure
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	torch "github.com/wangkuiyi/gotorch"
+
+	"mp/data/input"
+	"mp/model"
+	"mp/model/gpucheck"
+	"mp/ops"
+	"mp/run/job"
+)
+
+// CheckGPU compares the models on the GPU with the CPU, as an attack with o runs them on batches of the given size.
+// See gpucheck.Checker.Check.
+func (n Networks) CheckGPU(ctx context.Context, s *ops.Scope, checker gpucheck.Checker, o Config, batchSize int) (warnings []string, err error) {
+	describe := func(role string, m *model.Model, in input.Spec) gpucheck.Network {
+		net := n.net(m, model.Mode{}, o, nil)
+		size := o.Inputs[0].Size
+		if net.Resize != nil {
+			size = in.Size
+		}
+		isOnlyEvaluated := m == n.Models[0] && m != n.attacked()
+		return gpucheck.Network{
+			Role: role, Model: m, Variant: fmt.Sprint(in.Size, o.LibraryGPULayers, o.UntunedGPULayers),
+			Forward:  func(s *ops.Scope, z torch.Tensor, _ model.Mode) torch.Tensor { return net.Forward(s, z) },
+			Channels: o.Images().Channels, Size: size, ChannelsLast: true, BatchSize: batchSize, TF32: n.Precision == job.TF32,
+			Passes: []gpucheck.Pass{{DType: cmp.Or(net.DType, dtype(n.Precision)), ImageGradient: !isOnlyEvaluated}},
+		}
+	}
+	networks := []gpucheck.Network{describe("network", n.Models[0], o.Inputs[0])}
+	if len(n.Models) > 1 {
+		networks = append(networks, describe("surrogate", n.Models[1], o.Inputs[1]))
+	}
+	if n.Teacher != nil {
+		networks = append(networks, describe("teacher", n.Teacher, o.TeacherInput))
+	}
+
+	for _, network := range networks {
+		found, err := checker.Check(ctx, s, network)
+		if err != nil {
+			return nil, err
+		}
+		warnings = append(warnings, found...)
+	}
+	return warnings, nil
+}
