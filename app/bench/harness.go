@@ -22,6 +22,7 @@ const (
 	ModeFP32         = "fp32"          // float32, N C H W
 	ModeChannelsLast = "channels_last" // float32, N H W C
 	ModeBF16         = "bf16"          // bfloat16 with float32 master weights, N H W C
+	ModeFP16         = "fp16"          // the same in float16 with loss scaling, for GPUs without bfloat16
 )
 
 // benchClasses is the number of classes of a built-in network.
@@ -59,7 +60,7 @@ type stepSpec struct {
 
 	LibraryGPULayers bool `json:"library_gpu_layers,omitempty"` // --gpu-layers library; mp only
 
-	// Linked makes each rank a resident process on its own machine of links. A task is a number of steps.
+	// Linked makes each rank a resident process on its own machine of links. A task is one step.
 	Linked   bool `json:"linked,omitempty"`
 	SumBits  int  `json:"sum_bits,omitempty"`  // --sum-bits; in Python, 16 selects the fp16 hook
 	AdvAhead bool `json:"adv_ahead,omitempty"` // mp only

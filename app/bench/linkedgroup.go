@@ -101,14 +101,14 @@ func (g *linkedGroup) startRank(ctx context.Context, rank int) (*residentProcess
 	return startResidentProcess(c)
 }
 
-// linkedStep is the cost of a step on rank 0.
+// linkedStep is the cost of a step.
 type linkedStep struct {
-	seconds   float64 // median
-	sentBytes int64   // mean
+	seconds   float64 // of the slowest rank
+	sentBytes int64   // by rank 0
 }
 
-// measureSteps runs consecutive steps on links of mbit Mbit/s.
-func (g *linkedGroup) measureSteps(ctx context.Context, steps int, mbit float64) (linkedStep, error) {
+// measureStep runs one step on links of mbit Mbit/s.
+func (g *linkedGroup) measureStep(ctx context.Context, mbit float64) (linkedStep, error) {
 	if err := g.machines.throttle(ctx, mbit); err != nil {
 		return linkedStep{}, err
 	}
@@ -116,7 +116,7 @@ func (g *linkedGroup) measureSteps(ctx context.Context, steps int, mbit float64)
 	if err != nil {
 		return linkedStep{}, err
 	}
-	m, err := g.measureTask(strconv.Itoa(steps))
+	m, err := g.measureTask("step")
 	if err != nil {
 		return linkedStep{}, err
 	}
@@ -124,7 +124,12 @@ func (g *linkedGroup) measureSteps(ctx context.Context, steps int, mbit float64)
 	if err != nil {
 		return linkedStep{}, err
 	}
-	return linkedStep{seconds: m.medianStep(), sentBytes: (after - before) / int64(steps)}, nil
+
+	step := linkedStep{sentBytes: after - before}
+	for _, rank := range m {
+		step.seconds = max(step.seconds, rank.Seconds[0])
+	}
+	return step, nil
 }
 
 func (g *linkedGroup) stop() {

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 
 	"mp/attack/method"
 	"mp/python"
@@ -22,6 +23,9 @@ var tradesScript []byte
 
 // Method compares the three forms of TRADES for every model and mode.
 func Method(ctx context.Context, h Host, o StepOptions) ([]Row, error) {
+	if slices.Contains(o.Modes, ModeFP16) {
+		return nil, fmt.Errorf("%w: --mode %q: choose %s, %s or %s", job.ErrConfig, ModeFP16, ModeFP32, ModeChannelsLast, ModeBF16)
+	}
 	if err := o.validate(h); err != nil {
 		return nil, err
 	}

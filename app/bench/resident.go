@@ -162,18 +162,6 @@ func serveTasks(h Host, tasks io.Reader, ready readiness, measure func(task stri
 	return lines.Err()
 }
 
-// repeatTimes calls run, which returns its duration in seconds, n times.
-func repeatTimes(n int, run func() (float64, error)) (t timings, err error) {
-	for range n {
-		took, err := run()
-		if err != nil {
-			return t, err
-		}
-		t.Seconds = append(t.Seconds, took)
-	}
-	return t, nil
-}
-
 // repeatFor calls run, which returns its duration in seconds, at least once and until the durations add up to seconds.
 func repeatFor(seconds float64, run func() (float64, error)) (t timings, err error) {
 	cpu, err := cpuSeconds(true, func() error {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"os/exec"
+	"slices"
 
 	"mp/run/job"
 )
@@ -24,7 +25,7 @@ type ScalingRow struct {
 	GPUs          int     `json:"gpus"`
 	WireRatio     float64 `json:"wire_ratio"`          // see wireRatio
 	LinkSpeed     float64 `json:"link_mbit"`           // per second
-	Unthrottled   float64 `json:"unthrottled_seconds"` // of the median step
+	Unthrottled   float64 `json:"unthrottled_seconds"` // of the pair of steps with the median efficiency
 	Throttled     float64 `json:"throttled_seconds"`
 	Calculated    float64 `json:"calculated"`     // the expected efficiency
 	GradientBytes int64   `json:"gradient_bytes"` // in float32
@@ -65,7 +66,7 @@ func (s scalingSystem) calculateEfficiency(ratio float64) float64 {
 }
 
 // Scaling compares the efficiency of adversarial training on throttled links with DistributedDataParallel's. Each system's
-// link is set from its own speed, because a common link would favor the slower one. o.Repetitions counts the timed steps.
+// link is set from its own speed, because a common link would favor the slower one. o.Repetitions counts the pairs of steps.
 func Scaling(ctx context.Context, h Host, o StepOptions) ([]ScalingRow, error) {
 	defer o.removeModules()
 	if err := o.prepareScaling(ctx, h); err != nil {
@@ -115,7 +116,7 @@ func (o *StepOptions) prepareScaling(ctx context.Context, h Host) error {
 	o.Strategy = job.AdversarialPGD
 	o.Steps = scalingAttackSteps
 	// With --adv-ahead an epoch's first step attacks twice and its last not at all, so neither may be timed.
-	o.minEpochSteps = residentWarmUpSteps + o.Repetitions*(1+len(o.LinkGPUs)) + 1
+	o.minEpochSteps = residentWarmUpSteps + 2*o.Repetitions*len(o.LinkGPUs) + 1
 
 	if err := o.PrepareGroup(); err != nil {
 		return err
@@ -182,34 +183,61 @@ func (s *scalingRun) measureSystem(ctx context.Context, system scalingSystem) ([
 	defer group.stop()
 	s.gradientBytes = cmp.Or(s.gradientBytes, 4*group.parameters)
 
-	unthrottled, err := group.measureSteps(ctx, s.options.Repetitions, unthrottledSpeed)
-	if err != nil {
-		return nil, err
-	}
 	var rows []ScalingRow
 	for _, gpus := range s.options.LinkGPUs {
 		ratio := wireRatio(gpus)
-		mbit := 8e-6 * float64(s.gradientBytes) / (ratio * unthrottled.seconds)
-		throttled, err := group.measureSteps(ctx, s.options.Repetitions, mbit)
+		pair, err := s.measureMedianPair(ctx, group, ratio)
 		if err != nil {
 			return nil, err
 		}
 		name := fmt.Sprintf("%s %s, as %d GPUs: %s", s.spec.Model, s.spec.Mode, gpus, system.name)
 		row := ScalingRow{
-			Row:           Row{Name: name, Value: unthrottled.seconds / throttled.seconds, Unit: "of the unthrottled speed"},
+			Row:           Row{Name: name, Value: pair.efficiency(), Unit: "of the unthrottled speed"},
 			System:        system.name,
 			GPUs:          gpus,
 			WireRatio:     ratio,
-			LinkSpeed:     mbit,
-			Unthrottled:   unthrottled.seconds,
-			Throttled:     throttled.seconds,
+			LinkSpeed:     pair.mbit,
+			Unthrottled:   pair.unthrottled.seconds,
+			Throttled:     pair.throttled.seconds,
 			Calculated:    system.calculateEfficiency(ratio),
 			GradientBytes: s.gradientBytes,
-			SentBytes:     throttled.sentBytes,
+			SentBytes:     pair.throttled.sentBytes,
 		}
-		fmt.Fprintf(s.host.Progress, "%-56s %5.1f %%  C %.3f s, T %.3f s, %.2f MB at %.1f Mbit/s\n",
-			name, 100*row.Value, row.Unthrottled, row.Throttled, float64(row.SentBytes)/1e6, mbit)
 		rows = append(rows, row)
 	}
 	return rows, nil
+}
+
+// stepPair is an unthrottled step, and the next step on a link whose speed was derived from it.
+type stepPair struct {
+	unthrottled linkedStep
+	throttled   linkedStep
+	mbit        float64
+}
+
+func (p stepPair) efficiency() float64 { return p.unthrottled.seconds / p.throttled.seconds }
+
+// measureMedianPair returns the pair with the median efficiency at a wireRatio. Steps alternate, because the speed of a
+// virtual machine drifts by more than the systems differ.
+func (s *scalingRun) measureMedianPair(ctx context.Context, group *linkedGroup, ratio float64) (stepPair, error) {
+	var pairs []stepPair
+	for range s.options.Repetitions {
+		unthrottled, err := group.measureStep(ctx, unthrottledSpeed)
+		if err != nil {
+			return stepPair{}, err
+		}
+		mbit := 8e-6 * float64(s.gradientBytes) / (ratio * unthrottled.seconds)
+		throttled, err := group.measureStep(ctx, mbit)
+		if err != nil {
+			return stepPair{}, err
+		}
+
+		pair := stepPair{unthrottled: unthrottled, throttled: throttled, mbit: mbit}
+		pairs = append(pairs, pair)
+		fmt.Fprintf(s.host.Progress, "%-20s %5.1f %%  C %.3f s, T %.3f s, %.2f MB at %.1f Mbit/s\n",
+			group.name, 100*pair.efficiency(), unthrottled.seconds, throttled.seconds, float64(throttled.sentBytes)/1e6, mbit)
+	}
+
+	slices.SortFunc(pairs, func(a, b stepPair) int { return cmp.Compare(a.efficiency(), b.efficiency()) })
+	return pairs[(len(pairs)-1)/2], nil
 }

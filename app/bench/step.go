@@ -166,8 +166,8 @@ func (o *StepOptions) validateChannelsLast(h Host) error {
 // validate checks the options and fills in defaults.
 func (o *StepOptions) validate(h Host) error {
 	for _, mode := range o.Modes {
-		if !slices.Contains([]string{ModeFP32, ModeChannelsLast, ModeBF16}, mode) {
-			return fmt.Errorf("%w: --mode %q: choose %s, %s or %s", job.ErrConfig, mode, ModeFP32, ModeChannelsLast, ModeBF16)
+		if !slices.Contains([]string{ModeFP32, ModeChannelsLast, ModeBF16, ModeFP16}, mode) {
+			return fmt.Errorf("%w: --mode %q: choose %s, %s, %s or %s", job.ErrConfig, mode, ModeFP32, ModeChannelsLast, ModeBF16, ModeFP16)
 		}
 	}
 	sizesValid := o.Batch >= 1 && o.Size >= 32 && o.Repetitions >= 1
@@ -187,6 +187,9 @@ func (o *StepOptions) validate(h Host) error {
 	var err error
 	if o.CUDA, err = h.PickGPU(o.Device); err != nil {
 		return err
+	}
+	if o.CUDA < 0 && slices.Contains(o.Modes, ModeFP16) {
+		return fmt.Errorf("%w: --mode %s needs a GPU", job.ErrConfig, ModeFP16)
 	}
 	if o.ByCPU && o.CUDA >= 0 {
 		return fmt.Errorf("%w: --cpu-time does not apply to a GPU: add --device cpu", job.ErrConfig)

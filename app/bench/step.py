@@ -4,7 +4,7 @@ It runs after networks.py, takes a stepSpec as JSON, and prints {"seconds": [...
 
 "load" reads and augments each batch from the uint8 images in "data"/records. With at least 2 "workers" it is one rank
 of DistributedDataParallel on gloo, with its rendezvous in "dir", and also prints "working" and "waited" per step.
-With "resident" it follows the protocol of resident.go. With "linked" a rank does, and each task is a number of steps.
+With "resident" it follows the protocol of resident.go. With "linked" a rank does, and each task is one step.
 """
 
 import contextlib
@@ -25,6 +25,7 @@ from torch.nn.parallel import DistributedDataParallel
 load_network: Callable[[dict[str, Any]], tuple[nn.Module, int]] = globals()["load_network"]  # from networks.py
 
 RECORD, MARGIN = 128, 8  # side of an image in the file, and how far a crop may go beyond it
+HALF_TYPES = {"bf16": torch.bfloat16, "fp16": torch.float16}  # by mode
 
 
 def loader(path, n, size, form, channels):
@@ -92,8 +93,8 @@ def make(spec):
         images = lambda: x
     labels = torch.randint(classes, (batch,), device=device)
     precision = contextlib.nullcontext
-    if spec["mode"] == "bf16":
-        precision = lambda: torch.autocast(device.type, dtype=torch.bfloat16)
+    if spec["mode"] in HALF_TYPES:
+        precision = lambda: torch.autocast(device.type, dtype=HALF_TYPES[spec["mode"]])
     if spec.get("steps"):
         images = attacked(net, images, labels, precision, spec["steps"])
     if spec["model"] == "simplevit":
@@ -103,15 +104,19 @@ def make(spec):
     return net, images, labels, optimizer, precision
 
 
-def stepper(net, images, labels, optimizer, precision, backward=lambda loss: loss.backward()):
+def stepper(net, images, labels, optimizer, precision, backward=lambda loss: loss.backward(), scales_loss=False):
+    scaler = torch.amp.GradScaler(labels.device.type, enabled=scales_loss)
+
     def step():
         x = images()
         with precision():
             loss = F.cross_entropy(net(x), labels)
         optimizer.zero_grad(set_to_none=True)
-        backward(loss)
+        backward(scaler.scale(loss))
+        scaler.unscale_(optimizer)
         nn.utils.clip_grad_norm_(net.parameters(), 1.0)
-        optimizer.step()
+        scaler.step(optimizer)
+        scaler.update()
         return loss.item()
 
     return step
@@ -153,8 +158,8 @@ def serve_linked_rank(spec: dict[str, Any]) -> None:
         step()
 
     print(json.dumps({"parameters": sum(p.numel() for p in net.parameters() if p.requires_grad)}), flush=True)
-    for task in sys.stdin:
-        print(json.dumps({"seconds": [timed(step) for _ in range(int(task))]}), flush=True)
+    for _ in sys.stdin:
+        print(json.dumps({"seconds": [timed(step)]}), flush=True)
     dist.destroy_process_group()
 
 
@@ -218,7 +223,7 @@ def main(spec):
         return serve_linked_rank(spec)
     if spec.get("workers", 0) > 1:
         return rank(spec)
-    step = stepper(*make(spec))
+    step = stepper(*make(spec), scales_loss=spec["mode"] == "fp16")
     step()
     if spec.get("compile"):  # what was compiled runs once
         step()

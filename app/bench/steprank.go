@@ -49,8 +49,8 @@ func (s stepSpec) jobSpec() (job.Spec, error) {
 	if s.LoadData {
 		j.Augment = job.AugmentBest
 	}
-	if s.Mode == ModeBF16 {
-		j.Precision = job.BF16
+	if s.Mode == ModeBF16 || s.Mode == ModeFP16 {
+		j.Precision = s.Mode
 	}
 	g, err := s.readGraph()
 	if err != nil {
@@ -138,15 +138,12 @@ func serveSteps(ctx context.Context, h Host, w *worker.Worker, spec stepSpec, ta
 			return err
 		}
 	}
-	return serveTasks(h, tasks, readiness{}, func(task string) (timings, error) {
+	return serveTasks(h, tasks, readiness{}, func(string) (timings, error) {
 		if !spec.Linked {
 			return repeatFor(spec.Seconds, step)
 		}
-		steps, err := strconv.Atoi(task)
-		if err != nil {
-			return timings{}, fmt.Errorf("parse the number of steps: %w", err)
-		}
-		return repeatTimes(steps, step)
+		seconds, err := step()
+		return timings{Seconds: []float64{seconds}}, err
 	})
 }
 

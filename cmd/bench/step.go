@@ -62,7 +62,7 @@ func newBenchStepCommand(e *cli.Env) *cobra.Command {
 	}
 	f := c.Flags()
 	f.StringSliceVar(&o.Models, "model", job.ModelNames(), "comma-separated models, or networks exported from PyTorch")
-	f.StringSliceVar(&o.Modes, "mode", []string{bench.ModeFP32, bench.ModeChannelsLast, bench.ModeBF16}, "comma-separated precisions and memory formats")
+	f.StringSliceVar(&o.Modes, "mode", []string{bench.ModeFP32, bench.ModeChannelsLast, bench.ModeBF16}, "comma-separated precisions and memory formats; a GPU also takes fp16")
 	f.IntVar(&o.Batch, "batch-size", 32, "images per step; with --workers: 64 for all workers together")
 	f.IntVar(&o.Size, "image-size", input.MiniPlacesSize, "image size in pixels")
 	f.IntVar(&o.Threads, "threads", 0, "CPU threads per process; 0: one per core, with --workers 1")
@@ -72,7 +72,7 @@ func newBenchStepCommand(e *cli.Env) *cobra.Command {
 		"such as 16,64; needs root; default: measure the speed of a step")
 	f.BoolVar(&o.ByCPU, "cpu-time", false, "compare the CPU time of one thread, which other load affects less")
 	f.Float64Var(&o.Seconds, "seconds", 3, "seconds per measurement, at least one step after the warm-up")
-	f.IntVar(&o.Repetitions, "repetitions", 3, "pairs of measurements; with --link-gpus: steps per measurement, 5")
+	f.IntVar(&o.Repetitions, "repetitions", 3, "pairs of measurements; 5 with --link-gpus")
 	f.StringVar(&o.Device, "device", job.DeviceAuto, "cpu, auto or a GPU index")
 	f.BoolVar(&o.Profile, "profile", false, "time each operation of mp's step instead")
 	f.BoolVar(&o.Compiled, "compile", false, "also compare with torch.compile; takes minutes per model and mode")

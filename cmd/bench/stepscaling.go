@@ -14,9 +14,9 @@ import (
 
 const scalingHelp = "--link-gpus trains ResNet-50 with PGD-3 on two workers, each with eight images, one pinned thread and its own network\n" +
 	"namespace. It compares mp over TLS, also with --sum-bits and --adv-ahead, with DistributedDataParallel, also with its fp16\n" +
-	"hook. For each it measures the unthrottled step time C, and then the step time T on a link of G/(rC), for G bits of float32\n" +
+	"hook. For each it alternates an unthrottled step, which takes C, with one that takes T on a link of G/(rC), for G bits of float32\n" +
 	"gradients. r is the ratio of communication to computation of that many A100s, eight per machine, at 25 Gbit/s: 0.61 for 16\n" +
-	"and 4.25 for 64. The efficiency is C/T, so faster kernels do not count. It needs root, iproute2 and two idle cores."
+	"and 4.25 for 64. The efficiency is the median C/T, so faster kernels do not count. It needs root, iproute2 and two idle cores."
 
 // runScaling runs `mp bench step --link-gpus`.
 func runScaling(e *cli.Env, c *cobra.Command, o bench.StepOptions) error {
