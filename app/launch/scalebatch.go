@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"mp/internal/sharding"
 	"mp/run/job"
 )
 
@@ -40,12 +41,26 @@ func (b *builder) warnOfScaledBatch() {
 	if k > job.MaxSafeBatchScale {
 		b.host.warn(fmt.Sprintf("--scale-batch %g: factors above %d may cost accuracy; compare with a smaller one", k, job.MaxSafeBatchScale))
 	}
+	if b.hasDataset() {
+		b.host.warn(describeFewUpdates(b.Spec, b.trainImages().Len()))
+	}
 
 	plain := b.computeDefaults(1)
 	if kept := b.listUnscaledOptions(plain, b.computeDefaults(k)); kept != nil {
 		b.host.warn(fmt.Sprintf("--scale-batch %g scales only the recipe's defaults, so these stay as set: %s", k, strings.Join(kept, ", ")))
 	}
 	b.host.warn(b.describeEnlargedShards(plain.BatchSize))
+}
+
+// describeFewUpdates returns a warning if a scaled batch leaves too few updates on a split of the given size, or "".
+func describeFewUpdates(s job.Spec, images int) string {
+	epoch := sharding.Epoch{SplitImages: images, HeldOut: s.AdvWatchImages, Batch: s.BatchSize, DropLast: s.DropLast}
+	updates := s.Epochs * epoch.Updates()
+	if updates >= job.MinScaledUpdates {
+		return ""
+	}
+	return fmt.Sprintf("--scale-batch %g leaves only %d updates, which can cost several points of accuracy: train for more epochs, or use a smaller factor",
+		s.ScaleBatch, updates)
 }
 
 // computeDefaults returns the defaults of the job's recipe on its dataset, with --scale-batch k.

@@ -66,3 +66,15 @@ func TestScaleBatchWarnings(t *testing.T) {
 		})
 	}
 }
+
+func TestShortScaledRunGetsAWarning(t *testing.T) {
+	const cifarImages = 50_000
+	s := job.Spec{ScaleBatch: 4, BatchSize: 2048, Epochs: 8}
+	if got, want := describeFewUpdates(s, cifarImages), "leaves only 200 updates"; !strings.Contains(got, want) {
+		t.Errorf("got %q, want %q in it", got, want)
+	}
+	s.Epochs = 40
+	if got := describeFewUpdates(s, cifarImages); got != "" {
+		t.Errorf("got %q for 1,000 updates, want no warning", got)
+	}
+}

@@ -14,6 +14,8 @@ import (
 const (
 	// MaxSafeBatchScale is the value of --scale-batch above which the user is warned.
 	MaxSafeBatchScale = 4
+	// MinScaledUpdates is the length of a run with --scale-batch below which the user is warned; see docs/benchmarks.md.
+	MinScaledUpdates = 1000
 	// largeBatchWarmup is the warmup of Goyal et al. (2017), in epochs.
 	largeBatchWarmup = 5
 )

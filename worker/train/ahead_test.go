@@ -11,6 +11,7 @@ import (
 	"mp/allreduce"
 	"mp/allreduce/inproc"
 	"mp/internal/median"
+	"mp/ops"
 	"mp/run/metrics/score"
 	"mp/test/testenv"
 	"mp/test/testjob"
@@ -105,5 +106,38 @@ func TestAttackAheadWithNarrowSumsMatchesPyTorch(t *testing.T) {
 	}
 	if ratio := median.Lower(ratios); ratio > 0.1 {
 		t.Errorf("the error is %.2f of that from a 32-bit sum, want at most 0.1", ratio)
+	}
+}
+
+// measurePeakMemory returns the most bytes of tensors that a job needs in four steps, and the bytes of its weights and statistics.
+func measurePeakMemory(t *testing.T, options string) (peak, weights int64) {
+	images := testjob.Images(t)
+	before := ops.HostMemory().Used
+	r := newReplica(t, methodJob(t, options), images)
+	shards := []int{0, 1}
+	feed := must(train.NewShardLoader(r.Stepper, shards))
+	defer feed.Close()
+
+	ops.ResetPeak()
+	for range 4 {
+		runAheadStep(t, r, feed, shards)
+	}
+	m := r.State.Model
+	return ops.HostMemory().Peak - before, 4 * (m.Params.Len() + m.Buffers.Len())
+}
+
+func TestAttackAheadNeedsOneCopyOfTheWeightsAndOneBatch(t *testing.T) {
+	const options = "model: wrn-16-2; batch-size: 6; shards: 2; augment: none; adversarial: pgd; adv-steps: 2; adv-watch-images: 0"
+	const batchBytes = 4 * 6 * 3 * 16 * 16
+	plain, weights := measurePeakMemory(t, options)
+	ahead, _ := measurePeakMemory(t, options+"; adv-ahead: true; sum-bits: 8")
+
+	growth := ahead - plain
+	t.Logf("the peak grows from %d bytes by %d; the weights have %d, and a batch %d", plain, growth, weights, batchBytes)
+	if growth > weights+batchBytes {
+		t.Errorf("the peak grows by %d bytes, want at most %d", growth, weights+batchBytes)
+	}
+	if growth < weights/2 {
+		t.Errorf("the peak grows by only %d bytes, so it misses the copy of the weights", growth)
 	}
 }
