@@ -39,7 +39,7 @@ var libtorchBugs = []libtorchBug{
 		guard:      (*Scope).guardPaddedAveragePool,
 	},
 	{
-		reports: "175754 186256",
+		reports:    "175754 186256",
 		fault:      "third derivatives of norms treat the mean and the variance as constants",
 		operations: []string{"layer_norm", "batch_norm", "instance_norm"},
 		guard:      (*Scope).guardThirdDerivativeOfNorm,
@@ -63,7 +63,7 @@ var libtorchBugs = []libtorchBug{
 		guard:      (*Scope).guardNormOfManyRows,
 	},
 	{
-		reports: "148476",
+		reports:    "148476",
 		fault:      "GPU: fused attention accesses illegal memory if only the mask needs a gradient",
 		operations: []string{"scaled_dot_product_attention"},
 		guard:      (*Scope).guardTrainedMask,
@@ -79,6 +79,16 @@ var libtorchBugs = []libtorchBug{
 		fault:      "GPU: memory-efficient attention masks the last of 32k+1 queries wrongly if the heads share keys and values",
 		operations: []string{"scaled_dot_product_attention"},
 		guard:      (*Scope).guardSharedKeys,
+	},
+	{
+		fault:      "GPU: libtorch chooses fused attention for unaligned views, which its kernels reject",
+		operations: []string{"scaled_dot_product_attention"},
+		guard:      (*Scope).guardUnalignedHeads,
+	},
+	{
+		fault:      "GPU: channel shuffle rejects an image or gradient whose rows are not adjacent",
+		operations: []string{"channel_shuffle"},
+		guard:      (*Scope).guardShuffleOfView,
 	},
 	{
 		reports: "190112 191701", fixedIn: "2.14",
@@ -108,7 +118,7 @@ var libtorchBugs = []libtorchBug{
 	},
 	{
 		reports: "178154",
-		fault: "GPU: after a persistent error, freeing pinned memory throws in a destructor; failure.go exits before that",
+		fault:   "GPU: after a persistent error, freeing pinned memory throws in a destructor; failure.go exits before that",
 	},
 }
 

@@ -12,9 +12,9 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 )
 
-// This file has the guards of libtorchBugs, except for those of bugs that only the CPU has.
+// This file has the guards of libtorchBugs, except for those of attention and of the CPU.
 
-// Legend: N samples, C channels, H W height and width, A heads, T tokens, D features.
+// Legend: N samples, C channels, H W height and width.
 
 // requiresGrad reports whether t is defined and requires grad.
 func requiresGrad(t torch.Tensor) bool {
@@ -276,75 +276,28 @@ func (s *Scope) guardNormOfManyRows(call operationCall) replacement {
 	}
 }
 
-// attentionCall has the arguments of scaled_dot_product_attention: q, k and v [N A T D], and an optional mask.
-type attentionCall struct {
-	q, k, v, mask torch.Tensor
-	isCausal      bool
-	queries, keys int64 // their numbers
-
-	unfused replacement
-}
-
-// parseGPUAttention returns the arguments of an attention. ok is false if no fused GPU kernel could compute it.
-func (s *Scope) parseGPUAttention(call operationCall) (a attentionCall, ok bool) {
-	a = attentionCall{q: call.tensor(0), k: call.tensor(1), v: call.tensor(2), mask: call.tensor(3), isCausal: argumentOf[bool](call, 5)}
-	isUnsupported := func(t torch.Tensor) bool { return !Defined(t) || len(t.Shape()) != 4 }
-	if s.device.IsCPU() || slices.ContainsFunc([]torch.Tensor{a.q, a.k, a.v}, isUnsupported) {
-		return a, false
-	}
-	a.queries = a.q.Shape()[2]
-	a.keys = a.k.Shape()[2]
-	a.unfused = func(c *Scope) torch.Tensor { return c.unfusedAttention(call.tensor(0), call.args) }
-	return a, true
-}
-
-// guardTrainedMask uses matrix products, because the fused kernels save what their backward pass needs only if the
-// queries, keys or values require grad.
-func (s *Scope) guardTrainedMask(call operationCall) replacement {
-	a, ok := s.parseGPUAttention(call)
-	if !ok || !requiresGrad(a.mask) || slices.ContainsFunc([]torch.Tensor{a.q, a.k, a.v}, requiresGrad) {
+// guardShuffleOfView makes the input dense if necessary, and the gradient too, which the backward pass shuffles.
+func (s *Scope) guardShuffleOfView(call operationCall) replacement {
+	x := call.tensor(0)
+	if s.device.IsCPU() || len(x.Shape()) != 4 {
 		return nil
 	}
-	return a.unfused
-}
-
-// guardWideHeads uses matrix products, unless libtorch chooses flash attention.
-func (s *Scope) guardWideHeads(call operationCall) replacement {
-	const wide = 256 // also the most that flash attention takes
-	generation := s.device.computeCapability / 10
-	a, ok := s.parseGPUAttention(call)
-	isAffectedGPU := generation == 8 || generation == 12
-	if !ok || !isAffectedGPU {
+	height, width, strides := x.Shape()[2], x.Shape()[3], s.strides(x)
+	if s.err != nil || min(height, width) == 1 {
 		return nil
 	}
-	keyWidth, valueWidth := a.k.Shape()[3], a.v.Shape()[3]
-	isMasked := Defined(a.mask) || a.isCausal && a.queries != a.keys
-	usesFlash := s.is16Bit(a.q) && keyWidth == wide && valueWidth == wide && !isMasked
-	if max(keyWidth, valueWidth) < wide || usesFlash {
+	hasAdjacentRows := strides[2] == width*strides[3]
+	if hasAdjacentRows && !needsGradient(x) {
 		return nil
 	}
-	return a.unfused
-}
-
-// guardSharedKeys uses matrix products where the kernel, without autograd, takes a last block of one query for a step of
-// decoding. It then reads the wrong row of the mask, and drops the causal one.
-func (s *Scope) guardSharedKeys(call operationCall) replacement {
-	const blockSize = 32 // or a multiple of it
-	a, ok := s.parseGPUAttention(call)
-	if !ok || a.queries%blockSize != 1 || needsGradient(a.q, a.k, a.v) {
-		return nil
+	return func(c *Scope) torch.Tensor {
+		dense := call
+		if !hasAdjacentRows {
+			dense = call.with(0, c.withLayout(x, isChannelsLast(x)))
+		}
+		y := dense.run(c)
+		return c.withLayout(y, isChannelsLast(y))
 	}
-	misreadsMask := Defined(a.mask) && a.queries > 1
-	seesLaterKeys := a.isCausal && a.keys > a.queries
-	isShared := func(t torch.Tensor) bool {
-		strides := s.strides(t)
-		return len(strides) == 4 && strides[1] == 0
-	}
-	isMaskedWrongly := misreadsMask || seesLaterKeys
-	if !isMaskedWrongly || !isShared(a.k) || !isShared(a.v) {
-		return nil
-	}
-	return a.unfused
 }
 
 // guardFaultyCuBLAS refuses to convolve, because mp cannot choose among cuDNN's engines.

@@ -123,6 +123,11 @@ func listGuardCases() []guardCase {
 		{"wide heads in flash attention", attention, func(s s) []any { return heads(leaf(s, bf16, 1, 2, 8, 256)) }, ""},
 		{"narrower heads", attention, func(s s) []any { return heads(leaf(s, f32, 1, 2, 8, 128)) }, ""},
 		{"shared keys", attention, func(s s) []any { return sharedKeys(s, 33) }, efficient},
+		{"unaligned heads", attention, func(s s) []any { return heads(s.Leaf(s.Permute(s.Zeros(f32, 2, 5, 8, 1), 0, 3, 1, 2))) }, "no kernel found"},
+		{"heads of one feature", attention, func(s s) []any { return heads(s.Leaf(s.Permute(s.Zeros(bf16, 2, 5, 1, 3), 0, 3, 1, 2))) },
+			"must have contiguous last dimension"},
+		{"shuffle of a crop", "channel_shuffle", func(s s) []any { return []any{s.Narrow(s.Zeros(f32, 2, 8, 5, 5), 3, 0, 4), 2} }, "view size is not compatible"},
+		{"shuffle", "channel_shuffle", func(s s) []any { return []any{leaf(s, f32, 2, 8, 5, 5), 2} }, ""},
 		{"shared keys in full blocks", attention, func(s s) []any { return sharedKeys(s, 32) }, ""},
 	}
 }
@@ -301,7 +306,7 @@ func TestConformanceSuiteFindsPlantedFaults(t *testing.T) {
 // libtorch's host code rejects some dtypes and layouts that the CPU accepts, which would be false alarms on a real GPU.
 func TestCUDAHostCodeAcceptsConformanceSuite(t *testing.T) {
 	testenv.Long(t)
-	for _, capability := range []string{"75", "90"} {
+	for _, capability := range []string{"75", "89"} {
 		t.Run(capability, func(t *testing.T) {
 			if rerunOnSimulator(t, "PRETEND_IDLE=1", "PRETEND_CAPABILITY="+capability) {
 				return

@@ -203,7 +203,7 @@ func (l *caseList) addAttention() {
 	q, kv := signed("N A T D"), signed("N A S D")
 	l.add(attention, q, kv, kv)
 	l.add(attention, q, kv, kv, signed("A T S"))
-	l.add(attention, q, kv, kv, booleans("T S", -2), 0., false, .5)
+	l.add(attention, q, kv, kv, booleans("5 7", -.5), 0., false, .5)
 	l.add(attention, q, kv, kv, booleans("5 7", -1), .25)
 	l.add(attention, q, q, q, nil, 0., true)
 

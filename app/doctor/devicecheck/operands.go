@@ -45,6 +45,7 @@ type operand struct {
 
 	isFixed  bool // needs no gradient
 	isMaster bool // stays in float32 in a 16-bit trial, like a parameter
+	isState  bool // is contiguous in every trial, because cuDNN would update a copy
 	isShared bool // is broadcast along dimension 1
 }
 
@@ -103,6 +104,12 @@ func (o operand) fixed() operand {
 func (o operand) master() operand {
 	o.isMaster = true
 	return o
+}
+
+// state returns o as a running statistic.
+func (o operand) state() operand {
+	o.isState = true
+	return o.fixed().master()
 }
 
 func (o operand) shared() operand {

@@ -250,7 +250,10 @@ func (e evaluation) uploadOperand(s *ops.Scope, i int, o operand) torch.Tensor {
 		dtype = ops.Float32
 	}
 	l := e.others
-	if i == 0 {
+	switch {
+	case o.isState:
+		l = contiguous
+	case i == 0:
 		l = e.first
 	}
 	values := o.generate(fmt.Sprint(e.operation, " operand ", i), e.ones)

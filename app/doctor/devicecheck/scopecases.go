@@ -100,7 +100,7 @@ func (l *methodList) addConvolutions() {
 
 func (l *methodList) addBatchNorms() {
 	x, parameter := signed(images), signed("C").master()
-	operands := []operand{x, parameter, parameter, parameter.fixed(), positive("C").master().fixed()}
+	operands := []operand{x, parameter, parameter, signed("C").state(), positive("C").state()}
 	for _, training := range []bool{true, false} {
 		// The running statistics are results too.
 		add := func(method string, f func(s *ops.Scope, x tensors, n ops.Norm) torch.Tensor, more ...operand) *operationCase {

@@ -107,7 +107,7 @@ func listProblems(c operationCase) []problem {
 }
 
 // planTrials returns trials in which every precision, layout and problem occurs, with the usual layouts in every precision.
-// The kernels of networks are tuned, except for contiguous and for mixed inputs.
+// Most use the tuned GPU layers, as jobs do by default.
 func planTrials(c operationCase, precisions []precision) (all []trial) {
 	add := func(q problem, p precision, input, gradient layout, choice gradientChoice) {
 		isTuned := input != contiguous || gradient != contiguous
