@@ -1,3 +1,3 @@
 #!/usr/bin/env bash
 # Released docs name this path.
-exec "$(dirname "$0")/../scripts/gpucheck.sh" "$@"
+exec make -C "$(dirname "$0")/.." gpu-check

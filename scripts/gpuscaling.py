@@ -1,4 +1,4 @@
-"""Trains scenenet on 1 and N devices with mp and with PyTorch DDP and AMP, and prints a table. Part of gpucheck.sh.
+"""Trains scenenet on 1 and N devices with mp and with PyTorch DDP and AMP, and prints a table.
 
 Every run computes the same work: N shards per step, which a single PyTorch process accumulates. mp's rate is the median
 of its progress reports after the first, and includes augmentation and the EMA; PyTorch trains on one batch that stays
@@ -10,6 +10,7 @@ import argparse
 import contextlib
 import json
 import os
+import runpy
 import shlex
 import statistics
 import subprocess
@@ -22,10 +23,10 @@ from typing import Any
 import torch
 import torch.distributed as dist
 import torch.nn.functional as F
-from gpucheck import SceneNet
 from torch.nn.parallel import DistributedDataParallel
 
 EPS, CLASSES, WARM_UP = 8 / 255, 20, 2
+build_scenenet = runpy.run_path(str(Path(__file__).parents[1] / "app/bench/networks.py"))["scenenet"]
 
 
 def train_mp(o: argparse.Namespace, devices: int, pgd: int, transport: str) -> dict[str, Any]:
@@ -62,7 +63,7 @@ def train_rank(rank: int, o: argparse.Namespace, world: int, pgd: int, precision
     dist.init_process_group(
         "gloo" if o.torch_cpu else "nccl", init_method=f"file://{directory}/store", rank=rank, world_size=world
     )
-    net = SceneNet().to(device, memory_format=torch.channels_last)
+    net = build_scenenet().to(device, memory_format=torch.channels_last)
     ddp = DistributedDataParallel(net, gradient_as_bucket_view=True, broadcast_buffers=False)
     optimizer = torch.optim.SGD(net.parameters(), 0.01, momentum=0.9, nesterov=True, weight_decay=1e-4)
     scaler = torch.amp.GradScaler(device.type, enabled=precision == "fp16")

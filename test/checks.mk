@@ -54,8 +54,8 @@ differential: all venv ## 300 random cases against PyTorch, 40 minutes (CASES=, 
 pretrained-check: all venv ## Hugging Face models and exports against timm, transformers and onnxruntime; the examples
 	scripts/interop/pretrainedcheck.sh
 
-sweep: all peers $(BUILD)/robustbench/installed ## a model of every family in timm, torchvision and RobustBench against PyTorch, 30 minutes (ONLY=REGEXP, SEED=, TABLE=1)
-	PATH="$(CURDIR):$$PATH" $(BUILD)/pretrained/bin/python test/sweep/sweep.py --robustbench $(BUILD)/robustbench --seed $(SEED) --only '$(ONLY)' \
+sweep: all peers gpu-pretend $(BUILD)/robustbench/installed ## a model of every family in timm, torchvision and RobustBench against PyTorch, 30 minutes (ONLY=REGEXP, SEED=, TABLE=1)
+	PATH="$(CURDIR):$$PATH" $(BUILD)/pretrained/bin/python test/sweep/sweep.py --robustbench $(BUILD)/robustbench --gpu-check fp32,bf16 --seed $(SEED) --only '$(ONLY)' \
 		$(if $(TABLE),--table docs/model-families.md)
 
 docs-check: all gpu-pretend peers ## the commands of the README and the Quickstart, on two simulated GPUs and the CPU
@@ -96,15 +96,19 @@ memory-bench: all venv ## measure the memory of workers with 103 million paramet
 	$(BUILD)/venv/bin/python scripts/bench/memorybench.py ./mp
 
 ## GPU
-.PHONY: gpu-check gpu-bundle gpu-steps
+.PHONY: gpu-check gpu-scaling gpu-steps
 
 # PyTorch comes last: what it needs depends on the libraries of CUDA that are there.
-gpu-check: all cuda ## correctness and speed on a GPU, ten minutes (DEVICE=cpu: on the CPU, PRETEND=1: simulated GPU)
+gpu-check: all cuda ## mp doctor gpu with this build (DEVICE=cpu: on the CPU, PRETEND=1: simulated GPU)
 	@$(MAKE) --no-print-directory venv $(if $(PRETEND),gpu-pretend)
-	scripts/gpucheck.sh
+	$(if $(PRETEND),test/pretendgpu/run.sh) ./mp doctor gpu --device $(or $(DEVICE),0) --python $(or $(PYTHON),$(BUILD)/venv/bin/python) \
+		--out $(BUILD)/gpu-report.txt $(if $(PRETEND)$(filter cpu,$(DEVICE)),--quick)
 
-gpu-bundle: libs cuda ## build/gpucheck.tgz, to run scripts/gpucheck.sh on a machine without compilers
-	scripts/gpucheck.sh pack
+GPUS ?= 0,1
+gpu-scaling: all cuda ## training speed on one GPU and on several, compared with DDP (GPUS=0,1; GPUS=cpu: a rehearsal)
+	@$(MAKE) --no-print-directory venv
+	$(BUILD)/venv/bin/python scripts/gpuscaling.py --mp ./mp --device $(GPUS) --runs $(BUILD)/gpu-scaling \
+		$(if $(filter cpu,$(GPUS)),--torch-cpu --size 32 --batch 4 --steps 3 --pgd 2,--size 128 --batch 128 --steps 64 --pgd 10)
 
 gpu-steps: gpu-pretend gpu-networks ## count a training step's GPU calls on the simulated GPU, and test the slow fallbacks
 	$(LONG_TEST) -timeout 90m -v -run 'AttackIsCaptured|MethodWithState|SteadySteps|NCCL|Yield|WrongKernel|ActivationTraffic|SharedMuon' ./test/pretendgpu

@@ -19,6 +19,9 @@ func (e *engine) emit(event metrics.Event) {
 
 // emitMessage emits a log message.
 func (e *engine) emitMessage(message metrics.Message) {
+	if message.Topic == metrics.TopicReplay { // the normal case
+		message.Detail = true
+	}
 	e.emit(metrics.Event{Kind: metrics.KindMessage, Message: &message})
 }
 

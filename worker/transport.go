@@ -165,6 +165,22 @@ func (v *viewRun) reportTransport(text string, warning bool) {
 	v.transportReported = text
 	v.log.Info(text, "view", v.view.Number)
 	if v.isWriter {
-		v.emitMessage(metrics.Message{Topic: "allreduce", Text: text, Warning: warning})
+		v.emitMessage(metrics.Message{Topic: metrics.TopicAllReduce, Text: text, Warning: warning, NCCL: v.nccl.describeState()})
 	}
+}
+
+// describeState returns the value of metrics.Message.NCCL. n may be nil.
+func (n *ncclGroup) describeState() string {
+	if n.isActive() {
+		return metrics.NCCLActive
+	}
+	if n == nil || n.phase != ncclClosed {
+		return ""
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.status.Ready {
+		return metrics.NCCLFailed
+	}
+	return ""
 }

@@ -143,7 +143,7 @@ func drillPartialUpload(ctx context.Context, r *drillRun) error {
 	if err := r.startWorkers(ctx, workers); err != nil {
 		return err
 	}
-	run := filepath.Join(r.Dir, r.Nodes[0].ID, "runs", r.JobStatus().GetDirectory())
+	run := r.RunDirectory(r.Nodes[0])
 	hasCheckpoint := func() bool { path, _, _ := checkpoint.Latest(run); return path != "" }
 	if err := r.WaitFor(ctx, 30*time.Second, "a checkpoint to roll back to", hasCheckpoint); err != nil {
 		return err

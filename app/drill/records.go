@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -127,7 +126,7 @@ func updatesBeforeKills(commits []faultcluster.Commit, events []*mppb.Event) map
 // seconds. It returns the last result.
 func pollRunLog(ctx context.Context, f *faultcluster.Cluster, n *faultcluster.Node, complete func(runLog) bool) runLog {
 	for deadline := time.Now().Add(10 * time.Second); ; {
-		r := readRunLog(filepath.Join(f.Dir, n.ID, "runs", f.JobStatus().GetDirectory()))
+		r := readRunLog(f.RunDirectory(n))
 		if complete(r) || time.Now().After(deadline) || ctxtime.Sleep(ctx, 250*time.Millisecond) != nil {
 			return r
 		}

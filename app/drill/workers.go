@@ -3,7 +3,6 @@ package drill
 import (
 	"context"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -169,7 +168,7 @@ func drillSaving(ctx context.Context, r *drillRun) error {
 		if err := r.killAndRestart(1 + i%workers); err != nil { // rank 0 saves checkpoints
 			return err
 		}
-		run := filepath.Join(r.Dir, leader.ID, "runs", r.JobStatus().GetDirectory())
+		run := r.RunDirectory(leader)
 		if _, skipped, err := checkpoint.Latest(run); err != nil || len(skipped) > 0 { // skipped: corrupt checkpoints
 			broken++
 			fmt.Fprintf(r.host.Log, "  after kill %d: %v %v\n", i+1, err, skipped)

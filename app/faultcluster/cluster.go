@@ -11,6 +11,7 @@ import (
 	"io"
 	"net"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -32,6 +33,7 @@ type Config struct {
 	Environ       []string // environment that the processes inherit, except for its MP_* variables
 	Dir           string   // directory for everything the cluster writes
 	Data          string   // directory of packs
+	GPUs          []string // indices that the workers get in turn; empty: they use the CPU
 	Coordinators  int
 	IDPrefix      string // prefix of the coordinator IDs; empty: "coordinator"
 	MinWorkers    int
@@ -232,6 +234,11 @@ func (f *Cluster) StartNode(n *Node) error {
 	return nil
 }
 
+// RunDirectory returns the job's run directory on a coordinator.
+func (f *Cluster) RunDirectory(n *Node) string {
+	return filepath.Join(f.Dir, n.ID, "runs", f.JobStatus().GetDirectory())
+}
+
 // Addresses returns the coordinators' addresses, comma-separated.
 func (f *Cluster) Addresses() string {
 	var all []string
@@ -266,12 +273,12 @@ func (f *Cluster) StartWorkerWithEnv(number int, environ []string, extraArgs ...
 			return nil, err
 		}
 	}
-	args := append([]string{
-		"worker", "--restart=false", "--cpu", "--slot", strconv.Itoa(number), "--threads", "1",
+	args := slices.Concat([]string{
+		"worker", "--restart=false", "--threads", "1",
 		"--coordinator", f.Addresses(), "--data", f.Data, "--name", name,
 		"--listen", listen, "--scratch", filepath.Join(f.Dir, "scratch-"+strconv.Itoa(number)),
 		"--cache", filepath.Join(f.Dir, "cache-"+strconv.Itoa(number)),
-	}, extraArgs...)
+	}, f.deviceArgs(number), extraArgs)
 	p, err := f.startProcess(name, args, environ...)
 	if err != nil {
 		return nil, err

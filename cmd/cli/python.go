@@ -23,18 +23,27 @@ func (e *Env) getenv(name string) string {
 	return value
 }
 
-// RunPython runs a module of the embedded mp_trainer package in an interpreter that has the given
-// packages. Paths in args must be absolute. If interpreter is empty, it uses MP_PYTHON, then
+// FindPython returns the absolute path of an interpreter. If interpreter is empty, it uses MP_PYTHON, then
 // MPTRAINER_PYTHON, which mp's pip package sets to the interpreter that it is installed in, then
-// python3. The module's output appears only in an error.
-func (e *Env) RunPython(ctx context.Context, interpreter string, packages []string, module string, args ...string) error {
+// python3. An error advises to install packages.
+func (e *Env) FindPython(interpreter string, packages []string) (string, error) {
 	interpreter, err := exec.LookPath(cmp.Or(interpreter, e.getenv("MP_PYTHON"), e.getenv("MPTRAINER_PYTHON"), "python3"))
 	if err == nil {
 		interpreter, err = filepath.Abs(interpreter)
 	}
 	if err != nil {
-		return fmt.Errorf("%w: this needs Python (%w): run `pip install %s`, and set MP_PYTHON to that interpreter",
+		return "", fmt.Errorf("%w: this needs Python (%w): run `pip install %s`, and set MP_PYTHON to that interpreter",
 			job.ErrConfig, err, strings.Join(packages, " "))
+	}
+	return interpreter, nil
+}
+
+// RunPython runs a module of the embedded mp_trainer package in an interpreter, as for FindPython, that has the given
+// packages. Paths in args must be absolute. The module's output appears only in an error.
+func (e *Env) RunPython(ctx context.Context, interpreter string, packages []string, module string, args ...string) error {
+	interpreter, err := e.FindPython(interpreter, packages)
+	if err != nil {
+		return err
 	}
 	dir, err := os.MkdirTemp("", "mp-python-")
 	if err != nil {

@@ -30,7 +30,7 @@ func NewDoctorCommand(e *cli.Env) *cobra.Command {
 			"attacks, explanations,\nupdates, images, and one rank against two that share the device. It takes a minute or two. Differences beyond " +
 			"rounding error\nare listed, and the exit code is then 1.\n\n--cluster checks that the workers of a cluster reach each other, measures the bandwidth " +
 			"between their machines,\nand estimates the batch size from which more machines pay off.",
-		Example: "  mp doctor\n  mp doctor --compute 0\n  mp doctor --cluster --coordinator 10.0.0.1:7070",
+		Example: "  mp doctor\n  mp doctor gpu\n  mp doctor --compute 0\n  mp doctor --cluster --coordinator 10.0.0.1:7070",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if compute != "" {
@@ -66,6 +66,7 @@ func NewDoctorCommand(e *cli.Env) *cobra.Command {
 	c.Flags().BoolVar(&cluster, "cluster", false, "instead, check the network between the workers of --coordinator")
 	c.MarkFlagsMutuallyExclusive("cluster", "compute")
 	access.Add(c)
+	c.AddCommand(newGPUCommand(e))
 	return c
 }
 

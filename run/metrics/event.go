@@ -222,6 +222,7 @@ type Message struct {
 	// get it), "busy" (other jobs use the workers) or "gathering" (more may be about to join).
 	Waiting string `json:"waiting,omitempty"`
 	Epoch   int    `json:"epoch,omitempty"` // with TopicOverfitting
+	NCCL    string `json:"nccl,omitempty"`  // with TopicAllReduce: NCCLActive, NCCLFailed, or empty if NCCL has not started
 
 	// The job's option shard-changes, and the number of updates after which the sender knew of it.
 	ShardChanges string `json:"shard_changes,omitempty"`

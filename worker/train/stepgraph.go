@@ -13,6 +13,7 @@ import (
 	"mp/internal/fastpath"
 	"mp/ops"
 	"mp/run/job"
+	"mp/run/metrics"
 )
 
 // Launching a step's kernels takes the host longer than a fast GPU needs to run them. A worker's shards of a step are
@@ -41,6 +42,7 @@ type stepGraph struct {
 	vectors     []*Vector        // the graph's outputs: each shard's gradients, running statistics and metrics
 	readyEvents *ops.ReadyEvents // of the graph's last backward pass; nil for a local step
 	eagerSteps  int              // of this kind, since there has been no graph
+	hasReplayed bool             // graph has computed a step
 
 	loggedReason string // the last argument of logNotCaptured
 }
@@ -95,7 +97,15 @@ func (g *stepGraph) canCapture(b *loader.Batch, p Position) bool {
 func (g *stepGraph) logNotCaptured(reason string) {
 	if g.loggedReason != reason {
 		g.loggedReason = reason
-		g.runner.state.env.Log("graph", notCaptured+reason, false)
+		g.runner.state.env.Log(metrics.TopicEager, notCaptured+reason, false)
+	}
+}
+
+// logReplay logs the first step that a graph computes.
+func (g *stepGraph) logReplay() {
+	if !g.hasReplayed {
+		g.hasReplayed = true
+		g.runner.state.env.Log(metrics.TopicReplay, "training steps run as a CUDA graph", false)
 	}
 }
 
@@ -145,6 +155,7 @@ func (g *stepGraph) launch(ctx context.Context, s *ops.Scope, ready *ReadySignal
 	if g.graph.IsValid() && slices.Equal(vectors, g.vectors) {
 		s.Replay(g.graph)
 		ready.setEvents(g.readyEvents)
+		g.logReplay()
 		return
 	}
 	if g.graph != nil { // It writes to different vectors, or was freed after an out-of-memory error.
@@ -271,6 +282,7 @@ func (g *stepGraph) freeGraph() {
 	g.graph = nil
 	g.vectors = nil
 	g.readyEvents = nil
+	g.hasReplayed = false
 	g.eagerSteps = 0
 }
 

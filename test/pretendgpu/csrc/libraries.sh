@@ -6,7 +6,7 @@
 #                                  runtime and NCCL for, to complete what is written here
 set -euo pipefail
 here=$(dirname "$0") torch=$1 out=$2 rest=$3
-asked=$(nm -D --undefined-only "$torch"/lib{c10_cuda,torch_cuda,torch_nvshmem}.so | awk '$1 == "U" { print $2 }' | sort -u)
+asked=$(nm -D --undefined-only "$torch"/lib{c10_cuda,torch_cuda,torch_nvshmem,torch_python}.so | awk '$1 == "U" { print $2 }' | sort -u)
 
 # Functions that start kernels, which are logged.
 starts='(gemm|Gemm|gemv|cublasLtMatmul$|cudnnBackendExecute|cudnnConvolution(Forward|Backward|Bias)|cudnnBatchNormalization|cudnnPooling|cudnnSoftmax)'

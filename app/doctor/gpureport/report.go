@@ -1,0 +1,68 @@
+package gpureport
+
+import (
+	"context"
+	"fmt"
+	"os/exec"
+	"slices"
+	"strings"
+	"time"
+
+	"mp/internal/atomicfile"
+	"mp/internal/badinput"
+	"mp/internal/quantity"
+)
+
+// report is the content of Options.Out.
+type report struct {
+	options Options
+	started time.Time
+	planned int    // number of checks
+	machine string // from describeMachine
+	results []Result
+}
+
+// String returns a line for the terminal and the report.
+func (r Result) String() string {
+	duration := quantity.FormatDuration(time.Duration(r.Seconds) * time.Second)
+	return fmt.Sprintf("%-7s  %-8s  %6s  %s", r.Verdict, r.Name, duration, r.Finding)
+}
+
+func (r report) write() error {
+	var b strings.Builder
+	fmt.Fprintf(&b, "GPU report of mp %s, %s\n", r.options.Version, r.started.UTC().Format("2006-01-02 15:04 MST"))
+	fmt.Fprintf(&b, "%d of %d checks have run, with --device %s --quick=%t\n\n",
+		len(r.results), r.planned, strings.Join(r.options.Devices, ","), r.options.Quick)
+	for _, result := range r.results {
+		fmt.Fprintln(&b, result)
+	}
+
+	fmt.Fprintf(&b, "\n== machine\n%s", r.machine)
+	for _, result := range r.results {
+		fmt.Fprintf(&b, "\n== %s\n%s", result.Name, result.log)
+	}
+	if err := atomicfile.Write(r.options.Out, []byte(b.String()), 0o644); err != nil {
+		return badinput.New(fmt.Sprintf("write the report: %v; choose another --out", err))
+	}
+	return nil
+}
+
+// describeMachine returns the hardware, the libraries and the variables that affect them. A failure is part of the text.
+func (s *session) describeMachine(ctx context.Context) string {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	s.log.Reset()
+
+	prefixes := []string{"CUDA_", "CUBLAS_", "CUDNN_", "NCCL_", "NVIDIA_TF32", "PYTORCH_", "TORCH_"}
+	for _, variable := range slices.Sorted(slices.Values(s.Environ)) {
+		if slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(variable, prefix) }) {
+			fmt.Fprintln(&s.log, variable)
+		}
+	}
+	_ = s.runMP(ctx, nil, "doctor")
+	if program, err := exec.LookPath("nvidia-smi"); err == nil {
+		_, _ = s.runProgram(ctx, program)
+		_, _ = s.runProgram(ctx, program, "topo", "-m")
+	}
+	return s.log.String()
+}

@@ -1,0 +1,122 @@
+package doctor
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"mp/app/doctor/gpureport"
+	"mp/cmd/cli"
+	"mp/run/job"
+)
+
+const gpuHelp = `Test mp on a GPU, and write one report to attach to an issue, whether it passes or fails. It is planned to take ten
+minutes on a T4, and needs no dataset. The exit code is 1 if a check fails.
+
+  compute   the checks of mp doctor --compute
+  graphs    training keeps its CUDA graphs, and gives the weights of eager execution
+  kill      two workers share the GPU, one is killed, and the weights are those of one worker
+  nccl      two workers sum with NCCL; skipped if it does not let them share the GPU
+  exported  an update of a network from PyTorch matches PyTorch's; skipped without PyTorch
+  speed     a step compared with eager PyTorch and torch.compile; fails below half of the eager speed
+
+The report has this machine's hardware, name and paths, and its variables for CUDA, NCCL and PyTorch.`
+
+// newGPUCommand returns `mp doctor gpu`.
+func newGPUCommand(e *cli.Env) *cobra.Command {
+	var o gpureport.Options
+	var devices, interpreter string
+	c := &cobra.Command{
+		Use:     "gpu",
+		Short:   "Test mp on a GPU, and write a report",
+		Long:    gpuHelp,
+		Example: "  mp doctor gpu\n  mp doctor gpu --device 0,1 --only nccl",
+		Args:    cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) (err error) {
+			if o.Devices, o.Processor, err = parseTestedDevices(devices); err != nil {
+				return err
+			}
+			o.FindPython = func() (string, error) { return e.FindPython(interpreter, []string{"torch"}) }
+			o.RunPython = func(ctx context.Context, packages []string, module string, args ...string) error {
+				return e.RunPython(ctx, interpreter, packages, module, args...)
+			}
+			return runGPUChecks(c.Context(), e, o)
+		},
+	}
+	f := c.Flags()
+	f.StringVar(&devices, "device", "0", "GPU index; two, such as 0,1, give each worker its own; cpu runs the checks that need no GPU")
+	f.StringSliceVar(&o.Only, "only", nil, "comma-separated checks to run; default: all")
+	f.BoolVar(&o.Quick, "quick", false, "train and time tiny networks, without torch.compile")
+	f.StringVar(&o.Out, "out", "mp-gpu-report.txt", "file for the report")
+	f.StringVar(&interpreter, "python", "", "Python interpreter with torch; empty: the one that mp is installed in, else python3")
+	return c
+}
+
+// parseTestedDevices returns the CPU, or one or two existing GPUs of the same model.
+func parseTestedDevices(text string) (devices []string, processor job.Processor, err error) {
+	if text == job.DeviceCPU {
+		return []string{text}, cli.DetectCPU(), nil
+	}
+	if text == job.DeviceAuto {
+		text = "0"
+	}
+	driver, err := cli.QueryDriver()
+	if err != nil {
+		return nil, processor, fmt.Errorf("%w; --device cpu runs the checks that need no GPU", err)
+	}
+
+	var models []string
+	for name := range strings.SplitSeq(text, ",") {
+		index, err := strconv.Atoi(name)
+		if err != nil || index < 0 || index >= len(driver.GPUs) {
+			return nil, processor, fmt.Errorf("%w: --device %q: choose cpu, or one or two GPU indices from 0 to %d", job.ErrConfig, text, len(driver.GPUs)-1)
+		}
+		devices = append(devices, strconv.Itoa(index))
+		models = append(models, driver.GPUs[index].Name)
+		processor = cli.ClassifyGPU(driver.GPUs[index])
+	}
+	devices = slices.Compact(devices)
+	if len(devices) > 2 || len(slices.Compact(models)) > 1 {
+		return nil, processor, fmt.Errorf("%w: --device %q: choose at most two GPUs, of the same model", job.ErrConfig, text)
+	}
+	return devices, processor, nil
+}
+
+func runGPUChecks(ctx context.Context, e *cli.Env, o gpureport.Options) (err error) {
+	if o.Program, err = os.Executable(); err != nil {
+		return fmt.Errorf("locate the mp executable: %w", err)
+	}
+	o.Version = cli.Version()
+	o.Environ = os.Environ()
+	lines := e.Stdout
+	if e.JSON {
+		lines = e.Stderr
+	}
+	o.OnStart = func(name string) {
+		if !e.Quiet {
+			fmt.Fprintf(e.Stderr, "checking %s\n", name)
+		}
+	}
+	o.OnResult = func(r gpureport.Result) { fmt.Fprintln(lines, r) }
+
+	results, failure := gpureport.Run(ctx, o)
+	if len(results) == 0 {
+		return failure
+	}
+	fmt.Fprintf(lines, "Please attach %s to an issue of the project, whatever the result.\n", o.Out)
+	if e.JSON {
+		report := struct {
+			Report string             `json:"report"`
+			Checks []gpureport.Result `json:"checks"`
+		}{Report: o.Out, Checks: results}
+		if err := e.PrintJSON(report); err != nil {
+			return err
+		}
+	}
+	return failure
+}
