@@ -1,10 +1,6 @@
 package verify
 
-import (
-	"strings"
-
-	"mp/run/job"
-)
+import "mp/run/job"
 
 // correctedGradients explains why a segment for which mayPredateGuards is true may differ from its rerun.
 const correctedGradients = "the release that trained it could compute wrong gradients for such a job; see `mp help upgrading`"
@@ -15,7 +11,7 @@ func (s *segment) mayPredateGuards() bool {
 	if s.startEvent.Libtorch != "" {
 		return false
 	}
-	if strings.HasPrefix(s.startEvent.Arithmetic, "a GPU") {
+	if isGPURun := s.startEvent.CuDNN != ""; isGPURun {
 		return s.job.MayMeetLibtorchBugs()
 	}
 	// The CPU's bugs need an exported network, or a layer norm in 16 bits.

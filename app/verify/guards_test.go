@@ -7,13 +7,13 @@ import (
 )
 
 func TestOnlyExposedEarlierRunsMayPredateGuards(t *testing.T) {
-	const gpu, cpu = "a GPU of compute capability 8.0 with 108 multiprocessors", "a CPU with AVX2"
+	const gpu, cpu = "9.19.0", "" // versions of cuDNN
 	exported := job.Spec{Model: "inception.safetensors", Precision: job.FP32}
 	tuned := job.Spec{Model: job.ModelResNet18, Precision: job.BF16, ChannelsLast: true, GPULayers: job.LayersTuned}
 	for _, c := range []struct {
-		name, arithmetic, libtorch string
-		job                        job.Spec
-		want                       bool
+		name, cudnn, libtorch string
+		job                   job.Spec
+		want                  bool
 	}{
 		{"exported network", gpu, "", exported, true},
 		{"exported network of this release", gpu, "2.11.0", exported, false},
@@ -24,7 +24,7 @@ func TestOnlyExposedEarlierRunsMayPredateGuards(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := &segment{job: c.job}
-			s.startEvent.Arithmetic = c.arithmetic
+			s.startEvent.CuDNN = c.cudnn
 			s.startEvent.Libtorch = c.libtorch
 			if got := s.mayPredateGuards(); got != c.want {
 				t.Errorf("got %t, want %t", got, c.want)
