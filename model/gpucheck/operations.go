@@ -56,22 +56,27 @@ func (op *operation) findScoreFactor(in *input) *input {
 	return op.inputs[1-position]
 }
 
-// normalizesPairs reports whether op is a norm whose statistics are of at most two values. Its output is then nearly
-// constant, so that the gradient of its first input is mostly rounding error.
-func (op *operation) normalizesPairs() bool {
+// isVanishing reports whether the gradient of an input is mostly rounding error, whatever the values. A norm of two
+// values hardly depends on them, and a norm of one value does not depend on its weight either.
+func (op *operation) isVanishing(in *input) bool {
+	values := op.countNormalizedValues()
+	return values == 1 || values == 2 && in == op.inputs[0]
+}
+
+// countNormalizedValues returns the number of values from which a norm computes each statistic, and otherwise 0.
+func (op *operation) countNormalizedValues() int64 {
 	shape := op.inputs[0].layout.Shape
-	var groups int64
 	switch name := op.displayName(); {
 	case name == "batch_norm" && op.args[5] == true, name == "fused_batch_norm" && op.args[6] == true:
-		groups = shape[1]
+		return ops.Numel(shape) / shape[1]
 	case name == "instance_norm" && op.args[5] == true:
-		groups = shape[0] * shape[1]
+		return ops.Numel(shape[2:])
 	case name == "group_norm":
-		groups = shape[0] * op.args[1].(int64)
+		return ops.Numel(shape[1:]) / op.args[1].(int64)
 	case name == "layer_norm", name == "rms_norm":
-		return ops.Numel(op.args[1].([]int64)) <= 2
+		return ops.Numel(op.args[1].([]int64))
 	}
-	return ops.Numel(shape) <= 2*groups
+	return 0
 }
 
 // countCompared returns the number of results that are compared.

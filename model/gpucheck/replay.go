@@ -101,7 +101,7 @@ func (r *replay) run(s *ops.Scope, load func(*input) torch.Tensor, call func(arg
 	dy := s.To(load(r.outputGradient), results[0].Dtype())
 	for i, gradient := range s.Pullback(results[0], dy, leaves...) {
 		in := differentiated[i]
-		if in == r.inputs[0] && r.normalizesPairs() {
+		if r.isVanishing(in) {
 			continue
 		}
 		all = append(all, quantity{name: fmt.Sprintf("the gradient of input %d", slices.Index(r.inputs, in)+1), value: gradient, of: in})

@@ -56,15 +56,15 @@ inline at::Tensor shifted_pool_gradient(const Values &arguments) {
 // Tensor cores may truncate float32 operands to 10 bits of mantissa.
 inline at::Tensor truncate_to_tf32(const at::Tensor &t) { return t.clone().view(at::kInt).bitwise_and_(~0x1fff).view(at::kFloat); }
 
-// Adds the error of another algorithm or order of sums to t. It is relative to the typical element too, because terms cancel. In float32 it
-// is up to 128 roundings, as from Winograd's convolution; in 16 bits it is half a rounding, before t is rounded once more.
-inline void add_rounding_noise(const at::Tensor &t) {
+// Adds the error of another algorithm or order of sums to t. In float32 it is up to 128 roundings, as from Winograd's convolution; in 16
+// bits it is half a rounding, before t is rounded once more. If terms cancel, it is relative to the typical element too.
+inline void add_rounding_noise(const at::Tensor &t, bool terms_cancel) {
   const at::ScalarType dtype = t.scalar_type();
   if (dtype == at::kDouble) return;
   const double size = dtype == at::kFloat ? 0x1p-17 : dtype == at::kHalf ? 0x1p-12 : 0x1p-9;
   const at::Tensor wide = t.to(at::kFloat), magnitude = wide.abs().nan_to_num(0, 0, 0);
   const at::Tensor noise = wide.new_empty(t.sizes()).uniform_(-size, size, at::detail::createCPUGenerator(1));
-  t.copy_(wide.addcmul(noise, magnitude.add(magnitude.mean())));
+  t.copy_(wide.addcmul(noise, terms_cancel ? magnitude.add(magnitude.mean()) : magnitude));
 }
 
 // Like run_cpu_kernel. A GPU sums layer norm's weight gradients in float32, where the CPU uses the inputs' 16 bits.
@@ -113,7 +113,8 @@ class Deviations {
     const bool is_inexact = is_product || contains_any(name, {"_norm", "softmax", "attention", "avg_pool", "::sum", "::mean", "::gelu", "::silu"});
     for (const c10::IValue &v : results) {
       if (!is_float_tensor(v)) continue;
-      if (rounds_differently && is_inexact) add_rounding_noise(v.toTensor());
+      const bool is_statistic = &v != &results.front() && !contains_any(name, {"backward"});  // of one row or channel
+      if (rounds_differently && is_inexact) add_rounding_noise(v.toTensor(), !is_statistic);
       plant_fault(name, arguments, v.toTensor());
     }
   }
