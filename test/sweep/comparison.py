@@ -14,6 +14,7 @@ from typing import Any
 import torch
 import torch.nn.functional as F
 from families import CLASSES, Family
+from gpu import GPUCheck
 from mp_trainer.export import ExportError, export
 from reduction import build_reduced, calibrate_norms
 from safetensors.torch import load_file
@@ -53,9 +54,17 @@ class Result:
     errors: dict[str, float] = field(default_factory=dict)  # by the keys of TOLERANCES
     gradcam_size: int = 0
     is_repeated: bool = False  # the errors are those of a second set of images
+    gpu_operations: int = 0  # that the GPU check compared
+    gpu_reviewed: int = 0  # of these, those whose conditioning it had to measure
 
 
-def check_family(family: Family, seed: str, result: Result) -> None:
+@dataclass
+class Checks:
+    pytorch: bool
+    gpu: GPUCheck | None
+
+
+def check_family(family: Family, seed: str, checks: Checks, result: Result) -> None:
     """Fills in the result. After an exception, it has what was found until then."""
     rng = random.Random(seed)
     torch.manual_seed(rng.getrandbits(32))
@@ -70,7 +79,11 @@ def check_family(family: Family, seed: str, result: Result) -> None:
     except ExportError as error:
         result.status, result.reason = "refused", str(error)
         return
-    wrong = _compare(net, images, result)
+    if checks.gpu:
+        result.gpu_operations, result.gpu_reviewed, problems = checks.gpu.run(_FILE)
+        if problems:
+            raise Mismatch(f"the GPU check raises a false alarm: {'; '.join(problems)}")
+    wrong = _compare(net, images, result) if checks.pytorch else []
     if wrong and all(result.errors[name] < _MAX_KINK_ERROR for name in wrong):
         result.is_repeated = True
         os.mkdir("again")

@@ -25,8 +25,9 @@ from pathlib import Path
 from typing import Any
 
 import torch
-from comparison import Mismatch, Result, check_family
+from comparison import Checks, Mismatch, Result, check_family
 from families import CLASSES, Family, list_families
+from gpu import GPUCheck
 from mp_trainer.export import describe
 from table import write_table
 from torch import nn
@@ -34,12 +35,12 @@ from torch import nn
 _MIN_PASS_RATE = 0.97
 
 
-def _check_and_store(family: Family, seed: str, path: Path) -> None:
+def _check_and_store(family: Family, seed: str, checks: Checks, path: Path) -> None:
     result = Result(family.model)
     with tempfile.TemporaryDirectory() as folder, contextlib.redirect_stdout(io.StringIO()):
         os.chdir(folder)
         try:
-            check_family(family, seed, result)
+            check_family(family, seed, checks, result)
         except Mismatch as mismatch:
             result.reason = str(mismatch)
         except Exception:  # noqa: BLE001 - the other families still run
@@ -58,7 +59,11 @@ def _count_cpu_seconds() -> float:
 def _run_families(families: dict[str, Family], folder: Path, options: argparse.Namespace) -> dict[str, Result]:
     """Runs the families that have no result in the folder, in random order, and then those that did not pass."""
     seed = options.seed
-    paths = {name: folder.resolve() / f"{name.replace('/', '-')}-{seed}.json" for name in families}
+    gpu = GPUCheck.build(folder, options.gpu_check.split(",")) if options.gpu_check else None
+    checks = Checks(pytorch=not options.only_gpu_check, gpu=gpu)
+    # A pass with other checks does not count.
+    suffix = f"{seed}{'-only' if options.only_gpu_check else ''}{'-' + options.gpu_check if gpu else ''}"
+    paths = {name: folder.resolve() / f"{name.replace('/', '-')}-{suffix}.json" for name in families}
     results = {name: _read_result(family, paths[name]) for name, family in families.items()}
     pending = [
         name for name in random.Random(seed).sample(list(families), len(families)) if results[name].status != "passed"
@@ -85,7 +90,7 @@ def _run_families(families: dict[str, Family], folder: Path, options: argparse.N
             break
         # A forked process isolates the family without importing torch again.
         process = multiprocessing.get_context("fork").Process(
-            target=_check_and_store, name=name, args=(families[name], f"{seed}/{name}", paths[name])
+            target=_check_and_store, name=name, args=(families[name], f"{seed}/{name}", checks, paths[name])
         )
         process.start()
         running[process.sentinel] = process
@@ -109,7 +114,13 @@ def main() -> int:
     parser.add_argument("--jobs", type=int, default=1, help="number of families that run concurrently")
     parser.add_argument("--robustbench", help="folder in which that package is installed")
     parser.add_argument("--table", type=Path, help="Markdown file whose section Results is rewritten")
+    parser.add_argument(
+        "--gpu-check", help="precisions, such as fp32,bf16, in which to run the GPU check on the simulated GPU"
+    )
+    parser.add_argument("--only-gpu-check", action="store_true", help="omit the comparison with PyTorch")
     options = parser.parse_args()
+    if options.only_gpu_check and (options.table or not options.gpu_check):
+        parser.error("--only-gpu-check needs --gpu-check, and has no results for --table")
     sys.path += [os.path.abspath(options.robustbench)] if options.robustbench else []
     families = {name: family for name, family in list_families().items() if re.search(options.only, name)}
     if not families:
@@ -129,6 +140,10 @@ def main() -> int:
         sum(r.status == status for r in results.values()) for status in ("passed", "refused", "failed")
     )
     print(f"{passed} of {len(results)} families pass, {refused} are refused and {failed} fail (seed {options.seed})")
+    if options.gpu_check:
+        compared = sum(r.gpu_operations for r in results.values())
+        reviewed = sum(r.gpu_reviewed for r in results.values())
+        print(f"the GPU check compared {compared} operations, and reviewed {reviewed} of them")
     return int(failed > 0 or passed < _MIN_PASS_RATE * len(results))
 
 
