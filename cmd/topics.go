@@ -59,7 +59,7 @@ func manualParts() []manualPart {
 			{"recipes", "Built-in and published recipes"},
 			{"dataset-reference", "Exact rules for tables, splits, inputs and evaluation"},
 			{"training-reference", "Exact rules for schedules, checkpoints and shards"},
-			{"gpu-check", "How a job's network is checked on its GPU"},
+			{"gpu-check", "Test a GPU, and the check of each job's network"},
 			{"cluster-reference", "Exact rules for scheduling, datasets and lost files"},
 			{"attack-list", "Every attack with its defaults"},
 			{"file-formats", "Runs, checkpoints, packs and size limits"},

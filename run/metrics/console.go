@@ -225,6 +225,9 @@ func startText(s Start) string {
 }
 
 func (c *Console) messageText(at time.Time, s Message) string {
+	if s.Topic == TopicGPUCheck { // its text has no prefix, because summaries list it too
+		s.Text = "warning: " + s.Text
+	}
 	text := fmt.Sprintf("%s  %s", at.Format("15:04:05"), plain.EscapeLines(s.Text))
 	if s.Warning {
 		text = c.colorize(yellow, text)

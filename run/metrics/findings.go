@@ -13,15 +13,12 @@ const TopicDiagnostics = "diagnostics"
 // TopicGPUCheck is the topic of the warnings from the comparison of a job's network on a GPU with the CPU.
 const TopicGPUCheck = "gpu check"
 
-// WarningPrefix precedes the warning in the text of a message of TopicGPUCheck.
-const WarningPrefix = "warning: "
-
 // GPUCheckWarning returns the warning of an event of TopicGPUCheck, and otherwise "".
 func (e Event) GPUCheckWarning() string {
 	if e.Message == nil || e.Message.Topic != TopicGPUCheck {
 		return ""
 	}
-	return strings.TrimPrefix(e.Message.Text, WarningPrefix)
+	return e.Message.Text
 }
 
 // WarningKind returns the "subject: kind" prefix of a Validation's warning.

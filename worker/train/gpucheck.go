@@ -23,7 +23,7 @@ func (r *Replica) checkGPU(ctx context.Context) error {
 				return err
 			}
 			for _, text := range warnings {
-				r.Env.Log(metrics.TopicGPUCheck, metrics.WarningPrefix+text, true)
+				r.Env.Log(metrics.TopicGPUCheck, text, true)
 			}
 		}
 		return nil

@@ -60,7 +60,7 @@ func (s *session) measureSpeed(ctx context.Context, args []string) (rows []bench
 		if err == nil {
 			return result.Rows[:2], "", nil
 		}
-		note = "; with torch.compile: " + strings.TrimPrefix(err.Error(), "mp bench step: ")
+		note = "; the comparison with torch.compile failed: " + err.Error()
 	}
 	err = s.runMP(ctx, &result, args...)
 	return result.Rows, note, err

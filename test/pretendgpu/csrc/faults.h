@@ -9,6 +9,7 @@
 #include <ATen/ops/avg_pool2d.h>
 #include <ATen/ops/avg_pool2d_backward.h>
 #include <ATen/ops/constant_pad_nd.h>
+#include <unistd.h>
 
 #include <algorithm>
 #include <cmath>
@@ -84,7 +85,7 @@ class Deviations {
  public:
   static Deviations of_current_gpu() {
     static const bool has_faults = getenv("PRETEND_WRONG_OPERATION") != nullptr, rounds = setting("PRETEND_ROUNDING", 0) != 0;
-    static const std::set<std::string> known = {"none", "pool", "pool-any", "channel", "nan", "gradient", "drift"};
+    static const std::set<std::string> known = {"none", "pool", "pool-any", "channel", "nan", "gradient", "drift", "unsteady"};
     Deviations d;
     if (has_faults) d.fault = gpu_setting("PRETEND_WRONG_OPERATION", current_in_machine(), "none");
     TORCH_CHECK(known.count(d.fault), "pretend GPU: unknown PRETEND_WRONG_OPERATION ", d.fault);
@@ -136,6 +137,7 @@ class Deviations {
     } else if (name == "aten::convolution_backward") {
       if (fault == "gradient") result.mul_(1.1);
       if (fault == "drift") result.mul_(1.001);
+      if (fault == "unsteady") result.mul_(1.0005 + 5e-8 * (getpid() % 10007));
     }
   }
 };
