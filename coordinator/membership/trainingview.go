@@ -109,6 +109,8 @@ func (jc *controller) describeDeparture(j *Job) string {
 			moving = append(moving, c.worker.shortName())
 		case p.preempted && len(p.attackNeeds) > 0: // it is lent to an attack job
 			return p.attackNeeds[0].Job + " borrows " + c.worker.shortName()
+		case p.preempted && p.lostDataset(j) && p.preparedFor(j).Delay == Declined:
+			return c.worker.displayName() + " declines the job"
 		case p.preempted && p.lostDataset(j):
 			return c.worker.displayName() + " has to get the dataset again"
 		case c.leaving && p.isSetAside():

@@ -89,12 +89,12 @@ func (c *capture) addPass(gpu *ops.Scope, n Network, p Pass) {
 	}
 
 	pass := &passCapture{capture: c, gpu: gpu, names: nameTensors(m)}
-	loss := gpu.Run(func(observed *ops.Scope) torch.Tensor {
+	logits := gpu.Run(func(observed *ops.Scope) torch.Tensor {
 		observed.Observe(pass.observe)
-		logits := n.Forward(observed, images, model.Mode{Train: p.Train, DoubleBackward: p.DoubleBackward, Keys: keys})
-		return observed.CrossEntropy(logits, labels, 0, ops.ReduceMean)
+		return n.Forward(observed, images, model.Mode{Train: p.Train, DoubleBackward: p.DoubleBackward, Keys: keys})
 	})
-	pass.findGradientLayouts(loss)
+	// This loss is not compared, because it need not be the job's.
+	pass.findGradientLayouts(gpu.CrossEntropy(logits, labels, 0, ops.ReduceMean))
 }
 
 // drawImages returns noise in the range of normalized images.

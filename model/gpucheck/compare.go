@@ -104,7 +104,7 @@ func copyAs(host *ops.Scope, t torch.Tensor, d ops.DType) torch.Tensor {
 func measureDifference(host *ops.Scope, got, want torch.Tensor) (difference float64) {
 	c := host.Child()
 	defer c.Close()
-	if c.Err() != nil {
+	if c.Err() != nil || ops.Numel(want.Shape()) == 0 {
 		return 0
 	}
 	dtype := ops.Float32
