@@ -24,7 +24,9 @@ func TestFingerprintCoversEveryOptionButPaths(t *testing.T) {
 		isPath := slices.Contains([]string{"data", "val-data", "labels", "extra-data", "init", "resume"}, o.Name)
 		hasOwnHash := o.Name == "training-method" || o.Name == "teacher" || o.Name == "method-graph" || o.Name == "method-source"
 		isBookkeeping := slices.Contains([]string{"given", "stop-on-plateau", "revised-reading", "reading-revisions", "class-aliases", "coarse-sum", "class-indices"}, o.Name)
-		if changed, want := s.Fingerprint(nil, nil) != base, !isPath && !hasOwnHash && !isBookkeeping; changed != want {
+		changesNoResult := o.Name == "skip-gpu-check"
+		want := !isPath && !hasOwnHash && !isBookkeeping && !changesNoResult
+		if changed := s.Fingerprint(nil, nil) != base; changed != want {
 			t.Errorf("%s changes the fingerprint: %t, want %t", o.Name, changed, want)
 		}
 		if s.Fingerprint([]string{o.Name}, nil) != base {
