@@ -49,7 +49,7 @@ func newGPUCommand(e *cli.Env) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.StringVar(&devices, "device", "0", "GPU index; two, such as 0,1, give each worker its own; cpu runs the checks that need no GPU")
+	f.StringVar(&devices, "device", job.DeviceAuto, "GPU index, or auto for the first; two, such as 0,1, give each worker its own; cpu runs the checks that need no GPU")
 	f.StringSliceVar(&o.Only, "only", nil, "comma-separated checks to run; default: all")
 	f.BoolVar(&o.Quick, "quick", false, "train and time tiny networks, without torch.compile")
 	f.StringVar(&o.Out, "out", "mp-gpu-report.txt", "file for the report")
