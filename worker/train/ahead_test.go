@@ -134,8 +134,9 @@ func TestAttackAheadNeedsOneCopyOfTheWeightsAndOneBatch(t *testing.T) {
 
 	growth := ahead - plain
 	t.Logf("the peak grows from %d bytes by %d; the weights have %d, and a batch %d", plain, growth, weights, batchBytes)
-	if growth > weights+batchBytes {
-		t.Errorf("the peak grows by %d bytes, want at most %d", growth, weights+batchBytes)
+	limit := (weights + batchBytes) * 9 / 8 // the allocator rounds a block up by at most an eighth
+	if growth > limit {
+		t.Errorf("the peak grows by %d bytes, want at most %d", growth, limit)
 	}
 	if growth < weights/2 {
 		t.Errorf("the peak grows by only %d bytes, so it misses the copy of the weights", growth)
