@@ -50,7 +50,7 @@
 //	PRETEND_WRONG_KERNEL=x   mp's kernels whose names contain x are not run
 //	PRETEND_WRONG_OPERATION=x a fault of libtorch's kernels (csrc/faults.h): an average "pool" with padding shifts its channels-last gradient, or "pool-any" in every
 //	                         layout; a convolution has one wrong "channel", one "nan", a "gradient" that is 10 % too large, a "drift" of 0.1 %,
-//	                         or an "unsteady" drift that is within the rounding of 16 bits, and differs between processes
+//	                         or an "unsteady" error of one rounding of float16, which differs between processes
 //	PRETEND_ROUNDING=1       operations round differently from the CPU's, and TF32 truncates operands
 //	PRETEND_WORKSPACE=1e6    bytes that a convolution allocates; where that fails, it rounds differently from then on
 //	PRETEND_IDLE=1           kernels are logged but not run, and results are 0, which leaves the host's part of a step

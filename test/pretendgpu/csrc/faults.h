@@ -68,6 +68,13 @@ inline void add_rounding_noise(const at::Tensor &t, bool terms_cancel) {
   t.copy_(wide.addcmul(noise, terms_cancel ? magnitude.add(magnitude.mean()) : magnitude));
 }
 
+// Changes t by up to a rounding of float16, in a way that is the same within a process but differs between processes.
+inline void add_process_noise(const at::Tensor &t) {
+  const at::Tensor wide = t.to(at::kFloat);
+  const at::Tensor noise = wide.new_empty(t.sizes()).uniform_(-0x1p-11, 0x1p-11, at::detail::createCPUGenerator(getpid()));
+  t.copy_(wide.addcmul(noise, wide));
+}
+
 // Like run_cpu_kernel. A GPU sums layer norm's weight gradients in float32, where the CPU uses the inputs' 16 bits.
 inline void run_like_gpu(const c10::OperatorHandle &operation, Values *stack) {
   const c10::FunctionSchema &schema = operation.schema();
@@ -137,7 +144,7 @@ class Deviations {
     } else if (name == "aten::convolution_backward") {
       if (fault == "gradient") result.mul_(1.1);
       if (fault == "drift") result.mul_(1.001);
-      if (fault == "unsteady") result.mul_(1.0005 + 5e-8 * (getpid() % 10007));
+      if (fault == "unsteady") add_process_noise(result);
     }
   }
 };
