@@ -91,7 +91,9 @@ inline void run_like_gpu(const c10::OperatorHandle &operation, Values *stack) {
 class Deviations {
  public:
   static Deviations of_current_gpu() {
-    static const bool has_faults = getenv("PRETEND_WRONG_OPERATION") != nullptr, rounds = setting("PRETEND_ROUNDING", 0) != 0;
+    // NOLINTNEXTLINE(concurrency-mt-unsafe): the environment is complete before the first operation
+    static const bool has_faults = getenv("PRETEND_WRONG_OPERATION") != nullptr;
+    static const bool rounds = setting("PRETEND_ROUNDING", 0) != 0;
     static const std::set<std::string> known = {"none", "pool", "pool-any", "channel", "nan", "gradient", "drift", "unsteady"};
     Deviations d;
     if (has_faults) d.fault = gpu_setting("PRETEND_WRONG_OPERATION", current_in_machine(), "none");
