@@ -13,7 +13,7 @@ import (
 // members give it up together: see reportRingFallback.
 func (e *engine) reportFallbacks() {
 	for _, p := range []fastpath.Path{fastpath.Graphs, fastpath.Resident, fastpath.Kernels, fastpath.Workspace} {
-		topic := "fallback"
+		topic := metrics.TopicFallback
 		if p == fastpath.Workspace { // Kernels changes the bits too, but the start event's arithmetic records that.
 			topic = metrics.TopicRounding
 		}
