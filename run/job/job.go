@@ -174,6 +174,9 @@ type Spec struct {
 	InitPartial bool   `yaml:"init-partial" json:"init-partial"`
 	Pretrained  string `yaml:"pretrained,omitempty" json:"pretrained,omitempty"` // hub model and commit that Init came from
 
+	// InitBySeed means that Init is an exported network with separate weights for each of several seeds.
+	InitBySeed bool `yaml:"init-by-seed,omitempty" json:"init-by-seed,omitempty"`
+
 	// ClassAliases matches the classes of Init by their ImageNet aliases too. Runs without it started with a new head.
 	ClassAliases bool `yaml:"class-aliases,omitempty" json:"class-aliases,omitempty"`
 	// ClassIndices also matches numeric labels, and a head of one logit, as evaluation does.

@@ -194,6 +194,11 @@ func startOptions() []Option {
 			traits: NotAChange,
 		},
 		{
+			Name: "init-by-seed", Field: func(s *Spec) any { return &s.InitBySeed }, Hidden: true, Optional: true,
+			Help:   "the seed selects one of the initializations of an exported network",
+			traits: NotInFingerprint | NotAChange,
+		},
+		{
 			Name: "class-aliases", Field: func(s *Spec) any { return &s.ClassAliases }, Hidden: true, Optional: true,
 			Help:   "the classes of --init are also matched by their ImageNet aliases",
 			traits: NotInFingerprint | NotAChange | SafeToIgnore,
