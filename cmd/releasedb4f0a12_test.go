@@ -17,6 +17,7 @@ import (
 	"mp/coordinator/server"
 	"mp/model/network"
 	"mp/run/experiment"
+	"mp/run/result"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )
@@ -109,7 +110,7 @@ func testGridB4f0a12(t *testing.T) {
 		t.Errorf("got %d attack records, want three for each of four runs", len(records))
 	}
 	for path := range records {
-		var record experiment.Record
+		var record result.Record
 		if err := json.Unmarshal(readFixture(t, path), &record); err != nil {
 			t.Fatal(err)
 		}

@@ -21,7 +21,7 @@ func TestAttackRecordsReachEveryNode(t *testing.T) {
 		return raised
 	})
 	job := c.submit(testSpec).Id
-	pathOf := func(content string) string { return rundir.AttackRecordPath(sha256Hex(content)) }
+	pathOf := func(content string) string { return rundir.RecordPath(sha256Hex(content)) }
 	upload := func(path, content string, want codes.Code) {
 		t.Helper()
 		file := &mppb.FileState{Job: job, Path: path, Size: uint64(len(content)), Sha256: sha256Hex(content)}

@@ -15,7 +15,7 @@ import (
 	"mp/internal/fspath"
 	"mp/internal/jobstate"
 	"mp/internal/process"
-	"mp/run/experiment"
+	"mp/run/result"
 )
 
 // attacker runs `mp attack` in child processes.
@@ -111,7 +111,8 @@ type trainedRun struct {
 
 // findMissingAttacks returns the attacks that a run has not recorded, and updates its status.
 func (g *Grid) findMissingAttacks(t trainedRun) []attack {
-	missing := slices.DeleteFunc(slices.Clone(g.attacks), func(a attack) bool { return experiment.HasAttack(t.dir, a.id) })
+	stored := result.Read(t.dir, nil)
+	missing := slices.DeleteFunc(slices.Clone(g.attacks), func(a attack) bool { return stored.HasRequest(a.id) })
 	if t.status.State, t.status.Attacks = jobstate.Done, len(g.attacks)-len(missing); len(missing) > 0 {
 		t.status.State = StateTrained
 	}

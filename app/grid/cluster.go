@@ -248,7 +248,7 @@ func (s submission) attack(ctx context.Context, t trainedRun) error {
 		return fmt.Errorf("fetch %s: %w", options.Job, err)
 	}
 	failures := s.grid.runMissingAttacks(ctx, s.attacker, t)
-	if err := errors.Join(failures, fetch.UploadAttacks(ctx, options.Cluster, options.Job, t.dir)); err != nil {
+	if err := errors.Join(failures, fetch.UploadResults(ctx, options.Cluster, options.Job, t.dir)); err != nil {
 		t.status.State = StateTrained
 		return err
 	}

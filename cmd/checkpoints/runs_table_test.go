@@ -52,7 +52,7 @@ func TestTableHasTheFiguresOfAttacks(t *testing.T) {
 	}
 	check(1, "grid", cluster)
 	check(0, fetched)
-	if err := os.RemoveAll(filepath.Join(fetched, rundir.AttacksFolder)); err != nil { // as after an attack by an earlier version
+	if err := os.RemoveAll(filepath.Join(fetched, rundir.ResultsFolder)); err != nil { // as after an attack by an earlier version
 		t.Fatal(err)
 	}
 	check(0, fetched, out)

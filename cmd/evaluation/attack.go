@@ -175,7 +175,7 @@ func (o *attackFlags) complete(e *cli.Env, f *pflag.FlagSet) error {
 		return eval.Invalid("--device cannot be used with --coordinator (or MP_COORDINATOR): each worker uses its own device")
 	}
 	o.OnRecorded = func(ctx context.Context, dir string) error {
-		return fetch.UploadAttacks(ctx, o.cluster.Target, "", dir)
+		return fetch.UploadResults(ctx, o.cluster.Target, "", dir)
 	}
 	o.Connect = func(ctx context.Context) (remote.Cluster, func(), error) {
 		return connectCluster(ctx, e, &o.cluster, o.session.threads)

@@ -14,10 +14,10 @@ import (
 
 // authorizeUpload checks that the caller may upload a file. Any caller may upload a job's inputs
 // (the files declared at submission), because only the declared content is accepted. All other
-// files, except the results of attacks, must come from the job's workers.
+// files, except results, must come from the job's workers.
 func (svc *Service) authorizeUpload(ctx context.Context, job string, m files.Descriptor) error {
-	if rundir.KindOf(m.Path) == rundir.AttackRecord {
-		return svc.authorizeAttackRecord(ctx, job, m)
+	if rundir.KindOf(m.Path).IsResult() {
+		return svc.authorizeResult(ctx, job, m)
 	}
 	credential := rpc.CredentialFromContext(ctx)
 	var denied error

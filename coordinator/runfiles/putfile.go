@@ -62,8 +62,8 @@ func (svc *Service) PutFile(stream mppb.Control_PutFileServer, chunk *mppb.FileP
 	if err != nil {
 		return err
 	}
-	if f.archived && rundir.KindOf(p) == rundir.AttackRecord {
-		return svc.putArchivedAttackRecord(stream, chunk)
+	if f.archived && rundir.KindOf(p).IsResult() {
+		return svc.putArchivedResult(stream, chunk)
 	}
 
 	m := files.Descriptor{Path: p, Size: int64(chunk.File.Size), SHA256: chunk.File.Sha256}

@@ -40,7 +40,7 @@ for word; do
 done
 list_checkpoints() {
 	cat "$runs"/*/checkpoints/latest ${resumed:+"$resumed/checkpoints/latest"} 2>/dev/null
-	wc -c "$runs"/*/attacks/* 2>/dev/null # the progress of a grid's attacks
+	wc -c "$runs"/*/results/* 2>/dev/null # the progress of a grid's attacks
 }
 checkpoints_at_start=$(list_checkpoints)
 stalled_file=$runs/.slurm-$slurm_job.stalled # consecutive attempts without a new checkpoint

@@ -20,7 +20,8 @@ const (
 	Description             // RunFile, and JobFile with the training method and an exported network's graph
 	Input                   // the initial weights or the resumed checkpoint, and the teacher
 	Log
-	AttackRecord
+	ResultPicture
+	ResultRecord
 	TensorBoard
 	SampleImage
 	Tensors  // of a checkpoint
@@ -30,6 +31,9 @@ const (
 
 // IsCheckpoint reports whether files of this kind are in CheckpointsFolder.
 func (k Kind) IsCheckpoint() bool { return k >= Tensors }
+
+// IsResult reports whether files of this kind belong to the store of results.
+func (k Kind) IsResult() bool { return k == ResultPicture || k == ResultRecord }
 
 // KindOf classifies a slash-separated path within a run.
 func KindOf(p string) Kind {
@@ -46,8 +50,12 @@ func KindOf(p string) Kind {
 		return Log
 	case folder == InputsFolder && depth > 0:
 		return Input
-	case folder == AttacksFolder && attackRecordPath.MatchString(p):
-		return AttackRecord
+	case resultPath.MatchString(p) && path.Ext(name) == ".png":
+		return ResultPicture
+	case resultPath.MatchString(p):
+		return ResultRecord
+	case strings.HasPrefix(p, ResultEventsFolder+"/"):
+		return Other
 	case folder == TensorBoardFolder && strings.HasPrefix(name, "events."):
 		return TensorBoard
 	case folder == SampleImagesFolder && depth == 1 && path.Ext(name) == ".png":
@@ -72,7 +80,7 @@ func List(run fs.FS) (paths []string, err error) {
 		switch {
 		case err != nil:
 			return err
-		case entry.IsDir() && !slices.Contains([]string{".", InputsFolder, AttacksFolder, TensorBoardFolder, SampleImagesFolder}, folder):
+		case entry.IsDir() && !slices.Contains([]string{".", InputsFolder, ResultsFolder, AttacksFolder, TensorBoardFolder, SampleImagesFolder}, folder):
 			return fs.SkipDir
 		case entry.Type().IsRegular() && KindOf(p) != Other:
 			paths = append(paths, p)

@@ -9,7 +9,8 @@ const (
 	VerifyFile         = "verify.json"   // the result of mp verify
 	CheckpointsFolder  = "checkpoints"
 	InputsFolder       = "inputs"  // initial weights or a checkpoint to resume from, and the teacher
-	AttacksFolder      = "attacks" // the results of `mp attack`
+	ResultsFolder      = "results" // the store of package result
+	AttacksFolder      = "attacks" // its place in b4f0a12
 	SampleImagesFolder = "pictures"
 	TensorBoardFolder  = "tb"
 	ReportFolder       = "report" // the inputs and output of `mp report`

@@ -23,11 +23,11 @@ type Attack struct {
 	isRandom   bool   // the network's predictions are
 	notes      []string
 
-	checkpointID string // empty in the output of --out
-	digest       string // of the attacked tensors
+	record *result.Record
+	digest string // of the attacked tensors
 
 	images          int
-	clean, attacked ImageSet
+	clean, attacked result.ImageSet
 }
 
 // Conditions that have their own column.
@@ -62,7 +62,7 @@ type attackRow struct {
 	} `json:"diagnostics"`
 }
 
-func parseAttack(recorded RecordedAttack) (Attack, error) {
+func parseAttack(recorded result.RecordedAttack) (Attack, error) {
 	var row attackRow
 	if err := json.Unmarshal(recorded.Row, &row); err != nil {
 		return Attack{}, err
@@ -136,34 +136,48 @@ func (a Attack) key() string { return a.name + " " + a.settings.key() }
 
 // isOn reports whether the attacked weights are still the run's best or last.
 func (a Attack) isOn(r *Run) bool {
-	current, ok := r.checkpoints[a.conditions[weightsKey]]
-	if a.checkpointID != "" {
-		return a.checkpointID == current.id
+	if a.record.Checkpoint != "" {
+		return a.record.State != result.Outdated
 	}
-	return ok && a.digest == current.digest()
+	return r.results.HasDigest(a.conditions[weightsKey], a.digest)
 }
 
-// readAttacks reads the run's records, and the results that --out wrote to folders within it.
-func (r *Run) readAttacks(files fs.FS) {
-	records, problems := readRecords(files)
-	for _, folder := range listOutputFolders(files) {
-		attacks, err := readAttackOutput(files, folder)
-		if r.attacks = append(r.attacks, attacks...); err != nil {
-			problems = append(problems, fmt.Errorf("%s: %w", path.Join(folder, result.AttackFile), err))
+// parseAttacks returns the attacks of a record.
+func parseAttacks(record result.Record) (attacks []Attack, err error) {
+	for _, recorded := range record.Attacks {
+		a, err := parseAttack(recorded)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", record.File, err)
 		}
+		a.record = &record
+		attacks = append(attacks, a)
 	}
-	for _, record := range records {
-		for _, recorded := range record.Attacks {
-			a, err := parseAttack(recorded)
-			if err != nil {
-				problems = append(problems, err)
-				continue
-			}
-			a.checkpointID = record.Checkpoint
-			r.attacks = append(r.attacks, a)
+	return attacks, nil
+}
+
+// readAttackOutput reads a folder that `mp attack --out` wrote.
+func readAttackOutput(files fs.FS, folder string) ([]Attack, error) {
+	record, err := result.ReadOutput(files, path.Join(folder, result.AttackFile))
+	if err != nil {
+		return nil, err
+	}
+	return parseAttacks(record)
+}
+
+// collectAttacks sets the run's attacks from its store.
+func (r *Run) collectAttacks() {
+	problems := slices.Clone(r.results.Problems)
+	for _, record := range r.results.Records {
+		if record.State != result.Current && record.State != result.Outdated {
+			continue
 		}
+		attacks, err := parseAttacks(record)
+		if err != nil {
+			problems = append(problems, err)
+		}
+		r.attacks = append(r.attacks, attacks...)
 	}
 	for _, err := range problems {
-		r.notes = append(r.notes, "an attack is not used: "+err.Error())
+		r.notes = append(r.notes, "a result is not used: "+err.Error())
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"mp/run/checkpoint"
 	"mp/run/job"
 	"mp/run/metrics"
+	"mp/run/result"
 )
 
 // testRun writes a run directory.
@@ -23,6 +24,8 @@ type testRun struct {
 	dir  string
 	data string // the hash of its training images
 	now  time.Time
+
+	request string // of its attacks
 }
 
 func check(t *testing.T, err error) {
@@ -99,9 +102,9 @@ func (r *testRun) attack(correct string, changes ...string) {
 	header, err := checkpoint.ReadHeader(os.DirFS(r.dir), checkpoint.WeightsBest)
 	check(r.t, err)
 	r.now = r.now.Add(time.Second)
-	check(r.t, Record{Time: r.now, Request: "request", Weights: checkpoint.WeightsBest, Checkpoint: header.ID, Attacks: []RecordedAttack{{
+	check(r.t, result.Record{Time: r.now, Request: r.request, Weights: checkpoint.WeightsBest, Checkpoint: header.ID, Attacks: []result.RecordedAttack{{
 		Row:   json.RawMessage(strings.NewReplacer(changes...).Replace(row)),
-		Clean: NewImageSet(10, func(i int) bool { return i < 8 }), Attacked: NewImageSet(10, func(i int) bool { return correct[i] == '1' }),
+		Clean: result.NewImageSet(10, func(i int) bool { return i < 8 }), Attacked: result.NewImageSet(10, func(i int) bool { return correct[i] == '1' }),
 	}}}.Write(r.dir))
 }
 

@@ -3,11 +3,11 @@ package experiment
 import (
 	"cmp"
 	"fmt"
-	"math/bits"
 	"slices"
 	"strings"
 
 	"mp/run/checkpoint"
+	"mp/run/result"
 )
 
 // measurement is a run's accuracy under one set of conditions.
@@ -37,13 +37,13 @@ func (b *builder) measure(r *Run) []measurement {
 		}
 		slices.SortStableFunc(attacks, func(a, b Attack) int { return cmp.Compare(a.key(), b.key()) })
 		m := newMeasurement(r, attacks[0].conditions)
-		clean := collect(attacks, func(a Attack) ImageSet { return a.clean })
-		robust := collect(attacks, func(a Attack) ImageSet { return a.attacked })
+		clean := collect(attacks, func(a Attack) result.ImageSet { return a.clean })
+		robust := collect(attacks, func(a Attack) result.ImageSet { return a.attacked })
 		if !attacks[0].isRandom {
 			robust = append(robust, clean...)
 		}
 		images := attacks[0].images
-		m.attacks, m.result.Clean, m.result.Robust = attacks, new(percentInAll(images, clean...)), new(percentInAll(images, robust...))
+		m.attacks, m.result.Clean, m.result.Robust = attacks, new(result.PercentInAll(images, clean...)), new(result.PercentInAll(images, robust...))
 		return m
 	})
 }
@@ -87,19 +87,6 @@ func (b *builder) selectAttacks(r *Run) (selected []Attack) {
 		b.addNotes(r, newest.notes...)
 	}
 	return selected
-}
-
-// percentInAll returns the percentage of n images that are in every set.
-func percentInAll(n int, sets ...ImageSet) float64 {
-	count := 0
-	for first := 0; first < n; first += 8 {
-		common := byte(0xff) << max(first+8-n, 0) // without the padding of the last byte
-		for _, s := range sets {
-			common &= s[first/8]
-		}
-		count += bits.OnesCount8(common)
-	}
-	return 100 * float64(count) / float64(n)
 }
 
 // describer formats the conditions of a table's measurements, with enough detail to distinguish them.

@@ -4,17 +4,15 @@ import (
 	"errors"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
-	"sync"
 	"time"
 
 	"mp/internal/jobstate"
-	"mp/internal/rundir"
 	"mp/run"
 	"mp/run/checkpoint"
 	"mp/run/job"
 	"mp/run/metrics"
+	"mp/run/result"
 )
 
 // States of a run. The others are in package jobstate.
@@ -46,18 +44,11 @@ type Run struct {
 	spec                job.Spec
 	options             values // nil if the job is unknown
 
-	checkpoints map[string]savedWeights // by WeightsBest and WeightsLast
+	results     result.Store
 	epochs      []metrics.Epoch
 	validations []metrics.Validation
 	attacks     []Attack // including those on earlier weights; oldest first
 	notes       []string
-}
-
-// savedWeights identifies one of a run's checkpoints.
-type savedWeights struct {
-	id     string // checkpoint.Header.ID
-	epoch  int
-	digest func() string // reads the tensors once
 }
 
 // IsDone reports whether the run has finished training.
@@ -73,7 +64,7 @@ func ReadRun(s Source) *Run {
 	if s.Files == nil {
 		s.Files = os.DirFS(s.Dir)
 	}
-	r := &Run{name: s.Name, checkpoints: map[string]savedWeights{}}
+	r := &Run{name: s.Name}
 	starts := r.readLogs(s.Files)
 	r.resolveState(s)
 	spec, err := run.SpecIn(s.Files)
@@ -86,17 +77,10 @@ func ReadRun(s Source) *Run {
 	if err = errors.Join(s.Err, checkpoint.CheckRunVersion(s.Dir), err); err != nil {
 		r.state, r.reason = stateUnreadable, err.Error()
 	}
-	if !r.IsDone() {
-		return r
+	r.results = result.Read(s.Dir, s.Files)
+	if r.IsDone() {
+		r.collectAttacks()
 	}
-	for _, weights := range []string{checkpoint.WeightsBest, checkpoint.WeightsLast} {
-		if header, err := checkpoint.ReadHeader(s.Files, weights); err == nil {
-			dir := filepath.Join(s.Dir, rundir.CheckpointsFolder, header.Name)
-			digest := sync.OnceValue(func() string { return computeOutputDigest(dir) })
-			r.checkpoints[weights] = savedWeights{id: header.ID, epoch: header.Meta.Epoch, digest: digest}
-		}
-	}
-	r.readAttacks(s.Files)
 	return r
 }
 
@@ -151,10 +135,10 @@ func (r *Run) resolveState(s Source) {
 
 // findValidation returns the logged validation of the best or last weights.
 func (r *Run) findValidation(weights string) (metrics.Validation, bool) {
-	saved, hasCheckpoint := r.checkpoints[weights]
+	saved, hasCheckpoint := r.results.Checkpoint(weights)
 	for _, v := range slices.Backward(r.validations) {
 		isBestInLog := !hasCheckpoint && weights == checkpoint.WeightsBest && v.Best
-		if isBestInLog || hasCheckpoint && v.Epoch == saved.epoch {
+		if isBestInLog || hasCheckpoint && v.Epoch == saved.Meta.Epoch {
 			return v, true
 		}
 	}

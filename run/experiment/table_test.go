@@ -12,6 +12,7 @@ import (
 	"mp/internal/jobstate"
 	"mp/internal/rundir"
 	"mp/run"
+	"mp/run/result"
 )
 
 const half = "1111100000"
@@ -59,10 +60,10 @@ func TestOnlyComparableResultsAreAveraged(t *testing.T) {
 		{"attack outside eps", then(attack("pgd", "nfgsm")), "[2 1]", "not projected"},
 		{"not attacked", func(*testRun) {}, "[1 1]", "72.00"},
 		{"resumed after the attack", then(func(r *testRun) { r.save("later") }), "[1 1]", "repeat the attack"},
-		{"damaged record", func(r *testRun) { r.write(rundir.AttackRecordPath(hashText("")), "{}") }, "[1 1]", "is corrupt"},
+		{"damaged record", func(r *testRun) { r.write(rundir.RecordPath(hashText("")), "{}") }, "[1 1]", "is corrupt"},
 		{"incomplete output", func(r *testRun) { r.write("report/x/attack.json", "{}") }, "[1 1]", "not used: report/x/attack.json"},
 		{"damaged log", then(func(r *testRun) { r.write(rundir.MetricsFile, "x\n") }), "[2]", "metrics.jsonl could not be read"},
-		{"newer record", func(r *testRun) { r.write(rundir.AttackRecordPath(hashText("")), `{"version":2}`) }, "[1 1]", "upgrade mp"},
+		{"newer record", func(r *testRun) { r.write(rundir.RecordPath(hashText("")), `{"version":3}`) }, "[1 1]", "upgrade mp"},
 
 		{"option", train("seed: 2, lr: 0.123"), "[1 1]", "0.123"},
 		{"changed dataset", then(func(r *testRun) { r.data = "changed"; r.train(0, "seed: 2") }), "[1 1]", dataHash},
@@ -167,10 +168,11 @@ func TestCurvesEndWithTheShortestSeed(t *testing.T) {
 
 func TestHasAttackNeedsTheCurrentWeights(t *testing.T) {
 	r := newTestRun(t, t.TempDir(), "a", "")
+	r.request = "request"
 	r.attack(half)
-	got := []bool{HasAttack(r.dir, "request"), HasAttack(r.dir, "other")}
+	got := []bool{result.Read(r.dir, nil).HasRequest("request"), result.Read(r.dir, nil).HasRequest("other")}
 	r.save("later")
-	if got = append(got, HasAttack(r.dir, "request")); !slices.Equal(got, []bool{true, false, false}) {
+	if got = append(got, result.Read(r.dir, nil).HasRequest("request")); !slices.Equal(got, []bool{true, false, false}) {
 		t.Errorf("got %v, want only the first", got)
 	}
 }
@@ -178,11 +180,11 @@ func TestHasAttackNeedsTheCurrentWeights(t *testing.T) {
 func FuzzParseAttack(f *testing.F) {
 	f.Add(`{"images":9,"settings":{"images_sha256":"i","checkpoint_sha256":"w","weights":"best"}}`, []byte{0xff, 0xff})
 	f.Fuzz(func(t *testing.T, row string, set []byte) {
-		a, err := parseAttack(RecordedAttack{Row: json.RawMessage(row), Clean: set, Attacked: set})
+		a, err := parseAttack(result.RecordedAttack{Row: json.RawMessage(row), Clean: set, Attacked: set})
 		if err != nil {
 			return
 		}
-		if accuracy := percentInAll(a.images, a.clean, a.attacked); !(0 <= accuracy && accuracy <= 100) {
+		if accuracy := result.PercentInAll(a.images, a.clean, a.attacked); !(0 <= accuracy && accuracy <= 100) {
 			t.Errorf("got an accuracy of %g", accuracy)
 		}
 	})

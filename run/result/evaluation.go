@@ -255,7 +255,12 @@ func (e *Evaluation) LargestError(class int) (largest Cell) {
 // Measured is the output of `mp evaluate`, including any corruption and smoothing results.
 type Measured struct {
 	Images      int        `json:"images"`
-	Top1        float64    `json:"top1"`                  // per cent
+	Top1        float64    `json:"top1"` // per cent
+	Top5        *float64   `json:"top5,omitempty"`
+	Loss        *float64   `json:"loss,omitempty"`
+	Split       string     `json:"split,omitempty"`
+	Conditions  string     `json:"conditions,omitempty"` // describes the images, preprocessing and weights; not in MeasuredFile
+	Warnings    []string   `json:"warnings,omitempty"`
 	Corruptions *Corrupted `json:"corruptions,omitempty"` // accuracy on distorted images, as in ImageNet-C
 	Smoothing   *Certified `json:"smoothing,omitempty"`   // radii certified by randomized smoothing
 }

@@ -103,7 +103,7 @@ func (c *tableRunCache) read(dirs runDirs, listed []Run) (runs []*experiment.Run
 // stampRun returns a string that changes when a run is resumed or attacked.
 func stampRun(dir *os.Root, r Run) string {
 	stamp := fmt.Appendf(nil, "%s/%s", r.Name, r.State)
-	for _, name := range append(rundir.LogFiles(), ".", rundir.JobFile, rundir.CheckpointsFolder, rundir.AttacksFolder, rundir.ReportFolder) {
+	for _, name := range append(rundir.LogFiles(), ".", rundir.JobFile, rundir.CheckpointsFolder, rundir.ResultsFolder, rundir.AttacksFolder, rundir.ReportFolder) {
 		if info, err := dir.Stat(name); err == nil {
 			stamp = fmt.Appendf(stamp, " %s %d %d", name, info.Size(), info.ModTime().UnixNano())
 		}

@@ -2,8 +2,15 @@ package fetch
 
 import (
 	"context"
+	"os"
+	"path"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"mp/coordinator/membership"
+	"mp/internal/rundir"
+	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/run/metrics"
 )
@@ -29,4 +36,21 @@ func logsSubmission(dir string, j *mppb.Job) (found bool) {
 		return nil
 	})
 	return found
+}
+
+// isRejectedByB4f0a12 reports whether an upload may have failed because the coordinator takes rundir.ResultsFolder
+// for files of the workers.
+func isRejectedByB4f0a12(err error) bool {
+	code := status.Code(err)
+	return code == codes.PermissionDenied || code == codes.NotFound // the latter for an archived job
+}
+
+// uploadToB4f0a12 uploads a record to the folder that such a coordinator accepts. It skips a picture.
+func uploadToB4f0a12(ctx context.Context, leader *client.Client, name *mppb.FileName, file *os.File) error {
+	if rundir.KindOf(name.Path) != rundir.ResultRecord {
+		return nil
+	}
+	legacy := &mppb.FileName{Job: name.Job, Path: path.Join(rundir.AttacksFolder, path.Base(name.Path))}
+	_, err := leader.Upload(ctx, legacy, file)
+	return err
 }

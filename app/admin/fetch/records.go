@@ -38,7 +38,7 @@ func (d download) fetchRecords(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	kinds := []rundir.Kind{rundir.Description, rundir.Log, rundir.AttackRecord, rundir.Manifest, rundir.Pointer}
+	kinds := []rundir.Kind{rundir.Description, rundir.Log, rundir.ResultRecord, rundir.Manifest, rundir.Pointer}
 	for _, file := range list.Files {
 		name := file.Path
 		if strings.HasPrefix(name, rundir.LogParts+"/") {
@@ -80,9 +80,9 @@ func (d download) fetchTemporary(ctx context.Context, name string) error {
 	})
 }
 
-// UploadAttacks adds the attack records of the run in dir to its job on the cluster. job may be empty: the
-// directory names it. UploadAttacks does nothing for a run that was not fetched from this cluster.
-func UploadAttacks(ctx context.Context, cluster client.Target, job, dir string) error {
+// UploadResults adds the results of the run in dir to its job on the cluster. job may be empty: the
+// directory names it. UploadResults does nothing for a run that was not fetched from this cluster.
+func UploadResults(ctx context.Context, cluster client.Target, job, dir string) error {
 	info, err := checkpoint.ReadRunInfo(dir)
 	if err != nil || info.UID == "" {
 		return err
@@ -112,11 +112,11 @@ func UploadAttacks(ctx context.Context, cluster client.Target, job, dir string) 
 		return err
 	}
 	for _, p := range paths {
-		if rundir.KindOf(p) != rundir.AttackRecord {
+		if !rundir.KindOf(p).IsResult() {
 			continue
 		}
 		if err := uploadRecord(ctx, leader, &mppb.FileName{Job: job, Path: p}, dir); err != nil {
-			return fmt.Errorf("upload the results of attacks to %s: %w", job, client.TranslateError(err))
+			return fmt.Errorf("upload the results to %s: %w", job, client.TranslateError(err))
 		}
 	}
 	return nil
@@ -129,9 +129,12 @@ func uploadRecord(ctx context.Context, leader *client.Client, name *mppb.FileNam
 		return err
 	}
 	defer file.Close()
-	if _, sum, err := transfer.Sum(ctx, file); err != nil || rundir.AttackRecordPath(sum) != name.Path {
+	if _, sum, err := transfer.Sum(ctx, file); err != nil || sum != rundir.ResultSHA256(name.Path) {
 		return err
 	}
 	_, err = leader.Upload(ctx, name, file)
+	if isRejectedByB4f0a12(err) {
+		return uploadToB4f0a12(ctx, leader, name, file)
+	}
 	return err
 }

@@ -73,7 +73,7 @@ type Config struct {
 	Out           string // folder for results; empty: none
 	Save          string // .safetensors file or new folder for the adversarial images; empty: none
 
-	// Request identifies the evaluation for experiment.HasAttack, with 16 hexadecimal digits. It may be empty.
+	// Request identifies the evaluation for result.Store.HasRequest, with 16 hexadecimal digits. It may be empty.
 	Request string
 	// OnRecorded is called when results have been stored in the run in dir. It may be nil.
 	OnRecorded func(ctx context.Context, dir string) error

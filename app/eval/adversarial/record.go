@@ -12,7 +12,7 @@ import (
 	"mp/app/eval"
 	"mp/internal/rundir"
 	"mp/run/checkpoint"
-	"mp/run/experiment"
+	"mp/run/result"
 )
 
 // attackedRun is the run whose best or last weights are attacked. It is zero for other weights.
@@ -59,7 +59,7 @@ func (ev *evaluation) recordInRun(ctx context.Context, rows []Row) error {
 }
 
 func (ev *evaluation) writeRecord(rows []Row) error {
-	record := experiment.Record{
+	record := result.Record{
 		Time: time.Now().UTC(), Request: ev.Request, Weights: ev.session.Networks[0].Selected.Weights, Checkpoint: ev.run.checkpoint,
 	}
 	for i, row := range rows {
@@ -69,10 +69,10 @@ func (ev *evaluation) writeRecord(rows []Row) error {
 			return err
 		}
 		o := ev.outcomes[i]
-		record.Attacks = append(record.Attacks, experiment.RecordedAttack{
+		record.Attacks = append(record.Attacks, result.RecordedAttack{
 			Row:      text,
-			Clean:    experiment.NewImageSet(row.Images, func(k int) bool { return o.Clean[k][0] == int(o.labels[k]) }),
-			Attacked: experiment.NewImageSet(row.Images, func(k int) bool { return o.Attacked[k][0] == int(o.labels[k]) }),
+			Clean:    result.NewImageSet(row.Images, func(k int) bool { return o.Clean[k][0] == int(o.labels[k]) }),
+			Attacked: result.NewImageSet(row.Images, func(k int) bool { return o.Attacked[k][0] == int(o.labels[k]) }),
 		})
 	}
 	return record.Write(ev.run.dir)

@@ -17,30 +17,30 @@ import (
 	"mp/protocol/trust"
 )
 
-// authorizeAttackRecord lets a client add the results of an attack to a job's run. The file's name is its
+// authorizeResult lets a client add a record or picture of results to a job's run. The file's name is its
 // checksum, so it replaces nothing.
-func (svc *Service) authorizeAttackRecord(ctx context.Context, job string, m files.Descriptor) error {
+func (svc *Service) authorizeResult(ctx context.Context, job string, m files.Descriptor) error {
 	if client.CallerFromContext(ctx).Role == trust.Worker {
-		return status.Errorf(codes.PermissionDenied, "%s accepts the results of attacks only from clients", job)
+		return status.Errorf(codes.PermissionDenied, "%s accepts results only from clients", job)
 	}
-	if m.Path != rundir.AttackRecordPath(m.SHA256) || m.Size > rundir.MaxAttackRecordBytes {
-		return status.Errorf(codes.InvalidArgument, "%s is corrupt, or larger than %d bytes", m.Path, rundir.MaxAttackRecordBytes)
+	if rundir.ResultSHA256(m.Path) != m.SHA256 || m.Size > rundir.MaxResultBytes {
+		return status.Errorf(codes.InvalidArgument, "%s is corrupt, or larger than %d bytes", m.Path, rundir.MaxResultBytes)
 	}
 	hasEnded := false
 	err := svc.WithJob(job, func(_ *membership.State, j *membership.Job) { hasEnded = j.State.Ended() })
 	if err == nil && !hasEnded { // records must not use up the files that its checkpoints need
-		return status.Errorf(codes.FailedPrecondition, "%s accepts the results of attacks only after it has ended", job)
+		return status.Errorf(codes.FailedPrecondition, "%s accepts results only after it has ended", job)
 	}
 	return err
 }
 
-// putArchivedAttackRecord stores an attack record of an archived job. The replicated state lists no files of such
-// a job, so the leader itself sends the record to its peers.
-func (svc *Service) putArchivedAttackRecord(stream mppb.Control_PutFileServer, first *mppb.FilePart) error {
+// putArchivedResult stores a result of an archived job. The replicated state lists no files of such
+// a job, so the leader itself sends the file to its peers.
+func (svc *Service) putArchivedResult(stream mppb.Control_PutFileServer, first *mppb.FilePart) error {
 	ctx := stream.Context()
 	file := first.File
 	m := files.Descriptor{Path: file.Path, Size: int64(file.Size), SHA256: file.Sha256}
-	if err := svc.authorizeAttackRecord(ctx, file.Job, m); err != nil {
+	if err := svc.authorizeResult(ctx, file.Job, m); err != nil {
 		return err
 	}
 	f, err := svc.findFile(file.Job, file.Path)
@@ -69,16 +69,16 @@ func (svc *Service) putArchivedAttackRecord(stream mppb.Control_PutFileServer, f
 	return stream.SendAndClose(file)
 }
 
-// ReceiveFromLeader is the follower's side of putArchivedAttackRecord.
+// ReceiveFromLeader is the follower's side of putArchivedResult.
 func (svc *Service) ReceiveFromLeader(stream mppb.Control_PutFileServer) error {
 	first, err := stream.Recv()
 	if err != nil {
 		return err
 	}
-	if rundir.KindOf(first.GetFile().GetPath()) != rundir.AttackRecord {
+	if !rundir.KindOf(first.GetFile().GetPath()).IsResult() {
 		return svc.notLeader()
 	}
-	return svc.putArchivedAttackRecord(stream, first)
+	return svc.putArchivedResult(stream, first)
 }
 
 func (svc *Service) sendToPeer(ctx context.Context, to rpc.Peer, directory string, file *mppb.FileState) error {
