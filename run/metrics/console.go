@@ -43,6 +43,7 @@ type Console struct {
 	epoch        int  // of the last step shown
 	hasLossScale bool // the last step had a loss scale
 	hidesTop5    bool
+	lastHeading  string // empty before the first row
 }
 
 // headingEvery is the number of rows after which a new epoch gets a new heading.
@@ -53,7 +54,7 @@ func NewConsole(c ConsoleConfig) *Console {
 	if c.Width <= 0 {
 		c.Width = 80
 	}
-	return &Console{cfg: c, rows: headingEvery}
+	return &Console{cfg: c}
 }
 
 // Emit prints e. It ignores write errors, so that a run outlives its terminal.
@@ -108,11 +109,16 @@ func (c *Console) printLine(text string) {
 	}
 }
 
-// printRow prints a row of metrics, and repeats the heading if it has scrolled away. headingFits marks a good
+// printRow prints a row of metrics, below a heading if that is new or has scrolled away. headingFits marks a good
 // place for the heading, such as the start of an epoch; elsewhere it is repeated less often.
 func (c *Console) printRow(headingFits bool, text string) {
-	if c.rows >= headingEvery && headingFits || c.rows >= 3*headingEvery {
-		text = c.colorize(dim, c.heading()) + "\n" + text
+	maxRows := 3 * headingEvery
+	if headingFits {
+		maxRows = headingEvery
+	}
+	if heading := c.heading(); heading != c.lastHeading || c.rows >= maxRows {
+		text = c.colorize(dim, heading) + "\n" + text
+		c.lastHeading = heading
 		c.rows = 0
 	}
 	c.rows++

@@ -268,3 +268,25 @@ func TestSummaryMarksFaultsOfResumedRun(t *testing.T) {
 		}
 	}
 }
+
+func TestHeadingPrecedesTheFirstRow(t *testing.T) {
+	for name, first := range map[string]Event{
+		"linear probe":              {Kind: KindEpoch, Epoch: &Epoch{Epoch: 1}},
+		"resumed before validation": {Kind: KindValidation, Validation: &Validation{Epoch: 1}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var out bytes.Buffer
+			c := NewConsole(ConsoleConfig{Out: &out})
+			c.Emit(first)
+			c.Emit(Event{Kind: KindStep, Step: &Step{Epoch: 2}})
+			if strings.LastIndex(out.String(), c.heading()) != 0 {
+				t.Errorf("want one heading, in the first line:\n%s", &out)
+			}
+
+			c.Emit(Event{Kind: KindStep, Step: &Step{Epoch: 2, LossScale: 1024}})
+			if strings.Count(out.String(), "top-1") != 2 {
+				t.Errorf("want another heading for the column of the loss scale:\n%s", &out)
+			}
+		})
+	}
+}
