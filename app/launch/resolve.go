@@ -219,7 +219,7 @@ func (r resolver) applyFlags(s *job.Spec) error {
 		case "teacher":
 			s.TeacherSHA256 = ""
 		}
-		if err := o.Set(s, o.Value(r.flags.Values)); err != nil {
+		if err := o.Override(s, o.Value(r.flags.Values)); err != nil {
 			return fmt.Errorf("%w: --%w", job.ErrConfig, err)
 		}
 		s.MarkExplicit(o)

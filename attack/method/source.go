@@ -25,6 +25,7 @@ type Source struct {
 
 	// For tracing. An attack or a loss skips the hyperparameters that it lacks, since a command can have several functions.
 	Hyperparameters map[string]string
+	Optional        []string // the hyperparameters that a training method may lack
 	Sizes           Sizes
 	IsTrial         bool // the sizes are not known yet: Load returns nil if the function may need them
 }
@@ -64,7 +65,7 @@ func (src Source) trace(ctx context.Context, python RunPython, output string) er
 	directory, err3 := os.Getwd()
 	request, err4 := json.Marshal(map[string]any{
 		"source": source, "name": src.Function, "kind": src.Kind, "hyperparameters": src.Hyperparameters, "sizes": src.Sizes,
-		"output": output, "directory": directory, "trial": src.IsTrial,
+		"output": output, "directory": directory, "trial": src.IsTrial, "optional": src.Optional,
 	})
 	if err := errors.Join(err1, err2, err3, err4); err != nil {
 		return err

@@ -268,13 +268,12 @@ def _main(request: Mapping[str, Any]) -> None:
     torch.set_num_threads(1)
     kind: Kind = request["kind"] or "training"
     function, values = _load(request["source"], request["name"]), request["hyperparameters"]
+    arguments = select_arguments(function, values)
+    if kind == "training":
+        optional = request.get("optional") or ()
+        arguments |= {key: value for key, value in values.items() if key not in optional}
     try:
-        _write(
-            request["output"],
-            describe(
-                function, values if kind == "training" else select_arguments(function, values), request["sizes"], kind
-            ),
-        )
+        _write(request["output"], describe(function, arguments, request["sizes"], kind))
     except ExportError as error:
         # A trial has made-up sizes, which a valid function may reject in many ways.
         may_need_sizes = isinstance(error, SizeError) or isinstance(

@@ -3,7 +3,6 @@ package job
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 )
@@ -34,7 +33,7 @@ func methodOptions() []Option {
 		},
 		{
 			Name: "hyperparameters", Field: func(s *Spec) any { return &s.Hyperparameters }, Optional: true,
-			Help:    "arguments of the training method, such as beta=3,eps=4/255; default: those in its definition",
+			Help:    "arguments of the training method, such as beta=3,eps=4/255; the others keep their values from --job or --resume; default: those in its definition",
 			check:   func(value string) error { _, err := ParseHyperparameters(value); return err },
 			applies: withMethod, display: displayOwnLine, traits: AcceptsList | InSummary,
 		},
@@ -97,25 +96,6 @@ func checkMethodName(value string) error {
 		return fmt.Errorf("%s: name the function, as in %s:trades", value, path)
 	}
 	return nil
-}
-
-var pythonName = regexp.MustCompile(`^[\pL_][\pL\pN_]*$`)
-
-// ParseHyperparameters parses NAME=VALUE pairs that are separated by commas.
-func ParseHyperparameters(text string) (map[string]string, error) {
-	values := map[string]string{}
-	for pair := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == ',' }) {
-		name, value, _ := strings.Cut(pair, "=")
-		name, value = strings.TrimSpace(name), strings.TrimSpace(value)
-		if !pythonName.MatchString(name) || value == "" {
-			return nil, fmt.Errorf("%q: expected NAME=VALUE pairs separated by commas, such as beta=3,eps=4/255", pair)
-		}
-		if values[name] != "" {
-			return nil, fmt.Errorf("%q: %s is set twice", text, name)
-		}
-		values[name] = value
-	}
-	return values, nil
 }
 
 // setMethodDefaults adapts the defaults d to the training method of s, which replaces a recipe's loss and attack.

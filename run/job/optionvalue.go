@@ -38,6 +38,14 @@ func (o Option) valueIn(s *Spec) string {
 	}
 }
 
+// Override is Set for a source of options that follows others. Hyperparameters that it does not name keep their values.
+func (o Option) Override(s *Spec, text string) error {
+	if o.Name == "hyperparameters" {
+		text = MergeHyperparameters(s.Hyperparameters, text)
+	}
+	return o.Set(s, text)
+}
+
 // Set parses text into the option's field of s. It rejects values that are not among Choices or do not fit the
 // field's type. Spec.Validate checks everything else. Changing the model also resets s.Graph, the graph of an
 // exported network, and s.Channels.

@@ -166,12 +166,22 @@ func setEntry(s *Spec, entry *ast.MappingValueNode, anchors map[string]string) e
 		if !ok {
 			return fmt.Errorf("%s: expected a single value", key)
 		}
-		return o.Set(s, text)
+		return o.Override(s, text)
 	}
-	if near := plain.Nearest(key, keys); near != "" {
-		return fmt.Errorf("unknown key %q: did you mean %q?", key, near)
+	return UnknownKeyError{Key: key, nearest: plain.Nearest(key, keys)}
+}
+
+// UnknownKeyError reports a key of a job file that is not an option.
+type UnknownKeyError struct {
+	Key     string
+	nearest string // the most similar valid key; may be empty
+}
+
+func (e UnknownKeyError) Error() string {
+	if e.nearest != "" {
+		return fmt.Sprintf("unknown key %q: did you mean %q?", e.Key, e.nearest)
 	}
-	return fmt.Errorf("unknown key %q: valid keys are the flags of `mp train` without the leading dashes", key)
+	return fmt.Sprintf("unknown key %q: valid keys are the flags of `mp train` without the leading dashes", e.Key)
 }
 
 // listText returns the items of a list as one value: paths, or else words separated by commas.
