@@ -190,7 +190,7 @@ func printPlan(e *cli.Env, plan launch.Plan, dir string) {
 		sizes := fmt.Sprintf("%s: %d training and %d validation images, %d classes", s.Data, train.Len(), plan.Data.Val.Len(), len(train.Classes()))
 		fmt.Fprint(e.Human(), job.SummaryLine("data", sizes))
 	}
-	fmt.Fprint(e.Human(), s.Summary(plan.Devices.Reason), job.SummaryLine("run", dir))
+	fmt.Fprint(e.Human(), s.Summary(describeDevices(plan)), job.SummaryLine("run", dir))
 	printDeviceWarnings(e, plan.Devices.TypeWarning, plan.Devices.Warning)
 	advice := cmp.Or(s.SmallImageAdvice(), s.FinetuneAdvice(train.Len()))
 	for _, note := range slices.Concat([]string{e.EnvVarSummary()}, plan.Notes, []string{advice}) {
@@ -198,6 +198,17 @@ func printPlan(e *cli.Env, plan launch.Plan, dir string) {
 			fmt.Fprintln(e.Human(), note)
 		}
 	}
+}
+
+// describeDevices returns the summary's line on the workers. For one worker, it has the shards only if the user split the batch.
+func describeDevices(plan launch.Plan) string {
+	s := plan.Spec
+	isSplitOnRequest := s.Shards > 1 && s.IsExplicit("shards")
+	shards := ""
+	if len(plan.Devices.Workers) > 1 || isSplitOnRequest {
+		shards = fmt.Sprintf(", --shards %d", s.Shards)
+	}
+	return fmt.Sprintf("%s (%s%s, --threads %d)", plan.Devices.Reason, s.Precision, shards, s.Threads)
 }
 
 // printDeviceWarnings prints the warnings that are not empty.

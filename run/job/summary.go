@@ -15,7 +15,7 @@ func SummaryLine(label, text string) string {
 }
 
 // Summary describes a run in a few lines: model, device, schedule, augmentation, attack or training method, and other options that differ from the recipe's
-// defaults. device describes the workers; empty omits that line. Table lists every option.
+// defaults. device describes the workers and the options with InDeviceSummary; empty omits that line. Table lists every option.
 func (s Spec) Summary(device string) string {
 	model := fmt.Sprintf("%s, recipe %s, image size %s", s.Model, s.Recipe, s.ImageSize)
 	if s.Init != "" {
@@ -25,7 +25,7 @@ func (s Spec) Summary(device string) string {
 	// shown holds the traits of the options that the lines above the last one already print.
 	shown := InSummary
 	if device != "" {
-		text += SummaryLine("device", fmt.Sprintf("%s (%s, --shards %d, --threads %d)", device, s.Precision, s.Shards, s.Threads))
+		text += SummaryLine("device", device)
 		shown |= InDeviceSummary
 	}
 	schedule := s.Schedule
