@@ -48,6 +48,8 @@ type Spec struct {
 	// StopOnPlateau makes --early-stop count from the last improvement of the validation loss, if
 	// the loss selects the best checkpoint. Jobs of earlier versions count from the best checkpoint.
 	StopOnPlateau bool `yaml:"stop-on-plateau,omitempty" json:"stop-on-plateau,omitempty"`
+	// TiesByLoss selects the lower validation loss among epochs of equal accuracy. Jobs of releases up to b4f0a12 lack it.
+	TiesByLoss bool `yaml:"ties-by-loss,omitempty" json:"ties-by-loss,omitempty"`
 
 	Optimizer   string  `yaml:"optimizer" json:"optimizer"`
 	LR          float64 `yaml:"lr" json:"lr"`

@@ -64,7 +64,7 @@ func TestCourseRecipeMatchesReference(t *testing.T) {
 			Sampling: "uniform", StoreSize: "auto", Store: "auto", SkipBad: "0.1%", Augment: "course",
 			ValSplit: "0.1", ValBatch: 100, Scale: "144", Interpolation: "random",
 			Adversarial: "none", AdvBatchNorm: "eval", AdvPrecision: "same", AdvWatch: "tell",
-			Device: "auto", Precision: "fp32", PrintFreq: 10, KeepCheckpoints: 2, Pictures: true,
+			Device: "auto", Precision: "fp32", PrintFreq: 10, KeepCheckpoints: 2, Pictures: true, TiesByLoss: true,
 		}
 		if want.Layers = "library"; c.model == "simplevit" {
 			want.Layers = "fused"

@@ -16,9 +16,9 @@ func runOptions() []Option {
 		},
 		{
 			Name: "model", Field: func(s *Spec) any { return &s.Model },
-			Help: "model architecture; also accepts a wide ResNet as wrn-DEPTH-WIDTH, a pretrained Hugging Face model as " +
-				"OWNER/NAME[@REVISION] or a folder (see mp help models), or a .safetensors file exported from PyTorch (see " +
-				"mp help own-networks)",
+			Help: "a pretrained Hugging Face model, such as timm/resnet18.a1_in1k, or a built-in architecture; also accepts " +
+				"a wide ResNet as wrn-DEPTH-WIDTH, a Hugging Face model as OWNER/NAME@REVISION or a folder (see mp help models), " +
+				"or a .safetensors file exported from PyTorch (see mp help own-networks)",
 			Choices: ModelChoices(), alsoAllows: func(name string) bool { return FindModel(name).Name != "" },
 			display: displayUnmarked, traits: InSummary,
 		},
@@ -47,7 +47,7 @@ func runOptions() []Option {
 			Help: "preset for all other options; fast uses Muon, and is the default for scenenet and smallnet without --job, --init " +
 				"or an option of the optimizer; best uses SGD; course uses the exact settings of the MiniPlaces course; robust " +
 				"adds adversarial training; robust32 adds it to fast, for images of about 32 pixels; finetune is for pretrained " +
-				"weights, and the default with Hugging Face models; the others are published recipes (see mp recipes)",
+				"weights, and the default with Hugging Face models and --init of a fine-tuned run; the others are published recipes (see mp recipes)",
 			Choices: RecipeNames(), display: displayUnmarked, traits: InSummary,
 		},
 		{
@@ -101,8 +101,8 @@ func lengthOptions() []Option {
 		},
 		{
 			Name: "best-metric", Field: func(s *Spec) any { return &s.BestMetric }, Optional: true,
-			Help: "validation metric that selects the best checkpoint and stops a run early; default: top1, robust top-1 in " +
-				"adversarial training, or the loss for --recipe finetune with fewer than 1,000 validation images",
+			Help: "validation metric that selects the best checkpoint and stops a run early; of equal epochs, that with the lower loss is the best; " +
+				"default: top1, robust top-1 in adversarial training, or the loss for --recipe finetune with fewer than 1,000 validation images",
 			Choices: []string{MetricTop1, MetricBalancedAccuracy, MetricMacroF1}, traits: AffectsMetric,
 			applies: requires("--adv-watch-images 0, since robust accuracy on those images selects the best checkpoint", Spec.hasNoRobustSelection),
 		},
@@ -110,6 +110,11 @@ func lengthOptions() []Option {
 			Name: "stop-on-plateau", Field: func(s *Spec) any { return &s.StopOnPlateau }, Hidden: true, Optional: true,
 			Help:   "early stopping counts from the lowest validation loss",
 			traits: NotInFingerprint | NotAChange,
+		},
+		{
+			Name: "ties-by-loss", Field: func(s *Spec) any { return &s.TiesByLoss }, Hidden: true, Optional: true,
+			Help:   "the lower validation loss selects among epochs of equal accuracy",
+			traits: NotInFingerprint | NotAChange | SafeToIgnore,
 		},
 	})
 }

@@ -124,6 +124,7 @@ func Default(s Spec) (Spec, error) {
 	if s.Epochs > 0 {
 		d.Epochs = s.Epochs
 	}
+	d.TiesByLoss = true
 	d.StopOnPlateau = d.Recipe == RecipeFinetune && s.EarlyStop > 0
 	if d.Recipe != RecipeCourse {
 		d.Warmup = min(d.Warmup, float64(d.Epochs)/5) // a longer warm-up would take too much of a short run

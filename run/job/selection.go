@@ -35,7 +35,8 @@ func (s Spec) EarlyStopMessage(epochs, best int) string {
 	if s.EarlyStop == 0 || epochs >= s.Epochs {
 		return ""
 	}
-	if s.StopOnPlateau { // the best checkpoint may be later than the last improvement
+	bestMayFollowImprovement := s.StopOnPlateau || s.TiesByLoss
+	if bestMayFollowImprovement && epochs > s.EarlyStop {
 		every := s.validationInterval()
 		best = min(best, (epochs-s.EarlyStop)/every*every)
 	}

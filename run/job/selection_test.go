@@ -66,3 +66,34 @@ func TestBestMetricChangesAndConflicts(t *testing.T) {
 		t.Errorf("with held-out images: got %v", err)
 	}
 }
+
+func TestRunsKeepTheirRuleForTies(t *testing.T) {
+	current := resolveJob(t, "epochs: 4")
+	released := current
+	released.TiesByLoss = false
+	for want, stored := range map[bool]Spec{true: current, false: released} {
+		file, err := stored.YAML()
+		if err != nil {
+			t.Fatal(err)
+		}
+		repeated, err := Resolve(File("job.yaml", file))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if repeated.TiesByLoss != want {
+			t.Errorf("repeated: got %v, want %v", repeated.TiesByLoss, want)
+		}
+
+		resumed, err := resumeJob(stored, "epochs: 9", 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if resumed.TiesByLoss != want {
+			t.Errorf("resumed: got %v, want %v", resumed.TiesByLoss, want)
+		}
+	}
+
+	if got := current.ForSubmission().Conv; got != current.Conv {
+		t.Errorf("earlier workers would reject the job: conv is %q", got)
+	}
+}

@@ -3,6 +3,7 @@ package train
 import (
 	"cmp"
 	"math"
+	"slices"
 
 	"mp/run/job"
 	"mp/run/metrics/score"
@@ -11,9 +12,12 @@ import (
 // lossTolerance approximates the relative standard error, for one image, of the difference between two epochs' losses.
 const lossTolerance = 0.5
 
+// classMetricRounding bounds, in percent, the difference between equal means over classes whose terms are in another order.
+const classMetricRounding = 1e-10
+
 // isBest reports whether the validation that is due beats the best so far. It compares the robust accuracy on held-out
 // images if there is one and it differs, and otherwise --best-metric: by default the top-1 accuracy or, with few
-// images, the loss. History.LastClassMetric must be that of this validation.
+// images, the loss. The loss also decides between equal accuracies. History.LastClassMetric must be that of this validation.
 func (v *Validator) isBest(val score.Score, robust score.BatchMetrics) bool {
 	j := v.state.Job
 	history := &v.state.History
@@ -25,13 +29,11 @@ func (v *Validator) isBest(val score.Score, robust score.BatchMetrics) bool {
 	if noBestYet || !j.canBeBest(best.Epoch) {
 		return true
 	}
-	if robust.Images > 0 {
-		accuracy := fraction(robust.Top1, robust.Images)
-		for _, e := range history.Ledger {
-			if e.Epoch+1 == best.Epoch && e.HeldOut > 0 && e.RobustAccuracy() != accuracy {
-				return accuracy > e.RobustAccuracy()
-			}
-		}
+	if order := v.compareRobustWithBest(robust); order != 0 {
+		return order > 0
+	}
+	if tied := v.findTiedBest(val, robust); tied != nil {
+		return val.Loss < float64(tied.Validation.Loss)
 	}
 	if j.Spec.SelectsByClassMetric() {
 		return history.LastClassMetric > history.Ledger.classMetricAfter(best.Epoch)
@@ -49,13 +51,51 @@ func (v *Validator) isBest(val score.Score, robust score.BatchMetrics) bool {
 	return val.Top1 > best.Top1
 }
 
+// compareRobustWithBest orders a robust accuracy and that of the best epoch as cmp.Compare does. It returns 0 if either is unknown.
+func (v *Validator) compareRobustWithBest(robust score.BatchMetrics) int {
+	history := &v.state.History
+	best := history.Ledger.findAfter(history.Best.Epoch)
+	if robust.Images == 0 || best.HeldOut == 0 {
+		return 0
+	}
+	return cmp.Compare(fraction(robust.Top1, robust.Images), best.RobustAccuracy())
+}
+
+// findTiedBest returns the entry of the best epoch if the job breaks ties by loss and the validation that is due has the
+// same accuracies. Otherwise it returns nil. Unlike History.Best, the entry still has its loss after a resume.
+func (v *Validator) findTiedBest(val score.Score, robust score.BatchMetrics) *LedgerEntry {
+	spec := &v.state.Job.Spec
+	history := &v.state.History
+	best := history.Ledger.findAfter(history.Best.Epoch)
+	if !spec.TiesByLoss || !v.state.hasBest() || best.Validation == nil {
+		return nil
+	}
+
+	isEqual := val.Top1 == best.Validation.Top1
+	if spec.SelectsByClassMetric() {
+		isEqual = math.Abs(history.LastClassMetric-history.Ledger.classMetricAfter(history.Best.Epoch)) < classMetricRounding
+	}
+	if !isEqual || v.compareRobustWithBest(robust) != 0 {
+		return nil
+	}
+	return &best
+}
+
+// findAfter returns the entry that completes the given number of epochs, or a zero one.
+func (l Ledger) findAfter(epochs int) LedgerEntry {
+	for _, e := range slices.Backward(l) {
+		if e.Epoch+1 == epochs {
+			return e
+		}
+	}
+	return LedgerEntry{}
+}
+
 // classMetricAfter returns the class metric after the given number of epochs, or -1 if none is recorded.
 func (l Ledger) classMetricAfter(epochs int) float64 {
-	for _, e := range l {
-		if e.Epoch+1 == epochs && e.Validation != nil {
-			if set := e.Validation.ClassMetric.List(); len(set) > 0 {
-				return set[0].Value
-			}
+	if validation := l.findAfter(epochs).Validation; validation != nil {
+		if set := validation.ClassMetric.List(); len(set) > 0 {
+			return set[0].Value
 		}
 	}
 	return -1
@@ -68,9 +108,9 @@ const minImprovement = 1e-4
 // ShouldStopEarly reports whether the last --early-stop of the completed epochs brought no
 // improvement. best is the number of epochs of the best checkpoint. Only a validation can stop a run.
 func (l Ledger) ShouldStopEarly(s *job.Spec, completed, best int) bool {
-	improved := best
+	improved := cmp.Or(l.findAfter(best).TiedSince, best)
 	if s.StopOnPlateau {
-		improved = cmp.Or(l.lastLossImprovement(), best)
+		improved = cmp.Or(l.lastLossImprovement(), improved)
 	}
 	return s.EarlyStop > 0 && best > 0 && s.ValidatesAfter(completed) && completed-improved >= s.EarlyStop
 }

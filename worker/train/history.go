@@ -43,6 +43,10 @@ type LedgerEntry struct {
 
 	ValLoss float64 `json:",omitempty"` // mean validation loss, if it selects the best checkpoint
 
+	// TiedSince is set if the epoch became the best by its loss alone. It is the number of epochs after which the run
+	// reached this accuracy, from which early stopping counts.
+	TiedSince int `json:",omitempty"`
+
 	// Validation is the epoch's result, for a metrics.Recap. It is nil until the epoch is validated, and in checkpoints of
 	// earlier releases. Snapshots share it.
 	Validation *metrics.Validation `json:",omitempty"`

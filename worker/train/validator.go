@@ -1,6 +1,7 @@
 package train
 
 import (
+	"cmp"
 	"context"
 	"math"
 
@@ -117,6 +118,10 @@ func (v *Validator) commit(val score.BatchMetrics, heldOut HeldOutMetrics, class
 	history.LastClassMetric = classMetric
 	isBest := v.isBest(result, heldOut.Robust)
 	entry := history.Ledger.current(st.Position.Epoch)
+	tied := v.findTiedBest(result, heldOut.Robust)
+	if isBest && tied != nil && entry != nil {
+		entry.TiedSince = cmp.Or(tied.TiedSince, history.Best.Epoch)
+	}
 	st.Position.Epoch++
 	// The state now differs from the one that was initialized.
 	st.Origin.Advanced = true
