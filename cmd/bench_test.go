@@ -73,6 +73,9 @@ func TestBenchConvRejectsInvalidFlags(t *testing.T) {
 		{[]string{"--precision", "bf16", "--layout", "contiguous"}, "channels last"},
 		{[]string{"--batch-size", "0"}, "--batch-size"},
 		{[]string{"--threads", "-1"}, "--threads"},
+		{[]string{"--stride", "1,0"}, "--stride: expected numbers from 1 to 64"},
+		{[]string{"--padding", "-1"}, "--padding: expected numbers from 0 to 64"},
+		{[]string{"--in-channels", "4096", "--out-channels", "4096"}, "too large"},
 	} {
 		code, stdout, stderr := cmdtest.Run(append([]string{"bench", "conv"}, c.args...)...)
 		if code != exitcode.BadInput || stdout != "" || !strings.Contains(stderr, c.want) {

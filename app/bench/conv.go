@@ -12,6 +12,7 @@ import (
 	"mp/internal/median"
 	"mp/ops"
 	"mp/run/job"
+	"mp/run/result"
 )
 
 // Legend: N batch size, Ci and Co input and output channels, H input height and width, K kernel
@@ -66,6 +67,10 @@ const (
 type ConvOptions struct {
 	Batch, Repetitions, Threads int
 	Layout, Precision           string
+
+	Shapes    ConvShapes // of the check
+	CheckOnly bool
+	Run       string // directory of the run that stores the results; may be empty
 }
 
 // validate checks the options and fills in the default number of threads.
@@ -94,11 +99,8 @@ type convCost struct {
 	bytes   int64
 }
 
-// Conv measures each convolution of SimpleNet and then a whole training step.
-func Conv(ctx context.Context, h Host, o ConvOptions) ([]Row, error) {
-	if err := o.validate(); err != nil {
-		return nil, err
-	}
+// measureConv measures each convolution of SimpleNet and then a whole training step.
+func measureConv(ctx context.Context, h Host, o ConvOptions) ([]Row, error) {
 	var rows []Row
 	// Over all convolutions: the sum of the times and the maximum of the memory.
 	var all, largest convTotals
@@ -124,8 +126,8 @@ func Conv(ctx context.Context, h Host, o ConvOptions) ([]Row, error) {
 		rows = append(rows, bytes.row(implOwn, l.name+" tensors", "MB", 1e-6))
 		fmt.Fprintf(h.Progress, "%-36s %.2fx time, %.2fx memory\n", l, seconds.row(implOwn, "", "", 1).Ratio, bytes.row(implOwn, "", "", 1).Ratio)
 	}
-	rows = append(rows, all.row(implOwn, "all convolutions", "ms", 1e3), all.row(implDefault, "all convolutions, Winograd", "ms", 1e3),
-		largest.row(implOwn, "largest layer's tensors", "MB", 1e-6))
+	rows = append(rows, all.row(implOwn, result.ConvTimeRow, "ms", 1e3), all.row(implDefault, "all convolutions, Winograd", "ms", 1e3),
+		largest.row(implOwn, result.ConvMemoryRow, "MB", 1e-6))
 	steps, err := compareConvSteps(ctx, o)
 	if err != nil {
 		return nil, err
@@ -173,7 +175,7 @@ func measureLayer(ctx context.Context, o ConvOptions, l convLayer) ([][numConvIm
 	var rounds [][numConvImpls]convCost
 	err = device.Do(ctx, func(s *ops.Scope) error {
 		b := newConvBench(s, o, l)
-		impls := [numConvImpls]func(c *ops.Scope, x, w, b torch.Tensor, g ops.ConvGeometry) torch.Tensor{
+		impls := [numConvImpls]convFunc{
 			implOwn: (*ops.Scope).OwnConv2d, implPyTorch: (*ops.Scope).LibtorchConv2d, implDefault: (*ops.Scope).Conv2d,
 		}
 		for i := range o.Repetitions + 1 {
@@ -240,7 +242,7 @@ func newConvBench(s *ops.Scope, o ConvOptions, l convLayer) *convBench {
 }
 
 // measurePass runs the layer forward and backward with conv, and returns the time and peak memory.
-func (b *convBench) measurePass(s *ops.Scope, conv func(c *ops.Scope, x, w, b torch.Tensor, g ops.ConvGeometry) torch.Tensor) convCost {
+func (b *convBench) measurePass(s *ops.Scope, conv convFunc) convCost {
 	c := s.Child()
 	defer c.Close()
 	inputs := []torch.Tensor{b.w, b.b}
