@@ -5,6 +5,7 @@ Needs mp on PATH, torchvision, timm and peft.
 
 import collections
 import copy
+import json
 import os
 import pathlib
 import shutil
@@ -339,6 +340,64 @@ class Maps(Case):
         net.fc = nn.Linear(3 * SIZE * SIZE, 2)
         with net.fc.register_forward_hook(print), self.assertRaisesRegex(RuntimeError, "would not run"):
             net(IMAGES)
+
+
+def build_partly_pretrained() -> nn.Module:
+    """A network with fixed weights, and with initializations that cannot be inferred from their values."""
+    net = body(nn.Linear(8, 8), nn.Tanh(), nn.Linear(8, CLASSES))
+    state = net.state_dict()
+    state["0.weight"].copy_(torch.arange(384).sin().view(8, 3, 4, 4))
+    nn.init.orthogonal_(state["5.weight"])
+    state["5.bias"].copy_(torch.from_numpy(np.random.rand(8)))
+    return net
+
+
+class Seeds(Case):
+    def export_seeds(self, build: Any, seeds: Any) -> None:
+        export(build, "net.safetensors", SIZE, mean=0, std=1, resize=SIZE, seeds=seeds)
+
+    def test_each_seed_of_a_grid_starts_as_in_pytorch(self) -> None:
+        self.export_seeds(build_partly_pretrained, [7, 2])
+        self.assertNotIn("mp.seeds/7/0.weight", load_file("net.safetensors"))
+        self.assertIn("only for the seeds 2, 7", self.mp(f"{TRAIN} --seed 3", 64))
+
+        pathlib.Path("grid.yaml").write_text("grid:\n  seed: [2, 7]\n")
+        self.mp(f"{TRAIN} {ONE_UPDATE} --job grid.yaml")
+        for seed in 2, 7:
+            (run,) = pathlib.Path("runs").glob(f"*seed{seed}*")
+            self.mp(f"checkpoint convert {run} {seed}.pth")
+            torch.manual_seed(seed)
+            np.random.seed(seed)
+            self.check_update(build_partly_pretrained(), torch.load(f"{seed}.pth")["state_dict"])
+
+        table = json.loads(subprocess.check_output(["mp", "runs", "table", "--json"]))
+        self.assertEqual(len(table["rows"]), 1)
+
+    def test_an_export_repeats_and_restores_the_generator(self) -> None:
+        state = torch.get_rng_state()
+        files = set()
+        for _ in range(2):
+            self.export_seeds(lambda: nn.Sequential(nn.Flatten(), nn.LazyLinear(CLASSES)), range(2))
+            files.add(pathlib.Path("net.safetensors").read_bytes())
+
+        self.assertEqual(len(files), 1)
+        self.assertTrue(torch.equal(torch.get_rng_state(), state))
+
+    def test_seeds_that_cannot_take_effect_are_rejected(self) -> None:
+        net = nn.Sequential(nn.Flatten(), nn.Linear(3 * SIZE * SIZE, CLASSES))
+
+        def build_with_random_constant() -> nn.Module:
+            return Net(lambda m, x: m.net(x * m.scale), net=net, scale=torch.rand(1).item())
+
+        for message, build, seeds in (
+            ("a function that builds", net, range(2)),
+            ("several integers", lambda: net, 5),
+            ("between 0 and", lambda: net, [-1]),
+            ("the same weights", lambda: net, range(2)),
+            ("other layers or constants", build_with_random_constant, range(2)),
+        ):
+            with self.subTest(message), self.assertRaisesRegex(ExportError, message):
+                self.export_seeds(build, seeds)
 
 
 if __name__ == "__main__":

@@ -18,9 +18,14 @@ import (
 // warnings that evaluating it would give.
 func (b *builder) inspectInit(context.Context) error {
 	s := &b.Spec
-	if s.Init == "" || b.previous != nil {
+	if b.previous != nil {
 		return nil
 	}
+	if s.Init == "" {
+		s.InitBySeed = false // the job file of another run may have it
+		return nil
+	}
+
 	state, err := checkpoint.Open(s.Init)
 	if err != nil {
 		return fmt.Errorf("--init: %w", err)
@@ -33,6 +38,7 @@ func (b *builder) inspectInit(context.Context) error {
 	if err != nil {
 		return err
 	}
+	s.InitBySeed = state.HasSeeds()
 	b.chooseClassMatching(n)
 	b.checkInitInput(n)
 	if !s.LinearProbe { // which replaces the head

@@ -159,6 +159,7 @@ func writeMetadata(out io.Writer, s *checkpoint.State, summary checkpointSummary
 	addRow(m.WeightDecay > 0, "weight decay", "%g", m.WeightDecay)
 	// Source is the file's format; only mp's own records a seed.
 	addRow(m.Source == "mp", "seed", "%d", m.Seed)
+	addRow(s.HasSeeds(), "initial weights", "for the seeds %s", s.FormatSeeds())
 	addRow(m.Libtorch != "", "libtorch", "%s", quoteIfUnsafe(m.Libtorch))
 	addRow(len(m.Images.Classes) > 0, "classes", "%d: %s", len(m.Images.Classes), quoteIfUnsafe(plain.JoinTruncated(m.Images.Classes, 12)))
 	addRow(m.Images.Size > 0, "images", "%d px, scale %s, interpolation %s",

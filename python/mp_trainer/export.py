@@ -19,9 +19,9 @@ import logging
 import os
 import traceback
 import warnings
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, cast
 
 import torch
 from safetensors.torch import save
@@ -35,12 +35,13 @@ from ._export.copy import copy_module, without_zero_weights
 from ._export.gradients import Gradients, refuse_parameter_hooks
 from ._export.graph import FORMAT, METADATA, ExportError, Graph
 from ._export.random import draw_sites
+from ._export.seeds import SEEDS, check_same_graph, check_seeds, seed_generators, select_changed_tensors
 from ._export.sizes import generalize
 from ._export.structure import Structure, describe_counters, describe_data_flow, find_statistics, rename_structure
 from .adapt import Classifier
 from .dataflow import find_dependents
 from .exported import Exported
-from .inputspec import Values, checked, pretrained_cfg, with_pretrained_cfg
+from .inputspec import InputSpec, Values, checked, pretrained_cfg, with_pretrained_cfg
 
 __all__ = ["ExportError", "export"]
 
@@ -57,7 +58,7 @@ _IMAGENET = ([0.485, 0.456, 0.406], [0.229, 0.224, 0.225])  # mp's default mean 
 
 
 def export(
-    net: nn.Module,
+    net: nn.Module | Callable[[], nn.Module],
     path: str | os.PathLike[str],
     size: int | None = None,
     *,
@@ -66,6 +67,7 @@ def export(
     std: Values | None = None,
     resize: int | None = None,
     interpolation: str | None = None,
+    seeds: Iterable[int] | None = None,
 ) -> None:
     """Writes a network that maps images [N channels size size] to logits or log-probabilities [N classes], with its
     present weights.
@@ -76,27 +78,51 @@ def export(
     Otherwise channels are detected, and mp uses the size of the data and ImageNet's mean and std. A feature extractor
     gets a classifier head, and frozen tensors become the default of --freeze.
 
+    With seeds, net is a class or a function that builds the network. It is called after torch.manual_seed(seed) for
+    each one, and a run starts from the weights of its --seed.
+
     It raises ExportError, with the line of your source where torch knows it, for what mp cannot train.
     """
     path = os.fspath(path)
     if not path.endswith(".safetensors"):
         raise ExportError(f"{path}: the file's name must end in .safetensors")
     given = checked(size=size, channels=channels, mean=mean, std=std, resize=resize, interpolation=interpolation)
+    if seeds is None:
+        write(path, *_describe_with_input(cast(nn.Module, net), given))  # copy_module rejects other types
+        return
+
+    seeds = check_seeds(net, seeds)
+    with seed_generators(seeds[0]):
+        described, tensors, images = _describe_with_input(net(), given)
+
+    for seed in seeds[1:]:
+        with seed_generators(seed), warnings.catch_warnings():
+            warnings.simplefilter("ignore")  # the first seed has given them
+            graph, weights, _ = _describe_with_input(net(), given)
+        check_same_graph(described, graph, seed)
+        tensors |= select_changed_tensors(tensors, weights, seed)
+    write(path, described, tensors, images, seeds)
+
+
+def _describe_with_input(
+    net: nn.Module, given: InputSpec
+) -> tuple[dict[str, Any], dict[str, torch.Tensor], dict[str, Any]]:
+    """Like describe, but completes the given input specification, and returns all of mp.images."""
     cfg = pretrained_cfg(net.module if isinstance(net, nn.DataParallel) else net)
     spec = with_pretrained_cfg(given, cfg)
     size = spec.size or _DEFAULT_SIZE
     described, tensors, outputs = describe(
-        net, size, channels, (spec.mean, spec.std) if spec.mean and spec.std else _IMAGENET
+        net, size, given.channels, (spec.mean, spec.std) if spec.mean and spec.std else _IMAGENET
     )
     spec = with_pretrained_cfg(replace(given, channels=1 if described.get("gray") else 3), cfg)
     if not spec.mean and _normalizes_input(described, tensors):
         warnings.warn(
-            f"{described['name']} normalises its own input, so it is exported with mean=0, std=1", stacklevel=2
+            f"{described['name']} normalises its own input, so it is exported with mean=0, std=1", stacklevel=3
         )
         spec = replace(spec, mean=[0.0], std=[1.0])
     if not described["any_side"]:
         spec = replace(spec, size=size)
-    write(path, described, tensors, spec.metadata() | outputs)
+    return described, tensors, spec.metadata() | outputs
 
 
 def _normalizes_input(described: Mapping[str, Any], tensors: Mapping[str, torch.Tensor]) -> bool:
@@ -114,12 +140,35 @@ def _normalizes_input(described: Mapping[str, Any], tensors: Mapping[str, torch.
     return all(t is not None and bool(((t > 0) & (t <= 1)).all()) for t in operands)
 
 
-def write(path: str, described: Mapping[str, Any], tensors: dict[str, torch.Tensor], images: Mapping[str, Any]) -> None:
+def write(
+    path: str,
+    described: Mapping[str, Any],
+    tensors: dict[str, torch.Tensor],
+    images: Mapping[str, Any],
+    seeds: Sequence[int] = (),
+) -> None:
     metadata = {"format": "pt", METADATA: json.dumps(described, separators=(",", ":")), "mp.images": json.dumps(images)}
+    if seeds:
+        metadata[SEEDS] = json.dumps(seeds)
+
     unfinished = path + ".part"
     with open(unfinished, "wb") as file:
-        file.write(save(tensors, metadata))
+        file.writelines(_sort_header(save(tensors, metadata)))
     os.replace(unfinished, path)
+
+
+def _sort_header(content: bytes) -> tuple[bytes, bytes, memoryview]:
+    """Returns the parts of a safetensors file, with its metadata sorted.
+
+    The library writes it in random order, but grids and tables identify initial weights by the file's hash.
+    """
+    end = 8 + int.from_bytes(content[:8], "little")
+    entries = json.loads(content[8:end])
+    entries["__metadata__"] = dict(sorted(entries["__metadata__"].items()))
+
+    header = json.dumps(entries, separators=(",", ":")).encode()
+    header += b" " * (-len(header) % 8)
+    return len(header).to_bytes(8, "little"), header, memoryview(content)[end:]
 
 
 def describe(
@@ -169,7 +218,7 @@ def describe(
         warnings.warn(
             f"{name} has auxiliary outputs in training: "
             "mp computes the loss of the first only, and leaves their layers unchanged",
-            stacklevel=3,
+            stacklevel=4,
         )
     _warn_of_probabilities(described, expected)
     return *renamed(described, graph.tensors(), lambda n: n.removeprefix("net.")), net.describe_outputs(
@@ -184,7 +233,7 @@ def _warn_of_probabilities(described: Mapping[str, Any], outputs: torch.Tensor) 
         warnings.warn(
             f"{described['name']} returns probabilities, and mp's losses and attacks need logits: "
             f"remove its final {last}",
-            stacklevel=4,
+            stacklevel=5,
         )
 
 

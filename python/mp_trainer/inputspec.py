@@ -96,7 +96,7 @@ def pretrained_cfg(net: object) -> Mapping[str, Any]:
         if net.name_or_path:
             warnings.warn(
                 f"cannot read the image processor of {net.name_or_path}, so give size, mean and std: {error}",
-                stacklevel=3,
+                stacklevel=4,
             )
         size = getattr(getattr(net, "config", None), "image_size", None)
         return {"input_size": [size, size]} if isinstance(size, int) else {}

@@ -286,6 +286,11 @@ func decodeFile(r io.ReaderAt, size int64) (*State, error) {
 	if s.Meta.Images, err = imagesFromMetadata(metadata); err != nil {
 		return nil, err
 	}
+	if seeds, ok := metadata[seedsKey]; ok {
+		if err := s.separateSeeds(seeds); err != nil {
+			return nil, err
+		}
+	}
 	if !isWrittenByMP(metadata) {
 		s.unwrap()
 		sortByName(s.Model)

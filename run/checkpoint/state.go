@@ -52,6 +52,8 @@ type State struct {
 
 	unwrapped unwrapped // for WithWrappers
 
+	bySeed map[uint64][]Tensor // the tensors that replace those of Model, in name order; see seedsKey
+
 	// ModuleVersions has the _version of PyTorch modules, by name. Only Export uses it, for a PyTorch file: without
 	// it, load_state_dict rejects or migrates the weights of modules such as torchvision's MNASNet.
 	ModuleVersions map[string]int

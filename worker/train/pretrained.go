@@ -18,6 +18,12 @@ const maxListedClasses = 12
 
 // ReadInit returns the job's model with the weights of ckpt, the open checkpoint of Spec.Init.
 func ReadInit(spec job.Spec, ckpt *checkpoint.State) (n network.Network, err error) {
+	ckpt, hasSeed := ckpt.SelectSeed(spec.Seed)
+	if !hasSeed {
+		return n, fmt.Errorf("%w: --seed %d: %s has initial weights only for the seeds %s: choose one of them, or export it with more seeds",
+			job.ErrConfig, spec.Seed, spec.Init, ckpt.FormatSeeds())
+	}
+
 	var graph *model.Graph
 	if spec.Graph != "" {
 		if graph, err = model.ReadGraph(spec.Graph); err != nil {
