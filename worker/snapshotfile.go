@@ -37,6 +37,8 @@ type snapshotHeader struct {
 	Model       []tensorHeader
 	Optimizer   []tensorHeader
 	BestWeights []tensorHeader `json:"BestTensor"`
+
+	KeepsClassNumbers bool `json:",omitempty"`
 }
 
 // bestHeader is a train.Best without its weights. Floats are stored as bits, because JSON cannot represent NaN or Inf.
@@ -94,6 +96,7 @@ func newSnapshotFile(s *train.Snapshot) (*snapshotFile, error) {
 		Position: s.Position, Best: toBestHeader(history.Best), Ledger: history.Ledger, Meta: s.State.Meta, ClassMetric: history.LastClassMetric,
 		LastVal: toWireTally(history.LastVal), Clean: toWireTally(history.LastHeldOut.Clean), Robust: toWireTally(history.LastHeldOut.Robust),
 		Model: toTensorHeaders(s.State.Model), Optimizer: toTensorHeaders(s.State.Optimizer), BestWeights: toTensorHeaders(history.Best.Weights),
+		KeepsClassNumbers: history.KeepsClassNumbers,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("encode the snapshot header: %w", err)
@@ -180,6 +183,7 @@ func decodeSnapshot(b []byte) (*train.Snapshot, error) {
 	s := &train.Snapshot{Position: h.Position, State: &checkpoint.State{Meta: h.Meta}, History: train.History{
 		Ledger: h.Ledger, Best: h.Best.best(), LastClassMetric: h.ClassMetric,
 		LastVal: h.LastVal.tally(), LastHeldOut: train.HeldOutMetrics{Clean: h.Clean.tally(), Robust: h.Robust.tally()},
+		KeepsClassNumbers: h.KeepsClassNumbers,
 	}}
 	for _, list := range []struct {
 		headers []tensorHeader

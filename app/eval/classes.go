@@ -105,9 +105,10 @@ func (c *sourceDataset) relabel(images []Image) (kept []Image) {
 	for i, name := range c.classes {
 		labels[name] = i
 	}
+	listed := c.spellClasses(c.root.Classes())
 	for _, m := range images {
 		var ok bool
-		if m.Label, ok = labels[c.root.Classes()[m.Label]]; ok {
+		if m.Label, ok = labels[listed[m.Label]]; ok {
 			kept = append(kept, m)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 
 	"mp/data"
@@ -14,6 +15,7 @@ import (
 	"mp/data/container"
 	"mp/data/input"
 	"mp/data/layout"
+	"mp/data/layout/miniplaces"
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
 	"mp/data/pack"
@@ -119,6 +121,9 @@ type sourceDataset struct {
 	numbered       bool                           // the dataset defines the class indices
 	isTrainingData bool                           // one of the networks was trained on this dataset
 	records        map[string][]*pack.SplitRecord // by run directory
+
+	folderNames miniplaces.FolderNames // set by adoptFolderNames
+	isRenamed   bool                   // classes has the folderNames
 }
 
 func (c *sourceDataset) close() {
@@ -175,6 +180,7 @@ func (s *Session) openPack(o Options) error {
 		return err
 	}
 	s.addPack(p)
+	s.adoptFolderNames(filepath.Dir(p.Path()))
 	if s.Split = string(p.Split()); o.Split != "" && o.Split != data.All && o.Split != p.Split() {
 		return Invalid("--split %s: %s contains split %s: remove --split", o.Split, p.Path(), p.Split())
 	}
@@ -183,7 +189,7 @@ func (s *Session) openPack(o Options) error {
 
 // addPack appends the images of p to the session and adopts its classes. Close releases p.
 func (s *Session) addPack(p *pack.Pack) {
-	s.dataset.packs, s.dataset.classes, s.dataset.numbered = append(s.dataset.packs, p), p.Classes(), p.DatasetInfo().MiniPlaces
+	s.dataset.packs, s.dataset.classes, s.dataset.numbered = append(s.dataset.packs, p), s.SpellClasses(p.Classes()), p.DatasetInfo().MiniPlaces
 	for i := range p.Len() {
 		s.Images = append(s.Images, Image{Name: p.Name(i), Label: p.Label(i), ID: int32(len(s.Images)), pack: p, record: i})
 	}
@@ -246,6 +252,7 @@ func (s *Session) openDataset(ctx context.Context, o Options) error {
 	}
 	if listErr == nil {
 		c.classes, c.numbered, s.Images = c.root.Classes(), c.root.HasExplicitClassIndices(), imagesOf(c.root, entries)
+		s.adoptFolderNames(c.dir)
 		s.dropAbsentClasses()
 		s.noteSkipped(c.root)
 		return s.completeInputs(o, c.root.DatasetInfo(entries))
@@ -300,6 +307,9 @@ func (s *Session) openPacks(ctx context.Context, o Options, split data.Split) (f
 		s.addPack(p)
 		s.Note(fmt.Sprintf("the image files are missing: using %s, whose images are stored at %d px", p.Path(), p.ImageSize()))
 		found = true
+	}
+	if found {
+		s.adoptFolderNames(s.dataset.dir)
 	}
 	if split == data.All {
 		s.Images = slices.DeleteFunc(s.Images, func(m Image) bool { return m.Label < 0 })

@@ -182,7 +182,7 @@ func sameFile(a, b string) bool {
 // training images. It reports a match to the user.
 func (s *Session) isCopyOfTrainingData(ctx context.Context, root *layout.Root, n Network, spec job.Spec) (same bool) {
 	const sampled = 256
-	if n.Classes != nil && !slices.Equal(n.Classes, root.Classes()) {
+	if n.Classes != nil && !slices.Equal(root.FolderNames().ToNumbers(n.Classes), root.Classes()) {
 		return false
 	}
 	files := root.Sources(data.Train)

@@ -42,6 +42,9 @@ func (b *builder) openDataset(ctx context.Context) error {
 		return err
 	}
 	b.host.warn(b.Spec.DataWarning(b.trainImages().DatasetInfo(), len(b.trainImages().Classes())))
+	if err := checkWeightsAfterHoldOut(b.Spec, b.trainImages()); err != nil {
+		return err
+	}
 	sampler, err := newSampler(b.Spec, b.trainImages())
 	if err != nil {
 		return err

@@ -69,7 +69,16 @@ func (b *builder) chooseClassMatching(n network.Network) {
 		})
 	}
 	b.Spec.ClassAliases = matchDifferently(job.Spec{}, job.Spec{ClassAliases: true})
-	b.Spec.ClassIndices = matchDifferently(job.Spec{ClassAliases: true}, job.Spec{ClassIndices: true})
+	hasFolderNames := !slices.Equal(b.numberClasses(n).Classes, n.Classes)
+	b.Spec.ClassIndices = hasFolderNames || matchDifferently(job.Spec{ClassAliases: true}, job.Spec{ClassIndices: true})
+}
+
+// numberClasses is train.NumberClasses, if the job's dataset is on this machine.
+func (b *builder) numberClasses(n network.Network) network.Network {
+	if !b.hasDataset() {
+		return n
+	}
+	return train.NumberClasses(n, b.trainImages())
 }
 
 // checkInitInput reports where the job's preprocessing is a guess, or differs from that with which n would be evaluated.

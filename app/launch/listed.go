@@ -8,6 +8,7 @@ import (
 	"mp/data"
 	"mp/data/input"
 	"mp/data/layout"
+	"mp/data/layout/miniplaces"
 	"mp/run/job"
 )
 
@@ -20,6 +21,7 @@ const maxDryRunFileBytes = 1 << 30
 // trainingImages is what planning needs to know of the training split.
 type trainingImages interface {
 	data.Labeled
+	FolderNames() miniplaces.FolderNames
 	DatasetInfo() input.DatasetInfo
 }
 
@@ -34,6 +36,8 @@ type listedDataset struct {
 func (d *listedDataset) Len() int                       { return d.train }
 func (d *listedDataset) Classes() []string              { return d.root.Classes() }
 func (d *listedDataset) DatasetInfo() input.DatasetInfo { return d.info }
+
+func (d *listedDataset) FolderNames() miniplaces.FolderNames { return d.root.FolderNames() }
 
 func (d *listedDataset) Label(i int) int {
 	if entries, _ := d.entries(); i < len(entries) {

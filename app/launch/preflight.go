@@ -12,6 +12,7 @@ import (
 	"mp/run/job"
 	"mp/run/metrics"
 	"mp/worker"
+	"mp/worker/train"
 )
 
 // preflight is the last stage of Prepare. It rejects a job that no worker could start, before a run
@@ -119,7 +120,25 @@ func checkClassWeights(s job.Spec, root *layout.Root) error {
 	if err != nil { // a split may have a pack but no images
 		return nil
 	}
-	_, err = s.ResolveClassWeights(root.Classes(), counts)
+	_, err = train.MatchClassWeights(s, root, counts)
+	return err
+}
+
+// checkWeightsAfterHoldOut repeats checkClassWeights for the images on which the job trains.
+func checkWeightsAfterHoldOut(s job.Spec, images trainingImages) error {
+	if s.ClassWeights == "" {
+		return nil
+	}
+
+	heldOut, err := holdOut(s, images)
+	if err != nil {
+		return err
+	}
+	counts, err := data.CountClasses(images, heldOut)
+	if err != nil {
+		return err
+	}
+	_, err = train.MatchClassWeights(s, images, counts)
 	return err
 }
 
@@ -129,16 +148,6 @@ func holdOut(s job.Spec, images data.Labeled) ([]int32, error) {
 	heldOut, err := data.HoldOut(images, s.AdvWatchImages)
 	if err != nil {
 		return nil, fmt.Errorf("--adv-watch-images: %w", err)
-	}
-	if s.ClassWeights == "" && s.Sampling != job.SamplingBalanced {
-		return heldOut, nil
-	}
-	counts, err := data.CountClasses(images, heldOut)
-	if err != nil {
-		return nil, err
-	}
-	if _, err := s.ResolveClassWeights(images.Classes(), counts); err != nil {
-		return nil, err
 	}
 	if s.Sampling == job.SamplingBalanced {
 		if _, err := data.NewBalancedSampler(images, heldOut, s.Seed, s.BatchSize); err != nil {

@@ -36,7 +36,7 @@ func newDescribeCommand(e *cli.Env) *cobra.Command {
 			cli.WarnOfDatasetFlags(e, root, o)
 			file := filepath.Join(root.Dir(), naming.DescriptionFile)
 			if e.JSON {
-				return e.PrintJSON(map[string]any{"file": file, "description": root.Description(), "classes": root.Classes(), "fields": root.Fields(), "images": countImages(root)})
+				return e.PrintJSON(map[string]any{"file": file, "description": root.Description(), "classes": root.ClassNames(), "fields": root.Fields(), "images": countImages(root)})
 			}
 			comments := root.Summary()
 			if e.Verbose {

@@ -8,6 +8,7 @@ import (
 	"mp/data"
 	"mp/data/layout/filetree"
 	"mp/data/layout/miniplaces"
+	"mp/data/layout/naming"
 	"mp/data/layout/reading"
 )
 
@@ -33,6 +34,22 @@ func (r *Root) Count(split data.Split) (int, error) {
 	entries, err := r.Entries(split)
 	return len(entries), err
 }
+
+// FolderNames returns the names that the folders of MiniPlaces give to numeric classes, or nil.
+func (r *Root) FolderNames() miniplaces.FolderNames {
+	if naming.ParseIndices(r.classes) == nil {
+		return nil
+	}
+
+	names, _ := Remember(r, "folder names", func() (miniplaces.FolderNames, error) { // nil without a training split
+		entries, err := r.Entries(data.Train)
+		return miniplaces.FindFolderNames(r.classes, len(entries), func(i int) data.Entry { return entries[i] }), err
+	})
+	return names
+}
+
+// ClassNames returns Classes with the FolderNames.
+func (r *Root) ClassNames() []string { return r.FolderNames().ToNames(r.classes) }
 
 // CountTrainingClasses returns the number of training images of each class.
 func (r *Root) CountTrainingClasses() ([]int, error) {

@@ -28,6 +28,7 @@ import (
 
 	"mp/data"
 	"mp/data/augment"
+	"mp/data/layout/miniplaces"
 	"mp/internal/host"
 	"mp/internal/shell"
 	"mp/ops/pixel"
@@ -84,6 +85,8 @@ type Pack struct {
 	headerHash       [sha256.Size]byte
 	manifest         manifest // zero if there is none
 	stopBackground   func()   // stops the background staleness check and waits for it; may be nil
+
+	folderNames func() miniplaces.FolderNames // computed on first use
 }
 
 // Open maps the pack at path. Errors about the file match ErrData and suggest a fix.
@@ -166,6 +169,7 @@ func parsePack(path string, raw []byte) (*Pack, error) {
 		return nil, err
 	}
 	p.headerHash = sha256.Sum256(raw[:packPage])
+	p.folderNames = sync.OnceValue(p.findFolderNames)
 	p.labels = sync.OnceValue(p.readLabels)
 	p.exceedsPageCache = sync.OnceValue(func() bool {
 		ram, _ := host.Local.Memory()
@@ -224,6 +228,18 @@ func (p *Pack) Encoding() Encoding { return p.h.encoding }
 
 // Classes returns the name of each class. The caller must not change it.
 func (p *Pack) Classes() []string { return p.classes }
+
+// FolderNames returns the names that the folders of MiniPlaces give to the numeric classes of a training pack, or nil.
+func (p *Pack) FolderNames() miniplaces.FolderNames { return p.folderNames() }
+
+func (p *Pack) findFolderNames() miniplaces.FolderNames {
+	return miniplaces.FindFolderNames(p.classes, p.Len(), func(i int) data.Entry {
+		return data.Entry{Name: p.Name(i), Label: int32(p.Label(i))}
+	})
+}
+
+// ClassNames returns Classes with the FolderNames.
+func (p *Pack) ClassNames() []string { return p.FolderNames().ToNames(p.classes) }
 
 // Hash identifies the pack's content: the split, the class names, and the name, label and pixels of
 // every image in order. Packs with equal hashes give identical training, so workers compare it.

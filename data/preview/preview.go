@@ -122,7 +122,7 @@ func (p Preview) className(id int32) string {
 	if label < 0 {
 		return "class unknown"
 	}
-	return strings.ReplaceAll(p.Pack.Classes()[label], "_", " ")
+	return strings.ReplaceAll(p.Pack.ClassNames()[label], "_", " ")
 }
 
 // describeWarp lists the augmentations in w.

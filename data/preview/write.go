@@ -90,9 +90,9 @@ func (o Options) selectImages(p *pack.Pack) (ids []int32, title string, err erro
 		}
 		return s.Batch(o.Epoch, o.Step), fmt.Sprintf("Batch %d", o.Step), nil
 	}
-	class := slices.Index(p.Classes(), o.Class)
+	class := max(slices.Index(p.Classes(), o.Class), slices.Index(p.ClassNames(), o.Class))
 	if class < 0 {
-		return nil, "", fmt.Errorf("%w: unknown class %q in %s; its classes include %s", data.ErrData, o.Class, p.Path(), similarClasses(p.Classes(), o.Class))
+		return nil, "", fmt.Errorf("%w: unknown class %q in %s; its classes include %s", data.ErrData, o.Class, p.Path(), similarClasses(p.ClassNames(), o.Class))
 	}
 	for i := range p.Len() {
 		if p.Label(i) == class && len(ids) < o.Images {

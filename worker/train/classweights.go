@@ -5,6 +5,7 @@ import (
 
 	"mp/data"
 	"mp/data/loader"
+	"mp/run/job"
 )
 
 // resolveClassWeights returns the loss weight of each class, or nil without --class-weights. The
@@ -17,7 +18,16 @@ func resolveClassWeights(j *Job) ([]float32, error) {
 	if err != nil {
 		return nil, fmt.Errorf("--class-weights: %w", err)
 	}
-	return j.Spec.ResolveClassWeights(j.Data.Train.Classes(), counts)
+	return MatchClassWeights(j.Spec, j.Data.Train, counts)
+}
+
+// MatchClassWeights is Spec.ResolveClassWeights for weights that are listed by the labels or by the folder names.
+func MatchClassWeights(spec job.Spec, images ClassSource, counts []int) ([]float32, error) {
+	weights, err := spec.ResolveClassWeights(images.Classes(), counts)
+	if err == nil {
+		return weights, nil
+	}
+	return spec.ResolveClassWeights(images.FolderNames().ToNames(images.Classes()), counts)
 }
 
 // applyClassWeights folds the class weights, if any, and label smoothing into a shard's soft

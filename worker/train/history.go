@@ -16,6 +16,9 @@ type History struct {
 	LastHeldOut HeldOutMetrics     // of the last validation
 
 	LastClassMetric float64 // of the last validation, in percent; 0 unless it selects the best checkpoint
+
+	// KeepsClassNumbers is set in a run that an earlier release started without miniplaces.FolderNames.
+	KeepsClassNumbers bool
 }
 
 // Best describes the best validation so far.

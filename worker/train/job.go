@@ -45,6 +45,7 @@ func newJob(c Config) (*Job, error) {
 		return nil, fmt.Errorf("train: %s has %d classes and %s has %d; pack both from the same folder: %w",
 			c.Data.Train.Path(), t, c.Data.Val.Path(), v, job.ErrConfig)
 	}
+	c.Data.Train.FolderNames() // cached now, so that later damage to the pack cannot rename classes
 	var err error
 	if j.Sizes, err = job.ParseSizes(j.Spec.ImageSize); err != nil {
 		return nil, err

@@ -63,6 +63,9 @@ func (st *State) loadPretrained(s *ops.Scope, ckpt *checkpoint.State) error {
 	if err != nil {
 		return err
 	}
+	if spec.ClassIndices {
+		n = NumberClasses(n, st.Job.Data.Train)
+	}
 	n, classes := MatchInit(n, *spec, st.Job.Data.Train.Classes())
 	for _, text := range n.Warnings {
 		st.env.Log("init", text, true)

@@ -61,7 +61,7 @@ func (r *resumer) restore(s *ops.Scope) error {
 	if err := r.checkModel(); err != nil {
 		return err
 	}
-	if err := checkSameClasses(meta.Images.Classes, r.job.Data.Train.Classes()); err != nil {
+	if err := r.restoreClassNames(); err != nil {
 		return err
 	}
 	if err := st.loadTensors(s, r.path, r.ckpt); err != nil {

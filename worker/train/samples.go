@@ -246,7 +246,7 @@ func (m *Samples) attackTiles() []preview.Tile {
 
 // className returns a class's name for display.
 func (m *Samples) className(i int64) string {
-	return strings.ReplaceAll(m.job.Data.Train.Classes()[i], "_", " ")
+	return strings.ReplaceAll(m.job.Data.Train.ClassNames()[i], "_", " ")
 }
 
 // encodeSheet encodes a sheet as a PNG of at most maxBytes. It halves the number of images until the result fits.

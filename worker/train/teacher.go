@@ -110,6 +110,7 @@ func readTeacher(ctx context.Context, env *Env, j *Job) (_ *teacher, err error) 
 		return nil, fmt.Errorf("%w: --teacher %s has SHA-256 %.12s, but the job was started with %.12s: restore that file",
 			job.ErrConfig, j.Spec.Teacher, digest, j.Spec.TeacherSHA256)
 	}
+	n = NumberClasses(n, j.Data.Train)
 	n, err = AdaptTeacher(n, TeacherUseOf(j.method, j.Spec, j.Data.Train.Classes()))
 	return &teacher{n}, err
 }
