@@ -35,6 +35,7 @@ func manualParts() []manualPart {
 			{"own-networks", "Train your own PyTorch model"},
 			{"evaluation", "Metrics, predictions, explanations and export"},
 			{"python", "Use mp from Python"},
+			{"results", "List and withdraw the results stored in a run"},
 			{"attacks", "Measure accuracy under attack"},
 			{"robustness", "Adversarial training, certified radii and corruptions"},
 			{"own-functions", "Train and attack with your own Python functions"},

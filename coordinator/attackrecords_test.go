@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"strconv"
 	"strings"
 	"testing"
 
@@ -8,6 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/membership"
+	"mp/coordinator/runfiles"
 	"mp/internal/rundir"
 	"mp/protocol/mppb"
 	"mp/test/testutil"
@@ -29,6 +31,10 @@ func TestAttackRecordsReachEveryNode(t *testing.T) {
 		if status.Code(err) != want {
 			t.Fatalf("upload %q: got %v, want %v", content, err, want)
 		}
+	}
+	for i := range runfiles.MaxEarlyResults {
+		picture := strconv.Itoa(i)
+		upload(rundir.PicturePath(sha256Hex(picture)), picture, codes.OK)
 	}
 	upload(pathOf("active"), "active", codes.FailedPrecondition)
 	c.controlJob(job, mppb.SteerRequest_CANCEL, codes.OK)

@@ -40,7 +40,7 @@ func ownPaths(dir string) owned.Paths {
 	add(rundir.CheckpointsFolder+"/"+rundir.CheckpointPattern, rundir.CheckpointFilePattern)
 	add(rundir.SampleImagesFolder, `\d{8,}-image-[a-z-]+\.png`+part)
 	add(rundir.TensorBoardFolder, tensorBoard, `(train|val)/`+tensorBoard)
-	add(rundir.ResultEventsFolder+`/[a-z0-9_.-]+-[0-9a-f]{8}`, `events\.out\.tfevents\.\d+\.result`)
+	add(rundir.ResultEventsFolder+`/[a-z0-9_-]*-[0-9a-f]{8}`, rundir.ResultEventsPattern)
 	add("("+rundir.ResultsFolder+"|"+rundir.AttacksFolder+")", rundir.ResultPattern+part, `[0-9a-f]{16}\.unfinished\.jsonl`)
 	add(rundir.LogParts, rundir.LogPartPattern)
 	add(rundir.ReportFolder, `report\.(html|pdf)`, `(epochs|confusion|predictions)\.csv`,

@@ -127,6 +127,7 @@ func evaluateAdversarialSet(ctx context.Context, host Host, c Config) (*Result, 
 		return nil, err
 	}
 	defer s.Close()
+	recorder := NewRecorder(s.Networks[0])
 	saved, err := s.readAdversarialSet(c.AdversarialFile)
 	if err != nil {
 		return nil, err
@@ -174,6 +175,7 @@ func evaluateAdversarialSet(ctx context.Context, host Host, c Config) (*Result, 
 	}
 	r := totals.result()
 	r.Resolution = saved.Meta.Resolution
+	r.record(recorder, s, c)
 	if c.Out != "" {
 		err = r.write(ctx, s, c)
 	}

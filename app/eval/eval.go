@@ -127,16 +127,20 @@ func WriteChart(path string, figure chart.Figure) error {
 // WriteSheet writes a contact sheet as PNG with WriteFile. Small images are enlarged until their
 // captions fit.
 func WriteSheet(path string, sheet preview.Sheet) error {
+	encoded, err := encodeSheet(sheet)
+	if err != nil {
+		return err
+	}
+	return WriteFile(path, encoded)
+}
+
+func encodeSheet(sheet preview.Sheet) ([]byte, error) {
 	size := 1
 	for _, t := range sheet.Tiles {
 		size = max(size, t.Size)
 	}
 	sheet.Zoom = preview.ZoomFor(size)
-	encoded, err := sheet.PNG()
-	if err != nil {
-		return err
-	}
-	return WriteFile(path, encoded)
+	return sheet.PNG()
 }
 
 // Row returns row i of n rows of equal length that are stored contiguously.

@@ -115,6 +115,7 @@ func Evaluate(ctx context.Context, host Host, c Config) (*Result, error) {
 		return nil, err
 	}
 	defer s.Close()
+	recorder := NewRecorder(s.Networks[0])
 	e, err := s.LoadEnsemble(ctx, c.Inference)
 	if err != nil {
 		return nil, err
@@ -144,9 +145,47 @@ func Evaluate(ctx context.Context, host Host, c Config) (*Result, error) {
 		err = r.write(ctx, s, c)
 	}
 	if err == nil {
+		r.record(recorder, s, c)
 		certificates.Remove()
 	}
 	return r, err
+}
+
+// record stores the result of a single network in its run.
+func (r *Result) record(to Recorder, s *Session, c Config) {
+	if to.Dir == "" || len(s.Networks) > 1 {
+		return
+	}
+
+	conditions := fmt.Sprintf("%s; %s", r.SplitText(r.Images), r.Spec)
+	if c.Mirror {
+		conditions += "; with mirror images"
+	}
+	if c.Precision != "" {
+		conditions += "; " + c.Precision
+	}
+	if c.AdversarialFile != "" {
+		conditions = "saved adversarial images; " + conditions
+		c.Data = []string{c.AdversarialFile}
+	}
+
+	c.Batch = 0 // it changes only the rounding
+	c.Smoothing.Batch = 0
+	s.WarnIfUnrecorded(to.Write(s, result.Record{
+		Question: result.Identify(r.NetworkInfo, c.Inference, c.Logits, c.Seed, c.Corruptions, c.Severities, c.CorruptionsFrom, c.Smoothing),
+		Images:   s.IdentifyImages(c.Options, "evaluate", c.Images),
+		Evaluation: &result.Measured{
+			Images:      r.Images,
+			Top1:        r.Top1,
+			Top5:        &r.Top5,
+			Loss:        &r.Loss,
+			Split:       r.Split,
+			Conditions:  conditions,
+			Warnings:    r.Warnings,
+			Corruptions: r.Corruptions,
+			Smoothing:   r.Smoothing,
+		},
+	}))
 }
 
 // write saves the result with its charts and images.

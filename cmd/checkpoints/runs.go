@@ -68,7 +68,7 @@ func NewRunsCommand(e *cli.Env) *cobra.Command {
 	f.StringSliceVar(&o.Names, "remove", nil, "comma-separated runs to remove; default: none")
 	f.DurationVar(&o.OlderThan, "older-than", 0, "remove runs not modified for this long, such as 30d; 0 removes none")
 	cli.AddYesFlag(f, &o.Delete)
-	c.AddCommand(newTableCommand(e))
+	c.AddCommand(newTableCommand(e), newResultsCommand(e), newWithdrawCommand(e))
 	return c
 }
 

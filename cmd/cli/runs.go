@@ -22,10 +22,10 @@ import (
 // DefaultRuns is the default of --runs.
 const DefaultRuns = "runs"
 
-// findRun returns the run directory that text names: by its path, by its name in the directory
+// FindRun returns the run directory that text names: by its path, by its name in the directory
 // runs, or by a pattern that no shell has expanded. It reports a choice by name on standard error.
 // It returns text itself if that is a file or a model's directory, or names no run.
-func (e *Env) findRun(runs, text string) (string, error) {
+func (e *Env) FindRun(runs, text string) (string, error) {
 	if rundir.Is(text) || isModelPath(text) {
 		return text, nil
 	}

@@ -129,7 +129,7 @@ func (o *attackFlags) addFlags(f *pflag.FlagSet) {
 	f.IntVar(&o.Images, "images", 500, "number of images, or 0 for all; takes the first, or some of each class if the dataset is sorted by class")
 	f.StringVar(&o.Out, "out", "", "output directory for images, curves and attack.json; created if missing; default: only record the results in the run")
 	f.StringVar(&o.Save, "save", "", "save the adversarial images to a .safetensors file or new folder; the file is for mp evaluate --on, the folder gets PNG files by class; default: do not save")
-	f.StringVar(&o.Curve, "curve", "", "also plot accuracy against eps or steps in --out; default: no curve")
+	f.StringVar(&o.Curve, "curve", "", "also measure accuracy against eps or steps; plotted in --out and in the run's report; default: no curve")
 	f.StringVar(&o.Points, "points", "", "comma-separated values for --curve; 0 gives the clean accuracy; default: fractions and multiples of eps, or 1 to 100 steps")
 	f.StringVar(&o.Precision, "precision", job.FP32, "compute precision: fp32, tf32, bf16, fp16 or fp64")
 	f.BoolVar(&o.Graphs, "cuda-graphs", true, "capture pgd and similar attacks as CUDA graphs; does not affect the results; with --coordinator, each worker's own flag applies")

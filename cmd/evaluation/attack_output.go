@@ -12,6 +12,7 @@ import (
 	"mp/cmd/cli"
 	"mp/internal/plain"
 	"mp/internal/quantity"
+	"mp/run/result"
 )
 
 // printAttack prints the lowest robust accuracy, the table of results with their settings and
@@ -76,7 +77,7 @@ func formatRobustAccuracy(strongest adversarial.Row, worstCases []adversarial.Wo
 		}
 	}
 	return fmt.Sprintf("Robust top-1%s: %.1f %% under %s (%s, eps %s), %s. Clean: %.1f %%.",
-		formatModel(strongest), top1, attacks, strongest.NormText(), adversarial.EpsText(strongest.Eps)+strongest.Settings.Suffix(), method, strongest.Clean1)
+		formatModel(strongest), top1, attacks, strongest.NormText(), result.FormatEps(strongest.Eps)+strongest.Settings.Suffix(), method, strongest.Clean1)
 }
 
 // findStrongest returns the row of lowest robust accuracy within eps; of equal ones, the last.
@@ -107,7 +108,7 @@ func printAttackRows(e *cli.Env, rows []adversarial.Row) error {
 	}
 	return writeAttackTable(e, rows, heading, func(r adversarial.Row) []string {
 		return []string{
-			r.Attack, r.NormText(), adversarial.EpsText(r.Eps), fmt.Sprint(r.Images),
+			r.Attack, r.NormText(), result.FormatEps(r.Eps), fmt.Sprint(r.Images),
 			fmt.Sprintf("%.1f", r.Clean1), fmt.Sprintf("%.1f", r.Clean5),
 			fmt.Sprintf("%.1f", r.Top1), adversarial.PercentText(r.Rounded), adversarial.PercentText(r.Top5),
 			fmt.Sprintf("%.1f %%", r.Success), fmt.Sprintf("%.1f", r.Queries),
@@ -148,7 +149,7 @@ func printAttackCurve(e *cli.Env, points []adversarial.Row, curve string) error 
 	}
 	fmt.Fprintln(e.Stdout)
 	return writeAttackTable(e, points, []string{"attack", "norm", ">" + curve, ">top-1", top5Heading}, func(r adversarial.Row) []string {
-		x := adversarial.EpsText(r.Eps)
+		x := result.FormatEps(r.Eps)
 		if curve == adversarial.CurveSteps {
 			x = fmt.Sprint(r.Steps)
 		}

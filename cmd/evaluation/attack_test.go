@@ -232,7 +232,7 @@ func TestAttackRejectsInvalidFlags(t *testing.T) {
 		{[]string{"--checkpoint", weights, "--attack", "pgd", "--norm", "l2"}, "set --eps with --norm l2"},
 		{[]string{"--checkpoint", weights, "--attack", "pgd", "--norm", "l7"}, "choose linf, l2 or l1"},
 		{[]string{"--checkpoint", weights, "--attack", "pgd", "--fixed-target"}, "apply only to --attack course"},
-		{[]string{"--checkpoint", weights, "--curve", "eps"}, "requires --out"},
+		{[]string{"--checkpoint", weights, "--points", "1"}, "requires --curve"},
 		{[]string{"--checkpoint", weights, "--attack", "pgd,bim", "--save", "x.safetensors"}, "--save supports one attack"},
 		{[]string{"--checkpoint", other, "--out", out}, "the dataset has 4"},
 		{nil, "--checkpoint is required"},

@@ -17,6 +17,18 @@ import (
 	"mp/protocol/trust"
 )
 
+// MaxEarlyResults limits the files of results of an unfinished job, which needs its other files for checkpoints.
+const MaxEarlyResults = 64
+
+func countResults(j *membership.Job) (n int) {
+	for _, f := range j.Files {
+		if rundir.KindOf(f.Path).IsResult() {
+			n++
+		}
+	}
+	return n
+}
+
 // authorizeResult lets a client add a record or picture of results to a job's run. The file's name is its
 // checksum, so it replaces nothing.
 func (svc *Service) authorizeResult(ctx context.Context, job string, m files.Descriptor) error {
@@ -26,10 +38,12 @@ func (svc *Service) authorizeResult(ctx context.Context, job string, m files.Des
 	if rundir.ResultSHA256(m.Path) != m.SHA256 || m.Size > rundir.MaxResultBytes {
 		return status.Errorf(codes.InvalidArgument, "%s is corrupt, or larger than %d bytes", m.Path, rundir.MaxResultBytes)
 	}
-	hasEnded := false
-	err := svc.WithJob(job, func(_ *membership.State, j *membership.Job) { hasEnded = j.State.Ended() })
-	if err == nil && !hasEnded { // records must not use up the files that its checkpoints need
-		return status.Errorf(codes.FailedPrecondition, "%s accepts results only after it has ended", job)
+	isFull := false
+	err := svc.WithJob(job, func(_ *membership.State, j *membership.Job) {
+		isFull = !j.State.Ended() && countResults(j) >= MaxEarlyResults
+	})
+	if err == nil && isFull {
+		return status.Errorf(codes.FailedPrecondition, "%s accepts more than %d files of results only after it has ended", job, MaxEarlyResults)
 	}
 	return err
 }

@@ -128,7 +128,12 @@ func (r *runSinks) open(job string) (*runLog, error) {
 		all = append(all, r.webSink(run)) // after the files, because it makes the page read them
 	}
 	l.files = all
-	l.release = func() { r.logs.CompareAndDelete(job, l) }
+	l.release = func() {
+		r.logs.CompareAndDelete(job, l)
+		if err := tensorboard.ShowResults(dir); err != nil { // training may have replaced their weights
+			r.log.Warn("TensorBoard may show outdated results", "directory", dir, "error", err)
+		}
+	}
 	r.logs.Store(job, l)
 	return l, nil
 }

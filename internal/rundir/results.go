@@ -16,6 +16,9 @@ const MaxResultBytes = 64 << 20
 // ResultEventsFolder has TensorBoard's view of the results. It is derived from them, so it is not copied.
 const ResultEventsFolder = TensorBoardFolder + "/results"
 
+// ResultEventsPattern matches the names of the files in its subfolders.
+const ResultEventsPattern = `events\.out\.tfevents\.\d+\.result`
+
 var resultPath = regexp.MustCompile("^(" + ResultsFolder + "|" + AttacksFolder + ")/" + ResultPattern + "$")
 
 // RecordPath returns the path in a run of the record whose content has this hexadecimal SHA-256.

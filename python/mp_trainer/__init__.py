@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from .api import Error, attack, evaluate, load, mistakes, predict, train
 from .launch import main, program
+from .stored import results
 from .tables import table
 
 if TYPE_CHECKING:
@@ -39,6 +40,7 @@ __all__ = [
     "pgd",
     "predict",
     "program",
+    "results",
     "table",
     "train",
 ]

@@ -51,6 +51,7 @@ type Record struct {
 
 // ImagesUsed identifies the images of a result.
 type ImagesUsed struct {
+	Dataset   string `json:"dataset"`   // the last element of its path
 	Selection string `json:"selection"` // a digest of the dataset's path and the options that chose the images
 	SHA256    string `json:"sha256"`    // of their names, labels and pixels
 }

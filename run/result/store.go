@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"time"
 
 	"mp/internal/bounded"
 	"mp/internal/rundir"
@@ -32,7 +33,8 @@ const (
 type Store struct {
 	Records  []Record  // those with results, oldest first
 	Plan     *GridPlan // the newest; nil if the run has none
-	Problems []error   // one for each file that cannot be read
+	PlanTime time.Time
+	Problems []error // one for each file that cannot be read
 
 	dir     string
 	files   fs.FS
@@ -59,7 +61,10 @@ func Read(dir string, files fs.FS) Store {
 		for _, id := range r.Withdraws {
 			isWithdrawn[id] = true
 		}
-		s.Plan = cmp.Or(r.Grid, s.Plan)
+		if r.Grid != nil {
+			s.Plan = r.Grid
+			s.PlanTime = r.Time
+		}
 		if r.Kind() != "" {
 			s.Records = append(s.Records, r)
 		}
@@ -171,6 +176,9 @@ func (s Store) Checkpoint(weights string) (checkpoint.Header, bool) {
 
 // ReadPicture returns the content of a record's picture.
 func (s Store) ReadPicture(p Picture) ([]byte, error) {
+	if path.Ext(p.File) != ".png" {
+		return nil, fmt.Errorf("%q is not a picture", p.File)
+	}
 	content, err := bounded.ReadFS(s.files, p.File, rundir.MaxResultBytes)
 	if err != nil {
 		return nil, err

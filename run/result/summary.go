@@ -1,7 +1,10 @@
 package result
 
 import (
+	"cmp"
 	"encoding/json"
+	"fmt"
+	"path"
 	"slices"
 	"strings"
 )
@@ -35,6 +38,13 @@ func (r Record) Kind() string {
 // summarizedAttack is what a summary shows of a RecordedAttack.Row.
 type summarizedAttack struct {
 	AttackRow
+	Warnings []string
+	Settings struct {
+		Resolution
+		Split, Goal, Course string
+		Surrogate           string `json:"surrogate_sha256"`
+		Warnings            []string
+	}
 }
 
 func (r Record) attackRows() (rows []summarizedAttack) {
@@ -56,4 +66,135 @@ func ListMethods(rows []ExplainRow) string {
 		}
 	}
 	return strings.Join(methods, ", ")
+}
+
+// Line summarizes a record, or one of its attacks.
+type Line struct {
+	Name       string             `json:"name"`
+	Result     string             `json:"result"` // the main figures as text
+	Conditions string             `json:"conditions"`
+	Figures    map[string]float64 `json:"figures"` // accuracies are in per cent
+	Warnings   []string           `json:"warnings,omitempty"`
+}
+
+// Summarize returns a line for each attack, or one for another kind of result.
+func (r Record) Summarize() (lines []Line) {
+	switch r.Kind() {
+	case KindEvaluation, KindCertificate:
+		return []Line{r.Evaluation.summarize()}
+	case KindExplanation:
+		return []Line{summarizeExplanations(r.Explanations)}
+	case KindConvolution:
+		return []Line{r.Convolution.summarize()}
+	}
+	for _, row := range r.attackRows() {
+		lines = append(lines, row.summarize())
+	}
+	return lines
+}
+
+func (a summarizedAttack) summarize() Line {
+	threat := a.Norm + " " + FormatEps(a.Eps) + a.Settings.Suffix()
+	if a.Unit != "" && a.Unit != "pixel" {
+		threat += " (" + a.Unit + ")"
+	}
+	conditions := []string{threat, fmt.Sprintf("steps %d", a.Steps), describeImages(a.Images, a.Settings.Split)}
+	if a.Settings.Course != "" {
+		conditions = append(conditions, a.Settings.Course)
+	} else if goal := a.Settings.Goal; goal != "" && goal != "untargeted" {
+		conditions = append(conditions, "target "+goal)
+	}
+	if a.Settings.Surrogate != "" {
+		conditions = append(conditions, fmt.Sprintf("surrogate %.8s", a.Settings.Surrogate))
+	}
+
+	return Line{
+		Name:       a.Attack,
+		Result:     fmt.Sprintf("top-1 %.2f %% attacked, %.2f %% clean", a.Top1, a.Clean1),
+		Conditions: strings.Join(conditions, ", "),
+		Figures:    map[string]float64{"top1": a.Top1, "clean_top1": a.Clean1, "eps": a.Eps},
+		Warnings:   slices.Concat(a.Settings.Warnings, a.Warnings),
+	}
+}
+
+func describeImages(n int, split string) string {
+	text := fmt.Sprintf("%d images", n)
+	if n == 1 {
+		text = "1 image"
+	}
+	if split == "" {
+		return text
+	}
+	return text + " of " + split
+}
+
+func (m Measured) summarize() Line {
+	line := Line{
+		Name:       "accuracy",
+		Result:     fmt.Sprintf("top-1 %.2f %%", m.Top1),
+		Conditions: cmp.Or(m.Conditions, describeImages(m.Images, m.Split)),
+		Figures:    map[string]float64{"top1": m.Top1},
+		Warnings:   m.Warnings,
+	}
+	line.addFigure("top5", m.Top5)
+	line.addFigure("loss", m.Loss)
+
+	if c := m.Corruptions; c != nil {
+		line.Name = "corruptions"
+		line.Result = fmt.Sprintf("top-1 %.2f %% corrupted, %.2f %% clean", c.Top1, m.Top1)
+		line.Figures["corrupted_top1"] = c.Top1
+		line.addFigure("mce", c.MCE)
+	}
+	if c := m.Smoothing; c != nil {
+		line.Name = "smoothing"
+		line.Conditions = fmt.Sprintf("sigma %g, %s", c.Sigma, line.Conditions)
+		for _, point := range c.Curve {
+			line.Figures[fmt.Sprintf("top1_at_radius_%.4g", point.Radius)] = point.Top1
+			if point.Radius <= c.Sigma {
+				line.Result = fmt.Sprintf("top-1 %.2f %% certified at radius %.4g", point.Top1, point.Radius)
+			}
+		}
+	}
+	return line
+}
+
+// addFigure skips a figure that was not measured.
+func (l Line) addFigure(name string, value *float64) {
+	if value != nil {
+		l.Figures[name] = *value
+	}
+}
+
+func summarizeExplanations(rows []ExplainRow) Line {
+	line := Line{Name: ListMethods(rows), Result: "maps", Conditions: describeImages(rows[0].Images, ""), Figures: map[string]float64{}}
+	for _, row := range rows {
+		if row.Checkpoint != rows[0].Checkpoint {
+			line.Conditions += ", compared with " + path.Base(row.Checkpoint)
+			break
+		}
+		line.addFigure(row.Method+"/completeness_gap", row.Completeness)
+		line.addFigure(row.Method+"/deletion_auc", row.Deletion)
+		line.addFigure(row.Method+"/insertion_auc", row.Insertion)
+		line.addFigure(row.Method+"/infidelity", row.Infidelity)
+	}
+	if len(line.Figures) > 0 {
+		line.Result = "maps and scores"
+	}
+	return line
+}
+
+func (c Convolution) summarize() Line {
+	line := Line{Name: "own convolution", Result: c.Summary(), Conditions: c.Setup, Figures: map[string]float64{}}
+	for _, check := range c.Checks {
+		line.Figures["largest_error"] = max(line.Figures["largest_error"], check.Library.Max(), check.Numerical.Max())
+	}
+	for _, row := range c.Rows {
+		switch row.Name {
+		case ConvTimeRow:
+			line.Figures["time_ratio"] = row.Ratio
+		case ConvMemoryRow:
+			line.Figures["memory_ratio"] = row.Ratio
+		}
+	}
+	return line
 }

@@ -35,6 +35,8 @@ func Routes() []Route {
 		{"GET /api/runs/{name}/results/{split}/images", ReadOnly, (*Server).serveImageList},
 		{"GET /api/runs/{name}/results/{split}/images/{id}", ReadOnly, (*Server).serveThumbnail},
 		{"GET /api/runs/{name}/results/{split}/attacked", ReadOnly, (*Server).serveAttacked},
+		{"GET /api/runs/{name}/stored", ReadOnly, (*Server).serveStoredResults},
+		{"GET /api/runs/{name}/stored/{id}/{sheet}", ReadOnly, (*Server).serveStoredSheet},
 		{"GET /api/table", ReadOnly, (*Server).serveSeedTable},
 		{"GET /api/stream", ReadOnly, (*Server).serveStream},
 		{"POST /api/jobs/{id}/{verb}", Control, (*Server).serveJobAction},

@@ -22,6 +22,7 @@ import (
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/run/metrics"
+	"mp/run/metrics/tensorboard"
 )
 
 // Options select a job and its destination.
@@ -171,8 +172,11 @@ func (d download) fetchListed(ctx context.Context, list *mppb.FileList) (Result,
 			paths = append(paths, file.Path)
 		}
 	}
-	if err := server.MergeLogParts(out, paths); err != nil || len(lost) == 0 {
+	if err := server.MergeLogParts(out, paths); err != nil {
 		return result, err
+	}
+	if len(lost) == 0 {
+		return result, tensorboard.ShowResults(out)
 	}
 	return result, lost.salvage(out, detail.Checkpoints)
 }

@@ -107,7 +107,11 @@ func UploadResults(ctx context.Context, cluster client.Target, job, dir string) 
 	if !isSameRun {
 		return err
 	}
-	paths, err := rundir.List(os.DirFS(dir))
+	return RunRecords{Job: job, Dir: dir}.uploadAll(ctx, leader)
+}
+
+func (r RunRecords) uploadAll(ctx context.Context, leader *client.Client) error {
+	paths, err := rundir.List(os.DirFS(r.Dir))
 	if err != nil {
 		return err
 	}
@@ -115,8 +119,8 @@ func UploadResults(ctx context.Context, cluster client.Target, job, dir string) 
 		if !rundir.KindOf(p).IsResult() {
 			continue
 		}
-		if err := uploadRecord(ctx, leader, &mppb.FileName{Job: job, Path: p}, dir); err != nil {
-			return fmt.Errorf("upload the results to %s: %w", job, client.TranslateError(err))
+		if err := uploadRecord(ctx, leader, &mppb.FileName{Job: r.Job, Path: p}, r.Dir); err != nil {
+			return fmt.Errorf("upload the results to %s: %w", r.Job, client.TranslateError(err))
 		}
 	}
 	return nil

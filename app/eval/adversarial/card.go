@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"mp/app/eval"
+	"mp/run/result"
 )
 
 // This file builds a model card, a summary of a network's robustness for the RobustBench leaderboard.
@@ -47,7 +48,7 @@ func (ev *evaluation) modelCard(row Row) ModelCard {
 	n := ev.session.Networks[0]
 	return ModelCard{
 		Name: eval.Stem(n.Path), Passes: 1, Dataset: filepath.Base(filepath.Clean(ev.Data[0])), Architecture: n.Arch,
-		Eps: EpsText(row.Eps), Clean: fmt.Sprintf("%.2f", row.Clean1), AutoAttack: fmt.Sprintf("%.2f", row.Top1),
+		Eps: result.FormatEps(row.Eps), Clean: fmt.Sprintf("%.2f", row.Clean1), AutoAttack: fmt.Sprintf("%.2f", row.Top1),
 		Footnote:   strings.Join(slices.Concat(ev.deviations(row), row.Warnings, ev.session.Warnings), "; "),
 		Unreliable: len(row.Warnings) > 0,
 		Threat:     strings.ToUpper(row.Norm[:1]) + row.Norm[1:], Images: row.Images, Settings: row.Settings,

@@ -112,8 +112,6 @@ func (c *Config) validate() error {
 		return eval.Invalid("--shared cannot be used with --eot or --smoothing")
 	case c.Curve != "" && c.Curve != CurveEps && c.Curve != CurveSteps:
 		return eval.Invalid("--curve %q: must be eps or steps", c.Curve)
-	case c.Curve != "" && c.Out == "":
-		return eval.Invalid("--curve requires --out")
 	case c.Points != "" && c.Curve == "":
 		return eval.Invalid("--points requires --curve eps or --curve steps")
 	case c.Save != "" && len(c.Checkpoints) > 1:

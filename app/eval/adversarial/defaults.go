@@ -7,6 +7,7 @@ import (
 
 	"mp/attack"
 	"mp/data/input"
+	"mp/run/result"
 )
 
 // This file has the rules for a command that names no attack, and for the unit of the course attack.
@@ -72,7 +73,7 @@ func (c *planner) parseDistance(name, flag, text string) (float64, error) {
 	switch {
 	case isFraction && isNormalized:
 		v /= c.pixelsPerUnit
-		c.addNote("%s uses normalized units, in which %s is %s", name, text, EpsText(v))
+		c.addNote("%s uses normalized units, in which %s is %s", name, text, result.FormatEps(v))
 	case isAmbiguous && !isNormalized && c.comparesWithCourse:
 		v *= c.pixelsPerUnit
 		c.addNote("--%s %s is in the normalized units of course, so both attacks use %.3g/255 in pixel values; for pixel values, pass a fraction such as 8/255, or --attack pgd",

@@ -36,8 +36,8 @@ func (ev *evaluation) openJournal() (*partJournal, error) {
 	j := &partJournal{}
 	j.Task = "attack"
 	switch {
-	case ev.Universal == "" && ev.Request != "" && ev.run.dir != "":
-		j.Path, j.IsReplaceable = filepath.Join(ev.run.dir, rundir.ResultsFolder, ev.Request+"."+JournalFile), true
+	case ev.Universal == "" && ev.Request != "" && ev.run.Dir != "":
+		j.Path, j.IsReplaceable = filepath.Join(ev.run.Dir, rundir.ResultsFolder, ev.Request+"."+JournalFile), true
 	case ev.Universal != "" || ev.Out == "" && ev.Save == "": // applying a universal perturbation is too fast to need a journal
 		return j, nil
 	case ev.Out != "":

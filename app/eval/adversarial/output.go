@@ -60,12 +60,15 @@ func (ev *evaluation) writeOutputs(r *Result) error {
 	return eval.WriteJSON(filepath.Join(ev.Out, result.AttackFile), r)
 }
 
+// tilesPerImage is the number of tiles that contactSheet draws for an image.
+const tilesPerImage = 3
+
 // contactSheet shows the first images that the outcome o has kept: clean, adversarial after 8-bit
 // quantisation, and the amplified perturbation.
 func (ev *evaluation) contactSheet(row Row, p plan, o *outcome) preview.Sheet {
 	s, size := ev.session, row.Settings.EpsSize
 	sheet := preview.Sheet{
-		Title: row.Attack + ", " + row.NormText() + " eps " + EpsText(row.Eps) + row.Settings.Suffix(), Columns: 6,
+		Title: row.Attack + ", " + row.NormText() + " eps " + result.FormatEps(row.Eps) + row.Settings.Suffix(), Columns: 2 * tilesPerImage,
 		Subtitle: fmt.Sprintf("%d images: top-1 %.1f %% clean, %.1f %% attacked, %s %% after rounding to 8 bits. Each triple: clean image, adversarial image, amplified perturbation",
 			row.Images, row.Clean1, row.Top1, PercentText(row.Rounded)),
 	}

@@ -4,65 +4,51 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
-	"time"
 
 	"mp/app/eval"
-	"mp/internal/rundir"
-	"mp/run/checkpoint"
+	"mp/run/metrics"
 	"mp/run/result"
 )
 
-// attackedRun is the run whose best or last weights are attacked. It is zero for other weights.
-type attackedRun struct {
-	dir        string
-	checkpoint string // checkpoint.Header.ID
+// drawsSheets reports whether images are kept for display. A grid omits them by default, because they would be most of
+// what it uploads.
+func (ev *evaluation) drawsSheets() bool {
+	isSingleAttackOnRun := ev.run.Dir != "" && ev.Request == ""
+	return ev.Out != "" || isSingleAttackOnRun
 }
 
-// findAttackedRun must be called before the attack, during which training may replace the checkpoint.
-func findAttackedRun(n eval.Network) attackedRun {
-	dir := filepath.Join(n.Selected.Path, "..", "..")
-	if n.Selected.Weights == "" || !rundir.Is(dir) {
-		return attackedRun{}
-	}
-	header, err := checkpoint.ReadHeader(os.DirFS(dir), n.Selected.Weights)
-	if err != nil || header.Name != filepath.Base(n.Selected.Path) {
-		return attackedRun{}
-	}
-	return attackedRun{dir: dir, checkpoint: header.ID}
-}
-
-// recordInRun stores the rows in the attacked run, for `mp runs table`. Without Config.Request a failure is only
-// a warning, because the run may be read-only.
-func (ev *evaluation) recordInRun(ctx context.Context, rows []Row) error {
+// recordInRun stores the result in the attacked run. A failure is an error only with Config.Request.
+func (ev *evaluation) recordInRun(ctx context.Context, r *Result) error {
 	hasLabels := !slices.ContainsFunc(ev.session.Images, func(m eval.Image) bool { return m.Label < 0 })
-	if ev.run.dir == "" || !hasLabels {
+	if ev.run.Dir == "" || !hasLabels {
 		if ev.Request != "" {
 			return eval.Invalid("record the attack on %s: it needs labeled images and the best or last weights of a run", ev.session.Networks[0].Path)
 		}
 		return nil
 	}
-	err := ev.writeRecord(rows)
+	err := ev.writeRecord(r)
 	if err == nil && ev.OnRecorded != nil {
-		err = ev.OnRecorded(ctx, ev.run.dir)
+		err = ev.OnRecorded(ctx, ev.run.Dir)
 	}
 	if err == nil {
 		return nil
 	}
 	if ev.Request != "" {
-		return fmt.Errorf("record the attack on %s: %w", ev.run.dir, err)
+		return fmt.Errorf("record the attack on %s: %w", ev.run.Dir, err)
 	}
-	ev.session.Warn(fmt.Sprintf("the table of runs will lack this result: %v", err))
+	ev.session.WarnIfUnrecorded(err)
 	return nil
 }
 
-func (ev *evaluation) writeRecord(rows []Row) error {
+func (ev *evaluation) writeRecord(r *Result) error {
 	record := result.Record{
-		Time: time.Now().UTC(), Request: ev.Request, Weights: ev.session.Networks[0].Selected.Weights, Checkpoint: ev.run.checkpoint,
+		Request:  ev.Request,
+		Question: ev.identifyQuestion(r),
+		Images:   ev.session.IdentifyImages(ev.Options, "attack", ev.Images),
 	}
-	for i, row := range rows {
+	for i, row := range r.Rows {
+		row.Checkpoint = ""
 		row.PerClass = nil // larger than all the rest
 		text, err := json.Marshal(row)
 		if err != nil {
@@ -74,6 +60,42 @@ func (ev *evaluation) writeRecord(rows []Row) error {
 			Clean:    result.NewImageSet(row.Images, func(k int) bool { return o.Clean[k][0] == int(o.labels[k]) }),
 			Attacked: result.NewImageSet(row.Images, func(k int) bool { return o.Attacked[k][0] == int(o.labels[k]) }),
 		})
+
+		sheet := ev.contactSheet(row, ev.plans[i], o)
+		pictures, err := eval.DrawPictures(row.Attack,
+			eval.TaggedSheet{Sheet: sheet},
+			eval.TaggedSheet{Tag: metrics.TagImages, Sheet: eval.SelectTiles(sheet, 0, tilesPerImage)},
+			eval.TaggedSheet{Tag: metrics.TagAdversarial, Sheet: eval.SelectTiles(sheet, 1, tilesPerImage)})
+		if err != nil {
+			return err
+		}
+		record.Pictures = append(record.Pictures, pictures...)
 	}
-	return record.Write(ev.run.dir)
+
+	for _, point := range r.Curve {
+		point.Checkpoint = ""
+		text, err := json.Marshal(point)
+		if err != nil {
+			return err
+		}
+		record.Curve = append(record.Curve, text)
+	}
+	for _, worst := range r.WorstCases {
+		worst.Checkpoint = ""
+		record.WorstCases = append(record.WorstCases, result.WorstCase(worst))
+	}
+	return ev.run.Write(ev.session, record)
+}
+
+// identifyQuestion returns a digest of the attacks with their options and inputs.
+func (ev *evaluation) identifyQuestion(r *Result) string {
+	var inputs []any
+	for _, p := range ev.plans {
+		inputs = append(inputs, ev.measureConfig(p))
+	}
+	for _, row := range r.Rows {
+		s := row.Settings
+		inputs = append(inputs, s.Precision, s.Surrogate, s.FunctionSettings, s.ClassSubset)
+	}
+	return result.Identify(inputs...)
 }

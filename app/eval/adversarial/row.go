@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strconv"
 
 	"mp/app/eval"
 	"mp/attack"
@@ -221,15 +220,4 @@ func PercentText(v *float64) string {
 		return "-"
 	}
 	return fmt.Sprintf("%.1f", *v)
-}
-
-// EpsText formats eps as papers do: as n/255 if it is small and not a short decimal.
-func EpsText(eps float64) string {
-	if math.Round(eps*1000) == eps*1000 {
-		return strconv.FormatFloat(eps, 'g', -1, 64)
-	}
-	if n := eps * 255; eps < .2 && math.Abs(n*16-math.Round(n*16)) < 1e-6 {
-		return strconv.FormatFloat(math.Round(n*16)/16, 'g', -1, 64) + "/255"
-	}
-	return strconv.FormatFloat(eps, 'g', 4, 64)
 }

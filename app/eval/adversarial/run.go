@@ -43,7 +43,7 @@ func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
 	var notes []string
 	loaded := map[string]*method.Method{}
 	for i := range c.Checkpoints {
-		ev := &evaluation{Config: c, target: -1, run: findAttackedRun(s.Networks[i]), loaded: loaded}
+		ev := &evaluation{Config: c, target: -1, run: eval.NewRecorder(s.Networks[i]), loaded: loaded}
 		ev.Out = eval.OutFolder(c.Out, c.Checkpoints, i)
 		group := []int{i}
 		if c.Surrogate != "" {
@@ -92,7 +92,7 @@ func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
 type evaluation struct {
 	Config
 	session  *eval.Session // the evaluated network, then an optional surrogate
-	run      attackedRun
+	run      eval.Recorder
 	plans    []plan
 	outcomes []*outcome   // of each plan
 	target   int          // class of a targeted attack; -1: none
@@ -175,7 +175,7 @@ func (ev *evaluation) execute(ctx context.Context) (*Result, error) {
 		return nil, err
 	}
 	result := ev.buildResult()
-	return result, cmp.Or(ev.writeOutputs(result), ev.recordInRun(ctx, result.Rows))
+	return result, cmp.Or(ev.writeOutputs(result), ev.recordInRun(ctx, result))
 }
 
 // scan reads the images once before the attack, to drop unreadable ones and to compute their hash.
@@ -223,7 +223,7 @@ func (ev *evaluation) loadPart(ctx context.Context, i int) (measure.Part, error)
 	}
 	if ev.isSaved(planIndex) {
 		p.Selection.All = true
-	} else if ev.Out != "" {
+	} else if ev.drawsSheets() {
 		p.Selection.First = shownImages - len(ev.outcomes[planIndex].Kept)
 	}
 	return p, nil

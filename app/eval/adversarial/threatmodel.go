@@ -8,6 +8,7 @@ import (
 	"mp/app/eval"
 	"mp/attack"
 	"mp/run/job"
+	"mp/run/result"
 )
 
 // threatModel is the norm and eps of adversarial training.
@@ -16,7 +17,7 @@ type threatModel struct {
 	eps  float64
 }
 
-func (t threatModel) String() string { return t.norm.String() + ", eps " + EpsText(t.eps) }
+func (t threatModel) String() string { return t.norm.String() + ", eps " + result.FormatEps(t.eps) }
 
 // trainingThreatModels returns the threat models that the networks were trained against. It skips
 // linf runs with this project's recipes: `mp attack` has always evaluated them at 8/255, and the

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"mp/app/eval"
+	"mp/run/result"
 )
 
 func TestDefaultsFollowTrainingThreatModel(t *testing.T) {
@@ -52,7 +53,7 @@ func TestDefaultsFollowTrainingThreatModel(t *testing.T) {
 		got := fmt.Sprint(err)
 		if err == nil {
 			o := plans[0].options
-			got = fmt.Sprintf("%s %s step %s", o.Norm, EpsText(o.Eps), EpsText(o.StepSize))
+			got = fmt.Sprintf("%s %s step %s", o.Norm, result.FormatEps(o.Eps), result.FormatEps(o.StepSize))
 		}
 		if !strings.Contains(got+" ", c.want+" ") {
 			t.Errorf("%+v: got %s", c, got)

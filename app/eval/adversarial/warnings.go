@@ -9,6 +9,7 @@ import (
 	"mp/data"
 	"mp/data/input"
 	"mp/run/job"
+	"mp/run/result"
 )
 
 // addDiagnostics sets the diagnostics of row, an attack's result, and the warnings that follow from
@@ -37,7 +38,7 @@ func (r *Result) Warnings() []string {
 	for i, row := range slices.Concat(r.Rows, r.Curve) {
 		subject, point := row.Attack, i >= len(r.Rows)
 		if point {
-			subject += fmt.Sprintf(" (eps %s, steps %d)", EpsText(row.Eps), row.Steps)
+			subject += fmt.Sprintf(" (eps %s, steps %d)", result.FormatEps(row.Eps), row.Steps)
 		}
 		if row.Checkpoint != "" {
 			subject += " on " + row.Checkpoint

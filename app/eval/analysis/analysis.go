@@ -28,6 +28,7 @@ import (
 	"mp/run/job"
 	"mp/run/metrics/classification"
 	"mp/run/metrics/score"
+	"mp/run/metrics/tensorboard"
 	"mp/run/result"
 )
 
@@ -101,6 +102,9 @@ func Update(ctx context.Context, host eval.Host, c Config) error {
 		if err := a.writeSaliency(ctx); err != nil {
 			return err
 		}
+	}
+	if err := tensorboard.ShowResults(c.Run); err != nil { // adds those of earlier releases
+		s.Warn(err.Error())
 	}
 	return a.removeStaleImages()
 }

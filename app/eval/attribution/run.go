@@ -47,8 +47,6 @@ func (c Config) validate() error {
 	switch {
 	case len(c.Checkpoints) == 0:
 		return eval.Invalid("%w", eval.ErrNoCheckpoint)
-	case c.Out == "" && c.Maps == "" && !c.Scores:
-		return eval.Invalid("no output requested: use --out DIR, --scores or --maps FILE.safetensors")
 	case c.Precision != job.FP32 && c.Precision != measure.FP64:
 		return eval.Invalid("--precision %q: must be %s or %s", c.Precision, job.FP32, measure.FP64)
 	case c.Images < 0 || c.Batch < 1:
@@ -143,6 +141,11 @@ func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
 // runOne explains one checkpoint, together with Config.Against if it is set, and writes its results
 // to out.
 func runOne(ctx context.Context, s *eval.Session, c Config, out string) (*Result, error) {
+	recorder := eval.NewRecorder(s.Networks[0])
+	hasOutput := out != "" || c.Maps != "" || c.Scores
+	if !hasOutput && recorder.Dir == "" {
+		return nil, eval.Invalid("no output requested: use --out DIR, --scores or --maps FILE.safetensors")
+	}
 	x, err := NewExplainer(ctx, s, c)
 	if err != nil {
 		return nil, err
@@ -156,9 +159,6 @@ func runOne(ctx context.Context, s *eval.Session, c Config, out string) (*Result
 			for _, f := range explanations {
 				r.Maps = append(r.Maps, f.stats(s, i, m.Name)...)
 			}
-		}
-		if out == "" {
-			return nil
 		}
 		return sheets.add(b, explanations)
 	})
@@ -183,6 +183,16 @@ func runOne(ctx context.Context, s *eval.Session, c Config, out string) (*Result
 			}
 			m.scores.fillRow(&row, n.randomizer)
 			r.Rows = append(r.Rows, row)
+		}
+	}
+	if recorder.Dir != "" && r.Images > 0 {
+		err := c.record(recorder, r, sheets)
+		if err != nil && !hasOutput {
+			return nil, fmt.Errorf("store the maps in the run: %w; use --out DIR", err)
+		}
+		s.WarnIfUnrecorded(err)
+		if !hasOutput {
+			s.Note("the first maps are in the run's report, web page and TensorBoard; --out DIR writes all of them")
 		}
 	}
 	if out != "" && r.Images > 0 {

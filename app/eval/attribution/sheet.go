@@ -20,13 +20,16 @@ const (
 // sheetWriter collects tiles and writes each full contact sheet as sheet-001.png and so on.
 type sheetWriter struct {
 	session *eval.Session
-	dir     string
+	dir     string // empty: only sample is kept
 	files   []string
+	sample  preview.Sheet // of the first recordedImages
 
-	tiles       []preview.Tile
-	columns     int
-	first, last string // names of images
-	legend      string // identifies the networks, if there are two
+	tiles         []preview.Tile
+	columns       int
+	tilesPerImage int
+	images        int    // added so far
+	first, last   string // names of images
+	legend        string // identifies the networks, if there are two
 }
 
 // add appends the tiles of a batch: each image, then a heatmap and an overlay per network and
@@ -36,7 +39,12 @@ func (w *sheetWriter) add(b eval.Batch, explanations []Explanation) error {
 	if w.columns = perImage * max(1, sheetTiles/perImage); len(explanations) > 1 {
 		w.legend = "   ·   1: " + explanations[0].network + "   2: " + explanations[1].network
 	}
+	w.tilesPerImage = perImage
 	for i, image := range b.Images {
+		w.images++
+		if w.dir == "" && w.images > recordedImages {
+			break
+		}
 		if w.last = image.Name; len(w.tiles) == 0 {
 			w.first = image.Name
 		}
@@ -72,6 +80,9 @@ func (w *sheetWriter) add(b eval.Batch, explanations []Explanation) error {
 					preview.Tile{Pixels: m.Overlay(i, b.Image(k, i)), Size: size, Title: s.ClassName(int(f.explained[i])), Note: caption})
 			}
 		}
+		if w.images <= recordedImages {
+			w.sample = w.buildSheet()
+		}
 		if len(w.tiles) >= w.columns*sheetRows {
 			if err := w.flush(); err != nil {
 				return err
@@ -83,15 +94,20 @@ func (w *sheetWriter) add(b eval.Batch, explanations []Explanation) error {
 
 // flush writes the collected tiles, if there are any.
 func (w *sheetWriter) flush() error {
-	if len(w.tiles) == 0 {
+	if len(w.tiles) == 0 || w.dir == "" {
 		return nil
 	}
 	file := filepath.Join(w.dir, fmt.Sprintf("sheet-%03d.png", len(w.files)+1))
-	sheet := preview.Sheet{
+	sheet := w.buildSheet()
+	w.files = append(w.files, file)
+	w.tiles = nil
+	return eval.WriteSheet(file, sheet)
+}
+
+func (w *sheetWriter) buildSheet() preview.Sheet {
+	return preview.Sheet{
 		Title: "Attribution maps", Columns: w.columns, Tiles: w.tiles,
 		Subtitle: fmt.Sprintf("%s to %s   ·   captions: true class (if known) under images, explained class under overlays%s",
 			w.first, w.last, w.legend),
 	}
-	w.files, w.tiles = append(w.files, file), nil
-	return eval.WriteSheet(file, sheet)
 }

@@ -5,6 +5,7 @@ import { Curves } from './curves.js';
 import { clusterAnswers, learningAnswers } from './answers.js';
 import { lastElement, modelName } from './runlist.js';
 import { Results } from './results.js';
+import { showStored } from './stored.js';
 import { showTabs } from './tabs.js';
 import { Timeline } from './timeline.js';
 import { controls } from './steer.js';
@@ -26,7 +27,11 @@ const results = new Results(address);
 
 document.title = `${name} · mp`;
 text($('name'), name);
-showTabs(tab => tab === 'results' && results.load());
+showTabs(tab => {
+  if (tab !== 'results') return;
+  showStored(address);
+  results.load();
+});
 
 // Pieces of the page that wait to be drawn.
 const due = new Set();

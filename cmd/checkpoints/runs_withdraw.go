@@ -1,0 +1,58 @@
+package checkpoints
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"mp/cmd/cli"
+	"mp/internal/badinput"
+	"mp/internal/shell"
+	"mp/run/metrics/tensorboard"
+	"mp/run/result"
+)
+
+func newWithdrawCommand(e *cli.Env) *cobra.Command {
+	var source runSource
+	c := &cobra.Command{
+		Use:   "withdraw NAME|DIR ID...",
+		Short: "Exclude stored results of a run from reports and tables",
+		Long: "Withdraw results of a run, so that reports, tables and TensorBoard omit them, and list the run's results. " +
+			"Nothing is deleted. To get a result back, repeat the command or the grid that computed it.",
+		Example: "  mp runs withdraw first 3fa9c1d2\n  mp runs withdraw job-3 3fa9c1d2 --coordinator 10.0.0.1:7070",
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) < 2 {
+				return errors.New("expected a run and the IDs of its results, which `mp runs results NAME` lists")
+			}
+			return nil
+		},
+		RunE: func(c *cobra.Command, args []string) error {
+			records, release, err := source.openRecords(e, c, args[0])
+			if err != nil {
+				return err
+			}
+			defer release()
+
+			err = result.Read(records.Dir, nil).Withdraw(args[1:])
+			if errors.As(err, new(*badinput.Error)) {
+				return fmt.Errorf("%w; `%s` lists the IDs", err, shell.Command("mp runs results {}", args[0]))
+			}
+			if err != nil {
+				return err
+			}
+
+			if records.Job == "" {
+				err = tensorboard.ShowResults(records.Dir)
+			} else {
+				err = records.Upload(c.Context(), source.cluster.Target)
+			}
+			if err != nil {
+				return err
+			}
+			return printResults(e, result.Read(records.Dir, nil).List())
+		},
+	}
+	source.addFlags(c.Flags())
+	return c
+}

@@ -1,0 +1,86 @@
+package tensorboard
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"mp/internal/atomicfile"
+	"mp/internal/fspath"
+	"mp/internal/owned"
+	"mp/internal/rundir"
+	"mp/run/metrics"
+	"mp/run/result"
+)
+
+var unsafeInName = regexp.MustCompile(`[^a-z0-9_-]+`)
+
+// ShowResults gives each current result of the run in dir a TensorBoard run, and removes those of the others.
+func ShowResults(dir string) (failures error) {
+	store := result.Read(dir, nil)
+	parent := filepath.Join(dir, rundir.ResultEventsFolder)
+
+	isCurrent := map[string]bool{}
+	for _, record := range store.Current() {
+		for _, line := range record.Summarize() {
+			name := fmt.Sprintf("%.60s-%s", unsafeInName.ReplaceAllString(strings.ToLower(line.Name), "_"), record.ShortID())
+			isCurrent[name] = true
+
+			file := filepath.Join(parent, name, fmt.Sprintf("events.out.tfevents.%010d.result", max(record.Time.Unix(), 0)))
+			if !fspath.Exists(file) {
+				failures = errors.Join(failures, writeEventFile(file, newResultEvent(store, record, line)))
+			}
+		}
+	}
+
+	entries, _ := os.ReadDir(parent) // a run without results has none
+	for _, entry := range entries {
+		if entry.IsDir() && !isCurrent[entry.Name()] {
+			failures = errors.Join(failures, owned.Match(rundir.ResultEventsPattern).Remove(filepath.Join(parent, entry.Name())))
+		}
+	}
+	if failures != nil {
+		return fmt.Errorf("show the results in TensorBoard: %w", failures)
+	}
+	return nil
+}
+
+// newResultEvent returns the figures and pictures of a line, at the update of its weights.
+func newResultEvent(store result.Store, record result.Record, line result.Line) tfEvent {
+	header, _ := store.Checkpoint(record.Weights) // a benchmark has none
+	event := tfEvent{time: record.Time, step: int(header.Meta.Step)}
+	for _, name := range slices.Sorted(maps.Keys(line.Figures)) {
+		event.values = append(event.values, scalarValue(record.Kind()+"/"+name, line.Figures[name]))
+	}
+
+	hasOnlySheets := len(record.Sheets()) == len(record.Pictures) // as the output folders of earlier releases
+	for _, picture := range record.Pictures {
+		if hasOnlySheets {
+			picture.Tag = map[string]string{result.KindAttack: metrics.TagAdversarial, result.KindExplanation: metrics.TagSaliency}[record.Kind()]
+		}
+		if picture.Name != line.Name || picture.Tag == "" {
+			continue
+		}
+		content, _ := store.ReadPicture(picture) // the figures are shown without a lost picture
+		if value, err := imageValue(picture.Tag, content); err == nil {
+			event.values = append(event.values, value)
+		}
+	}
+	return event
+}
+
+func writeEventFile(path string, event tfEvent) error {
+	if len(event.values) == 0 {
+		return nil
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+	header := tfEvent{time: event.time}
+	return atomicfile.Write(path, append(encodeRecord(header.encode()), encodeRecord(event.encode())...), 0o644)
+}

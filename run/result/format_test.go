@@ -1,0 +1,11 @@
+package result
+
+import "testing"
+
+func TestFormatEps(t *testing.T) {
+	for eps, want := range map[float64]string{.1: "0.1", .3: "0.3", 8. / 255: "8/255", .5 / 255: "0.5/255", .0123: "0.0123", 1: "1"} {
+		if got := FormatEps(eps); got != want {
+			t.Errorf("FormatEps(%g) = %s, want %s", eps, got, want)
+		}
+	}
+}
