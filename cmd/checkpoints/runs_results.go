@@ -1,6 +1,7 @@
 package checkpoints
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -9,6 +10,7 @@ import (
 
 	"mp/app/admin/fetch"
 	"mp/cmd/cli"
+	"mp/internal/badinput"
 	"mp/internal/plain"
 	"mp/internal/table"
 	"mp/run"
@@ -51,6 +53,9 @@ func (s *runSource) openRecords(e *cli.Env, c *cobra.Command, name string) (reco
 	records.Dir, err = e.FindRun(s.parent, name)
 	if err == nil {
 		_, err = run.Open(records.Dir)
+	}
+	if errors.As(err, new(run.NotFoundError)) {
+		err = badinput.New(err.Error())
 	}
 	return records, func() {}, err
 }

@@ -125,12 +125,12 @@ func (s *Store) assignStates(isWithdrawn map[string]bool) {
 		switch {
 		case isWithdrawn[r.ID]:
 			r.State = Withdrawn
+		case isAnswered[r.repetitionKey()]:
+			r.State = Repeated
 		case !s.hasWeightsOf(r):
 			r.State = Outdated
 		case isSuperseded:
 			r.State = Superseded
-		case isAnswered[r.repetitionKey()]:
-			r.State = Repeated
 		default:
 			r.State = Current
 			newestImages[r.Images.Selection] = cmp.Or(newestImages[r.Images.Selection], r.Images.SHA256)
