@@ -99,7 +99,8 @@ type Method struct {
 	Name             string
 	Hyperparameters  map[string]string
 	Warnings         []string // of the export
-	Text             string   // the file without its warnings, which name local paths
+	Text             string   // the file without Code and its warnings, which name local paths
+	Code             string   // hash of the Python code, whatever the hyperparameters; empty in an exported file
 	OperationsSHA256 string   // identifies the computation, whatever the function's name and Sizes
 
 	Sizes // for which it was traced
@@ -138,6 +139,7 @@ type file struct {
 	Constants []model.Constant `json:"constants"`
 	Values    [][]any          `json:"values"`
 	Warnings  []string         `json:"warnings,omitempty"`
+	Code      string           `json:"code,omitempty"`
 }
 
 // Read parses and validates the file of a training method. Its errors wrap ErrInvalid.
@@ -179,10 +181,11 @@ func read(text string, kind Kind) (*Method, error) {
 	}
 
 	m := &Method{
-		Name: f.Name, Hyperparameters: f.Hyperparameters, Warnings: f.Warnings,
+		Name: f.Name, Hyperparameters: f.Hyperparameters, Warnings: f.Warnings, Code: f.Code,
 		Kind: f.Kind, Sizes: f.Sizes, Views: 1, keyRows: map[int]int{}, hasFeatures: map[int]bool{},
 	}
 	f.Warnings = nil
+	f.Code = ""
 	canonical, err := json.Marshal(f)
 	if err != nil {
 		return nil, err

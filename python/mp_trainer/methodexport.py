@@ -21,6 +21,7 @@ from torch import Tensor
 
 from ._export.graph import ExportError
 from ._method.check import compare_trace, list_non_finite_warnings, list_shard_warnings
+from ._method.code import hash_code
 from ._method.mistakes import SHARD_SIZE_ADVICE, explain, may_depend_on_dataset
 from ._method.trace import Kind, Method, MethodGraph, Sizes, trace
 from ._method.warnings import list_likely_mistakes, read_variables
@@ -273,7 +274,10 @@ def _main(request: Mapping[str, Any]) -> None:
         optional = request.get("optional") or ()
         arguments |= {key: value for key, value in values.items() if key not in optional}
     try:
-        _write(request["output"], describe(function, arguments, request["sizes"], kind))
+        described = describe(function, arguments, request["sizes"], kind)
+        if kind == "training":
+            described["code"] = hash_code(function)
+        _write(request["output"], described)
     except ExportError as error:
         # A trial has made-up sizes, which a valid function may reject in many ways.
         may_need_sizes = isinstance(error, SizeError) or isinstance(

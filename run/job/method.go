@@ -16,6 +16,7 @@ type MethodOptions struct {
 	MethodGraph   string `yaml:"method-graph,omitempty" json:"method-graph,omitempty"` // the method file, encoded like Spec.Graph
 	MethodSHA256  string `yaml:"method-sha256,omitempty" json:"method-sha256,omitempty"`
 	MethodSource  string `yaml:"method-source,omitempty" json:"method-source,omitempty"` // MethodRequest when MethodGraph was made
+	MethodCode    string `yaml:"method-code,omitempty" json:"method-code,omitempty"`
 	TeacherSHA256 string `yaml:"teacher-sha256,omitempty" json:"teacher-sha256,omitempty"`
 	TeacherSize   int    `yaml:"teacher-size,omitempty" json:"teacher-size,omitempty"`
 }
@@ -56,6 +57,11 @@ func methodOptions() []Option {
 			Name: "method-source", Field: func(s *Spec) any { return &s.MethodSource }, Hidden: true, Optional: true,
 			Help:    "file and hyperparameters that the training method was made from",
 			applies: withMethod, traits: NotInFingerprint | NotAChange,
+		},
+		{
+			Name: "method-code", Field: func(s *Spec) any { return &s.MethodCode }, Hidden: true, Optional: true,
+			Help:    "hash of the training method's Python code, whatever its hyperparameters",
+			applies: withMethod, traits: NotInFingerprint | NotAChange | SafeToIgnore,
 		},
 		{
 			Name: "teacher-sha256", Field: func(s *Spec) any { return &s.TeacherSHA256 }, Hidden: true, Optional: true,

@@ -33,6 +33,7 @@ func EmbedMethod(spec *job.Spec, m *method.Method) (err error) {
 			job.ErrConfig, spec.TrainingMethod, len(spec.MethodGraph)>>10, maxMethodBytes>>10)
 	}
 	spec.MethodSHA256 = method.Digest(m.Text)
+	spec.MethodCode = m.Code
 	spec.MethodSource = spec.MethodRequest()
 	return nil
 }

@@ -27,6 +27,7 @@ def method_flags(options: Mapping[str, Any], dry_run: Callable[[Mapping[str, Any
     if not callable(method):
         return {**options, "hyperparameters": _format_pairs(hyperparameters)}
     from ..methodexport import SizeError, describe, warn_of
+    from .code import hash_code
 
     if not isinstance(hyperparameters, Mapping):
         raise TypeError("the hyperparameters of a function must be a dict")
@@ -49,7 +50,7 @@ def method_flags(options: Mapping[str, Any], dry_run: Callable[[Mapping[str, Any
     )
     folder.mkdir(parents=True, exist_ok=True)
     path = folder / (re.sub(r"\W", "", described["name"]) + ".json")
-    path.write_text(text, encoding="utf-8")
+    path.write_text(json.dumps(described | {"warnings": [], "code": hash_code(method)}), encoding="utf-8")
     return {**options, "training_method": path, "hyperparameters": None}
 
 
