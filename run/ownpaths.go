@@ -51,7 +51,7 @@ func ownPaths(dir string) owned.Paths {
 	add(cluster, `coordinator\.log(\.old)?`, `nats/(lock|port|room)`)
 	add(cluster+rundir.RaftFolder, `raft\.db`, `format\.json`, `snapshots/\d+-\d+-\d+(\.tmp)?/(meta\.json|state\.bin)`)
 	add(stream, streamFile, `(msgs|__msgs__)/`+streamFile, `obs/.+/`+streamFile)
-	add(rundir.InputsFolder, rundir.SplitRecordPattern+part)
+	add(rundir.InputsFolder, rundir.SplitRecordPattern+part, rundir.ParentRecordPattern+part)
 	add(path.Join(rundir.InputsFolder, storedInputPattern), singleFileName+`(\.[^.]*)?`, rundir.CheckpointFilePattern)
 	add(path.Join(rundir.InputsFolder, storedInputPattern, rundir.BestFile), rundir.CheckpointFilePattern)
 	spec, _ := Spec(dir) // without a job, all uploaded inputs are kept

@@ -63,6 +63,9 @@ func (p Plan) storeInputs(c *localcluster.Config) (err error) {
 		if err := run.StoreInitial(c.Directory, p.Spec); err != nil {
 			return err
 		}
+		if err := p.writeParentRecord(c.Directory); err != nil {
+			return err
+		}
 	}
 	if isReplay := p.Spec.Replay != ""; isReplay || p.Spec.Teacher == "" { // mp verify must not change the run's inputs
 		return nil

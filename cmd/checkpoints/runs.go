@@ -3,6 +3,8 @@ package checkpoints
 import (
 	"fmt"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -13,6 +15,7 @@ import (
 	"mp/internal/rundir"
 	"mp/internal/table"
 	"mp/run"
+	"mp/run/experiment"
 	"mp/run/job"
 )
 
@@ -36,7 +39,7 @@ func NewRunsCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:     "runs",
 		Short:   "List or remove runs, or print a table of their results",
-		Long:    "List the runs in --runs with their accuracy and size, or remove them with --remove or --older-than. Nothing is deleted without --yes, and active runs are never deleted.",
+		Long:    "List the runs in --runs with their clean and robust accuracy, their size and the options that differ, or remove them with --remove or --older-than. Nothing is deleted without --yes, and active runs are never deleted.",
 		Example: "  mp runs\n  mp runs --older-than 30d\n  mp runs --remove 20260102-030405-first --yes",
 		Args: func(c *cobra.Command, args []string) error {
 			if len(o.Names) > 0 && len(args) > 0 && rundir.Is(args[0]) {
@@ -82,21 +85,51 @@ func printRuns(e *cli.Env, result prune.RunList, deleted bool) error {
 		fmt.Fprintf(e.Human(), "no runs in %s\n", result.Dir)
 		return nil
 	}
-	rows := [][]string{{"run", "model", "epochs", "best top-1", "size", "last modified", ""}}
+
+	var legend robustLegend
+	rows := [][]string{{"run", "best top-1", "robust", "model", "epochs", "size", "last modified", "", "options that differ"}}
 	for _, r := range result.Runs {
-		rows = append(rows, formatRunRow(r, cli.InUseNote(r.InUse)))
+		rows = append(rows, formatRunRow(r, legend.format(r.Robust), cli.InUseNote(r.InUse)))
 	}
 	for _, r := range result.Removed {
-		rows = append(rows, formatRunRow(r, cli.RemovalNote(deleted)))
+		rows = append(rows, formatRunRow(r, legend.format(r.Robust), cli.RemovalNote(deleted)))
 	}
-	fmt.Fprint(e.Human(), table.Align("", rows, false, false, true, true, true))
+	fmt.Fprint(e.Human(), table.Align("", rows, false, true, true, false, true, true))
+
+	if len(legend) > 0 {
+		fmt.Fprintln(e.Human(), "\nRobust accuracy is the worst case of these attacks; `mp runs table` has all results.")
+	}
+	for i, c := range legend {
+		text := fmt.Sprintf("[%d] %s: %s; %s weights; images: %s; %s", i+1, c.Threat, c.Attacks, c.Weights, c.Images, c.Evaluation)
+		fmt.Fprintln(e.Human(), plain.Escape(strings.TrimSuffix(text, "; ")))
+	}
 	return nil
 }
 
-func formatRunRow(r prune.Run, note string) []string {
+// robustLegend lists the conditions of the printed robust accuracies.
+type robustLegend []experiment.Conditions
+
+// format returns a run's first robust accuracy with the number of its conditions, which it adds to the legend.
+func (l *robustLegend) format(all []experiment.RobustAccuracy) string {
+	if len(all) == 0 {
+		return ""
+	}
+	if !slices.Contains(*l, all[0].Conditions) {
+		*l = append(*l, all[0].Conditions)
+	}
+	return fmt.Sprintf("%.2f %% [%d]", all[0].Top1, slices.Index(*l, all[0].Conditions)+1)
+}
+
+func formatRunRow(r prune.Run, robust, note string) []string {
 	top1 := ""
 	if r.BestTop1 > 0 {
 		top1 = fmt.Sprintf("%.2f %%", r.BestTop1)
 	}
-	return []string{r.Name, r.Model, fmt.Sprint(r.Epochs), top1, cli.FormatSize(r.Bytes), r.Modified.Format(cli.MinuteLayout), note}
+	options := slices.DeleteFunc(slices.Clone(r.Options), func(o experiment.Option) bool {
+		return o == experiment.Option{Name: "model", Value: r.Model} || o == experiment.Option{Name: "epochs", Value: fmt.Sprint(r.Epochs)}
+	})
+	return []string{
+		r.Name, top1, robust, r.Model, fmt.Sprint(r.Epochs), cli.FormatSize(r.Bytes), r.Modified.Format(cli.MinuteLayout), note,
+		experiment.JoinOptions(options),
+	}
 }

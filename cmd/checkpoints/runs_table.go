@@ -23,12 +23,12 @@ func newTableCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "table [NAME|DIR...]",
 		Short: "Print clean and robust accuracy, averaged over seeds",
-		Long: "Group the runs that differ only in their seed, and print the options that differ, with the mean, sample standard deviation and count of clean and robust accuracy. " +
+		Long: "Group the runs that differ only in their seed, and print the mean, sample standard deviation and count of clean and robust accuracy, and the options in which they or their parents differ. " +
 			"An image is robust if it resists every attack that mp attack has run on those weights with the same threat model. " +
 			"Results for different images, weights, threat models or attacks get separate rows. Failed, unfinished and duplicate runs are listed, and not averaged.\n\n" +
 			"NAME selects a grid, or all runs with that name; it may be a shell pattern, or with --coordinator a job's ID. " +
 			"DIR is a run, a folder of runs, or the --out folder of an attack. Without arguments, the table has all runs.",
-		Example: "  mp runs table\n  mp runs table compare --format latex --coordinator 10.0.0.1:7070\n  mp runs table 'trades*' --attack apgd-ce,apgd-t --format csv",
+		Example: "  mp runs table\n  mp runs table compare --columns eps\n  mp runs table compare --format latex --coordinator 10.0.0.1:7070\n  mp runs table 'trades*' --attack apgd-ce,apgd-t --format csv",
 		Args:    cobra.ArbitraryArgs,
 		RunE: func(c *cobra.Command, args []string) (err error) {
 			if err := cmp.Or(experiment.CheckFormat(format), config.Validate()); err != nil {
@@ -48,6 +48,7 @@ func newTableCommand(e *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			config.Selectors = args
 			t, err := experiment.NewTable(runs, config)
 			if err != nil {
 				return err
@@ -59,6 +60,8 @@ func newTableCommand(e *cli.Env) *cobra.Command {
 	f.SortFlags = false
 	f.StringVar(&format, "format", "text", "text, csv, markdown, latex or json; with --json, the table in this format is the field formatted")
 	f.Lookup("format").Annotations = map[string][]string{cli.FlagChoices: experiment.Formats()}
+	f.StringSliceVar(&config.Columns, "columns", nil, "give each attack, each eps or both (attack,eps) a column of robust accuracy; default: one worst case per row")
+	f.Lookup("columns").Annotations = map[string][]string{cli.FlagChoices: experiment.ColumnChoices()}
 	f.StringSliceVar(&config.Attacks, "attack", nil, "comma-separated attacks whose results count; default: all")
 	f.StringVar(&config.Weights, "weights", "", "weights whose results count: best or last; default: all that were attacked, else best")
 	f.StringVar(&parent, "runs", cli.DefaultRuns, "directory in which runs are looked up by name")

@@ -42,7 +42,7 @@ func (svc *Service) FindDamagedResults(ctx context.Context, j *mppb.Job, outcome
 		svc.mirror.forget(j.Directory, f.Path)
 		err := svc.mirror.ensureLocal(ctx, j.Id, j.Directory, f)
 		isTolerated := toleratesLoss && files.CheckpointOf(f.Path) != latest
-		isDispensable := rundir.IsSplitRecord(f.Path) || isTolerated
+		isDispensable := rundir.IsSplitRecord(f.Path) || rundir.IsParentRecord(f.Path) || isTolerated
 		if lost, ok := errors.AsType[*lostError](err); ok && isDispensable {
 			findings.Warnings = append(findings.Warnings, lost.Error())
 		} else if ok {

@@ -168,6 +168,10 @@ func readAttackOutput(files fs.FS, folder string) ([]Attack, error) {
 func (r *Run) collectAttacks() {
 	problems := slices.Clone(r.results.Problems)
 	for _, record := range r.results.Records {
+		isOfGrid := r.results.Plan != nil && record.Request != "" // Table.Superseded lists those
+		if record.State == result.Superseded && len(record.Attacks) > 0 && !isOfGrid {
+			r.notes = append(r.notes, "an earlier attack is superseded, because its images or labels have changed; `mp runs results` lists it")
+		}
 		if record.State != result.Current && record.State != result.Outdated {
 			continue
 		}

@@ -8,6 +8,7 @@ import (
 
 // Curves holds the metrics of a group's finished runs over the epochs.
 type Curves struct {
+	Name    string             `json:"name"`  // of the group's runs
 	Label   string             `json:"label"` // the group's options
 	Count   int                `json:"count"` // seeds
 	Metrics map[string][]Point `json:"metrics"`
@@ -23,12 +24,14 @@ type Point struct {
 // logged, because the seeds that stop early are no random sample.
 func (t *Table) Curves() []Curves {
 	all := []Curves{}
+	options := newOptionPrinter(t.groups, t.Options)
 	for _, g := range t.groups {
-		seeds := collect(keepNewest(g.listDone(), func(r *Run) uint64 { return r.spec.Seed }), (*Run).listMetrics)
+		seeds := collect(keepNewest(g.listDone(), func(r *Run) *Run { return r }), (*Run).listMetrics)
 		if len(seeds) == 0 {
 			continue
 		}
-		c := Curves{Label: cmp.Or(g.options.describe(t.Options), "defaults"), Count: len(seeds), Metrics: map[string][]Point{}}
+		label := cmp.Or(JoinOptions(options.listChosen(g)), "defaults")
+		c := Curves{Name: labelRuns(g.listDone()), Label: label, Count: len(seeds), Metrics: map[string][]Point{}}
 		for _, at := range slices.SortedFunc(maps.Keys(seeds[0]), func(a, b metricAt) int { return cmp.Compare(a.epoch, b.epoch) }) {
 			if s := summarize(collect(seeds, func(logged map[metricAt]*float64) *float64 { return logged[at] })); s != nil {
 				c.Metrics[at.name] = append(c.Metrics[at.name], Point{Epoch: at.epoch, Statistic: *s})

@@ -2,43 +2,113 @@ package experiment
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
+	"regexp"
 	"slices"
-	"strings"
 
 	"mp/run/job"
 )
 
-// group holds runs that differ only in their seed, oldest first.
+// group holds runs that differ only in their seeds and those of their ancestors, oldest first.
 type group struct {
-	options values
+	stages  []stage // of the runs and of their ancestors
+	options values  // of all stages, with their prefixes
 	runs    []*Run
+}
+
+func (g group) findStage(prefix string) (stage, bool) {
+	i := slices.IndexFunc(g.stages, func(s stage) bool { return s.prefix == prefix })
+	if i < 0 {
+		return stage{}, false
+	}
+	return g.stages[i], true
+}
+
+// isChosen reports whether the user set one of g.options.
+func (g group) isChosen(name string) bool {
+	prefix, option := splitPrefix(name)
+	s, ok := g.findStage(prefix)
+	return ok && s.findOrigin(option) == originUser
+}
+
+var stagePrefix = regexp.MustCompile(`^((` + parentPath + `|` + teacherPath + `)\.)*`)
+
+// splitPrefix divides the name of one of a group's options into its stage's prefix and the rest.
+func splitPrefix(name string) (prefix, option string) {
+	prefix = stagePrefix.FindString(name)
+	return prefix, name[len(prefix):]
 }
 
 // groupRuns groups the runs whose job is known.
 func groupRuns(runs []*Run) []group {
 	runs = slices.DeleteFunc(slices.Clone(runs), func(r *Run) bool { return r.options == nil })
-	automatic := slices.DeleteFunc(machineOptions(), func(name string) bool {
-		return slices.ContainsFunc(runs, func(r *Run) bool { return r.spec.IsExplicit(name) })
+	lineages := collect(runs, (*Run).listStages)
+	for _, lineage := range lineages {
+		for i := range lineage {
+			lineage[i].Options = maps.Clone(lineage[i].Options)
+		}
+	}
+	guessDatasets(runs, lineages)
+	for _, stages := range listGenerations(lineages) {
+		dropMachineOptions(stages)
+		unifyPaths(collect(stages, func(s stage) values { return s.Options }))
+	}
+
+	single := make([]group, len(runs))
+	for i, r := range runs {
+		single[i] = group{stages: lineages[i], options: flattenOptions(lineages[i]), runs: []*Run{r}}
+	}
+	return collect(groupBy(single, func(g group) string { return g.options.key() }), func(same []group) group {
+		merged := same[0]
+		merged.runs = collect(same, func(g group) *Run { return g.runs[0] })
+		return merged
 	})
-	options := map[*Run]values{}
-	datasets := values{} // the newest hash, by path
+}
+
+// listGenerations returns the stages with equal prefixes, nearest first.
+func listGenerations(lineages [][]stage) [][]stage {
+	generations := groupBy(slices.Concat(lineages...), func(s stage) string { return s.prefix })
+	slices.SortFunc(generations, func(a, b []stage) int { return cmp.Compare(a[0].prefix, b[0].prefix) })
+	return generations
+}
+
+func flattenOptions(lineage []stage) values {
+	all := values{}
+	for _, s := range lineage {
+		for name, value := range s.Options {
+			all[s.prefix+name] = value
+		}
+	}
+	return all
+}
+
+// guessDatasets gives a run that never started the newest hash of its dataset. It has no figures, so a guess is harmless.
+func guessDatasets(runs []*Run, lineages [][]stage) {
+	packing := packingOptions()
+	hashes := values{}
 	for _, r := range runs {
-		options[r] = r.options.without(automatic...)
 		if hash := r.options[dataHash]; hash != "" {
-			datasets[r.options.keyOf(packingOptions())] = hash
+			hashes[r.options.keyOf(packing)] = hash
 		}
 	}
-	for _, r := range runs {
-		// A run that never started has no figures, so a guess at its dataset is harmless.
+	for i, r := range runs {
 		if !r.IsDone() && r.options[dataHash] == "" {
-			options[r][dataHash] = datasets[r.options.keyOf(packingOptions())]
+			lineages[i][0].Options[dataHash] = hashes[r.options.keyOf(packing)]
 		}
 	}
-	unifyPaths(collect(runs, func(r *Run) values { return options[r] }))
-	return collect(groupBy(runs, func(r *Run) string { return options[r].key() }), func(same []*Run) group {
-		return group{options: options[same[0]], runs: same}
-	})
+}
+
+// dropMachineOptions deletes those of machineOptions that no stage sets explicitly.
+func dropMachineOptions(stages []stage) {
+	for _, name := range machineOptions() {
+		if slices.ContainsFunc(stages, func(s stage) bool { return s.Spec.IsExplicit(name) }) {
+			continue
+		}
+		for _, s := range stages {
+			delete(s.Options, name)
+		}
+	}
 }
 
 // packingOptions returns the options that determine the hash of an unchanged dataset.
@@ -68,68 +138,13 @@ func unifyPaths(all []values) {
 	}
 }
 
-// selectColumns divides the options that differ into those that distinguish the groups, and the defaults and constants that
-// follow from these. It omits a hash that only repeats what the name of its input shows.
-func selectColumns(groups []group) (shown, implied []string) {
-	all := collect(groups, func(g group) values { return g.options })
-	differing := listDifferences(all...)
-	slices.SortStableFunc(differing, compareOptionNames)
-	causes := namesByHash()
-	causes[dataHash] = packingOptions()
-	for _, name := range differing {
-		if strings.HasPrefix(name, hyperparameterPrefix) {
-			causes["method-sha256"] = append(causes["method-sha256"], name)
-		}
-	}
-	var defaults []string
-	for _, name := range differing {
-		switch by, isHash := causes[name]; {
-		case isHash && isDetermined(all, name, by):
-		case isConstantOfMethod(all, name):
-			defaults = append(defaults, name)
-		case isHash || slices.ContainsFunc(groups, func(g group) bool { return !g.runs[0].isDefault(name) }):
-			shown = append(shown, name)
-		default:
-			defaults = append(defaults, name)
-		}
-	}
-	for _, name := range defaults {
-		if isDetermined(all, name, shown) {
-			implied = append(implied, name)
-		} else {
-			shown = append(shown, name)
-		}
-	}
-	slices.SortStableFunc(shown, compareOptionNames)
-	return shown, implied
-}
-
-// isConstantOfMethod reports whether an option belongs to some training methods, and has one value in all their runs.
-func isConstantOfMethod(all []values, name string) bool {
-	belongsToMethod := strings.HasPrefix(name, "adv-") || strings.HasPrefix(name, hyperparameterPrefix)
-	set := slices.DeleteFunc(slices.Clone(all), func(v values) bool { return v[name] == "" })
-	return belongsToMethod && isDetermined(set, name, nil) && isDetermined(all, name, []string{"adversarial", "training-method"})
-}
-
-// compareOptionNames orders options as in printed configurations, followed by the table's own.
-func compareOptionNames(a, b string) int {
-	position := func(name string) int {
-		if strings.HasPrefix(name, hyperparameterPrefix) {
-			name = "hyperparameters"
-		}
-		if i := findOption(name); i >= 0 {
-			return i
-		}
-		return len(job.Options())
-	}
-	return cmp.Compare(position(a), position(b))
-}
+// seedKey is equal for the duplicates in a group.
+func (r *Run) seedKey() string { return fmt.Sprint(r.listSeeds()) }
 
 // keepNewest returns the last item for each seed, ordered by seed.
-func keepNewest[T any](items []T, seed func(T) uint64) []T {
-	newest := map[uint64]T{}
-	for _, item := range items {
-		newest[seed(item)] = item
-	}
-	return collect(slices.Sorted(maps.Keys(newest)), func(seed uint64) T { return newest[seed] })
+func keepNewest[T any](items []T, run func(T) *Run) []T {
+	bySeed := groupBy(items, func(item T) string { return run(item).seedKey() })
+	newest := collect(bySeed, func(same []T) T { return same[len(same)-1] })
+	slices.SortFunc(newest, func(a, b T) int { return slices.Compare(run(a).listSeeds(), run(b).listSeeds()) })
+	return newest
 }

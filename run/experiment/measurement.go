@@ -38,14 +38,23 @@ func (b *builder) measure(r *Run) []measurement {
 		slices.SortStableFunc(attacks, func(a, b Attack) int { return cmp.Compare(a.key(), b.key()) })
 		m := newMeasurement(r, attacks[0].conditions)
 		clean := collect(attacks, func(a Attack) result.ImageSet { return a.clean })
-		robust := collect(attacks, func(a Attack) result.ImageSet { return a.attacked })
-		if !attacks[0].isRandom {
-			robust = append(robust, clean...)
-		}
-		images := attacks[0].images
-		m.attacks, m.result.Clean, m.result.Robust = attacks, new(result.PercentInAll(images, clean...)), new(result.PercentInAll(images, robust...))
+		m.attacks = attacks
+		m.result.Clean = new(result.PercentInAll(attacks[0].images, clean...))
+		m.result.Robust = new(computeWorstCase(attacks))
 		return m
 	})
+}
+
+// computeWorstCase returns the percentage of the images that resist all attacks, which must have equal conditions.
+func computeWorstCase(attacks []Attack) float64 {
+	var sets []result.ImageSet
+	for _, a := range attacks {
+		sets = append(sets, a.attacked)
+		if !a.isRandom {
+			sets = append(sets, a.clean)
+		}
+	}
+	return result.PercentInAll(attacks[0].images, sets...)
 }
 
 // measureUnattacked returns the logged validation accuracy.
@@ -93,7 +102,7 @@ func (b *builder) selectAttacks(r *Run) (selected []Attack) {
 type describer struct {
 	showsImagesHash bool
 	conditions      []string            // the other conditions that differ
-	settings        map[string][]string // those that differ, by nameAndThreat
+	settings        map[string][]string // those that differ, by name and by nameAndThreat
 }
 
 func nameAndThreat(a Attack) string { return a.name + " " + a.conditions[threatKey] }
@@ -113,6 +122,10 @@ func newDescriber(all []measurement) describer {
 	d.conditions = append(listDifferences(others...), "smoothing")
 	for _, same := range groupBy(attacks, nameAndThreat) {
 		d.settings[nameAndThreat(same[0])] = listDifferences(collect(same, func(a Attack) values { return a.settings })...)
+	}
+	// Only the step size follows from eps. Any other difference must not pass for an effect of the threat model.
+	for _, same := range groupBy(attacks, func(a Attack) string { return a.name }) {
+		d.settings[same[0].name] = listDifferences(collect(same, func(a Attack) values { return a.settings.without("step_size") })...)
 	}
 	return d
 }
@@ -134,7 +147,7 @@ func (d describer) describe(m measurement) Conditions {
 // describeAttack describes one algorithm, which ran once with each of several random seeds.
 func (d describer) describeAttack(repeated []Attack) string {
 	a := repeated[0]
-	names := append([]string{"surrogate_sha256"}, d.settings[nameAndThreat(a)]...)
+	names := slices.Concat([]string{"surrogate_sha256"}, d.settings[a.name], d.settings[nameAndThreat(a)])
 	if steps := a.settings["steps"]; steps != "0" && steps != "1" {
 		names = append(names, "steps")
 	}

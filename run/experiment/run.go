@@ -42,7 +42,9 @@ type Run struct {
 	crash               string // why all workers exited since the last start, if they did
 	started             time.Time
 	spec                job.Spec
-	options             values // nil if the job is unknown
+	options             values     // nil if the job is unknown
+	content             values     // see stage
+	ancestors           []ancestor // nearest first
 
 	results     result.Store
 	epochs      []metrics.Epoch
@@ -53,6 +55,9 @@ type Run struct {
 
 // IsDone reports whether the run has finished training.
 func (r *Run) IsDone() bool { return r.state == jobstate.Done }
+
+// HasEnded reports whether the run's state can change only together with its files.
+func (r *Run) HasEnded() bool { return jobstate.HasEnded(r.state) || r.state == stateStopped }
 
 // NewUnreadableRun returns a run whose directory cannot be opened.
 func NewUnreadableRun(name string, err error) *Run {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 
 	"mp/internal/badinput"
 	"mp/run/checkpoint"
@@ -18,6 +17,9 @@ type Table struct {
 	Rows     []Row         `json:"rows"`
 	Excluded []ExcludedRun `json:"excluded"`
 	Notes    []Note        `json:"notes"`
+
+	Columns    []string      `json:"columns,omitempty"`    // the keys of Row.Columns, in order
+	Superseded []ExcludedRun `json:"superseded,omitempty"` // runs and attacks that their grid's file no longer describes
 
 	groups []group
 }
@@ -32,6 +34,12 @@ type Row struct {
 	Validation *Statistic    `json:"validation"` // clean, on all validation images
 	Runs       []RunResult   `json:"runs"`
 	Excluded   []ExcludedRun `json:"excluded"` // the runs with these options that are in no row
+
+	Columns   map[string]*Statistic `json:"columns,omitempty"`   // robust accuracies; see Config.Columns
+	Selection string                `json:"selection,omitempty"` // the metric and the images that selected the best weights
+
+	label string // names the runs
+	group group
 }
 
 // Conditions describe how the runs of a row were measured.
@@ -56,6 +64,9 @@ type RunResult struct {
 	Clean      *float64 `json:"clean"`
 	Robust     *float64 `json:"robust"`
 	Validation *float64 `json:"validation"`
+
+	Columns map[string]*float64 `json:"columns,omitempty"`
+	Parents []Parent            `json:"parents,omitempty"`
 }
 
 // ExcludedRun is a run that counts in no row.
@@ -76,12 +87,20 @@ type Config struct {
 	Weights string   // checkpoint.WeightsBest or WeightsLast; empty: all that were attacked, or else the best
 	Attacks []string // names; empty: all
 	Outputs []Attack // from outside the runs; each counts for the runs that have its weights
+
+	Columns   []string // of ColumnChoices: what gets its own column of robust accuracy
+	Selectors []string // by which the user named the runs
 }
 
 // Validate returns an error for invalid options.
 func (c Config) Validate() error {
 	if !slices.Contains([]string{"", checkpoint.WeightsBest, checkpoint.WeightsLast}, c.Weights) {
 		return badinput.New(fmt.Sprintf("--weights %q: must be best or last", c.Weights))
+	}
+	for _, name := range c.Columns {
+		if !slices.Contains(ColumnChoices(), name) {
+			return badinput.New(fmt.Sprintf("--columns %q: must be attack, eps or attack,eps", name))
+		}
 	}
 	return nil
 }
@@ -90,32 +109,55 @@ func (c Config) Validate() error {
 type builder struct {
 	Config
 	table    Table
-	measured []measurement  // one of each row's; zero for a row without runs
+	entries  [][]entry     // of each row
+	measured []measurement // those of one entry of each row
+	columns  []column
 	notes    map[string]int // index in table.Notes, by text
 }
 
-// NewTable summarizes runs. Every run is in a row or in Excluded.
+func newBuilder(c Config) *builder {
+	return &builder{Config: c, table: Table{Rows: []Row{}, Excluded: []ExcludedRun{}, Notes: []Note{}}, notes: map[string]int{}}
+}
+
+// prepareRuns returns copies of the runs for groupRuns, oldest first.
+func prepareRuns(runs []*Run) []*Run {
+	runs = completeLineages(runs)
+	slices.SortStableFunc(runs, func(a, b *Run) int { return cmp.Or(a.started.Compare(b.started), cmp.Compare(a.name, b.name)) })
+	return runs
+}
+
+// NewTable summarizes runs. Every run is in a row, in Excluded or in Superseded.
 func NewTable(runs []*Run, c Config) (*Table, error) {
-	runs = slices.SortedStableFunc(slices.Values(runs), func(a, b *Run) int { return cmp.Or(a.started.Compare(b.started), cmp.Compare(a.name, b.name)) })
-	b := builder{Config: c, table: Table{Rows: []Row{}, Excluded: []ExcludedRun{}, Notes: []Note{}}, notes: map[string]int{}}
+	b := newBuilder(c)
 	t := &b.table
+	runs = prepareRuns(runs)
 	for _, r := range runs {
-		if b.addNotes(r, r.notes...); r.options == nil {
+		b.addNotes(r, r.notes...)
+		if r.options == nil {
 			t.Excluded = append(t.Excluded, ExcludedRun{Run: r.name, State: r.state, Reason: r.reason})
 		}
 	}
+
 	t.groups = groupRuns(runs)
-	shown, implied := selectColumns(t.groups)
-	t.Options, t.Implied = append([]string{}, shown...), append([]string{}, implied...)
+	t.Options, t.Implied = selectColumns(t.groups)
 	slices.SortStableFunc(t.groups, func(a, b group) int {
-		return slices.CompareFunc(collect(shown, a.options.format), collect(shown, b.options.format), compareValues)
+		return slices.CompareFunc(collect(t.Options, a.options.format), collect(t.Options, b.options.format), compareValues)
 	})
+	b.noteContents()
 	for _, g := range t.groups {
 		b.addGroup(g)
 	}
-	describer := newDescriber(b.measured)
-	for i, m := range b.measured {
-		t.Rows[i].Conditions = describer.describe(m)
+
+	d := newDescriber(b.measured)
+	for i, entries := range b.entries {
+		if len(entries) > 0 {
+			b.fillRow(&t.Rows[i], entries, d)
+		}
+	}
+	slices.SortFunc(b.columns, compareColumns)
+	t.Columns = collect(b.columns, column.title)
+	if len(c.Columns) > 0 && len(t.Columns) == 0 {
+		b.addNoteToAll(runs, "there are no columns per attack or eps, because these runs have no results of attacks")
 	}
 	return t, cmp.Or(c.Validate(), b.checkSelection(runs))
 }
@@ -151,41 +193,62 @@ func (b *builder) addNotes(r *Run, texts ...string) {
 
 // addGroup adds a row for each way in which the group's runs were measured, or else an empty one.
 func (b *builder) addGroup(g group) {
-	sets := groupBy(b.measureGroup(g), measurement.key)
-	slices.SortFunc(sets, func(a, b []measurement) int { return cmp.Compare(a[0].key(), b[0].key()) })
+	sets := groupBy(b.measureGroup(g), entry.key)
+	slices.SortFunc(sets, func(a, b []entry) int { return cmp.Compare(a[0].key(), b[0].key()) })
 	for i, set := range sets {
-		sets[i] = keepNewest(set, func(m measurement) uint64 { return m.run.spec.Seed })
-		b.noteMachineOptions(sets[i])
+		sets[i] = keepNewest(set, entry.run)
+		b.measured = append(b.measured, sets[i][0]...)
 	}
-	empty := Row{Options: map[string]string{}, Runs: []RunResult{}, Excluded: listExcluded(g, slices.Concat(sets...))}
+
+	counted := collect(slices.Concat(sets...), entry.run)
+	row := Row{Options: map[string]string{}, Runs: []RunResult{}, Excluded: listExcluded(g, counted), label: labelRuns(g.runs), group: g}
 	for _, name := range slices.Concat(b.table.Options, b.table.Implied) {
-		empty.Options[name] = g.options.format(name)
+		row.Options[name] = g.options.format(name)
 	}
-	b.table.Excluded = append(b.table.Excluded, empty.Excluded...)
+	b.table.Excluded = append(b.table.Excluded, row.Excluded...)
+
 	if len(sets) == 0 {
-		b.table.Rows, b.measured = append(b.table.Rows, empty), append(b.measured, measurement{})
+		sets = [][]entry{nil}
 	}
 	for _, set := range sets {
-		row := empty
-		row.Count, row.Runs = len(set), collect(set, func(m measurement) RunResult { return m.result })
-		row.Clean = summarize(collect(row.Runs, func(r RunResult) *float64 { return r.Clean }))
-		row.Robust = summarize(collect(row.Runs, func(r RunResult) *float64 { return r.Robust }))
-		row.Validation = summarize(collect(row.Runs, func(r RunResult) *float64 { return r.Validation }))
-		b.table.Rows, b.measured = append(b.table.Rows, row), append(b.measured, set[0])
+		b.table.Rows = append(b.table.Rows, row)
+		b.entries = append(b.entries, set)
+	}
+}
+
+// fillRow sets the conditions and the figures of a row, and adds its notes.
+func (b *builder) fillRow(row *Row, entries []entry, d describer) {
+	runs := collect(entries, entry.run)
+	b.noteMachineOptions(runs)
+	b.noteSharedStart(runs)
+	row.label = labelRuns(runs)
+	row.Selection = b.noteSelection(entries)
+	row.Conditions = b.describeEntry(entries[0], d)
+
+	row.Count = len(entries)
+	row.Runs = collect(entries, func(e entry) RunResult { return b.computeResult(e, d) })
+	row.Clean = summarize(collect(row.Runs, func(r RunResult) *float64 { return r.Clean }))
+	row.Robust = summarize(collect(row.Runs, func(r RunResult) *float64 { return r.Robust }))
+	row.Validation = summarize(collect(row.Runs, func(r RunResult) *float64 { return r.Validation }))
+	row.Columns = map[string]*Statistic{}
+	for title := range row.Runs[0].Columns {
+		row.Columns[title] = summarize(collect(row.Runs, func(r RunResult) *float64 { return r.Columns[title] }))
 	}
 }
 
 // measureGroup returns the worst cases of the finished runs, and the validation of each seed that has none.
-func (b *builder) measureGroup(g group) (all []measurement) {
-	done, isAttacked := g.listDone(), map[uint64]bool{}
+func (b *builder) measureGroup(g group) (all []entry) {
+	done := g.listDone()
+	isAttacked := map[string]bool{}
 	for _, r := range done {
-		for _, m := range b.measure(r) {
-			all, isAttacked[r.spec.Seed] = append(all, m), true
+		for _, e := range b.listEntries(r) {
+			all = append(all, e)
+			isAttacked[r.seedKey()] = true
 		}
 	}
 	for _, r := range done {
-		if m, ok := b.measureUnattacked(r); ok && !isAttacked[r.spec.Seed] {
-			all = append(all, m)
+		if m, ok := b.measureUnattacked(r); ok && !isAttacked[r.seedKey()] {
+			all = append(all, entry{m})
 		}
 	}
 	return all
@@ -195,15 +258,18 @@ func (g group) listDone() []*Run {
 	return slices.DeleteFunc(slices.Clone(g.runs), func(r *Run) bool { return !r.IsDone() })
 }
 
-func listExcluded(g group, counted []measurement) []ExcludedRun {
-	isCounted, bySeed := map[*Run]bool{}, map[uint64]*Run{}
-	for _, m := range counted {
-		isCounted[m.run], bySeed[m.run.spec.Seed] = true, m.run
+func listExcluded(g group, counted []*Run) []ExcludedRun {
+	isCounted := map[*Run]bool{}
+	bySeed := map[string]*Run{}
+	for _, r := range counted {
+		isCounted[r] = true
+		bySeed[r.seedKey()] = r
 	}
+
 	excluded := []ExcludedRun{}
 	for _, r := range g.runs {
 		e := ExcludedRun{Run: r.name, State: r.state, Reason: r.reason}
-		switch other := bySeed[r.spec.Seed]; {
+		switch other := bySeed[r.seedKey()]; {
 		case isCounted[r]:
 			continue
 		case r.IsDone() && other != nil:
@@ -214,18 +280,6 @@ func listExcluded(g group, counted []measurement) []ExcludedRun {
 		excluded = append(excluded, e)
 	}
 	return excluded
-}
-
-// noteMachineOptions reports the differences that groupRuns has tolerated.
-func (b *builder) noteMachineOptions(row []measurement) {
-	options := collect(row, func(m measurement) values { return m.run.options })
-	differing := slices.DeleteFunc(machineOptions(), func(name string) bool { return isDetermined(options, name, nil) })
-	if len(differing) == 0 {
-		return
-	}
-	for _, m := range row {
-		b.addNotes(m.run, "averaged although mp chose different "+strings.Join(differing, ", ")+" for their workers")
-	}
 }
 
 // summarize returns nil unless all figures are present and finite.

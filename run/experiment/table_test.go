@@ -33,6 +33,8 @@ func TestOnlyComparableResultsAreAveraged(t *testing.T) {
 		{"resolution recorded", set(`"eps_size":32`), "[2]", "at 32 px"},
 		{"repeated attack", then(attack()), "[2]", "50.00 ± 0.00"},
 		{"moved dataset, other machine", train("seed: 2, data: /moved, name: b, threads: 3, print-freq: 1"), "[2]", "50.00"},
+		{"newer rule for ties", train("seed: 2, ties-by-loss: true"), "[2]", "50.00"},
+		{"older rule for ties", train("seed: 2, ties-by-loss: false"), "[2]", "50.00"},
 		{"plain resume", then(func(r *testRun) { r.train(5, "seed: 2") }), "[2]", "50.00"},
 		{"edited job file", then(func(r *testRun) { r.write(rundir.JobFile, "{data: d, lr: 9}") }), "[2]", "50.00"},
 		{"automatic shards", then(func(r *testRun) {
@@ -101,7 +103,7 @@ func TestWorstCaseIsPerImage(t *testing.T) {
 	}
 	// pandas.Series([20, 30, 50]) has this mean and standard deviation.
 	csv, err := readTable(t, parent, Config{}).Encode("csv")
-	if want := ",80,0,33.333333333333336,15.275252316519467,71,1,3,0 1 2,\n"; err != nil || !strings.HasSuffix(csv, want) {
+	if want := ",80,0,33.333333333333336,15.275252316519467,71,1,3,0 1 2,,top-1 accuracy on the 100 validation images\n"; err != nil || !strings.HasSuffix(csv, want) {
 		t.Errorf("got %s, %v; want it to end with %s", csv, err, want)
 	}
 	if got := readTable(t, parent, Config{Attacks: []string{"pgd"}}).Rows[0].Robust.Mean; got != 50 {
@@ -120,7 +122,7 @@ func TestRandomPredictionsHaveNoWorstCase(t *testing.T) {
 }
 
 func TestColumnsAreTheOptionsThatDiffer(t *testing.T) {
-	const method = "training-method: 'm.py:f', method-sha256: "
+	const method = "training-method: 'm.py:f', method-code: same, method-sha256: "
 	for _, c := range []struct{ first, second, want string }{
 		{"adversarial: trades, adv-beta: 10", "adversarial: trades, adv-beta: 6", "[adv-beta] [6 10]"},
 		{"epochs: 2", "epochs: 3", "[epochs] [2 3]"}, // the warm-up follows
@@ -135,7 +137,7 @@ func TestColumnsAreTheOptionsThatDiffer(t *testing.T) {
 			newTestRun(t, parent, "a", c.first).write("inputs/w.pth", "a")
 			newTestRun(t, parent, "b", c.second).write("inputs/w.pth", "b")
 			table := readTable(t, parent, Config{})
-			if got := fmt.Sprint(table.Options, collect(table.Layout().Rows[1:], func(row []string) string { return row[0] })); got != c.want {
+			if got := fmt.Sprint(table.Options, collect(table.Layout().Rows[1:], func(row []string) string { return row[4] })); got != c.want {
 				t.Errorf("got %s", got)
 			}
 		})

@@ -37,10 +37,12 @@ func (v values) without(names ...string) values {
 	return rest
 }
 
+func isHash(name string) bool { return strings.HasSuffix(name, "sha256") }
+
 // format returns a value for display, which abbreviates a hash.
 func (v values) format(name string) string {
 	const hashDigits = 12
-	if strings.HasSuffix(name, "sha256") {
+	if isHash(name) {
 		return v[name][:min(len(v[name]), hashDigits)]
 	}
 	return v[name]

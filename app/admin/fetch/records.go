@@ -44,7 +44,7 @@ func (d download) fetchRecords(ctx context.Context) error {
 		if strings.HasPrefix(name, rundir.LogParts+"/") {
 			name = path.Base(name)
 		}
-		if !slices.Contains(kinds, rundir.KindOf(name)) {
+		if !slices.Contains(kinds, rundir.KindOf(name)) && !rundir.DescribesParent(name) {
 			continue
 		}
 		if err := d.fetchTemporary(ctx, name); err != nil {

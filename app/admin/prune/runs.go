@@ -13,6 +13,7 @@ import (
 
 	"mp/run"
 	"mp/run/checkpoint"
+	"mp/run/experiment"
 	"mp/run/job"
 )
 
@@ -38,6 +39,8 @@ type Run struct {
 	Modified  time.Time `json:"changed"`
 	InUse     bool      `json:"in_use"`               // training, or stopped very recently
 	UserFiles []string  `json:"user_files,omitempty"` // of a removed run: the entries that are kept
+
+	experiment.Summary
 }
 
 // RunList lists the runs of a directory, newest first.
@@ -124,7 +127,19 @@ func (o RunOptions) listRuns() ([]Run, error) {
 		all = append(all, r)
 	}
 	slices.SortFunc(all, func(a, b Run) int { return cmp.Or(b.Modified.Compare(a.Modified), strings.Compare(a.Name, b.Name)) })
+	o.addSummaries(all)
 	return all, nil
+}
+
+func (o RunOptions) addSummaries(all []Run) {
+	runs := make([]*experiment.Run, len(all))
+	for i, r := range all {
+		runs[i] = experiment.ReadRun(experiment.Source{Name: r.Name, Dir: filepath.Join(o.Dir, r.Name)})
+	}
+	summaries := experiment.Summarize(runs)
+	for i, r := range all {
+		all[i].Summary = summaries[r.Name]
+	}
 }
 
 // measureRun returns a run's progress, size and last modification time.

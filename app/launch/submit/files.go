@@ -22,6 +22,7 @@ import (
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/run/checkpoint"
+	"mp/run/experiment"
 	"mp/run/job"
 	"mp/run/metrics"
 )
@@ -166,9 +167,21 @@ func (s *submission) makeSplitRecord(ctx context.Context) (inputFile, error) {
 	if err != nil {
 		return inputFile{}, err
 	}
-	content := record.Encode()
-	remote := &mppb.FileState{Path: s.plan.SplitRecordPath(), Size: uint64(len(content)), Sha256: fmt.Sprintf("%x", sha256.Sum256(content))}
-	return inputFile{path: remote.Path, file: bytes.NewReader(content), remote: remote}, nil
+	return newGeneratedFile(s.plan.SplitRecordPath(), record.Encode()), nil
+}
+
+// collectParentRecord returns the file that describes the run from which the job starts, if there is one.
+func (s *submission) collectParentRecord() ([]inputFile, error) {
+	content, err := experiment.EncodeParentRecord(s.plan.Spec)
+	if err != nil || content == nil {
+		return nil, err
+	}
+	return []inputFile{newGeneratedFile(rundir.ParentRecordPath(content), content)}, nil
+}
+
+func newGeneratedFile(name string, content []byte) inputFile {
+	remote := &mppb.FileState{Path: name, Size: uint64(len(content)), Sha256: fmt.Sprintf("%x", sha256.Sum256(content))}
+	return inputFile{path: name, file: bytes.NewReader(content), remote: remote}
 }
 
 // sanitizeName returns a file name that coordinators accept.

@@ -132,7 +132,8 @@ func (s *submission) matchesRepacked(ctx context.Context, existing *mppb.Job, st
 // inputHashes returns the hashes of the files of a job's initial checkpoint.
 func inputHashes(inputs []*mppb.FileState) (hashes []string) {
 	for _, f := range inputs {
-		if !files.IsDataset(f.Path) && !isCarriedBest(f.Path) && !rundir.IsSplitRecord(f.Path) {
+		isRecord := rundir.IsSplitRecord(f.Path) || rundir.IsParentRecord(f.Path)
+		if !files.IsDataset(f.Path) && !isCarriedBest(f.Path) && !isRecord {
 			hashes = append(hashes, f.Sha256)
 		}
 	}

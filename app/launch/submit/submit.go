@@ -115,7 +115,11 @@ func newSubmission(ctx context.Context, c Config, plan launch.Plan) (s *submissi
 	if err != nil {
 		return nil, err
 	}
-	s.checkpoint = append(s.checkpoint, best...)
+	parent, err := s.collectParentRecord() // likewise
+	if err != nil {
+		return nil, err
+	}
+	s.checkpoint = slices.Concat(s.checkpoint, best, parent)
 	// The fingerprint is a hash of the job's options, its packs (DataID) and its initial
 	// checkpoint.
 	s.request = &mppb.SubmitRequest{

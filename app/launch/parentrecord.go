@@ -1,0 +1,24 @@
+package launch
+
+import (
+	"os"
+	"path/filepath"
+
+	"mp/internal/atomicfile"
+	"mp/internal/rundir"
+	"mp/run/experiment"
+)
+
+// writeParentRecord records in the new run in dir from which runs it descends, if any.
+func (p Plan) writeParentRecord(dir string) error {
+	content, err := experiment.EncodeParentRecord(p.Spec)
+	if err != nil || content == nil {
+		return err
+	}
+
+	path := filepath.Join(dir, rundir.ParentRecordPath(content))
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+	return atomicfile.Write(path, content, 0o644)
+}

@@ -1,0 +1,140 @@
+package experiment
+
+import (
+	"cmp"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"mp/internal/plain"
+	"mp/internal/table"
+)
+
+const (
+	maxNames         = 4 // of runs in a note
+	maxOptionColumns = 5 // on a screen
+)
+
+// Layout returns the table for a screen: the runs, their results, and then their options, which share a column if
+// there are many. Conditions that all figures share go below it.
+func (t *Table) Layout() table.Layout { return t.layOut(len(t.Options) > maxOptionColumns) }
+
+// sheet is a Layout under construction.
+type sheet struct {
+	table.Layout
+	rows    []Row
+	caption string
+}
+
+func (t *Table) layOut(mergesOptions bool) table.Layout {
+	s := sheet{rows: t.Rows, caption: "Top-1 accuracy in %, mean ± standard deviation over n seeds"}
+	s.Rows = make([][]string, len(t.Rows)+1)
+
+	s.addColumn("runs", false, func(r Row) string { return r.label })
+	s.addColumn("clean", true, func(r Row) string { return r.Clean.format() })
+	if len(t.Columns) == 0 || slices.ContainsFunc(t.Rows, func(r Row) bool { return r.Robust != nil }) {
+		s.addColumn("robust", true, func(r Row) string { return r.Robust.format() })
+	}
+	for _, title := range t.Columns {
+		s.addColumn(title, true, func(r Row) string { return r.Columns[title].format() })
+	}
+	s.addColumn("n", true, func(r Row) string { return strconv.Itoa(r.Count) })
+
+	options := newOptionPrinter(t.groups, t.Options)
+	if mergesOptions {
+		s.addColumn("options", false, func(r Row) string { return JoinOptions(options.listChosen(r.group)) })
+	} else {
+		for _, name := range t.Options {
+			s.addColumn(name, false, func(r Row) string { return options.format(r.group, name) })
+		}
+	}
+	for i, name := range conditionNames() {
+		s.addCondition(name, func(r Row) string { return r.list()[i] })
+	}
+	if slices.ContainsFunc(t.Rows, func(r Row) bool { return len(r.Excluded) > 0 }) {
+		s.addColumn("excluded", false, func(r Row) string { return countStates(r.Excluded) })
+	}
+
+	s.Notes = append([]string{s.caption + "."}, t.listSelections()...)
+	s.Notes = append(s.Notes, t.ListWarnings()...)
+	if len(t.Implied) > 0 {
+		s.Notes = append(s.Notes, "Options that follow from these columns: "+strings.Join(t.Implied, ", ")+". CSV and JSON have their values.")
+	}
+	return s.Layout
+}
+
+func (s *sheet) addColumn(title string, isNumeric bool, cell func(Row) string) {
+	s.Rows[0] = append(s.Rows[0], title)
+	s.Numeric = append(s.Numeric, isNumeric)
+	for i, row := range s.rows {
+		s.Rows[i+1] = append(s.Rows[i+1], cmp.Or(cell(row), "-"))
+	}
+}
+
+// addCondition adds a column, or extends the caption if all rows agree.
+func (s *sheet) addCondition(name string, cell func(Row) string) {
+	applicable := slices.DeleteFunc(slices.Clone(s.rows), func(r Row) bool { return r.Attacks == "" && cell(r) == "" })
+	distinct := slices.Compact(collect(applicable, cell))
+	if len(distinct) > 1 {
+		s.addColumn(name, false, cell)
+	} else if len(distinct) == 1 && distinct[0] != "" {
+		s.caption += "; " + name + ": " + distinct[0]
+	}
+}
+
+// listSelections returns a line for each way in which best weights were selected.
+func (t *Table) listSelections() []string {
+	rows := slices.DeleteFunc(slices.Clone(t.Rows), func(r Row) bool { return r.Selection == "" })
+	ways := groupBy(rows, func(r Row) string { return r.Selection })
+	return collect(ways, func(same []Row) string {
+		subject := "The best weights"
+		if len(ways) > 1 {
+			subject += " of " + strings.Join(slices.Compact(collect(same, func(r Row) string { return r.label })), ", ")
+		}
+		return subject + " were selected by " + same[0].Selection + "."
+	})
+}
+
+// ListWarnings returns a line for each reason to exclude runs, for each note, and for what is superseded.
+func (t *Table) ListWarnings() (lines []string) {
+	listRuns := func(all []ExcludedRun) []string { return collect(all, func(e ExcludedRun) string { return e.Run }) }
+	for _, same := range groupBy(t.Excluded, func(e ExcludedRun) string { return e.State + e.Reason }) {
+		names := plain.JoinTruncated(listRuns(same), maxNames)
+		lines = append(lines, strings.TrimSuffix(fmt.Sprintf("Excluded %s (%s): %s", names, same[0].State, same[0].Reason), ": "))
+	}
+	for _, note := range t.Notes {
+		lines = append(lines, "Note on "+plain.JoinTruncated(note.Runs, maxNames)+": "+note.Text)
+	}
+	for _, same := range groupBy(t.Superseded, func(e ExcludedRun) string { return e.Reason }) {
+		lines = append(lines, "Superseded: "+plain.JoinTruncated(listRuns(same), maxNames)+": "+same[0].Reason)
+	}
+	return lines
+}
+
+var (
+	gridRunName = regexp.MustCompile(`^(.+?)--(?:(.*)-)?[0-9a-f]{8}$`) // GRID--LABELS-ID
+	seedLabel   = regexp.MustCompile(`(^|_)seed\d+`)
+)
+
+// label returns the run's --name or else its directory. For a grid's run it omits the seed and the ID.
+func (r *Run) label() string {
+	parts := gridRunName.FindStringSubmatch(r.spec.Name)
+	if parts == nil {
+		return cmp.Or(r.spec.Name, filepath.Base(r.name))
+	}
+	labels := strings.Trim(seedLabel.ReplaceAllString(parts[2], ""), "_")
+	return strings.TrimSuffix(parts[1]+"--"+labels, "--")
+}
+
+// labelRuns names the runs of a row.
+func labelRuns(runs []*Run) string {
+	const maxLabels = 3
+	distinct := collect(groupBy(runs, (*Run).label), func(same []*Run) string { return same[0].label() })
+	if len(distinct) > maxLabels {
+		return plain.JoinTruncated(distinct, 1)
+	}
+	return strings.Join(distinct, ", ")
+}
