@@ -3,7 +3,9 @@ package web
 import (
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
+	"net/url"
 	"os"
 	"slices"
 	"strings"
@@ -20,6 +22,12 @@ type seedTable struct {
 	Curves []experiment.Curves `json:"curves"`
 }
 
+// runComparison is the response of /api/table with a view: its figures and options for each run, without averaging.
+type runComparison struct {
+	Runs        map[string]experiment.Summary `json:"runs"`
+	Differences []experiment.Difference       `json:"differences,omitempty"`
+}
+
 // serveSeedTable responds with the table of `mp runs table`: for the page, or in the requested format.
 func (s *Server) serveSeedTable(w http.ResponseWriter, r *http.Request) {
 	list, err := s.listRuns(r.Context())
@@ -33,8 +41,25 @@ func (s *Server) serveSeedTable(w http.ResponseWriter, r *http.Request) {
 		writeRunError(w, err)
 		return
 	}
-	attacks := strings.Fields(strings.ReplaceAll(query.Get("attack"), ",", " "))
-	t, err := experiment.NewTable(s.tableRuns.read(s.runs.runDirs, selected), experiment.Config{Weights: query.Get("weights"), Attacks: attacks})
+	runs := s.tableRuns.read(s.runs.runDirs, selected)
+	s.tableRuns.forgetOthers(list.Runs)
+
+	switch view := query.Get("view"); view {
+	case "":
+		writeSeedTable(w, runs, query)
+	case "runs":
+		writeJSON(w, runComparison{Runs: experiment.Summarize(runs)})
+	case "differences":
+		writeJSON(w, runComparison{Runs: experiment.Summarize(runs), Differences: experiment.CompareOptions(runs)})
+	default:
+		writeError(w, http.StatusBadRequest, "view %q: must be runs or differences", view)
+	}
+}
+
+func writeSeedTable(w http.ResponseWriter, runs []*experiment.Run, query url.Values) {
+	split := func(name string) []string { return strings.Fields(strings.ReplaceAll(query.Get(name), ",", " ")) }
+	config := experiment.Config{Weights: query.Get("weights"), Attacks: split("attack"), Columns: split("columns"), Selectors: query["run"]}
+	t, err := experiment.NewTable(runs, config)
 	text := ""
 	if err == nil && query.Has("format") {
 		text, err = t.Encode(query.Get("format"))
@@ -63,19 +88,27 @@ func selectRuns(all []Run, selectors []string) ([]Run, error) {
 			isSelected[r.Name] = true
 		}
 	}
-	return slices.DeleteFunc(all, func(r Run) bool { return len(selectors) > 0 && !isSelected[r.Name] }), nil
+	return slices.DeleteFunc(slices.Clone(all), func(r Run) bool { return len(selectors) > 0 && !isSelected[r.Name] }), nil
 }
 
-// tableRunCache keeps the finished runs of the latest table, which its page requests repeatedly.
+// tableRunCache keeps the runs that pages request repeatedly.
 type tableRunCache struct {
-	mu   sync.Mutex                 // held while reading, so that concurrent requests share the work
-	runs map[string]*experiment.Run // by stampRun
+	mu   sync.Mutex            // held while reading, so that concurrent requests share the work
+	runs map[string]stampedRun // by name
+}
+
+type stampedRun struct {
+	*experiment.Run
+	stamp string
 }
 
 func (c *tableRunCache) read(dirs runDirs, listed []Run) (runs []*experiment.Run) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	kept := map[string]*experiment.Run{}
+	if c.runs == nil {
+		c.runs = map[string]stampedRun{}
+	}
+
 	for _, r := range listed {
 		dir, err := dirs.open(r.Name)
 		if err != nil {
@@ -83,27 +116,36 @@ func (c *tableRunCache) read(dirs runDirs, listed []Run) (runs []*experiment.Run
 			continue
 		}
 		stamp := stampRun(dir, r)
-		run := c.runs[stamp]
-		if run == nil {
+		if cached := c.runs[r.Name]; cached.stamp != stamp || !cached.HasEnded() {
 			source := experiment.Source{Name: r.Name, Dir: dirs.path(r.Name), Files: dir.FS()}
 			if r.Job != "" {
-				source.State, source.Reason = r.State, r.Reason
+				source.State = r.State
+				source.Reason = r.Reason
 			}
-			run = experiment.ReadRun(source)
+			c.runs[r.Name] = stampedRun{Run: experiment.ReadRun(source), stamp: stamp}
 		}
 		dir.Close()
-		if runs = append(runs, run); run.IsDone() {
-			kept[stamp] = run
-		}
+		runs = append(runs, c.runs[r.Name].Run)
 	}
-	c.runs = kept
 	return runs
+}
+
+// forgetOthers evicts the runs that no longer exist.
+func (c *tableRunCache) forgetOthers(existing []Run) {
+	exists := map[string]bool{}
+	for _, r := range existing {
+		exists[r.Name] = true
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.runs, func(name string, _ stampedRun) bool { return !exists[name] })
 }
 
 // stampRun returns a string that changes when a run is resumed or attacked.
 func stampRun(dir *os.Root, r Run) string {
 	stamp := fmt.Appendf(nil, "%s/%s", r.Name, r.State)
-	for _, name := range append(rundir.LogFiles(), ".", rundir.JobFile, rundir.CheckpointsFolder, rundir.ResultsFolder, rundir.AttacksFolder, rundir.ReportFolder) {
+	for _, name := range append(rundir.LogFiles(), ".", rundir.JobFile, rundir.InputsFolder, rundir.CheckpointsFolder, rundir.ResultsFolder, rundir.AttacksFolder, rundir.ReportFolder) {
 		if info, err := dir.Stat(name); err == nil {
 			stamp = fmt.Appendf(stamp, " %s %d %d", name, info.Size(), info.ModTime().UnixNano())
 		}

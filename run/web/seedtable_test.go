@@ -37,7 +37,7 @@ func TestSeedTable(t *testing.T) {
 
 	t.Run("page", func(t *testing.T) {
 		p := browser.Visit(t, browser.Open(t), h.URL+"/table?run=grid", browser.Desktop(false))
-		waitForTexts(p, "#results td", "<i>a</i>|25.00 ± 7.07|-|2|b|40.00|-|1")
+		waitForTexts(p, "#results td", "grid--x|25.00 ± 7.07|-|2|<i>a</i>|grid--x|40.00|-|1|b")
 		const hasBand = `(c => c.getContext('2d').getImageData(0, 0, c.width, c.height).data.filter((v, i) => i % 4 === 3 && v === 46).length > 2000)` +
 			`(document.querySelector('canvas'))` // 46 is its opacity
 		p.WaitFor("two seeds have a band", hasBand)
@@ -51,7 +51,7 @@ func TestSeedTable(t *testing.T) {
 	t.Run("follows a finished run", func(t *testing.T) {
 		get(t, h.URL+"/api/table?run=grid")
 		replaceInLogs(t, filepath.Join(runs, "run2"), `"top1":40`, `"top1":41.5`)
-		if _, text := get(t, h.URL+"/api/table?run=grid&format=latex"); !strings.Contains(text, `b & 41.50 & - & 1 \\`) {
+		if _, text := get(t, h.URL+"/api/table?run=grid&format=latex"); !strings.Contains(text, `& 41.50 & - & 1 & b \\`) {
 			t.Errorf("got %s", text)
 		}
 	})

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"mp/run/experiment"
 	"mp/run/metrics"
 )
 
@@ -37,6 +38,9 @@ type Snapshot struct {
 	DroppedEvents int                   `json:"forgotten"` // number of older events that were dropped
 	SampleImages  []metrics.SampleImage `json:"pictures"`
 	Tables        []string              `json:"tables"` // names of downloadable CSV files
+
+	Chosen  []string            `json:"chosen"` // the options in Config that the user set
+	Parents []experiment.Parent `json:"parents"`
 }
 
 // Columns holds the logged steps by column, in training order. Long runs are downsampled to one

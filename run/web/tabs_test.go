@@ -78,12 +78,12 @@ func TestChartsAndListOfRuns(t *testing.T) {
 	_, h := serve(t, Config{Runs: runs})
 	p := browser.Visit(t, b, h.URL+"/", browser.Desktop(false))
 	waitUntilLive(p)
-	waitForTexts(p, "#rows tr:last-child td:nth-child(8)", "2.500") // the mean of the last epoch, not its last step
+	waitForTexts(p, "#rows tr:last-child td:nth-child(10)", "2.500") // the mean of the last epoch, not its last step
 	p.Click("[data-sort=name] button")
 	waitForTexts(p, "#rows a", "a9|a10|run")
 	p.Click("[data-sort=dataset] button")
 	p.Click("[data-sort=dataset] button")
-	waitForTexts(p, "#rows td:nth-child(4)", "d|cats|birds")
+	waitForTexts(p, "#rows td:nth-child(6)", "d|cats|birds")
 	enter(p, "search", "ResNet birds")
 	waitForTexts(p, "#rows a", "a10")
 	p.Click("#rows a")

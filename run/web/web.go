@@ -13,7 +13,8 @@
 //	GET  .../SPLIT/images?version=V       a page of misclassified images; filters: label, predicted, correct, offset
 //	GET  .../SPLIT/images/ID?version=V    a JPEG of one of the split's images
 //	GET  .../SPLIT/attacked?version=V     a page of clean and attacked images
-//	GET  /api/table?run=NAME              the table and curves over seeds; attack, weights and format as in `mp runs table`
+//	GET  /api/table?run=NAME              the table and curves over seeds; attack, weights, columns and format as in `mp runs table`
+//	GET  /api/table?view=runs             the same for each run; view=differences adds all options that differ
 //	GET  /api/stream                      server-sent events: "runs", the response of /api/runs, on each change
 //	POST /api/jobs/ID/pause               and resume, drain, cancel: controls a job; same-origin requests only
 //	POST /api/login                       form field token: starts a session; Authorization: Bearer and ?token= also work

@@ -4,11 +4,13 @@ import { Chart, dashes, join } from './chart.js';
 import { hasTop5 } from './epochcharts.js';
 import { lastElement, modelName } from './runlist.js';
 import { smooth, watchSmoothing } from './scales.js';
+import { describeParent, robustCell, watchSummaries } from './summaries.js';
 import { $, ask, el, follow, foot, link, notes, pill, put, root, svg } from './page.js';
 import { count, dash, figure, percent, span } from './format.js';
 
 const names = new URLSearchParams(location.search).getAll('run').slice(0, 6);
 const all = new Map(); // snapshots by name
+let comparison;
 
 const charts = {
   accuracy: new Chart($('charts'), { title: 'Validation accuracy', yLabel: 'top-1, %', series: [], value: v => v.toFixed(1) }),
@@ -72,28 +74,41 @@ function result(s) {
   const mean = s.epoch_list.reduce((a, e) => ({ images: a.images + e.images_per_second * e.seconds, seconds: a.seconds + e.seconds }), { images: 0, seconds: 0 });
   return el('tr', {},
     el('th', { scope: 'row' }, swatch(names.indexOf(s.name)), el('a', { href: `${root}runs/${encodeURIComponent(s.name)}` }, s.name)),
-    el('td', { title: s.dataset }, s.dataset ? lastElement(s.dataset) : dash),
-    el('td', { title: s.model }, s.model ? modelName(s.model) : dash),
-    el('td', {}, pill(s.state)),
     el('td', { class: 'num' }, s.best ? percent(s.best.top1) : dash),
+    robustCell(comparison?.runs[s.name]),
     el('td', { class: 'num' }, s.best && hasTop5(s) ? percent(s.best.top5) : dash),
     el('td', { class: 'num' }, s.best ? count(s.best.epoch) : dash),
     el('td', { class: 'num' }, s.epochs ? `${s.epoch_list.length}/${s.epochs}` : dash),
+    el('td', { class: 'name', title: s.dataset }, s.dataset ? lastElement(s.dataset) : dash),
+    el('td', { class: 'name', title: s.model }, s.model ? modelName(s.model) : dash),
+    el('td', {}, pill(s.state)),
     el('td', { class: 'num' }, mean.seconds > 0 ? figure(mean.images / mean.seconds) : dash),
     el('td', { class: 'num' }, s.began && s.newest ? span((new Date(s.newest) - new Date(s.began)) / 1000) : dash),
     el('td', { class: 'num' }, s.goodput?.step_seconds > 0 ? percent(100 * s.goodput.share, 1) : dash),
     el('td', { class: 'num' }, count(s.faults)));
 }
 
+// The table over seeds averages over these settings, but they affect the speed.
+const machineSettings = ['device', 'threads', 'shards', 'print-freq', 'checkpoint-every', 'checkpoint-interval', 'keep-checkpoints', 'pictures', 'histograms'];
+
 function differences(shown) {
-  const keys = [...new Set(shown.flatMap(s => s.config.map(c => c.name)))];
-  const value = (s, k) => s.config.find(c => c.name === k)?.value;
-  // 'given' lists the options that the user set; it is not an option itself.
-  const rows = keys.filter(k => k !== 'given' && new Set(shown.map(s => value(s, k))).size > 1);
-  put($('difference-head'), el('tr', {}, el('th', { scope: 'col' }, 'Option'), shown.map(s => el('th', { scope: 'col' }, swatch(names.indexOf(s.name)), s.name))));
-  put($('differences'), rows.length > 0
-    ? rows.map(k => el('tr', {}, el('th', { scope: 'row' }, k), shown.map(s => el('td', {}, value(s, k) || dash))))
-    : el('tr', {}, el('td', { colspan: shown.length + 1 }, shown.length > 1 ? 'All options are identical.' : dash)));
+  if (!comparison) return;
+  const options = (comparison.differences ?? []).map(d => ({ ...d, cells: shown.map(s => d.values[s.name]) }));
+  const parents = { name: 'parent', cells: shown.map(s => s.parents.filter(p => !p.path.includes('.')).map(describeParent).join('; ')) };
+  const settings = machineSettings.filter(name => !options.some(d => d.name === name))
+    .map(name => ({ name, implied: true, cells: shown.map(s => s.config.find(c => c.name === name)?.value) }));
+  const rows = [...options, parents, ...settings].filter(d => new Set(d.cells).size > 1);
+  const chosen = rows.filter(d => !d.implied);
+
+  const row = d => el('tr', {}, el('th', { scope: 'row' }, d.name), d.cells.map(cell => el('td', {}, cell || dash)));
+  for (const head of ['difference-head', 'implied-head']) {
+    put($(head), el('tr', {}, el('th', { scope: 'col' }, 'Option'), shown.map(s => el('th', { scope: 'col' }, swatch(names.indexOf(s.name)), s.name))));
+  }
+  put($('differences'), chosen.length > 0
+    ? chosen.map(row)
+    : el('tr', {}, el('td', { colspan: shown.length + 1 }, shown.length > 1 ? 'All training options are identical.' : dash)));
+  put($('implied-rows'), rows.filter(d => d.implied).map(row));
+  $('implied').hidden = chosen.length === rows.length;
 }
 
 async function load(name) {
@@ -116,6 +131,10 @@ if (names.length < 2) {
   link('', 'no runs selected');
 } else {
   await Promise.all(names.map(load));
+  await watchSummaries('differences', [...all.keys()], response => {
+    comparison = response;
+    draw();
+  });
   draw();
   // The list tells which run has new figures; only those are read again.
   const seen = new Map(names.map(n => [n, all.get(n)?.validation?.update]));

@@ -3,9 +3,11 @@
 import { $, ask, el, follow, foot, meter, notes, pill, put, root, say, stateWords, svg, text } from './page.js';
 import { count, dash, figure, moment, percent, span, times } from './format.js';
 import { lastElement, latestTraining, modelName, selectRuns } from './runlist.js';
+import { listOptions, robustCell, watchSummaries } from './summaries.js';
 
 const selected = new Set();
 let runs = [];
+let summaries = {};
 
 const active = r => ['running', 'draining', 'paused', 'queued'].includes(r.state);
 const share = r => r.updates > 0 ? r.update / r.updates : 0;
@@ -60,11 +62,11 @@ function jobRow(j) {
 }
 
 function rows() {
-  const body = $('rows'), shown = select(runs);
+  const body = $('rows'), shown = select(runs.map(r => ({ ...r, summary: summaries[r.name] })));
   if (runs.length === 0) {
-    put(body, el('tr', {}, el('td', { colspan: 11, class: 'wrap' }, 'No runs yet. Start one with ', el('code', {}, 'mp train DATA'), ' or ', el('code', {}, 'mp submit DATA'), '.')));
+    put(body, el('tr', {}, el('td', { colspan: 13, class: 'wrap' }, 'No runs yet. Start one with ', el('code', {}, 'mp train DATA'), ' or ', el('code', {}, 'mp submit DATA'), '.')));
   } else if (shown.length === 0) {
-    put(body, el('tr', {}, el('td', { colspan: 11 }, 'No run matches the search.')));
+    put(body, el('tr', {}, el('td', { colspan: 13 }, 'No run matches the search.')));
   } else {
     const at = document.activeElement?.dataset?.run;
     body.replaceChildren(...shown.map(row));
@@ -81,18 +83,21 @@ function row(r) {
     else selected.delete(r.name);
     hint();
   });
+  const options = listOptions(r.summary).filter(o => !['data', 'model', 'recipe'].includes(o.name)); // these have columns
   const problem = r.problems?.length > 0 && r.state === 'unknown' ? el('span', { class: 'soft small' }, ' ', r.problems[0]) : null;
   return el('tr', {},
     el('td', {}, box),
     el('th', { scope: 'row' }, el('a', { href: address(r) }, r.name), problem),
     el('td', { class: 'num' }, r.best ? percent(r.best.top1) : dash),
-    el('td', { title: r.dataset }, r.dataset ? lastElement(r.dataset) : dash),
-    el('td', { title: r.model }, r.model ? modelName(r.model) : dash, r.recipe && el('div', { class: 'soft small' }, `recipe ${r.recipe}`)),
+    robustCell(r.summary),
+    el('td', { class: 'options' }, options.map(o => o.text).join(', ') || dash),
+    el('td', { class: 'name', title: r.dataset }, r.dataset ? lastElement(r.dataset) : dash),
+    el('td', { class: 'name', title: r.model }, r.model ? modelName(r.model) : dash, r.recipe && el('div', { class: 'soft small' }, `recipe ${r.recipe}`)),
     el('td', {}, pill(r.state)),
     el('td', {}, el('span', { class: 'meter' }, meter(share(r), { width: 50 }), r.updates ? percent(100 * share(r), 0) : dash)),
     el('td', { class: 'num' }, figure(latestTraining(r)?.loss)),
     el('td', { class: 'num' }, figure(latestTraining(r)?.images_per_second)),
-    el('td', {}, r.began ? moment(new Date(r.began)) : dash),
+    el('td', { class: 'time' }, r.began ? moment(new Date(r.began)) : dash),
     el('td', { class: 'num' }, span(took(r))));
 }
 
@@ -125,4 +130,8 @@ try {
   notes([{ kind: 'bad', text: error.message }]);
 }
 follow(() => `${root}api/stream`, { runs: news });
+watchSummaries('runs', [], response => {
+  summaries = response.runs;
+  rows();
+});
 setInterval(() => put($('now-list'), runs.filter(active).map(card)), 1000);

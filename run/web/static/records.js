@@ -1,5 +1,6 @@
 // What is kept and counted: goodput, the sample ledger, checkpoints, the configuration.
 
+import { describeParent } from './summaries.js';
 import { $, el, put, text } from './page.js';
 import { bytes, clock, count, dash, percent, span, times } from './format.js';
 
@@ -44,6 +45,12 @@ export function showCheckpoints(run) {
       el('td', {}, [c.best && 'best', !c.whole && 'arriving'].filter(Boolean).join(', '))))))), sum);
 }
 
+const encodedOptions = ['graph', 'method-graph'];
+
 export function showConfig(run) {
-  put($('config'), run.config.length === 0 ? el('div', {}, el('dt', {}, 'Unknown: job.yaml is missing')) : run.config.map(c => el('div', {}, el('dt', {}, c.name), el('dd', {}, c.value === '' ? dash : c.value))));
+  const parents = (run.parents ?? []).map(p => ({ name: p.path, value: describeParent(p) }));
+  const isChosen = c => Number(run.chosen?.includes(c.name) ?? false);
+  const options = run.config.filter(c => !encodedOptions.includes(c.name)).toSorted((a, b) => isChosen(b) - isChosen(a));
+  const items = [...parents, ...options].map(c => el('div', {}, el('dt', {}, c.name), el('dd', {}, c.value === '' ? dash : c.value)));
+  put($('config'), items.length === 0 ? el('div', {}, el('dt', {}, 'Unknown: job.yaml is missing')) : items);
 }

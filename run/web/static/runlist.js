@@ -19,11 +19,13 @@ export function selectRuns(keys, onChange) {
     dataset: r => r.dataset && lastElement(r.dataset),
     model: r => r.model && modelName(r.model),
     top1: r => r.best?.top1,
+    robust: r => r.summary?.robust?.[0].top1,
     loss: r => latestTraining(r)?.loss,
     speed: r => latestTraining(r)?.images_per_second,
     started: r => (r.began ? Date.parse(r.began) : Number.MAX_SAFE_INTEGER),
     ...keys,
   }, onChange);
   $('search').addEventListener('input', onChange);
-  return runs => order.apply(runs.filter(r => matches($('search').value, [r.name, r.dataset, r.model, r.recipe, keys.state(r)])));
+  const listFields = r => [r.name, r.dataset, r.model, r.recipe, keys.state(r), ...(r.summary?.options ?? []).map(o => `${o.name} ${o.value}`)];
+  return runs => order.apply(runs.filter(r => matches($('search').value, listFields(r))));
 }

@@ -21,7 +21,7 @@ let chosen; // labels of the groups that the user has checked; undefined: the fi
 
 function showTable({ rows: [head, ...body], numeric, notes: lines }) {
   put($('head'), el('tr', {}, head.map((title, i) => el('th', { scope: 'col', class: numeric[i] && 'num' }, title))));
-  put($('results'), body.map(row => el('tr', {}, row.map((cell, i) => el('td', { class: numeric[i] ? 'num' : cell.length > 40 && 'wrap' }, cell)))));
+  put($('results'), body.map(row => el('tr', {}, row.map((cell, i) => el('td', { class: numeric[i] ? 'num' : cell.length > 24 && 'wrap' }, cell)))));
   put($('table-notes'), lines.map(line => el('p', {}, line)));
 }
 
@@ -35,7 +35,7 @@ function showCurves() {
     const measured = shown.filter(g => g.metrics[metric]);
     const tables = measured.map(g => [g.metrics[metric].map(p => p.epoch), g.metrics[metric].map(p => p.mean)]);
     chart.set(tables.length > 0 ? join(tables) : [[]], measured.map(g => ({
-      label: `group ${groups.indexOf(g) + 1}`, colour: `run-${shown.indexOf(g) + 1}`, dash: dashes[shown.indexOf(g)], points: g.metrics[metric].length === 1,
+      label: `${groups.indexOf(g) + 1}. ${g.name}`, colour: `run-${shown.indexOf(g) + 1}`, dash: dashes[shown.indexOf(g)], points: g.metrics[metric].length === 1,
       band: g.metrics[metric].filter(p => p.std != null).map(p => ({ x: p.epoch, low: p.mean - p.std, high: p.mean + p.std })),
     })));
   }
@@ -49,7 +49,7 @@ async function refresh() {
     if (JSON.stringify(curves) !== JSON.stringify(groups)) {
       groups = curves;
       $('curves').hidden = groups.length === 0;
-      put($('groups'), groups.map((g, i) => el('label', {}, el('input', { type: 'checkbox', value: g.label }), ` Group ${i + 1}: ${g.label} (n = ${g.count})`)));
+      put($('groups'), groups.map((g, i) => el('label', {}, el('input', { type: 'checkbox', value: g.label }), ` ${i + 1}. ${g.name}: ${g.label} (n = ${g.count})`)));
       showCurves();
     }
   } catch (error) {
@@ -66,6 +66,13 @@ $('selector').value = query.getAll('run').join(' ');
 $('selector').addEventListener('change', () => {
   query.delete('run');
   for (const selector of $('selector').value.split(' ').filter(Boolean)) query.append('run', selector);
+  location.search = query;
+});
+for (const box of $('columns').querySelectorAll('input')) {
+  box.checked = query.get('columns')?.includes(box.value) ?? false;
+}
+$('columns').addEventListener('change', () => {
+  query.set('columns', [...$('columns').querySelectorAll(':checked')].map(box => box.value).join(','));
   location.search = query;
 });
 put($('downloads'), Object.entries({ Text: 'txt', CSV: 'csv', Markdown: 'md', LaTeX: 'tex', JSON: 'json' }).map(([format, extension]) =>

@@ -1,0 +1,53 @@
+// What the table over seeds knows about each run: its robust accuracy, the options that differ, and its parents.
+
+import { dash, percent } from './format.js';
+import { ask, el, root } from './page.js';
+
+const refreshMilliseconds = 5000; // no event announces the result of an attack
+
+// watchSummaries calls onChange with the response of /api/table for a view, and again whenever that changes.
+export async function watchSummaries(view, names, onChange, previous) {
+  let current = previous;
+  try {
+    if (!document.hidden || previous === undefined) {
+      const query = new URLSearchParams([['view', view], ...names.map(name => ['run', name])]);
+      const response = await ask(`${root}api/table?${query}`);
+      current = JSON.stringify(response);
+      if (current !== previous) onChange(response);
+    }
+  } catch {
+    // The page reports a lost connection and missing runs itself.
+  }
+  setTimeout(watchSummaries, refreshMilliseconds, view, names, onChange, current);
+}
+
+const describeConditions = r => [r.threat, r.attacks, `${r.weights} weights`, `images: ${r.images}`, r.evaluation].filter(Boolean).join('; ');
+
+// robustCell shows a run's first robust accuracy with its threat model and attacks. The tooltip has all of them.
+export function robustCell(summary) {
+  const all = summary?.robust ?? [];
+  if (all.length === 0) return el('td', { class: 'num robust' }, dash);
+
+  const [first] = all;
+  const title = all.map(r => `${percent(r.top1)}: ${describeConditions(r)}`).join('\n');
+  const attacks = first.attacks.replace(/ \(.*?\)/g, '');
+  const more = all.length > 1 ? ` (+${all.length - 1})` : '';
+  return el('td', { class: 'num robust', title },
+    el('div', {}, percent(first.top1)),
+    el('div', { class: 'soft small' }, `${first.threat.replace(/ at \d+ px/, '')}, ${attacks}${more}`));
+}
+
+// listOptions returns a run's options as text, with the names of its parent and teacher.
+export function listOptions(summary) {
+  const named = (summary?.parents ?? []).filter(p => p.run && !p.path.includes('.'));
+  const findParent = option => named.find(p => p.relation === (option === 'resumed-from' ? 'resume' : option));
+  return (summary?.options ?? []).map(({ name, value }) => ({
+    name,
+    text: `${name} ${value.replace('another run', text => findParent(name)?.run ?? text)}`,
+  }));
+}
+
+// describeParent returns text such as "first, update 3 (--resume)".
+export function describeParent(p) {
+  return `${p.run || 'another run'}, ${p.weights ? `${p.weights} epoch` : `update ${p.update}`} (--${p.relation})`;
+}
