@@ -36,6 +36,7 @@ func manualParts() []manualPart {
 			{"evaluation", "Metrics, predictions, explanations and export"},
 			{"python", "Use mp from Python"},
 			{"results", "List and withdraw the results stored in a run"},
+			{"reports", "Write a report with your own text, and an archive"},
 			{"attacks", "Measure accuracy under attack"},
 			{"robustness", "Adversarial training, certified radii and corruptions"},
 			{"own-functions", "Train and attack with your own Python functions"},

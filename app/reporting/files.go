@@ -41,6 +41,7 @@ func writeTables(run *report.Run, out string, perRunFolder bool) ([]string, erro
 	predictions := filepath.Join(run.Directory, rundir.ReportFolder, rundir.PredictionsFile)
 	text, err := os.ReadFile(predictions)
 	switch {
+	case tables[rundir.ConfusionFile] == nil: // the predictions belong to an evaluation that is not current
 	case err == nil:
 		tables[rundir.PredictionsFile] = text
 	case !errors.Is(err, fs.ErrNotExist):

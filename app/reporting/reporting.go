@@ -32,6 +32,7 @@ type Options struct {
 	Images         int    // 0: all
 	Batch, Threads int
 
+	Text   string // Markdown file with the title, authors and discussion; may be empty
 	Out    string // empty: in the run, or a new directory for several runs
 	Bundle string // path of a .zip; may be empty
 	Code   string // source directory for Bundle; empty: the working directory, if it has a go.mod
@@ -49,7 +50,7 @@ type Result struct {
 	Tables  []string `json:"tables"` // the same results as CSV files
 	Runs    []Run    `json:"runs"`
 	Missing []string `json:"missing"` // sections that could not be generated, with instructions
-	Remarks []string `json:"remarks"` // problems in the runs' files
+	Remarks []string `json:"remarks"` // problems in the runs' files and in the text
 
 	Unreadable error `json:"-"` // for paths that are not runs; the report covers the others
 }
@@ -92,6 +93,9 @@ func Write(ctx context.Context, o Options) (Result, error) {
 		result.Runs = append(result.Runs, Run{run.Name, run.Directory, run.Summary()})
 		result.Remarks = append(result.Remarks, run.Warnings...)
 	}
+	result.Remarks = append(result.Remarks, request.Text.Remarks...)
+	result.Remarks = append(result.Remarks, document.Remarks...)
+
 	if err := errors.Join(writeRendered(result.HTML, document.HTML), writeRendered(result.PDF, document.PDF)); err != nil {
 		return Result{}, err
 	}
@@ -136,6 +140,13 @@ func (o Options) buildRequest(ctx context.Context) (report.Request, error) {
 		}
 	}
 	r := report.Request{Created: time.Now(), Machine: o.Machine}
+	if o.Text != "" {
+		var err error
+		if r.Text, err = report.ReadText(o.Text); err != nil {
+			return report.Request{}, err
+		}
+	}
+
 	for _, dir := range slices.Compact(slices.Clone(o.Runs)) {
 		in := report.Input{Directory: filepath.Clean(dir)}
 		if err := o.evaluateRun(ctx, &in); err != nil {

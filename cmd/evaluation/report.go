@@ -30,13 +30,13 @@ func NewReportCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "report RUN...",
 		Short: "Write an HTML and PDF report on one or more runs",
-		Long: "Write a report on one or more runs: results, misclassified images, attacks, comparisons, curves, attribution maps, configuration and the commands to reproduce them.\n" +
+		Long: "Write a report on one or more runs: results, comparisons, curves, attacks and attribution maps, with errors and options in an appendix.\n" +
 			"\n" +
-			"Each run's best checkpoint is first evaluated on the validation images, or with --split test on the test images. The results are cached in RUN/report until the weights change. The " +
-			"report includes results that other commands have written to RUN/report:\n" +
-			"  mp attack DATA --checkpoint RUN --out RUN/report/attack\n  mp explain DATA --checkpoint RUN --scores --out RUN/report/explain\n" +
-			"  mp bench conv --json > RUN/report/bench-conv.json",
-		Example: "  mp report runs/*-first\n  mp report runs/*-first runs/*-second --out comparison\n  mp report runs/* --no-compute --bundle submission.zip",
+			"Each run's best checkpoint is first evaluated on the validation images, or with --split test on the test images. The " +
+			"report also includes the current results that mp evaluate, mp attack, mp explain and mp bench conv have stored in the runs.\n" +
+			"\n" +
+			"--text adds your title, authors and discussion from a Markdown file; `mp help reports` has an example.",
+		Example: "  mp report runs/*-first\n  mp report runs/*-first runs/*-second --out comparison\n  mp report runs/* --text write-up.md --code src --bundle submission.zip",
 		Args:    cobra.ArbitraryArgs,
 		RunE: func(c *cobra.Command, args []string) error {
 			o.Options, o.Threads, o.Runs, o.Machine = session.Options, session.threads, args, describeMachine()
@@ -54,6 +54,7 @@ func NewReportCommand(e *cli.Env) *cobra.Command {
 	}
 	f := c.Flags()
 	f.StringVar(&o.Out, "out", "", "output directory for report.html and report.pdf; created if missing; default: RUN/report, or report-<time> for several runs")
+	f.StringVar(&o.Text, "text", "", "Markdown file with your title, authors and text for each section; default: none")
 	f.StringVar(&o.Bundle, "bundle", "", "also write a .zip for submission; contains writeup/, results/ and, with --code, code/, but no data, logs or models; default: none")
 	f.StringVar(&o.Code, "code", "", "source directory to include in --bundle; default: the current directory, if it has a go.mod")
 	f.StringVar(&o.Dataset, "data", "", "dataset to evaluate on; default: each run's own")

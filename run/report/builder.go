@@ -3,63 +3,68 @@ package report
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"mp/internal/chart"
-	"mp/run/job"
 )
 
 // builder assembles a Document section by section.
 type builder struct {
-	created  time.Time
-	machine  []Fact // the program and machine that generate the report
-	runs     []*Run
-	warnings []string // about the request
-	doc      Document
-	missing  []string // results that the report lacks, with the commands that produce them
+	created    time.Time
+	machine    []Fact // the program and machine that generate the report
+	runs       []*Run
+	warnings   []string // about the request
+	text       Text
+	doc        Document
+	inAppendix bool
+	missing    []string // results that the report lacks, with the commands that produce them
 }
 
-// build adds all sections: results and errors first, then how they came about. Warnings go at the start of the
-// document.
+// build adds all sections: results and comparisons first, and details in the appendix.
 func (b *builder) build() *Document {
 	b.doc = Document{Created: b.created}
 	b.addSummary()
-	b.addErrorAnalysis()
-	b.addAttackSection()
-	b.addCorruptionSection()
-	b.addCertifiedSection()
-	b.addConvolutionComparison()
+	b.addConvolutionSection()
 	b.addTransformerComparison()
 	b.addCustomModelComparison()
 	b.addAdversarialComparison()
+	b.addSimpleNetSection()
 	b.addCurvesSection()
+	b.addAttackSection()
+	b.addCorruptionSection()
+	b.addCertifiedSection()
 	b.addSaliencySection()
+
+	b.inAppendix = true
+	b.addErrorAnalysis()
+	b.addTrainingLog()
 	b.addConfigSection()
-	b.addFaultSection()
 	b.addReproductionSection()
 	if b.isCourseWork() {
+		b.checkCourseParts()
 		b.addMissingSection()
 	}
+
+	b.insertText()
 	b.prependWarnings()
 	b.doc.Missing = b.missing
 	return &b.doc
 }
 
+func (b *builder) runsWhere(match func(*Run) bool) []*Run {
+	return slices.DeleteFunc(slices.Clone(b.runs), func(r *Run) bool { return !match(r) })
+}
+
 // isComparison reports whether the report covers more than one run.
 func (b *builder) isComparison() bool { return len(b.runs) > 1 }
 
-// isCourseWork reports whether a run has the course's recipe. Only then does the report ask for the attacks and
-// scores that the course requires, and quote its reference results.
-func (b *builder) isCourseWork() bool {
-	return slices.ContainsFunc(b.runs, func(r *Run) bool { return r.option("recipe") == job.RecipeCourse })
-}
-
 // startSection starts a section, to which add appends.
 func (b *builder) startSection(level int, id, title string) {
-	b.doc.Sections = append(b.doc.Sections, Section{ID: id, Title: title, Level: level})
+	b.doc.Sections = append(b.doc.Sections, Section{ID: id, Title: title, Level: level, Appendix: b.inAppendix})
 }
 
 // startRunSection starts a subsection for one run, if the report covers several.
@@ -108,25 +113,58 @@ func (r *Run) displayDir() string {
 	return r.Directory
 }
 
-// addPlot adds a line plot unless it has no points, and reports whether it did.
-func (b *builder) addPlot(caption string, c chart.Lines) bool {
-	for _, l := range c.Curves {
-		if len(l.Points) > 0 {
-			b.add(Plot{Figure: c, Caption: caption})
-			return true
+// addPlot adds a line plot unless it has no points.
+func (b *builder) addPlot(caption string, c chart.Lines) {
+	if !(linePlot{caption, c}).isEmpty() {
+		b.add(Plot{Figure: c, Caption: caption})
+	}
+}
+
+// linePlot is a Plot whose size is still open.
+type linePlot struct {
+	caption string
+	lines   chart.Lines
+}
+
+func (p linePlot) isEmpty() bool {
+	isFinite := func(point [2]float64) bool { return !math.IsNaN(point[1]) && !math.IsInf(point[1], 0) }
+	return !slices.ContainsFunc(p.lines.Curves, func(c chart.Curve) bool { return slices.ContainsFunc(c.Points, isFinite) })
+}
+
+// needsFullWidth reports whether the curves' names would crowd a small plot.
+func (p linePlot) needsFullWidth() bool {
+	hasLongName := slices.ContainsFunc(p.lines.Curves, func(c chart.Curve) bool { return len(c.Name) > 22 })
+	return hasLongName || len(p.lines.Curves) > 10
+}
+
+// addPlotsInPairs adds the plots that have points, side by side where they fit.
+func (b *builder) addPlotsInPairs(plots ...linePlot) {
+	for pair := range slices.Chunk(slices.DeleteFunc(plots, linePlot.isEmpty), 2) {
+		isRow := len(pair) == 2 && !slices.ContainsFunc(pair, linePlot.needsFullWidth)
+		var row PlotRow
+		for _, p := range pair {
+			p.lines.Height = max(200, 60+14*float64(len(p.lines.Curves)))
+			if !isRow {
+				b.addPlot(p.caption, p.lines)
+				continue
+			}
+			p.lines.Width = 380
+			p.lines.Height = 220
+			row.Plots = append(row.Plots, Plot{Figure: p.lines, Caption: p.caption})
+		}
+		if isRow {
+			b.add(row)
 		}
 	}
-	return false
 }
 
 // addMissingSection adds the list of results that the report lacks.
 func (b *builder) addMissingSection() {
-	b.startSection(2, "missing", "Missing results")
 	if len(b.missing) == 0 {
-		b.add(paragraphf("None."))
 		return
 	}
-	b.add(paragraphf("These parts could not be generated. Run the commands shown, then run `mp report` again."))
+	b.startSection(2, "missing", "Missing results")
+	b.add(paragraphf("The course asks for these parts. Add them as `mp help course` shows, then run `mp report` again."))
 	var l List
 	for _, m := range b.missing {
 		l.Items = append(l.Items, parseSpans(m))
@@ -134,7 +172,7 @@ func (b *builder) addMissingSection() {
 	b.add(l)
 }
 
-// prependWarnings inserts all warnings at the start of the document. It runs last, because building
+// prependWarnings inserts all warnings at the start of the summary. It runs last, because building
 // the sections can add warnings.
 func (b *builder) prependWarnings() {
 	var notes []Block
@@ -143,13 +181,14 @@ func (b *builder) prependWarnings() {
 	}
 	for _, r := range b.runs {
 		for _, text := range r.Warnings {
+			text = r.displayText(text)
 			if b.isComparison() {
 				text = r.Name + ": " + text
 			}
 			notes = append(notes, Note{NoteWarning, parseSpans(text)})
 		}
 	}
-	first := &b.doc.Sections[0]
+	first := &b.doc.Sections[findSection(b.doc.Sections, "Summary")]
 	first.Blocks = append(notes, first.Blocks...)
 }
 

@@ -3,21 +3,17 @@ package report
 import (
 	"archive/zip"
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"maps"
 	"path"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
-	"mp/internal/chart"
 	"mp/internal/rundir"
-	"mp/run/result"
 )
 
 // Bundle is a zip archive for submitting the course assignment, with code/, writeup/ and results/. It excludes
@@ -34,7 +30,7 @@ type Bundle struct {
 
 // sourceSuffixes returns the file name suffixes of source files.
 func sourceSuffixes() []string {
-	return []string{".go", ".mod", ".sum", ".c", ".cc", ".h", ".cu", ".cuh", ".mk", ".proto", ".py", ".sh", ".md",
+	return []string{".go", ".mod", ".sum", ".c", ".cc", ".h", ".cu", ".cuh", ".mk", ".proto", ".py", ".ipynb", ".cpp", ".sh", ".md",
 		".yaml", ".yml", ".html", ".css", ".js", ".svg", ".txt", ".json", ".service",
 		"Makefile", "Dockerfile", "LICENSE", ".gitignore", ".dockerignore"}
 }
@@ -186,62 +182,6 @@ func (b Bundle) writeResults(z *zipWriter) error {
 	return nil
 }
 
-// resultFiles returns the contents of the run's result files by name.
-func (r *Run) resultFiles() (map[string][]byte, error) {
-	files := map[string][]byte{}
-	var err error
-	if files[rundir.JobFile], err = r.portableJob(); err != nil {
-		return nil, err
-	}
-	maps.Copy(files, r.Tables()) // CSV files
-	for _, c := range r.epochCurves(chart.SeriesColor(0), "") {
-		img, err := chart.PNG(c.figure, 2)
-		if errors.Is(err, chart.ErrEmpty) {
-			continue
-		}
-		if err != nil {
-			return nil, err
-		}
-		files[c.name+".png"] = img
-	}
-	if r.evaluation != nil {
-		withoutImages := *r.evaluation // its Pairs are the most confused classes, with example images
-		withoutImages.Pairs = slices.Clone(withoutImages.Pairs)
-		for i := range withoutImages.Pairs {
-			withoutImages.Pairs[i].Images = nil // dataset images are not redistributed
-		}
-		if files[result.EvaluationFile], err = json.MarshalIndent(withoutImages, "", " "); err != nil {
-			return nil, err
-		}
-	}
-	if len(r.benchRows) > 0 { // from `mp bench conv`
-		if files[result.BenchConvFile], err = json.MarshalIndent(map[string][]result.BenchRow{"rows": r.benchRows}, "", " "); err != nil {
-			return nil, err
-		}
-	}
-	if len(r.attacks) > 0 {
-		if files[result.AttackFile], err = json.MarshalIndent(r.mergeAttackResults(), "", " "); err != nil {
-			return nil, err
-		}
-	}
-	return files, nil
-}
-
-// mergeAttackResults returns the rows and worst cases of all of the run's attack results.
-func (r *Run) mergeAttackResults() (all attackResult) {
-	for _, file := range r.attacks {
-		for _, row := range file.Rows {
-			row.Checkpoint = stripDirectory(row.Checkpoint)
-			all.Rows = append(all.Rows, row)
-		}
-		for _, w := range file.WorstCases {
-			w.Checkpoint = stripDirectory(w.Checkpoint)
-			all.WorstCases = append(all.WorstCases, w)
-		}
-	}
-	return all
-}
-
 // sanitizeFileName makes a run's name safe as a path element.
 func sanitizeFileName(name string) string {
 	return strings.Map(func(r rune) rune {
@@ -250,24 +190,4 @@ func sanitizeFileName(name string) string {
 		}
 		return r
 	}, strings.TrimLeft(name, "."))
-}
-
-// portableJob returns the run's job file with absolute paths reduced to base names.
-func (r *Run) portableJob() ([]byte, error) {
-	var b strings.Builder
-	for _, item := range r.options {
-		value := valueText(item.Value)
-		if filepath.IsAbs(value) {
-			value = filepath.Base(value)
-		}
-		text, err := json.Marshal(value)
-		if err != nil {
-			return nil, err
-		}
-		if _, isString := item.Value.(string); !isString {
-			text = []byte(value)
-		}
-		fmt.Fprintf(&b, "%v: %s\n", item.Key, text)
-	}
-	return []byte(b.String()), nil
 }

@@ -61,7 +61,7 @@ func TestBundle(t *testing.T) {
 	}
 	want := []string{"writeup/report.pdf", "writeup/report.html", "results/scenenet/job.yaml", "results/scenenet/epochs.csv",
 		"results/scenenet/confusion.csv", "results/scenenet/evaluation.json", "results/scenenet/attack.json",
-		"results/scenenet/top1.png", "results/scenenet/loss.png"}
+		"results/scenenet/top1.png", "results/scenenet/loss.png", "results/scenenet/attack-1-pgd.png"}
 	for _, name := range keep {
 		want = append(want, "code/"+name)
 	}

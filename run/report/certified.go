@@ -10,7 +10,7 @@ import (
 func (b *builder) addCertifiedSection() {
 	started := false
 	for _, r := range b.runs {
-		for i, m := range r.evaluateResults { // the saved outputs of `mp evaluate`
+		for i, m := range r.evaluateResults {
 			c := m.Smoothing
 			if c == nil {
 				continue
@@ -26,7 +26,7 @@ func (b *builder) addCertifiedSection() {
 				"radius. The smoothed classifier takes a majority vote over %d noisy copies (sigma %g). It abstains on %s %% of "+
 				"the images, and each certificate is wrong with probability at most %g.",
 				c.EstimationSamples, c.Sigma, result.FormatFloat(c.Abstained, 1), c.Alpha),
-				Table{Caption: fmt.Sprintf("Certified top-1%s, in %% of %s.", b.ofRun(r), formatCount(m.Images, "image")),
+				Table{Caption: fmt.Sprintf("Certified top-1%s, in %% of %s.", b.ofRun(r), m.describeImages()),
 					Columns: []Column{{"L2 radius" + c.Suffix(), true}, {"top-1", true}}, Rows: c.Table()})
 			b.addPlot("Certified top-1 by radius"+b.ofRun(r)+".", c.Chart())
 		}

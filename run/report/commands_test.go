@@ -53,7 +53,7 @@ func TestSuggestedCommandsCanBePasted(t *testing.T) {
 				t.Errorf("%s: got words %q, %v; want the run directory", line, words, err)
 				continue
 			}
-			takesDataset := words[1] == "evaluate" || words[1] == "attack"
+			takesDataset := words[1] == "evaluate"
 			if takesDataset && (filepath.Clean(words[2]) != name || words[2][0] == '-') {
 				t.Errorf("%s: got dataset %q, want %q", line, words[2], name)
 			}

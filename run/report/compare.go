@@ -34,6 +34,17 @@ func (r *Run) bestTop1() float64 {
 	return -1
 }
 
+// trainingTop1 returns the training accuracy of the best epoch, or NaN.
+func (r *Run) trainingTop1() float64 {
+	best := r.bestValidation()
+	for _, e := range r.epochs {
+		if best != nil && e.Epoch == best.Epoch {
+			return e.Top1
+		}
+	}
+	return math.NaN()
+}
+
 // standardRunOf returns a predicate for runs without adversarial training whose model matches.
 func standardRunOf(match func(job.Model) bool) func(*Run) bool {
 	return func(r *Run) bool {
@@ -48,49 +59,77 @@ func hasOrigin(origins ...job.Origin) func(job.Model) bool {
 	return func(m job.Model) bool { return slices.Contains(origins, m.Origin) }
 }
 
-// addTransformerComparison adds the section that compares a vision transformer with a convolutional network. It
-// uses the best run of each kind, prefers the course's convolutional networks, and adds nothing unless there are
-// both.
+const titleTransformer = "Vision transformer compared with the convolutional network"
+
+func (b *builder) findTransformer() *Run {
+	return b.bestRunWhere(standardRunOf(func(m job.Model) bool { return m.Transformer }))
+}
+
+// addTransformerComparison adds the section that compares a vision transformer with a convolutional network,
+// preferably SimpleNet. It adds nothing unless there are both.
 func (b *builder) addTransformerComparison() {
-	vit := b.bestRunWhere(standardRunOf(func(m job.Model) bool { return m.Transformer }))
-	cnn := b.bestRunWhere(standardRunOf(func(m job.Model) bool { return !m.Transformer && m.Origin == job.OriginCourse }))
-	if cnn == nil {
-		cnn = b.bestRunWhere(standardRunOf(func(m job.Model) bool { return !m.Transformer }))
-	}
+	vit := b.findTransformer()
+	cnn := cmp.Or(b.findSimpleNet(), b.bestRunWhere(standardRunOf(func(m job.Model) bool { return !m.Transformer })))
 	if vit == nil || cnn == nil {
 		return
 	}
-	b.startSection(2, "transformer", "Vision transformer compared with the convolutional network")
+
+	b.startSection(2, sectionTransformer, titleTransformer)
 	b.addComparison(vit, cnn)
-	b.add(paragraphf("Why they may differ: locality and translation equivariance are built into a convolution, whereas a " +
-		"transformer must learn them from data; in return, its global attention blocks see the whole image. These inductive biases " +
-		"matter most with short training and small datasets."))
 	b.addCourseReference("On all of MiniPlaces, the course's reference programs reach 41.9 to 44.6 % with the transformer in 90 " +
 		"epochs, and 43.8 to 44.3 % with SimpleNet in 60.")
 }
 
-// addCourseReference quotes results of the course's programs, if the report is course work.
-func (b *builder) addCourseReference(text string) {
-	if b.isCourseWork() {
-		b.add(paragraphf("%s", text))
+// findCustomModel prefers a network that the user exported to those of this project.
+func (b *builder) findCustomModel() *Run {
+	isCustom := func(r *Run) bool { return standardRunOf(hasOrigin(job.OriginOwn))(r) && r.option("pretrained") == "" }
+	exported := b.bestRunWhere(func(r *Run) bool { return isCustom(r) && job.IsExported(r.option("model")) })
+	return cmp.Or(exported, b.bestRunWhere(isCustom))
+}
+
+// findFineTuned returns the best run of a published architecture that started from trained weights, or nil.
+func (b *builder) findFineTuned() *Run {
+	return b.bestRunWhere(func(r *Run) bool {
+		isPublished := r.option("pretrained") != "" || job.FindModel(r.option("model")).Origin == job.OriginPublished
+		return isPublished && r.initialWeights() != "" && !r.isAdversarial()
+	})
+}
+
+// initialWeights names the weights from which the run started, unless they are those of its exported network.
+func (r *Run) initialWeights() string {
+	if pretrained, _, _ := strings.Cut(r.option("pretrained"), "@"); pretrained != "" {
+		return pretrained
 	}
+	if stripDirectory(r.option("init")) == stripDirectory(r.option("model")) {
+		return ""
+	}
+	return r.option("init")
+}
+
+// modelName returns the architecture, without the directory of its file.
+func (r *Run) modelName() string {
+	if job.IsExported(r.option("model")) && r.option("pretrained") != "" {
+		return r.initialWeights()
+	}
+	return stripDirectory(r.option("model"))
 }
 
 // addCustomModelComparison adds the section that compares the best custom model with the best published
 // architecture. It adds nothing unless there are both.
 func (b *builder) addCustomModelComparison() {
-	custom, published := b.bestRunWhere(standardRunOf(hasOrigin(job.OriginOwn))), b.bestRunWhere(standardRunOf(hasOrigin(job.OriginPublished)))
+	custom := b.findCustomModel()
+	published := cmp.Or(b.findFineTuned(), b.bestRunWhere(standardRunOf(hasOrigin(job.OriginPublished))))
 	if custom == nil || published == nil {
 		return
 	}
-	name := published.option("model")
+	name := published.modelName()
 	if name == job.ModelResNet18 {
 		name = "ResNet-18"
 	}
-	b.startSection(2, "own-design", "Custom model compared with "+name)
+	b.startSection(2, sectionCustomModel, "Custom model compared with "+name)
 	b.addComparison(custom, published)
 	for _, r := range []*Run{published, custom} {
-		if init := cmp.Or(r.option("pretrained"), r.option("init")); init != "" {
+		if init := r.initialWeights(); init != "" {
 			b.add(paragraphf("%s was initialized from `%s`. Pretraining is not included in the epochs or the time.", r.Name, init))
 		}
 	}
@@ -129,6 +168,7 @@ func comparisonMetrics() []comparisonMetric {
 	return []comparisonMetric{
 		{"best validation top-1, %", best(func(v *metrics.Validation) float64 { return v.Top1 }), formatPercent, points},
 		{"top-5 at that epoch, %", best(func(v *metrics.Validation) float64 { return v.Top5 }), formatPercent, points},
+		{"training top-1 at that epoch, %", (*Run).trainingTop1, formatPercent, points},
 		{"validation loss at that epoch", best(func(v *metrics.Validation) float64 { return float64(v.Loss) }),
 			func(v float64) string { return result.FormatFloat(v, 4) }, func(a, b float64) string { return formatSigned(a-b, 4) }},
 		{"best epoch", best(func(v *metrics.Validation) float64 { return float64(v.Epoch) }),
@@ -147,44 +187,51 @@ func comparisonMetrics() []comparisonMetric {
 	}
 }
 
-// addComparison compares two runs by their metrics, curves and per-class accuracy.
+// addComparison compares two runs by their metrics and curves.
 func (b *builder) addComparison(x, y *Run) {
-	vx, vy := x.bestValidation(), y.bestValidation()
-	if vx == nil || vy == nil {
+	if x.bestValidation() == nil || y.bestValidation() == nil {
 		b.addMissing(nil, "%s and %s cannot be compared: a validation is missing.", x.Name, y.Name)
 		return
 	}
-	b.add(b.describeGap(x, y, vx, vy))
+	b.add(describeGap(x, y))
 	b.addComparisonTable(x, y)
-	b.addConfounders(x, y, "model", "conv")
-	byTime := chart.Lines{XLabel: "training and validation time (min)", YLabel: "validation top-1 (%)", FromZero: true}
-	byEpoch := chart.Lines{XLabel: "epoch", YLabel: "validation top-1 (%)", FromZero: true, IntegerX: true}
-	for _, r := range []*Run{x, y} {
-		e, t := chart.Curve{Name: r.Name, Color: b.runColor(r), Dots: true}, chart.Curve{Name: r.Name, Color: b.runColor(r), Dots: true}
-		for _, v := range r.validations {
-			e.Points = append(e.Points, [2]float64{float64(v.Epoch), v.Top1})
-			t.Points = append(t.Points, [2]float64{r.secondsUntil(v.Epoch) / 60, v.Top1})
-		}
-		byEpoch.Curves, byTime.Curves = append(byEpoch.Curves, e), append(byTime.Curves, t)
-	}
-	b.addPlot(fmt.Sprintf("%s and %s by epoch.", x.Name, y.Name), byEpoch)
-	b.addPlot("The same curves by elapsed time.", byTime)
+	b.addConfounders(x, y, "model", "conv", "init", "pretrained")
+	b.addPlotsInPairs(b.plotEpochs(x, y)...)
 	b.addClassDifferences(x, y)
 }
 
-// describeGap states the difference in top-1 between two runs, and whether it exceeds two standard
-// errors.
-func (b *builder) describeGap(x, y *Run, vx, vy *metrics.Validation) Paragraph {
-	gap := vx.Top1 - vy.Top1
-	margin := 2 * math.Hypot(result.StandardError(vx.Top1, vx.Images), result.StandardError(vy.Top1, vy.Images))
+// describeGap states the difference in top-1 between two validated runs, with a verdict if it is significant.
+func describeGap(x, y *Run) Paragraph {
 	text := fmt.Sprintf("%s reaches %s %% and %s %s %%, a difference of %s points.",
-		x.Name, formatPercent(vx.Top1), y.Name, formatPercent(vy.Top1), formatSigned(gap, 2))
-	if math.Abs(gap) < margin {
-		return paragraphf("%s With %s in the validation set this may be noise: two standard errors are %s points.",
-			text, formatCount(vx.Images, "image"), result.FormatFloat(margin, 2))
+		x.Name, formatPercent(x.bestTop1()), y.Name, formatPercent(y.bestTop1()), formatSigned(x.bestTop1()-y.bestTop1(), 2))
+	if x.hasValidationImagesOf(y) {
+		text += stateIfHigher(x.bestAccuracy(), y.bestAccuracy(), x.Name+" is more accurate")
+		text += stateIfHigher(y.bestAccuracy(), x.bestAccuracy(), y.Name+" is more accurate")
 	}
-	return paragraphf("%s This exceeds two standard errors (%s points) for a validation set of this size; other seeds were not tried.",
-		text, result.FormatFloat(margin, 2))
+	return Paragraph{[]Span{{Text: text}}}
+}
+
+// bestAccuracy is invalid for a run without a validation.
+func (r *Run) bestAccuracy() accuracy {
+	v := r.bestValidation()
+	if v == nil {
+		return accuracy{}
+	}
+	return newAccuracy(v.Top1, v.Images)
+}
+
+// hasValidationImagesOf uses the most reliable evidence that both runs have.
+func (r *Run) hasValidationImagesOf(other *Run) bool {
+	hasDigest := func(r *Run) bool { return r.start != nil && r.start.ValSHA256 != "" }
+	switch {
+	case r.bestAccuracy().images != other.bestAccuracy().images:
+		return false
+	case hasDigest(r) && hasDigest(other):
+		return r.start.ValSHA256 == other.start.ValSHA256
+	case r.evaluation != nil && other.evaluation != nil:
+		return r.evaluation.Data == other.evaluation.Data
+	}
+	return r.option("data") == other.option("data")
 }
 
 // addComparisonTable adds a table with both runs' comparisonMetrics and their difference or ratio.
@@ -208,37 +255,22 @@ func (b *builder) addComparisonTable(x, y *Run) {
 	b.add(t)
 }
 
-// secondsUntil returns the training and validation time up to the end of an epoch.
-func (r *Run) secondsUntil(epoch int) float64 {
-	sum := 0.
-	for _, e := range r.epochs {
-		if e.Epoch <= epoch {
-			sum += e.Seconds
-		}
-	}
-	for _, v := range r.validations {
-		if v.Epoch <= epoch {
-			sum += v.Seconds
-		}
-	}
-	return sum
-}
-
 // addConfounders lists the options in which two runs differ, other than those in except.
 func (b *builder) addConfounders(x, y *Run, except ...string) {
 	var differ []string
-	for _, name := range b.optionNames() {
+	for _, name := range b.listDifferences(x, y) {
 		isComparedAdvOption := slices.Contains(except, "adversarial") && strings.HasPrefix(name, "adv")
-		if name == "name" || slices.Contains(except, name) || isComparedAdvOption {
-			continue
-		}
-		if u, v := x.option(name), y.option(name); u != v {
-			differ = append(differ, fmt.Sprintf("`%s` (%s and %s)", name, orNone(u), orNone(v)))
+		if !slices.Contains(except, name) && !isComparedAdvOption {
+			differ = append(differ, fmt.Sprintf("`%s` (%s and %s)", name, orNone(abbreviateValue(x.option(name))), orNone(abbreviateValue(y.option(name)))))
 		}
 	}
 	if len(differ) > 0 {
-		b.add(paragraphf("%s and %s also differ in %s, which may explain part of the difference.", x.Name, y.Name, joinWithAnd(differ)))
+		b.add(paragraphf("%s and %s also differ in %s.", x.Name, y.Name, joinWithAnd(differ)))
 	}
+}
+
+func (b *builder) listDifferences(x, y *Run) []string {
+	return slices.DeleteFunc(b.optionNames(), func(name string) bool { return x.option(name) == y.option(name) })
 }
 
 func orNone(v string) string {
@@ -252,7 +284,6 @@ func orNone(v string) string {
 func (b *builder) addClassDifferences(x, y *Run) {
 	bothEvaluated := x.evaluation != nil && y.evaluation != nil
 	if !bothEvaluated || !slices.Equal(x.evaluation.Classes, y.evaluation.Classes) || x.evaluation.Data != y.evaluation.Data {
-		b.addMissing(nil, "%s and %s cannot be compared by class: evaluate both on the same images with `mp report`.", x.Name, y.Name)
 		return
 	}
 	u, v := x.evaluation.Recall(), y.evaluation.Recall()
@@ -263,8 +294,8 @@ func (b *builder) addClassDifferences(x, y *Run) {
 		}
 	}
 	slices.SortStableFunc(rows, func(a, b chart.Row) int { return cmp.Compare(b.Values[0], a.Values[0]) })
-	if n := len(rows); n > 12 {
-		rows = append(rows[:6:6], rows[n-6:]...)
+	if n := len(rows); n > 6 {
+		rows = append(rows[:3:3], rows[n-3:]...)
 	}
 	if len(rows) > 0 {
 		b.add(Plot{Figure: chart.Bars{Unit: "points", Series: []string{"difference"}, Rows: rows}, Narrow: true,

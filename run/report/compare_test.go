@@ -30,18 +30,18 @@ func TestComparisons(t *testing.T) {
 			replaceInFile(t, filepath.Join(own, "metrics.jsonl"), `"update":30,"loss":4.1`, `"update":30,"loss":4.2`)
 			return []string{own, copyTestRun(t)}
 		}, []string{"Custom convolution compared with the library convolution", "Over 6 updates that both runs logged",
-			"from update 30 on it exceeds 1 %", "1.00 ×", "mp bench conv --json", "Speed, 1.00 ×"}, "Vision transformer compared with"},
+			"from update 30 on it exceeds 1 %", "1.00 ×", "mp bench conv runs/", "training images per second | 200 | 200 | 1.00 ×"}, "Vision transformer compared with"},
 		{"transformer", func(t *testing.T) []string {
 			vit := copyRunWithOption(t, "model: scenenet", "model: simplevit")
 			replaceInFile(t, filepath.Join(vit, "metrics.jsonl"), `"top1":22.5`, `"top1":80`)
 			return []string{vit, copyRunWithOption(t, "model: scenenet", "model: simplenet")}
 		}, []string{"Vision transformer compared with the convolutional network",
-			"a difference of +57.50 points", "exceeds two standard errors"}, "Custom model"},
+			"a difference of +57.50 points", "(p < 0.001), 20260102-030000-scenenet is more accurate"}, "Custom model"},
 		{"Custom model", func(t *testing.T) []string {
 			fine := copyRunWithOption(t, "model: scenenet", "model: resnet18")
 			replaceInFile(t, filepath.Join(fine, "job.yaml"), `init: ""`, "init: imagenet.safetensors")
 			return []string{copyTestRun(t), fine}
-		}, []string{"Custom model compared with ResNet-18", "this may be noise", "was initialized from imagenet.safetensors"},
+		}, []string{"Custom model compared with ResNet-18", "a difference of 0.00 points.\n", "was initialized from imagenet.safetensors"},
 			"Adversarial training compared with"},
 		{"failed attacks", func(t *testing.T) []string {
 			hard := copyRunWithOption(t, "adversarial: none\nadv-eps: \"\"", "adversarial: pgd\nadv-eps: 1/255")

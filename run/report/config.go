@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"mp/run/job"
 )
 
 // addConfigSection adds the runs' options.
@@ -19,12 +21,52 @@ func (b *builder) addConfigSection() {
 	} else if !b.isComparison() {
 		b.addMissing(nil, "The run's options are unknown: there is no `job.yaml`, and the event log does not contain them.")
 	}
+	b.addAttackSettings()
 }
 
-// optionNames returns the option names of all runs, in order of first appearance.
+// addChosenOptions adds each run's model, recipe and the options that the user set.
+func (b *builder) addChosenOptions() {
+	t := Table{Caption: "Chosen options. The appendix has all of them.",
+		Columns: []Column{{"run", false}, {"model", false}, {"recipe", false}, {"options", false}}}
+	for _, r := range b.runs {
+		t.Rows = append(t.Rows, []string{r.Name, r.modelName(), r.option("recipe"), strings.Join(b.listChosenOptions(r), ", ")})
+	}
+	b.add(dropEmptyColumns(t))
+}
+
+func (b *builder) listChosenOptions(r *Run) (chosen []string) {
+	// A job's "given" lists only the options whose defaults follow from others.
+	names := strings.Fields("training-method hyperparameters teacher extra-data freeze " + r.option("given"))
+	if r.hasCustomConvolution() {
+		names = append(names, "conv")
+	}
+	for _, name := range []string{"data", "seed"} {
+		if !b.isCommonOption(name) {
+			names = append(names, name)
+		}
+	}
+
+	for _, name := range b.optionNames() {
+		if value := r.option(name); value != "" && slices.Contains(names, name) {
+			chosen = append(chosen, name+" "+abbreviateValue(value))
+		}
+	}
+	if weights := r.initialWeights(); weights != "" {
+		chosen = append(chosen, "initialized from "+weights)
+	}
+	return chosen
+}
+
+// optionNames returns the option names of all runs, in order of first appearance, without internal ones.
 func (b *builder) optionNames() []string {
 	var out []string
-	seen := map[string]bool{"graph": true, "method-graph": true, "method-source": true} // model and method-sha256 stand for them
+	seen := map[string]bool{"name": true}
+	for _, o := range job.Options() {
+		identifiesInput := o.Name == "data" || strings.HasSuffix(o.Name, "-sha256")
+		if o.Hidden && !identifiesInput {
+			seen[o.Name] = true
+		}
+	}
 	for _, r := range b.runs {
 		for _, item := range r.options {
 			if name := fmt.Sprint(item.Key); !seen[name] {
@@ -70,7 +112,9 @@ func (b *builder) addOptionDifferences() {
 			for _, r := range runs {
 				row = append(row, cmp.Or(abbreviateValue(r.option(name)), "–"))
 			}
-			t.Rows = append(t.Rows, row)
+			if slices.ContainsFunc(runs, func(r *Run) bool { return r.option(name) != "" }) {
+				t.Rows = append(t.Rows, row)
+			}
 		}
 		b.add(t)
 	}

@@ -1,32 +1,71 @@
 package report
 
 import (
+	"cmp"
 	"fmt"
 	"math"
+	"slices"
 
 	"mp/internal/chart"
 	"mp/internal/shell"
+	"mp/run/job"
 	"mp/run/result"
 )
 
 // The custom convolution (--conv own) is mp's im2col implementation. The library convolution (--conv library) is
 // libtorch's.
 
-// addConvolutionComparison adds the section that compares the custom convolution with the library's. It adds
-// nothing unless one model was trained with both.
-func (b *builder) addConvolutionComparison() {
+func (r *Run) hasCustomConvolution() bool { return r.option("conv") == job.ConvOwn }
+
+// addConvolutionSection adds the check and the benchmark of the custom convolution, and compares a run that uses it
+// with one that does not.
+func (b *builder) addConvolutionSection() {
+	var results []result.Convolution
+	for _, r := range b.runs {
+		results = append(results, r.convolutions...)
+	}
 	custom, library := b.convolutionPair()
+	if custom == nil && b.isCourseWork() {
+		custom = b.bestRunWhere((*Run).hasCustomConvolution)
+	}
+	if custom == nil && len(results) == 0 {
+		return
+	}
+
+	b.startSection(2, sectionConvolution, "Custom convolution compared with the library convolution")
+	b.add(paragraphf("The custom convolution unfolds image patches into columns (im2col), multiplies them by the weights, and " +
+		"folds the gradient back. It works in chunks that fit the CPU cache or one GPU launch, and recomputes the patches in the " +
+		"backward pass instead of storing them. The library selects one of several algorithms for each shape."))
+	if library != nil {
+		b.addConvolutionComparison(custom, library)
+	}
+
+	for _, c := range results {
+		b.addConvolutionChecks(c)
+		b.addLayerTimings(c)
+	}
 	if custom == nil {
 		return
 	}
-	b.startSection(2, "convolution", "Custom convolution compared with the library convolution")
+	command := shell.Command("mp bench conv {}", custom.displayDir())
+	if !slices.ContainsFunc(results, func(c result.Convolution) bool { return len(c.Checks) > 0 }) {
+		b.addMissing(nil, "No check of the custom convolution: run `%s`.", command)
+	}
+	if !slices.ContainsFunc(results, func(c result.Convolution) bool { return len(c.Rows) > 0 }) {
+		b.addMissing(nil, "No per-layer timings: run `%s` on an idle machine.", command)
+	}
+}
+
+// addConvolutionComparison compares the memory, speed and loss of two runs.
+func (b *builder) addConvolutionComparison(custom, library *Run) {
 	if custom.bestValidation() == nil || library.bestValidation() == nil {
 		b.addMissing(nil, "%s and %s cannot be compared: a validation is missing.", custom.Name, library.Name)
 		return
 	}
 	b.addComparisonTable(custom, library)
-	b.addConfounders(custom, library, "conv") // lists the other options that differ
-	loss := chart.Lines{XLabel: "update", YLabel: "training loss", IntegerX: true}
+	b.addConfounders(custom, library, "conv")
+
+	loss := chart.Lines{XLabel: "update", YLabel: "training loss", IntegerX: true, Height: 200}
 	for _, r := range []*Run{library, custom} { // the custom curve is dashed and on top, so both are visible where they coincide
 		c := chart.Curve{Name: r.option("conv"), Color: b.runColor(r), Dashed: r == custom}
 		for _, s := range r.steps {
@@ -36,8 +75,55 @@ func (b *builder) addConvolutionComparison() {
 	}
 	b.addPlot("Training loss with the custom convolution (dashed) and the library convolution, at the same updates.", loss)
 	b.add(b.describeLossDivergence(custom, library))
-	b.addLayerTimings(custom, library)
-	b.addConvolutionAnalysis(custom, library)
+	b.addCourseReference("For comparison, the course's reference program on a T4 at batch size 256 uses 4,881 to 6,574 MiB and 107 to " +
+		"566 s per epoch with its custom convolution, and 3,113 MiB and 105 to 155 s without it.")
+}
+
+// addConvolutionChecks adds the errors of each shape or, if there are many, of those with the largest.
+func (b *builder) addConvolutionChecks(c result.Convolution) {
+	if len(c.Checks) == 0 {
+		return
+	}
+	failed := c.CountFailed()
+	if failed > 0 {
+		b.warnings = append(b.warnings, fmt.Sprintf("The custom convolution fails its check for %s.", formatCount(failed, "shape")))
+	}
+
+	t := Table{
+		Caption: fmt.Sprintf("%d of %d shapes pass the check, with a tolerance of %g. Each cell has the largest relative error against the "+
+			"library / against the defining sum or numerical gradients. A shape is channels, kernel size, stride, padding and input size.",
+			len(c.Checks)-failed, len(c.Checks), c.Checks[0].Tolerance),
+		Columns: []Column{{"shape", false}, {"result", false}, {"output", true}, {"input gradient", true}, {"weight gradient", true}, {"bias gradient", true}},
+	}
+	const maxRows = 16
+	checks := slices.Clone(c.Checks)
+	if len(checks) > maxRows {
+		largest := func(check result.ConvCheck) float64 { return max(check.Library.Max(), check.Numerical.Max()) }
+		slices.SortStableFunc(checks, func(x, y result.ConvCheck) int { return cmp.Compare(largest(y), largest(x)) })
+		checks = checks[:maxRows]
+		t.Caption += fmt.Sprintf(" These %d have the largest errors.", maxRows)
+	}
+
+	for _, check := range checks {
+		t.Rows = append(t.Rows, formatCheck(check))
+	}
+	b.add(t)
+}
+
+func formatCheck(c result.ConvCheck) []string {
+	outcome := "FAILED"
+	if c.Passed {
+		outcome = "passed"
+	}
+	format := func(library, numerical float64) string { return fmt.Sprintf("%.1g / %.1g", library, numerical) }
+	return []string{
+		c.ConvShape.String(),
+		outcome,
+		format(c.Library.Output, c.Numerical.Output),
+		format(c.Library.InputGrad, c.Numerical.InputGrad),
+		format(c.Library.WeightGrad, c.Numerical.WeightGrad),
+		format(c.Library.BiasGrad, c.Numerical.BiasGrad),
+	}
 }
 
 // convolutionPair returns the two runs of one model that differ in --conv and in the fewest other options. Both
@@ -49,12 +135,7 @@ func (b *builder) convolutionPair() (custom, library *Run) {
 			if x.option("conv") != "own" || y.option("conv") != "library" || x.option("model") != y.option("model") {
 				continue
 			}
-			differ := 0
-			for _, name := range b.optionNames() {
-				if x.option(name) != y.option(name) {
-					differ++
-				}
-			}
+			differ := len(b.listDifferences(x, y))
 			if differ < fewest {
 				custom, library, fewest = x, y, differ
 			}
@@ -63,8 +144,7 @@ func (b *builder) convolutionPair() (custom, library *Run) {
 	return custom, library
 }
 
-// describeLossDivergence states how far the losses of the two runs diverge. The convolutions differ
-// only in summation order.
+// describeLossDivergence states how far the losses of the two runs diverge.
 func (b *builder) describeLossDivergence(custom, library *Run) Block {
 	libraryLoss := map[int]float64{}
 	for _, s := range library.steps {
@@ -92,26 +172,19 @@ func (b *builder) describeLossDivergence(custom, library *Run) Block {
 	text := fmt.Sprintf("Over %s that both runs logged, the relative difference in loss is %.2g at first and %.2g at most",
 		formatCount(compared, "update"), first, largest)
 	if divergesAt == 0 {
-		return paragraphf("%s: the curves agree within 1 %%.", text)
+		return paragraphf("%s.", text)
 	}
-	return paragraphf("%s; from update %d on it exceeds 1 %%. The two implementations sum in a different order, so they round "+
-		"differently, and training amplifies small differences.", text, divergesAt)
+	return paragraphf("%s; from update %d on it exceeds 1 %%.", text, divergesAt)
 }
 
-// addLayerTimings adds the results of `mp bench conv`.
-func (b *builder) addLayerTimings(custom, library *Run) {
-	rows := custom.benchRows
-	if len(rows) == 0 {
-		rows = library.benchRows
-	}
-	if len(rows) == 0 {
-		b.addMissing(nil, "No per-layer timings: run `%s` on an idle machine.",
-			shell.Command("mp bench conv --json > {}", custom.resultPath(result.BenchConvFile)))
+// addLayerTimings adds the benchmark of `mp bench conv`.
+func (b *builder) addLayerTimings(c result.Convolution) {
+	if len(c.Rows) == 0 {
 		return
 	}
-	t := Table{Caption: "Per-layer timings from mp bench conv: the custom convolution compared with the library convolution.",
+	t := Table{Caption: "Time and memory of the custom convolution compared with the library's (" + cmp.Or(c.Setup, "mp bench conv") + ").",
 		Columns: []Column{{"benchmark", false}, {"value", true}, {"unit", false}, {"ratio", true}, {"baseline", false}}}
-	for _, r := range rows {
+	for _, r := range c.Rows {
 		ratioText := "–"
 		if r.Ratio != 0 {
 			ratioText = result.FormatFloat(r.Ratio, 2) + " ×"
@@ -119,26 +192,4 @@ func (b *builder) addLayerTimings(custom, library *Run) {
 		t.Rows = append(t.Rows, []string{r.Name, fmt.Sprintf("%.4g", r.Value), r.Unit, ratioText, r.Baseline})
 	}
 	b.add(t)
-}
-
-// addConvolutionAnalysis explains the differences in speed, memory and loss.
-func (b *builder) addConvolutionAnalysis(custom, library *Run) {
-	b.add(Heading{"Causes"})
-	var l List
-	if u, v := custom.throughput(), library.throughput(); u > 0 && v > 0 {
-		l.Items = append(l.Items, parseSpans(fmt.Sprintf("Speed, %s: both reduce to matrix products of the same size. The custom "+
-			"convolution first unfolds image patches into columns (im2col), in chunks that fit the CPU cache or one GPU launch, "+
-			"and folds the gradient back; 1×1 convolutions need neither step. The library selects one of several algorithms for "+
-			"each shape. The two runs were timed separately, so `mp bench conv`, which interleaves both, is more reliable.", formatRatio(u, v))))
-	}
-	if u, v := custom.peakMemory(), library.peakMemory(); u > 0 && v > 0 {
-		l.Items = append(l.Items, parseSpans(fmt.Sprintf("Memory, %s: like the library, the custom convolution saves the input and "+
-			"weights for the backward pass; it recomputes the patches one chunk at a time. Unfolding the whole batch at once would "+
-			"need 12 times the size of the input in SimpleNet's first layer alone.", formatRatio(float64(u), float64(v)))))
-	}
-	l.Items = append(l.Items, parseSpans("Loss: both compute the same function and gradients up to rounding, from the same initial "+
-		"weights and batches; see the largest difference above."))
-	b.add(l)
-	b.addCourseReference("For comparison, the course's reference program on a T4 at batch size 256 uses 4,881 to 6,574 MiB and 107 to " +
-		"566 s per epoch with its custom convolution, and 3,113 MiB and 105 to 155 s without it.")
 }

@@ -11,24 +11,24 @@ import (
 
 // addCorruptionSection adds the section on corruption robustness, if any run has results.
 func (b *builder) addCorruptionSection() {
-	measured := func(r *Run) []result.Measured {
-		return slices.DeleteFunc(slices.Clone(r.evaluateResults), func(m result.Measured) bool { return m.Corruptions == nil })
+	corruptedOf := func(r *Run) []measured {
+		return slices.DeleteFunc(slices.Clone(r.evaluateResults), func(m measured) bool { return m.Corruptions == nil })
 	}
-	if !slices.ContainsFunc(b.runs, func(r *Run) bool { return len(measured(r)) > 0 }) {
+	if !slices.ContainsFunc(b.runs, func(r *Run) bool { return len(corruptedOf(r)) > 0 }) {
 		return
 	}
 	b.startSection(2, "corrupted", "Corruption robustness")
 	for _, r := range b.runs {
 		b.startRunSection(r, "corrupted")
-		all := measured(r)
+		all := corruptedOf(r)
 		if len(all) == 0 {
 			b.add(paragraphf("Not measured: run `%s`.",
-				shell.Command("mp evaluate {} --checkpoint {} --corruptions all --out {}", r.displayData(), r.displayDir(), r.resultPath("corrupted"))))
+				shell.Command("mp evaluate {} --corruptions all", r.displayDir())))
 		}
 		for _, m := range all {
 			heading, rows := m.Corruptions.Table()
 			t := Table{Caption: fmt.Sprintf("Top-1%s on corrupted images by severity (%%). Clean top-1 is %s %% on the same %s.",
-				b.ofRun(r), result.FormatFloat(m.Top1, 1), formatCount(m.Images, "image")), Rows: rows}
+				b.ofRun(r), result.FormatFloat(m.Top1, 1), m.describeImages()), Rows: rows}
 			for i, h := range heading {
 				t.Columns = append(t.Columns, Column{h, i > 0})
 			}
@@ -36,15 +36,15 @@ func (b *builder) addCorruptionSection() {
 			b.addPlot("Top-1 by severity"+b.ofRun(r)+"; severity 0 is the clean images.", m.Corruptions.Chart(m.Top1))
 		}
 	}
-	b.addCorruptionComparison(measured)
+	b.addCorruptionComparison(corruptedOf)
 }
 
 // addCorruptionComparison plots the mean over all corruptions for the runs with comparable results.
-func (b *builder) addCorruptionComparison(measured func(*Run) []result.Measured) {
-	var first *result.Measured
+func (b *builder) addCorruptionComparison(corruptedOf func(*Run) []measured) {
+	var first *measured
 	c := chart.Lines{XLabel: "severity", YLabel: "top-1 (%)", IntegerX: true, FromZero: true, Height: 360}
 	for _, r := range b.runs {
-		for _, m := range measured(r) {
+		for _, m := range corruptedOf(r) {
 			if first == nil {
 				first = &m
 			}

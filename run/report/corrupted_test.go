@@ -85,6 +85,9 @@ func TestReportHasCertifiedRadii(t *testing.T) {
 // Catastrophic overfitting is reported before the accuracy.
 func TestOverfittingIsTheHeadline(t *testing.T) {
 	run := copyTestRun(t)
+	log := filepath.Join(run, "metrics.jsonl")
+	replaceInFile(t, log, `"best":true`, `"best":true,"robust":{"images":100,"top1":40}`)
+	replaceInFile(t, log, `"best":false`, `"best":false,"robust":{"images":100,"top1":1}`)
 	f, err := os.OpenFile(filepath.Join(run, "events.jsonl"), os.O_APPEND|os.O_WRONLY, 0)
 	if err == nil {
 		_, err = f.WriteString(`{"time":"2026-01-02T03:04:05Z","kind":"story","story":{"topic":"overfitting","warning":true,"text":"epoch 3 overfitted catastrophically: PGD-10 leaves 1.0 %"}}` + "\n")
@@ -97,7 +100,7 @@ func TestOverfittingIsTheHeadline(t *testing.T) {
 	if key := d.Keys[0]; key.Value != "Overfitted" || !strings.Contains(key.Label, "epoch 3") {
 		t.Errorf("got first key metric %+v", key)
 	}
-	if text := textOf(t, htmlOf(t, d)); !strings.Contains(text, "epoch 3 overfitted catastrophically, and lost almost all of its robustness") {
+	if text := textOf(t, htmlOf(t, d)); !strings.Contains(text, "it has fallen: epoch 3 overfitted catastrophically") {
 		t.Errorf("overfitting is not mentioned in\n%s", text)
 	}
 }

@@ -13,24 +13,28 @@ import (
 	"mp/run/result"
 )
 
-// addCurvesSection adds the training curves and the per-epoch tables.
+// addCurvesSection adds the training curves of all runs.
 func (b *builder) addCurvesSection() {
 	b.startSection(2, "learning", "Training curves")
-	known := false
 	for _, r := range b.runs {
 		if len(r.epochs) == 0 && len(r.validations) == 0 {
 			b.addMissing(r, "No epoch is recorded: `%s` is missing or contains none.", rundir.MetricsFile)
-			continue
 		}
-		known = true
 	}
-	if !known {
-		return
+
+	plots := slices.Concat(b.plotEpochs(b.runs...), b.plotSteps(b.runs...))
+	if b.isComparison() {
+		plots = append(plots, b.plotByTime())
 	}
+	b.addPlotsInPairs(plots...)
+}
+
+// plotEpochs plots the accuracies and losses of runs by epoch.
+func (b *builder) plotEpochs(runs ...*Run) []linePlot {
 	all := map[string]chart.Lines{}
-	for _, r := range b.runs {
+	for _, r := range runs {
 		prefix := ""
-		if b.isComparison() {
+		if len(runs) > 1 {
 			prefix = r.Name + ", "
 		}
 		for _, c := range r.epochCurves(b.runColor(r), prefix) {
@@ -39,19 +43,52 @@ func (b *builder) addCurvesSection() {
 			all[c.name] = f
 		}
 	}
-	b.addPlot("Top-1 accuracy by epoch. Training accuracy is measured on augmented images during the epoch, validation accuracy on "+
-		"unaugmented images after it.", all[figureTop1])
-	b.addPlot("Loss by epoch. With label smoothing, mixup, CutMix or adversarial training, the training loss is not comparable with "+
-		"the validation loss.", all[figureLoss])
-	b.addPlot("Robust top-1 accuracy by epoch, on held-out training images.", all[figureRobust])
-	b.addStepCurves()
-	for _, r := range b.runs {
-		if len(r.epochs)+len(r.validations) > 0 {
-			b.startRunSection(r, "epochs")
-			b.addEpochTable(r)
-		}
-		b.addSampleImages(r)
+	return []linePlot{
+		{"Top-1 accuracy by epoch. Training accuracy is measured on augmented images during the epoch, validation accuracy on " +
+			"unaugmented images after it.", all[figureTop1]},
+		{"Loss by epoch. With label smoothing, mixup, CutMix or adversarial training, the training loss is not comparable with " +
+			"the validation loss.", all[figureLoss]},
+		{"Robust top-1 accuracy by epoch, on held-out training images.", all[figureRobust]},
 	}
+}
+
+func (b *builder) plotByTime() linePlot {
+	lines := chart.Lines{XLabel: "training and validation time (min)", YLabel: "validation top-1 (%)", FromZero: true}
+	for _, r := range b.runs {
+		c := chart.Curve{Name: r.Name, Color: b.runColor(r), Dots: len(r.validations) <= 40}
+		for _, v := range r.validations {
+			c.Points = append(c.Points, [2]float64{r.secondsUntil(v.Epoch) / 60, v.Top1})
+		}
+		lines.Curves = append(lines.Curves, c)
+	}
+	return linePlot{"Validation accuracy by elapsed time.", lines}
+}
+
+// secondsUntil returns the training and validation time up to the end of an epoch.
+func (r *Run) secondsUntil(epoch int) float64 {
+	sum := 0.
+	for _, e := range r.epochs {
+		if e.Epoch <= epoch {
+			sum += e.Seconds
+		}
+	}
+	for _, v := range r.validations {
+		if v.Epoch <= epoch {
+			sum += v.Seconds
+		}
+	}
+	return sum
+}
+
+// addTrainingLog adds the epochs and sample images of a single run. A comparison leaves them to its CSV files.
+func (b *builder) addTrainingLog() {
+	r := b.runs[0]
+	if b.isComparison() || len(r.epochs)+len(r.validations) == 0 {
+		return
+	}
+	b.startSection(2, "epochs", "Training log")
+	b.addEpochTable(r)
+	b.addSampleImages(r)
 }
 
 // Names of the figures by epoch.
@@ -99,14 +136,14 @@ func (r *Run) epochCurves(color chart.ThemeColor, prefix string) []epochFigure {
 	return []epochFigure{{figureTop1, top1}, {figureLoss, loss}, {figureRobust, robust}}
 }
 
-// addStepCurves plots each per-step metric that has a caption.
-func (b *builder) addStepCurves() {
+// plotSteps plots each per-step metric that has a caption.
+func (b *builder) plotSteps(runs ...*Run) (plots []linePlot) {
 	for _, n := range metrics.StepMetrics() {
 		if n.Caption == "" {
 			continue
 		}
-		f := chart.Lines{XLabel: "update", YLabel: strings.ToLower(n.Title), IntegerX: true, FromZero: n.FromZero, Height: 210}
-		for _, r := range b.runs {
+		f := chart.Lines{XLabel: "update", YLabel: strings.ToLower(n.Title), IntegerX: true, FromZero: n.FromZero}
+		for _, r := range runs {
 			c := chart.Curve{Name: r.Name, Color: b.runColor(r)}
 			for _, s := range r.steps {
 				if n.HasValue(s) {
@@ -115,13 +152,14 @@ func (b *builder) addStepCurves() {
 			}
 			f.Curves = append(f.Curves, c)
 		}
-		b.addPlot(n.Caption, f)
+		plots = append(plots, linePlot{n.Caption, f})
 	}
+	return plots
 }
 
 // addEpochTable adds a table with the training and validation metrics of each epoch.
 func (b *builder) addEpochTable(r *Run) {
-	t := Table{Caption: "Training and validation by epoch" + b.ofRun(r) + ". The best epoch is marked.", Columns: []Column{
+	t := Table{Caption: "Training and validation by epoch. The best epoch is marked.", Columns: []Column{
 		{"epoch", true}, {"train top-1", true}, {"train top-5", true}, {"train loss", true}, {"val top-1", true},
 		{"val top-5", true}, {"val loss", true}, {"held-out robust top-1", true}, {"balanced accuracy", true}, {"macro F1", true},
 		{"images/s", true}, {"time", true},
@@ -220,8 +258,8 @@ func (b *builder) addTaggedImages(r *Run, tag string) bool {
 	}
 	shown := false
 	for _, p := range images {
-		caption := fmt.Sprintf("Logged during the training%s, %s.", b.ofRun(r), strings.TrimRight(p.Caption, ". "))
-		if m, ok := r.loadImage(filepath.Join(r.Directory, filepath.FromSlash(p.File)), caption); ok {
+		caption := fmt.Sprintf("Logged during the training, %s.", strings.TrimRight(p.Caption, ". "))
+		if m, ok := r.loadImage(p.File, caption); ok {
 			b.add(ImageBlock{m, caption})
 			shown = true
 		}

@@ -13,24 +13,30 @@ import (
 type Document struct {
 	Title    string
 	Subtitle string
+	Authors  []Author
 	Created  time.Time
 	Keys     []KeyMetric // shown below the title
 	Sections []Section
 	Missing  []string // missing results, and the commands that produce them
+	Remarks  []string // on the placement of the user's text; not part of the report
 }
+
+// Author is a name, and what that person did.
+type Author struct{ Name, Contribution string }
 
 // KeyMetric is a main result, shown in large type.
 type KeyMetric struct{ Value, Unit, Label string }
 
 // Section is a heading and its content.
 type Section struct {
-	ID     string
-	Title  string
-	Level  int // 2 for a chapter, 3 for a subsection
-	Blocks []Block
+	ID       string
+	Title    string
+	Level    int // 2 for a chapter, 3 for a subsection
+	Appendix bool
+	Blocks   []Block
 }
 
-// Block is a part of a section: Heading, Paragraph, List, Table, Plot, ImageBlock, Gallery, Code or Note.
+// Block is a part of a section, such as a Paragraph, Table or Plot.
 type Block interface{ block() }
 
 // Heading is an unnumbered heading within a section.
@@ -41,12 +47,27 @@ type Paragraph struct{ Spans []Span }
 
 // Span is inline text in one style.
 type Span struct {
-	Text         string
-	Code, Strong bool
+	Text                   string
+	Code, Strong, Emphasis bool
+	URL                    string // of a link
+	EndsLine               bool
 }
 
 // List is a list of short paragraphs.
 type List struct{ Items [][]Span }
+
+// NestedList is a list whose items may contain any blocks.
+type NestedList struct {
+	Ordered bool
+	Start   int // number of the first item
+	Items   [][]Block
+}
+
+// Quote is a quotation.
+type Quote struct{ Blocks []Block }
+
+// Rule is a horizontal line.
+type Rule struct{}
 
 // Table is a captioned table.
 type Table struct {
@@ -68,6 +89,9 @@ type Plot struct {
 	Caption string
 	Narrow  bool // needs at most three quarters of the page width
 }
+
+// PlotRow is two charts side by side.
+type PlotRow struct{ Plots []Plot }
 
 // ImageBlock is one image on a line of its own.
 type ImageBlock struct {
@@ -97,8 +121,11 @@ type Image struct {
 	Alt           string
 }
 
-// Code is a block of preformatted text.
+// Code is a block of shell commands.
 type Code struct{ Text string }
+
+// Listing is any other preformatted text.
+type Listing struct{ Text string }
 
 // Note is a short callout.
 type Note struct {
@@ -124,6 +151,11 @@ func (ImageBlock) block() {}
 func (Gallery) block()    {}
 func (Code) block()       {}
 func (Note) block()       {}
+func (NestedList) block() {}
+func (Quote) block()      {}
+func (Rule) block()       {}
+func (PlotRow) block()    {}
+func (Listing) block()    {}
 
 // parseSpans splits text into plain spans and code spans, which are enclosed in backticks.
 func parseSpans(text string) []Span {

@@ -3,6 +3,7 @@ package report
 import (
 	"cmp"
 	"fmt"
+	"strings"
 
 	"mp/internal/chart"
 	"mp/internal/fonts"
@@ -11,52 +12,82 @@ import (
 	"mp/run/result"
 )
 
-// addErrorAnalysis adds the section on misclassifications.
+// addErrorAnalysis adds the section on misclassifications. A comparison has one row per run.
 func (b *builder) addErrorAnalysis() {
 	b.startSection(2, "mistakes", "Error analysis")
+	t := Table{Caption: "Errors of each run, in %. The report of a single run has its confusion matrix and misclassified images.",
+		Columns: []Column{{"run", false}, {"top-1", true}, {"balanced accuracy", true}, {"macro F1", true},
+			{"lowest recall", false}, {"most confused (images)", false}, {"evaluated on", false}}}
 	for _, r := range b.runs {
-		e := r.evaluation
-		b.startRunSection(r, "mistakes")
-		if e == nil {
+		switch {
+		case r.evaluation == nil:
 			b.addMissing(r, "No confusion matrix or confused pairs: run `%s` on a machine that has the dataset, without "+
 				"`--no-compute`; `--data DIR` sets its location.", shell.Command("mp report {}", r.displayDir()))
-			continue
+		case b.isComparison():
+			t.Rows = append(t.Rows, r.summarizeErrors())
+		default:
+			b.addErrorDetails(r)
 		}
-		counts := e.Counts()
-		b.add(paragraphf("The %s on %s: %s, balanced accuracy %s %%, macro F1 %s %%, loss %s.",
-			describeWeights(e.Source), describeImages(e.Source), describeAccuracy(e.Top1, e.Top5, e.ShowsTop5()),
-			formatPercent(counts.BalancedAccuracy()), formatPercent(counts.MacroF1()), result.FormatFloat(e.Loss, 4)))
-		if e.Input != "" {
-			b.add(paragraphf("Model input: %s.", e.Input))
-		}
-		var names []string
-		for _, c := range e.Classes {
-			names = append(names, displayClass(c))
-		}
-		b.addClassTable(r)
-		b.add(Plot{Figure: result.ConfusionChart(names, e.Cells), Narrow: len(names) <= chart.MaxCountedClasses,
-			Caption: "Confusion matrix" + b.ofRun(r) + ": rows are true classes, columns are predicted classes, and " +
-				"darker cells are a larger fraction of the row. Correct predictions are on the diagonal."})
-		b.addContradictedLabels(r)
-		b.addConfusedPairs(r)
+	}
+	if len(t.Rows) > 0 {
+		b.add(t)
 	}
 }
 
-// maxClassRows limits the table of classes.
-const maxClassRows = 20
+func (r *Run) summarizeErrors() []string {
+	const maxListed = 2
+	e := r.evaluation
+	counts := e.Counts()
+
+	var classes, pairs []string
+	ranked := counts.RankByRecall()
+	for _, class := range ranked[:min(maxListed, len(ranked))] {
+		classes = append(classes, fmt.Sprintf("%s (%d of %d)", displayClass(e.Classes[class]), counts[class].Correct, counts[class].Support))
+	}
+	for _, p := range e.Pairs[:min(maxListed, len(e.Pairs))] {
+		pairs = append(pairs, fmt.Sprintf("%s and %s (%d)", displayClass(e.Classes[p.A]), displayClass(e.Classes[p.B]), p.AsA+p.AsB))
+	}
+	return []string{r.Name, formatPercent(e.Top1), formatPercent(counts.BalancedAccuracy()), formatPercent(counts.MacroF1()),
+		strings.Join(classes, ", "), strings.Join(pairs, ", "), describeImages(e.Source)}
+}
+
+func (b *builder) addErrorDetails(r *Run) {
+	e := r.evaluation
+	counts := e.Counts()
+	b.add(paragraphf("The %s on %s: %s, balanced accuracy %s %%, macro F1 %s %%, loss %s.",
+		describeWeights(e.Source), describeImages(e.Source), describeAccuracy(e.Top1, e.Top5, e.ShowsTop5()),
+		formatPercent(counts.BalancedAccuracy()), formatPercent(counts.MacroF1()), result.FormatFloat(e.Loss, 4)))
+	if e.Input != "" {
+		b.add(paragraphf("Model input: %s.", e.Input))
+	}
+
+	var names []string
+	for _, c := range e.Classes {
+		names = append(names, displayClass(c))
+	}
+	b.addClassTable(r)
+	b.add(Plot{Figure: result.ConfusionChart(names, e.Cells), Narrow: len(names) <= chart.MaxCountedClasses,
+		Caption: "Confusion matrix: rows are true classes, columns are predicted classes, and " +
+			"darker cells are a larger fraction of the row. Correct predictions are on the diagonal."})
+	b.addContradictedLabels(r)
+	b.addConfusedPairs(r)
+}
+
+// maxErrorRows limits the tables of classes and files.
+const maxErrorRows = 10
 
 // addClassTable adds the metrics of each class, or of the weakest if there are many.
 func (b *builder) addClassTable(r *Run) {
 	e := r.evaluation
 	counts := e.Counts()
 	ranked := counts.RankByRecall()
-	t := Table{Caption: "Results by class" + b.ofRun(r) + ", in %, lowest recall first.", Columns: []Column{
+	t := Table{Caption: "Results by class, in %, lowest recall first.", Columns: []Column{
 		{"class", false}, {"images", true}, {"recall", true}, {"precision", true}, {"F1", true}, {"most frequent error", false},
 	}}
-	if len(ranked) > maxClassRows {
-		t.Caption = fmt.Sprintf("The %d of %d classes%s with the lowest recall, in %%.", maxClassRows, len(ranked), b.ofRun(r))
+	if len(ranked) > maxErrorRows {
+		t.Caption = fmt.Sprintf("The %d of %d classes with the lowest recall, in %%.", maxErrorRows, len(ranked))
 	}
-	for _, class := range ranked[:min(maxClassRows, len(ranked))] {
+	for _, class := range ranked[:min(maxErrorRows, len(ranked))] {
 		c, confusion := counts[class], "–"
 		if cell := e.LargestError(class); cell.Count > 0 {
 			confusion = fmt.Sprintf("%s (%d)", displayClass(e.Classes[cell.Predicted]), cell.Count)
@@ -67,28 +98,16 @@ func (b *builder) addClassTable(r *Run) {
 	b.add(t)
 }
 
-// describeWeakestClass returns a sentence on the class with the lowest recall, or "" if there are no errors.
-func describeWeakestClass(e *result.Evaluation) string {
-	counts := e.Counts()
-	ranked := counts.RankByRecall()
-	if len(ranked) == 0 || counts[ranked[0]].Recall() == 100 {
-		return ""
-	}
-	c, cell := counts[ranked[0]], e.LargestError(ranked[0])
-	return fmt.Sprintf("The weakest class is %s, with %d of %s correct and %d predicted as %s.",
-		displayClass(e.Classes[cell.Label]), c.Correct, formatCount(c.Support, imageNoun(e.Source)), cell.Count, displayClass(e.Classes[cell.Predicted]))
-}
-
 // addContradictedLabels adds a table of the files whose label the model most confidently contradicts.
 func (b *builder) addContradictedLabels(r *Run) {
 	e := r.evaluation
 	if len(e.Contradicted) == 0 {
 		return
 	}
-	t := Table{Caption: "The " + imageNoun(e.Source) + "s" + b.ofRun(r) + " whose label is most confidently contradicted; check these labels first.",
+	t := Table{Caption: "The " + imageNoun(e.Source) + "s whose label is most confidently contradicted; check these labels first.",
 		Columns: []Column{{"file", false}, {"label", false}, {"predicted", false}, {"probability", true}}}
-	for _, m := range e.Contradicted {
-		t.Rows = append(t.Rows, []string{fonts.EmbedInLTR(m.Name), displayClass(e.Classes[m.Label]),
+	for _, m := range e.Contradicted[:min(maxErrorRows, len(e.Contradicted))] {
+		t.Rows = append(t.Rows, []string{fonts.EmbedInLTR(r.displayText(m.Name)), displayClass(e.Classes[m.Label]),
 			displayClass(e.Classes[m.Predicted]), result.FormatFloat(100*m.Confidence, 1) + " %"})
 	}
 	b.add(t, paragraphf("`%s` shows these images, and `mp mistakes` lists those of every split.", shell.Command("mp ui {}", r.displayDir())))
@@ -101,18 +120,17 @@ func (b *builder) addConfusedPairs(r *Run) {
 		b.add(paragraphf("No two classes are confused."))
 		return
 	}
-	t := Table{Caption: "Most confused class pairs" + b.ofRun(r) + ": the images of one that are predicted as the other.",
+	t := Table{Caption: "Most confused class pairs: the images of one that are predicted as the other.",
 		Columns: []Column{{"class A", false}, {"class B", false}, {"A as B", true}, {"B as A", true}, {"total", true}}}
 	for _, p := range e.Pairs {
 		t.Rows = append(t.Rows, []string{displayClass(e.Classes[p.A]), displayClass(e.Classes[p.B]),
 			fmt.Sprint(p.AsB), fmt.Sprint(p.AsA), fmt.Sprint(p.AsB + p.AsA)})
 	}
 	b.add(t)
-	g := Gallery{Columns: 5, Caption: "The most confident errors for these pairs" +
-		b.ofRun(r) + ". Each image is labelled with its true class, the " +
+	g := Gallery{Columns: 6, Caption: "The most confident errors for these pairs. Each image is labelled with its true class, the " +
 		"predicted class with its probability, and its file."}
 	for _, p := range e.Pairs {
-		for _, m := range p.Images {
+		for _, m := range p.Images[:min(2, len(p.Images))] {
 			truth, predicted := displayClass(e.Classes[m.Label]), displayClass(e.Classes[m.Predicted])
 			if img, ok := r.loadResultImage(m.File, fmt.Sprintf("An image of %s classified as %s", truth, predicted)); ok {
 				g.Tiles = append(g.Tiles, Tile{img, truth, describePrediction(predicted, m.Confidence), displayFile(m.Name)})

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"math"
 	"path"
-	"strconv"
 	"strings"
 	"time"
 
@@ -83,14 +82,6 @@ func joinWithAnd(words []string) string {
 		return strings.Join(words[:n-1], ", ") + " and " + words[n-1]
 	}
 	return strings.Join(words, "")
-}
-
-// formatEps formats an attack's eps as N/255 if it is below 0.2 and N is a multiple of 1/16, and otherwise as a decimal.
-func formatEps(eps float64) string {
-	if n := eps * 255; eps < .2 && math.Abs(n*16-math.Round(n*16)) < 1e-6 {
-		return strconv.FormatFloat(math.Round(n*16)/16, 'g', -1, 64) + "/255"
-	}
-	return strconv.FormatFloat(eps, 'g', 4, 64)
 }
 
 // formatSigned formats a difference with its sign.

@@ -50,22 +50,28 @@ func (d *Document) HTML(w io.Writer) error {
 	return err
 }
 
-// chapter is a section with its number. Only top-level sections (heading level 2) are numbered; subsections have
-// 0.
+// chapter is a section with its number, or its letter in the appendix. Subsections have neither.
 type chapter struct {
 	Section
-	Number int
+	Number string
 }
 
 // chapters returns all sections, and numbers the top-level ones from 1.
 func (d *Document) chapters() []chapter {
 	var out []chapter
-	n := 0
+	number := 1
+	letter := 'A'
 	for _, s := range d.Sections {
 		c := chapter{Section: s}
-		if s.Level == 2 {
-			n++
-			c.Number = n
+		switch {
+		case s.Level > 2:
+		case s.Appendix:
+			c.Number = string(letter)
+			c.Title = "Appendix: " + s.Title
+			letter++
+		default:
+			c.Number = fmt.Sprint(number)
+			number++
 		}
 		out = append(out, c)
 	}
@@ -104,7 +110,15 @@ func blockKind(b Block) string {
 		return "picture"
 	case Gallery:
 		return "gallery"
-	case Code:
+	case NestedList:
+		return "nested"
+	case Quote:
+		return "quote"
+	case Rule:
+		return "rule"
+	case PlotRow:
+		return "plots"
+	case Code, Listing:
 		return "code"
 	case Note:
 		if b.Kind == NoteWarning {

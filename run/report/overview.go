@@ -1,9 +1,12 @@
 package report
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"mp/run/checkpoint"
 	"mp/run/metrics"
@@ -12,7 +15,7 @@ import (
 
 // addSummary sets the title and adds the first section, with the main results.
 func (b *builder) addSummary() {
-	b.startSection(2, "in-short", "Summary")
+	b.startSection(2, sectionSummary, "Summary")
 	if b.isComparison() {
 		b.doc.Title = fmt.Sprintf("%d runs compared", len(b.runs))
 		var names []string
@@ -25,7 +28,12 @@ func (b *builder) addSummary() {
 		b.doc.Title = r.Name
 		b.doc.Subtitle = describeRun(r)
 	}
-	b.addKeyMetrics()
+
+	if b.isComparison() {
+		b.addRunTable()
+	} else {
+		b.addKeyMetrics(b.runs[0])
+	}
 	var l List
 	for _, r := range b.runs {
 		l.Items = append(l.Items, b.findings(r)...)
@@ -33,14 +41,13 @@ func (b *builder) addSummary() {
 	if len(l.Items) > 0 {
 		b.add(l)
 	}
-	if b.isComparison() {
-		b.addRunTable()
-	}
+	b.addEvaluationTable()
+	b.addChosenOptions()
 }
 
 // describeRun returns a one-line description of a run.
 func describeRun(r *Run) string {
-	text := r.option("model")
+	text := r.modelName()
 	if text == "" {
 		return "a run with unknown options"
 	}
@@ -61,51 +68,41 @@ func describeRun(r *Run) string {
 	return text + fmt.Sprintf("recipe %s, %s %s", r.option("recipe"), r.option("epochs"), unit)
 }
 
-// addKeyMetrics adds the main results of the best run, after any warnings about them.
-func (b *builder) addKeyMetrics() {
-	r := b.bestRun()
-	if r == nil {
+// addKeyMetrics adds the main results of a single run, after any warnings about them.
+func (b *builder) addKeyMetrics(r *Run) {
+	v := r.bestValidation()
+	if v == nil {
 		return
 	}
-	v := r.bestValidation()
-	suffix := ""
-	if b.isComparison() {
-		suffix = ", " + r.Name
-	}
-	if r.headline != "" {
-		b.doc.Keys = append(b.doc.Keys, KeyMetric{"Overfitted", "", r.headline + suffix})
+	add := func(value, unit, label string) { b.doc.Keys = append(b.doc.Keys, KeyMetric{value, unit, label}) }
+
+	if drop, ok := r.findCollapse(); ok && heldOutAccuracy(drop.from).exceeds(heldOutAccuracy(drop.to)) {
+		add("Overfitted", "", r.collapse.Headline())
 	}
 	if len(v.Warnings) > 0 {
-		b.doc.Keys = append(b.doc.Keys, KeyMetric{"Unreliable", "", metrics.WarningKind(v.Warnings[0]) + suffix})
+		add("Unreliable", "", metrics.WarningKind(v.Warnings[0]))
 	}
+
 	if v.Robust != nil {
-		b.doc.Keys = append(b.doc.Keys, KeyMetric{formatPercent(v.Robust.Top1), "%", "held-out top-1 under " + v.Robust.Threat() + suffix})
+		add(formatPercent(v.Robust.Top1), "%", "held-out top-1 under "+v.Robust.Threat())
 	}
-	b.doc.Keys = append(b.doc.Keys, KeyMetric{formatPercent(v.Top1), "%", "best validation top-1" + suffix})
+	add(formatPercent(v.Top1), "%", "best validation top-1")
 	if r.showsTop5() {
-		b.doc.Keys = append(b.doc.Keys, KeyMetric{formatPercent(v.Top5), "%", "top-5 at that epoch"})
+		add(formatPercent(v.Top5), "%", "top-5 at that epoch")
 	}
-	if b.isComparison() {
-		return
-	}
-	b.doc.Keys = append(b.doc.Keys, KeyMetric{fmt.Sprint(v.Epoch), fmt.Sprintf("of %d", v.Epochs), "best epoch"})
+	add(fmt.Sprint(v.Epoch), fmt.Sprintf("of %d", v.Epochs), "best epoch")
 	if s := r.totalSeconds(); s > 0 {
-		b.doc.Keys = append(b.doc.Keys, KeyMetric{formatSeconds(s), "", "training and validation"})
+		add(formatSeconds(s), "", "training and validation")
 	}
 	if r.evaluation != nil {
-		b.doc.Keys = append(b.doc.Keys, KeyMetric{result.FormatFloat(float64(r.evaluation.Parameters)/1e6, 2), "million", "parameters"})
+		add(result.FormatFloat(float64(r.evaluation.Parameters)/1e6, 2), "million", "parameters")
 	}
 }
 
-// bestRun returns the run with the highest top-1, or nil.
-func (b *builder) bestRun() *Run {
-	var out *Run
-	for _, r := range b.runs {
-		if r.bestValidation() != nil && (out == nil || r.bestValidation().Top1 > out.bestValidation().Top1) {
-			out = r
-		}
-	}
-	return out
+// isMostAccurate reports whether r is significantly more accurate than every other run.
+func (b *builder) isMostAccurate(r *Run) bool {
+	lower := b.runsWhere(func(o *Run) bool { return r.hasValidationImagesOf(o) && r.bestAccuracy().exceeds(o.bestAccuracy()) })
+	return len(lower) == len(b.runs)-1
 }
 
 // findings returns the summary's list items for a run. If the run has no result, it also notes that among the
@@ -125,27 +122,26 @@ func (b *builder) findings(r *Run) [][]Span {
 		}
 		return [][]Span{parseSpans(fmt.Sprintf("%s: no validation is recorded, so there is no result.", r.Name))}
 	}
-	text := fmt.Sprintf("%s: %s on %s after epoch %d of %d",
-		r.Name, describeAccuracy(v.Top1, v.Top5, r.showsTop5()), formatCount(v.Images, "validation image"), v.Epoch, v.Epochs)
-	text += fmt.Sprintf(" (± %s, one standard error).", result.FormatFloat(result.StandardError(v.Top1, v.Images), 2))
-	if last := r.validations[len(r.validations)-1]; last.Epoch < last.Epochs {
-		text += fmt.Sprintf(" The run has completed %d of %d epochs.", r.epochsDone, last.Epochs)
-	} else if e := r.lastEpoch(); e != nil && last.Update == e.Update && r.headline == "" {
-		gap := e.Top1 - last.Top1
-		switch {
-		case gap > 5:
-			text += fmt.Sprintf(" Final training accuracy is %s points above validation accuracy: the model overfits.", result.FormatFloat(gap, 1))
-		case gap < -5:
-			text += fmt.Sprintf(" Final training accuracy, on augmented images, is %s points below validation accuracy: the model "+
-				"does not overfit.", result.FormatFloat(-gap, 1))
-		default:
-			text += " Final training and validation accuracy are within five points of each other."
+
+	var out [][]Span
+	add := func(text string) {
+		if text != "" {
+			out = append(out, []Span{{Text: r.Name + ": " + text}})
 		}
 	}
-	out := append(r.robustFindings(v), parseSpans(text))
-	if r.headline != "" {
-		out = append([][]Span{parseSpans(fmt.Sprintf("%s: %s, and lost almost all of its robustness.", r.Name, r.headline))}, out...)
+	add(r.describeCollapse())
+	out = append(out, r.robustFindings(v)...)
+	if !b.isComparison() { // otherwise the table has it
+		add(fmt.Sprintf("%s on %s after epoch %d of %d (95 %% interval of top-1: %s).", describeAccuracy(v.Top1, v.Top5, r.showsTop5()),
+			formatCount(v.Images, "validation image"), v.Epoch, v.Epochs, r.bestAccuracy().formatInterval()))
 	}
+	if last := r.validations[len(r.validations)-1]; last.Epoch < last.Epochs {
+		add(fmt.Sprintf("the run has completed %d of %d epochs.", r.epochsDone, last.Epochs))
+	}
+	if figures, verdict := r.describeFit(); verdict != "" || !b.isComparison() {
+		add(figures + verdict)
+	}
+
 	e := r.evaluation
 	if e == nil {
 		return out
@@ -156,14 +152,8 @@ func (b *builder) findings(r *Run) [][]Span {
 		out = append(out, parseSpans(fmt.Sprintf("%s: re-evaluated for this report on %s, the %s has %s %% top-1; the training log has %s %%.",
 			r.Name, describeImages(e.Source), describeWeights(e.Source), formatPercent(e.Top1), formatPercent(v.Top1))))
 	}
-	if text := describeWeakestClass(e); text != "" {
-		if b.isComparison() {
-			text = r.Name + ": " + text
-		}
-		out = append(out, []Span{{Text: text}})
-	}
 	for _, w := range e.Warnings {
-		out = append(out, []Span{{Text: r.Name + ": warning: " + w + "."}})
+		add("warning: " + r.displayText(w) + ".")
 	}
 	return out
 }
@@ -195,52 +185,70 @@ func (r *Run) robustFindings(best *metrics.Validation) (out [][]Span) {
 			r.Name, formatPercent(v.Top1), v.Threat(), formatCount(v.Images, "held-out training image"), best.Epoch)))
 	}
 	for _, w := range s.Warnings {
-		out = append(out, parseSpans(fmt.Sprintf("%s: warning: %s.", r.Name, w)))
+		out = append(out, parseSpans(fmt.Sprintf("%s: warning: %s.", r.Name, r.displayText(w))))
 	}
 	return out
 }
 
-// lastEpoch returns the update and training accuracy of the last logged epoch, or nil.
-func (r *Run) lastEpoch() *lastEpoch {
-	if n := len(r.epochs); n > 0 {
-		return &lastEpoch{r.epochs[n-1].Update, r.epochs[n-1].Top1}
-	}
-	return nil
-}
-
-// lastEpoch holds the training accuracy of a run's last logged epoch.
-type lastEpoch struct {
-	Update int
-	Top1   float64
-}
-
 // addRunTable adds a table with one row per run.
 func (b *builder) addRunTable() {
-	t := Table{Caption: "Validation results at each run's best epoch.", Columns: []Column{
-		{"run", false}, {"model", false}, {"conv", false}, {"epochs", true}, {"best", true}, {"top-1", true}, {"top-5", true},
-		{"loss", true}, {"held-out robust top-1", true}, {"images/s", true}, {"memory", true}, {"time", true},
+	t := Table{Caption: "Validation results at each run's best epoch, in %.", Columns: []Column{
+		{"run", false}, {"top-1", true}, {"95 % interval", true}, {"top-5", true}, {"held-out robust top-1", true}, {"train top-1", true},
+		{"loss", true}, {"images", true}, {"epoch", true}, {"images/s", true}, {"memory", true}, {"time", true},
 	}}
 	for i, r := range b.runs {
-		row := []string{r.Name, r.option("model"), r.option("conv"), r.option("epochs"), "–", "–",
-			"–", "–", "–", formatRate(r.throughput()), formatMiB(r.peakMemory()), "–"}
-		if v := r.bestValidation(); v != nil {
-			row[4], row[5], row[6], row[7] = fmt.Sprint(v.Epoch), formatPercent(v.Top1), formatPercent(v.Top5), result.FormatFloat(float64(v.Loss), 3)
-			if v.Robust != nil {
-				row[8] = formatPercent(v.Robust.Top1)
-			}
-		}
-		if !r.showsTop5() {
-			row[6] = "–"
-		}
+		duration := "–"
 		if s := r.totalSeconds(); s > 0 {
-			row[11] = formatSeconds(s)
+			duration = formatSeconds(s)
 		}
-		if r == b.bestRun() {
+		cost := []string{formatRate(r.throughput()), formatMiB(r.peakMemory()), duration}
+		t.Rows = append(t.Rows, slices.Concat([]string{r.Name}, r.formatBestEpoch(), cost))
+		if b.isMostAccurate(r) {
 			t.Best = i + 1
+			t.Caption += " By Fisher's exact test, the marked run is more accurate than each of the others."
 		}
-		t.Rows = append(t.Rows, row)
 	}
 	b.add(dropEmptyColumns(t))
+}
+
+// formatBestEpoch returns the cells of addRunTable that need a validation.
+func (r *Run) formatBestEpoch() []string {
+	v := r.bestValidation()
+	if v == nil {
+		return slices.Repeat([]string{"–"}, 8)
+	}
+	top5 := "–"
+	if r.showsTop5() {
+		top5 = formatPercent(v.Top5)
+	}
+	robust := "–"
+	if v.Robust != nil {
+		robust = formatPercent(v.Robust.Top1)
+	}
+	return []string{formatPercent(v.Top1), r.bestAccuracy().formatInterval(), top5, robust, formatPercent(r.trainingTop1()),
+		result.FormatFloat(float64(v.Loss), 3), fmt.Sprint(v.Images), fmt.Sprintf("%d/%d", v.Epoch, v.Epochs)}
+}
+
+// addEvaluationTable adds the accuracies that `mp evaluate` has stored.
+func (b *builder) addEvaluationTable() {
+	t := Table{Caption: "Results of mp evaluate, in %.",
+		Columns: []Column{{"run", false}, {"top-1", true}, {"95 % interval", true}, {"top-5", true}, {"conditions", false}}}
+	for _, r := range b.runs {
+		for _, m := range r.evaluateResults {
+			top5 := "–"
+			if m.Top5 != nil && r.showsTop5() {
+				top5 = formatPercent(*m.Top5)
+			}
+			conditions := append([]string{cmp.Or(m.Conditions, m.describeImages())}, m.Warnings...)
+			t.Rows = append(t.Rows, []string{r.Name, formatPercent(m.Top1), newAccuracy(m.Top1, m.Images).formatInterval(), top5,
+				r.displayText(strings.Join(conditions, "; warning: "))})
+		}
+	}
+
+	t.Rows = slices.CompactFunc(t.Rows, slices.Equal)
+	if len(t.Rows) > 0 {
+		b.add(dropEmptyColumns(t))
+	}
 }
 
 // dropEmptyColumns removes the columns without values, except the first.

@@ -4,11 +4,16 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"strings"
 
 	"codeberg.org/go-pdf/fpdf"
 	"golang.org/x/image/font/gofont/gobold"
+	"golang.org/x/image/font/gofont/gobolditalic"
+	"golang.org/x/image/font/gofont/goitalic"
 	"golang.org/x/image/font/gofont/gomono"
 	"golang.org/x/image/font/gofont/goregular"
+
+	"mp/internal/shell"
 )
 
 // A4 page geometry, in points.
@@ -33,6 +38,7 @@ const (
 	fontText = "go"
 	fontMono = "gomono"
 	bold     = "B"
+	italic   = "I"
 )
 
 // rgb is a colour with components from 0 to 255.
@@ -75,8 +81,9 @@ type typesetter struct {
 	pages map[string]int
 	// PDF link of each section ID
 	links      map[string]int
-	pageEmpty  bool // nothing is on the page yet
-	imageCount int  // images so far
+	pageEmpty  bool    // nothing is on the page yet
+	indent     float64 // of the current list item or quotation
+	imageCount int     // images so far
 }
 
 // newTypesetter starts a layout pass. pages and total are the section pages and the page count of
@@ -91,16 +98,27 @@ func newTypesetter(d *Document, pages map[string]int, total int) *typesetter {
 	s.pdf.SetModificationDate(d.Created)
 	s.pdf.SetTitle(d.Title, true)
 	s.pdf.SetSubject(d.Subtitle, true)
+	s.pdf.SetAuthor(joinNames(d.Authors), true)
 	s.pdf.SetCreator("mp report", true)
 	s.pdf.SetLang("en")
 	// fpdf writes into a font's bytes when it subsets the font, and the charts use the same ones.
 	s.pdf.AddUTF8FontFromBytes(fontText, "", bytes.Clone(goregular.TTF))
 	s.pdf.AddUTF8FontFromBytes(fontText, bold, bytes.Clone(gobold.TTF))
+	s.pdf.AddUTF8FontFromBytes(fontText, italic, bytes.Clone(goitalic.TTF))
+	s.pdf.AddUTF8FontFromBytes(fontText, bold+italic, bytes.Clone(gobolditalic.TTF))
 	s.pdf.AddUTF8FontFromBytes(fontMono, "", bytes.Clone(gomono.TTF))
 	for _, c := range d.Sections {
 		s.links[c.ID] = s.pdf.AddLink()
 	}
 	return s
+}
+
+func joinNames(authors []Author) string {
+	var names []string
+	for _, a := range authors {
+		names = append(names, a.Name)
+	}
+	return strings.Join(names, "; ")
 }
 
 // drawDocument lays out all pages.
@@ -112,9 +130,7 @@ func (s *typesetter) drawDocument() {
 	for i, c := range chapters {
 		s.ensureSpace(s.headingHeight(chapters[i:]))
 		s.drawHeading(c)
-		for _, b := range c.Blocks {
-			s.drawBlock(b)
-		}
+		s.drawBlocks(c.Blocks)
 	}
 	s.ensureSpace(40)
 	s.y += 14
@@ -122,10 +138,19 @@ func (s *typesetter) drawDocument() {
 		"report from the run directories."}}, style{size: captionSize, leading: captionLeading, color: mutedColor()})
 }
 
+// drawBlocks keeps each heading on the page of the block that follows it.
+func (s *typesetter) drawBlocks(blocks []Block) {
+	for i, b := range blocks {
+		if _, isHeading := b.(Heading); isHeading && i+1 < len(blocks) {
+			s.ensureSpace(20 + s.minHeight(blocks[i+1]))
+		}
+		s.drawBlock(b)
+	}
+}
+
 func (s *typesetter) drawBlock(b Block) {
 	switch b := b.(type) {
 	case Heading:
-		s.ensureSpace(62)
 		s.y += 5
 		s.drawParagraph([]Span{{Text: b.Text, Strong: true}}, bodyStyle())
 		s.y += 1
@@ -143,7 +168,18 @@ func (s *typesetter) drawBlock(b Block) {
 	case Gallery:
 		s.drawGallery(b)
 	case Code:
-		s.drawCode(b)
+		s.drawCode(b.Text, shell.Wrap)
+	case Listing:
+		s.drawCode(b.Text, wrapAnywhere)
+	case NestedList:
+		s.drawNestedList(b)
+	case Quote:
+		s.drawIndented(b.Blocks, 18)
+	case Rule:
+		s.drawRule(s.y+4, .6, ruleColor())
+		s.y += 12
+	case PlotRow:
+		s.drawPlotRow(b)
 	case Note:
 		s.drawNote(b)
 	default:
@@ -189,10 +225,12 @@ func (s *typesetter) drawTitle() {
 	s.y += 3
 	s.drawParagraph([]Span{{Text: s.doc.Subtitle}}, style{size: 11, leading: 16, color: mutedColor()})
 	s.drawParagraph([]Span{{Text: s.doc.Created.Format("2 January 2006, 15:04 MST")}}, style{size: 8.5, leading: 13, color: mutedColor()})
+	s.drawAuthors()
 	if len(s.doc.Keys) == 0 {
 		return
 	}
 	s.y += 22
+	s.ensureSpace(88)
 	x, gap := marginSide, 22.
 	for _, k := range s.doc.Keys {
 		s.setFont(fontText, bold, 19, textColor())
@@ -217,26 +255,39 @@ func (s *typesetter) drawTitle() {
 	s.y += 44
 }
 
+func (s *typesetter) drawAuthors() {
+	for _, a := range s.doc.Authors {
+		spans := []Span{{Text: a.Name, Strong: true}}
+		if a.Contribution != "" {
+			spans = append(spans, Span{Text: ": " + a.Contribution})
+		}
+		s.y += 4
+		s.drawParagraph(spans, bodyStyle())
+	}
+}
+
 // drawContents draws the table of contents.
 func (s *typesetter) drawContents() {
 	s.y += 12
 	s.drawRule(s.y, .6, ruleColor())
 	s.y += 20
 	for _, c := range s.doc.chapters() {
-		if c.Number == 0 {
+		if c.Number == "" {
 			continue
 		}
+		s.ensureSpace(bodyLeading)
+		s.pageEmpty = false
 		s.setFont(fontText, "", bodySize, mutedColor())
-		drawText(s.pdf, marginSide, s.y, fmt.Sprint(c.Number))
+		drawText(s.pdf, marginSide, s.y, c.Number)
 		s.setFont(fontText, "", bodySize, textColor())
-		drawText(s.pdf, marginSide+20, s.y, c.Title)
+		drawText(s.pdf, marginSide+20, s.y, s.truncate(c.Title, textWidth-45))
 		if n := s.prevPages[c.ID]; n > 0 {
 			text := fmt.Sprint(n)
 			s.setFont(fontText, "", bodySize, mutedColor())
 			drawText(s.pdf, pageWidth-marginSide-stringWidth(s.pdf, text), s.y, text)
 		}
 		s.pdf.Link(marginSide, s.y-bodySize, textWidth, bodyLeading, s.links[c.ID])
-		s.y += 15.5
+		s.y += 14
 	}
 	s.y += 4
 	s.pageEmpty = false
@@ -244,17 +295,16 @@ func (s *typesetter) drawContents() {
 
 // drawHeading draws the title of a section.
 func (s *typesetter) drawHeading(c chapter) {
-	if c.Number > 0 {
+	if c.Number != "" {
 		if !s.pageEmpty {
 			s.y += 20
 			s.drawRule(s.y, .6, ruleColor())
 			s.y += 16
 		}
 		s.addBookmark(c)
-		number := fmt.Sprint(c.Number)
 		s.setFont(fontText, "", 15, mutedColor())
-		drawText(s.pdf, marginSide, s.y+15, number)
-		indent := stringWidth(s.pdf, number) + 10
+		drawText(s.pdf, marginSide, s.y+15, c.Number)
+		indent := stringWidth(s.pdf, c.Number) + 10
 		s.drawParagraph([]Span{{Text: c.Title, Strong: true}}, style{size: 15, leading: 20, color: textColor(), indent: indent})
 		s.y += 6
 		return
@@ -272,7 +322,7 @@ func (s *typesetter) drawHeading(c chapter) {
 func (s *typesetter) headingHeight(sections []chapter) float64 {
 	height := 0.
 	for _, c := range sections {
-		if height += 34; c.Number > 0 {
+		if height += 34; c.Number != "" {
 			height += 38
 		}
 		if len(c.Blocks) > 0 {
@@ -289,6 +339,10 @@ func (s *typesetter) minHeight(b Block) float64 {
 		return s.tableMinHeight(b)
 	case Plot:
 		return s.plotHeight(b)
+	case PlotRow:
+		return s.plotRowHeight(b)
+	case Gallery:
+		return textWidth/float64(max(b.Columns, 1)) + 40
 	case ImageBlock:
 		return s.imageBlockHeight(b)
 	}

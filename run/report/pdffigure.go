@@ -50,13 +50,51 @@ func (s *typesetter) drawPlot(p Plot) {
 	scale := s.plotScale(p)
 	s.ensureSpace(s.plotHeight(p))
 	s.y += 6
-	if err := p.Figure.Draw(&pdfPen{s, marginSide, s.y, scale}); err != nil {
-		s.pdf.SetError(fmt.Errorf("draw %q: %w", p.Caption, err))
-		return
-	}
+	s.drawFigure(p, marginSide, scale)
 	s.y += h * scale
 	s.pageEmpty = false
 	s.drawCaption(p.Caption)
+}
+
+func (s *typesetter) drawFigure(p Plot, x, scale float64) {
+	if err := p.Figure.Draw(&pdfPen{s, x, s.y, scale}); err != nil {
+		s.pdf.SetError(fmt.Errorf("draw %q: %w", p.Caption, err))
+	}
+}
+
+// Geometry of a PlotRow, in points.
+const (
+	plotGap   = 12.
+	halfWidth = (textWidth - plotGap) / 2
+)
+
+func (s *typesetter) plotRowHeight(row PlotRow) (height float64) {
+	for _, p := range row.Plots {
+		w, h := p.Figure.Size()
+		caption := s.wrapLines([]Span{{Text: p.Caption}}, captionStyle(), halfWidth)
+		height = max(height, h*halfWidth/w+float64(len(caption))*captionLeading+18)
+	}
+	return height
+}
+
+func (s *typesetter) drawPlotRow(row PlotRow) {
+	height := s.plotRowHeight(row)
+	s.ensureSpace(height)
+
+	top := s.y
+	for i, p := range row.Plots {
+		x := marginSide + float64(i)*(halfWidth+plotGap)
+		w, h := p.Figure.Size()
+		s.y = top + 4
+		s.drawFigure(p, x, halfWidth/w)
+
+		s.y += h*halfWidth/w + 4
+		for _, line := range s.wrapLines([]Span{{Text: p.Caption}}, captionStyle(), halfWidth) {
+			s.drawLine(line, captionStyle(), x)
+			s.y += captionLeading
+		}
+	}
+	s.y = top + height
 }
 
 // registerImage adds an image to the PDF and returns its name. On failure, it sets the PDF's error and returns "".
@@ -88,10 +126,11 @@ func (s *typesetter) drawImage(name string, x, y, w, h float64) {
 	s.pdf.ImageOptions(name, x, y, w, h, false, fpdf.ImageOptions{}, 0, "")
 }
 
-// imageBlockSize fits an image to the text width and page height, at no more than one point per
+// imageBlockSize fits an image to the text width and half a page, at no more than one point per
 // pixel.
 func (s *typesetter) imageBlockSize(p ImageBlock) (w, h float64) {
-	scale := min(textWidth/float64(p.Image.Width), (pageEnd-marginTop-s.captionHeight(p.Caption)-12)/float64(p.Image.Height), 1)
+	const maxHeight = 310
+	scale := min(textWidth/float64(p.Image.Width), maxHeight/float64(p.Image.Height), 1)
 	return float64(p.Image.Width) * scale, float64(p.Image.Height) * scale
 }
 

@@ -1,6 +1,8 @@
 package report
 
 import (
+	"strings"
+
 	"codeberg.org/go-pdf/fpdf"
 
 	"mp/internal/fonts"
@@ -32,5 +34,5 @@ func drawText(pdf *fpdf.Fpdf, x, y float64, text string) {
 
 func currentFontStyle(pdf *fpdf.Fpdf) fonts.Style {
 	size, _ := pdf.GetFontSize()
-	return fonts.Style{Size: size, Bold: pdf.GetFontStyle() == bold}
+	return fonts.Style{Size: size, Bold: strings.Contains(pdf.GetFontStyle(), bold)}
 }

@@ -1,10 +1,9 @@
 package report
 
 import (
+	"fmt"
 	"strings"
 	"unicode/utf8"
-
-	"mp/internal/shell"
 )
 
 // style is the typography of a paragraph.
@@ -34,6 +33,10 @@ func (s *typesetter) setSpanFont(sp Span, st style) {
 	switch {
 	case sp.Code:
 		s.setFont(fontMono, "", st.size*.9, st.color)
+	case sp.Strong && sp.Emphasis:
+		s.setFont(fontText, bold+italic, st.size, st.color)
+	case sp.Emphasis:
+		s.setFont(fontText, italic, st.size, st.color)
 	case sp.Strong:
 		s.setFont(fontText, bold, st.size, st.color)
 	default:
@@ -62,6 +65,7 @@ func (s *typesetter) truncate(text string, width float64) string {
 		return text
 	}
 	runes := []rune(text)
+	runes = runes[:min(len(runes), int(width)+1)] // no character is narrower than a point
 	for len(runes) > 1 && stringWidth(s.pdf, string(runes)+"…") > width {
 		runes = runes[:len(runes)-1]
 	}
@@ -109,6 +113,9 @@ func (s *typesetter) wrapLines(spans []Span, st style, width float64) [][]fragme
 			}
 			put(word, sp)
 		}
+		if sp.EndsLine {
+			end()
+		}
 	}
 	if len(line) > 0 {
 		end()
@@ -155,6 +162,7 @@ func splitWords(text string) []string {
 // drawParagraph draws spans at the current position, across pages if necessary. The first two lines
 // stay together.
 func (s *typesetter) drawParagraph(spans []Span, st style) {
+	st.indent += s.indent
 	lines := s.wrapLines(spans, st, textWidth-st.indent)
 	s.ensureSpace(float64(min(len(lines), 2)) * st.leading)
 	for _, line := range lines {
@@ -171,32 +179,66 @@ func (s *typesetter) drawLine(line []fragment, st style, x float64) {
 	for _, p := range line {
 		s.setSpanFont(p.span, st)
 		drawText(s.pdf, x, base, p.text)
+		if p.span.URL != "" {
+			s.pdf.LinkString(x, s.y, p.width, st.leading, p.span.URL)
+		}
 		x += p.width
 	}
 	s.pageEmpty = false
 }
 
 func (s *typesetter) drawList(l List) {
-	st := bodyStyle()
-	st.indent = 13
+	var nested NestedList
 	for _, item := range l.Items {
-		s.ensureSpace(min(float64(len(s.wrapLines(item, st, textWidth-st.indent))), 2) * st.leading)
-		s.setFont(fontText, "", st.size, mutedColor())
-		drawText(s.pdf, marginSide+2, s.y+st.leading*.5+st.size*.36, "•")
-		s.drawParagraph(item, st)
-		s.y += 2
+		nested.Items = append(nested.Items, []Block{Paragraph{item}})
+	}
+	s.drawNestedList(nested)
+}
+
+func (s *typesetter) drawNestedList(l NestedList) {
+	for i, item := range l.Items {
+		marker := "•"
+		if l.Ordered {
+			marker = fmt.Sprint(l.Start+i, ".")
+		}
+
+		s.ensureSpace(2 * bodyLeading)
+		s.drawLine([]fragment{{text: marker}}, bodyStyle(), marginSide+s.indent+2)
+		if len(item) == 0 {
+			s.y += bodyLeading
+		}
+		s.drawIndented(item, min(stringWidth(s.pdf, marker)+9, 36))
+		s.y -= 3 // items are closer than paragraphs
 	}
 	s.y += 4
 }
 
-// drawCode draws preformatted text on a shaded background. Long lines are continued with a backslash.
-func (s *typesetter) drawCode(c Code) {
+func (s *typesetter) drawIndented(blocks []Block, indent float64) {
+	s.indent += indent
+	s.drawBlocks(blocks)
+	s.indent -= indent
+}
+
+// wrapAnywhere splits a line into pieces that fit, without adding or removing characters.
+func wrapAnywhere(line string, fits func(string) bool) (pieces []string) {
+	start := 0
+	for i, r := range line {
+		if i > start && !fits(line[start:i+utf8.RuneLen(r)]) {
+			pieces = append(pieces, line[start:i])
+			start = i
+		}
+	}
+	return append(pieces, line[start:])
+}
+
+// drawCode draws preformatted text on a shaded background. wrap splits long lines.
+func (s *typesetter) drawCode(text string, wrap func(line string, fits func(string) bool) []string) {
 	const lead, pad = 12., 9.
 	var lines []string
 	s.setFont(fontMono, "", monoSize, textColor())
-	fits := func(line string) bool { return stringWidth(s.pdf, line) <= textWidth-2*pad }
-	for _, line := range strings.Split(c.Text, "\n") {
-		lines = append(lines, shell.Wrap(stripControl(line), fits)...)
+	fits := func(line string) bool { return stringWidth(s.pdf, line) <= textWidth-s.indent-2*pad }
+	for _, line := range strings.Split(strings.ReplaceAll(text, "\t", "    "), "\n") {
+		lines = append(lines, wrap(stripControl(line), fits)...)
 	}
 	for len(lines) > 0 {
 		s.ensureSpace(3*lead + 2*pad)
@@ -204,7 +246,7 @@ func (s *typesetter) drawCode(c Code) {
 		s.drawBackground(float64(n)*lead+2*pad, shadeColor())
 		for i, line := range lines[:n] {
 			s.setFont(fontMono, "", monoSize, textColor())
-			drawText(s.pdf, marginSide+pad, s.y+pad+float64(i)*lead+8.8, line)
+			drawText(s.pdf, marginSide+s.indent+pad, s.y+pad+float64(i)*lead+8.8, line)
 		}
 		s.y += float64(n)*lead + 2*pad
 		s.pageEmpty = false
@@ -216,7 +258,7 @@ func (s *typesetter) drawCode(c Code) {
 // drawBackground fills a band across the text width.
 func (s *typesetter) drawBackground(height float64, t rgb) {
 	s.pdf.SetFillColor(t.r, t.g, t.b)
-	s.pdf.Rect(marginSide, s.y, textWidth, height, "F")
+	s.pdf.Rect(marginSide+s.indent, s.y, textWidth-s.indent, height, "F")
 }
 
 // drawNote draws a warning or a notice of a missing result in a shaded box.

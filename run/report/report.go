@@ -1,6 +1,6 @@
 // Package report writes reports of runs: results, errors, attacks, comparisons, curves, attribution maps, options,
 // and how to reproduce the run. It reads run directories and nothing else; results that need a network to
-// compute are in files there, whose formats are in evaluation.go. A report names missing data and never invents them.
+// compute come from the run's result.Store. A report names missing data and never invents them.
 //
 // It may import chart and metrics; it must never import a compute package (worker, ops, model), so that a report can
 // be made on any machine. Start reading at Make, then Document; html.go and pdf.go render the same document.
@@ -23,6 +23,7 @@ type Request struct {
 	Runs    []Input   // at least one
 	Created time.Time // date of the report
 	Machine []Fact    // the program and machine that generate it
+	Text    Text
 	// Portable omits this machine's paths to runs and datasets. Commands use relative paths
 	// instead.
 	Portable bool
@@ -44,19 +45,21 @@ func Make(r Request) (*Document, []*Run, error) {
 	if len(r.Runs) == 0 {
 		return nil, nil, fmt.Errorf("%w: specify at least one run directory", ErrConfig)
 	}
-	b := &builder{created: r.Created, machine: r.Machine}
+	b := &builder{created: r.Created, machine: r.Machine, text: r.Text}
 	var bad []error
 	for _, in := range r.Runs {
 		in.Warnings = slices.Clone(in.Warnings) // do not append to the caller's slice
 		run, err := newRun(in)                  // fails only if the path is not a readable run directory
 		if err != nil {
 			bad = append(bad, err)
-			b.warnings = append(b.warnings, fmt.Sprintf("%v.", err))
+			warning := fmt.Sprintf("%v.", err)
+			if r.Portable {
+				warning = stripAbsolutePaths(warning)
+			}
+			b.warnings = append(b.warnings, warning)
 			continue
 		}
-		if run.portable = r.Portable; r.Portable {
-			run.stripLocalPaths()
-		}
+		run.portable = r.Portable
 		b.runs = append(b.runs, run)
 	}
 	if len(b.runs) == 0 {

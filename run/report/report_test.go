@@ -218,7 +218,7 @@ func TestIncompleteRuns(t *testing.T) {
 		{"nothing computed for the course", func(t *testing.T, dir string) {
 			remove(t, filepath.Join(dir, "report"))
 			replaceInFile(t, filepath.Join(dir, "job.yaml"), "recipe: best", "recipe: course")
-		}, []string{"No attack results: run mp attack miniplaces --checkpoint", "No faithfulness scores", "Missing results"}},
+		}, []string{"No attack results: run mp attack runs/20260102-030000-scenenet --attack course.", "No discussion", "Missing results"}},
 		{"a damaged evaluation", func(t *testing.T, dir string) {
 			replaceInFile(t, filepath.Join(dir, "report", "evaluation.json"), `"true": 3`, `"true": 4`)
 		}, []string{"report/evaluation.json: confusion matrix cell (4,", "No confusion matrix"}},
@@ -264,7 +264,7 @@ func TestReportContainsOnlyItsRuns(t *testing.T) {
 			}
 		}
 		text := textOf(t, htmlOf(t, documentOf(t, runs...)))
-		for _, part := range []string{"Missing results", "Adversarial robustness", "faithfulness", "On all of MiniPlaces"} {
+		for _, part := range []string{"Missing results", "Adversarial robustness", "No discussion", "On all of MiniPlaces"} {
 			if strings.Contains(text, part) != want {
 				t.Errorf("recipe %s: the report has %q: got %t", recipe, part, !want)
 			}

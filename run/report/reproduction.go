@@ -11,15 +11,19 @@ import (
 	"mp/run/result"
 )
 
-// addFaultSection adds the section on faults and interruptions during training.
-func (b *builder) addFaultSection() {
-	b.startSection(2, "way", "Faults and interruptions")
+// addFaults describes the runs that had several workers, faults or interruptions.
+func (b *builder) addFaults() {
 	for _, r := range b.runs {
-		b.startRunSection(r, "way")
 		if len(r.incidents) == 0 && r.goodput == nil && r.start == nil {
 			b.addMissing(r, "Nothing is recorded: `%s` is missing or empty.", rundir.EventsFile)
 			continue
 		}
+		isUneventful := len(r.incidents) == 0 && r.resumes == 0 && len(r.workers) <= 1
+		if isUneventful {
+			continue
+		}
+
+		b.add(Heading{"Faults and interruptions" + b.ofRun(r)})
 		text := "No faults or interruptions were recorded."
 		if len(r.incidents) > 0 {
 			text = fmt.Sprintf("%s recorded.", formatCount(len(r.incidents), "event"))
@@ -34,7 +38,7 @@ func (b *builder) addFaultSection() {
 		if r.resumes > 0 {
 			text += fmt.Sprintf(" The run was resumed %s.", formatTimes(r.resumes))
 		}
-		if g := r.goodput; g != nil && g.WallSeconds > 0 {
+		if g := r.goodput; r.showsGoodput() {
 			text += fmt.Sprintf(" Goodput was %s %%.", result.FormatFloat(100*g.Fraction, 1))
 			if g.Faults > 0 {
 				text += fmt.Sprintf(" %s: detected after %s, next update after %s (medians).",
@@ -48,13 +52,20 @@ func (b *builder) addFaultSection() {
 		const maxRows = 25
 		t := Table{Caption: "Events" + b.ofRun(r) + ", UTC.", Columns: []Column{{"time", false}, {"event", false}}}
 		for _, e := range r.incidents[:min(maxRows, len(r.incidents))] {
-			t.Rows = append(t.Rows, []string{e.at.UTC().Format("2006-01-02 15:04:05"), e.text})
+			t.Rows = append(t.Rows, []string{e.at.UTC().Format("2006-01-02 15:04:05"), r.displayText(e.text)})
 		}
 		if more := len(r.incidents) - maxRows; more > 0 {
 			t.Rows = append(t.Rows, []string{"", fmt.Sprintf("and %s more, in %s", formatCount(more, "event"), rundir.EventsFile)})
 		}
 		b.add(t)
 	}
+}
+
+func (r *Run) showsGoodput() bool {
+	if r.goodput == nil || r.goodput.WallSeconds <= 0 {
+		return false
+	}
+	return r.goodput.Faults > 0 || r.maxMembers > 1
 }
 
 func formatTimes(n int) string {
@@ -83,6 +94,7 @@ func (b *builder) addReproductionSection() {
 		t.Rows = append(t.Rows, row)
 	}
 	b.add(t)
+	b.addFaults()
 	b.addVerification() // the results of `mp verify`
 	if len(b.machine) > 0 {
 		m := Table{Caption: "Environment in which this report was generated.", Columns: []Column{{"component", false}, {"value", false}}}
@@ -97,13 +109,15 @@ func (b *builder) addReproductionSection() {
 				"so cuDNN used another algorithm.", b.ofRun(r)))
 		}
 	}
+	b.add(paragraphf("A verdict appears only where Fisher's exact test (two-sided) gives p < %g, and intervals are exact (Clopper-Pearson). "+
+		"Both cover the choice of images, but not other seeds, the selection of the best epoch, or multiple comparisons.", significanceLevel))
 	b.add(paragraphf("A run with the same options, data and number of shards gives bit-identical weights on the same device type, " +
 		"with any number of workers. To reproduce it, run these commands in the directory that contains the dataset:"))
 	var lines []string
 	for _, r := range b.runs {
 		lines = append(lines, "# "+strings.Join(strings.Fields(r.Name), " ")) // a line break would end the comment
 		if r.Command != "" {
-			lines = append(lines, r.Command)
+			lines = append(lines, r.displayText(r.Command))
 		} else {
 			lines = append(lines, shell.Command("mp train {} --job {}", r.displayData(), filepath.Join(r.displayDir(), rundir.JobFile)))
 		}
@@ -113,7 +127,7 @@ func (b *builder) addReproductionSection() {
 	for _, r := range b.runs {
 		directories = append(directories, r.displayDir())
 	}
-	lines = append(lines, "", "# this report", shell.Command("mp report {...}", directories))
+	lines = append(lines, "", "# the generated parts of this report", shell.Command("mp report {...}", directories))
 	b.add(Code{strings.Join(lines, "\n")})
 	d := Table{Caption: "SHA-256 of the tensors of the evaluated weights.",
 		Columns: []Column{{"run", false}, {"checkpoint", false}, {"digest", false}}}

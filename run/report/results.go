@@ -1,245 +1,149 @@
 package report
 
 import (
-	"bytes"
-	"errors"
-	"fmt"
-	"image"
-	_ "image/jpeg" // report images are JPEG or PNG
-	_ "image/png"
-	"maps"
-	"math"
-	"os"
+	"cmp"
 	"path/filepath"
-	"reflect"
 	"slices"
-	"strings"
 
-	"mp/internal/bounded"
-	"mp/internal/glob"
-	"mp/internal/rundir"
+	"mp/internal/shell"
+	"mp/run/checkpoint"
+	"mp/run/experiment"
 	"mp/run/result"
 )
 
-// attackRow is a row of `mp attack --json`. Its settings are untyped, because they differ between versions.
-type attackRow struct {
-	result.AttackRow
-	Warnings []string       `json:"warnings"`
-	Settings map[string]any `json:"settings,omitempty"` // all other settings that affect the results
+// readResults loads the run's current results. Problems become warnings.
+func (r *Run) readResults() {
+	r.store = result.Read(r.Directory, nil)
+	for _, problem := range r.store.Problems {
+		r.warnf("A result is not shown: %v.", problem)
+	}
+	r.warnAboutReplacedResults()
 
-	combined []attackRow // the attacks of a worst case; see worstcase.go
-}
+	var err error
+	if r.evaluation, err = r.store.Analysis(); err != nil {
+		r.warnf("%v.", err)
+	}
+	if r.saliency, err = r.store.Saliency(); err != nil {
+		r.warnf("%v.", err)
+	}
 
-// modelSettings are the settings that may differ between comparable results of two models.
-var modelSettings = []string{"checkpoint_sha256", "weights", "averaged", "epoch", "mean", "std", "resize", "interpolation", "warnings",
-	"eps_size", "original_size", "enlarged_images"} // These three follow from size, original_pixels and the images.
-
-// differingSettings returns the names of the settings that make two results of the same attack
-// incomparable.
-func (a attackRow) differingSettings(b attackRow) []string {
-	names := map[string]bool{}
-	for _, s := range []map[string]any{a.Settings, b.Settings} {
-		for name := range s {
-			if !slices.Contains(modelSettings, name) && !reflect.DeepEqual(a.Settings[name], b.Settings[name]) {
-				names[strings.ReplaceAll(name, "_", " ")] = true
-			}
+	tabulated := experiment.ListWorstCases(r.store)
+	for _, record := range r.store.Current() {
+		if err := r.addAttacks(record, tabulated); err != nil {
+			r.warnf("A result is not shown: %s: %v.", record.File, err)
+		}
+		if record.Evaluation != nil {
+			r.evaluateResults = append(r.evaluateResults, measured{Measured: *record.Evaluation, Weights: record.Weights, Dataset: r.nameOtherDataset(record)})
+		}
+		if len(record.Explanations) > 0 {
+			r.explanations = append(r.explanations, record)
+		}
+		if record.Convolution != nil {
+			r.convolutions = append(r.convolutions, *record.Convolution)
 		}
 	}
-	names["steps"], names["number of images"] = a.Steps != b.Steps, a.Images != b.Images
-	names["attacked checkpoint"] = a.Checkpoint != "" || b.Checkpoint != "" // it may be of another run
-	for i := range min(len(a.combined), len(b.combined)) {
-		for _, name := range a.combined[i].differingSettings(b.combined[i]) {
-			names[name] = true
+	nameVariants(r.attacks)
+	r.addTabulatedWorstCases(tabulated)
+}
+
+// warnAboutReplacedResults counts the results that are no longer current, unless they were measured again.
+func (r *Run) warnAboutReplacedResults() {
+	isRenewed := map[string]bool{}
+	count := 0
+	for _, record := range slices.Backward(r.store.Records) {
+		question := cmp.Or(record.Question, record.ID)
+		isReplaced := record.State == result.Outdated || record.State == result.Superseded
+		if isReplaced && !isRenewed[question] {
+			count++
+		}
+		isRenewed[question] = true
+	}
+
+	if count > 0 {
+		r.warnf("Left out %s, because the weights, the images or the grid have changed since: see `%s`.",
+			formatCount(count, "stored result"), shell.Command("mp runs results {}", r.Directory))
+	}
+}
+
+// addAttacks adds a record's attacks, which replace their earlier repetitions.
+func (r *Run) addAttacks(record result.Record, tabulated []experiment.WorstCase) error {
+	var rows []attackRow
+	sheets := record.Sheets()
+	for _, recorded := range record.Attacks {
+		row, err := decodeAttackRow(recorded.Row)
+		if err != nil {
+			return err
+		}
+		row.dataset = r.nameOtherDataset(record)
+		if row.Checkpoint == "" || record.Checkpoint != "" { // otherwise it may be of another network
+			row.key = experiment.IdentifyAttack(recorded)
+		}
+		if i := slices.IndexFunc(sheets, func(p result.Picture) bool { return p.Name == row.Attack }); i >= 0 {
+			row.sheet = sheets[i]
+			sheets = slices.Delete(sheets, i, i+1)
+		}
+		rows = append(rows, row)
+	}
+
+	for _, row := range rows {
+		if i := r.findAttack(row.key); i >= 0 {
+			r.attacks[i] = row
+		} else {
+			r.attacks = append(r.attacks, row)
 		}
 	}
-	maps.DeleteFunc(names, func(_ string, differs bool) bool { return !differs })
-	return slices.Sorted(maps.Keys(names))
+	r.addStatedWorstCases(record.WorstCases, rows, tabulated)
+	return r.addCurve(record)
 }
 
-// title returns the attack's name, with its target, surrogate model and checkpoint, if any.
-func (a attackRow) title() string {
-	text := a.Attack
-	switch goal, _ := a.Settings["goal"].(string); goal {
-	case "", "untargeted":
-	case "random", "least-likely":
-		text += ", " + goal + " target"
-	default:
-		text += ", target " + goal
-	}
-	if a.Settings["surrogate_sha256"] != nil {
-		text += ", transferred from a surrogate model"
-	}
-	if a.Checkpoint != "" {
-		text += ", on " + stripDirectory(a.Checkpoint)
-	}
-	return text
-}
-
-// stripDirectory keeps local paths out of reports. Unlike filepath.Base, it leaves "" empty.
-func stripDirectory(path string) string {
-	if path == "" {
+// nameOtherDataset returns the dataset of a record, or "" for the one on which the run trained.
+func (r *Run) nameOtherDataset(record result.Record) string {
+	if record.Images.Dataset == filepath.Base(r.option("data")) {
 		return ""
 	}
-	return filepath.Base(path)
+	return record.Images.Dataset
 }
 
-// digestPrefixLen is the number of characters shown of a digest.
-const digestPrefixLen = 12
+// findAttack returns an index in r.attacks, or -1.
+func (r *Run) findAttack(key string) int {
+	return slices.IndexFunc(r.attacks, func(a attackRow) bool { return key != "" && a.key == key })
+}
 
-// formatSettings lists the settings, sorted by name.
-func (a attackRow) formatSettings() string {
-	var out []string
-	for _, name := range slices.Sorted(maps.Keys(a.Settings)) {
-		value := fmt.Sprint(a.Settings[name])
-		switch v := a.Settings[name].(type) {
-		case float64:
-			if value = fmt.Sprintf("%.4g", v); v == math.Trunc(v) {
-				value = fmt.Sprintf("%.0f", v)
-			}
-		case map[string]any:
-			value = "(" + attackRow{Settings: v}.formatSettings() + ")"
+func (r *Run) addCurve(record result.Record) error {
+	var curve attackCurve
+	for _, text := range record.Curve {
+		point, err := decodeAttackRow(text)
+		if err != nil {
+			return err
 		}
-		if plain, isDigest := strings.CutSuffix(name, "_sha256"); isDigest && len(value) > digestPrefixLen {
-			name, value = plain, value[:digestPrefixLen]
-		}
-		out = append(out, strings.ReplaceAll(name, "_", " ")+" "+value)
+		point.dataset = r.nameOtherDataset(record)
+		curve = append(curve, point)
 	}
-	return strings.Join(out, ", ")
+
+	if len(curve) > 0 {
+		r.curves = append(r.curves, curve)
+	}
+	return nil
 }
 
-// formatEps formats eps with its unit and, if the images were enlarged, its resolution.
-func (a attackRow) formatEps() string { return a.formatEpsUnit() + a.resolution().Suffix() }
-
-func (a attackRow) resolution() result.Resolution {
-	size, _ := a.Settings["eps_size"].(float64)
-	enlarged, _ := a.Settings["enlarged_images"].(float64)
-	return result.Resolution{EpsSize: int(size), EnlargedImages: int(enlarged), OriginalPixels: a.Settings["original_pixels"] == true}
+// measured is a result of `mp evaluate`.
+type measured struct {
+	result.Measured
+	Weights string `json:"weights,omitempty"`
+	Dataset string `json:"dataset,omitempty"` // empty for the run's own
 }
 
-// formatEpsUnit formats eps with its unit.
-func (a attackRow) formatEpsUnit() string {
-	text := formatEps(a.Eps)
-	switch {
-	case a.Unit == "area": // eps is a fraction of the image's area
-		return text + " of the image"
-	case a.Unit == "normalised" || a.impliesNormalizedUnit(): // eps applies to the network's normalized input
-		return text + ", normalised"
-	case a.Norm == "l2" || a.Norm == "l1":
-		return text + " (" + a.Norm + ")"
+// describeImages returns text such as "40 test images, with the last weights".
+func (m measured) describeImages() string {
+	text := formatCount(m.Images, "image")
+	if m.Split != "" {
+		text = describeImages(result.Source{Images: m.Images, Split: m.Split})
+	}
+	if m.Dataset != "" {
+		text += " of " + m.Dataset
+	}
+	if m.Weights == checkpoint.WeightsLast {
+		text += ", with the last weights"
 	}
 	return text
-}
-
-// resultPath returns, for a suggested command, a path at which reports look for the run's
-// results.
-func (r *Run) resultPath(name string) string {
-	return filepath.Join(r.displayDir(), rundir.ReportFolder, name)
-}
-
-// attackResult is one output file of `mp attack`.
-type attackResult struct {
-	folder     string             // contains the file and its images
-	Rows       []attackRow        `json:"rows"`
-	Curve      []attackRow        `json:"curve"` // from --curve: rows over eps or steps
-	WorstCases []result.WorstCase `json:"worst_cases,omitempty"`
-}
-
-// readResults loads the evaluation, attack, attribution and benchmark results from the run's report directory into
-// r. Unreadable files become warnings of the run.
-func (r *Run) readResults() {
-	var err error
-	if r.evaluation, err = result.ReadEvaluation(r.Directory); err != nil {
-		r.warnf("%v.", err)
-	}
-	if r.saliency, err = result.ReadSaliency(r.Directory); err != nil {
-		r.warnf("%v.", err)
-	}
-	folder := filepath.Join(r.Directory, rundir.ReportFolder)
-	found, err := glob.In(folder, "*/"+result.AttackFile)
-	if err != nil { // reported once: the searches below read the same directories
-		r.warnf("Some results could not be listed (%v).", err)
-	}
-	topLevel, _ := glob.In(folder, "attack*.json")
-	for _, path := range append(found, topLevel...) {
-		a := attackResult{}
-		ok, err := result.ReadJSON(path, &a)
-		inside, _ := filepath.Rel(folder, path)
-		if err != nil {
-			r.warnf("`%s/%s`: %v.", rundir.ReportFolder, filepath.ToSlash(inside), err)
-			continue
-		}
-		if ok && len(a.Rows) > 0 {
-			a.folder = filepath.Dir(path)
-			r.attacks = append(r.attacks, a)
-		}
-	}
-	measured, _ := glob.In(folder, "*/"+result.MeasuredFile)
-	for _, path := range measured {
-		var m result.Measured
-		if ok, err := result.ReadJSON(path, &m); err != nil {
-			r.warnf("`%s`: %v.", result.MeasuredFile, err)
-		} else if ok {
-			r.evaluateResults = append(r.evaluateResults, m)
-		}
-	}
-	scores, _ := glob.In(folder, "*/"+result.ExplainFile)
-	for _, path := range scores {
-		var e struct {
-			Rows []result.ExplainRow `json:"rows"`
-		}
-		if _, err := result.ReadJSON(path, &e); err != nil {
-			r.warnf("`%s`: %v.", result.ExplainFile, err)
-		}
-		r.explainRows = append(r.explainRows, e.Rows...)
-	}
-	var b struct {
-		Rows []result.BenchRow `json:"rows"`
-	}
-	if _, err := result.ReadJSON(filepath.Join(folder, result.BenchConvFile), &b); err != nil {
-		r.warnf("`%s/%s`: %v.", rundir.ReportFolder, result.BenchConvFile, err)
-	}
-	r.benchRows = b.Rows
-}
-
-// loadImage reads an image and decodes it fully, so that a corrupt one becomes a warning here and
-// does not break the report.
-func (r *Run) loadImage(path, alt string) (Image, bool) {
-	text, err := bounded.ReadFile(path, 64<<20)
-	if c, _, bad := image.DecodeConfig(bytes.NewReader(text)); bad == nil && c.Width > (100<<20)/max(c.Height, 1) {
-		err = fmt.Errorf("%w: more than 100 megapixels", bounded.ErrLimit)
-	}
-	if err == nil {
-		var m image.Image
-		var kind string
-		if m, kind, err = image.Decode(bytes.NewReader(text)); err == nil {
-			return Image{Bytes: text, Type: kind, Width: m.Bounds().Dx(), Height: m.Bounds().Dy(), Alt: alt}, true
-		}
-	}
-	inside, relErr := filepath.Rel(r.Directory, path)
-	if relErr != nil {
-		inside = path
-	}
-	r.warnf("Skipped image `%s`: %s.", filepath.ToSlash(inside), imageErrorText(err))
-	return Image{}, false
-}
-
-// loadResultImage is loadImage for a slash-separated name in rundir.ReportFolder.
-func (r *Run) loadResultImage(name, alt string) (Image, bool) {
-	local := filepath.FromSlash(name)
-	if !filepath.IsLocal(local) {
-		r.warnf("Skipped image `%s`: it is outside the run directory.", name)
-		return Image{}, false
-	}
-	return r.loadImage(filepath.Join(r.Directory, rundir.ReportFolder, local), alt)
-}
-
-// imageErrorText describes why an image cannot be read.
-func imageErrorText(err error) string {
-	switch {
-	case os.IsNotExist(err):
-		return "file not found"
-	case errors.Is(err, image.ErrFormat):
-		return "it is neither PNG nor JPEG"
-	}
-	return fmt.Sprintf("it cannot be read (%v)", err)
 }

@@ -1,7 +1,6 @@
 package report
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -17,7 +16,6 @@ import (
 	"mp/internal/bounded"
 	"mp/internal/median"
 	"mp/internal/rundir"
-	"mp/internal/shell"
 	"mp/run"
 	"mp/run/checkpoint"
 	"mp/run/metrics"
@@ -35,24 +33,29 @@ type Run struct {
 	resumes         int
 	roundingChanged bool // a worker logged metrics.TopicRounding
 
-	gpuChecks       []metrics.Event // with a warning
-	steps           []metrics.Step
-	epochs          []metrics.Epoch
-	validations     []metrics.Validation
-	workers         map[uint64]bool // the IDs of those that reported
-	epochsDone      int             // including those without a validation
-	maxMembers      int             // of a view
-	summary         *metrics.Summary
-	goodput         *metrics.GoodputReport
-	incidents       []incident // in order
-	headline        string     // a warning to show before the accuracy, such as catastrophic overfitting; may be empty
-	sampleImages    []metrics.SampleImage
-	evaluation      *result.Evaluation // a checkpoint's results on the validation images, from evaluation.json; may be nil
-	saliency        *result.Saliency
-	attacks         []attackResult
-	explainRows     []result.ExplainRow // from `mp explain --scores`
-	evaluateResults []result.Measured   // accuracy, corruption and smoothing results from `mp evaluate --out`
-	benchRows       []result.BenchRow   // from `mp bench conv`
+	gpuChecks    []metrics.Event // with a warning
+	steps        []metrics.Step
+	epochs       []metrics.Epoch
+	validations  []metrics.Validation
+	workers      map[uint64]bool // the IDs of those that reported
+	epochsDone   int             // including those without a validation
+	maxMembers   int             // of a view
+	summary      *metrics.Summary
+	goodput      *metrics.GoodputReport
+	incidents    []incident       // in order
+	collapse     *metrics.Message // the last warning of catastrophic overfitting; may be nil
+	sampleImages []metrics.SampleImage
+	evaluation   *result.Evaluation // a checkpoint's results on the validation images, from evaluation.json; may be nil
+	saliency     *result.Saliency
+
+	// The store, and its current results.
+	store           result.Store
+	attacks         []attackRow
+	worstCases      []attackRow
+	curves          []attackCurve
+	explanations    []result.Record
+	evaluateResults []measured
+	convolutions    []result.Convolution
 }
 
 // incident is a fault, warning or resume.
@@ -128,14 +131,14 @@ func (r *Run) warnAboutDamage(damage run.LogDamage) {
 	}
 }
 
-// applyEvent updates the run's start, headline, worker statistics, summary, goodput and incidents from an event.
+// applyEvent updates the run's start, collapse, worker statistics, summary, goodput and incidents from an event.
 // Without a job file, it takes the options from a start event.
 func (r *Run) applyEvent(e metrics.Event) {
 	if r.startTime.IsZero() || e.Time.Before(r.startTime) {
 		r.startTime = e.Time
 	}
-	if e.Message != nil {
-		r.headline = cmp.Or(e.Message.Headline(), r.headline)
+	if e.Message != nil && e.Message.Headline() != "" {
+		r.collapse = e.Message
 	}
 	r.roundingChanged = r.roundingChanged || e.ChangesRounding()
 	if e.GPUCheckWarning() != "" {
@@ -206,24 +209,6 @@ func (r *Run) option(name string) string {
 		return value
 	}
 	return ""
-}
-
-// stripLocalPaths removes this machine's paths from the command and the warnings.
-func (r *Run) stripLocalPaths() {
-	folders := []string{r.Directory, r.displayDir()} // pairs of a path and its replacement
-	for _, item := range r.options {
-		if value := valueText(item.Value); filepath.IsAbs(value) {
-			folders = append(folders, value, filepath.Base(value))
-			if strings.Contains(value, "'") { // quoting changes its spelling
-				folders = append(folders, shell.QuotePath(value), shell.QuotePath(filepath.Base(value)))
-			}
-		}
-	}
-	replace := strings.NewReplacer(folders...)
-	r.Command = replace.Replace(r.Command)
-	for i := range r.Warnings {
-		r.Warnings[i] = replace.Replace(r.Warnings[i])
-	}
 }
 
 // valueText formats an option's YAML value as on the command line.

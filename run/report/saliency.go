@@ -8,31 +8,55 @@ import (
 	"mp/run/result"
 )
 
-// addSaliencySection adds the section on attribution maps.
+// addSaliencySection adds the report's own attribution maps, and those of `mp explain`.
 func (b *builder) addSaliencySection() {
-	b.startSection(2, "looking", "Saliency maps")
+	b.startSection(2, sectionSaliency, "Saliency maps")
 	together := b.canCompareMaps()
 	if together {
 		b.addMapComparison()
 	}
+
 	for _, r := range b.runs {
-		b.startRunSection(r, "looking")
-		if s := r.saliency; s != nil {
-			if !together {
-				b.addMaps(r, s)
-			}
-		} else {
-			b.addMissing(r, "No saliency maps: run `%s` on a machine that has the dataset, without `--no-compute`.",
-				shell.Command("mp report {}", r.displayDir()))
+		if r.saliency != nil && !together {
+			b.addMaps(r, r.saliency)
+		}
+		hasSheets := b.addExplanationSheets(r)
+		if r.saliency == nil && !hasSheets {
+			b.addMissing(r, "No saliency maps: run `%s`.", shell.Command("mp explain {}", r.displayDir()))
 		}
 		b.addFaithfulnessScores(r)
 	}
 }
 
+// addExplanationSheets adds the first sheet of the newest explanations, and reports whether it added any. The bundle
+// has all of them.
+func (b *builder) addExplanationSheets(r *Run) (added bool) {
+	const maxSheets = 3
+	for _, record := range r.explanations[max(0, len(r.explanations)-maxSheets):] {
+		sheets := record.Sheets()
+		if len(sheets) == 0 {
+			continue
+		}
+		caption := fmt.Sprintf("Maps from mp explain for the %s%s: %s.", describeWeights(result.Source{Weights: record.Weights}), b.ofRun(r), sheets[0].Name)
+		if m, ok := r.loadSheet(sheets[0], caption); ok {
+			b.add(ImageBlock{m, caption})
+			added = true
+		}
+	}
+	return added
+}
+
+func (r *Run) listExplainRows() (rows []result.ExplainRow) {
+	for _, record := range r.explanations {
+		rows = append(rows, record.Explanations...)
+	}
+	return rows
+}
+
 // canCompareMaps reports whether all runs have maps of the same images and methods, and are few
 // enough to show side by side.
 func (b *builder) canCompareMaps() bool {
-	const maxRuns = 6
+	const maxRuns = 7
 	first := b.runs[0].saliency
 	if !b.isComparison() || len(b.runs) > maxRuns || first == nil {
 		return false
@@ -48,13 +72,16 @@ func (b *builder) canCompareMaps() bool {
 }
 
 // maxComparedImages is the number of images in a comparison of maps.
-const maxComparedImages = 6
+const maxComparedImages = 2
+
+// fillRow returns the columns of a gallery in which each image has a group of tiles.
+func fillRow(group int) int { return group * max(1, 8/group) }
 
 // addMapComparison adds one gallery per method, with every run's maps of the same images.
 func (b *builder) addMapComparison() {
 	first := b.runs[0]
 	for k, method := range first.saliency.Methods {
-		g := Gallery{Columns: 1 + len(b.runs), Caption: fmt.Sprintf("Maps of each run's %s on the same images, computed with %s. "+
+		g := Gallery{Columns: fillRow(1 + len(b.runs)), Caption: fmt.Sprintf("Maps of each run's %s on the same images, computed with %s. "+
 			"Images are labelled with the true class, maps with the run and its prediction.", describeWeights(first.saliency.Source), method)}
 		for i, m := range first.saliency.Images[:min(maxComparedImages, len(first.saliency.Images))] {
 			truth := "?"
@@ -69,7 +96,7 @@ func (b *builder) addMapComparison() {
 				overlay, found := r.loadResultImage(m.Maps[k],
 					fmt.Sprintf("Map of %s computed with %s, predicting %s", r.Name, method, predicted))
 				ok = ok && found
-				tiles = append(tiles, Tile{Image: overlay, Title: r.Name, Note: describePrediction(predicted, m.Confidence)})
+				tiles = append(tiles, Tile{Image: overlay, Title: r.Name, Note: fmt.Sprintf("%.0f %% %s", 100*m.Confidence, predicted)})
 			}
 			if ok {
 				g.Tiles = append(g.Tiles, tiles...)
@@ -84,11 +111,15 @@ func (b *builder) addMapComparison() {
 // addMaps adds a gallery of one run's images and their attribution maps.
 func (b *builder) addMaps(r *Run, s *result.Saliency) {
 	per := 1 + len(s.Methods)
-	g := Gallery{Columns: per * max(1, 6/per)}
+	g := Gallery{Columns: fillRow(per)}
 	legend := "red where it exceeds twice its mean"
 	g.Caption = fmt.Sprintf("Attribution maps of the %s%s on %s: %s. Saliency is the gradient of the loss for the predicted class "+
 		"(maximum over channels), %s.", describeWeights(s.Source), b.ofRun(r), describeImages(s.Source), joinWithAnd(s.Methods), legend)
-	for _, m := range s.Images {
+	images := s.Images
+	if b.isComparison() {
+		images = images[:min(maxComparedImages, len(images))]
+	}
+	for _, m := range images {
 		truth := "?"
 		if m.Label >= 0 {
 			truth = displayClass(s.Classes[m.Label])
@@ -121,23 +152,20 @@ func (b *builder) addFaithfulnessScores(r *Run) {
 		". Deletion: area under the label's probability as pixels are removed (lower is better). Insertion: the same as pixels are " +
 		"added (higher is better). Infidelity: squared error in predicting the effect of small noise on the logit (lower is " +
 		"better).",
-		Columns: []Column{{"method", false}, {"images", true}, {"deletion", true}, {"insertion", true}, {"infidelity", true}}}
+		Columns: []Column{{"method", false}, {"images", true}, {"deletion", true}, {"insertion", true}, {"infidelity", true}, {"checkpoint", false}}}
 	value := func(v *float64) string {
 		if v == nil {
 			return "–"
 		}
 		return fmt.Sprintf("%.3g", *v)
 	}
-	for _, row := range r.explainRows {
+	for _, row := range r.listExplainRows() {
 		if row.Deletion != nil {
 			t.Rows = append(t.Rows, []string{row.Method, fmt.Sprint(row.Images),
-				value(row.Deletion), value(row.Insertion), value(row.Infidelity)})
+				value(row.Deletion), value(row.Insertion), value(row.Infidelity), stripDirectory(row.Checkpoint)})
 		}
 	}
 	if len(t.Rows) > 0 {
 		b.add(t)
-	} else if b.isCourseWork() {
-		b.addMissing(r, "No faithfulness scores: run `%s`.",
-			shell.Command("mp explain {} --checkpoint {} --method saliency,gradcam --scores --out {}", r.displayData(), r.displayDir(), r.resultPath("explain")))
 	}
 }

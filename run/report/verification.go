@@ -14,7 +14,7 @@ func (b *builder) addVerification() {
 		var v result.VerifyResult
 		found, err := result.ReadJSON(filepath.Join(r.Directory, rundir.VerifyFile), &v)
 		if err != nil {
-			b.addMissing(r, "`%s` cannot be read: %v.", rundir.VerifyFile, err)
+			b.addMissing(r, "`%s` cannot be read: %v.", rundir.VerifyFile, r.displayText(err.Error()))
 		}
 		if !found || err != nil {
 			continue
@@ -25,10 +25,14 @@ func (b *builder) addVerification() {
 		}
 		b.add(paragraphf("%s%s. %d of %d updates were replayed by `mp verify` on %s.",
 			summary, b.ofRun(r), v.Updates, v.Recorded, v.Time.UTC().Format("2006-01-02")))
+		rows := v.Rows()
+		for _, row := range rows {
+			row[2] = r.displayText(row[2])
+		}
 		b.add(Table{Caption: "Verification checks" + b.ofRun(r) + ".",
-			Columns: []Column{{"check", false}, {"time", true}, {"result", false}}, Rows: v.Rows()})
+			Columns: []Column{{"check", false}, {"time", true}, {"result", false}}, Rows: rows})
 		for _, note := range v.Unchecked {
-			b.add(paragraphf("Not checked: %s.", note))
+			b.add(paragraphf("Not checked: %s.", r.displayText(note)))
 		}
 	}
 }

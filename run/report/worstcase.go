@@ -5,43 +5,66 @@ import (
 	"slices"
 	"strings"
 
+	"mp/run/experiment"
 	"mp/run/result"
 )
 
-// worstCaseRows returns the run's worst cases as rows with top-1 accuracies, and with the warnings of their attacks.
-func (r *Run) worstCaseRows() (rows []attackRow) {
-	for _, file := range r.attacks {
-		for _, w := range file.WorstCases {
-			if combined := file.findCombinedRows(w); len(combined) > 0 {
-				rows = append(rows, newWorstCaseRow(w, combined))
+// addTabulatedWorstCases adds the figures of `mp runs table`, unless they only repeat that of one attack.
+func (r *Run) addTabulatedWorstCases(tabulated []experiment.WorstCase) {
+	for _, w := range tabulated {
+		var combined []attackRow
+		for _, key := range w.Attacks {
+			if i := r.findAttack(key); i >= 0 {
+				combined = append(combined, r.attacks[i])
 			}
 		}
-	}
-	return rows
-}
+		if len(combined) < len(w.Attacks) {
+			continue
+		}
 
-// findCombinedRows returns the rows of w's attacks, sorted so that their order in the command does not affect comparisons.
-func (a attackResult) findCombinedRows(w result.WorstCase) (rows []attackRow) {
-	for _, row := range a.Rows {
-		sameThreatModel := row.Norm == w.Norm && row.Unit == w.Unit && row.Eps == w.Eps
-		if sameThreatModel && row.Checkpoint == w.Checkpoint && slices.Contains(w.Attacks, row.Attack) {
-			rows = append(rows, row)
+		row := newWorstCaseRow(combined, w.Robust)
+		row.Clean1 = w.Clean
+		if len(combined) > 1 || row.robustAccuracy() != combined[0].robustAccuracy() {
+			r.worstCases = append(r.worstCases, row)
 		}
 	}
-	slices.SortStableFunc(rows, func(x, y attackRow) int { return strings.Compare(x.Attack, y.Attack) })
-	return rows
 }
 
-func newWorstCaseRow(w result.WorstCase, combined []attackRow) attackRow {
-	row := attackRow{Settings: combined[0].Settings, combined: combined}
+func (a attackRow) robustAccuracy() accuracy { return newAccuracy(a.Top1, a.Images) }
+
+func (a attackRow) cleanAccuracy() accuracy { return newAccuracy(a.Clean1, a.Images) }
+
+// newWorstCaseRow returns a row with top-1 accuracies, and with the warnings of its attacks.
+func newWorstCaseRow(combined []attackRow, top1 float64) attackRow {
+	// The order of the commands must not affect comparisons.
+	slices.SortStableFunc(combined, func(x, y attackRow) int { return strings.Compare(x.Attack, y.Attack) })
+
+	first := combined[0]
+	row := attackRow{Settings: findCommonSettings(combined), combined: combined, dataset: first.dataset}
 	row.AttackRow = result.AttackRow{
-		Attack: strings.Join(slices.Sorted(slices.Values(w.Attacks)), " + "), Norm: w.Norm, Unit: w.Unit, Eps: w.Eps,
-		Images: w.Images, Top1: w.Top1, Checkpoint: w.Checkpoint, Clean1: combined[0].Clean1,
+		Norm: first.Norm, Unit: first.Unit, Eps: first.Eps,
+		Images: first.Images, Top1: top1, Checkpoint: first.Checkpoint, Clean1: first.Clean1,
 	}
 	for _, attack := range combined {
 		row.Warnings = append(row.Warnings, attack.Warnings...)
 	}
+
+	names := slices.Compact(row.listCombinedAttacks())
+	row.Attack = strings.Join(names, " + ")
+	if len(names) == 1 {
+		row.Attack += ", worst case"
+	}
+	if len(names) < len(combined) {
+		row.variant = formatCount(len(combined), "attack")
+	}
 	return row
+}
+
+func (a attackRow) listCombinedAttacks() (names []string) {
+	for _, attack := range a.combined {
+		names = append(names, attack.Attack)
+	}
+	return names
 }
 
 // addWorstCaseTable adds a table of the run's worst cases, if it has any.
@@ -49,10 +72,10 @@ func (b *builder) addWorstCaseTable(r *Run) {
 	t := Table{Caption: "Worst case per image" + b.ofRun(r) + ", in %. An image counts as robust only if it is classified " +
 		"correctly before and after each attack.",
 		Columns: []Column{{"attacks", false}, {"norm", false}, {"eps", true}, {"images", true}, {"clean top-1", true},
-			{"robust top-1", true}, {"standard error", true}}}
-	for _, row := range r.worstCaseRows() {
+			{"robust top-1", true}, {"95 % interval", true}}}
+	for _, row := range r.worstCases {
 		t.Rows = append(t.Rows, []string{markUnreliable(row.title(), row.Warnings), row.Norm, row.formatEps(), fmt.Sprint(row.Images),
-			result.FormatFloat(row.Clean1, 1), result.FormatFloat(row.Top1, 1), result.FormatFloat(result.StandardError(row.Top1, row.Images), 1)})
+			result.FormatFloat(row.Clean1, 1), result.FormatFloat(row.Top1, 1), row.robustAccuracy().formatInterval()})
 	}
 	if len(t.Rows) > 0 {
 		b.add(t)

@@ -1,7 +1,6 @@
 package report
 
 import (
-	"encoding/json"
 	"os"
 	"path/filepath"
 	"strings"
@@ -23,7 +22,7 @@ func TestReportShowsAndComparesWorstCases(t *testing.T) {
 		compared       bool
 	}{
 		{"same attacks", "", "", []string{
-			"apgd-ce + square | linf | 8/255 | 400 | 80.0 | 20.0 | 2.0", "apgd-ce + square | 8/255 | 400 | 80.00 | 20.00 | 25 %"}, true},
+			"apgd-ce + square | linf | 8/255 | 400 | 80.0 | 20.0 | 16.2–24.3", "apgd-ce + square | 8/255 | 400 | 80.00 | 20.00 | 25 %"}, true},
 		{"another order", `"square", "apgd-ce"`, `"apgd-ce", "square"`, nil, true},
 		{"one attack is weaker", `"steps": 5000`, `"steps": 10`, []string{"settings differ (steps)"}, false},
 		{"one attack has a warning", `"top1": 30`, `"top1": 30, "warnings": ["zero gradients: all"]`,
@@ -55,12 +54,16 @@ func TestReportShowsAndComparesWorstCases(t *testing.T) {
 }
 
 func TestBundledAttacksHaveWorstCasesAndNoLocalPaths(t *testing.T) {
-	var result attackResult
+	dir := copyTestRun(t)
 	text := strings.ReplaceAll(combinedAttacks, `"images"`, `"checkpoint": "/elsewhere/other.pth", "images"`)
-	if err := json.Unmarshal([]byte(text), &result); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "report", "attack", result.AttackFile), []byte(text), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	got := (&Run{attacks: []attackResult{result}}).mergeAttackResults()
+	r, err := newRun(Input{Directory: dir})
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := r.mergeAttackResults()
 	if len(got.Rows) != 3 || len(got.WorstCases) != 1 {
 		t.Fatalf("got %+v, want three rows and one worst case", got)
 	}

@@ -1,0 +1,168 @@
+package report
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"mp/internal/chart"
+	"mp/internal/rundir"
+	"mp/run/result"
+)
+
+// resultFiles returns the run's folder in results/, by file name.
+func (r *Run) resultFiles() (map[string][]byte, error) {
+	files := r.Tables()
+	var err error
+	if files[rundir.JobFile], err = r.portableJob(); err != nil {
+		return nil, err
+	}
+
+	for _, c := range r.epochCurves(chart.SeriesColor(0), "") {
+		img, err := chart.PNG(c.figure, 2)
+		if errors.Is(err, chart.ErrEmpty) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		files[c.name+".png"] = img
+	}
+
+	for name, value := range r.collectResults() {
+		if files[name], err = encodePortably(value); err != nil {
+			return nil, err
+		}
+	}
+	maps.Copy(files, r.collectSheets())
+	return files, nil
+}
+
+// collectResults returns the content of the JSON files by name.
+func (r *Run) collectResults() map[string]any {
+	all := map[string]any{}
+	if r.evaluation != nil {
+		withoutImages := *r.evaluation
+		withoutImages.Pairs = slices.Clone(withoutImages.Pairs)
+		for i := range withoutImages.Pairs {
+			withoutImages.Pairs[i].Images = nil // their files are not in the bundle
+		}
+		all[result.EvaluationFile] = withoutImages
+	}
+	if r.isAttacked() {
+		all[result.AttackFile] = r.mergeAttackResults()
+	}
+	if len(r.evaluateResults) > 0 {
+		all[result.MeasuredFile] = map[string]any{"rows": r.evaluateResults}
+	}
+	if len(r.explanations) > 0 {
+		all[result.ExplainFile] = map[string]any{"rows": r.listExplainRows()}
+	}
+	if len(r.convolutions) > 0 {
+		all[result.BenchConvFile] = r.mergeConvolutionResults()
+	}
+	return all
+}
+
+// encodePortably returns JSON without absolute paths.
+func encodePortably(value any) ([]byte, error) {
+	text, err := json.Marshal(value)
+	if err != nil {
+		return nil, err
+	}
+
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber() // seeds have 64 bits
+	var decoded any
+	if err := decoder.Decode(&decoded); err != nil {
+		return nil, err
+	}
+	return json.MarshalIndent(stripPathsInJSON(decoded), "", " ")
+}
+
+// collectSheets returns the readable contact sheets by name. An attack's has the number of its row.
+func (r *Run) collectSheets() map[string][]byte {
+	files := map[string][]byte{}
+	add := func(prefix string, sheet result.Picture) {
+		if m, ok := r.loadSheet(sheet, ""); ok {
+			files[prefix+".png"] = m.Bytes
+		}
+	}
+
+	for i, row := range r.attacks {
+		if row.sheet.File != "" {
+			add(fmt.Sprintf("attack-%d-%s", i+1, sanitizeFileName(stripDirectory(row.Attack))), row.sheet)
+		}
+	}
+	for i, record := range r.explanations {
+		for k, sheet := range record.Sheets() {
+			add(fmt.Sprintf("explain-%d-%d", i+1, k+1), sheet)
+		}
+	}
+	return files
+}
+
+// attackResult has the format of result.AttackFile.
+type attackResult struct {
+	Rows       []attackRow        `json:"rows"`
+	Curve      []attackRow        `json:"curve"`
+	WorstCases []result.WorstCase `json:"worst_cases,omitempty"`
+}
+
+func (r *Run) mergeAttackResults() attackResult {
+	all := attackResult{Rows: r.attacks, Curve: slices.Concat(r.curves...)}
+	for _, w := range r.worstCases {
+		var resolution result.Resolution
+		settings, _ := json.Marshal(w.Settings)   // they were decoded before
+		_ = json.Unmarshal(settings, &resolution) // early releases have none
+
+		all.WorstCases = append(all.WorstCases, result.WorstCase{
+			Attacks: w.listCombinedAttacks(), Norm: w.Norm, Unit: w.Unit, Eps: w.Eps, Images: w.Images,
+			Top1: w.Top1, StandardError: result.StandardError(w.Top1, w.Images), Checkpoint: w.Checkpoint, Resolution: resolution,
+		})
+	}
+	return all
+}
+
+// benchRow keeps the conditions of a row among those of several benchmarks.
+type benchRow struct {
+	result.BenchRow
+	Setup string `json:"setup,omitempty"`
+}
+
+func (r *Run) mergeConvolutionResults() map[string]any {
+	rows := []benchRow{}
+	checks := []result.ConvCheck{}
+	for _, c := range r.convolutions {
+		checks = append(checks, c.Checks...)
+		for _, row := range c.Rows {
+			rows = append(rows, benchRow{BenchRow: row, Setup: c.Setup})
+		}
+	}
+	return map[string]any{"rows": rows, "checks": checks}
+}
+
+// portableJob returns the run's job file with absolute paths reduced to base names.
+func (r *Run) portableJob() ([]byte, error) {
+	var b strings.Builder
+	for _, item := range r.options {
+		value := valueText(item.Value)
+		if filepath.IsAbs(value) {
+			value = filepath.Base(value)
+		}
+		text, err := json.Marshal(value)
+		if err != nil {
+			return nil, err
+		}
+		if _, isString := item.Value.(string); !isString {
+			text = []byte(value)
+		}
+		fmt.Fprintf(&b, "%v: %s\n", item.Key, text)
+	}
+	return []byte(b.String()), nil
+}
