@@ -124,6 +124,7 @@ func TestFrozenLayersDoNotChange(t *testing.T) {
 func plateauJob(t *testing.T) job.Spec {
 	s := testjob.Cheap(t)
 	s.Epochs, s.LR, s.EarlyStop, s.EMA = 6, 1e-12, 2, 0
+	s.Schedule = job.ScheduleConstant // A cosine would rise to 1e-8, which can lower the loss.
 	return s
 }
 

@@ -73,7 +73,7 @@ func TestClusterDeliversCompleteRuns(t *testing.T) {
 		"--expect-workers", "1", "--fail-after", "10s")
 	cmdtest.StartProcess(t, "worker", "--coordinator", address, "--cpu", "--threads", "1", "--restart=false", "--listen", "127.0.0.1:0",
 		"--scratch", t.TempDir(), "--cache", t.TempDir())
-	first := awaitDone(t, address, submitTo(t, address, cheapOptions(tinyDataset(t, 1), "--lr", "1e-9", "--freeze-stats", "--ema", "0", "--best-metric", "top1")...).ID)
+	first := awaitDone(t, address, submitTo(t, address, cheapOptions(tinyDataset(t, 1), "--lr", "1e-30", "--schedule", "constant", "--freeze-stats", "--ema", "0", "--best-metric", "top1")...).ID)
 
 	t.Run("a job that is done is finished in MLflow", func(t *testing.T) {
 		if finished.Load() == 0 {
@@ -173,7 +173,7 @@ func TestCopyIsCompleteWhenJobIsDone(t *testing.T) {
 
 func TestResumeWarnsOfLostFiles(t *testing.T) {
 	t.Parallel()
-	args := append(cmdtest.TinyTrainArgs(t), "--epochs", "1", "--lr", "1e-9", "--freeze-stats", "--ema", "0", "--best-metric", "top1")
+	args := append(cmdtest.TinyTrainArgs(t), "--epochs", "1", "--lr", "1e-30", "--schedule", "constant", "--freeze-stats", "--ema", "0", "--best-metric", "top1")
 	first, network := cmdtest.Train(t, args...), args[slices.Index(args, "--model")+1]
 	mustSucceed(t, os.RemoveAll(first.Checkpoint), os.RemoveAll(filepath.Join(first.Directory, rundir.InputsFolder)), os.Remove(network))
 
@@ -224,7 +224,7 @@ func TestJobIsDoneOnlyWithItsBestCheckpoint(t *testing.T) {
 			k := testcluster.New(t, testcluster.Config{})
 			w, release := k.StartWorker("1"), k.Throttle(5)
 			id := submitTo(t, k.Addresses(), cheapOptions("--batch-size", "12", "--epochs", "4", "--print-freq", "1",
-				"--lr", "1e-9", "--freeze-stats", "--ema", "0", "--best-metric", "top1")...).ID
+				"--lr", "1e-30", "--schedule", "constant", "--freeze-stats", "--ema", "0", "--best-metric", "top1")...).ID
 			d := k.WaitForJob(id, "the first epoch", func(d *mppb.JobDetail) bool { return len(d.Checkpoints) > 1 })
 			run, damaged := filepath.Join(k.CoordinatorDir(0), "runs", d.Job.Directory), "checkpoints/best-00000004/"+c.file
 			mustSucceed(t, os.Truncate(filepath.Join(run, damaged), 10))
