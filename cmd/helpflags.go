@@ -18,7 +18,7 @@ const maxShortFlags = 12
 // commonFlags lists the flags that -h shows and --help shows first, by command.
 func commonFlags() map[string]string {
 	return map[string]string{
-		"train":         "model epochs batch-size lr image-size recipe init resume gpus workers name dry-run",
+		"train":         "model epochs batch-size lr image-size recipe adversarial init resume gpus name dry-run",
 		"submit":        "coordinator token model epochs batch-size lr image-size recipe init resume name job",
 		"evaluate":      "checkpoint split images weights mirror corruptions smoothing out batch-size device",
 		"predict":       "checkpoint model names top out weights mirror batch-size device",

@@ -23,7 +23,7 @@ import (
 
 // suggestCorrection returns a suffix for the message of a command's error, or "". It names the
 // existing path or run that is nearest to a missing one in the message, or the timm model that
-// --model probably means.
+// --model probably means, or the flags for NAME=VALUE arguments.
 func suggestCorrection(c *cobra.Command, err error) string {
 	message := err.Error()
 	mayBeMistyped := isBadInput(err) || errors.Is(err, fs.ErrNotExist)
@@ -39,6 +39,9 @@ func suggestCorrection(c *cobra.Command, err error) string {
 	}
 	if argsAreCommands := c.Name() == "help" || c.HasSubCommands() && c.Flags().NArg() > 0; argsAreCommands {
 		return ""
+	}
+	if advice := suggestFlagsForPairs(c); advice != "" {
+		return advice
 	}
 	words := slices.Clone(c.Flags().Args())
 	c.Flags().Visit(func(f *pflag.Flag) {

@@ -68,7 +68,8 @@ func execute(ctx context.Context, e *cli.Env, root *cobra.Command) int {
 		err = cli.UsageError{Command: command.CommandPath(), Err: err}
 	}
 	if !errors.As(err, new(service.ChildExit)) {
-		fmt.Fprintf(e.Stderr, "%s: %s%s\n", command.CommandPath(), errorMessage(ctx, err), suggestCorrection(command, err))
+		message := translateUnknownKey(command, err, errorMessage(ctx, err))
+		fmt.Fprintf(e.Stderr, "%s: %s%s\n", command.CommandPath(), message, suggestCorrection(command, err))
 	}
 	return exitCode(err)
 }

@@ -52,9 +52,13 @@ func RejectUnknownCommand(c *cobra.Command, args []string) error {
 	return UnknownCommand(c, args[0])
 }
 
-// UnknownCommand returns the error for a word that is not a subcommand of c. It suggests a command
-// of that name one level down, or else the most similar subcommand or name in more.
+// UnknownCommand returns the error for a word that is not a subcommand of c. It suggests the counterpart of
+// another tool's command, a command of that name one level down, or else the most similar subcommand or name in more.
 func UnknownCommand(c *cobra.Command, word string, more ...string) error {
+	if advice := translateCommand(word); advice != "" && !c.HasParent() {
+		return fmt.Errorf("unknown command %q (%s)", word, advice)
+	}
+
 	var names []string
 	suggestion := ""
 	for _, child := range c.Commands() {
