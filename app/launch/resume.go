@@ -47,10 +47,10 @@ func (b *builder) locateResumed(ctx context.Context, r resolver) (path string, e
 	case path == resumeAuto && local != nil:
 		r.flags.Values.Resume = ""
 		if path, err = r.findUnfinishedRun(ctx, local.Runs); path == "" {
-			b.addNote("no unfinished run of this job in " + local.Runs + ": starting a new one")
+			b.addNote("no unfinished run with these options in " + local.Runs + ": starting a new one")
 			return "", err
 		}
-		b.addNote("resuming the newest run of this job")
+		b.addNote("resuming the newest run with these options")
 	case server.IsStoreURL(path) && local != nil:
 		if path, err = b.host.RestoreRun(ctx, path, local.Runs); err != nil {
 			return "", err

@@ -62,7 +62,7 @@ func (b *builder) adaptResumedCheckpoint() {
 		return
 	}
 	if p.checkpoint.Epoch == s.Epochs {
-		b.host.warn(fmt.Sprintf("the checkpoint has completed all %d epochs of its job: raise --epochs to train further", s.Epochs))
+		b.host.warn(fmt.Sprintf("the checkpoint has completed all %d epochs of its run: raise --epochs to train further", s.Epochs))
 	}
 	lacksData := b.usesResumedDataset() && s.Data != WorkersDataset && !fspath.Exists(s.Data)
 	if b.Request.Cluster != nil && lacksData && p.recordedDataset() == nil {
@@ -70,7 +70,7 @@ func (b *builder) adaptResumedCheckpoint() {
 		s.Data, b.Sources["data"] = WorkersDataset, sourceDefault
 	}
 	if b.Request.Local != nil && !b.named["device"] && (deviceRequest{Machine: b.host.Machine()}).checkGPUExists(s.Device) != nil {
-		b.host.warn(fmt.Sprintf("the checkpoint's job has --device %s, which this machine lacks: using auto", s.Device))
+		b.host.warn(fmt.Sprintf("the checkpoint's run has --device %s, which this machine lacks: using auto", s.Device))
 		s.Device, b.Sources["device"] = job.DeviceAuto, sourceDevices
 	}
 }

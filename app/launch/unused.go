@@ -33,13 +33,13 @@ func (b *builder) warnOfUnusedOptions() {
 			"without DATA, the job uses the packs that the cluster has; pass DATA, or give the flag to the process that serves the dataset"},
 		{readingOptions, b.PacksOnly, s.Data + " has only packs, whose images, labels and splits were fixed by `mp data pack`"},
 		{"interpolation", b.Explicit.Interpolation == input.Random && s.Interpolation != input.Random,
-			"random is for the course's images of 128 px, so the job uses " + s.Interpolation},
-		{"adv-batch-norm adv-watch adv-precision", !s.IsAdversarial(), "the job has no --adversarial attack"},
+			"random is for the course's images of 128 px, so the run uses " + s.Interpolation},
+		{"adv-batch-norm adv-watch adv-precision", !s.IsAdversarial(), "the run has no --adversarial attack"},
 		{"flip", s.Flip && s.Augment == job.AugmentNone, "--augment none mirrors no image"},
 		{"decay-all", s.DecayAll && s.WeightDecay == 0, "--weight-decay is 0"},
 		{"bn-momentum", s.BNMomentum > 0 && s.FreezeStats, "--freeze-stats keeps the running statistics"},
 		{"bn-momentum freeze-stats", (s.BNMomentum > 0 || s.FreezeStats) && lacksBatchNorm(s), s.Model + " has no batch norm"},
-		{"gpu-layers", onCPU && s.GPULayers != "", "the job trains on the CPU, whose kernels --layers selects"},
+		{"gpu-layers", onCPU && s.GPULayers != "", "the run trains on the CPU, whose kernels --layers selects"},
 		{"precision", onCPU && s.Precision == job.TF32, "a CPU computes tf32 as fp32"},
 	} {
 		for name := range strings.FieldsSeq(rule.options) {

@@ -16,7 +16,7 @@ func (t *Trainer) warnOfLostFiles() (epochs int) {
 	if isReplay := t.Spec.Replay != ""; err != nil || isReplay {
 		return last.Epoch
 	}
-	if _, err := checkpoint.FindBestOf(t.Directory); err != nil {
+	if _, err := checkpoint.FindBestOf(t.Directory); err != nil && !hasBestAfter(t.Directory, last.Epoch) {
 		t.warn(fmt.Sprintf("the best checkpoint, of epoch %d, is missing or damaged: %v", last.BestEpoch, err), nil)
 	}
 	inputs := run.LocateInputs(t.Directory, t.Recorded)
@@ -24,4 +24,19 @@ func (t *Trainer) warnOfLostFiles() (epochs int) {
 		t.warn(fmt.Sprintf("the initial weights, %s, are missing; only mp verify needs them", initial), nil)
 	}
 	return last.Epoch
+}
+
+// hasBestAfter reports whether a run's best checkpoint is from a later epoch, which training will repeat. It is saved
+// before the checkpoint that names it, and the worker may be killed in between.
+func hasBestAfter(dir string, epoch int) bool {
+	path, _, err := checkpoint.Best(dir)
+	if err != nil {
+		return false
+	}
+	best, err := checkpoint.Open(path)
+	if err != nil {
+		return false
+	}
+	defer best.Close()
+	return best.Meta.Epoch > epoch
 }

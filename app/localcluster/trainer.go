@@ -63,6 +63,7 @@ type Config struct {
 	}
 	Out      io.Writer                    // other user-facing output
 	Terminal bool                         // Out is a terminal
+	Verbose  bool                         // show the events of the cluster even with one worker
 	Logger   func(io.Writer) *slog.Logger // creates the coordinator's logger
 }
 
@@ -100,6 +101,9 @@ func (t *Trainer) Train(ctx context.Context) (Result, error) {
 	}
 	console := metrics.NewFanout(t.Console)
 	t.filter = &ConsoleFilter{Sink: console}
+	if len(t.Devices) == 1 && !t.Verbose {
+		t.filter.Sink = singleWorkerFilter{next: console, isStopping: func() bool { return ctx.Err() != nil }}
+	}
 	c := coordinator.DefaultConfig()
 	// Embedded lets a resumed job accept other devices, and LocalUser admits this user without the
 	// token.

@@ -53,9 +53,10 @@ func NewTrainCommand(e *cli.Env) *cobra.Command {
 			"--resume RUN continues an interrupted run, given by its path or its --name. --resume auto continues the newest unfinished run of the same job or starts one, which suits " +
 			"schedulers that restart mp. The final weights are bit-identical with or without interruptions, and for any number of workers with the same --shards.\n\n" +
 			"A --job file with a grid trains and attacks all of its runs that are missing; see `mp help experiments`.",
-		Example: "  mp train photos --name first\n  mp train photos --model resnet18 --init resnet18.pth --init-partial\n  mp train photos --gpus all\n" +
-			"  mp train --resume first\n  mp train photos --resume auto --stop-after 11h\n" +
-			"  mp train cifar10 --recipe rice2020 --gpus all",
+		Example: "  mp train photos --name first\n  mp train photos --model timm/resnet18.a1_in1k\n" +
+			"  mp train photos --adversarial pgd --adv-eps 4/255\n  mp train --resume first\n" +
+			"  mp train photos --model resnet18 --init resnet18.pth --init-partial\n  mp train photos --gpus all\n" +
+			"  mp train photos --resume auto --stop-after 11h\n  mp train cifar10 --recipe rice2020 --gpus all",
 		Args: cli.AtMostOneArg("DATA"),
 	}
 	flags := addJobFlags(c)
@@ -151,7 +152,7 @@ func (o trainOptions) newClusterConfig(e *cli.Env, monitor *health.Monitor) (loc
 	return localcluster.Config{
 		NoGraphs: !o.graphs, FailAfter: o.failAfter, Version: cli.Version(),
 		Web: o.web, Copying: copying, Track: o.tracking, Monitor: monitor,
-		Console: e.Console(), Out: e.Human(), Terminal: e.OnTerminal(), Logger: e.FileLogger,
+		Console: e.Console(), Out: e.Human(), Terminal: e.OnTerminal(), Verbose: e.Verbose, Logger: e.FileLogger,
 	}, err
 }
 
