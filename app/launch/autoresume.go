@@ -86,6 +86,9 @@ func DifferingOptions(stored, wanted, explicit job.Spec) (names []string) {
 		if o.Name == "graph" && a != b && isSameHubModel(stored.Graph, wanted.Graph) {
 			continue
 		}
+		if o.Name == "hyperparameters" && a != b && hasSameHyperparameters(stored, wanted) {
+			continue
+		}
 		// NamesFile marks an option whose value is a path.
 		if a != b && !(o.Has(job.NamesFile) && isSamePath(a, b)) {
 			names = append(names, o.Name)

@@ -10,19 +10,27 @@ import (
 	"mp/run/job"
 )
 
-// resolveLegacy resolves the job as the versions did that never defaulted to the recipe `fast`. It
-// returns current if that makes no difference, or if they would have rejected the job.
+// resolveLegacy resolves the job as the versions did that never defaulted to the recipe `fast`, or to that of --init.
+// It returns current if that makes no difference, or if they would have rejected the job.
 func (r resolver) resolveLegacy(ctx context.Context, current job.Spec) job.Spec {
 	defaultedToFast := current.Recipe == job.RecipeFast && r.mayDefaultToFast() && r.flags.Values.Recipe == ""
-	if !defaultedToFast {
+	mayFollowInit := current.Recipe == job.RecipeFinetune && current.Pretrained == "" && r.flags.Values.Recipe == ""
+	if !defaultedToFast && !mayFollowInit {
 		return current
 	}
 	r.forbidFastRecipe = true
+	r.ignoreInitRecipe = true
 	legacy, err := r.resolve(ctx)
 	if err != nil {
 		return current
 	}
 	return legacy
+}
+
+// keepsReleasedRecipe reports whether job files may have been run from this parent by a release up to b4f0a12, whose
+// runs lack TiesByLoss. They keep the recipe `best`, so that a grid still finds its runs.
+func (r resolver) keepsReleasedRecipe(parent job.Spec) bool {
+	return len(r.jobFiles) > 0 && !parent.TiesByLoss
 }
 
 // keepsLegacySum reports whether the job resumes or repeats a run that CoarseSum would change.

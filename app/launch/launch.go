@@ -34,6 +34,10 @@ type Flags struct {
 	Set    map[string]bool // by option name
 
 	Variables map[string]string // the MP_* variable of each option that one has set
+
+	// Hyperparameters add up, so the flag hides neither their variable nor an earlier empty value.
+	EnvHyperparameters      string
+	DiscardsHyperparameters bool
 }
 
 // Local requests workers on this machine.
@@ -92,7 +96,7 @@ type Plan struct {
 	Explicit job.Spec
 	// ExplicitNames names the explicit options, including those that were set to zero.
 	ExplicitNames []string
-	// LegacySpec is Spec as resolved by the versions that never defaulted to the recipe `fast`.
+	// LegacySpec is Spec as resolved by the versions that never defaulted to the recipe `fast`, or to that of --init.
 	LegacySpec job.Spec
 
 	Devices Devices  // of a local job

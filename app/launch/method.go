@@ -133,8 +133,12 @@ func (b *builder) embedMethod(ctx context.Context, sizes method.Sizes) error {
 		// Resuming or verifying someone else's run must not execute the code that it names.
 		return fmt.Errorf("%w: the run's job does not match its stored training method: to trace %s again, pass it as --training-method", job.ErrConfig, s.TrainingMethod)
 	}
+	inherited, err := b.listInheritedHyperparameters()
+	if err != nil {
+		return err
+	}
 	hyperparameters, _ := job.ParseHyperparameters(s.Hyperparameters) // The job has been validated.
-	m, err := method.Source{Path: path, Function: function, Hyperparameters: hyperparameters, Sizes: sizes}.Load(ctx, b.host.RunPython)
+	m, err := method.Source{Path: path, Function: function, Hyperparameters: hyperparameters, Optional: inherited, Sizes: sizes}.Load(ctx, b.host.RunPython)
 	if err != nil {
 		return fmt.Errorf("--training-method: %w", err)
 	}
@@ -145,6 +149,7 @@ func (b *builder) embedMethod(ctx context.Context, sizes method.Sizes) error {
 	for _, text := range m.Warnings {
 		b.host.warn(plain.Escape(text))
 	}
+	b.dropUnknownHyperparameters(m)
 	return train.EmbedMethod(s, m)
 }
 

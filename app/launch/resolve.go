@@ -68,6 +68,7 @@ func (b *builder) resolveOptions(ctx context.Context) (err error) {
 	if b.previous == nil && !r.forbidFastRecipe {
 		b.addNote(b.Spec.RecipeNote(b.Explicit))
 	}
+	b.addNote(r.describeInitRecipe(b.Explicit, b.Spec))
 	if b.resumesInPlace() && b.Spec.Init == "" && !checkpoint.HasAny(b.previous.dir) {
 		copyInitOptions(&b.Spec, b.previous.localSpec) // without a checkpoint, the run starts over
 	}
@@ -91,6 +92,7 @@ type resolver struct {
 	flags            Flags
 	data             string // the argument DATA
 	forbidFastRecipe bool   // the default recipe must be `best`, not `fast`
+	ignoreInitRecipe bool   // the recipe of --init is not the default
 }
 
 func newResolver(host Host, r Request) resolver {
@@ -115,7 +117,18 @@ func (r resolver) resolve(ctx context.Context) (job.Spec, error) {
 	if r.mayDefaultToFast() && job.PrefersFast(explicit) {
 		layers = slices.Insert(layers, 0, func(s *job.Spec) error { s.Recipe = job.RecipeFast; return nil })
 	}
-	if layers, err = r.addPretrained(ctx, layers); err != nil {
+	for _, defaults := range r.listFinetuneDefaults(explicit) {
+		if s, err := r.resolveLayers(ctx, append([]job.Layer{defaults}, layers...)); err == nil {
+			return s, nil
+		}
+	}
+	return r.resolveLayers(ctx, layers)
+}
+
+// resolveLayers is resolve for layers that begin with the default recipe, unless that is `best`.
+func (r resolver) resolveLayers(ctx context.Context, layers []job.Layer) (job.Spec, error) {
+	layers, err := r.addPretrained(ctx, layers)
+	if err != nil {
 		return job.Spec{}, err
 	}
 	s, err := job.Resolve(layers...)
@@ -218,6 +231,8 @@ func (r resolver) applyFlags(s *job.Spec) error {
 			s.MethodSource = ""
 		case "teacher":
 			s.TeacherSHA256 = ""
+		case "hyperparameters":
+			s.Hyperparameters = r.flags.inheritHyperparameters(s.Hyperparameters)
 		}
 		if err := o.Override(s, o.Value(r.flags.Values)); err != nil {
 			return fmt.Errorf("%w: --%w", job.ErrConfig, err)

@@ -85,6 +85,8 @@ func (j *jobFlags) buildRequest(e *cli.Env, args []string) (launch.Request, erro
 		r.Flags.Set[o.Name] = !o.Hidden && changed(o.Name)
 		r.Flags.Variables[o.Name] = e.AppliedEnvVar(o.Name)
 	}
+	r.Flags.EnvHyperparameters, _ = e.Lookup(cli.EnvVarName("hyperparameters"))
+	r.Flags.DiscardsHyperparameters = cli.PlainValue(j.command.Flag("hyperparameters")).(*OptionValue).wasEmptied
 	var devices []string
 	if changed("device") {
 		devices = append(devices, "--device "+j.values.Device)
@@ -110,8 +112,9 @@ func (j *jobFlags) buildRequest(e *cli.Env, args []string) (launch.Request, erro
 
 // OptionValue is a pflag.Value for a job option.
 type OptionValue struct {
-	option job.Option
-	spec   *job.Spec
+	option     job.Option
+	spec       *job.Spec
+	wasEmptied bool // one occurrence of the flag had an empty value
 }
 
 // Set parses text into the option's field.
@@ -119,6 +122,7 @@ func (v *OptionValue) Set(text string) error {
 	if v.option.Name == "model" {
 		text = cli.ModelFolder(text)
 	}
+	v.wasEmptied = v.wasEmptied || text == ""
 	return v.option.Set(v.spec, text)
 }
 
