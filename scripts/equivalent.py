@@ -236,7 +236,7 @@ def observe_other(build: Build, other: Build) -> None:
     try:
         build.record_json("run of the other build", resume)
     except SetupError as error:
-        if "is from a newer version of mp" not in str(error):
+        if not any(reason in str(error) for reason in ("is from a newer version of mp", "unknown key")):
             raise
         print(f"downgrade not compared: {error}".strip())
         shutil.rmtree(taken_over)
