@@ -42,7 +42,9 @@ func (e *engine) saveCheckpoint(view *mppb.View) error {
 	e.startStateDigest(s)
 	e.saves.record(saveRecord{at: time.Now(), stall: time.Since(start), bytes: uploadSize(s.State), progress: e.runProgress()})
 	name := checkpointName(r.Job.Spec, s.Position, r.Job.ValidationDue(s.Position))
-	e.saver.enqueue(e.saveCtx, saveRequest{view: view, name: name, state: s.State})
+	endsEpoch := s.Position.Step == s.Position.Epoch*r.Job.StepsPerEpoch()
+	isKept := endsEpoch && r.Job.Spec.KeepsCheckpointOf(s.Position.Epoch)
+	e.saver.enqueue(e.saveCtx, saveRequest{view: view, name: name, state: s.State, isKept: isKept})
 	return nil
 }
 

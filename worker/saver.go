@@ -52,7 +52,16 @@ type saveRequest struct {
 	name  string
 	state *checkpoint.State
 	best  bool
+	// isKept marks the end of an epoch whose checkpoint the finished run should have.
+	isKept bool
 }
+
+// Limits of the queue, beyond which a kept request is replaced like any other. They bound the memory, and the delay of
+// a worker that must save and exit.
+const (
+	maxQueuedSaves = 32
+	maxQueuedBytes = 512 << 20
+)
 
 // size returns the bytes of the checkpoint's tensors.
 func (r saveRequest) size() (bytes uint64) {
@@ -68,11 +77,17 @@ func newSaver(store checkpointStore, onError func(string, error)) *saver {
 	return s
 }
 
-// enqueue adds a request to the queue. It replaces a queued request of the same job and kind, latest or best.
+// enqueue adds a request to the queue. It replaces a queued request of the same job and kind, latest or best,
+// unless that is kept.
 func (s *saver) enqueue(ctx context.Context, req saveRequest) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.queue = slices.DeleteFunc(s.queue, func(old saveRequest) bool { return old.best == req.best && jobKey(old.view) == jobKey(req.view) })
+	hasRoom := len(s.queue) < maxQueuedSaves && uint64(len(s.queue))*req.size() <= maxQueuedBytes
+	req.isKept = req.isKept && hasRoom
+	s.queue = slices.DeleteFunc(s.queue, func(old saveRequest) bool {
+		isSameKind := old.best == req.best && jobKey(old.view) == jobKey(req.view)
+		return isSameKind && !old.isKept
+	})
 	if req.best { // A queued checkpoint may name the best one that req has replaced.
 		s.queue = slices.Insert(s.queue, 0, req)
 	} else {
@@ -214,7 +229,12 @@ func checkpointName(s job.Spec, pos train.Position, validationDue bool) string {
 	case validationDue:
 		return fmt.Sprintf("update-%08d-unvalidated", pos.Step) + seriesSuffix(s)
 	}
-	return fmt.Sprintf("update-%08d", pos.Step) + seriesSuffix(s)
+	return FormatCheckpointName(s, pos.Step)
+}
+
+// FormatCheckpointName returns the name of the checkpoint after a step, and after its validation if it ends an epoch.
+func FormatCheckpointName(s job.Spec, step int) string {
+	return fmt.Sprintf("update-%08d", step) + seriesSuffix(s)
 }
 
 // bestName returns the name of the best checkpoint whose weights are from the given step.

@@ -40,3 +40,30 @@ func TestFailedBestCheckpointPrecedesLaterOnes(t *testing.T) {
 		t.Errorf("published %v, want %v", store.published, want)
 	}
 }
+
+func TestKeptCheckpointsAreNotReplacedInTheQueue(t *testing.T) {
+	s := newSaver(nil, nil)
+	s.busy = true // as during a slow save
+	enqueue := func(name string, isKept bool) {
+		s.enqueue(t.Context(), saveRequest{view: &mppb.View{Job: "job-1"}, name: name, state: &checkpoint.State{}, isKept: isKept})
+	}
+	enqueue("early", false)
+	enqueue("kept", true)
+	enqueue("timed", false)
+	enqueue("last", true)
+
+	var queued []string
+	for _, request := range s.queue {
+		queued = append(queued, request.name)
+	}
+	if want := []string{"kept", "last"}; !slices.Equal(queued, want) {
+		t.Errorf("queued %v, want %v", queued, want)
+	}
+
+	for range 2 * maxQueuedSaves {
+		enqueue("more", true)
+	}
+	if len(s.queue) > maxQueuedSaves+1 {
+		t.Errorf("the queue has grown to %d requests", len(s.queue))
+	}
+}

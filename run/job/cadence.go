@@ -30,6 +30,8 @@ const maxShortRunEpochs = 10
 
 // MustSaveAfter reports whether an epoch ends with a checkpoint, whatever that costs.
 func (s *Spec) MustSaveAfter(epoch int) bool {
-	isKept := epoch > s.Epochs-s.KeepCheckpoints
-	return isKept || s.CheckpointEvery > 0 || s.Epochs <= maxShortRunEpochs
+	return s.KeepsCheckpointOf(epoch) || s.CheckpointEvery > 0 || s.Epochs <= maxShortRunEpochs
 }
+
+// KeepsCheckpointOf reports whether an epoch is among the last --keep-checkpoints.
+func (s *Spec) KeepsCheckpointOf(epoch int) bool { return epoch > s.Epochs-s.KeepCheckpoints }
