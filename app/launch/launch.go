@@ -23,6 +23,11 @@ type Request struct {
 	JobFiles []string // later ones override earlier ones; the caller expands a grid in them into Flags
 	Flags    Flags
 
+	// FindRun returns the path of the run that a value in a job file names, or else the value. It may be nil.
+	FindRun func(value string) (string, error)
+	// IsPreview means that a checkpoint of the job is from Plan.WriteStandIn, so the plan cannot be trained.
+	IsPreview bool
+
 	// Exactly one of these is set.
 	Local   *Local
 	Cluster *Cluster

@@ -90,6 +90,7 @@ type resolver struct {
 	base             job.Layer // the options of a resumed run; may be nil
 	jobFiles         []string
 	flags            Flags
+	findRun          func(string) (string, error)
 	data             string // the argument DATA
 	forbidFastRecipe bool   // the default recipe must be `best`, not `fast`
 	ignoreInitRecipe bool   // the recipe of --init is not the default
@@ -99,7 +100,7 @@ func newResolver(host Host, r Request) resolver {
 	r.Flags.Values.DatasetOverrides = job.DatasetOverrides(reading.Choices(r.Flags.Values.DatasetOverrides).WithAbsolutePaths())
 	// The recipe `fast` uses the Muon optimizer, which cannot run on GPUs of different types.
 	forbidsMuon := r.Cluster != nil && r.Cluster.MixedDevices
-	return resolver{host: host, jobFiles: r.JobFiles, flags: r.Flags, data: r.Data, forbidFastRecipe: forbidsMuon}
+	return resolver{host: host, jobFiles: r.JobFiles, flags: r.Flags, findRun: r.FindRun, data: r.Data, forbidFastRecipe: forbidsMuon}
 }
 
 // resolve returns the valid job that the sources describe. It downloads a pretrained model, if one
@@ -189,7 +190,7 @@ func (r resolver) layers() ([]job.Layer, error) {
 		}
 		layers = append(layers, job.CommonOptions(path, content), locateInputs(path))
 	}
-	return append(layers, r.applyFlags), nil
+	return append(layers, r.locateNamedRuns, r.applyFlags), nil
 }
 
 // readExplicit returns the values that the sources set, and zero elsewhere.

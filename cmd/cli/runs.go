@@ -43,6 +43,18 @@ func (e *Env) FindRun(runs, text string) (string, error) {
 	}
 }
 
+// NewRunFinder returns a function that resolves a value as a flag of RunFlags would. It looks each up once, so that a
+// name keeps its meaning while the command creates runs. It is not safe for concurrent use.
+func (e *Env) NewRunFinder(runs string) func(value string) (string, error) {
+	found := map[string]string{}
+	return func(value string) (path string, err error) {
+		if found[value] == "" {
+			found[value], err = e.FindRun(runs, value)
+		}
+		return found[value], err
+	}
+}
+
 // ReportChoice prints which run or job a name selected, and among how many.
 func (e *Env) ReportChoice(kind, name, chosen string, matches int) {
 	note := fmt.Sprintf("%s %s: %s", kind, name, chosen)

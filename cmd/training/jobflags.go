@@ -45,7 +45,7 @@ func addJobFlags(c *cobra.Command) *jobFlags {
 	flags.IntVar(&j.gpu, "gpu", 0, "train on this GPU index; shorthand for --device; default: as --device")
 	flags.Lookup("gpu").DefValue = "" // --gpu 0 is not the default
 	flags.BoolVar(&j.cpu, "cpu", false, "train on the CPU; shorthand for --device cpu")
-	flags.StringVar(&j.file, "job", "", "YAML file of options, such as a run's job.yaml; keys are flag names without the leading dashes, grid and attacks; "+
+	flags.StringVar(&j.file, "job", "", "YAML file of options, such as a run's job.yaml; keys are flag names without the leading dashes, grid, stages and attacks; "+
 		"repeat the flag to let later files override earlier ones; default: none")
 	cli.MarkAlternatives(flags, "device", "gpu", "cpu")
 	return j
@@ -78,6 +78,9 @@ func optionHelp(o job.Option, defaults job.Spec) string {
 func (j *jobFlags) buildRequest(e *cli.Env, args []string) (launch.Request, error) {
 	changed := j.command.Flags().Changed
 	r := launch.Request{JobFiles: job.SplitPaths(j.file), Flags: launch.Flags{Values: j.values, Set: map[string]bool{}, Variables: map[string]string{}}}
+	if runs := j.command.Flags().Lookup("runs"); runs != nil {
+		r.FindRun = e.NewRunFinder(runs.Value.String())
+	}
 	if len(args) > 0 {
 		r.Data = args[0]
 	}
