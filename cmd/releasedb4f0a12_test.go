@@ -120,11 +120,14 @@ func testGridB4f0a12(t *testing.T) {
 	}
 	checkReleasedOutput[experiment.Table](t, "table", "runs", "table", "compare", "--runs", "grid-runs")
 
-	const results = "grid-runs/*-compare--*/*/*" // includes the checkpoints and the records
+	const results = "grid-runs/*-compare--*/[^rt]*/*" // includes the checkpoints and the records, but not the new plan
 	before := listModificationTimes(t, results)
 	checkReleasedOutput[grid.Result](t, "grid", "train", "images", "--job", "compare.yaml", "--runs", "grid-runs", "--cpu", "--threads", "1", "--http", "none")
 	if after := listModificationTimes(t, results); !maps.EqualFunc(after, before, time.Time.Equal) {
 		t.Errorf("repeating the grid wrote files: got %v, want %v", after, before)
+	}
+	if added := listModificationTimes(t, "grid-runs/*/results/*"); len(added) != 4 {
+		t.Errorf("repeating the grid added %v, want only a plan for each of four runs", added)
 	}
 }
 

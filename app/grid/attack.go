@@ -1,69 +1,112 @@
 package grid
 
 import (
-	"context"
 	"crypto/sha256"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"mp/internal/shell"
-	"mp/internal/transfer"
-	"mp/run/job"
 )
 
 // Hidden flags of `mp attack`.
 const (
-	RequestFlag = "grid-request" // the ID under which the run records the result
+	RequestFlag = "grid-request" // the hash of the other flags, with which the run records the result
 	CheckFlag   = "grid-check"   // validate the other flags and exit
+	InputsFlag  = "grid-inputs"  // print the adversarial.Inputs and exit
 )
 
 // Keys of an entry of job.AttacksKey.
 const (
 	attackKey = "attack"
 	dataKey   = "data" // the argument DATA
+	epsKey    = "eps"
+	normKey   = "norm"
+	stageKey  = "stage" // the stages whose runs are attacked
 
 	// reservedKeys are the flags that the grid or its command sets.
-	reservedKeys = "checkpoint model pretrained runs coordinator token token-file tls tls-ca tls-cert tls-key json help " + RequestFlag + " " + CheckFlag
+	reservedKeys = "checkpoint model pretrained runs coordinator token token-file tls tls-ca tls-cert tls-key json help " +
+		RequestFlag + " " + CheckFlag + " " + InputsFlag
 )
 
-// attack is one `mp attack` command for every run.
+// attack is one `mp attack` command.
 type attack struct {
-	flags map[string]string
-	node  *node
-	id    string // see hash
+	flags  map[string]string
+	stages []string // nil: all
+	node   *node
+
+	releasedID string // see hashAsB4f0a12
+	request    string // for the run of one cell; empty until identifyAttack has succeeded
 }
 
 // parseAttacks reads the value of job.AttacksKey, which may be nil. `mp attack` itself checks the flags.
-func parseAttacks(n *node) (all []attack, err error) {
+func parseAttacks(n *node, stages []stage) (all []attack, err error) {
 	if n == nil {
 		return nil, nil
 	}
-	if len(n.asList()) > maxAttacks {
-		return nil, n.errorf("attacks: at most %d entries are supported", maxAttacks)
-	}
 	for _, item := range n.asList() {
-		a := attack{flags: map[string]string{}, node: item}
-		if item.kind == scalarNode {
-			a.flags[attackKey] = item.text
+		some, err := parseAttackEntry(item, stages)
+		if err != nil {
+			return nil, err
 		}
-		for i, key := range item.keys {
-			if name, _, _ := strings.Cut(key, "="); slices.Contains(strings.Fields(reservedKeys), name) {
-				return nil, item.items[i].errorf("attacks: remove %s, which the grid sets for each run", key)
-			}
-			if a.flags[key], err = formatFlagValue(key, item.items[i]); err != nil {
-				return nil, err
-			}
+		all = append(all, some...)
+		if len(all) > maxAttacks {
+			return nil, newAttackLimitError(n)
 		}
-		if len(a.flags) == 0 {
-			return nil, item.errorf("attacks: expected flags of `mp attack`, such as \"- {attack: pgd, eps: 8/255}\"")
-		}
-		all = append(all, a)
 	}
 	return all, nil
+}
+
+// parseAttackEntry returns an attack for each combination of the entry's axes.
+func parseAttackEntry(n *node, stages []stage) (all []attack, err error) {
+	if n.kind == scalarNode {
+		return []attack{{flags: map[string]string{attackKey: n.text}, node: n}}, nil
+	}
+	if len(n.without(stageKey).keys) == 0 {
+		return nil, n.errorf("attacks: expected flags of `mp attack`, such as \"- {attack: pgd, eps: 8/255}\"")
+	}
+
+	entry := attack{node: n}
+	if selected := n.find(stageKey); selected != nil {
+		for _, item := range selected.asList() {
+			if !hasStage(stages, item.text) {
+				return nil, item.errorf("stage %q: no item of \"stages:\" has this name", item.text)
+			}
+			entry.stages = append(entry.stages, item.text)
+		}
+	}
+
+	combinations, err := expandAttackEntry(n.without(stageKey), "")
+	for _, c := range combinations {
+		entry.flags = c.collectAttackFlags()
+		all = append(all, entry.withOutputLabel(strings.Join(c.labels, "_")))
+	}
+	return all, err
+}
+
+func (c combination) collectAttackFlags() map[string]string {
+	flags := map[string]string{}
+	hyperparameters := map[string]string{}
+	for _, s := range c.settings {
+		if name, isHyperparameter := strings.CutPrefix(s.key, hyperparameterPrefix); isHyperparameter {
+			hyperparameters[name] = s.value
+		} else {
+			flags[s.key] = s.value
+		}
+	}
+	if len(hyperparameters) > 0 {
+		flags[hyperparametersKey] = strings.Join(formatPairs(hyperparameters), ",")
+	}
+	return flags
+}
+
+// without returns a copy of the attack without some flags.
+func (a attack) without(names ...string) attack {
+	a.flags = maps.Clone(a.flags)
+	maps.DeleteFunc(a.flags, func(name, _ string) bool { return slices.Contains(names, name) })
+	return a
 }
 
 // formatFlagValue joins a list, or the NAME=VALUE pairs of a mapping, as the flag expects them.
@@ -99,50 +142,37 @@ func (a attack) split() (parts []attack) {
 	return parts
 }
 
-// hash identifies the attack by its flags, apart from where it runs, and by the content of the files that they name.
-func (a attack) hash(ctx context.Context) (string, error) {
-	h := sha256.New()
-	for _, name := range slices.Sorted(maps.Keys(a.flags)) {
-		if slices.Contains([]string{"device", "cuda-graphs", "skip-gpu-check", "wait", "quiet", "verbose"}, name) {
-			continue
-		}
-		fmt.Fprintf(h, "%q=%q\n", name, a.flags[name])
-		for word := range strings.SplitSeq(a.flags[name], ",") {
-			path := findNamedFile(word)
-			if path == "" || isOutputFlag(name) {
-				continue
-			}
-			_, sum, err := transfer.SumFile(ctx, path)
-			if err != nil {
-				return "", err
-			}
-			fmt.Fprintln(h, sum)
-		}
-	}
-	return fmt.Sprintf("%.8x", h.Sum(nil)), nil
+// listIdentifyingFlags returns the sorted names of the flags, apart from those that decide where the attack runs.
+func (a attack) listIdentifyingFlags() []string {
+	return slices.Sorted(maps.Keys(a.without("device", "cuda-graphs", "skip-gpu-check", "wait", "quiet", "verbose").flags))
 }
 
-// findNamedFile returns the file in a value of the form [ATTACK+]FILE[:FUNCTION], or "" if there is none.
-func findNamedFile(value string) string {
-	whole, _ := job.MethodOptions{TrainingMethod: value}.MethodFile()
-	_, afterAttack, _ := strings.Cut(whole, "+")
-	for _, path := range []string{whole, afterAttack} {
-		// A file that happens to be called pgd or 100 is not meant.
-		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() && strings.ContainsAny(path, "./") {
-			return path
-		}
+// hashFlags must not change, or existing grids would attack again.
+func (a attack) hashFlags() string {
+	h := sha256.New()
+	for _, name := range a.listIdentifyingFlags() {
+		fmt.Fprintf(h, "%q=%q\n", name, a.flags[name])
 	}
-	return ""
+	return fmt.Sprintf("%.8x", h.Sum(nil))
+}
+
+// extendOutput adds a part to the name of a file, or a subfolder to a folder.
+func extendOutput(path, part string) string {
+	if path == "" {
+		return ""
+	}
+	if stem, isFile := strings.CutSuffix(path, ".safetensors"); isFile {
+		return stem + "-" + part + ".safetensors"
+	}
+	return filepath.Join(path, part)
 }
 
 // formatFlags returns the flags for one run. Its name keeps its outputs apart from those of the others.
 func (a attack) formatFlags(run string) (flags []string) {
 	for _, name := range slices.Sorted(maps.Keys(a.flags)) {
 		value := a.flags[name]
-		if stem, isFile := strings.CutSuffix(value, ".safetensors"); isOutputFlag(name) && isFile {
-			value = stem + "-" + run + ".safetensors"
-		} else if isOutputFlag(name) && value != "" {
-			value = filepath.Join(value, run)
+		if isOutputFlag(name) {
+			value = extendOutput(value, run)
 		}
 		if name != dataKey {
 			flags = append(flags, "--"+name+"="+value)

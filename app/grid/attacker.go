@@ -1,8 +1,10 @@
 package grid
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -11,45 +13,74 @@ import (
 	"strings"
 	"syscall"
 
+	"mp/app/eval/adversarial"
 	"mp/internal/exitcode"
 	"mp/internal/fspath"
-	"mp/internal/jobstate"
 	"mp/internal/process"
-	"mp/run/result"
+	"mp/run/job"
 )
 
 // attacker runs `mp attack` in child processes.
 type attacker struct {
-	runs      string   // --runs, in which a surrogate is looked up
-	placement []string // the flags that select a device or a cluster, unless the attack names a device
-	env       []string
+	runs    string   // --runs, in which a surrogate is looked up
+	cluster []string // the flags that select a cluster; nil for a local grid
+	env     []string
+	checked map[string][]attack // the results of prepare, by entry
 }
 
-// prepare validates entries, and returns their distinct attacks with IDs.
-func (r attacker) prepare(ctx context.Context, entries []attack) (all []attack, err error) {
-	for _, entry := range entries {
-		parts := entry.split()
-		// A flag may be valid only in the presence of one of the entry's attacks, which then stay together.
-		if len(parts) == 1 || slices.ContainsFunc(parts, func(a attack) bool { return r.check(ctx, a) != nil }) {
-			if err := r.check(ctx, entry); err != nil {
-				return nil, cmp.Or(ctx.Err(), entry.node.errorf("%w", err))
-			}
-			parts = []attack{entry}
+// prepare validates an entry, and returns its attacks.
+func (r attacker) prepare(ctx context.Context, entry attack) (parts []attack, err error) {
+	if parts = r.checked[entry.describe()]; parts != nil {
+		return parts, nil
+	}
+
+	parts = entry.split()
+	// A flag may be valid only in the presence of one of the entry's attacks, which then stay together.
+	if len(parts) == 1 || slices.ContainsFunc(parts, func(a attack) bool { return r.check(ctx, a) != nil }) {
+		if err := r.check(ctx, entry); err != nil {
+			return nil, cmp.Or(ctx.Err(), entry.node.errorf("%w", err))
 		}
-		for _, a := range parts {
-			if a.id, err = a.hash(ctx); err != nil {
-				return nil, a.node.errorf("attacks: %w", err)
-			}
-			if slices.ContainsFunc(all, func(other attack) bool { return other.id == a.id }) {
-				continue
-			}
-			if slices.ContainsFunc(all, a.sharesOutput) {
-				return nil, a.node.errorf("attacks: an earlier entry has the same out or save, and would be overwritten")
-			}
-			all = append(all, a)
+		parts = []attack{entry}
+	}
+	for i, a := range parts {
+		if parts[i].releasedID, err = a.hashAsB4f0a12(ctx); err != nil {
+			return nil, a.node.errorf("attacks: %w", err)
 		}
 	}
-	return all, nil
+	r.checked[entry.describe()] = parts
+	return parts, nil
+}
+
+// planAttacks sets the attacks of c. All cells must have their plans.
+func (g *Grid) planAttacks(ctx context.Context, c *cell) error {
+	var entries []attack
+	for _, entry := range g.entries {
+		if entry.stages != nil && !slices.Contains(entry.stages, c.stage) {
+			continue
+		}
+		bound, err := g.bindThreatModel(entry, c)
+		if err != nil {
+			return err
+		}
+		entries = append(entries, bound...)
+	}
+
+	for _, entry := range entries {
+		parts, err := g.attacker.prepare(ctx, entry)
+		if err != nil {
+			return err
+		}
+		for _, a := range parts {
+			if slices.ContainsFunc(c.attacks, func(other attack) bool { return other.releasedID == a.releasedID }) {
+				continue
+			}
+			if slices.ContainsFunc(c.attacks, a.sharesOutput) {
+				return a.node.errorf("attacks: an earlier entry has the same out or save, and would be overwritten")
+			}
+			c.attacks = append(c.attacks, a)
+		}
+	}
+	return nil
 }
 
 func (a attack) sharesOutput(other attack) bool {
@@ -62,23 +93,31 @@ func (r attacker) check(ctx context.Context, a attack) error {
 		return fmt.Errorf("data %s: no such file or directory", data)
 	}
 	var output strings.Builder
-	err := r.execute(ctx, newSerialWriter(&output), append(r.formatArgs(a, "RUN"), "--"+CheckFlag, "--checkpoint="+os.DevNull, os.DevNull))
+	args := append(r.formatArgs(a, "RUN", r.cluster), "--"+CheckFlag, "--checkpoint="+os.DevNull, os.DevNull)
+	err := r.execute(ctx, args, streams{stdout: io.Discard, stderr: &output})
 	if err != nil && output.Len() > 0 {
 		return errors.New(strings.TrimSpace(output.String()))
 	}
 	return err
 }
 
-func (r attacker) formatArgs(a attack, run string) []string {
+// formatArgs adds placement, the flags that select a device or a cluster, unless the attack names a device.
+func (r attacker) formatArgs(a attack, run string, placement []string) []string {
 	args := []string{"attack", "--runs=" + r.runs}
 	if a.flags["device"] == "" {
-		args = append(args, r.placement...)
+		args = append(args, placement...)
 	}
 	return append(args, a.formatFlags(run)...)
 }
 
+// streams receive the output of a child process.
+type streams struct{ stdout, stderr io.Writer }
+
 // execute runs mp until it exits or ctx is cancelled. The error has the last line of the command's message.
-func (r attacker) execute(ctx context.Context, out io.Writer, args []string) error {
+func (r attacker) execute(ctx context.Context, args []string, out streams) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
 	program, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("locate the mp executable: %w", err)
@@ -86,9 +125,9 @@ func (r attacker) execute(ctx context.Context, out io.Writer, args []string) err
 	lastLine := ""
 	stderr := &lineWriter{onLine: func(line string) {
 		lastLine = line
-		fmt.Fprintln(out, line)
+		fmt.Fprintln(out.stderr, line)
 	}}
-	p, err := process.Start(process.Config{Name: "attack", Program: program, Args: args, ExtraEnv: r.env, Stdout: newSerialWriter(out), Stderr: stderr})
+	p, err := process.Start(process.Config{Name: "attack", Program: program, Args: args, ExtraEnv: r.env, Stdout: newSerialWriter(out.stdout), Stderr: stderr})
 	if err != nil {
 		return err
 	}
@@ -102,43 +141,28 @@ func (r attacker) execute(ctx context.Context, out io.Writer, args []string) err
 	return errors.New(p.ExitReason())
 }
 
-// trainedRun is the directory with the final weights of a cell.
-type trainedRun struct {
-	*cell
-	dir string
-	out io.Writer
-}
-
-// findMissingAttacks returns the attacks that a run has not recorded, and updates its status.
-func (g *Grid) findMissingAttacks(t trainedRun) []attack {
-	stored := result.Read(t.dir, nil)
-	missing := slices.DeleteFunc(slices.Clone(g.attacks), func(a attack) bool { return stored.HasRequest(a.id) })
-	if t.status.State, t.status.Attacks = jobstate.Done, len(g.attacks)-len(missing); len(missing) > 0 {
-		t.status.State = StateTrained
+// readInputs returns what the attack would read now.
+func (r attacker) readInputs(ctx context.Context, a attack, t trainedRun) (inputs adversarial.Inputs, err error) {
+	var printed bytes.Buffer
+	flags := r.formatArgs(a.without("out", "save", "curve", "points", "device"), "", []string{"--device=" + job.DeviceCPU})
+	args := slices.Concat(flags, []string{"--" + InputsFlag, "--json"}, t.formatTarget(a))
+	if err := r.execute(ctx, args, streams{stdout: &printed, stderr: io.Discard}); err != nil {
+		return inputs, err
 	}
-	return missing
+	err = json.Unmarshal(printed.Bytes(), &inputs)
+	return inputs, err
 }
 
-// runMissingAttacks continues after an attack has failed, and returns all errors.
-func (g *Grid) runMissingAttacks(ctx context.Context, r attacker, t trainedRun) (failures error) {
-	for _, a := range g.findMissingAttacks(t) {
-		if err := r.run(ctx, a, t); err != nil {
-			failures = errors.Join(failures, fmt.Errorf("%s: %w", a.describe(), err))
-		}
-	}
-	g.findMissingAttacks(t)
-	return failures
-}
-
-func (r attacker) run(ctx context.Context, a attack, t trainedRun) error {
-	id, err := a.hash(ctx)
-	if err = cmp.Or(ctx.Err(), err); err != nil {
+func (r attacker) run(ctx context.Context, a attack, t trainedRun, placement []string) error {
+	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if id != a.id {
-		return errors.New("one of its files has changed since the grid was started")
-	}
 	fmt.Fprintf(t.out, "attacking %s: %s\n", t.status.Name, a.describe())
-	data := cmp.Or(a.flags[dataKey], t.plan.Spec.Data)
-	return r.execute(ctx, t.out, append(r.formatArgs(a, t.status.Name), "--"+RequestFlag+"="+a.id, "--checkpoint="+t.dir, "--", data))
+	args := append(r.formatArgs(a, t.status.Name, placement), "--"+RequestFlag+"="+a.hashFlags())
+	return r.execute(ctx, append(args, t.formatTarget(a)...), streams{stdout: t.out, stderr: t.out})
+}
+
+// formatTarget returns the last arguments of an attack, which name the weights and the images.
+func (t trainedRun) formatTarget(a attack) []string {
+	return []string{"--checkpoint=" + t.dir, "--", cmp.Or(a.flags[dataKey], t.plan.Spec.Data)}
 }

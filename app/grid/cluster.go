@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -14,15 +13,12 @@ import (
 
 	"mp/app/admin/fetch"
 	"mp/app/launch/submit"
-	"mp/coordinator/membership"
-	"mp/coordinator/server"
 	"mp/internal/ctxtime"
 	"mp/internal/jobstate"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/protocol/trust"
 	"mp/run/job"
-	"mp/run/metrics"
 )
 
 const (
@@ -37,17 +33,16 @@ type ClusterConfig struct {
 	Submit submit.Config // without a Key
 	Logger *slog.Logger
 	Runs   string // has the folder to which runs are downloaded while they are attacked
-	Watch  bool   // wait for the jobs, and attack their results
+	Watch  bool   // wait for the jobs, attack their results, and submit the later stages
 	DryRun bool
 }
 
 // submission is the state of one call to Submit.
 type submission struct {
 	ClusterConfig
-	grid     *Grid
-	leader   *client.Client
-	attacker attacker
-	jobs     map[*cell]*mppb.Job
+	grid   *Grid
+	leader *client.Client
+	runs   []*storedRun // the jobs that the grid had before, oldest first
 }
 
 // Submit queues the runs that a cluster has neither finished nor queued. Its results are as those of Train.
@@ -57,12 +52,14 @@ func (g *Grid) Submit(ctx context.Context, c ClusterConfig) (*Result, error) {
 	}
 	target := c.Submit.Cluster
 	c.Submit.Datasets, c.Submit.Host.Out = submit.DatasetCache{}, newDistinctWriter(c.Out)
-	s := submission{ClusterConfig: c, grid: g, jobs: map[*cell]*mppb.Job{}, attacker: attacker{
-		runs: c.Runs, env: c.AttackEnv,
-		placement: []string{"--coordinator=" + target.Coordinator, "--wait=" + max(target.Wait, minWait).String()},
-	}}
+	c.Host = c.forGrid()
+	s := submission{ClusterConfig: c, grid: g}
+	g.attacker = attacker{
+		runs: c.Runs, env: c.AttackEnv, checked: map[string][]attack{},
+		cluster: []string{"--coordinator=" + target.Coordinator, "--wait=" + max(target.Wait, minWait).String()},
+	}
 	defer g.closeDatasets()
-	if err := g.prepare(ctx, c.Host, s.attacker); err != nil {
+	if err := g.prepare(ctx, c.Host); err != nil {
 		return nil, err
 	}
 	hasOpenShards := slices.ContainsFunc(g.cells, func(c *cell) bool { return c.explicit.Shards == 0 })
@@ -78,17 +75,21 @@ func (g *Grid) Submit(ctx context.Context, c ClusterConfig) (*Result, error) {
 	}
 	defer s.leader.Close()
 	defer client.StartRenewal(identity, c.Logger)()
-	if err := s.findJobs(ctx); err != nil {
+
+	if s.runs, err = s.findJobs(ctx); err != nil {
 		return nil, err
 	}
 	if c.DryRun {
 		return g.buildResult(), nil
 	}
-	for _, cell := range g.cells {
-		if err := s.queue(ctx, cell); err != nil {
-			return nil, fmt.Errorf("%s: %w", cell.status.Name, err)
-		}
+
+	g.plans = g.newPlanWriter(s.runs, s.addRecord)
+	err = s.queueAll(ctx)
+	g.writePlans(ctx, c.Host, s.runs)
+	if err != nil {
+		return nil, err
 	}
+	s.noteSupersededJobs()
 	if c.Watch {
 		if err := s.watch(ctx); err != nil {
 			return g.buildResult(), err
@@ -97,100 +98,81 @@ func (g *Grid) Submit(ctx context.Context, c ClusterConfig) (*Result, error) {
 	return g.buildResult(), g.summarizeErrors(ctx)
 }
 
-// formatKey returns the idempotency key of the first job of c. Those of its retries start with it.
-func (g *Grid) formatKey(c *cell) string { return membership.GridKeyPrefix + g.name + "/" + c.id }
-
-func hasFailed(j *mppb.Job) bool { return j.State == mppb.Job_FAILED || j.State == mppb.Job_CANCELLED }
-
-// findJobs finds the job of each cell, and its recorded attacks. It includes archived jobs, whose keys have expired.
-func (s submission) findJobs(ctx context.Context) error {
-	all, err := s.Submit.Cluster.Jobs(ctx, s.leader)
-	if err != nil {
-		return fmt.Errorf("list jobs: %w", err)
-	}
+// queueAll queues the cells that wait for no parent.
+func (s submission) queueAll(ctx context.Context) error {
 	for _, c := range s.grid.cells {
-		key := s.grid.formatKey(c)
-		for _, j := range all {
-			if earlier := s.jobs[c]; strings.HasPrefix(j.Key, key) && (earlier == nil || hasFailed(earlier)) {
-				c.setName(server.NewJobInfo(j).Parsed.Name)
-				s.setJob(c, j)
-			}
-		}
-		if c.status.State != StateTrained {
+		if c.parent != nil && !c.parent.isTrained() {
 			continue
 		}
-		if err := s.countAttacks(ctx, c); err != nil {
-			fmt.Fprintf(s.Warnings, "warning: read the attacks on %s: %v\n", c.status.Job, err)
+		err := s.queue(ctx, c)
+		if err != nil && c.parent == nil {
+			return fmt.Errorf("%s: %w", c.status.Name, err)
 		}
+		c.recordError(ctx, s.grid.newCellWriter(s.Out, c), err)
 	}
 	return nil
 }
 
-func (s submission) setJob(c *cell, j *mppb.Job) {
-	s.jobs[c], c.status.Job, c.status.State = j, j.Id, client.FormatState(j)
-	if j.State == mppb.Job_DONE && s.grid.HasAttacks() {
-		c.status.State = StateTrained
+// needsSubmission reports whether c has no job, its job has failed, or the upload of its files was interrupted.
+func (c *cell) needsSubmission() bool {
+	if c.run == nil || c.run.hasFailed {
+		return true
 	}
+	return !c.run.isDone && slices.ContainsFunc(c.run.job.Files, func(f *mppb.FileState) bool { return !f.Whole })
 }
 
-// countAttacks updates the status of a trained cell from the coordinators' records.
-func (s submission) countAttacks(ctx context.Context, c *cell) error {
-	dir, err := os.MkdirTemp("", "mp-grid-")
-	if err != nil {
-		return err
-	}
-	defer os.RemoveAll(dir)
-	if err := fetch.Records(ctx, s.newFetchOptions(c, dir)); err != nil {
-		return err
-	}
-	s.grid.findMissingAttacks(trainedRun{cell: c, dir: dir})
-	return nil
-}
-
-func (s submission) newFetchOptions(c *cell, dir string) fetch.Options {
-	target := s.Submit.Cluster
-	target.Wait = max(target.Wait, minWait)
-	return fetch.Options{Cluster: target, Job: c.status.Job, Out: dir, Progress: func(title string, bytes int64) *metrics.Progress {
-		return metrics.NewByteProgress(io.Discard, title, bytes)
-	}}
-}
-
-// queue submits c if it has no job, its job has failed, or the upload of its files was interrupted.
+// queue submits c if it needs that. Its parent must have finished.
 func (s submission) queue(ctx context.Context, c *cell) error {
-	config := s.Submit
-	switch j := s.jobs[c]; {
-	case j == nil:
-		config.Key = s.grid.formatKey(c)
-	case hasFailed(j):
-		config.Key = s.grid.formatKey(c) + "-after-" + j.Id
-	case j.State == mppb.Job_DONE:
-		return nil
-	case slices.ContainsFunc(j.Files, func(f *mppb.FileState) bool { return !f.Whole }):
-		config.Key = j.Key
-	default:
-		wanted := c.request.Cluster
-		if j.Priority != wanted.Priority || int(j.MinWorkers) != wanted.MinWorkers || int(j.MaxWorkers) != wanted.MaxWorkers {
-			fmt.Fprintf(s.Warnings, "warning: %s keeps its earlier --priority, --min-workers and --max-workers: to change them, cancel it first\n", j.Id)
-		}
+	if !c.needsSubmission() {
+		s.warnOfKeptScheduling(c)
 		return nil
 	}
-	result, err := submit.Run(ctx, config, c.plan)
+
+	out := s.grid.newCellWriter(s.Out, c)
+	plan := c.plan
+	if c.parent != nil {
+		locateParent, remove := s.downloadOnDemand(ctx, c.parent.run)
+		defer remove()
+		dir, err := locateParent()
+		if err != nil {
+			return err
+		}
+		if plan, err = s.grid.planChild(ctx, s.withOutput(out), c, dir); err != nil {
+			return err
+		}
+	}
+
+	config := s.Submit
+	config.Key = s.chooseKey(c)
+	submitted, err := submit.Run(ctx, config, c.adaptPlan(plan))
 	if err != nil {
 		return err
 	}
-	c.status.Job, c.status.State = result.Job.ID, jobstate.Queued
-	fmt.Fprintf(s.grid.newCellWriter(s.Out, c), "submitted %s as %s\n", c.status.Name, c.status.Job)
+	if c.run == nil || c.run.hasFailed {
+		c.run = &storedRun{name: c.status.Name}
+	}
+	c.setJob(&mppb.Job{Id: submitted.Job.ID, State: mppb.Job_QUEUED})
+	fmt.Fprintf(out, "submitted %s as %s\n", c.status.Name, c.status.Job)
 	return nil
 }
 
-// watch attacks the results of the jobs as they finish, until all have ended or ctx is cancelled.
+func (s submission) warnOfKeptScheduling(c *cell) {
+	j := c.run.job
+	wanted := c.request.Cluster
+	differs := j.Priority != wanted.Priority || int(j.MinWorkers) != wanted.MinWorkers || int(j.MaxWorkers) != wanted.MaxWorkers
+	if differs && !c.isTrained() {
+		fmt.Fprintf(s.Warnings, "warning: %s keeps its earlier --priority, --min-workers and --max-workers: to change them, cancel it first\n", j.Id)
+	}
+}
+
+// watch attacks the results of the jobs as they finish, and queues their children, until all have ended or ctx is cancelled.
 func (s submission) watch(ctx context.Context) error {
-	pending := slices.DeleteFunc(slices.Clone(s.grid.cells), func(c *cell) bool { return c.status.State == jobstate.Done })
+	pending := slices.DeleteFunc(slices.Clone(s.grid.cells), func(c *cell) bool { return c.status.State == jobstate.Done || c.status.Error != "" })
 	if len(pending) == 0 {
 		return nil
 	}
 	folder := ""
-	if s.grid.HasAttacks() {
+	if len(s.grid.entries) > 0 {
 		lock, err := s.grid.lockFolder(s.Runs)
 		if err != nil {
 			return fmt.Errorf("the runs are queued, but cannot be attacked: %w", err)
@@ -200,7 +182,6 @@ func (s submission) watch(ctx context.Context) error {
 	}
 	fmt.Fprintf(s.Out, "grid %s: waiting for %d of %d runs; if you interrupt this command, they keep training, and repeating it continues\n",
 		s.grid.name, len(pending), len(s.grid.cells))
-	s.Warnings = newDistinctWriter(s.Warnings)
 	for {
 		pending = slices.DeleteFunc(pending, func(c *cell) bool { return ctx.Err() == nil && s.advance(ctx, c, folder) })
 		// The pause grows with the grid, which bounds the rate of requests.
@@ -213,6 +194,16 @@ func (s submission) watch(ctx context.Context) error {
 // advance polls the job of c, attacks its result in folder once there is one, and reports whether c needs nothing more.
 func (s submission) advance(ctx context.Context, c *cell, folder string) bool {
 	out := s.grid.newCellWriter(s.Out, c)
+	if c.status.Error != "" { // It could not be queued.
+		return true
+	}
+	if waitsForParent := c.parent != nil && !c.parent.isTrained() && c.needsSubmission(); waitsForParent {
+		if c.parent.status.Error != "" {
+			c.recordError(ctx, out, c.newParentError())
+		}
+		return c.status.Error != ""
+	}
+
 	detail, err := client.ShowJob(ctx, s.leader, c.status.Job)
 	j := detail.GetJob()
 	switch {
@@ -228,26 +219,39 @@ func (s submission) advance(ctx context.Context, c *cell, folder string) bool {
 		c.recordError(ctx, out, fmt.Errorf("%s is now another job: the coordinators' state was replaced", j.Id))
 		return true
 	}
+
 	before := c.status.State
-	if s.setJob(c, j); c.status.State != before {
+	wasTrained := c.isTrained()
+	c.setJob(j)
+	if c.status.State != before {
 		fmt.Fprintf(out, "%s is %s\n", j.Id, c.status.State)
 	}
-	if hasFailed(j) {
+	if client.IsActive(j.State) {
+		return false
+	}
+
+	if c.isTrained() && !wasTrained { // The children train while c is attacked.
+		for _, child := range c.children {
+			child.recordError(ctx, s.grid.newCellWriter(s.Out, child), s.queue(ctx, child))
+		}
+	}
+	s.grid.writePlans(ctx, s.Host, s.runs)
+	if c.run.hasFailed {
 		c.recordError(ctx, out, fmt.Errorf("%s: %s", j.Id, j.Reason))
 	} else if c.status.State == StateTrained {
-		c.recordError(ctx, out, s.attack(ctx, trainedRun{c, filepath.Join(folder, sanitize(j.Id+"-"+j.Uid)), out}))
+		c.recordError(ctx, out, s.attack(ctx, trainedRun{cell: c, dir: filepath.Join(folder, sanitize(j.Id+"-"+j.Uid)), out: out}))
 	}
-	return !client.IsActive(j.State)
+	return true
 }
 
 // attack downloads a run, attacks it on the cluster and uploads the results. After an error it keeps the download, which
 // has the finished batches.
 func (s submission) attack(ctx context.Context, t trainedRun) error {
-	options := s.newFetchOptions(t.cell, t.dir)
+	options := s.newFetchOptions(t.run, t.dir)
 	if _, err := fetch.Run(ctx, options); err != nil {
 		return fmt.Errorf("fetch %s: %w", options.Job, err)
 	}
-	failures := s.grid.runMissingAttacks(ctx, s.attacker, t)
+	failures := s.grid.runMissingAttacks(ctx, t, s.grid.attacker.cluster)
 	if err := errors.Join(failures, fetch.UploadResults(ctx, options.Cluster, options.Job, t.dir)); err != nil {
 		t.status.State = StateTrained
 		return err

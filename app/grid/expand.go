@@ -23,6 +23,7 @@ const (
 type setting struct {
 	key, value string
 	node       *node
+	namesStage bool // the value stands for the run of an earlier stage
 }
 
 // combination has one value of each axis.
@@ -73,7 +74,7 @@ func expandMapping(n *node, prefix string) ([]combination, error) {
 }
 
 func newLimitError(n *node) error {
-	return n.errorf("the grid has more than %d runs: split it into several files with the same name", maxRuns)
+	return n.errorf("the grid has more than %d runs: split it into several files with different names", maxRuns)
 }
 
 func multiply(left, right []combination) (product []combination, err error) {
@@ -93,18 +94,17 @@ func multiply(left, right []combination) (product []combination, err error) {
 // expandEntry returns the values of one axis.
 func expandEntry(key string, n *node) ([]combination, error) {
 	option, isOption := job.FindOption(key)
-	isSettable := isOption && (!option.Hidden || key == "data") || strings.HasPrefix(key, hyperparameterPrefix)
+	hasFlag := isOption && !option.Hidden
+	isSettable := hasFlag || key == dataKey || key == fromEpochKey || strings.HasPrefix(key, hyperparameterPrefix)
 	switch {
 	case key == labelKey && n.kind == scalarNode:
 		return []combination{{labels: []string{n.text}}}, nil
 	case key == labelKey:
 		return nil, n.errorf("name: expected a single value, which labels these runs")
-	case key == "resume":
-		return nil, n.errorf("%w", errResume)
 	case key == "include":
 		return nil, n.errorf("include is not supported: to add combinations, make the grid a list of grids")
 	case key == job.AttacksKey:
-		return nil, n.errorf("attacks apply to all runs: remove the key's indentation")
+		return nil, n.errorf("attacks apply to all runs, unless an entry names a stage: remove the key's indentation")
 	case n.kind != scalarNode && len(n.items) == 0:
 		return nil, n.errorf("%s has no values", key)
 	case key != hyperparametersKey && n.kind == listNode && hasOnlyMappings(n.items):
@@ -176,20 +176,20 @@ func parseValue(key string, n *node) (settings []setting, err error) {
 	if name, isHyperparameter := strings.CutPrefix(key, hyperparameterPrefix); isHyperparameter {
 		text = name + "=" + text
 	} else if key != hyperparametersKey {
-		return []setting{{key, text, n}}, nil
+		return []setting{{key: key, value: text, node: n}}, nil
 	}
 	values, err := job.ParseHyperparameters(text)
 	if err != nil {
 		return nil, n.errorf("%s: %w", key, err)
 	}
 	for _, name := range slices.Sorted(maps.Keys(values)) {
-		settings = append(settings, setting{hyperparameterPrefix + name, values[name], n})
+		settings = append(settings, setting{key: hyperparameterPrefix + name, value: values[name], node: n})
 	}
 	return settings, nil
 }
 
 func newUnknownKeyError(key string, n *node) error {
-	var names []string
+	names := []string{fromEpochKey}
 	for _, o := range job.Options() {
 		if !o.Hidden {
 			names = append(names, o.Name)

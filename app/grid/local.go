@@ -1,6 +1,7 @@
 package grid
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +20,8 @@ import (
 	"mp/run/experiment"
 	"mp/run/job"
 	"mp/run/metrics"
+	"mp/run/metrics/tensorboard"
+	"mp/run/result"
 )
 
 // LocalConfig configures Train.
@@ -32,9 +35,9 @@ type LocalConfig struct {
 type slot struct {
 	LocalConfig
 	grid     *Grid
-	gpus     []string // nil: the devices that each run has on its own
-	attacker attacker
-	planning *sync.Mutex // launch.Prepare may write packs and progress bars
+	gpus     []string                // nil: the devices that each run has on its own
+	trained  map[*cell]chan struct{} // closed when the cell's training has ended, or will not start
+	planning *sync.Mutex             // launch.Prepare may write packs and progress bars
 }
 
 // Train trains and attacks the runs that are missing on this machine. A dry run only reports their state. The result is
@@ -53,24 +56,48 @@ func (g *Grid) Train(ctx context.Context, c LocalConfig) (*Result, error) {
 	for _, cell := range g.cells {
 		cell.request.Local = &local
 	}
-	a := attacker{runs: local.Runs, env: c.AttackEnv}
+	c.Host = c.forGrid()
+	g.attacker = attacker{runs: local.Runs, env: c.AttackEnv, checked: map[string][]attack{}}
 	defer g.closeDatasets()
-	if err := g.prepare(ctx, c.Host, a); err != nil {
+	if err := g.prepare(ctx, c.Host); err != nil {
+		return nil, err
+	}
+
+	if !g.request.Local.DryRun {
+		lock, err := g.lockFolder(local.Runs)
+		if err != nil {
+			return nil, err
+		}
+		defer lock.Close()
+	}
+	runs := g.findLocalRuns(ctx, c.Host)
+	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
 	if g.request.Local.DryRun {
-		g.findLocalRuns(local.Runs)
 		return g.buildResult(), nil
 	}
-	lock, err := g.lockFolder(local.Runs)
-	if err != nil {
-		return nil, err
+
+	g.plans = g.newPlanWriter(runs, addLocalRecord)
+	g.writePlans(ctx, c.Host, runs)
+	g.completeCells(ctx, c, groups)
+	return g.buildResult(), g.summarizeErrors(ctx)
+}
+
+func addLocalRecord(_ context.Context, r *storedRun, record result.Record) error {
+	if err := record.Write(r.dir); err != nil {
+		return err
 	}
-	defer lock.Close()
-	g.findLocalRuns(local.Runs)
+	return tensorboard.ShowResults(r.dir)
+}
+
+// completeCells trains and attacks the cells that are not done, with a slot for each group of GPUs.
+func (g *Grid) completeCells(ctx context.Context, c LocalConfig, groups [][]string) {
+	trained := map[*cell]chan struct{}{}
 	pending := make(chan *cell, len(g.cells))
 	for _, cell := range g.cells {
 		if cell.status.State != jobstate.Done {
+			trained[cell] = make(chan struct{})
 			pending <- cell
 		}
 	}
@@ -80,21 +107,21 @@ func (g *Grid) Train(ctx context.Context, c LocalConfig) (*Result, error) {
 	var slots sync.WaitGroup
 	var planning sync.Mutex
 	for i, gpus := range groups[:min(len(groups), len(pending))] {
-		s := slot{LocalConfig: c, grid: g, gpus: gpus, attacker: a, planning: &planning}
+		s := slot{LocalConfig: c, grid: g, gpus: gpus, trained: trained, planning: &planning}
 		if i > 0 { // there is one address for each
 			s.Services.Web, s.Services.Monitor = server.WebConfig{}, &health.Monitor{}
 		}
 		slots.Go(func() { s.completeAll(ctx, pending) })
 	}
 	slots.Wait()
-	return g.buildResult(), g.summarizeErrors(ctx)
 }
 
 // groupGPUs returns the GPUs of each slot: one, or as many as the largest explicit --shards. It returns one nil group if
 // the runs do not train on GPUs, choose their own, or are a single job.
 func (g *Grid) groupGPUs(host launch.Host) ([][]string, error) {
 	local, size := g.request.Local, 1
-	canShare := local.Workers == 0 && (len(g.cells) > 1 || g.cells[0].settings != nil)
+	isSingleJob := len(listCellsOf(g.cells[0].stage, g.cells)) == 1 && g.cells[0].axes.settings == nil
+	canShare := local.Workers == 0 && !isSingleJob
 	for _, c := range g.cells {
 		namesDevice := c.explicit.Device != "" && c.explicit.Device != job.DeviceAuto
 		canShare = canShare && (!namesDevice || local.GPUs != "")
@@ -110,36 +137,50 @@ func (g *Grid) groupGPUs(host launch.Host) ([][]string, error) {
 	return slices.Collect(slices.Chunk(gpus, size)), nil
 }
 
-// findLocalRuns sets the status of the cells that have a run. Of several, it takes the oldest finished one, or else the newest.
-func (g *Grid) findLocalRuns(runs string) {
-	for _, r := range slices.Backward(run.List(runs)) {
-		for _, c := range g.cells {
-			if !g.isRunOf(c, r.Name) || c.isTrained() {
-				continue
-			}
-			stored, err := run.Spec(r.Dir)
-			if err != nil || !c.hasOptionsOf(stored) {
-				continue
-			}
-			c.setName(r.Name)
-			c.status.State, c.status.Directory = StateUnfinished, r.Dir
-			// A run that was stopped after its last checkpoint is resumed too, or tables would omit it.
-			if experiment.ReadRun(experiment.Source{Dir: r.Dir}).IsDone() {
-				g.findMissingAttacks(trainedRun{cell: c, dir: r.Dir})
-			}
+// findLocalRuns returns all runs with the grid's name, and sets the status of the cells that have one.
+func (g *Grid) findLocalRuns(ctx context.Context, host Host) (runs []*storedRun) {
+	for _, found := range slices.Backward(run.List(g.request.Local.Runs)) {
+		if result.ParseGridRun(found.Name).Grid != g.name {
+			continue
+		}
+		// A run that was stopped after its last checkpoint is resumed too, or tables would omit it.
+		r := &storedRun{name: found.Name, dir: found.Dir, isDone: experiment.ReadRun(experiment.Source{Dir: found.Dir}).IsDone()}
+		r.readFiles(r.dir)
+		runs = append(runs, r)
+	}
+
+	g.assignRuns(runs, func(c *cell, r *storedRun) bool {
+		if !strings.HasSuffix(r.name, c.id) {
+			return false
+		}
+		stored, err := run.Spec(r.dir)
+		return err == nil && c.hasOptionsOf(stored)
+	})
+	for _, c := range g.cells {
+		if c.run == nil {
+			continue
+		}
+		c.status.State = StateUnfinished
+		c.status.Directory = c.run.dir
+		if c.isTrained() {
+			g.findRecordedAttacks(ctx, host, c, trainedRun{dir: c.run.dir}.locate)
 		}
 	}
+	return runs
 }
 
-func (c *cell) isTrained() bool {
-	return c.status.State == StateTrained || c.status.State == jobstate.Done
-}
+func (c *cell) isTrained() bool { return c.run != nil && c.run.isDone }
 
 // hasOptionsOf is false for a run that has kept the name of c, but was resumed or repeated with other options.
 func (c *cell) hasOptionsOf(stored job.Spec) bool {
 	ignored := c.listIgnoredOptions()
 	return !slices.ContainsFunc(job.ListDifferences(stored, c.plan.Spec), func(name string) bool {
 		o, _ := job.FindOption(name)
+		// A preview's defaults may differ from those that follow from the trained parent.
+		isPreviewedDefault := c.parent != nil && !stored.IsExplicit(name) && c.own.find(name) == nil
+		if isPreviewedDefault || o.OnlyReports() {
+			return false
+		}
 		return !o.Has(job.NotInFingerprint|job.NotAChange) && !slices.Contains(ignored, name)
 	})
 }
@@ -155,29 +196,44 @@ func (s slot) completeAll(ctx context.Context, pending <-chan *cell) {
 	}
 }
 
-func (s slot) complete(ctx context.Context, c *cell, out io.Writer) error {
-	if s.gpus != nil { // the plan is for the first slot, whose GPUs are of the same type
-		c.plan.Devices.Workers = s.gpus[:min(len(s.gpus), len(c.plan.Devices.Workers))]
-	}
+func (s slot) complete(ctx context.Context, c *cell, out io.Writer) (err error) {
 	if !c.isTrained() {
-		if err := s.train(ctx, c, out); err != nil {
-			return err
-		}
+		err = s.train(ctx, c, out)
 	}
-	s.attacker.placement = []string{"--device=" + c.plan.Devices.Workers[0], fmt.Sprintf("--cuda-graphs=%t", !s.Services.NoGraphs)}
-	return s.grid.runMissingAttacks(ctx, s.attacker, trainedRun{c, c.status.Directory, out})
+	close(s.trained[c])
+	if err != nil {
+		return err
+	}
+	placement := []string{"--device=" + s.listDevices(c.plan)[0], fmt.Sprintf("--cuda-graphs=%t", !s.Services.NoGraphs)}
+	return s.grid.runMissingAttacks(ctx, trainedRun{cell: c, dir: c.run.dir, out: out}, placement)
+}
+
+// listDevices returns the slot's devices for a plan of the first slot, whose GPUs are of the same type.
+func (s slot) listDevices(plan launch.Plan) []string {
+	if s.gpus == nil {
+		return plan.Devices.Workers
+	}
+	return s.gpus[:min(len(s.gpus), len(plan.Devices.Workers))]
 }
 
 // train starts or resumes the run of c.
 func (s slot) train(ctx context.Context, c *cell, out io.Writer) (err error) {
-	plan, action := c.plan, "starting"
-	if c.status.State == StateUnfinished {
+	plan := c.plan
+	action := "starting"
+	if c.run != nil {
 		if plan, err = s.planResume(ctx, c, out); err != nil {
 			return err
 		}
 		defer plan.Data.Close()
 		action = "continuing"
+	} else if c.parent != nil {
+		if plan, err = s.planChild(ctx, c, out); err != nil {
+			return err
+		}
 	}
+	plan = c.adaptPlan(plan)
+	plan.Devices.Workers = s.listDevices(plan)
+
 	services := s.Services
 	services.Out, services.Console = out, metrics.NewConsole(metrics.ConsoleConfig{Out: out, Level: s.Level})
 	defer services.Monitor.Reset()
@@ -191,7 +247,31 @@ func (s slot) train(ctx context.Context, c *cell, out io.Writer) (err error) {
 	if wasNotSaved := err != nil && ctx.Err() != nil && !errors.Is(err, exitcode.ErrDrained); wasNotSaved {
 		fmt.Fprintln(out, err)
 	}
-	return err
+	if c.status.Directory == "" {
+		return err
+	}
+
+	c.run = cmp.Or(c.run, &storedRun{name: c.status.Name, dir: c.status.Directory})
+	c.run.isDone = err == nil
+	return cmp.Or(err, s.grid.plans.writeCurrent(ctx, c))
+}
+
+// planChild waits for the parent of c, which has left the queue before c.
+func (s slot) planChild(ctx context.Context, c *cell, out io.Writer) (launch.Plan, error) {
+	if trained, isPending := s.trained[c.parent]; isPending {
+		select {
+		case <-trained:
+		case <-ctx.Done():
+			return launch.Plan{}, ctx.Err()
+		}
+	}
+	if !c.parent.isTrained() {
+		return launch.Plan{}, c.newParentError()
+	}
+
+	s.planning.Lock()
+	defer s.planning.Unlock()
+	return s.grid.planChild(ctx, s.withOutput(out), c, c.parent.run.dir)
 }
 
 // planResume plans the rest of the run of c. It does not read the job files, which may have been edited meanwhile.
@@ -203,17 +283,12 @@ func (s slot) planResume(ctx context.Context, c *cell, out io.Writer) (launch.Pl
 	flags := launch.Flags{Values: job.Spec{Resume: c.status.Directory}, Set: map[string]bool{"resume": true}}
 	for _, o := range job.Options() {
 		if o.Name == "device" || o.OnlyReports() && slices.Contains(c.plan.ExplicitNames, o.Name) {
-			flags.Set[o.Name] = true
-			if err := o.Set(&flags.Values, o.Value(c.plan.Spec)); err != nil {
-				return launch.Plan{}, err
-			}
+			flags.Copy(c.plan.Spec, o.Name)
 		}
 	}
-	host := s.Host.Host
-	host.Out, host.Warnings = out, out
 	s.planning.Lock()
 	defer s.planning.Unlock()
-	plan, err := launch.Prepare(ctx, host, launch.Request{Data: c.plan.Spec.Data, Flags: flags, Local: &local})
+	plan, err := launch.Prepare(ctx, s.withOutput(out), launch.Request{Data: c.plan.Spec.Data, Flags: flags, Local: &local})
 	if err == nil && !slices.Equal(launch.DatasetHashes(plan.DataID), launch.DatasetHashes(c.plan.DataID)) {
 		plan.Data.Close()
 		return launch.Plan{}, fmt.Errorf("%s has changed since the grid was started", c.plan.Spec.Data)

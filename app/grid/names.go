@@ -73,8 +73,3 @@ func formatRunName(grid string, labels []string, id string) string {
 	}
 	return grid + gridSeparator + sanitize(text[:min(len(text), room)]+"-"+id)
 }
-
-// isRunOf reports whether a run's name is that of c. It ignores the labels, which change when an axis is added.
-func (g *Grid) isRunOf(c *cell, name string) bool {
-	return strings.HasPrefix(name, g.name+gridSeparator) && strings.HasSuffix(name, "-"+c.id)
-}

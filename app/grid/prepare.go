@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -22,81 +23,151 @@ type Host struct {
 	AttackEnv []string // variables for `mp attack`, which inherits none that set flags
 }
 
-// prepare validates the attacks, and plans and names every cell. The quick checks come first. Call closeDatasets afterwards.
-func (g *Grid) prepare(ctx context.Context, host Host, a attacker) (err error) {
-	host.Out, host.Warnings = newDistinctWriter(host.Out), newDistinctWriter(host.Warnings)
-	host.Host = host.WithSharedTraces()
+// forGrid returns a host that traces each method, and prints each warning, once for all runs.
+func (h Host) forGrid() Host {
+	h.Warnings = newDistinctWriter(h.Warnings)
+	h.Host = h.WithSharedTraces()
+	return h
+}
+
+// withOutput returns a host that prints its notes and warnings to out.
+func (h Host) withOutput(out io.Writer) launch.Host {
+	h.Out = out
+	h.Warnings = out
+	return h.Host
+}
+
+// prepare plans and names every cell and its attacks. Call closeDatasets afterwards.
+func (g *Grid) prepare(ctx context.Context, host Host) (err error) {
+	host.Out = newDistinctWriter(host.Out)
+	first := listCellsOf(g.cells[0].stage, g.cells)
+	if err := g.checkOptions(ctx, host.Host, first); err != nil {
+		return err
+	}
+
+	bar := host.Progress("check runs", int64(len(first)))
+	defer bar.Finish()
+	for _, c := range first {
+		if c.plan, err = g.prepareJob(ctx, host.Host, c.request); err != nil {
+			return c.wrapError(err)
+		}
+		if err := g.completePlan(ctx, host.Host, c); err != nil {
+			return err
+		}
+		bar.Add(1)
+	}
+
 	for _, c := range g.cells {
+		if err := g.planAttacks(ctx, c); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkOptions makes the checks that need no dataset, which may take minutes to pack.
+func (g *Grid) checkOptions(ctx context.Context, host launch.Host, cells []*cell) error {
+	for _, c := range cells {
+		if c.explicit.Resume != "" { // Its other options are in the checkpoint.
+			continue
+		}
 		r := c.request
 		if r.Cluster != nil {
 			r.Data = cmp.Or(c.explicit.Data, job.WorkersDataset)
 		}
-		if _, err := launch.Resolve(ctx, host.Host, r); err != nil {
+		if _, err := launch.Resolve(ctx, host, r); err != nil {
 			return c.wrapError(err)
 		}
 	}
-	if g.attacks, err = a.prepare(ctx, g.attacks); err != nil {
-		return err
-	}
-	bar := host.Progress("check runs", int64(len(g.cells)))
-	defer bar.Finish()
-	for i, c := range g.cells {
-		if err := g.planCell(ctx, host.Host, c); err != nil {
-			return c.wrapError(err)
+	for _, entry := range g.entries {
+		if entry.flags[epsKey] == trainingEps {
+			continue
 		}
-		if same := slices.IndexFunc(g.cells[:i], func(other *cell) bool { return other.id == c.id }); same >= 0 {
-			return fmt.Errorf("%w: the grid's runs %s and %s are the same job: remove one of them", job.ErrConfig, g.cells[same].describe(), c.describe())
+		if _, err := g.attacker.prepare(ctx, entry); err != nil {
+			return err
 		}
-		bar.Add(1)
 	}
 	return nil
 }
 
 func (c *cell) wrapError(err error) error {
-	if len(c.settings) == 0 {
+	if len(c.settings) == 0 && c.stage == "" {
 		return err
 	}
 	return fmt.Errorf("the grid's run %s: %w", c.describe(), err)
 }
 
-// planCell sets the plan, the ID and the status of c.
-func (g *Grid) planCell(ctx context.Context, host launch.Host, c *cell) (err error) {
-	if c.plan, err = launch.Prepare(ctx, host, c.request); err != nil {
-		return err
+func (c *cell) describe() string {
+	if c.stage == "" {
+		return c.combination.describe()
 	}
-	key := fmt.Sprint(launch.DatasetHashes(c.plan.DataID))
+	return c.combination.describe() + " of stage " + c.stage
+}
+
+// prepareJob is launch.Prepare with the grid's shared packs and further checks.
+func (g *Grid) prepareJob(ctx context.Context, host launch.Host, r launch.Request) (launch.Plan, error) {
+	plan, err := launch.Prepare(ctx, host, r)
+	if err != nil {
+		return plan, err
+	}
+	key := fmt.Sprint(launch.DatasetHashes(plan.DataID))
 	if shared, isOpen := g.datasets[key]; isOpen {
-		c.plan.Data.Close()
-		c.plan.Data = shared
+		plan.Data.Close()
+		plan.Data = shared
 	}
-	g.datasets[key] = c.plan.Data
-	if c.plan.Data.Train == nil && slices.ContainsFunc(g.attacks, func(a attack) bool { return a.flags[dataKey] == "" }) {
-		return fmt.Errorf("%w: attacks read their images on this machine: pass DATA, or set \"data:\" in each attack", job.ErrConfig)
+	g.datasets[key] = plan.Data
+
+	if plan.Data.Train == nil && slices.ContainsFunc(g.entries, func(a attack) bool { return a.flags[dataKey] == "" }) {
+		return plan, fmt.Errorf("%w: attacks read their images on this machine: pass DATA, or set \"data:\" in each attack", job.ErrConfig)
 	}
-	if c.request.Cluster != nil {
-		if err := c.plan.CheckModel(ctx, host); err != nil {
-			return err
+	if r.Cluster != nil {
+		if err := plan.CheckModel(ctx, host); err != nil {
+			return plan, err
 		}
 	}
-	for _, note := range c.plan.Notes {
+	for _, note := range plan.Notes {
 		fmt.Fprintln(host.Out, note)
 	}
-	c.id = c.computeID()
-	c.status = RunStatus{State: StateMissing, Values: map[string]string{}}
+	return plan, nil
+}
+
+// completePlan sets what follows from c.plan, and plans the children of c.
+func (g *Grid) completePlan(ctx context.Context, host launch.Host, c *cell) (err error) {
+	id := c.computeID()
+	if same := slices.IndexFunc(g.cells, func(other *cell) bool { return other.id == id }); same >= 0 {
+		return fmt.Errorf("%w: the grid's runs %s and %s are the same job: remove one of them", job.ErrConfig, g.cells[same].describe(), c.describe())
+	}
+	c.id = id
+	c.threat = findThreatModel(c.plan.Spec)
+
+	labels := c.labels
+	if c.stage != "" {
+		labels = slices.Concat([]string{c.stage}, labels)
+	}
+	c.status = RunStatus{Name: formatRunName(g.name, labels, c.id), Stage: c.stage, State: StateMissing, Values: map[string]string{}}
 	for _, s := range c.settings {
 		c.status.Values[s.key] = s.value
 	}
-	c.setName(formatRunName(g.name, c.labels, c.id))
-	return nil
-}
 
-func (c *cell) setName(name string) {
-	c.status.Name, c.plan.Spec.Name, c.plan.Explicit.Name = name, name, name
+	for _, child := range c.children {
+		if err := g.previewChild(ctx, host, child); err != nil {
+			return err
+		}
+	}
+	c.keptCheckpoints, err = c.countKeptCheckpoints()
+	return err
 }
 
 // computeID hashes the options and the inputs of c. It must not change, or existing grids would train again.
 func (c *cell) computeID() string {
-	ignored, inputs := c.listIgnoredOptions(), c.plan.HashInputs()
+	var inputs []string
+	if c.parent == nil {
+		inputs = c.plan.HashInputs()
+	} else {
+		inputs = append(slices.Clone(c.inputs), c.describeLink())
+	}
+
+	ignored := c.listIgnoredOptions()
 	for _, o := range job.Options() {
 		// A fingerprint omits zero values, but an explicit zero differs from the machine's choice.
 		if o.Has(job.DefaultFromMachine) && !slices.Contains(ignored, o.Name) {
@@ -110,12 +181,31 @@ func (c *cell) computeID() string {
 func (c *cell) listIgnoredOptions() []string {
 	names := []string{"name", hyperparametersKey} // the method's hash covers the latter, with their defaults
 	for _, o := range job.Options() {
-		isAutomatic := o.Has(job.DefaultFromMachine) && !slices.Contains(c.plan.ExplicitNames, o.Name)
-		if (isAutomatic || o.OnlyReports() || o.Name == "device") && c.find(o.Name) == nil {
+		isSet := slices.Contains(c.plan.ExplicitNames, o.Name) && !c.resumesParent() // A checkpoint sets all options.
+		isAutomatic := o.Has(job.DefaultFromMachine) && !isSet
+		isIncidental := isAutomatic || o.OnlyReports() || o.Name == "device"
+		if isIncidental && !c.hasAxis(o) {
 			names = append(names, o.Name)
 		}
 	}
+	if c.parent == nil {
+		return names
+	}
+
+	// In a preview, these depend on the stand-in's weights.
+	names = append(names, "teacher-sha256")
+	if !c.plan.Spec.IsExplicit("lr") {
+		names = append(names, "lr")
+	}
 	return names
+}
+
+// hasAxis reports whether the grid distinguishes runs by an option. A stage's keep-checkpoints, for example, does not.
+func (c *cell) hasAxis(o job.Option) bool {
+	if c.parent == nil && c.axes.find(o.Name) != nil {
+		return true
+	}
+	return c.own.find(o.Name) != nil && !o.OnlyReports()
 }
 
 func (g *Grid) closeDatasets() {

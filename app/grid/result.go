@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"mp/internal/exitcode"
@@ -20,7 +21,7 @@ const (
 // Result is the state of a grid.
 type Result struct {
 	Grid    string      `json:"grid"`
-	Attacks []string    `json:"attacks"` // the flags of each
+	Attacks []string    `json:"attacks"` // the flags of each attack of any run
 	Runs    []RunStatus `json:"runs"`
 }
 
@@ -33,14 +34,24 @@ type RunStatus struct {
 	Job       string            `json:"job,omitempty"`       // on a cluster
 	Directory string            `json:"directory,omitempty"` // of a local run
 	Error     string            `json:"error,omitempty"`
+
+	MissingAttacks int    `json:"missing_attacks,omitempty"`
+	Stage          string `json:"stage,omitempty"`
+	Parent         string `json:"parent,omitempty"` // the name of the run of an earlier stage
 }
 
 func (g *Grid) buildResult() *Result {
 	r := &Result{Grid: g.name, Attacks: []string{}}
-	for _, a := range g.attacks {
-		r.Attacks = append(r.Attacks, a.describe())
-	}
 	for _, c := range g.cells {
+		for _, a := range c.attacks {
+			if text := a.describe(); !slices.Contains(r.Attacks, text) {
+				r.Attacks = append(r.Attacks, text)
+			}
+		}
+		c.status.MissingAttacks = len(c.attacks) - c.status.Attacks
+		if c.parent != nil {
+			c.status.Parent = c.parent.status.Name
+		}
 		r.Runs = append(r.Runs, c.status)
 	}
 	return r
@@ -52,6 +63,10 @@ func (c *cell) recordError(ctx context.Context, out io.Writer, err error) {
 		c.status.State, c.status.Error = jobstate.Failed, err.Error()
 		fmt.Fprintln(out, "failed:", err)
 	}
+}
+
+func (c *cell) newParentError() error {
+	return fmt.Errorf("it needs %s, which has not finished", c.parent.status.Name)
 }
 
 // summarizeErrors returns the error of a grid that was interrupted or has failed runs.

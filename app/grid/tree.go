@@ -2,6 +2,7 @@ package grid
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/goccy/go-yaml/ast"
@@ -113,6 +114,16 @@ func (n *node) find(key string) *node {
 		}
 	}
 	return nil
+}
+
+// without returns a mapping without one of its keys.
+func (n *node) without(key string) *node {
+	rest := *n
+	if i := slices.Index(n.keys, key); i >= 0 {
+		rest.keys = slices.Delete(slices.Clone(n.keys), i, i+1)
+		rest.items = slices.Delete(slices.Clone(n.items), i, i+1)
+	}
+	return &rest
 }
 
 // asList returns the items of a list, or else n itself.

@@ -4,16 +4,35 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 
+	"mp/run/checkpoint"
 	"mp/run/job"
+	"mp/worker"
+	"mp/worker/train"
 )
 
 // This file has what package grid needs to plan many jobs at once.
 
 // ReadExplicit returns the values that the request's job files and flags set, and zero elsewhere.
 func (r Request) ReadExplicit() (job.Spec, error) { return newResolver(Host{}, r).readExplicit() }
+
+// Clone returns flags that can be changed without affecting f.
+func (f Flags) Clone() Flags {
+	set := map[string]bool{}
+	maps.Copy(set, f.Set)
+	f.Set = set
+	return f
+}
+
+// Copy sets the named option to its value in from.
+func (f *Flags) Copy(from job.Spec, name string) {
+	o, _ := job.FindOption(name)
+	_ = o.Set(&f.Values, o.Value(from)) // An option accepts what it prints.
+	f.Set[name] = true
+}
 
 // WithSharedTraces returns a host that traces a training method, which takes seconds, only once for the same
 // hyperparameters and sizes.
@@ -51,6 +70,55 @@ func (p Plan) CheckModel(ctx context.Context, host Host) error {
 		return nil
 	}
 	return b.checkModelLoads(ctx)
+}
+
+// WriteStandIn writes a checkpoint to dir that resembles the plan's after an epoch, but has untrained weights and no
+// optimizer state. It returns its path.
+func (p Plan) WriteStandIn(ctx context.Context, dir string, epoch int) (string, error) {
+	device, err := openCPU()
+	if err != nil {
+		return "", err
+	}
+	defer device.Close()
+	env := train.Env{Device: device, Log: func(string, string, bool) {}, OnProgress: func() {}}
+	replica, err := train.New(ctx, train.Config{Spec: p.Spec, Data: p.Data, Env: env})
+	if err != nil {
+		return "", err
+	}
+	defer replica.Close()
+
+	snapshot, err := replica.Snapshot()
+	if err != nil {
+		return "", err
+	}
+	state := snapshot.State
+	state.Optimizer = nil
+	state.Meta.Epoch = epoch
+	state.Meta.Step = epoch * replica.Job.StepsPerEpoch()
+	return checkpoint.Write(dir, "earlier-stage", state)
+}
+
+// FormatCheckpointName returns the name of the checkpoint that a new run saves after an epoch.
+func (p Plan) FormatCheckpointName(epoch int) (string, error) {
+	sampler, err := newSampler(p.Spec, p.trainImages())
+	if err != nil {
+		return "", err
+	}
+	return worker.FormatCheckpointName(p.Spec, epoch*sampler.Steps()), nil
+}
+
+// CountCheckpointsAfter returns the most checkpoints that the job saves after an epoch's, unless a timer or an
+// interruption adds some.
+func (p Plan) CountCheckpointsAfter(epoch int) (int, error) {
+	sampler, err := newSampler(p.Spec, p.trainImages())
+	if err != nil {
+		return 0, err
+	}
+	perEpoch := 1
+	if every := p.Spec.CheckpointEvery; every > 0 {
+		perEpoch += sampler.Steps() / every
+	}
+	return perEpoch * (p.Spec.Epochs - epoch), nil
 }
 
 // ListEqualGPUs returns the GPUs of the most common type among those that gpus, a value of --gpus, selects. It warns of the others.

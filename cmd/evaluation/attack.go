@@ -32,7 +32,7 @@ type attackFlags struct {
 	session sessionFlags // the flags for the models, dataset and device
 	cluster cli.ClusterFlags
 
-	checkOnly bool
+	checkOnly, inputsOnly bool
 
 	// These are copied to Config only if set explicitly, since their defaults depend on the attack.
 	attacks                []string
@@ -85,6 +85,13 @@ func NewAttackCommand(e *cli.Env) *cobra.Command {
 		}
 		if o.checkOnly {
 			return adversarial.Check(c.Context(), o.Config)
+		}
+		if o.inputsOnly {
+			inputs, err := adversarial.ReadInputs(c.Context(), host, o.Config)
+			if err != nil {
+				return err
+			}
+			return e.PrintJSON(inputs)
 		}
 		result, err := adversarial.Run(c.Context(), host, o.Config)
 		if err != nil {
@@ -141,9 +148,12 @@ func (o *attackFlags) addFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.cluster.Coordinator, "coordinator", "", "run the attack on a cluster's workers, also while they train; comma-separated coordinator addresses as HOST:PORT; default: run locally")
 	cli.AddCredentialFlags(&o.cluster.Trust, f, cli.TokenHelp)
 	f.DurationVar(&o.cluster.Wait, "wait", 10*time.Second, "with --coordinator, how long to wait for a leader and for workers")
-	f.StringVar(&o.Request, grid.RequestFlag, "", "ID of a grid's attack, under which the run records the result")
+	f.StringVar(&o.Request, grid.RequestFlag, "", "hash of the flags of a grid's attack, with which the run records the result")
 	f.BoolVar(&o.checkOnly, grid.CheckFlag, false, "validate the flags of a grid's attack and exit")
-	f.Lookup(grid.RequestFlag).Hidden, f.Lookup(grid.CheckFlag).Hidden = true, true
+	f.BoolVar(&o.inputsOnly, grid.InputsFlag, false, "print the hashes of the inputs of a grid's attack and exit")
+	for _, name := range []string{grid.RequestFlag, grid.CheckFlag, grid.InputsFlag} {
+		f.Lookup(name).Hidden = true
+	}
 }
 
 // complete fills in the parts of Config that depend on which flags were set. With --coordinator it

@@ -59,8 +59,8 @@ func submitGrid(ctx context.Context, e *cli.Env, g *grid.Grid, c grid.ClusterCon
 	if result == nil && ctx.Err() != nil {
 		return exitcode.ErrDrained
 	}
-	if err == nil && g.HasAttacks() && !c.Watch && !c.DryRun {
-		fmt.Fprintln(e.Human(), "note: the attacks run when you repeat this command without --watch=false")
+	if err == nil && g.NeedsClient() && !c.Watch && !c.DryRun {
+		fmt.Fprintln(e.Human(), "note: attacks and later stages run when you repeat this command without --watch=false")
 	}
 	var source shell.Flags
 	source.Add("coordinator", c.Submit.Cluster.Coordinator)
@@ -91,14 +91,18 @@ func printGrid(e *cli.Env, r *grid.Result, source shell.Flags) error {
 	}
 	var rows [][]string
 	for i, run := range r.Runs {
-		row := []string{strconv.Itoa(i + 1), run.Name, run.State, fmt.Sprintf("%d/%d", run.Attacks, len(r.Attacks)), cmp.Or(run.Job, "-")}
+		row := []string{strconv.Itoa(i + 1), run.Name, run.State, fmt.Sprintf("%d/%d", run.Attacks, run.Attacks+run.MissingAttacks), cmp.Or(run.Job, "-")}
 		rows = append(rows, row[:len(heading)])
 	}
 	if err := cli.WriteTable(e.Stdout, heading, rows); err != nil {
 		return err
 	}
+	label := "for each run:"
+	if slices.ContainsFunc(r.Runs, func(run grid.RunStatus) bool { return run.Attacks+run.MissingAttacks < len(r.Attacks) }) {
+		label = "attack:"
+	}
 	for _, attack := range r.Attacks {
-		fmt.Fprintln(e.Human(), "for each run:", attack)
+		fmt.Fprintln(e.Human(), label, attack)
 	}
 	if slices.ContainsFunc(r.Runs, func(run grid.RunStatus) bool { return run.State != grid.StateMissing }) {
 		fmt.Fprintln(e.Human(), "Next:", shell.Command("mp runs table {} {...}", r.Grid, source))

@@ -68,6 +68,7 @@ func TestGridExpandsToNamedRuns(t *testing.T) {
 		{"list values", "grid: {std: [[1, 1, 1], [1, 0.5, 1]]}", "std1-1-1 std1-0.5-1"},
 		{"pair without braces", "grid: {size: [batch-size: 8]}", "batch-size8"},
 		{"alias", "grid: [{lr: 0.1, seed: &s [1, 2]}, {lr: 0.2, seed: *s}]", "lr0.1_seed1 lr0.1_seed2 lr0.2_seed1 lr0.2_seed2"},
+		{"stages", "grid: {seed: [3]}\nstages: [{name: a, epochs: 3}, {name: b, from-epoch: [1, 2]}, {init: a}]", "a_seed3 b_seed3_from-epoch1 b_seed3_from-epoch2 stage3_seed3"},
 		{"long", "grid: {label-smoothing: [0.125], weight-decay: [0.0005], batch-size: [16], seed: [7]}", "label-sng0.125_weight-y0.0005_batch-size16_seed7"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -83,6 +84,42 @@ func TestGridExpandsToNamedRuns(t *testing.T) {
 	}
 	if fspath.Exists(f.runs) {
 		t.Error("a dry run has created the runs directory")
+	}
+}
+
+func TestAttacksExpand(t *testing.T) {
+	t.Parallel()
+	f := newGridFixture(t)
+	for _, c := range []struct {
+		name, text string
+		want       []string
+		wantPerRun []int
+	}{
+		{
+			"axes", "attacks: [{eps: [1/255, 2/255], steps: [null, 3], mean: [0, 0, 0]}]",
+			[]string{"eps=1/255 mean=0,0,0", "eps=1/255 mean=0,0,0 steps=3", "eps=2/255 mean=0,0,0", "eps=2/255 mean=0,0,0 steps=3"}, []int{4},
+		},
+		{
+			"eps of training", "grid: [{adversarial: pgd, adv-eps: 2/255}, {adversarial: pgd, adv-norm: l2, adv-eps: 0.5}, {adversarial: none}]\n" +
+				"attacks: [{attack: pgd, eps: training}]",
+			[]string{"attack=pgd eps=2/255 norm=linf", "attack=pgd eps=0.5 norm=l2"}, []int{1, 1, 2},
+		},
+		{"one stage", "stages: [{name: a}, {name: b, epochs: 2}]\nattacks: [{attack: pgd, stage: b}]", []string{"attack=pgd"}, []int{0, 1}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			var result grid.Result
+			cmdtest.RunJSON(t, &result, append(f.write(t, c.text), "--dry-run")...)
+			if !slices.Equal(result.Attacks, c.want) {
+				t.Errorf("got %q, want %q", result.Attacks, c.want)
+			}
+			var perRun []int
+			for _, r := range result.Runs {
+				perRun = append(perRun, r.MissingAttacks)
+			}
+			if !slices.Equal(perRun, c.wantPerRun) {
+				t.Errorf("got %v attacks per run, want %v", perRun, c.wantPerRun)
+			}
+		})
 	}
 }
 
@@ -108,6 +145,22 @@ func TestInvalidGridStartsNoRun(t *testing.T) {
 		{"grid: {seed: [0, 1]}", "--seed=2", "both the grid and --seed"},
 		{"grid: {seed: [0, 1]}", "--resume=earlier", "cannot be used with --resume"},
 		{"grid: {seed: [0, 1]}", "--name=a--b", "single dashes"},
+		{"grid: {resume: [earlier]}", "", "no such run"},
+		{"stages: {epochs: 2}", "", "stages: expected a list"},
+		{"stages: [{name: a}, {name: a}]", "", "a name of its own"},
+		{"stages: [{name: a}, {lr: 0.1}]", "", "leaves nothing to train"},
+		{"stages: [{name: a}, {from-epoch: 2, epochs: 3}]", "", "trains epochs 1 to 1"},
+		{"stages: [{name: a}, {from-epoch: last}]", "", "number of completed epochs"},
+		{"stages: [{name: a}, {init: a, from-epoch: 1}]", "", "only to a stage that resumes"},
+		{"stages: [{name: a}, {init: b}]", "", "expected the name of an earlier stage"},
+		{"stages: [{init: b}, {name: b}]", "", "b is not an earlier stage"},
+		{"stages: [{seed: [0, 1]}, {seed: [0, 1], epochs: 2}]", "", "the seeds of the stage"},
+		{"stages: [{name: a}, {name: b, epochs: 2, adv-steps: 2}]", "", "of stage b"},
+		{"stages: [{name: a}, {epochs: 2}]", "--epochs=1", "both the grid and --epochs"},
+		{"attacks: [{attack: pgd, stage: a}]", "", "has this name"},
+		{"attacks: [{attack: pgd, eps: training}]", "", "needs a run with adversarial training"},
+		{"adversarial: pgd\nattacks: [{attack: pgd, eps: training, norm: l2}]", "", "remove norm"},
+		{fmt.Sprintf("attacks: [{seed: %s, steps: %[1]s, restarts: [1, 2]}]", ten), "", "at most 100"},
 		{"attacks: [{attack: pgd, data: nowhere}]", "", "data nowhere"},
 		{"attacks: [{attack: pgd, eps: 8}]", "", "8/255"},
 		{"attacks: [{attack: pgd, checkpoint: other}]", "", "remove checkpoint"},
@@ -146,6 +199,7 @@ func TestCommandsForOneJobRefuseAGrid(t *testing.T) {
 func FuzzGridFile(f *testing.F) {
 	f.Add("lr: 0.1")
 	f.Add("grid: {a: [{lr: &x [1, 2]}, {hyperparameters: {b: *x}}], exclude: {lr: 1}}\nattacks: [pgd, {attack: [a, b]}]")
+	f.Add("stages: [{name: a, seed: [0, 1]}, {from-epoch: [1, 2]}, {init: a}]\nattacks: [{stage: a, eps: [training, 1]}]")
 	f.Fuzz(func(t *testing.T, text string) {
 		file := filepath.Join(t.TempDir(), "study.yaml")
 		if err := os.WriteFile(file, []byte(text), 0o644); err != nil {

@@ -67,7 +67,7 @@ func NewSubmitCommand(e *cli.Env) *cobra.Command {
 				return "", err
 			}
 			if g != nil {
-				watch := outcome.watch || g.HasAttacks() && !c.Flags().Changed("watch")
+				watch := outcome.watch || g.NeedsClient() && !c.Flags().Changed("watch")
 				return "", submitGrid(c.Context(), e, g, grid.ClusterConfig{Submit: config, Runs: cli.RunsDir(c), Watch: watch, DryRun: dryRun})
 			}
 			plan, err := launch.Prepare(c.Context(), config.Host, request)

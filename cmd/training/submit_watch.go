@@ -26,7 +26,7 @@ type outcomeFlags struct{ watch, releaseWorkers bool }
 
 func (o *outcomeFlags) add(c *cobra.Command) {
 	c.Flags().BoolVar(&o.watch, "watch", false,
-		"follow the job until it ends; the exit code is 1 if it fails, and 85 if this command is interrupted, which does not stop the job; on by default for a grid with attacks")
+		"follow the job until it ends; the exit code is 1 if it fails, and 85 if this command is interrupted, which does not stop the job; on by default for a grid with attacks or stages")
 	c.Flags().BoolVar(&o.releaseWorkers, "release-workers", false,
 		"if the submission fails, record a cancelled job under --key, so that the workers with that --job-key exit")
 }

@@ -24,11 +24,16 @@ import (
 // grid whose runs are named SELECTOR--LABELS.
 func Match[T any](selector string, candidates []T, names func(T) []string) []T {
 	return slices.DeleteFunc(slices.Clone(candidates), func(c T) bool {
-		return !slices.ContainsFunc(names(c), func(name string) bool {
-			matches, _ := path.Match(selector, name) // a malformed pattern matches nothing
-			return name != "" && (matches || name == selector || strings.HasPrefix(name, selector+"--"))
-		})
+		return !slices.ContainsFunc(names(c), func(name string) bool { return matchesName(selector, name) })
 	})
+}
+
+func matchesName(selector, name string) bool {
+	if name == "" {
+		return false
+	}
+	matches, _ := path.Match(selector, name) // a malformed pattern matches nothing
+	return matches || name == selector || strings.HasPrefix(name, selector+"--")
 }
 
 // ReadLocal reads the runs and the outputs of attacks that selectors name. A selector is the path of a run, of a
@@ -57,7 +62,7 @@ func ReadLocal(parent string, selectors []string) (runs []*Run, outputs []Attack
 	if len(dirs) == 0 {
 		return nil, nil, badinput.New("no runs in " + parent + ": pass their directories, --runs or --coordinator")
 	}
-	distinct := groupBy(dirs, resolvePath)
+	distinct := groupBy(dirs, fspath.Resolve)
 	runs = make([]*Run, len(distinct))
 	var readers errgroup.Group
 	readers.SetLimit(runtime.GOMAXPROCS(0))
@@ -108,14 +113,4 @@ func listRunDirs(parent string) (dirs []string) {
 		}
 	}
 	return dirs
-}
-
-func resolvePath(dir string) string {
-	if absolute, err := filepath.Abs(dir); err == nil {
-		dir = absolute
-	}
-	if target, err := filepath.EvalSymlinks(dir); err == nil {
-		return target
-	}
-	return dir
 }

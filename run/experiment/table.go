@@ -130,7 +130,7 @@ func prepareRuns(runs []*Run) []*Run {
 func NewTable(runs []*Run, c Config) (*Table, error) {
 	b := newBuilder(c)
 	t := &b.table
-	runs = prepareRuns(runs)
+	runs = b.applyGridPlans(prepareRuns(runs))
 	for _, r := range runs {
 		b.addNotes(r, r.notes...)
 		if r.options == nil {

@@ -9,11 +9,12 @@ import (
 // The keys that make a job file a grid; see package grid.
 const (
 	GridKey    = "grid"
+	StagesKey  = "stages"
 	AttacksKey = "attacks"
 )
 
-// IsGridKey reports whether key is GridKey or AttacksKey.
-func IsGridKey(key string) bool { return key == GridKey || key == AttacksKey }
+// IsGridKey reports whether key is GridKey, StagesKey or AttacksKey.
+func IsGridKey(key string) bool { return key == GridKey || key == StagesKey || key == AttacksKey }
 
 // CommonOptions is like File, but also accepts a grid, of which it sets the options that all runs share.
 func CommonOptions(name string, content []byte) Layer {

@@ -148,7 +148,7 @@ func setEntry(s *Spec, entry *ast.MappingValueNode, anchors map[string]string) e
 	if IsGridKey(key) {
 		return fmt.Errorf("%q makes it a grid, but a single job is expected here: pass the file to `mp train` or `mp submit` (see `mp help experiments`)", key)
 	}
-	keys := []string{GridKey, AttacksKey}
+	keys := []string{GridKey, StagesKey, AttacksKey}
 	for _, o := range Options() {
 		if o.Name != key {
 			keys = append(keys, o.Name)

@@ -12,9 +12,12 @@ import (
 
 	"mp/coordinator/server"
 	"mp/internal/badinput"
+	"mp/internal/rundir"
+	"mp/internal/transfer"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/run/experiment"
+	"mp/run/result"
 )
 
 // concurrentReads hides the latency of the small downloads of ReadRuns.
@@ -105,4 +108,34 @@ func (d download) isReachable(ctx context.Context) bool {
 		_, err := c.Jobs(ctx, &mppb.JobsRequest{})
 		return err
 	}) == nil
+}
+
+// AddRecord adds a record to the run of o.Job, without downloading that.
+func AddRecord(ctx context.Context, o Options, record result.Record) error {
+	dir, err := os.MkdirTemp("", "mp-record-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	if err := record.Write(dir); err != nil {
+		return err
+	}
+	paths, err := rundir.List(os.DirFS(dir))
+	if err != nil {
+		return err
+	}
+
+	leader, err := o.Cluster.Client(ctx)
+	if err != nil {
+		return err
+	}
+	defer leader.Close()
+	ctx, cancel := transfer.WithIdleTimeout(ctx, o.Cluster.Wait)
+	defer cancel()
+	for _, path := range paths {
+		if err := uploadRecord(ctx, leader, &mppb.FileName{Job: o.Job, Path: path}, dir); err != nil {
+			return client.TranslateError(err)
+		}
+	}
+	return nil
 }

@@ -20,6 +20,10 @@ func (ev *evaluation) drawsSheets() bool {
 
 // recordInRun stores the result in the attacked run. A failure is an error only with Config.Request.
 func (ev *evaluation) recordInRun(ctx context.Context, r *Result) error {
+	if err := ev.completeRequest(ctx); err != nil {
+		return err
+	}
+
 	hasLabels := !slices.ContainsFunc(ev.session.Images, func(m eval.Image) bool { return m.Label < 0 })
 	if ev.run.Dir == "" || !hasLabels {
 		if ev.Request != "" {

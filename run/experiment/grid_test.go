@@ -1,0 +1,48 @@
+package experiment
+
+import (
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"mp/run/result"
+)
+
+func TestNewestGridPlanSelectsTheRuns(t *testing.T) {
+	const old, kept, missing = "g--lr1-0000000a", "g--lr2-0000000b", "g--lr3-0000000c"
+	parent := t.TempDir()
+	for i, plan := range []result.GridPlan{{Runs: []string{old}}, {Runs: []string{kept, missing}}} {
+		name := plan.Runs[0]
+		r := newTestRun(t, parent, name, "name: "+name+", lr: 0."+name[5:6])
+		check(t, result.Record{Time: time.Unix(int64(1+i), 0), Grid: &plan}.Write(r.dir))
+	}
+
+	for _, c := range []struct {
+		name, selectors                 string
+		counted, superseded, notTrained []string
+	}{
+		{"all runs", "", []string{kept}, []string{old}, []string{missing}},
+		{"grid", "g", []string{kept}, []string{old}, []string{missing}},
+		{"folder", parent, []string{kept}, []string{old}, []string{missing}},
+		{"pattern", "g--lr[12]*", []string{kept}, []string{old}, nil},
+		{"one run", kept, []string{kept}, nil, nil},
+		{"superseded run by name", old + " " + kept, []string{old, kept}, nil, nil},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			selectors := strings.Fields(c.selectors)
+			table := readTable(t, parent, Config{Selectors: selectors}, selectors...)
+			formatName := func(e ExcludedRun) string { return filepath.Base(e.Run) }
+			if got := collect(table.Rows, func(r Row) string { return filepath.Base(r.Runs[0].Run) }); !slices.Equal(got, c.counted) {
+				t.Errorf("counted %v, want %v", got, c.counted)
+			}
+			if got := collect(table.Superseded, formatName); !slices.Equal(got, c.superseded) {
+				t.Errorf("superseded %v, want %v", got, c.superseded)
+			}
+			if got := collect(table.Excluded, formatName); !slices.Equal(got, c.notTrained) {
+				t.Errorf("excluded %v, want %v", got, c.notTrained)
+			}
+		})
+	}
+}
