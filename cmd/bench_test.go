@@ -15,6 +15,7 @@ import (
 
 	"mp/app/bench"
 	"mp/internal/exitcode"
+	"mp/run/result"
 	"mp/test/cmdtest"
 	"mp/test/testenv"
 )
@@ -60,6 +61,19 @@ func TestBenchStepProfile(t *testing.T) {
 	}
 	if code, _, stderr := cmdtest.Run("bench", "step", "--profile", "--workers", "2"); code != exitcode.BadInput || !strings.Contains(stderr, "leave --workers out") {
 		t.Errorf("with --workers: %d, %s", code, stderr)
+	}
+}
+
+func TestBenchConvChecksGivenShapes(t *testing.T) {
+	var got result.Convolution
+	cmdtest.RunJSON(t, &got, strings.Fields("bench conv --check-only --threads 1 --kernel-size 2,13 --stride 3 --padding 4 --in-channels 5 --out-channels 6")...)
+
+	var shapes []string
+	for _, check := range got.Checks {
+		shapes = append(shapes, check.ConvShape.String())
+	}
+	if want := []string{"5->6 k2 s3 p4 12x13", "5->6 k13 s3 p4 16x17"}; !slices.Equal(shapes, want) {
+		t.Errorf("checked %q, want %q", shapes, want)
 	}
 }
 

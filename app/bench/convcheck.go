@@ -100,7 +100,8 @@ func newConvProblem(s *ops.Scope, o ConvOptions, shape result.ConvShape) *convPr
 	return p
 }
 
-// drawTensor returns uniform values between -1 and 1.
+// drawTensor returns uniform values between -0.8 and 1.2. With a mean of 0, a long sum could cancel out, and its
+// rounding would count as a large relative error.
 func (p *convProblem) drawTensor(s *ops.Scope, sizes ...int) (t hostTensor) {
 	for _, size := range sizes {
 		t.shape = append(t.shape, int64(size))
@@ -108,7 +109,7 @@ func (p *convProblem) drawTensor(s *ops.Scope, sizes ...int) (t hostTensor) {
 
 	t.values = make([]float64, ops.Numel(t.shape))
 	for i := range t.values {
-		t.values[i] = 2*p.random.Float64() - 1
+		t.values[i] = 2*p.random.Float64() - 0.8
 	}
 	copy(t.values, ops.Values[float64](s, p.upload(s, t, p.dtype))) // rounds them
 	return t

@@ -8,6 +8,7 @@ import (
 	"mp/internal/rundir"
 	"mp/ops"
 	"mp/run/job"
+	"mp/run/metrics/tensorboard"
 	"mp/run/result"
 )
 
@@ -76,5 +77,5 @@ func storeConv(dir string, c result.Convolution, question string) error {
 	if err := record.Write(dir); err != nil {
 		return fmt.Errorf("store the result in %s: %w", dir, err)
 	}
-	return nil
+	return tensorboard.ShowResults(dir)
 }

@@ -23,7 +23,8 @@ func newBenchConvCommand(e *cli.Env) *cobra.Command {
 		Short: "Check the custom convolution, and compare its time and memory with PyTorch's",
 		Long: "conv first checks the output of --conv own, and the gradients of input, weight and bias, for every combination of\n" +
 			"--kernel-size, --stride, --padding, --in-channels and --out-channels. It compares all elements with libtorch's, and 64 of each\n" +
-			"tensor with central differences or the defining sum in float64. A mismatch exits with 1. RUN stores the results for its report.\n\n" +
+			"tensor with central differences or the defining sum in float64. A mismatch exits with 1. RUN stores the results for its report.\n" +
+			"The limits are 1,000 combinations, 2^24 elements in a tensor, and 2^32 multiplications in a pass of two small images.\n\n" +
 			"It then measures the forward and backward passes of SimpleNet's convolutions at 128 x 128 with --conv own, with libtorch, and\n" +
 			"for 3 x 3 kernels with Winograd's algorithm, the default. As in training, the first layer computes no input gradient. Times and\n" +
 			"ratios are medians over the rounds. A layer's memory is the peak of its tensors, without libtorch's workspace. The last rows\n" +
@@ -52,11 +53,11 @@ func newBenchConvCommand(e *cli.Env) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.IntSliceVar(&o.Shapes.KernelSizes, "kernel-size", []int{1, 3, 7}, "kernel sizes to check, 1 to 64")
-	f.IntSliceVar(&o.Shapes.Strides, "stride", []int{1, 2}, "strides to check, 1 to 64")
-	f.IntSliceVar(&o.Shapes.Paddings, "padding", []int{0, 3}, "paddings to check, 0 to 64")
-	f.IntSliceVar(&o.Shapes.InChannels, "in-channels", []int{3, 16}, "numbers of input channels to check, 1 to 4096")
-	f.IntSliceVar(&o.Shapes.OutChannels, "out-channels", []int{8}, "numbers of output channels to check, 1 to 4096")
+	f.IntSliceVar(&o.Shapes.KernelSizes, "kernel-size", []int{1, 3, 7}, "kernel sizes to check, 1 to 64 pixels")
+	f.IntSliceVar(&o.Shapes.Strides, "stride", []int{1, 2}, "strides to check, 1 to 64 pixels")
+	f.IntSliceVar(&o.Shapes.Paddings, "padding", []int{0, 3}, "paddings to check, 0 to 64 pixels")
+	f.IntSliceVar(&o.Shapes.InChannels, "in-channels", []int{3, 16}, "each number of input channels to check, 1 to 4096")
+	f.IntSliceVar(&o.Shapes.OutChannels, "out-channels", []int{8}, "each number of output channels to check, 1 to 4096")
 	f.BoolVar(&o.CheckOnly, "check-only", false, "do not measure time and memory")
 	f.IntVar(&o.Batch, "batch-size", 64, "images per measured pass")
 	f.IntVar(&o.Repetitions, "repetitions", 7, "rounds of measurements")

@@ -17,6 +17,7 @@ func unmarked() map[string][]string {
 		"its callers wrap it together with job.ErrConfig": {"protocol/trust.ErrToken", "protocol/trust.ErrSecret", "protocol/trust.ErrRefused"},
 		"it ends a loop, and is never returned":           {"internal/textfile.ErrStop"},
 		"its caller ignores the file":                     {"data/layout/reading.ErrYOLOFile"},
+		"it reports a bug, not bad input":                 {"app/bench.ErrConvMismatch"},
 		"a retry may succeed":                             {"internal/atomicfile.ErrBusy", "internal/transfer.ErrChecksum"},
 		"it fails a request, not the process": {
 			"coordinator/files.ErrBadName", "coordinator/files.ErrCheckpointExists", "coordinator/files.ErrOffset", "coordinator/files.ErrBusy", "run/web.ErrRefused",
