@@ -183,7 +183,7 @@ func (b *builder) identifyTeacher(n network.Network, m *method.Method, classes [
 	if m.UsesTeacherLogits() {
 		b.host.warn(b.formatOrderWarning(n))
 	}
-	n, err := train.AdaptTeacher(n, train.TeacherUseOf(m, *s, classes))
+	n, err := train.AdaptTeacher(b.numberClasses(n), train.TeacherUseOf(m, *s, classes))
 	if err != nil {
 		return err
 	}

@@ -277,10 +277,11 @@ func (r *Root) listExisting() (existing map[data.Split][]data.Entry, absent inve
 }
 
 func (r *Root) formatSummary() []string {
+	classes := r.ClassNames()
 	existing, absent := r.listExisting()
 	lines := []string{
 		fmt.Sprintf("%-12s%s", titleLayout, r.summary.Layout),
-		"classes     " + fmt.Sprintf("%d: %s", len(r.classes), plain.JoinTruncated(r.classes, naming.MaxListedNames)),
+		"classes     " + fmt.Sprintf("%d: %s", len(classes), plain.JoinTruncated(classes, naming.MaxListedNames)),
 	}
 	if entries, ok := existing[data.Train]; ok {
 		lines = append(lines, "training    "+r.describeClassSizes(entries))
@@ -300,7 +301,7 @@ func (r *Root) formatSummary() []string {
 		notes = slices.Concat(notes, r.noteMultiFrame(entries))
 		for i, at := range slices.Compact([]int{0, len(entries) / 2, len(entries) - 1}) {
 			if e := entries[at]; e.Label >= 0 {
-				lines = append(lines, fmt.Sprintf("%-12s%s: %s", []string{"examples", "", ""}[i], e.Name, r.classes[e.Label]))
+				lines = append(lines, fmt.Sprintf("%-12s%s: %s", []string{"examples", "", ""}[i], e.Name, classes[e.Label]))
 			}
 		}
 	}

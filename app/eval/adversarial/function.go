@@ -196,6 +196,7 @@ func (ev *evaluation) adaptTeacher(all []*function) (err error) {
 	}
 	in := s.Networks[0].Transform.Input
 	use := train.TeacherUse{Classes: s.Classes, Channels: in.Channels, Size: in.Size, Logits: slices.ContainsFunc(all, (*function).UsesTeacherLogits)}
+	t.Classes = s.SpellClasses(t.Classes)
 	if t.Network, err = train.AdaptTeacher(t.Network, use); err != nil {
 		return err
 	}

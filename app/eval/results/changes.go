@@ -51,12 +51,13 @@ func readLogs(dir string) (start metrics.Start, validations []metrics.Validation
 
 // compareWithPack describes how the names and labels of the images differ from those in p, or returns "".
 func compareWithPack(p *pack.Pack, source *imageSource) string {
+	classes := source.session.SpellClasses(p.Classes())
 	trained := map[string]string{} // class by name
 	for i := range p.Len() {
-		trained[p.Name(i)] = p.Classes()[p.Label(i)]
+		trained[p.Name(i)] = classes[p.Label(i)]
 	}
 	for _, skipped := range p.Skipped() {
-		trained[skipped.Name] = p.Classes()[skipped.Label]
+		trained[skipped.Name] = classes[skipped.Label]
 	}
 	added, relabeled, kept := 0, 0, map[string]bool{}
 	for _, m := range source.images {

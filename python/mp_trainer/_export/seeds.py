@@ -14,7 +14,7 @@ from torch import Tensor, nn
 
 from .graph import ExportError
 
-# The metadata key that lists the seeds, and the prefix of their tensors; see model/GRAPH.md.
+# The metadata key that lists the seeds, and the prefix of their tensors; see docs/file-formats.md.
 SEEDS = "mp.seeds"
 
 _MAX_SEEDS = 100
