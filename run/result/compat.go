@@ -96,8 +96,14 @@ func listOutputs(files fs.FS) (names []string) {
 			}
 		}
 	}
-	redirected, _ := fs.Glob(files, rundir.ReportFolder+"/attack?*.json") // the pattern is valid
-	return append(names, redirected...)
+
+	entries, _ := fs.ReadDir(files, rundir.ReportFolder)
+	for _, entry := range entries {
+		if isRedirected, _ := path.Match("attack?*.json", entry.Name()); isRedirected {
+			names = append(names, path.Join(rundir.ReportFolder, entry.Name()))
+		}
+	}
+	return names
 }
 
 func hasFile(files fs.FS, name string) bool {
