@@ -26,7 +26,7 @@ func commonFlags() map[string]string {
 		"attack":        "checkpoint attack eps norm steps targeted images surrogate out save batch-size device",
 		"explain":       "checkpoint method class against images scores out batch-size device",
 		"export":        "weights model val-size scale mean std opset end-to-end python",
-		"report":        "out data no-compute images bundle device",
+		"report":        "out text data no-compute images bundle code device",
 		"ui":            "runs http token data weights device",
 		"coordinator":   "listen id peers data-dir runs serve-data checkpoints http token",
 		"worker":        "coordinator token data gpu cpu threads listen name",

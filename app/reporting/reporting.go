@@ -95,6 +95,9 @@ func Write(ctx context.Context, o Options) (Result, error) {
 	}
 	result.Remarks = append(result.Remarks, request.Text.Remarks...)
 	result.Remarks = append(result.Remarks, document.Remarks...)
+	if o.Bundle != "" && o.Code == "" {
+		result.Remarks = append(result.Remarks, "The bundle has no code/: add your source with `--code DIR`.")
+	}
 
 	if err := errors.Join(writeRendered(result.HTML, document.HTML), writeRendered(result.PDF, document.PDF)); err != nil {
 		return Result{}, err

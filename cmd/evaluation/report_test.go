@@ -186,6 +186,7 @@ func TestReportRejectsInvalidInput(t *testing.T) {
 		{[]string{dir, "--images", "-1"}, "no value may be negative"},
 		{[]string{dir, "--bundle", "x.tar"}, "must end in .zip"},
 		{[]string{dir, "--bundle", "x.zip", "--code", dir}, "contains no source"},
+		{[]string{dir, "--text", "none.md"}, "--text: open none.md"},
 		{[]string{dir, "--out", "report.go"}, "is a file"},
 	} {
 		code, stdout, stderr := cmdtest.Run(append([]string{"report"}, c.args...)...)

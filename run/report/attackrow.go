@@ -97,7 +97,7 @@ func (a attackRow) differingSettings(b attackRow) []string {
 
 // title returns the attack's name, with whatever distinguishes it from a plain attack on the best weights.
 func (a attackRow) title() string {
-	text := a.Attack
+	text := a.Attack + a.describeCourseOptions()
 	switch goal, _ := a.Settings["goal"].(string); goal {
 	case "", "untargeted":
 	case "random", "least-likely":
@@ -124,6 +124,16 @@ func (a attackRow) title() string {
 		text += " (" + a.variant + ")"
 	}
 	return text
+}
+
+// describeCourseOptions returns a suffix for the options of the course's attack that are not its defaults.
+func (a attackRow) describeCourseOptions() (suffix string) {
+	options, _ := a.Settings["course"].(string)
+	names := map[string]string{"target most": ", most likely target", "fixed true": ", fixed target", "ascend true": ", ascending"}
+	for option := range strings.SplitSeq(options, ", ") {
+		suffix += names[option]
+	}
+	return suffix
 }
 
 // digestPrefixLen is the number of characters shown of a digest.

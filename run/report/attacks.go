@@ -126,7 +126,25 @@ func (b *builder) addAttackCurves(r *Run) {
 	for _, curve := range r.curves {
 		plots = append(plots, curve.plot(b.ofRun(r))...)
 	}
+	for i, p := range plots {
+		plots[i].caption += listPoints(p.lines)
+	}
 	b.addPlotsInPairs(plots...)
+}
+
+// listPoints returns the values of short curves, so that a write-up can quote them.
+func listPoints(lines chart.Lines) (text string) {
+	const maxPoints = 10
+	for _, c := range lines.Curves {
+		var values []string
+		for _, p := range c.Points {
+			values = append(values, fmt.Sprintf("%.1f %% at %.4g", p[1], p[0]))
+		}
+		if len(values) <= maxPoints {
+			text += fmt.Sprintf(" %s: %s.", c.Name, strings.Join(slices.Compact(values), ", "))
+		}
+	}
+	return text
 }
 
 // plot returns one plot for each norm and unit of eps.
@@ -135,7 +153,7 @@ func (c attackCurve) plot(ofRun string) (plots []linePlot) {
 		return nil
 	}
 	if c[0].Eps == c[1].Eps {
-		caption := fmt.Sprintf("Accuracy under attack by steps%s, on %s.", ofRun, formatCount(c[0].Images, "image"))
+		caption := fmt.Sprintf("Accuracy under attack%s by steps, on %s.", ofRun, formatCount(c[0].Images, "image"))
 		if !slices.ContainsFunc(c, func(p attackRow) bool { return p.formatEps() != c[0].formatEps() }) {
 			caption += " Eps is " + c[0].formatEps() + "."
 		}
@@ -152,7 +170,7 @@ func (c attackCurve) plot(ofRun string) (plots []linePlot) {
 		scales[label] = append(scales[label], p)
 	}
 
-	caption := fmt.Sprintf("Accuracy under attack by eps%s%s, on %s.", c[0].resolution().Suffix(), ofRun, formatCount(c[0].Images, "image"))
+	caption := fmt.Sprintf("Accuracy under attack%s by eps%s, on %s.", ofRun, c[0].resolution().Suffix(), formatCount(c[0].Images, "image"))
 	for _, label := range slices.Sorted(maps.Keys(scales)) {
 		scale := 1.
 		if label == scaledEps {

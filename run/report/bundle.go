@@ -104,7 +104,7 @@ func walkSources(folder fs.FS, skipped func(name, reason string), use func(name 
 			return nil
 		}
 		info, err := d.Info()
-		if err != nil || !isSource(base, name) {
+		if err != nil || !isSource(base, name) || isWrittenReport(folder, name) {
 			return err
 		}
 		reason := "it is not a regular file"
@@ -142,6 +142,15 @@ func isSource(base, name string) bool {
 		return false // dataset index files
 	}
 	return slices.ContainsFunc(sourceSuffixes(), func(end string) bool { return strings.HasSuffix(base, end) })
+}
+
+// isWrittenReport reports whether name is the page of an --out, which may contain local paths.
+func isWrittenReport(folder fs.FS, name string) bool {
+	if path.Base(name) != "report.html" {
+		return false
+	}
+	_, err := fs.Stat(folder, path.Join(path.Dir(name), "report.pdf"))
+	return err == nil
 }
 
 func hasGoFiles(f fs.FS, dir string) bool {

@@ -28,6 +28,7 @@ func TestBundle(t *testing.T) {
 		".git/config", "build/lib/x.go", "train.pack", "train.txt", "categories.txt", "images/a.txt",
 		"runs/r/metrics.jsonl", "runs/r/job.yaml", "mine/metrics.jsonl", "mine/job.yaml",
 		"model.safetensors", "simplenet.pth.tar", "worker.log", "mp", "picture.jpg", "miniplaces/val.txt",
+		"write-up/report.html", "write-up/report.pdf",
 	}, keep...) {
 		code[name] = file
 	}

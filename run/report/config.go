@@ -32,6 +32,14 @@ func (b *builder) addChosenOptions() {
 		t.Rows = append(t.Rows, []string{r.Name, r.modelName(), r.option("recipe"), strings.Join(b.listChosenOptions(r), ", ")})
 	}
 	b.add(dropEmptyColumns(t))
+
+	for _, r := range b.runs {
+		for _, parent := range r.parents {
+			if isDirect := !strings.Contains(parent.Path, "."); isDirect {
+				b.add(paragraphf("%s was %s.", r.Name, r.displayText(parent.String())))
+			}
+		}
+	}
 }
 
 func (b *builder) listChosenOptions(r *Run) (chosen []string) {

@@ -136,7 +136,7 @@ func (b *builder) convolutionPair() (custom, library *Run) {
 				continue
 			}
 			differ := len(b.listDifferences(x, y))
-			if differ < fewest {
+			if differ <= fewest {
 				custom, library, fewest = x, y, differ
 			}
 		}

@@ -109,7 +109,7 @@ func (b *builder) checkCourseAttacks() {
 			return a.Attack != courseAttack && a.Settings["goal"] != "least-likely"
 		})
 		for _, p := range points {
-			hasImages = hasImages || p.sheet.File != "" || p.Clean1 == 0 // a sheet shows only correct images
+			hasImages = hasImages || p.sheet.File != ""
 			variesSteps = variesSteps || p.Steps != points[0].Steps
 			variesEps = variesEps || p.Eps != points[0].Eps
 		}

@@ -20,7 +20,8 @@ func (r *Run) describeFit() (figures, verdict string) {
 	figures = fmt.Sprintf("in epoch %d, training top-1 is %s %% and validation top-1 is %s %%.", v.Epoch, formatPercent(e.Top1), formatPercent(v.Top1))
 
 	// These measure training accuracy on other inputs, and may count an image several times.
-	if r.isAdversarial() || r.option("training-method") != "" {
+	hasOtherInputs := r.isAdversarial() || r.option("training-method") != "" || r.option("extra-data") != ""
+	if hasOtherInputs || cmp.Or(r.option("sampling"), "uniform") != "uniform" {
 		return figures, ""
 	}
 	images := int(math.Round(e.ImagesPerSecond * e.Seconds)) // exact, also if Seconds is extrapolated

@@ -1,7 +1,6 @@
 package report
 
 import (
-	"cmp"
 	"fmt"
 	"math"
 	"path/filepath"
@@ -239,7 +238,7 @@ func (b *builder) addEvaluationTable() {
 			if m.Top5 != nil && r.showsTop5() {
 				top5 = formatPercent(*m.Top5)
 			}
-			conditions := append([]string{cmp.Or(m.Conditions, m.describeImages())}, m.Warnings...)
+			conditions := append([]string{m.describeConditions()}, m.Warnings...)
 			t.Rows = append(t.Rows, []string{r.Name, formatPercent(m.Top1), newAccuracy(m.Top1, m.Images).formatInterval(), top5,
 				r.displayText(strings.Join(conditions, "; warning: "))})
 		}

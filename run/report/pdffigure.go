@@ -126,12 +126,13 @@ func (s *typesetter) drawImage(name string, x, y, w, h float64) {
 	s.pdf.ImageOptions(name, x, y, w, h, false, fpdf.ImageOptions{}, 0, "")
 }
 
-// imageBlockSize fits an image to the text width and half a page, at no more than one point per
-// pixel.
+// imageBlockSize fits an image to the text width, at no more than one point per pixel. It takes at most half a page,
+// unless it would become too narrow to read.
 func (s *typesetter) imageBlockSize(p ImageBlock) (w, h float64) {
-	const maxHeight = 310
-	scale := min(textWidth/float64(p.Image.Width), maxHeight/float64(p.Image.Height), 1)
-	return float64(p.Image.Width) * scale, float64(p.Image.Height) * scale
+	const halfPage, fullPage, readableWidth = 310, 620, 300
+	w, h = float64(p.Image.Width), float64(p.Image.Height)
+	scale := min(textWidth/w, max(halfPage/h, readableWidth/w), fullPage/h, 1)
+	return w * scale, h * scale
 }
 
 // imageBlockHeight returns the height of an image with its caption.

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"unicode/utf8"
+
+	"mp/internal/fonts"
 )
 
 // style is the typography of a paragraph.
@@ -20,6 +22,18 @@ type fragment struct {
 	text  string
 	span  Span
 	width float64
+}
+
+// canAppend reports whether a word can be drawn together with f. One character that the Go fonts lack changes the
+// font of an entire fragment, but right-to-left text must stay in one to be reordered.
+func (f fragment) canAppend(word string, sp Span) bool {
+	if f.span != sp {
+		return false
+	}
+	_, isCovered := fonts.Normalize(f.text)
+	_, isWordCovered := fonts.Normalize(word)
+	hasRightToLeft := !isCovered && fonts.EmbedInLTR(f.text) != f.text
+	return isCovered == isWordCovered || hasRightToLeft
 }
 
 // setFont selects the font and text colour.
@@ -85,8 +99,9 @@ func (s *typesetter) wrapLines(spans []Span, st style, width float64) [][]fragme
 	}
 	put := func(word string, sp Span) {
 		w := stringWidth(s.pdf, word)
-		if n := len(line); n > 0 && line[n-1].span == sp {
+		if n := len(line); n > 0 && line[n-1].canAppend(word, sp) {
 			line[n-1].text += word
+			w = stringWidth(s.pdf, line[n-1].text) - line[n-1].width
 			line[n-1].width += w
 		} else {
 			line = append(line, fragment{word, sp, w})

@@ -44,6 +44,20 @@ func (r *Run) readResults() {
 	}
 	nameVariants(r.attacks)
 	r.addTabulatedWorstCases(tabulated)
+	r.warnAboutChangedImages()
+}
+
+// warnAboutChangedImages compares attacks on a complete split with the report's own evaluation of it. The store does
+// not read the dataset, so it misses an edit until a command is repeated.
+func (r *Run) warnAboutChangedImages() {
+	e := r.evaluation
+	for _, a := range r.attacks {
+		isComplete := a.dataset == "" && a.Settings["split_images"] == float64(a.Images)
+		isSameSplit := e != nil && a.Settings["split"] == e.Split && a.Images == e.Images
+		if isComplete && isSameSplit && a.Settings["images_sha256"] != e.Data {
+			r.warnf("The attack %s used other images or labels than this report's evaluation: if the dataset has changed, repeat it.", a.Attack)
+		}
+	}
 }
 
 // warnAboutReplacedResults counts the results that are no longer current, unless they were measured again.
@@ -135,15 +149,26 @@ type measured struct {
 
 // describeImages returns text such as "40 test images, with the last weights".
 func (m measured) describeImages() string {
-	text := formatCount(m.Images, "image")
-	if m.Split != "" {
-		text = describeImages(result.Source{Images: m.Images, Split: m.Split})
+	if m.Split == "" {
+		return formatCount(m.Images, "image") + m.describeSource()
 	}
+	return describeImages(result.Source{Images: m.Images, Split: m.Split}) + m.describeSource()
+}
+
+func (m measured) describeConditions() string {
+	if m.Conditions == "" {
+		return m.describeImages()
+	}
+	return m.Conditions + m.describeSource()
+}
+
+// describeSource returns a suffix for any other than the run's own dataset and best weights.
+func (m measured) describeSource() (suffix string) {
 	if m.Dataset != "" {
-		text += " of " + m.Dataset
+		suffix += ", from " + m.Dataset
 	}
 	if m.Weights == checkpoint.WeightsLast {
-		text += ", with the last weights"
+		suffix += ", with the last weights"
 	}
-	return text
+	return suffix
 }

@@ -150,3 +150,17 @@ func TestMissingPartsOfTheCourseAreListed(t *testing.T) {
 		"No run of SimpleNet", "vision transformer", "fine-tuned ResNet-18", "adversarial training",
 		"images of the course's attack", "more steps", "smaller eps", "No authors", "No discussion")
 }
+
+func TestAttackOnChangedLabelsGetsAWarning(t *testing.T) {
+	for digest, want := range map[string]int{"same": 0, "corrected": 1} {
+		row, err := decodeAttackRow([]byte(`{"images": 8, "settings": {"split": "val", "split_images": 8, "images_sha256": "same"}}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		r := Run{attacks: []attackRow{row}, evaluation: &result.Evaluation{Source: result.Source{Split: "val", Images: 8, Data: digest}}}
+		r.warnAboutChangedImages()
+		if len(r.Warnings) != want {
+			t.Errorf("%s labels: got warnings %q, want %d", digest, r.Warnings, want)
+		}
+	}
+}

@@ -18,6 +18,7 @@ import (
 	"mp/internal/rundir"
 	"mp/run"
 	"mp/run/checkpoint"
+	"mp/run/experiment"
 	"mp/run/metrics"
 	"mp/run/result"
 )
@@ -30,6 +31,7 @@ type Run struct {
 	options         yaml.MapSlice
 	start           *metrics.Start // the latest
 	startTime       time.Time      // zero if unknown
+	parents         []experiment.Parent
 	resumes         int
 	roundingChanged bool // a worker logged metrics.TopicRounding
 
@@ -92,6 +94,7 @@ func newRun(in Input) (*Run, error) {
 	if epochs := coverage.Incomplete(); epochs != "" {
 		r.warnf("The metrics of some steps of %s are missing from `%s`.", epochs, rundir.MetricsFile)
 	}
+	r.parents = experiment.ReadRun(experiment.Source{Dir: in.Directory}).Parents()
 	r.readResults()
 	return r, nil
 }
@@ -203,7 +206,9 @@ func (r *Run) option(name string) string {
 			continue
 		}
 		value := valueText(item.Value)
-		if r.portable && filepath.IsAbs(value) {
+		isDownload := (name == "init" || name == "model") && r.option("pretrained") != "" // in this machine's cache
+		hidesPath := r.portable || isDownload
+		if hidesPath && filepath.IsAbs(value) {
 			value = filepath.Base(value)
 		}
 		return value

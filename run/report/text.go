@@ -51,6 +51,9 @@ func ReadText(path string) (Text, error) {
 
 var frontMatter = regexp.MustCompile(`^\s*---\s*\n[\w-]+:`)
 
+// nonBreakingMarker matches the start of a heading or list item as pasted from a word processor.
+var nonBreakingMarker = regexp.MustCompile(`(?m)^( *(?:#+|[-*+]|\d+\.))\x{a0}`)
+
 // parseText converts Markdown whose images are relative to dir.
 func parseText(content []byte, dir string) (Text, error) {
 	source, err := textfile.Decode(content)
@@ -65,6 +68,7 @@ func parseText(content []byte, dir string) (Text, error) {
 		return Text{}, fmt.Errorf(`YAML front matter is not supported: start with "# Title", and list the authors under "## Authors"`)
 	}
 
+	source = nonBreakingMarker.ReplaceAllString(source, "$1 ")
 	c := &converter{source: []byte(source), dir: dir}
 	text := c.splitIntoParts(parseMarkdown(c.source))
 	text.extractAuthors()

@@ -72,7 +72,8 @@ func TestTextIsPlacedByHeading(t *testing.T) {
 
 func TestTextEncodingsAreEquivalent(t *testing.T) {
 	_, want := documentWithText(t, sampleText)
-	for _, source := range []string{"\ufeff" + sampleText, strings.ReplaceAll(sampleText, "\n", "\r\n"), layouttest.UTF16LE(sampleText)} {
+	for _, source := range []string{"\ufeff" + sampleText, strings.ReplaceAll(sampleText, "\n", "\r\n"), layouttest.UTF16LE(sampleText),
+		strings.ReplaceAll(sampleText, "# ", "#\u00a0")} {
 		if _, got := documentWithText(t, source); !reflect.DeepEqual(got, want) {
 			t.Errorf("%.20q: got %+v, want %+v", source, got, want)
 		}
@@ -185,4 +186,9 @@ func FuzzTextKeepsWords(f *testing.F) {
 			wantText(t, fmt.Sprint(text), w)
 		}
 	})
+}
+
+func TestSymbolDoesNotChangeTheFontOfItsLine(t *testing.T) {
+	d, _ := documentWithText(t, "w1 ∇ w2")
+	wantText(t, drawnText(t, d), "w1", "w2")
 }
