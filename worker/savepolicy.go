@@ -108,5 +108,8 @@ func (v *viewRun) saveAfterEpoch() error {
 	if isRequested || v.saves.canAfford(v.runProgress(), time.Now()) {
 		return v.saveCheckpoint(v.view)
 	}
+	if isRerun := v.spec().Replay != ""; isRerun { // The verified run may have afforded this checkpoint.
+		return v.digestCurrentState()
+	}
 	return nil
 }

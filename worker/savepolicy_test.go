@@ -48,12 +48,13 @@ func TestExpensiveCheckpointsAreSkippedUnlessRequested(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		change func(*job.Spec)
-		first  int // epoch with a checkpoint
+		first  int // epoch with a logged state
 	}{
 		"default":             {func(*job.Spec) {}, 10},
 		"keep-checkpoints":    {func(s *job.Spec) { s.KeepCheckpoints = 5 }, 7},
 		"checkpoint-every":    {func(s *job.Spec) { s.CheckpointEvery = 1000 }, 1},
 		"checkpoint-interval": {func(s *job.Spec) { s.CheckpointInterval = "1m" }, 1},
+		"rerun by mp verify":  {func(s *job.Spec) { s.Replay = "99/99/0" }, 1},
 		"early-stop":          {func(s *job.Spec) { s.EarlyStop = 2 }, 3},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -69,7 +70,7 @@ func TestExpensiveCheckpointsAreSkippedUnlessRequested(t *testing.T) {
 			}
 			first := sink.events[slices.IndexFunc(sink.events, func(e metrics.Event) bool { return e.State != nil })]
 			if first.State.Epoch != c.first {
-				t.Errorf("the first checkpoint is of epoch %d, want %d", first.State.Epoch, c.first)
+				t.Errorf("the first logged state is of epoch %d, want %d", first.State.Epoch, c.first)
 			}
 			best, err := checkpoint.Read(r.Checkpoint)
 			if err != nil {

@@ -90,7 +90,7 @@ func (r *recording) rerun(ctx context.Context, x *span, o Options, dir string, p
 }
 
 // rerunPositions returns the job option that makes a rerun log its state wherever the run recorded
-// one, and stop at the span's end. It omits the states that the job logs anyway, because a job's
+// one, and stop at the span's end. It omits the states that a rerun logs anyway, because a job's
 // size is limited.
 func (x *span) rerunPositions() string {
 	var all []string
