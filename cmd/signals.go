@@ -8,17 +8,16 @@ import (
 	"time"
 )
 
-// signalGracePeriod is how long repeated signals count as part of the first. `timeout` signals a
-// process and its group a few milliseconds apart, and Slurm signals both a batch job and its job
-// steps.
+// signalGracePeriod is how long repeated interrupts count as part of the first. `timeout` signals a
+// process and its group a few milliseconds apart.
 const signalGracePeriod = 2 * time.Second
 
-// notifyShutdown returns a context that is cancelled by the first termination signal. Further
-// signals are ignored for signalGracePeriod; after that, one other than SIGHUP kills the process, even if it has
-// not saved a checkpoint. stop releases the signal handler.
+// notifyShutdown returns a context that is cancelled by the first termination signal. After signalGracePeriod,
+// an interrupt kills the process, even if it has not saved a checkpoint. Other signals never do, because
+// schedulers repeat them. stop releases the signal handler.
 func notifyShutdown(ctx context.Context) (shutdown context.Context, stop func()) {
 	// Schedulers announce a time limit with SIGUSR1 or SIGUSR2, as Slurm's --signal does.
-	handled := []os.Signal{os.Interrupt, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGUSR2}
+	handled := []os.Signal{syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGUSR2}
 	// Losing the terminal or the reader of a pipe must not kill a process that is saving, so these
 	// signals stay caught, and a write fails with an error instead. Unlike an ignored signal, a
 	// caught one has its default action in child processes.
@@ -30,12 +29,14 @@ func notifyShutdown(ctx context.Context) (shutdown context.Context, stop func())
 	}
 	ctx, stopWaiting := context.WithCancel(ctx)
 	signals := make(chan os.Signal, 1)
-	signal.Notify(signals, handled...)
+	signal.Notify(signals, append(handled, os.Interrupt)...)
+	repeated := make(chan os.Signal, 1)
+	signal.Notify(repeated, handled...)
 	shutdown, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		defer signal.Stop(signals) // restores the default action, which terminates the process
+		defer signal.Stop(signals) // restores the default action of an interrupt, which terminates the process
 		select {
 		case <-signals:
 			cancel()
@@ -53,5 +54,6 @@ func notifyShutdown(ctx context.Context) (shutdown context.Context, stop func())
 		cancel()
 		stopWaiting()
 		<-done
+		signal.Stop(repeated)
 	}
 }

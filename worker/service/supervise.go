@@ -57,7 +57,7 @@ func superviseChild(ctx context.Context, c process.Config, log *slog.Logger) (er
 	c.Files = []*os.File{childEnd}
 	s := process.Supervisor{
 		Config: c, OnFailure: func(text string, _ []string) { log.Warn(text) },
-		Grace: math.MaxInt64, // a checkpoint over a slow link can take long; a second signal kills both processes
+		Grace: math.MaxInt64, // a checkpoint over a slow link can take long; a second interrupt kills both processes
 		Joined: func() bool {
 			_ = joins.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
 			n, _ := joins.Read(make([]byte, 1))
