@@ -135,7 +135,7 @@ func (c *Coordinator) redirectIfStale(ctx context.Context, job string) error {
 	}
 
 	leader, _ := c.Leader()
-	isLeaderless := leader == "" && c.elapsed()-time.Duration(c.lastApplied.Load()) > c.timeouts.Gather
+	isLeaderless := leader == "" && c.elapsed()-time.Duration(c.lastApplied.Load()) > c.timeouts.Reply
 	if isKnown && isLeaderless {
 		return nil
 	}

@@ -25,6 +25,7 @@ func (m Machine) listTimeouts() []Finding {
 		{"settle", t.Settle, "how long a new job waits for more workers once it has enough"},
 		{"gather", t.Gather, "how long after the last join a job waits for more workers, if they determine its shards, precision or threads"},
 		{"expect", t.Expect, "maximum wait of such a job, including for the workers of mp coordinator --expect-workers"},
+		{"reply", t.Reply, "time for a worker to report whether it has a job's dataset"},
 		{"join every", t.JoinEvery, "minimum interval before a view change that only adds workers"},
 		{"deal every", t.RebalanceEvery, "minimum interval before a view change that only rebalances shards"},
 		{"state wait", t.StateWait, "time to wait for a worker with the training state before loading a checkpoint"},

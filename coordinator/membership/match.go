@@ -221,7 +221,7 @@ func (p *peer) datasetFor(j *Job) *Dataset {
 }
 
 // dataFit returns a worker's fitness for a job, considering only the dataset. want is the job's
-// dataset. A worker has the Gather timeout to reply to the job's need; after that it is unsuitable.
+// dataset. A worker has the Reply timeout to reply to the job's need; after that it is unsuitable.
 func (l *Leader) dataFit(now time.Duration, p *peer, j *Job, want *Dataset) fitness {
 	switch d := p.datasetFor(j); {
 	case d != nil && isSameDataset(want, d):
@@ -230,7 +230,7 @@ func (l *Leader) dataFit(now time.Duration, p *peer, j *Job, want *Dataset) fitn
 		return fitNone
 	case !slices.ContainsFunc(p.needs, func(n Need) bool { return n.Job == j.ID }):
 		return fitEventually
-	case now < p.needsAt+l.config.Timeouts.Gather:
+	case now < p.needsAt+l.config.Timeouts.Reply:
 		return fitPending
 	}
 	return fitNone

@@ -12,6 +12,7 @@ type TimeoutConfig struct {
 	Settle         time.Duration // time that a new job with enough workers waits for more
 	Gather         time.Duration // time after the last join that a job with automatic options waits for more workers
 	Expect         time.Duration // upper limit of that wait, and of the waits for expected or restarting workers
+	Reply          time.Duration // time for a worker to report whether it has a dataset, and for an election to end
 	JoinEvery      time.Duration // minimum age of a view that is replaced only to add workers
 	RebalanceEvery time.Duration // minimum age of a view that is replaced only to rebalance shards
 	StateWait      time.Duration // time for a worker with the training state to reconnect before the job rolls back
@@ -22,6 +23,9 @@ type TimeoutConfig struct {
 	Drain          time.Duration // time that a leaving worker waits to be released, extended while saving makes progress
 }
 
+// maxGather limits the waits for workers that may never come. Unlike a timeout, such a wait always elapses.
+const maxGather = 10 * time.Second
+
 // Timeouts derives all timeouts from failAfter. At 1 s, a killed worker is detected immediately and
 // a silent one after 1.0 to 1.1 s.
 func Timeouts(failAfter time.Duration) TimeoutConfig {
@@ -31,8 +35,9 @@ func Timeouts(failAfter time.Duration) TimeoutConfig {
 		Election:       failAfter / 2,
 		Grace:          2 * failAfter,
 		FaultWait:      failAfter / 20,
-		Settle:         failAfter / 2,
-		Gather:         5 * failAfter,
+		Settle:         min(failAfter/2, maxGather),
+		Gather:         min(5*failAfter, maxGather),
+		Reply:          5 * failAfter,
 		Expect:         30 * failAfter,
 		JoinEvery:      failAfter,
 		RebalanceEvery: 5 * failAfter,
