@@ -40,6 +40,9 @@ func checkReleasedOutput[T any](t *testing.T, name string, args ...string) {
 	var got, want T
 	readReleasedOutput(t, name, &want)
 	cmdtest.RunJSON(t, &got, args...)
+	if table, ok := any(&got).(*experiment.Table); ok {
+		cmdtest.RemoveTableAdditions(table)
+	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("mp %v: got %+v, want the release's %+v", args, got, want)
 	}

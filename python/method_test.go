@@ -9,7 +9,7 @@ import (
 
 func TestTrainingMethods(t *testing.T) {
 	python := testenv.Python(t)
-	if out, err := exec.Command(python, "test_method.py").CombinedOutput(); err != nil {
+	if out, err := exec.Command(python, "-m", "unittest", "test_method.py", "test_method_code.py").CombinedOutput(); err != nil {
 		t.Errorf("%v: %s", err, out)
 	}
 }

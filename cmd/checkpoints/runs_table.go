@@ -3,23 +3,19 @@ package checkpoints
 import (
 	"cmp"
 	"fmt"
-	"slices"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"mp/app/admin/fetch"
 	"mp/cmd/cli"
-	"mp/internal/badinput"
 	"mp/internal/plain"
-	"mp/internal/rundir"
 	"mp/run/experiment"
 )
 
 func newTableCommand(e *cli.Env) *cobra.Command {
 	var config experiment.Config
-	var cluster cli.ClusterFlags
-	var parent, format string
+	var source runSource
+	var format string
 	c := &cobra.Command{
 		Use:   "table [NAME|DIR...]",
 		Short: "Print clean and robust accuracy, averaged over seeds",
@@ -34,16 +30,16 @@ func newTableCommand(e *cli.Env) *cobra.Command {
 			if err := cmp.Or(experiment.CheckFormat(format), config.Validate()); err != nil {
 				return err
 			}
+			isLocal, err := source.isLocal(e, c, args)
+			if err != nil {
+				return err
+			}
+
 			var runs []*experiment.Run
-			hasRunsFlag := c.Flags().Changed("runs") && e.AppliedEnvVar("runs") == ""
-			namesLocalRuns := hasRunsFlag || slices.ContainsFunc(args, rundir.Is)
-			switch {
-			case cluster.Coordinator == "", namesLocalRuns && e.AppliedEnvVar("coordinator") != "":
-				runs, config.Outputs, err = experiment.ReadLocal(parent, args)
-			case hasRunsFlag:
-				err = badinput.New("--runs cannot be used with --coordinator: for one table of both, download the jobs with `mp jobs fetch`")
-			default:
-				runs, err = fetch.ReadRuns(c.Context(), cluster.Target, args)
+			if isLocal {
+				runs, config.Outputs, err = experiment.ReadLocal(source.parent, args)
+			} else {
+				runs, err = fetch.ReadRuns(c.Context(), source.cluster.Target, args)
 			}
 			if err != nil {
 				return err
@@ -64,10 +60,7 @@ func newTableCommand(e *cli.Env) *cobra.Command {
 	f.Lookup("columns").Annotations = map[string][]string{cli.FlagChoices: experiment.ColumnChoices()}
 	f.StringSliceVar(&config.Attacks, "attack", nil, "comma-separated attacks whose results count; default: all")
 	f.StringVar(&config.Weights, "weights", "", "weights whose results count: best or last; default: all that were attacked, else best")
-	f.StringVar(&parent, "runs", cli.DefaultRuns, "directory in which runs are looked up by name")
-	f.StringVar(&cluster.Coordinator, "coordinator", "", "read the jobs of a cluster; comma-separated coordinator addresses as HOST:PORT; default: read local runs")
-	cli.AddCredentialFlags(&cluster.Trust, f, cli.TokenHelp)
-	f.DurationVar(&cluster.Wait, "wait", 10*time.Second, "with --coordinator, how long to wait for a leader")
+	source.addFlags(f)
 	return c
 }
 

@@ -33,6 +33,7 @@ func TestReleasedGridStaysDone(t *testing.T) {
 	moved := strings.ReplaceAll(string(printed), `"runs/`, `"`+runs+"/")
 	mustSucceed(t, json.Unmarshal([]byte(moved), &want))
 	cmdtest.RunJSON(t, &got, "runs", "table", "seeds", "--runs", runs)
+	cmdtest.RemoveTableAdditions(&got)
 	if !reflect.DeepEqual(got, want) {
 		text, _ := json.Marshal(got)
 		t.Errorf("got the table %s, want %s", text, moved)

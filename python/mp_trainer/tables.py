@@ -9,14 +9,41 @@ from typing import Any, TypedDict, overload
 from .api import Model, Option, _path, _run
 
 Statistic = TypedDict("Statistic", {"mean": float, "std": float | None})
-RunResult = TypedDict(
-    "RunResult", {"run": str, "seed": int, "clean": float, "robust": float | None, "validation": float | None}
-)
 ExcludedRun = TypedDict("ExcludedRun", {"run": str, "state": str, "reason": str})
 Note = TypedDict("Note", {"text": str, "runs": list[str]})
 
 
-class Row(TypedDict):
+class Parent(TypedDict):
+    path: str
+    run: str
+    relation: str
+    weights: str
+    epoch: int
+    update: int
+    seed: int
+    sha256: str
+    options: dict[str, str]
+
+
+class _OptionalRunFields(TypedDict, total=False):
+    columns: dict[str, float]
+    parents: list[Parent]
+
+
+class RunResult(_OptionalRunFields):
+    run: str
+    seed: int
+    clean: float
+    robust: float | None
+    validation: float | None
+
+
+class _OptionalRowFields(TypedDict, total=False):
+    columns: dict[str, Statistic]
+    selection: str
+
+
+class Row(_OptionalRowFields):
     options: dict[str, str]
     images: str
     weights: str
@@ -31,7 +58,12 @@ class Row(TypedDict):
     excluded: list[ExcludedRun]
 
 
-class Table(TypedDict):
+class _OptionalTableFields(TypedDict, total=False):
+    columns: list[str]
+    superseded: list[ExcludedRun]
+
+
+class Table(_OptionalTableFields):
     options: list[str]
     implied_options: list[str]
     rows: list[Row]
@@ -48,6 +80,7 @@ def table(selection: Any = None, *, format: str | None = None, **options: Option
 
     selection is a run, a folder of runs, the name of a grid, or a list of these; by default, all runs.
     With format ("text", "csv", "markdown", "latex" or "json"), the result is a string.
+    columns="attack", "eps" or ["attack", "eps"] gives each its own column of robust accuracy.
     """
     selected: list[Any] = []
     if selection is not None:

@@ -14,10 +14,10 @@ import (
 // validation is logged.
 func (r *Run) describeSelection() (text string, usesValidation bool) {
 	v, ok := r.findValidation(checkpoint.WeightsBest)
-	if !ok && len(r.validations) == 0 {
+	if len(r.validations) == 0 {
 		return "", false
 	}
-	if !ok { // the run has kept its parent's best weights
+	if !ok || r.hasInheritedBest() { // another epoch shows the same rule
 		v = r.validations[len(r.validations)-1]
 	}
 
@@ -34,21 +34,32 @@ func (r *Run) describeSelection() (text string, usesValidation bool) {
 	return fmt.Sprintf("%s on the %d validation images", metric, v.Images), true
 }
 
+// hasInheritedBest reports whether the run's best checkpoint is the one that it took over from a resumed parent.
+func (r *Run) hasInheritedBest() bool {
+	best, ok := r.results.Checkpoint(checkpoint.WeightsBest)
+	parent, _ := r.findAncestor(parentPath)
+	return ok && parent.Relation == relationResume && len(r.validations) > 0 && best.Meta.Epoch < r.validations[0].Epoch
+}
+
 // noteSelection returns Row.Selection, and warns if the row reports the images that selected its weights. An attack
 // has its own warning for a test split on which the run has validated.
 func (b *builder) noteSelection(row []entry) string {
-	conditions := row[0][0].conditions
-	if conditions[weightsKey] != checkpoint.WeightsBest {
+	m := row[0][0]
+	if m.conditions[weightsKey] != checkpoint.WeightsBest {
 		return ""
 	}
 
+	reportsValidation := len(m.attacks) == 0 || m.attacks[0].split == "val"
 	var texts []string
 	for _, e := range row {
+		if e.run().hasInheritedBest() {
+			b.addNotes(e.run(), "no epoch beat the run that it continues, so its best weights are that run's; --weights last shows its own")
+		}
 		text, usesValidation := e.run().describeSelection()
 		if text != "" && !slices.Contains(texts, text) {
 			texts = append(texts, text)
 		}
-		if usesValidation && strings.HasSuffix(conditions[imagesKey], " of val") {
+		if usesValidation && reportsValidation {
 			b.addNotes(e.run(), "the reported validation images also selected the best weights, so the accuracy is optimistic; "+
 				"attack with --split test, or use --weights last")
 		}

@@ -24,16 +24,15 @@ func (e entry) run() *Run { return e[0].run }
 // key is equal for entries that may be averaged, so that all figures of a row are of the same seeds.
 func (e entry) key() string { return strings.Join(collect(e, measurement.key), "\n") }
 
-// splitThreat divides a threat model into the norm with eps, and the rest, such as "at 32 px".
-func splitThreat(threat string) (ball, rest string) {
-	ball, _, _ = strings.Cut(threat, " at ")
-	return ball, strings.TrimSpace(threat[len(ball):])
+// describeThreatWithoutBall returns text such as "eps at 32 px".
+func (a Attack) describeThreatWithoutBall() string {
+	return "eps" + a.conditions[threatKey][len(a.ball):]
 }
 
 // listEntries returns a finished run's worst cases.
 func (b *builder) listEntries(r *Run) []entry {
 	all := b.measure(r)
-	slices.SortFunc(all, func(a, b measurement) int { return cmp.Compare(a.key(), b.key()) })
+	slices.SortFunc(all, func(a, b measurement) int { return compareWords(a.key(), b.key()) })
 	if !slices.Contains(b.Columns, byEps) {
 		return collect(all, func(m measurement) entry { return entry{m} })
 	}
@@ -41,7 +40,7 @@ func (b *builder) listEntries(r *Run) []entry {
 	repetitions := map[string]int{} // a randomized model has a measurement for each attack
 	sets := groupBy(all, func(m measurement) string {
 		repetitions[m.conditions.key()]++
-		_, rest := splitThreat(m.conditions[threatKey])
+		rest := m.attacks[0].describeThreatWithoutBall()
 		return fmt.Sprint(m.conditions.without(threatKey).key(), rest, repetitions[m.conditions.key()])
 	})
 	return collect(sets, func(set []measurement) entry { return set })
@@ -56,9 +55,7 @@ type column struct {
 func (c column) title() string { return strings.TrimSpace(c.attack + " " + c.ball) }
 
 func compareColumns(a, b column) int {
-	byBall := slices.CompareFunc(strings.Fields(a.ball), strings.Fields(b.ball), compareValues)
-	isSeparator := func(r rune) bool { return strings.ContainsRune(" (),", r) }
-	return cmp.Or(byBall, slices.CompareFunc(strings.FieldsFunc(a.attack, isSeparator), strings.FieldsFunc(b.attack, isSeparator), compareValues))
+	return cmp.Or(compareWords(a.ball, b.ball), compareWords(a.attack, b.attack))
 }
 
 // computeResult returns the figures of an entry, and adds their columns to b.columns.
@@ -79,7 +76,7 @@ func (b *builder) computeResult(e entry, d describer) RunResult {
 	for _, m := range e {
 		ball := ""
 		if slices.Contains(b.Columns, byEps) {
-			ball, _ = splitThreat(m.conditions[threatKey])
+			ball = m.attacks[0].ball
 			add(column{ball: ball}, *m.result.Robust)
 			figures.Robust = nil // threat models have no common worst case
 		}
@@ -96,17 +93,13 @@ func (b *builder) computeResult(e entry, d describer) RunResult {
 // describeEntry omits what the titles of the columns per eps show.
 func (b *builder) describeEntry(e entry, d describer) Conditions {
 	c := d.describe(e[0])
-	if !slices.Contains(b.Columns, byEps) {
+	if !slices.Contains(b.Columns, byEps) || len(e[0].attacks) == 0 {
 		return c
 	}
 
-	_, c.Threat = splitThreat(c.Threat)
-	all := collect(e, d.describe)
-	if slices.ContainsFunc(all, func(other Conditions) bool { return other.Attacks != c.Attacks }) {
-		c.Attacks = strings.Join(collect(all, func(other Conditions) string {
-			ball, _ := splitThreat(other.Threat)
-			return ball + ": " + other.Attacks
-		}), "; ")
+	c.Threat = e[0].attacks[0].describeThreatWithoutBall()
+	if slices.ContainsFunc(e, func(m measurement) bool { return d.describe(m).Attacks != c.Attacks }) {
+		c.Attacks = strings.Join(collect(e, func(m measurement) string { return m.attacks[0].ball + ": " + d.describe(m).Attacks }), "; ")
 	}
 	return c
 }

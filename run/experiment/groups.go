@@ -26,10 +26,15 @@ func (g group) findStage(prefix string) (stage, bool) {
 }
 
 // isChosen reports whether the user set one of g.options.
-func (g group) isChosen(name string) bool {
+func (g group) isChosen(name string) bool { return g.findOrigin(name) == originUser }
+
+func (g group) findOrigin(name string) origin {
 	prefix, option := splitPrefix(name)
 	s, ok := g.findStage(prefix)
-	return ok && s.findOrigin(option) == originUser
+	if !ok {
+		return originDerived
+	}
+	return s.findOrigin(option)
 }
 
 var stagePrefix = regexp.MustCompile(`^((` + parentPath + `|` + teacherPath + `)\.)*`)

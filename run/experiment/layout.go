@@ -11,6 +11,7 @@ import (
 
 	"mp/internal/plain"
 	"mp/internal/table"
+	"mp/run/result"
 )
 
 const (
@@ -42,6 +43,7 @@ func (t *Table) layOut(mergesOptions bool) table.Layout {
 		s.addColumn(title, true, func(r Row) string { return r.Columns[title].format() })
 	}
 	s.addColumn("n", true, func(r Row) string { return strconv.Itoa(r.Count) })
+	s.addCondition(threatKey, func(r Row) string { return r.Threat }) // robust accuracy means nothing without it
 
 	options := newOptionPrinter(t.groups, t.Options)
 	if mergesOptions {
@@ -52,7 +54,9 @@ func (t *Table) layOut(mergesOptions bool) table.Layout {
 		}
 	}
 	for i, name := range conditionNames() {
-		s.addCondition(name, func(r Row) string { return r.list()[i] })
+		if name != threatKey {
+			s.addCondition(name, func(r Row) string { return r.list()[i] })
+		}
 	}
 	if slices.ContainsFunc(t.Rows, func(r Row) bool { return len(r.Excluded) > 0 }) {
 		s.addColumn("excluded", false, func(r Row) string { return countStates(r.Excluded) })
@@ -109,24 +113,30 @@ func (t *Table) ListWarnings() (lines []string) {
 		lines = append(lines, "Note on "+plain.JoinTruncated(note.Runs, maxNames)+": "+note.Text)
 	}
 	for _, same := range groupBy(t.Superseded, func(e ExcludedRun) string { return e.Reason }) {
-		lines = append(lines, "Superseded: "+plain.JoinTruncated(listRuns(same), maxNames)+": "+same[0].Reason)
+		lines = append(lines, "Superseded: "+strings.Join(listRuns(same), ", ")+": "+same[0].Reason)
 	}
 	return lines
 }
 
-var (
-	gridRunName = regexp.MustCompile(`^(.+?)--(?:(.*)-)?[0-9a-f]{8}$`) // GRID--LABELS-ID
-	seedLabel   = regexp.MustCompile(`(^|_)seed\d+`)
-)
+var seedLabel = regexp.MustCompile(`(^|_)seed\d+`)
 
-// label returns the run's --name or else its directory. For a grid's run it omits the seed and the ID.
+// label returns the run's --name or else its directory. A grid's run has the labels that its file gives it today,
+// without the seed and the ID.
 func (r *Run) label() string {
-	parts := gridRunName.FindStringSubmatch(r.spec.Name)
-	if parts == nil {
-		return cmp.Or(r.spec.Name, filepath.Base(r.name))
+	name := r.spec.Name
+	cell := result.ParseGridRun(name)
+	if cell.Grid == "" {
+		return cmp.Or(name, filepath.Base(r.name))
 	}
-	labels := strings.Trim(seedLabel.ReplaceAllString(parts[2], ""), "_")
-	return strings.TrimSuffix(parts[1]+"--"+labels, "--")
+	if plan := r.results.Plan; plan != nil {
+		if i := slices.IndexFunc(plan.Runs, func(planned string) bool { return strings.HasSuffix(planned, cell.ID) }); i >= 0 {
+			name = plan.Runs[i]
+		}
+	}
+
+	labels := strings.TrimSuffix(strings.TrimPrefix(name, cell.Grid+"--"), cell.ID)
+	labels = strings.Trim(seedLabel.ReplaceAllString(labels, ""), "_-")
+	return strings.TrimSuffix(cell.Grid+"--"+labels, "--")
 }
 
 // labelRuns names the runs of a row.

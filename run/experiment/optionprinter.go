@@ -14,7 +14,7 @@ type optionPrinter struct {
 	names       []string
 	isAmbiguous map[string]bool // by name: shortenOption would merge two values
 	needsAll    map[string]bool // by the text of the chosen options: several groups have it
-	isEdited    map[string]bool // by inputKey: the same name stands for several contents
+	isEdited    map[string]bool // by inputKey: inputs of the same name gave several values
 }
 
 func newOptionPrinter(groups []group, names []string) optionPrinter {
@@ -24,10 +24,8 @@ func newOptionPrinter(groups []group, names []string) optionPrinter {
 			return slices.ContainsFunc(same, func(g group) bool { return g.options[name] != same[0].options[name] })
 		}
 		p.isAmbiguous[name] = slices.ContainsFunc(groupBy(groups, func(g group) string { return shortenOption(name, g.options[name]) }), differ)
-		if !isHash(name) {
-			continue
-		}
-		for _, same := range groupBy(groups, func(g group) string { return g.inputKey(name) }) {
+		automatic := slices.DeleteFunc(slices.Clone(groups), func(g group) bool { return g.findOrigin(name) != originInput })
+		for _, same := range groupBy(automatic, func(g group) string { return g.inputKey(name) }) {
 			p.isEdited[same[0].inputKey(name)] = differ(same)
 		}
 	}
@@ -37,13 +35,15 @@ func newOptionPrinter(groups []group, names []string) optionPrinter {
 	return p
 }
 
-// inputKey identifies the input that a hash belongs to by its name.
-func (g group) inputKey(hash string) string {
-	prefix, option := splitPrefix(hash)
-	if names := namesByHash()[option]; names != nil {
-		return hash + " " + g.options[prefix+names[0]]
+// inputKey identifies an option of originInput, and the names of the inputs that it should follow from.
+func (g group) inputKey(name string) string {
+	prefix, option := splitPrefix(name)
+	causes := listCauses(option)
+	if isHash(option) {
+		paths := namesByHash()[option]
+		causes = paths[:min(len(paths), 1)]
 	}
-	return hash
+	return name + " " + g.options.keyOf(collect(causes, func(cause string) string { return prefix + cause }))
 }
 
 func (p optionPrinter) format(g group, name string) string {
@@ -53,7 +53,7 @@ func (p optionPrinter) format(g group, name string) string {
 	return shortenOption(name, g.options.format(name))
 }
 
-// listChosen returns the options that the user set for a group, and the hashes of edited inputs.
+// listChosen returns the options that the user set for a group, and those that reveal an edited input.
 func (p optionPrinter) listChosen(g group) []Option {
 	var all, chosen []Option
 	for _, name := range p.names {
@@ -61,8 +61,7 @@ func (p optionPrinter) listChosen(g group) []Option {
 			continue
 		}
 		all = append(all, Option{Name: name, Value: p.format(g, name)})
-		isEdit := isHash(name) && p.isEdited[g.inputKey(name)]
-		if isEdit || g.isChosen(name) {
+		if g.isChosen(name) || p.isEdited[g.inputKey(name)] {
 			chosen = append(chosen, all[len(all)-1])
 		}
 	}

@@ -56,9 +56,6 @@ type Run struct {
 // IsDone reports whether the run has finished training.
 func (r *Run) IsDone() bool { return r.state == jobstate.Done }
 
-// HasEnded reports whether the run's state can change only together with its files.
-func (r *Run) HasEnded() bool { return jobstate.HasEnded(r.state) || r.state == stateStopped }
-
 // NewUnreadableRun returns a run whose directory cannot be opened.
 func NewUnreadableRun(name string, err error) *Run {
 	return &Run{name: name, state: stateUnreadable, reason: err.Error()}
@@ -146,6 +143,9 @@ func (r *Run) findValidation(weights string) (metrics.Validation, bool) {
 		if isBestInLog || hasCheckpoint && v.Epoch == saved.Meta.Epoch {
 			return v, true
 		}
+	}
+	if weights == checkpoint.WeightsBest && r.hasInheritedBest() { // only the parent has logged it
+		return metrics.Validation{Epoch: saved.Meta.Epoch, Images: r.validations[0].Images, Top1: saved.Meta.BestTop1}, true
 	}
 	return metrics.Validation{}, false
 }

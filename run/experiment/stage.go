@@ -55,6 +55,11 @@ func kernelOptions() []string {
 	return strings.Fields("channels-last layers gpu-layers skip-gpu-check")
 }
 
+// usualValues returns the values that need no mention, of other options for which jobs do not record who set them.
+func usualValues() values {
+	return values{"conv": job.ConvLibrary, "recipe": job.RecipeBest, "precision": "fp32"}
+}
+
 func (s stage) findOrigin(name string) origin {
 	if parameter, ok := strings.CutPrefix(name, hyperparameterPrefix); ok {
 		return s.findHyperparameterOrigin(parameter)
@@ -74,7 +79,7 @@ func (s stage) findOrigin(name string) origin {
 		return originDerived
 	case s.isUnmarked(o):
 		return originInput
-	case o.IsZero(s.Spec), name == "conv" && s.Spec.Conv == job.ConvLibrary:
+	case o.IsZero(s.Spec), s.Options[name] == usualValues()[name]:
 		return originDerived
 	}
 	return originUser

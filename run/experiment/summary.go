@@ -35,14 +35,14 @@ func JoinOptions(options []Option) string {
 type Difference struct {
 	Name      string            `json:"name"`
 	Values    map[string]string `json:"values"`  // by run
-	IsImplied bool              `json:"implied"` // see Table.Implied
+	IsImplied bool              `json:"implied"` // it follows from the others
 }
 
 // Summarize returns the summary of each readable run, by name.
 func Summarize(runs []*Run) map[string]Summary {
 	runs = prepareRuns(runs)
 	groups := groupRuns(runs)
-	shown, _ := selectColumns(groups)
+	shown, _ := selectChoices(groups)
 	options := newOptionPrinter(groups, shown)
 	robust := listRobustAccuracies(runs)
 	showsSeeds := hasSeveralSeeds(runs)
@@ -61,6 +61,19 @@ func Summarize(runs []*Run) map[string]Summary {
 	return summaries
 }
 
+// selectChoices is selectColumns, but also shows the constants of a method that the user set.
+func selectChoices(groups []group) (shown, implied []string) {
+	shown, following := selectColumns(groups)
+	for _, name := range following {
+		if slices.ContainsFunc(groups, func(g group) bool { return g.isChosen(name) }) {
+			shown = append(shown, name)
+		} else {
+			implied = append(implied, name)
+		}
+	}
+	return shown, implied
+}
+
 func hasSeveralSeeds(runs []*Run) bool {
 	return slices.ContainsFunc(runs, func(r *Run) bool { return r.spec.Seed != runs[0].spec.Seed })
 }
@@ -71,7 +84,7 @@ func listRobustAccuracies(runs []*Run) map[*Run][]RobustAccuracy {
 	d := newDescriber(all)
 	sets := groupBy(all, measurement.key)
 	slices.SortFunc(sets, func(a, b []measurement) int {
-		return cmp.Or(cmp.Compare(len(b), len(a)), cmp.Compare(a[0].key(), b[0].key()))
+		return cmp.Or(cmp.Compare(len(b), len(a)), compareWords(a[0].key(), b[0].key()))
 	})
 
 	byRun := map[*Run][]RobustAccuracy{}
@@ -85,7 +98,7 @@ func listRobustAccuracies(runs []*Run) map[*Run][]RobustAccuracy {
 func CompareOptions(runs []*Run) []Difference {
 	runs = prepareRuns(runs)
 	groups := groupRuns(runs)
-	shown, implied := selectColumns(groups)
+	shown, implied := selectChoices(groups)
 	if hasSeveralSeeds(runs) {
 		shown = append(shown, "seed")
 	}

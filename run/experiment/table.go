@@ -194,7 +194,7 @@ func (b *builder) addNotes(r *Run, texts ...string) {
 // addGroup adds a row for each way in which the group's runs were measured, or else an empty one.
 func (b *builder) addGroup(g group) {
 	sets := groupBy(b.measureGroup(g), entry.key)
-	slices.SortFunc(sets, func(a, b []entry) int { return cmp.Compare(a[0].key(), b[0].key()) })
+	slices.SortFunc(sets, func(a, b []entry) int { return compareWords(a[0].key(), b[0].key()) })
 	for i, set := range sets {
 		sets[i] = keepNewest(set, entry.run)
 		b.measured = append(b.measured, sets[i][0]...)

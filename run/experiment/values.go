@@ -135,3 +135,9 @@ func collect[T, U any](items []T, get func(T) U) []U {
 	}
 	return all
 }
+
+// compareWords applies compareValues to each word, so that "linf 2/255" precedes "linf 16/255".
+func compareWords(a, b string) int {
+	isSeparator := func(r rune) bool { return r == ' ' || r == ')' }
+	return slices.CompareFunc(strings.FieldsFunc(a, isSeparator), strings.FieldsFunc(b, isSeparator), compareValues)
+}

@@ -268,7 +268,7 @@ func (s *Server) serveRun(w http.ResponseWriter, r *http.Request) {
 	}
 	snapshot := b.snapshot(s.queryCluster(r.Context(), name), readJob(dir), time.Now())
 	snapshot.Tables = availableTables(dir)
-	described := s.tableRuns.read(s.runs.runDirs, []Run{snapshot.Run})[0]
+	described := s.tableRuns.read(s.runs.runDirs, snapshot.Run)
 	snapshot.Chosen = cloneNonNil(described.ListChosen())
 	snapshot.Parents = described.Parents()
 	writeJSON(w, snapshot)

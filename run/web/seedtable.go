@@ -10,7 +10,9 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
+	"mp/internal/jobstate"
 	"mp/internal/rundir"
 	"mp/internal/table"
 	"mp/run/experiment"
@@ -20,6 +22,8 @@ import (
 type seedTable struct {
 	Layout table.Layout        `json:"layout"`
 	Curves []experiment.Curves `json:"curves"`
+
+	Superseded []experiment.ExcludedRun `json:"superseded,omitempty"`
 }
 
 // runComparison is the response of /api/table with a view: its figures and options for each run, without averaging.
@@ -41,7 +45,10 @@ func (s *Server) serveSeedTable(w http.ResponseWriter, r *http.Request) {
 		writeRunError(w, err)
 		return
 	}
-	runs := s.tableRuns.read(s.runs.runDirs, selected)
+	var runs []*experiment.Run
+	for _, listed := range selected {
+		runs = append(runs, s.tableRuns.read(s.runs.runDirs, listed))
+	}
 	s.tableRuns.forgetOthers(list.Runs)
 
 	switch view := query.Get("view"); view {
@@ -72,7 +79,9 @@ func writeSeedTable(w http.ResponseWriter, runs []*experiment.Run, query url.Val
 		w.Header().Set("Cache-Control", "no-store")
 		_, _ = io.WriteString(w, text) // fails only if the client has disconnected
 	default:
-		writeJSON(w, seedTable{Layout: t.Layout(), Curves: t.Curves()})
+		superseded := t.Superseded
+		t.Superseded = nil // the page has a section instead of notes
+		writeJSON(w, seedTable{Layout: t.Layout(), Curves: t.Curves(), Superseded: superseded})
 	}
 }
 
@@ -100,34 +109,38 @@ type tableRunCache struct {
 type stampedRun struct {
 	*experiment.Run
 	stamp string
+	time  time.Time // of reading
 }
 
-func (c *tableRunCache) read(dirs runDirs, listed []Run) (runs []*experiment.Run) {
+// maxUnfinishedAge limits how long an unfinished run is cached. It has no figures yet, and its logs may be long.
+const maxUnfinishedAge = time.Minute
+
+func (c *tableRunCache) read(dirs runDirs, r Run) *experiment.Run {
+	dir, err := dirs.open(r.Name)
+	if err != nil {
+		return experiment.NewUnreadableRun(r.Name, err)
+	}
+	defer dir.Close()
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	stamp := stampRun(dir, r)
+	cached := c.runs[r.Name]
+	mayBeStale := !jobstate.HasEnded(r.State) && time.Since(cached.time) > maxUnfinishedAge
+	if cached.stamp == stamp && !mayBeStale {
+		return cached.Run
+	}
+
+	source := experiment.Source{Name: r.Name, Dir: dirs.path(r.Name), Files: dir.FS()}
+	if r.Job != "" {
+		source.State = r.State
+		source.Reason = r.Reason
+	}
 	if c.runs == nil {
 		c.runs = map[string]stampedRun{}
 	}
-
-	for _, r := range listed {
-		dir, err := dirs.open(r.Name)
-		if err != nil {
-			runs = append(runs, experiment.NewUnreadableRun(r.Name, err))
-			continue
-		}
-		stamp := stampRun(dir, r)
-		if cached := c.runs[r.Name]; cached.stamp != stamp || !cached.HasEnded() {
-			source := experiment.Source{Name: r.Name, Dir: dirs.path(r.Name), Files: dir.FS()}
-			if r.Job != "" {
-				source.State = r.State
-				source.Reason = r.Reason
-			}
-			c.runs[r.Name] = stampedRun{Run: experiment.ReadRun(source), stamp: stamp}
-		}
-		dir.Close()
-		runs = append(runs, c.runs[r.Name].Run)
-	}
-	return runs
+	c.runs[r.Name] = stampedRun{Run: experiment.ReadRun(source), stamp: stamp, time: time.Now()}
+	return c.runs[r.Name].Run
 }
 
 // forgetOthers evicts the runs that no longer exist.
@@ -145,7 +158,11 @@ func (c *tableRunCache) forgetOthers(existing []Run) {
 // stampRun returns a string that changes when a run is resumed or attacked.
 func stampRun(dir *os.Root, r Run) string {
 	stamp := fmt.Appendf(nil, "%s/%s", r.Name, r.State)
-	for _, name := range append(rundir.LogFiles(), ".", rundir.JobFile, rundir.InputsFolder, rundir.CheckpointsFolder, rundir.ResultsFolder, rundir.AttacksFolder, rundir.ReportFolder) {
+	names := []string{".", rundir.JobFile, rundir.InputsFolder, rundir.CheckpointsFolder, rundir.ResultsFolder, rundir.AttacksFolder, rundir.ReportFolder}
+	if r.State != jobstate.Running {
+		names = append(names, rundir.LogFiles()...)
+	}
+	for _, name := range names {
 		if info, err := dir.Stat(name); err == nil {
 			stamp = fmt.Appendf(stamp, " %s %d %d", name, info.Size(), info.ModTime().UnixNano())
 		}

@@ -29,7 +29,7 @@ def hash_code(method: Callable[..., Any]) -> str:
     """
     parts: list[Any] = []
     if isinstance(method, functools.partial):
-        parts += [method.args, {key: value for key, value in method.keywords.items() if type(value) not in _SCALARS}]
+        parts += [*method.args, *(item for item in method.keywords.items() if not isinstance(item[1], _SCALARS))]
         method = method.func
     try:
         return hashlib.sha256("\n".join(_Walker(method).describe([method, *parts])).encode()).hexdigest()

@@ -7,7 +7,7 @@ import { matches, SortOrder } from './sorting.js';
 export const lastElement = path => path.split('/').findLast(Boolean) ?? path;
 
 // modelName shortens the path of a model file. A name such as OWNER/NAME is kept.
-export const modelName = model => (model.startsWith('/') ? lastElement(model) : model);
+export const modelName = model => (model.startsWith('/') ? lastElement(model) : model).replace(/\.safetensors$/, '');
 
 // latestTraining returns the means of a run's last epoch or, during the first, of its last steps.
 export const latestTraining = run => run.last_epoch ?? run.step;

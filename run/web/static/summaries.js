@@ -47,7 +47,7 @@ export function listOptions(summary) {
   }));
 }
 
-// describeParent returns text such as "first, update 3 (--resume)".
+// describeParent returns text such as "first, update 3 (resume)".
 export function describeParent(p) {
-  return `${p.run || 'another run'}, ${p.weights ? `${p.weights} epoch` : `update ${p.update}`} (--${p.relation})`;
+  return `${p.run || 'another run'}, ${p.weights ? `${p.weights} epoch` : `update ${p.update}`} (${p.relation})`;
 }

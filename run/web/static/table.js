@@ -25,6 +25,11 @@ function showTable({ rows: [head, ...body], numeric, notes: lines }) {
   put($('table-notes'), lines.map(line => el('p', {}, line)));
 }
 
+function showSuperseded(runs) {
+  $('superseded').hidden = runs.length === 0;
+  put($('superseded-rows'), runs.map(r => el('tr', {}, el('th', { scope: 'row' }, r.run), el('td', { class: 'wrap' }, r.reason))));
+}
+
 function showCurves() {
   const shown = groups.filter(g => chosen?.includes(g.label) ?? true).slice(0, dashes.length);
   $('groups').querySelectorAll('input').forEach((box, i) => {
@@ -43,9 +48,10 @@ function showCurves() {
 
 async function refresh() {
   try {
-    const { layout, curves } = await ask(`${root}api/table?${query}`);
+    const { layout, curves, superseded = [] } = await ask(`${root}api/table?${query}`);
     notes([]);
     showTable(layout);
+    showSuperseded(superseded);
     if (JSON.stringify(curves) !== JSON.stringify(groups)) {
       groups = curves;
       $('curves').hidden = groups.length === 0;
