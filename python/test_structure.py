@@ -371,7 +371,7 @@ class Seeds(Case):
             self.check_update(build_partly_pretrained(), torch.load(f"{seed}.pth")["state_dict"])
 
         table = json.loads(subprocess.check_output(["mp", "runs", "table", "--json"]))
-        self.assertEqual(len(table["rows"]), 1)
+        self.assertEqual([row["count"] for row in table["rows"]], [2])
 
     def test_an_export_repeats_and_restores_the_generator(self) -> None:
         state = torch.get_rng_state()
