@@ -62,8 +62,8 @@ func (o *oracle) settings(opts options, gpu bool) [][2]string {
 	if !gpu {
 		all = append(all, [2]string{"device", "cpu"})
 	}
-	if opts.earlyBest {
-		all = append(all, [2]string{"lr", "1e-6"}, [2]string{"freeze-stats", "true"}, [2]string{"best-metric", "top1"})
+	if opts.earlyBest { // Neither the accuracy nor the loss may improve.
+		all = append(all, [][2]string{{"lr", "1e-12"}, {"schedule", "constant"}, {"ema", "0"}, {"freeze-stats", "true"}, {"best-metric", "top1"}}...)
 	}
 	if opts.sumBits != 0 {
 		all = append(all, [2]string{"sum-bits", fmt.Sprint(opts.sumBits)})
