@@ -1,6 +1,9 @@
 package cmd
 
-import "slices"
+import (
+	"slices"
+	"strings"
+)
 
 // foreignFlag translates flags of other tools: Ultralytics, timm, torchvision, Lightning, transformers, attack
 // libraries and the course's program.
@@ -12,14 +15,15 @@ type foreignFlag struct {
 
 // listForeignFlags returns the rows for a command, in order of precedence. A row applies only if the command has its flag.
 func listForeignFlags(commandPath string) []foreignFlag {
-	switch commandPath {
-	case "mp train", "mp submit":
+	_, name, _ := strings.Cut(commandPath, " ")
+	switch name {
+	case "train", "submit":
 		return slices.Concat(foreignTrainingFlags(), foreignModelFlags(), foreignCommonFlags())
-	case "mp attack":
+	case "attack":
 		return slices.Concat(foreignAttackFlags(), foreignModelFlags(), foreignCommonFlags())
-	case "mp evaluate", "mp predict", "mp mistakes", "mp explain":
+	case "evaluate", "predict", "mistakes", "explain":
 		return slices.Concat(foreignModelFlags(), foreignCommonFlags())
-	case "mp export":
+	case "export":
 		return append(foreignCommonFlags(), foreignFlag{theirs: "format", note: "the extension of the output file selects the format"})
 	}
 	return foreignCommonFlags()
