@@ -157,4 +157,19 @@ func TestTenUnlikeRunsFitTheScreen(t *testing.T) {
 		p := browser.Visit(t, b, h.URL+"/runs/"+started+"tuned#configuration", screen)
 		waitForTexts(p, "#config div:first-child dd", started+"baseline, best epoch (init)")
 	})
+	t.Run("superseded", func(t *testing.T) {
+		const kept = "study--trades_adv-beta6_seed0-3fa9c1d2"
+		const dropped = "study--trades_adv-beta6_seed1-77b0e4a5"
+		plan := result.Record{Time: testStart(), Grid: &result.GridPlan{Runs: []string{kept}}}
+		mustSucceed(t, plan.Write(dir(kept)))
+
+		p := browser.Visit(t, b, h.URL+"/table?run=study", screen)
+		waitForTexts(p, "#results td.num", "80.00|48.00|1")
+		waitForTexts(p, "#superseded-rows th", started+dropped)
+		for _, format := range []string{"text", "markdown", "latex", "json"} {
+			if _, text := get(t, h.URL+"/api/table?run=study&format="+format); !strings.Contains(text, "77b0e4a5") {
+				t.Errorf("the superseded run is missing from\n%s", text)
+			}
+		}
+	})
 }

@@ -7,9 +7,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"mp/run"
 	"mp/run/checkpoint"
@@ -133,9 +136,16 @@ func (o RunOptions) listRuns() ([]Run, error) {
 
 func (o RunOptions) addSummaries(all []Run) {
 	runs := make([]*experiment.Run, len(all))
+	var readers errgroup.Group
+	readers.SetLimit(runtime.GOMAXPROCS(0))
 	for i, r := range all {
-		runs[i] = experiment.ReadRun(experiment.Source{Name: r.Name, Dir: filepath.Join(o.Dir, r.Name)})
+		readers.Go(func() error {
+			runs[i] = experiment.ReadRun(experiment.Source{Name: r.Name, Dir: filepath.Join(o.Dir, r.Name)})
+			return nil
+		})
 	}
+	_ = readers.Wait() // none fails
+
 	summaries := experiment.Summarize(runs)
 	for i, r := range all {
 		all[i].Summary = summaries[r.Name]

@@ -4,9 +4,11 @@ import { dash, percent } from './format.js';
 import { ask, el, root } from './page.js';
 
 const refreshMilliseconds = 5000; // no event announces the result of an attack
+const idleFactor = 10; // with many runs, polling must not take the CPU from training
 
 // watchSummaries calls onChange with the response of /api/table for a view, and again whenever that changes.
 export async function watchSummaries(view, names, onChange, previous) {
+  const start = performance.now();
   let current = previous;
   try {
     if (!document.hidden || previous === undefined) {
@@ -18,7 +20,8 @@ export async function watchSummaries(view, names, onChange, previous) {
   } catch {
     // The page reports a lost connection and missing runs itself.
   }
-  setTimeout(watchSummaries, refreshMilliseconds, view, names, onChange, current);
+  const delay = Math.max(refreshMilliseconds, idleFactor * (performance.now() - start));
+  setTimeout(watchSummaries, delay, view, names, onChange, current);
 }
 
 const describeConditions = r => [r.threat, r.attacks, `${r.weights} weights`, `images: ${r.images}`, r.evaluation].filter(Boolean).join('; ');
