@@ -66,8 +66,8 @@ func defaultClaims() []defaultClaim {
 		{"course", "--name cnn # {epochs} epochs", "scenes --recipe course --model simplenet"},
 		{"course", "the window transformer, {epochs} epochs", "scenes --recipe course --model simplevit"},
 		{"course", "--name resnet # {epochs} epochs", "scenes --recipe course --model resnet18"},
-		{"course", "the finetune recipe, {epochs} epochs", finetune},
-		{"course", "--name best # {model}", "scenes"},
+		{"course", "fine-tuning takes {epochs} epochs", finetune},
+		{"course", "--name best trains the built-in {model}", "scenes"},
 	}
 }
 
