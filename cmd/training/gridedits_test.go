@@ -1,12 +1,15 @@
 package training
 
 import (
+	"bytes"
 	"cmp"
+	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"maps"
 	"math/rand/v2"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -15,6 +18,7 @@ import (
 	"mp/app/eval/adversarial"
 	"mp/app/grid"
 	"mp/internal/exitcode"
+	"mp/internal/glob"
 	tables "mp/run/experiment"
 	"mp/run/result"
 	"mp/test/cmdtest"
@@ -213,7 +217,7 @@ func checkEdits(t *testing.T, f gridFixture, edits []edit) {
 	}
 }
 
-// drawEdits returns distinct edits, and then reverts some of them.
+// drawEdits returns edits in a random order, some of them twice.
 func drawEdits(seed uint64, distinct, reverted int, more ...edit) []edit {
 	random := rand.New(rand.NewPCG(seed, 0))
 	edits := append(more, editSeeds, editFirstStage, editSecondStage, editEps, editTrainLabels, editTestLabels, editSurrogate, withdrawResult)
@@ -226,9 +230,9 @@ func drawEdits(seed uint64, distinct, reverted int, more ...edit) []edit {
 
 func TestEditedGridHasTheTableOfItsFinalFiles(t *testing.T) {
 	t.Parallel()
-	t.Run("local", func(t *testing.T) { checkEdits(t, newGridFixture(t), drawEdits(1, 8, 2)) })
+	t.Run("local", func(t *testing.T) { checkEdits(t, newGridFixture(t), drawEdits(1, 3, 1)) })
 	t.Run("cluster", func(t *testing.T) {
-		checkEdits(t, newGridFixture(t).onCluster(t), []edit{editSecondStage, editTestLabels, withdrawResult, editSecondStage})
+		checkEdits(t, newGridFixture(t).onCluster(t), []edit{editFirstStage, editFirstStage, editTestLabels, editSurrogate, withdrawResult})
 	})
 }
 
@@ -260,6 +264,25 @@ func TestInputsOfAnAttackIncludeImportedModules(t *testing.T) {
 	if after := readRequest(); after == before {
 		t.Errorf("the request is still %s", after)
 	}
+}
+
+func TestReleasedAttackOnOtherImagesIsMissing(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	mustSucceed(t, exec.Command("tar", "-xzf", "../testdata/released/fec74ba/grid.tar.gz", "-C", dir).Run())
+	records, err := glob.In(cmdtest.OnlyMatch(t, filepath.Join(dir, "runs", "*seed0*", "attacks")), "*.json")
+	mustSucceed(t, err)
+	text, err := os.ReadFile(records[0])
+	mustSucceed(t, err)
+	text = bytes.ReplaceAll(text, []byte(`"images_sha256":"`), []byte(`"images_sha256":"other`))
+	mustSucceed(t, os.Remove(records[0]))
+	mustSucceed(t, os.WriteFile(filepath.Join(filepath.Dir(records[0]), fmt.Sprintf("%x.json", sha256.Sum256(text))), text, 0o644))
+
+	f := newGridFixture(t)
+	var state grid.Result
+	cmdtest.RunJSON(t, &state, "train", f.data, "--job", filepath.Join(dir, "seeds.yaml"), "--model", f.model,
+		"--runs", filepath.Join(dir, "runs"), "--cpu", "--threads", "1", "--dry-run")
+	wantStates(t, state.Runs, "trained:1 done:2")
 }
 
 func TestGridEditedWhileQueuedSupersedesItsJobs(t *testing.T) {

@@ -106,15 +106,21 @@ func (b *builder) listSuperseded(r *Run, reason string) {
 }
 
 func (b *builder) listSupersededAttacks(r *Run) {
+	var reasons []string
 	for _, record := range r.results.Records {
 		if record.State != result.Superseded || record.Request == "" {
 			continue
 		}
 		attacks, _ := parseAttacks(record) // An unreadable one had no figure either.
 		for _, a := range attacks {
-			b.listSuperseded(r, fmt.Sprintf("an earlier result of %s (%s, %s), whose entry or inputs have changed",
+			reasons = append(reasons, fmt.Sprintf("earlier results of %s (%s, %s), whose entry or inputs have changed",
 				a.name, a.conditions[threatKey], a.conditions[imagesKey]))
 		}
+	}
+
+	slices.Sort(reasons)
+	for _, reason := range slices.Compact(reasons) {
+		b.listSuperseded(r, reason)
 	}
 }
 
