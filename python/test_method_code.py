@@ -46,10 +46,10 @@ def mine(s, beta=1.0):
 
 def load(old: str = "", new: str = "") -> Any:
     neighbour = types.ModuleType("neighbour")
-    exec(NEIGHBOUR.replace(old, new), vars(neighbour))
+    exec(NEIGHBOUR.replace(old, new), vars(neighbour))  # noqa: S102
     variables: dict[str, Any] = {"__name__": "users_file"}
     with mock.patch.dict(sys.modules, neighbour=neighbour):
-        exec(SOURCE.replace(old, new), variables)
+        exec(SOURCE.replace(old, new), variables)  # noqa: S102
     return variables["mine"]
 
 

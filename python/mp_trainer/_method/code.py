@@ -33,7 +33,7 @@ def hash_code(method: Callable[..., Any]) -> str:
         method = method.func
     try:
         return hashlib.sha256("\n".join(_Walker(method).describe([method, *parts])).encode()).hexdigest()
-    except Exception:  # users' objects may raise anything, and training does not need the hash
+    except Exception:  # noqa: BLE001 - users' objects may raise anything, and training does not need the hash
         return ""
 
 
@@ -79,8 +79,10 @@ class _Walker:
         yield "end"
 
     def _list_parts(self, value: Any, names: tuple[str, ...]) -> list[Any]:
-        if isinstance(value, (torch.Tensor, numpy.ndarray, numpy.generic)):
-            return [repr(value.tolist())]
+        if isinstance(value, torch.Tensor):
+            return [value.dtype, *value.shape, value.detach().cpu().contiguous().view(-1).view(torch.uint8).numpy()]
+        if isinstance(value, (numpy.ndarray, numpy.generic)):
+            return [str(value.dtype), *value.shape, hashlib.sha256(value.tobytes()).hexdigest()]
         if isinstance(value, (list, tuple)):
             return list(value)
         if isinstance(value, (set, frozenset)):
