@@ -9,3 +9,10 @@ func TestFormatEps(t *testing.T) {
 		}
 	}
 }
+
+func TestResolutionOfACrop(t *testing.T) {
+	r := Resolution{EpsSize: 128, OriginalSize: 128, EnlargedImages: 1}
+	if got, want := r.Where(), "at 128 px, after enlarging and cropping the images"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

@@ -18,6 +18,8 @@ func (r Resolution) Where() string {
 		return fmt.Sprintf("at the original %d px, before the images are resized for the model", r.EpsSize)
 	case r.EnlargedImages == 0:
 		return ""
+	case r.OriginalSize >= r.EpsSize:
+		return fmt.Sprintf("at %d px, after enlarging and cropping the images", r.EpsSize)
 	case r.OriginalSize > 0:
 		return fmt.Sprintf("at %d px, after enlarging the images from %d px", r.EpsSize, r.OriginalSize)
 	}
