@@ -218,9 +218,9 @@ func checkEdits(t *testing.T, f gridFixture, edits []edit) {
 }
 
 // drawEdits returns edits in a random order, some of them twice.
-func drawEdits(seed uint64, distinct, reverted int, more ...edit) []edit {
+func drawEdits(seed uint64, distinct, reverted int) []edit {
 	random := rand.New(rand.NewPCG(seed, 0))
-	edits := append(more, editSeeds, editFirstStage, editSecondStage, editEps, editTrainLabels, editTestLabels, editSurrogate, withdrawResult)
+	edits := []edit{editSeeds, editFirstStage, editSecondStage, editEps, editTrainLabels, editTestLabels, editSurrogate, withdrawResult}
 	shuffle := func() { random.Shuffle(len(edits), func(i, j int) { edits[i], edits[j] = edits[j], edits[i] }) }
 	shuffle()
 	edits = slices.Concat(edits[:distinct], edits[:reverted])
@@ -239,13 +239,14 @@ func TestEditedGridHasTheTableOfItsFinalFiles(t *testing.T) {
 func TestLongSequencesOfGridEdits(t *testing.T) {
 	testenv.Long(t)
 	t.Setenv("MP_PYTHON", testenv.Python(t))
-	for seed := range uint64(6) {
-		edits := drawEdits(seed, 8, 6)
-		if seed%2 == 1 {
-			edits = drawEdits(seed, 11, 4, editMethod, editAttackLoss, editComment)
-		}
-		t.Run(fmt.Sprint("local-", seed), func(t *testing.T) { checkEdits(t, newGridFixture(t), edits) })
-		t.Run(fmt.Sprint("cluster-", seed), func(t *testing.T) { checkEdits(t, newGridFixture(t).onCluster(t), edits) })
+	// Each trace takes seconds, so the code is edited in a short sequence of its own.
+	sequences := map[string][]edit{"code": {editAttackLoss, editComment, editMethod, editMethod}}
+	for seed := range uint64(4) {
+		sequences[fmt.Sprint("seed", seed)] = drawEdits(seed, 8, 5)
+	}
+	for name, edits := range sequences {
+		t.Run("local-"+name, func(t *testing.T) { checkEdits(t, newGridFixture(t), edits) })
+		t.Run("cluster-"+name, func(t *testing.T) { checkEdits(t, newGridFixture(t).onCluster(t), edits) })
 	}
 }
 
