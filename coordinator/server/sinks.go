@@ -130,12 +130,21 @@ func (r *runSinks) open(job string) (*runLog, error) {
 	l.files = all
 	l.release = func() {
 		r.logs.CompareAndDelete(job, l)
-		if err := tensorboard.ShowResults(dir); err != nil { // training may have replaced their weights
-			r.log.Warn("TensorBoard may show outdated results", "directory", dir, "error", err)
-		}
+		r.hideOutdatedResults(dir)
 	}
 	r.logs.Store(job, l)
 	return l, nil
+}
+
+// hideOutdatedResults updates TensorBoard after mp train, which may have replaced the weights of results. A cluster's
+// runs have no such view, because it would miss later uploads and withdrawals.
+func (r *runSinks) hideOutdatedResults(dir string) {
+	if r.fixedRun == "" {
+		return
+	}
+	if err := tensorboard.ShowResults(dir); err != nil {
+		r.log.Warn("TensorBoard may show outdated results", "directory", dir, "error", err)
+	}
 }
 
 // repair implements coordinator.Config.RepairRun.
