@@ -158,6 +158,15 @@ func TestDamagedPictureIsRejected(t *testing.T) {
 	}
 }
 
+func TestSummaryNamesTheCurve(t *testing.T) {
+	for axis, point := range map[string]string{"eps": `{"eps":2,"steps":1}`, "steps": `{"eps":1,"steps":2}`} {
+		r := Record{Attacks: []RecordedAttack{{Row: []byte(`{"eps":1,"steps":1}`)}}, Curve: []json.RawMessage{[]byte(point)}}
+		if got := r.Summarize()[0].Conditions; !strings.HasSuffix(got, "curve over "+axis) {
+			t.Errorf("got %q, want a curve over %s", got, axis)
+		}
+	}
+}
+
 func FuzzStoreCanBeListed(f *testing.F) {
 	f.Add([]byte(`{"attacks":[{"row":{"eps":0.1}}],"rows":[{"images":1}]}`))
 	f.Add([]byte(`{"evaluation":{"smoothing":{"curve":[{}]}},"withdraws":[""]}`))

@@ -88,9 +88,26 @@ func (r Record) Summarize() (lines []Line) {
 		return []Line{r.Convolution.summarize()}
 	}
 	for _, row := range r.attackRows() {
-		lines = append(lines, row.summarize())
+		line := row.summarize()
+		if len(r.Curve) > 0 {
+			line.Conditions += ", with a curve over " + r.findCurveAxis(row.AttackRow)
+		}
+		lines = append(lines, line)
 	}
 	return lines
+}
+
+// findCurveAxis returns the option in which the points of an attack's curve differ.
+func (r Record) findCurveAxis(row AttackRow) string {
+	for _, text := range r.Curve {
+		var point AttackRow
+		isOfRow := json.Unmarshal(text, &point) == nil && point.Attack == row.Attack
+		isAttacked := point.Eps > 0 // either curve may have the clean accuracy
+		if isOfRow && isAttacked && point.Eps != row.Eps {
+			return "eps"
+		}
+	}
+	return "steps"
 }
 
 func (a summarizedAttack) summarize() Line {
