@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"mp/data/layout/miniplaces"
+	"mp/data/pack"
 	"mp/model/network"
 )
 
@@ -26,11 +27,11 @@ func NumberClasses(n network.Network, images ClassSource) network.Network {
 }
 
 // listClassNames returns the classes as the run's checkpoints name them.
-func (st *State) listClassNames() []string {
-	if st.History.KeepsClassNumbers {
-		return st.Job.Data.Train.Classes()
+func (h *History) listClassNames(images *pack.Pack) []string {
+	if h.KeepsClassNumbers {
+		return images.Classes()
 	}
-	return st.Job.Data.Train.ClassNames()
+	return images.ClassNames()
 }
 
 // restoreClassNames fails if the checkpoint has other classes than the dataset.
@@ -39,5 +40,5 @@ func (r *resumer) restoreClassNames() error {
 	images := r.job.Data.Train
 
 	r.state.History.KeepsClassNumbers = images.FolderNames() != nil && slices.Equal(saved, images.Classes())
-	return checkSameClasses(saved, r.state.listClassNames())
+	return checkSameClasses(saved, r.state.History.listClassNames(images))
 }
