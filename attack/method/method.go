@@ -139,7 +139,7 @@ type file struct {
 	Constants []model.Constant `json:"constants"`
 	Values    [][]any          `json:"values"`
 	Warnings  []string         `json:"warnings,omitempty"`
-	Code      string           `json:"code,omitempty"`
+	Code      string           `json:"code_sha256,omitempty"`
 }
 
 // Read parses and validates the file of a training method. Its errors wrap ErrInvalid.

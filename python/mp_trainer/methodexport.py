@@ -276,7 +276,7 @@ def _main(request: Mapping[str, Any]) -> None:
     try:
         described = describe(function, arguments, request["sizes"], kind)
         if kind == "training":
-            described["code"] = hash_code(function)
+            described["code_sha256"] = hash_code(function)
         _write(request["output"], described)
     except ExportError as error:
         # A trial has made-up sizes, which a valid function may reject in many ways.

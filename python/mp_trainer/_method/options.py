@@ -50,7 +50,7 @@ def method_flags(options: Mapping[str, Any], dry_run: Callable[[Mapping[str, Any
     )
     folder.mkdir(parents=True, exist_ok=True)
     path = folder / (re.sub(r"\W", "", described["name"]) + ".json")
-    path.write_text(json.dumps(described | {"warnings": [], "code": hash_code(method)}), encoding="utf-8")
+    path.write_text(json.dumps(described | {"warnings": [], "code_sha256": hash_code(method)}), encoding="utf-8")
     return {**options, "training_method": path, "hyperparameters": None}
 
 
