@@ -21,6 +21,7 @@ import (
 	"mp/data/pack"
 	"mp/internal/glob"
 	"mp/internal/host"
+	"mp/ops/pixel"
 )
 
 // Free memory and disk space in bytes below which `mp doctor` advises the user. A pack of all of
@@ -162,7 +163,18 @@ func (m Machine) checkLibraries() []Finding {
 	if jpeg.Mark == MarkMissing {
 		jpeg.Advice = "apt-get install libjpeg-dev"
 	}
-	return append(all, jpeg)
+	return append(all, jpeg, describeHuffmanDecoder(pixel.QueryHuffmanDecoder()))
+}
+
+func describeHuffmanDecoder(isActive bool, reason string) Finding {
+	const name = "fast Huffman"
+	if isActive {
+		return Finding{Name: name, Mark: MarkOK, Found: "active: " + reason}
+	}
+	return Finding{
+		Name: name, Mark: MarkNote, Found: "inactive: " + reason,
+		Advice: "crops of JPEG photos are slower, with the same pixels; see `mp help install`",
+	}
 }
 
 // torchVersionIn returns the version of the torch package in dir, or "" if it is unknown.

@@ -105,3 +105,11 @@ func decodeUntilError(jpegs [][]byte, w, h int, dst []byte) (done int, err error
 		(*C.uint8_t)(unsafe.SliceData(dst)), &n, msg.pointer())
 	return int(n), msg.toError("decode JPEG", status)
 }
+
+// QueryHuffmanDecoder reports whether crops of JPEGs use mp's Huffman decoder instead of libjpeg's, and why. Both give
+// the same pixels.
+func QueryHuffmanDecoder() (isActive bool, reason string) {
+	var msg message
+	isActive = C.mpp_huffman_status(msg.pointer()) != 0
+	return isActive, msg.text()
+}

@@ -2,16 +2,22 @@
 
 #include <algorithm>
 #include <cstring>
+#include <string>
+#include <string_view>
 
 #include <jerror.h>
+#include <link.h>
 
 // libjpeg declares its replaceable modules here. Not every distribution installs this header.
-#if __has_include(<jpegint.h>)
+#if __has_include(<jpegint.h>) && defined(LIBJPEG_TURBO_VERSION)
 #include <jpegint.h>
 #define MPP_HAS_JPEG_MODULES
+#define MPP_QUOTE(text) #text
+#define MPP_QUOTE_VALUE(macro) MPP_QUOTE(macro)
 #endif
 
 #include "../../csrc/clones.h"
+#include "pixel.h"
 
 namespace mpp {
 namespace {
@@ -128,6 +134,64 @@ HuffmanSymbol make_symbol(int length, int byte, bool is_dc) {
           .mask = static_cast<uint16_t>((1 << value_bits) - 1)};
 }
 
+// Whether the decoder may be installed, and why.
+struct Status {
+  bool is_active;
+  std::string reason;
+};
+
+#ifdef MPP_HAS_JPEG_MODULES
+// The versions of libjpeg-turbo whose private structures the decoder was checked with. DESIGN.md explains how to add one.
+constexpr std::array kCheckedVersions{std::string_view("2.1.5")};
+
+// Returns the mapped segment of a program or library that contains address.
+std::string_view find_segment(const char *address) {
+  std::string_view found(address, 0);
+  const auto visit = [](dl_phdr_info *object, size_t, void *result) {
+    auto &segment = *static_cast<std::string_view *>(result);
+    for (int i = 0; i < object->dlpi_phnum; i++) {
+      const auto &header = object->dlpi_phdr[i];
+      const uintptr_t offset = reinterpret_cast<uintptr_t>(segment.data()) - (object->dlpi_addr + header.p_vaddr);
+      if (header.p_type == PT_LOAD && offset < header.p_memsz) {
+        segment = std::string_view(segment.data() - offset, header.p_memsz);
+        return 1;
+      }
+    }
+    return 0;
+  };
+  dl_iterate_phdr(visit, &found);
+  return found;
+}
+
+// The library can be upgraded after mp was built. No function returns its version, but it is stored beside its messages.
+bool is_loaded_version(const std::string &version) {
+  jpeg_error_mgr errors{};
+  const std::string_view constants = find_segment(jpeg_std_error(&errors)->jpeg_message_table[0]);
+  return constants.find("libjpeg-turbo version " + version + " ") != std::string_view::npos;
+}
+
+Status detect_status() {
+  const std::string version = MPP_QUOTE_VALUE(LIBJPEG_TURBO_VERSION);
+  if (std::ranges::find(kCheckedVersions, version) == kCheckedVersions.end()) {
+    return {.is_active = false, .reason = "not checked with libjpeg-turbo " + version};
+  }
+  if (!is_loaded_version(version)) {
+    return {.is_active = false, .reason = "built for libjpeg-turbo " + version + ", but another version is loaded"};
+  }
+  if (!mp::may_use_avx2() || !__builtin_cpu_supports("bmi2")) {
+    return {.is_active = false, .reason = "needs AVX2 and BMI2"};
+  }
+  return {.is_active = true, .reason = "checked with libjpeg-turbo " + version};
+}
+#else
+Status detect_status() { return {.is_active = false, .reason = "built without libjpeg-turbo's header jpegint.h"}; }
+#endif
+
+const Status &get_status() {
+  static const Status status = detect_status();
+  return status;
+}
+
 }  // namespace
 
 void HuffmanTable::build(const JHUFF_TBL &stored, bool is_dc) {
@@ -227,8 +291,7 @@ void HuffmanDecoder::install([[maybe_unused]] j_decompress_ptr cinfo, [[maybe_un
 #ifdef MPP_HAS_JPEG_MODULES
   constexpr size_t kMaxScanBytes = 16 << 20;  // bounds the copy in data_
   const bool is_baseline = !cinfo->arith_code && !cinfo->progressive_mode && cinfo->data_precision == 8 && cinfo->Se == DCTSIZE2 - 1;
-  const bool has_instructions = mp::may_use_avx2() && __builtin_cpu_supports("bmi2");
-  if (!is_baseline || !has_instructions || cinfo->src->bytes_in_buffer > kMaxScanBytes || !unstuff(*cinfo->src)) {
+  if (!is_baseline || !get_status().is_active || cinfo->src->bytes_in_buffer > kMaxScanBytes || !unstuff(*cinfo->src)) {
     return;
   }
   for (int i = 0; i < cinfo->comps_in_scan; i++) {  // jpeg_start_decompress has checked that the tables exist
@@ -250,3 +313,9 @@ void HuffmanDecoder::install([[maybe_unused]] j_decompress_ptr cinfo, [[maybe_un
 }
 
 }  // namespace mpp
+
+int mpp_huffman_status(char *text) {
+  const auto &status = mpp::get_status();
+  text[status.reason.copy(text, MPP_ERROR_BYTES - 1)] = '\0';
+  return status.is_active ? 1 : 0;
+}

@@ -56,6 +56,9 @@ int mpp_jpeg_stream_size(const uint8_t *jpeg, int64_t size, int32_t *width, int3
 // Decodes and resizes a region of a JPEG. orientation and rgb are as for mpp_jpeg_cut.
 int mpp_jpeg_region(const uint8_t *jpeg, int64_t size, int32_t orientation, mpp_region region, uint8_t *rgb, char *error);
 
+// Returns 1 if regions and windows use mp's Huffman decoder, and otherwise 0. text, of MPP_ERROR_BYTES, receives the reason.
+int mpp_huffman_status(char *text);
+
 // Resizes a region of an RGB picture whose rows have width pixels.
 int mpp_resize_region(const uint8_t *from, int32_t width, mpp_region region, uint8_t *rgb, char *error);
 
