@@ -164,6 +164,7 @@ func (s *Session) openImages(ctx context.Context, o Options) (err error) {
 		err = s.selectListed(o.ImageList)
 	}
 	if err == nil {
+		s.completeOrientations(o)
 		err = s.checkConversions()
 	}
 	if err == nil && o.Labels == RequireLabels && slices.ContainsFunc(s.Images, func(m Image) bool { return m.Label < 0 }) {
@@ -299,6 +300,7 @@ func (s *Session) openPacks(ctx context.Context, o Options, split data.Split) (f
 			return false, err
 		}
 		in := s.Networks[0].Transform.Input
+		in.Orientation = cmp.Or(s.Networks[0].findOrientation(), packs.ChooseOrientation(packSplit, true))
 		packs.MaxInputSize = in.ShortSide()
 		p, err := packs.OpenForEval(ctx, packSplit, in)
 		if err != nil {

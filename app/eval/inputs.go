@@ -82,7 +82,7 @@ func (n Network) defaultsToImageNetInput(o Options) bool {
 }
 
 // checkConversions checks how each network converts images to 8-bit RGB squares (fit, background,
-// pixel range). A conflict with the pack is an error; a setting that a sample of the image files
+// pixel range, orientation). A conflict with the pack is an error; a setting that a sample of the image files
 // would need causes a warning.
 func (s *Session) checkConversions() error {
 	const sampled = 8
@@ -95,6 +95,9 @@ func (s *Session) checkConversions() error {
 		c := n.Transform.Input.Conversion
 		if len(s.Images) > 0 && s.Images[0].pack != nil {
 			p := s.Images[0].pack
+			if p.HasOriginalFiles() {
+				c.Orientation = ""
+			}
 			if conflict := c.WithDefaults(input.Conversion{Fit: input.Crop}).Conflict(p.Conversion()); conflict != "" {
 				return Invalid("%s was packed with %s as %s needs: use the image files, or pack them again", p.Path(), conflict, n.Path)
 			}

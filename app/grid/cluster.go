@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"mp/app/admin/fetch"
@@ -58,6 +59,7 @@ func (g *Grid) Submit(ctx context.Context, c ClusterConfig) (*Result, error) {
 		runs: c.Runs, env: c.AttackEnv, checked: map[string][]attack{},
 		cluster: []string{"--coordinator=" + target.Coordinator, "--wait=" + max(target.Wait, minWait).String()},
 	}
+	g.listJobs = sync.OnceValues(func() ([]job.Spec, error) { return s.listClusterJobs(ctx) })
 	defer g.closeDatasets()
 	if err := g.prepare(ctx, c.Host); err != nil {
 		return nil, err

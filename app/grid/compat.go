@@ -9,7 +9,10 @@ import (
 	"strings"
 
 	"mp/app/eval/adversarial"
+	"mp/coordinator/server"
 	"mp/internal/transfer"
+	"mp/protocol/trust"
+	"mp/run"
 	"mp/run/job"
 	"mp/run/result"
 )
@@ -52,4 +55,42 @@ func findNamedFile(value string) string {
 func (a attack) hasRecordOfB4f0a12(results result.Store, inputs adversarial.Inputs) bool {
 	hasOtherInputs := func(r result.Record) bool { return r.Request == a.releasedID && !inputs.MatchesRows(r) }
 	return results.HasRequest(a.releasedID) && !slices.ContainsFunc(results.Records, hasOtherInputs)
+}
+
+// listLocalJobs returns the options of the grid's readable runs.
+func (g *Grid) listLocalJobs() (jobs []job.Spec, _ error) {
+	for _, found := range run.List(g.request.Local.Runs) {
+		if result.ParseGridRun(found.Name).Grid != g.name {
+			continue
+		}
+		if stored, err := run.Spec(found.Dir); err == nil {
+			jobs = append(jobs, stored)
+		}
+	}
+	return jobs, nil
+}
+
+// listClusterJobs returns the options of the grid's jobs. It runs during planning, before s is connected.
+func (s submission) listClusterJobs(ctx context.Context) (jobs []job.Spec, err error) {
+	target := s.Submit.Cluster
+	identity, err := target.Identity(ctx, trust.Client, trust.Viewer)
+	if err != nil {
+		return nil, err
+	}
+	leader, err := target.ClientOf(identity)
+	if err != nil {
+		return nil, err
+	}
+	defer leader.Close()
+
+	all, err := target.Jobs(ctx, leader)
+	if err != nil {
+		return nil, fmt.Errorf("list jobs: %w", err)
+	}
+	for _, j := range all {
+		if strings.HasPrefix(j.Key, s.grid.formatKeyPrefix()) {
+			jobs = append(jobs, server.NewJobInfo(j).Parsed)
+		}
+	}
+	return jobs, nil
 }

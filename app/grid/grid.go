@@ -38,6 +38,7 @@ type Grid struct {
 	attacker attacker
 	inputs   sync.Map // adversarial.Inputs by formatInputsKey
 	plans    *planWriter
+	listJobs func() ([]job.Spec, error) // for launch.Request.ListGridJobs
 }
 
 // cell is one combination of values, and its run.

@@ -58,6 +58,7 @@ func (g *Grid) Train(ctx context.Context, c LocalConfig) (*Result, error) {
 	}
 	c.Host = c.forGrid()
 	g.attacker = attacker{runs: local.Runs, env: c.AttackEnv, checked: map[string][]attack{}}
+	g.listJobs = sync.OnceValues(g.listLocalJobs)
 	defer g.closeDatasets()
 	if err := g.prepare(ctx, c.Host); err != nil {
 		return nil, err

@@ -106,6 +106,7 @@ func (c *cell) describe() string {
 
 // prepareJob is launch.Prepare with the grid's shared packs and further checks.
 func (g *Grid) prepareJob(ctx context.Context, host launch.Host, r launch.Request) (launch.Plan, error) {
+	r.ListGridJobs = g.listJobs
 	plan, err := launch.Prepare(ctx, host, r)
 	if err != nil {
 		return plan, err

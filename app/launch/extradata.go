@@ -179,7 +179,10 @@ func npzStampPath(path string, o PackOptions) string {
 		return ""
 	}
 	h := sha256.New()
-	fmt.Fprintln(h, o.StoreSize, o.SkipBad, o.Conversion)
+	fmt.Fprintf(h, "%s %s {%s %s %s}\n", o.StoreSize, o.SkipBad, o.Fit, o.Background, o.PixelRange)
+	if o.IgnoresExif() {
+		fmt.Fprintln(h, o.Orientation)
+	}
 	if o.Without&reading.LabelsFromOne == 0 {
 		fmt.Fprintln(h, reading.LabelsFromOne)
 	}

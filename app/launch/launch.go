@@ -27,6 +27,8 @@ type Request struct {
 	FindRun func(value string) (string, error)
 	// IsPreview means that a checkpoint of the job is from Plan.WriteStandIn, so the plan cannot be trained.
 	IsPreview bool
+	// ListGridJobs returns the existing jobs of the request's grid. It is nil without a grid.
+	ListGridJobs func() ([]job.Spec, error)
 
 	// Exactly one of these is set.
 	Local   *Local

@@ -45,6 +45,7 @@ func PackOptionsFor(s job.Spec) (PackOptions, error) {
 	// input.None explicitly disables an option: transparency is dropped, and 16-bit values are not
 	// rescaled.
 	o.Background, o.PixelRange = cmp.Or(o.Background, input.None), cmp.Or(o.PixelRange, input.None)
+	o.Orientation = o.EffectiveOrientation()
 	if s.ImageSize == "" || s.ImageSize == job.Auto {
 		return o, nil
 	}
@@ -62,8 +63,14 @@ func (b *builder) findJobPacks(ctx context.Context, without reading.Revisions) (
 		return pack.Packs{}, err
 	}
 	o.Mode, o.Without = mode, without
+	if b.leavesOrientationOpen() {
+		o.Orientation = ""
+	}
 	packs, err := b.host.FindPacks(ctx, s.Data, o)
 	if err != nil {
+		return packs, err
+	}
+	if err := b.adoptOrientation(&packs); err != nil {
 		return packs, err
 	}
 	if mode == reading.Checked && packs.Root != nil {
@@ -87,6 +94,7 @@ func (b *builder) findJobPacks(ctx context.Context, without reading.Revisions) (
 			return packs, err
 		}
 		packs.Conversion = s.Conversion()
+		packs.Conversion.Orientation = p.Conversion().EffectiveOrientation()
 	} else if s.PixelRange == job.Auto {
 		s.PixelRange = packs.Conversion.PixelRange
 	}

@@ -119,6 +119,10 @@ func readPreviousRun(dir string) (*previousRun, error) {
 		}
 		p.spec.Graph = saved.Graph
 	}
+	if p.spec.Data == WorkersDataset && p.spec.Orientation == "" { // the workers' packs decided it
+		saved, _ := readCheckpointJob(dir) // without a checkpoint, the run starts over
+		p.spec.Orientation = saved.Orientation
+	}
 	p.localSpec = run.LocateInputs(dir, p.spec)
 	return p, nil
 }

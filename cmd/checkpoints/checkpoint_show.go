@@ -168,6 +168,7 @@ func writeMetadata(out io.Writer, s *checkpoint.State, summary checkpointSummary
 		quoteIfUnsafe(cmp.Or(m.Images.Fit, input.Crop)),
 		quoteIfUnsafe(cmp.Or(m.Images.Background, input.None)),
 		quoteIfUnsafe(cmp.Or(m.Images.PixelRange, input.None)))
+	addRow(m.Images.Orientation != "", "orientation", "%s", quoteIfUnsafe(m.Images.Orientation))
 	addRow(m.Images.Output != "", "output", "%s", quoteIfUnsafe(m.Images.Output))
 	addRow(len(m.Images.Mean) > 0, "normalization", "mean %s, std %s", input.FormatValues(m.Images.Mean), input.FormatValues(m.Images.Std))
 	addRow(len(m.Job) > 0, "job", "%s", quoteIfUnsafe(compactJSON(m.Job)))

@@ -25,7 +25,7 @@ func AddPackFlags(c *cobra.Command, o *launch.PackOptions) {
 		name  string
 		value *string
 	}{{"store-size", &o.StoreSize}, {"store", &o.Store}, {"skip-bad", &o.SkipBad},
-		{"fit", &o.Fit}, {"background", &o.Background}, {"pixel-range", &o.PixelRange}} {
+		{"fit", &o.Fit}, {"background", &o.Background}, {"pixel-range", &o.PixelRange}, {"orientation", &o.Orientation}} {
 		for _, option := range job.Options() {
 			if option.Name == flag.name {
 				c.Flags().StringVar(flag.value, flag.name, option.Value(defaults), option.Help)

@@ -92,5 +92,8 @@ func FindPacks(ctx context.Context, e *Env, dir string, o launch.PackOptions) (p
 	if p.Root, p.RootErr = open(ctx, e, dir, options); p.RootErr == nil {
 		WarnOfDatasetFlags(e, p.Root, options)
 	}
+	if o.Orientation == "" {
+		p.Conversion.Orientation = p.ChooseOrientation(data.Train, o.KeepsPackedSplit)
+	}
 	return p, ctx.Err()
 }

@@ -81,11 +81,12 @@ func (v EvalTransform) Decode(file []byte, id int32) ([]byte, error) {
 	return dst, nil
 }
 
-// WithConversion returns w with the fit, background and pixel range of c.
+// WithConversion returns w with the fit, background, pixel range and orientation of c.
 func WithConversion(w pixel.Window, c input.Conversion) pixel.Window {
 	w.Aspect = cmp.Or(map[string]pixel.Aspect{input.Pad: pixel.Pad, input.Squash: pixel.Squash}[c.Fit], w.Aspect)
 	w.Conversion.Background, w.Conversion.Composite = c.Color()
 	w.Conversion.Low, w.Conversion.High = c.Range()
+	w.Conversion.IgnoreExif = c.IgnoresExif()
 	return w
 }
 

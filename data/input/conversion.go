@@ -18,7 +18,13 @@ const (
 	White = "white" // a Background
 	None  = "none"  // a Background or PixelRange that disables the option
 	Auto  = "auto"  // a PixelRange that will be measured from the dataset
+
+	Exif   = "exif"   // an Orientation: rotate and mirror a photo as its Exif tag specifies
+	Stored = "stored" // an Orientation: ignore that tag, as torchvision, timm and RobustBench do
 )
+
+// Orientations lists the values of Orientation.
+func Orientations() []string { return []string{Exif, Stored} }
 
 // Fits lists the values of Fit.
 func Fits() []string { return []string{Crop, Pad, Squash} }
@@ -29,11 +35,24 @@ type Conversion struct {
 	Fit        string `json:"fit,omitempty"`         // how to make the image square: Crop, Pad or Squash; empty: Crop
 	Background string `json:"background,omitempty"`  // behind transparent pixels: a name, #rrggbb or R,G,B; empty: alpha is dropped
 	PixelRange string `json:"pixel_range,omitempty"` // LOW,HIGH: the 16-bit values that become 0 and 255; empty: the high byte is kept
+
+	Orientation string `json:"orientation,omitempty"` // Exif or Stored; empty: Exif
 }
+
+// IgnoresExif reports whether photos keep their stored orientation.
+func (c Conversion) IgnoresExif() bool { return c.Orientation == Stored }
+
+// EffectiveOrientation returns Exif or Stored.
+func (c Conversion) EffectiveOrientation() string { return cmp.Or(c.Orientation, Exif) }
 
 // WithDefaults returns c with its empty fields taken from d.
 func (c Conversion) WithDefaults(d Conversion) Conversion {
-	return Conversion{cmp.Or(c.Fit, d.Fit), cmp.Or(c.Background, d.Background), cmp.Or(c.PixelRange, d.PixelRange)}
+	return Conversion{
+		Fit:         cmp.Or(c.Fit, d.Fit),
+		Background:  cmp.Or(c.Background, d.Background),
+		PixelRange:  cmp.Or(c.PixelRange, d.PixelRange),
+		Orientation: cmp.Or(c.Orientation, d.Orientation),
+	}
 }
 
 var hexColor = regexp.MustCompile(`^#?([0-9a-f]{2})([0-9a-f]{2})([0-9a-f]{2})$`)
@@ -88,6 +107,9 @@ func (c Conversion) Canonical() (out Conversion) {
 	if low, high := c.Range(); high > 0 {
 		out.PixelRange = fmt.Sprintf("%d,%d", low, high)
 	}
+	if c.IgnoresExif() {
+		out.Orientation = Stored
+	}
 	return out
 }
 
@@ -102,6 +124,8 @@ func (c Conversion) Validate() error {
 	case valid.PixelRange == "" && !slices.Contains([]string{"", None, Auto}, c.PixelRange):
 		return fmt.Errorf("%w: --pixel-range %q: choose auto, none, or two rising values from 0 to 65535, such as 0,4095",
 			ErrSpec, c.PixelRange)
+	case !slices.Contains(Orientations(), c.EffectiveOrientation()):
+		return fmt.Errorf("%w: --orientation %q: choose %s or %s", ErrSpec, c.Orientation, Exif, Stored)
 	}
 	return nil
 }
@@ -119,6 +143,8 @@ func (c Conversion) Conflict(packed Conversion) string {
 		return fmt.Sprintf("--background %s, not %s", packed.Background, c.Background)
 	case rangeIsExplicit && packed.PixelRange != "" && want.PixelRange != packed.PixelRange:
 		return fmt.Sprintf("--pixel-range %s, not %s", packed.PixelRange, c.PixelRange)
+	case c.Orientation != "" && c.Orientation != packed.EffectiveOrientation():
+		return fmt.Sprintf("--orientation %s, not %s", packed.EffectiveOrientation(), c.Orientation)
 	}
 	return ""
 }

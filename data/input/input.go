@@ -137,7 +137,7 @@ func (s Spec) String() string {
 		resize = fmt.Sprintf("to %d, %s, centre crop", s.Resize, s.Interpolation)
 	}
 	c := s.Canonical()
-	for _, field := range [][2]string{{"fit", c.Fit}, {"background", c.Background}, {"pixel range", c.PixelRange}} {
+	for _, field := range [][2]string{{"fit", c.Fit}, {"background", c.Background}, {"pixel range", c.PixelRange}, {"orientation", c.Orientation}} {
 		if field[1] != "" && field[1] != White {
 			resize += ", " + field[0] + " " + field[1]
 		}

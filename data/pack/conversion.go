@@ -10,11 +10,13 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"mp/data"
+	"mp/data/imagenet"
 	"mp/data/input"
 	"mp/data/layout"
 	"mp/internal/atomicfile"
@@ -36,7 +38,7 @@ const (
 
 var (
 	jpegExtension    = regexp.MustCompile(`(?i)^\.(jpe?g|jpe|jfif)$`)
-	conversionSuffix = regexp.MustCompile(`\.(whole|pad|squash|white|black|[0-9a-f]{6}|\d+-\d+)\b`)
+	conversionSuffix = regexp.MustCompile(`\.(whole|pad|squash|stored|white|black|[0-9a-f]{6}|\d+-\d+)\b`)
 )
 
 // ResolveConversion returns s.Conversion with the pixel range "auto" replaced by the measured range
@@ -53,6 +55,38 @@ func (s Packs) ResolveConversion(ctx context.Context) (input.Conversion, error) 
 		c.PixelRange = fmt.Sprintf("%d,%d", found.Low, found.High)
 	}
 	return c, err
+}
+
+// ChooseOrientation returns the default orientation of a split. ImageNet's is input.Stored, as in published results.
+// Existing packs decide instead if there are no source images, and for ImageNet if prefersPacked is set.
+func (s Packs) ChooseOrientation(split data.Split, prefersPacked bool) string {
+	if s.Root == nil {
+		return cmp.Or(s.findPackedOrientation(split), input.Exif)
+	}
+	if !imagenet.AreClasses(s.Root.Classes()) {
+		return input.Exif
+	}
+	if prefersPacked {
+		return cmp.Or(s.findPackedOrientation(split), input.Stored)
+	}
+	return input.Stored
+}
+
+// findPackedOrientation returns the orientation of a split's packs, or "" if there are none. It prefers input.Stored.
+func (s Packs) findPackedOrientation(split data.Split) (orientation string) {
+	for _, folder := range s.Folders {
+		for _, path := range slices.Concat(List(folder, split), ListEvaluation(folder)) {
+			p, err := Open(path)
+			if err != nil {
+				continue // Using the pack reports the error.
+			}
+			if p.Split() == split && orientation != input.Stored {
+				orientation = p.Conversion().EffectiveOrientation()
+			}
+			p.Close()
+		}
+	}
+	return orientation
 }
 
 // selectConversion reduces o.Conversion to the options that affect the split's images. For the
@@ -86,6 +120,9 @@ func (o *opener) selectConversion(ctx context.Context) error {
 	}
 	if low, high := c.Range(); high > 0 {
 		o.logf("note: 16-bit values from %d to %d are scaled to 8 bits; --pixel-range chooses others", low, high)
+	}
+	if c.IgnoresExif() {
+		o.logf("note: photos keep their stored orientation, as in published results on ImageNet; --orientation exif rotates them")
 	}
 	var croppedPercent []float64
 	for size := range o.Root.SplitSizes(o.split) {
@@ -186,7 +223,7 @@ func (s Packs) scanEntries(ctx context.Context, split data.Split, entries []data
 // addConversionSuffix adds the non-default options of c to a pack's path, as in
 // train-32.pad.white.0-4095.pack.
 func addConversionSuffix(path string, c input.Conversion) string {
-	words := strings.Fields(strings.NewReplacer("#", "", ",", "-").Replace(c.Fit + " " + c.Background + " " + c.PixelRange))
+	words := strings.Fields(strings.NewReplacer("#", "", ",", "-").Replace(c.Fit + " " + c.Background + " " + c.PixelRange + " " + c.Orientation))
 	return strings.TrimSuffix(path, "pack") + strings.Join(append(words, "pack"), ".")
 }
 

@@ -58,6 +58,7 @@ func (s Packs) OpenForEval(ctx context.Context, split data.Split, in input.Spec)
 		return nil, err
 	}
 	s.Conversion = in.Conversion
+	s.Conversion.Orientation = in.EffectiveOrientation()
 	o := opener{Packs: s, split: split, window: window}
 	o.window.Size = o.window.Resize
 	if o.Store == StoreJPEG || o.Store == StoreWhole {
@@ -72,6 +73,7 @@ func (s Packs) OpenForEval(ctx context.Context, split data.Split, in input.Spec)
 				c := in.Canonical() // the pack stores only the options that affected its images
 				subsets := []input.Conversion{c, {Fit: c.Fit, Background: c.Background}, {Fit: c.Fit, PixelRange: c.PixelRange}, {Fit: c.Fit}}
 				for _, o.Conversion = range subsets {
+					o.Conversion.Orientation = c.Orientation
 					if IsPack(o.packPath(folder)) {
 						return Open(o.packPath(folder))
 					}

@@ -36,16 +36,17 @@ import (
 //	encoding (version 2)                               uint32
 //	offset and size of file ends (version 2)           uint64 each
 //
-// A non-zero input.Conversion (fit, background, pixel range) follows as JSON at byte 1024. It is
-// part of the hash only in version 3, and older readers ignore it. All padding, in the header and between
+// A non-zero input.Conversion (fit, background, pixel range, orientation) follows as JSON at byte 1024. It is
+// part of the hash only for whole images, and older readers ignore it. All padding, in the header and between
 // sections, is zero.
 //
 // Every release reads version 1, which holds raw 128x128 images. Such packs are still written as
 // version 1, so that their hashes do not change. Version 3 has the layout of version 2, and holds
-// whole images.
+// whole images. Version 4 has that layout too, and any encoding. It marks the orientation input.Stored, which
+// older readers must not ignore.
 const (
 	packMagic        = "\x89mpPACK\n"
-	packVersion      = 3 // latest version
+	packVersion      = 4 // latest version
 	packChannels     = 3
 	packPage         = 4096
 	conversionOffset = 1024
@@ -72,6 +73,9 @@ type packHeader struct {
 
 // version returns the oldest format version that can represent h.
 func (h *packHeader) version() uint32 {
+	if h.conversion.IgnoresExif() {
+		return 4
+	}
 	if h.imageSize == data.ImageSize && h.encoding == Pixels {
 		return 1
 	}
@@ -186,13 +190,13 @@ func (h *packHeader) parse(raw []byte) error {
 		h.encoding = Encoding(u32())
 		h.fileEnds = packSection{u64(), u64()}
 	}
-	if h.encoding > WholeFiles || h.version() != version {
-		return fmt.Errorf("it has format version %d, which does not support images of %dx%d in encoding %d; rebuild it with `mp data pack DIR`",
-			version, h.imageSize, h.imageSize, h.encoding)
-	}
 	text := bytes.TrimRight(raw[conversionOffset:packPage-4], "\x00")
 	if len(text) > 0 && (json.Unmarshal(text, &h.conversion) != nil || h.conversion.Validate() != nil) {
 		return fmt.Errorf("its conversion is unknown to this version; rebuild it with `mp data pack DIR`")
+	}
+	if h.encoding > WholeFiles || h.version() != version {
+		return fmt.Errorf("it has format version %d, which does not support images of %dx%d in encoding %d; rebuild it with `mp data pack DIR`",
+			version, h.imageSize, h.imageSize, h.encoding)
 	}
 	return h.validate(raw)
 }

@@ -291,7 +291,7 @@ func (o *opener) openAndCheckStale(ctx context.Context, path string) (p *Pack, s
 		return p, "it stores them as " + p.Encoding().String(), nil
 	}
 	if p.Conversion() != o.Conversion {
-		return p, "it has another --fit, --background or --pixel-range", nil
+		return p, "it has another --fit, --background, --pixel-range or --orientation", nil
 	}
 	if stale, err = o.rememberStaleness(p, func() (string, error) { return o.compareWithSources(ctx, p) }); err != nil {
 		p.Close()

@@ -319,6 +319,7 @@ func (p *Pack) Read(ids []int32, dst []byte) error {
 		files[i] = p.storedBytes(int(id))
 	}
 	window := pixel.Square(p.ImageSize())
+	window.Conversion.IgnoreExif = p.h.conversion.IgnoresExif() // A JPEG that is stored unchanged still has its tag.
 	if p.HasWholeImages() {
 		window = augment.WithConversion(window, p.h.conversion)
 	}

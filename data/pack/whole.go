@@ -56,6 +56,9 @@ func isWholePack(path string) bool {
 // HasWholeImages reports whether the records are image files of any shape; see ImageFile.
 func (p *Pack) HasWholeImages() bool { return p.h.encoding == WholeFiles }
 
+// HasOriginalFiles reports whether all records are unchanged image files, which can be decoded in either orientation.
+func (p *Pack) HasOriginalFiles() bool { return p.HasWholeImages() && p.Split() != data.Train }
+
 // ImageFile returns record i of a pack of whole images. It does not verify it; see Check.
 func (p *Pack) ImageFile(i int) augment.File {
 	p.mustBeInRange(i)

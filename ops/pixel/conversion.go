@@ -5,11 +5,13 @@ import (
 	"slices"
 )
 
-// Conversion maps transparent and 16-bit pixels to 8-bit RGB. The zero value drops alpha and keeps the high byte.
+// Conversion maps an image file to 8-bit RGB. The zero value drops alpha, keeps the high byte and applies the Exif orientation.
 type Conversion struct {
 	Composite  bool // alpha-blend onto Background
 	Background [3]byte
 	Low, High  int // the 16-bit values that map to 0 and 255; High 0: keep the high byte
+
+	IgnoreExif bool // keep the stored orientation, as Pillow's Image.open does
 
 	stats *Content // if not nil, decoding stores the image's Content here
 }

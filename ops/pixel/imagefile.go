@@ -26,21 +26,20 @@ const MaxPixels = C.MPP_MAX_PIXELS
 
 // format is a supported image file format.
 type format struct {
-	name        string
-	matches     func(file []byte) bool
-	decode      func(t Conversion, file []byte) (Image, error)
-	orientation func(file []byte) orientation // nil: the format has none
+	name    string
+	matches func(file []byte) bool
+	decode  func(t Conversion, file []byte) (Image, error)
 }
 
 func formats() []format {
 	return []format{
-		{"JPEG", isJPEG, func(_ Conversion, file []byte) (Image, error) { return DecodeAny(file) }, jpegOrientation},
-		{"PNG", isPNG, Conversion.decodePNG, pngOrientation},
-		{"WebP", isWebP, Conversion.decodeWebP, webpOrientation},
-		{"GIF", matchPrefix("GIF87a", "GIF89a"), Conversion.decodeGIF, nil},
-		{"BMP", matchPrefix("BM"), Conversion.decodeBMP, nil},
-		{"TIFF", isTIFF, Conversion.decodeTIFF, exifOrientation},
-		{"PPM", isNetpbm, Conversion.decodeNetpbm, nil},
+		{"JPEG", isJPEG, func(_ Conversion, file []byte) (Image, error) { return DecodeAny(file) }},
+		{"PNG", isPNG, Conversion.decodePNG},
+		{"WebP", isWebP, Conversion.decodeWebP},
+		{"GIF", matchPrefix("GIF87a", "GIF89a"), Conversion.decodeGIF},
+		{"BMP", matchPrefix("BM"), Conversion.decodeBMP},
+		{"TIFF", isTIFF, Conversion.decodeTIFF},
+		{"PPM", isNetpbm, Conversion.decodeNetpbm},
 	}
 }
 
@@ -73,7 +72,7 @@ func isJPEG(file []byte) bool {
 // MaxPixels.
 func DecodeFile(file []byte) (Image, error) { return Conversion{}.Decode(file) }
 
-// Decode is like DecodeFile, but converts transparent and 16-bit pixels as t specifies.
+// Decode is like DecodeFile, but converts the image as t specifies.
 func (t Conversion) Decode(file []byte) (Image, error) {
 	for _, f := range formats() {
 		if !f.matches(file) {
@@ -83,10 +82,7 @@ func (t Conversion) Decode(file []byte) (Image, error) {
 		if err != nil {
 			return Image{}, err
 		}
-		if f.orientation != nil {
-			m = f.orientation(file).makeUpright(m)
-		}
-		return m, nil
+		return t.readOrientation(file).makeUpright(m), nil
 	}
 	return Image{}, unsupportedFormatError(file)
 }
@@ -142,7 +138,7 @@ func decodeRecord(file []byte, w Window, dst []byte) error {
 // Photographs are large, and many are decoded concurrently.
 func decodeJPEGRecord(file []byte, w Window, dst []byte) error {
 	var msg message
-	o := jpegOrientation(file)
+	o := w.Conversion.readOrientation(file)
 	status := C.mpp_jpeg_cut((*C.uint8_t)(unsafe.SliceData(file)), C.int64_t(len(file)), C.int32_t(o), w.toC(),
 		(*C.uint8_t)(unsafe.SliceData(dst)), msg.pointer())
 	runtime.KeepAlive(file)

@@ -11,6 +11,23 @@ type orientation int
 
 const upright orientation = 1
 
+// readOrientation returns the orientation that t applies to an image file.
+func (t Conversion) readOrientation(file []byte) orientation {
+	switch {
+	case isTIFF(file): // The tag is part of this format, and Pillow always applies it.
+		return exifOrientation(file)
+	case t.IgnoreExif:
+		return upright
+	case isJPEG(file):
+		return jpegOrientation(file)
+	case isPNG(file):
+		return pngOrientation(file)
+	case isWebP(file):
+		return webpOrientation(file)
+	}
+	return upright
+}
+
 // swapsAxes reports whether making the image upright swaps its width and height.
 func (o orientation) swapsAxes() bool { return o >= 5 }
 

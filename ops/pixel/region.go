@@ -29,7 +29,7 @@ func (t Conversion) Open(file []byte) (Source, error) {
 	var w, h C.int32_t
 	var msg message
 	status := C.mpp_jpeg_stream_size((*C.uint8_t)(unsafe.SliceData(file)), C.int64_t(len(file)), &w, &h, msg.pointer())
-	s := Source{W: int(w), H: int(h), jpeg: file, orientation: jpegOrientation(file)}
+	s := Source{W: int(w), H: int(h), jpeg: file, orientation: t.readOrientation(file)}
 	if s.orientation.swapsAxes() {
 		s.W, s.H = s.H, s.W
 	}

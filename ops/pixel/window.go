@@ -19,7 +19,7 @@ type Window struct {
 	Resize, Size, Crop int // pixels; Crop <= Size <= Resize
 	Interpolation      Interpolation
 	Aspect             Aspect
-	Conversion         Conversion // how decoding maps transparent and 16-bit pixels to 8-bit RGB
+	Conversion         Conversion // how decoding maps a file to 8-bit RGB
 }
 
 // Aspect selects how a Window makes an image square.

@@ -12,7 +12,7 @@ func PackOptions(spec []byte) []byte {
 	}
 	kept := map[string]json.RawMessage{}
 	for _, key := range []string{
-		"image-size", "store-size", "store", "fit", "background", "pixel-range", "skip-bad", "val-split",
+		"image-size", "store-size", "store", "fit", "background", "pixel-range", "orientation", "skip-bad", "val-split",
 		"val-data", "labels", "label-column", "image-column", "split-column", "group-column",
 		"split-values", "filter", "ignore", "revised-reading", "reading-revisions",
 	} {

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, SupportsFloat
 if TYPE_CHECKING:
     from PIL import Image
 
+_ORIENTATION_TAG = 0x0112
 _PNG_MODES = ("1", "L", "LA", "P", "RGB", "RGBA", "I;16", "I;16B")
 
 
@@ -47,31 +48,40 @@ class ImageArguments:
             name = os.fsdecode(getattr(image, "filename", "") or f"<image {index}>")
             try:
                 decoded = _convert_for_png(image)
+                exif = _copy_orientation(image)
             except (OSError, ValueError) as error:  # Pillow decodes a file when its pixels are first used
                 self.skipped.append(f"{name}: {error}")
                 continue
             file = f"{index:010}.png"
-            decoded.save(folder / file, compress_level=1)
+            decoded.save(folder / file, compress_level=1, exif=exif)
             self._names[f"{folder.name}/{file}"] = name
         if any(folder.iterdir()):
             self.paths.append(folder)
 
 
 def _convert_for_png(image: Image.Image) -> Image.Image:
-    """Returns the upright image in a mode that PNG stores.
+    """Returns the image in a mode that PNG stores.
 
     Transparency and 16 bits are kept, for the model's own preprocessing.
     """
-    from PIL import ImageOps
-
-    upright = ImageOps.exif_transpose(image)
-    if upright.mode == "F":
+    image.load()
+    if image.mode == "F":
         raise ValueError("floating-point pixels have no defined range: convert them to 8 or 16 bits")
-    if upright.mode in _PNG_MODES:
-        return upright
-    if upright.mode.startswith("I"):
-        return upright.convert("I").convert("I;16")
-    return upright.convert("RGBA" if upright.mode in ("PA", "RGBa") else "RGB")
+    if image.mode in _PNG_MODES:
+        return image
+    if image.mode.startswith("I"):
+        return image.convert("I").convert("I;16")
+    return image.convert("RGBA" if image.mode in ("PA", "RGBa") else "RGB")
+
+
+def _copy_orientation(image: Image.Image) -> Image.Exif:
+    """Returns Exif data with only the image's orientation, so that --orientation applies as it does to a file."""
+    from PIL import Image
+
+    exif = Image.Exif()
+    orientation = image.getexif().get(_ORIENTATION_TAG, 1)
+    exif[_ORIENTATION_TAG] = int(orientation) if orientation in range(1, 9) else 1
+    return exif
 
 
 def write_class_weights(weights: Mapping[Any, SupportsFloat], path: pathlib.Path) -> pathlib.Path:

@@ -31,13 +31,15 @@ class Transform:
             "mean": images.get("mean", mean),
             "std": images.get("std", std),
             "fit": images.get("fit", "crop"),
-        } | {key: images[key] for key in ("preprocessor", "background", "pixel_range") if key in images}
+        } | {key: images[key] for key in ("preprocessor", "background", "pixel_range", "orientation") if key in images}
 
     def __call__(self, image: Image.Image) -> torch.Tensor:
         from PIL import Image, ImageOps
 
         size, short = self.spec["size"], self.spec["resize"]
-        image, fit = ImageOps.exif_transpose(image), self.spec["fit"]
+        fit = self.spec["fit"]
+        if self.spec.get("orientation") != "stored":
+            image = ImageOps.exif_transpose(image)
         if image.mode.startswith("I"):  # 16 bits
             values = np.array(image).astype(np.int64)
             low, high = map(int, self.spec.get("pixel_range", "0,0").split(","))

@@ -129,7 +129,7 @@ func (m Images) writePickle(p *pickler) {
 	}
 	for _, v := range [][2]string{{"scale", m.Scale}, {"interpolation", m.Interpolation}, {"precision", m.Precision},
 		{"preprocessor", m.Preprocessor}, {"mp_output", m.Output},
-		{"fit", m.Fit}, {"background", m.Background}, {"pixel_range", m.PixelRange}} {
+		{"fit", m.Fit}, {"background", m.Background}, {"pixel_range", m.PixelRange}, {"mp_orientation", m.Orientation}} {
 		if v[1] != "" {
 			p.writeString(v[0])
 			p.writeString(v[1])
@@ -163,6 +163,7 @@ func imagesFromDict(root *pickle.Dict, reader *tensorReader) Images {
 	m.Fit, _ = root.Get("fit").(string)
 	m.Background, _ = root.Get("background").(string)
 	m.PixelRange, _ = root.Get("pixel_range").(string)
+	m.Orientation, _ = root.Get("mp_orientation").(string)
 	if m.Conversion.Validate() != nil { // another program uses these keys differently
 		m.Conversion = input.Conversion{}
 	}

@@ -21,6 +21,7 @@ func courseInput() input.Spec { return input.Spec{Size: input.MiniPlacesSize, Re
 // legacy job.
 func (s Spec) Input() input.Spec {
 	in := input.Spec{Channels: s.Channels, Interpolation: s.Interpolation, Preprocessor: s.Preprocessor, Conversion: s.Conversion().Canonical()}
+	in.Orientation = s.Orientation       // An explicit exif overrides the default of evaluations on ImageNet.
 	in.Size, _ = strconv.Atoi(s.ValSize) // Validate reports these errors
 	in.Resize, _ = strconv.Atoi(s.Scale)
 	in.Mean, _ = input.ParseValues(s.Mean)
@@ -30,7 +31,7 @@ func (s Spec) Input() input.Spec {
 
 // Conversion returns how the job converts image files to square 8-bit RGB images.
 func (s Spec) Conversion() input.Conversion {
-	return input.Conversion{Fit: s.Fit, Background: s.Background, PixelRange: s.PixelRange}
+	return input.Conversion{Fit: s.Fit, Background: s.Background, PixelRange: s.PixelRange, Orientation: s.Orientation}
 }
 
 // ForPack adapts the job to an existing pack, whose images were converted to square 8-bit RGB as
@@ -53,6 +54,7 @@ func (s Spec) ForPack(packed input.Conversion) (Spec, error) {
 	}
 	c := packed.WithDefaults(s.Conversion())
 	s.Fit, s.Background, s.PixelRange = c.Fit, c.Background, c.PixelRange
+	s.Orientation = c.Orientation
 	return s, nil
 }
 
@@ -66,7 +68,7 @@ func ForModel(in input.Spec, explicit Spec) Layer {
 	return func(s *Spec) error {
 		s.setNormalization(in.WithDefaults(s.Input()))
 		s.Interpolation, s.Preprocessor = cmp.Or(in.Interpolation, s.Interpolation), in.Preprocessor
-		s.Fit, s.Background = cmp.Or(in.Fit, s.Fit), cmp.Or(in.Background, s.Background) // the pixel range belongs to a dataset
+		s.Fit, s.Background = cmp.Or(in.Fit, s.Fit), cmp.Or(in.Background, s.Background) // the pixel range and orientation belong to a dataset
 		if in.Size == 0 {
 			return nil
 		}

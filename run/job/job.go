@@ -99,6 +99,8 @@ type Spec struct {
 	Background string `yaml:"background,omitempty" json:"background,omitempty"`   // empty in older jobs, which drop alpha
 	PixelRange string `yaml:"pixel-range,omitempty" json:"pixel-range,omitempty"` // empty if auto found nothing to scale
 
+	Orientation string `yaml:"orientation,omitempty" json:"orientation,omitempty"` // empty: exif, or that of the workers' packs
+
 	StoreSize string `yaml:"store-size" json:"store-size"` // image size in packs
 	Store     string `yaml:"store" json:"store"`           // image format in packs
 	SkipBad   string `yaml:"skip-bad" json:"skip-bad"`     // limit on unreadable images

@@ -105,6 +105,12 @@ func imageOptions() []Option {
 			display: displayOwnLine, traits: DefaultFromInput | AffectsPacking | AcceptsList,
 		},
 		{
+			Name: "orientation", Field: func(s *Spec) any { return &s.Orientation }, Optional: true,
+			Help: "orientation of photos; exif rotates them as their Exif tag specifies, stored ignores the tag as timm does; " +
+				"default: stored for ImageNet, else exif",
+			Choices: input.Orientations(), display: displayOwnLine, traits: DefaultFromInput | AffectsPacking,
+		},
+		{
 			Name: "store-size", Field: func(s *Spec) any { return &s.StoreSize },
 			Help: "size in pixels at which images are stored in packs; auto uses the largest --image-size (at least 128), or the " +
 				"original size if that is smaller; with --store whole, the cap of the short side",

@@ -158,8 +158,9 @@ func (s Spec) metricOptions() Spec {
 		m.BestMetric = ""
 	}
 	m.setNormalization(s.Input())
-	c := s.Input().Conversion
+	c := s.Conversion().Canonical()
 	m.Fit, m.Background, m.PixelRange = c.Fit, c.Background, c.PixelRange
+	m.Orientation = c.Orientation
 	if eps, err := ParseDistance(s.AdvEps); err == nil {
 		m.AdvEps = fmt.Sprintf("%.5g/255", eps*255)
 	}

@@ -28,6 +28,9 @@ const unguardedOptions = `adv-awp adv-awp-start adv-batch-norm adv-beta adv-clea
 // ForSubmission returns the job as it is sent to a coordinator. UnmarshalJSON reverses that.
 func (s Spec) ForSubmission() Spec {
 	unguarded := strings.Fields(unguardedOptions + " " + lateUnguardedOptions)
+	if !s.Conversion().IgnoresExif() { // as in every release
+		unguarded = append(unguarded, "orientation")
+	}
 	var flags []string
 	for _, o := range Options() {
 		if !o.IsZero(s) && !o.Has(SafeToIgnore) && !slices.Contains(unguarded, o.Name) {

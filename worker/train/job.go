@@ -55,6 +55,11 @@ func newJob(c Config) (*Job, error) {
 	if err != nil {
 		return nil, err
 	}
+	if c.Data.Train.Conversion().IgnoresExif() != c.Data.Val.Conversion().IgnoresExif() {
+		return nil, fmt.Errorf("train: %s and %s differ in --orientation; pack both with the same one: %w",
+			c.Data.Train.Path(), c.Data.Val.Path(), job.ErrConfig)
+	}
+	j.Spec.Orientation = packed.Orientation
 	j.Input = packed.Input()
 	// Jobs of earlier releases derive the validation size from the pack.
 	if j.Spec.Legacy().ValSizeFromPack {

@@ -76,6 +76,7 @@ func (ev *evaluation) deviations(row Row) []string {
 	add(ev.Restarts != nil, "--restarts was given, which AutoAttack ignores")
 	add(ev.StepSize != "", "--step-size was given, which AutoAttack ignores")
 	add(ev.Loss != "", "--loss was given, which AutoAttack ignores")
+	add(s.HasImageNet() && !row.Settings.IgnoresExif(), "photos rotated by their Exif tags, unlike with --orientation stored")
 	resizeExplicit := ev.Size != 0 || ev.Scale != "" || ev.Interpolation != ""
 	pixelsExplicit := len(ev.Mean) > 0 || ev.Conversion != (input.Conversion{})
 	add(resizeExplicit || pixelsExplicit, "preprocessing set on the command line: %s", row.Settings.Spec)

@@ -70,6 +70,8 @@ func (s *submission) compareOptions(existing *mppb.Job, stored job.Spec) (differ
 			continue
 		case o.Name == "store" && before == job.StoreAuto && s.plan.Explicit.Store != job.StoreWhole && now == job.StoreWhole:
 			continue // auto meant squares when the job was submitted
+		case o.Name == "orientation" && before == "" && !s.plan.Explicit.Conversion().IgnoresExif():
+			continue // exif was the default when the job was submitted
 		case o.Name == "method-sha256": // follows from a file's content, not from the explicit options
 		case slices.Contains(s.open, o.Name):
 			now, differs = "automatic", wasExplicit && !wasOpen && !slices.Contains(s.request.Explicit, o.Name)

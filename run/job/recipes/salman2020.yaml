@@ -11,7 +11,7 @@
 #   - Lighting noise is rounded to 8-bit values and clipped; the authors add it to floating-point pixels.
 #   - Batch norm uses the statistics of a shard, which equal those of one of their GPUs only with --shards 4.
 #   - Training photos whose short side exceeds 512 pixels are shrunk to that and stored as JPEG again; --store whole
-#     --store-size 1024 raises the cap. mp applies the Exif orientation of a photo, and the authors do not.
+#     --store-size 1024 raises the cap.
 #   - If the job has packs of squares, crops come from the center square and are not antialiased. See
 #     `mp help datasets` for when that happens.
 #   - mp holds out 1,000 training images and selects the best checkpoint by PGD-10 on them. The authors train on all

@@ -15,7 +15,7 @@
 #   - Validation resizes as the pretrained model specifies. With another --model, --scale 256 matches the authors.
 #   - The authors also apply weight decay to the weights of layer norms and layer scales.
 #   - Training photos whose short side exceeds 512 pixels are shrunk to that and stored as JPEG again; --store whole
-#     --store-size 1024 raises the cap. mp applies the Exif orientation of a photo, and the authors do not.
+#     --store-size 1024 raises the cap.
 #   - If the job has packs of squares, crops come from the center square and are not antialiased. See
 #     `mp help datasets` for when that happens.
 #   - The noise of random erasing has the mean and deviation of the input normalization, and is rounded to 8-bit
