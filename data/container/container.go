@@ -76,16 +76,16 @@ type Dataset struct {
 	spools      spoolCache
 }
 
-// partition is a sequence of images of one split in one file. Image i is named name/i, or
-// name/names[i].
+// partition is a sequence of images of one split in one file. Image i is named name/i, unless
+// it has names.
 type partition struct {
 	name, file string
 	nameInfo
 	labels
 	first   int // index of its first image in the entries of its split
 	columns []column
-	keys    map[string]int                        // index of each image by name; nil: images are numbered
-	names   []string                              // the inverse of keys
+	names   *nameIndex                            // nil: images are numbered
+	streams []*stream                             // nil if the file allows random access
 	read    func(b []byte, i int) ([]byte, error) // appends image i to b as an image file
 
 	originalNames func() []string // reads the images' file names on first use; nil if none are recorded
@@ -246,15 +246,17 @@ func (d *Dataset) multipleDatasetsError(partitions []*partition) error {
 }
 
 // addEntries adds the images of a partition to its split. Only test images may be unlabelled, which
-// Hugging Face marks with -1. It registers p in d.partitions and frees p's labels and names.
+// Hugging Face marks with -1. It registers p in d.partitions and frees p's labels.
 func (d *Dataset) addEntries(p *partition) error {
 	split := cmp.Or(p.split, data.Train)
 	entries := slices.Grow(d.Entries[split], p.count)
 	p.first, d.ordered = len(entries), append(d.ordered, p)
 	for i := range p.count {
-		e := data.Entry{Name: p.name + "/" + strconv.Itoa(i), Label: -1}
+		e := data.Entry{Label: -1}
 		if p.names != nil {
-			e.Name = p.name + "/" + p.names[i]
+			e.Name = p.names.at(i)
+		} else {
+			e.Name = p.name + "/" + strconv.Itoa(i)
 		}
 		if p.numbers != nil {
 			e.Label = p.numbers[i]
@@ -270,7 +272,8 @@ func (d *Dataset) addEntries(p *partition) error {
 		entries = append(entries, e)
 	}
 	d.Entries[split], d.Origins[split], d.partitions[p.name] = entries, append(d.Origins[split], p.name), p
-	p.numbers, p.texts, p.names = nil, nil, nil
+	p.numbers = nil
+	p.texts = nil
 	return nil
 }
 
@@ -302,8 +305,8 @@ func (d *Dataset) locate(name string) (p *partition, i int, err error) {
 		}
 	}
 	found := false
-	if p != nil && p.keys != nil {
-		i, found = p.keys[key]
+	if p != nil && p.names != nil {
+		i, found = p.names.find(name)
 	} else if p != nil {
 		i, err = strconv.Atoi(key)
 		found = err == nil && i >= 0 && i < p.count

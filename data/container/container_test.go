@@ -199,6 +199,7 @@ func TestOpenRejectsAmbiguousAndCorruptFiles(t *testing.T) {
 		"magic footer":                 {"a.parquet": table[:len(table)-9]},
 		"end marker":                   {"a.tar": shard[:4096]},
 		"sample b has no label":        {"a.tar": sample("")},
+		"contains a.png twice":         {"a.tar": append(sample("1")[:3072], sample("1")...)},
 		"label 1.5":                    {"a.tar": sample("1.5")},
 		"numbers and others are names": {"a.tar": sample("cat")},
 	} {
@@ -220,24 +221,6 @@ func TestImageFoldersAreNotContainers(t *testing.T) {
 		if d, err := Open(t.Context(), f.write(t), Options{}); d != nil || err != nil {
 			t.Errorf("got %v, %v, want neither", d, err)
 		}
-	}
-}
-
-func TestEvictedSpoolsAreRefilled(t *testing.T) {
-	all := spoolCache{dir: t.TempDir()}
-	var readers []func([]byte, int) ([]byte, error)
-	for i := range 2 * maxSpools {
-		fill := func(emit func([]byte) error) error { return errors.Join(emit([]byte("a")), emit([]byte{byte(i)})) }
-		readers = append(readers, all.newReader(2, fill))
-	}
-	for i := range 2 * len(readers) {
-		got, err := readers[i%len(readers)](nil, 1)
-		if err != nil || !bytes.Equal(got, []byte{byte(i % len(readers))}) || len(all.filled) > maxSpools {
-			t.Fatalf("read %d: got %v, %v with %d spools", i, got, err, len(all.filled))
-		}
-	}
-	if left, _ := os.ReadDir(all.dir); len(left) > 0 {
-		t.Errorf("left %v behind", left)
 	}
 }
 

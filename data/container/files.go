@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 )
 
@@ -97,4 +98,15 @@ func (r *pageReader) ReadAt(b []byte, offset int64) (int, error) {
 		return r.from.ReadAt(b, offset)
 	}
 	return copy(b, r.page[offset-r.start:]), nil
+}
+
+// appendAt appends size bytes of r, starting at offset, to b. After a short read it appends
+// nothing, and returns ErrCorrupt or the file system's error.
+func appendAt(b []byte, r io.ReaderAt, offset, size int64) ([]byte, error) {
+	start := len(b)
+	b = slices.Grow(b, int(size))[:start+int(size)]
+	if n, err := r.ReadAt(b[start:], offset); n < int(size) {
+		return b[:start], markCorrupt(err)
+	}
+	return b, nil
 }

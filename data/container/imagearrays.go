@@ -255,8 +255,10 @@ func (d *Dataset) setUpPixelReaders(ctx context.Context, arrays []*array, partit
 	header := fmt.Sprintf("P7\nWIDTH %d\nHEIGHT %d\nDEPTH %d\nMAXVAL %d\nENDHDR\n", g.width, g.height, g.channels, maxValue)
 	for i, a := range arrays {
 		size := a.rowBytes()
-		read := d.spools.newReader(a.shape[0], a.forEachRow)
-		if a.direct != nil {
+		read := partitions[i].readStreams
+		if a.direct == nil {
+			partitions[i].streams = []*stream{{cache: &d.spools, scan: a.forEachRow, count: a.shape[0], bytes: int64(a.shape[0] * size)}}
+		} else {
 			read = func(b []byte, i int) ([]byte, error) {
 				if a.verify != nil && a.verify() != nil {
 					return b, a.verify()

@@ -74,7 +74,8 @@ func startsWithMember(file string, pattern *regexp.Regexp) (found bool) {
 // archiveIndex is a partition with the position of each image in its file.
 type archiveIndex struct {
 	*partition
-	offsets, sizes []int64
+	ranges  byteRanges
+	members []string
 }
 
 // readImageNet indexes the archives that selectImageNetArchives returned. The classes are WordNet IDs.
@@ -84,16 +85,20 @@ func readImageNet(ctx context.Context, d *Dataset, files []string) (partitions [
 		if err != nil {
 			return nil, err
 		}
-		x := &archiveIndex{partition: &partition{name: name, file: f.path, nameInfo: parseName(name, true), keys: map[string]int{}}}
-		x.read = func(b []byte, i int) ([]byte, error) { return appendAt(b, f, x.offsets[i], x.sizes[i]) }
+		x := &archiveIndex{partition: &partition{name: name, file: f.path, nameInfo: parseName(name, true)}}
+		x.ranges.file = f
 		if err = checkEndMarker(f, size); err == nil && path.Base(name) == imageNetVal {
 			err = x.addValidationImages(ctx, d, io.NewSectionReader(f, 0, size))
 		} else if err == nil {
 			err = x.addClassTars(ctx, f, size)
 		}
+		if err == nil {
+			err = x.setNames(func(i int) string { return x.members[i] })
+		}
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}
+		x.read = x.ranges.read
 		partitions = slices.Insert(partitions, 0, x.partition)
 	}
 	return partitions, nil
@@ -103,11 +108,10 @@ func (x *archiveIndex) addImage(m tarMember, class string) error {
 	if m.size > maxImageBytes || x.count == maxImages {
 		return fmt.Errorf("%s exceeds the limit of %d images of %d MiB", m.name, maxImages, maxImageBytes>>20)
 	}
-	if _, isRepeated := x.keys[m.name]; isRepeated {
-		return fmt.Errorf("it contains %s twice", m.name)
-	}
-	x.keys[m.name], x.names, x.texts = x.count, append(x.names, m.name), append(x.texts, class)
-	x.offsets, x.sizes = append(x.offsets, m.offset), append(x.sizes, m.size)
+	x.members = append(x.members, m.name)
+	x.texts = append(x.texts, class)
+	x.ranges.offsets = append(x.ranges.offsets, m.offset)
+	x.ranges.sizes = append(x.ranges.sizes, int32(m.size))
 	x.count++
 	return data.CheckName(m.name)
 }

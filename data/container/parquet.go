@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"sort"
 	"strconv"
 	"strings"
 	"sync"
@@ -187,9 +186,7 @@ func (d *Dataset) readTable(p *partition) error {
 	if !hasListLabels {
 		p.classes = classes[p.column]
 	}
-	var starts []int
-	var readers []func([]byte, int) ([]byte, error)
-	for _, group := range table.RowGroups() {
+	for i, group := range table.RowGroups() {
 		rows := int(group.NumRows())
 		if rows < 0 || rows > maxImages-p.count {
 			return fmt.Errorf("it exceeds the limit of %d rows", maxImages)
@@ -197,12 +194,14 @@ func (d *Dataset) readTable(p *partition) error {
 		if err := d.addMissing(p, group, columns[imageColumn]); err != nil {
 			return fmt.Errorf("column %s: %w", imageColumn, err)
 		}
-		starts, p.count = append(starts, p.count), p.count+rows
-		readers = append(readers, d.spools.newReader(rows, func(emit func([]byte) error) error {
-			return recoverPanic(func() error {
-				return forEachValue(group, columns[imageColumn], func(v parquet.Value) error { return emit(v.ByteArray()) })
-			})
-		}))
+		p.streams = append(p.streams, &stream{
+			cache: &d.spools,
+			scan:  newColumnScan(group, columns[imageColumn]),
+			first: p.count,
+			count: rows,
+			bytes: table.Metadata().RowGroups[i].Columns[columns[imageColumn]].MetaData.TotalUncompressedSize,
+		})
+		p.count += rows
 		if p.column == "" || hasListLabels {
 			continue
 		}
@@ -225,9 +224,6 @@ func (d *Dataset) readTable(p *partition) error {
 			return err
 		}
 	}
-	p.read = func(b []byte, i int) ([]byte, error) {
-		group := sort.SearchInts(starts, i+1) - 1
-		return readers[group](b, i-starts[group])
-	}
+	p.read = p.readStreams
 	return nil
 }

@@ -27,6 +27,15 @@ func (d *Dataset) addMissing(p *partition, group parquet.RowGroup, column int) e
 	})
 }
 
+// newColumnScan returns the scan of a row group's column of images.
+func newColumnScan(group parquet.RowGroup, column int) scanFunc {
+	return func(emit func([]byte) error) error {
+		return recoverPanic(func() error {
+			return forEachValue(group, column, func(v parquet.Value) error { return emit(v.ByteArray()) })
+		})
+	}
+}
+
 // newParquetColumn returns a column of a table. names, if any, replace its numbers. The elements of a
 // list are joined with "|".
 func newParquetColumn(name string, table *parquet.File, index int, names []string) column {

@@ -42,7 +42,9 @@ func (l *Listing) Restore(ctx context.Context, imageColumn string) *Dataset {
 				return nil, badinput.New(err.Error()) // not ErrData, which --skip-bad would skip
 			}
 			p := partitions[0]
-			return &partition{file: p.file, labels: labels{count: p.count}, keys: p.keys, read: p.read, originalNames: p.originalNames}, nil
+			p.labels = labels{count: p.count}
+			p.columns = nil
+			return p, nil
 		})}
 	}
 	return d

@@ -1,12 +1,9 @@
 package container
 
 import (
-	"archive/tar"
-	"bufio"
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -18,12 +15,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"unique"
 
 	"golang.org/x/sync/errgroup"
 
 	"mp/data"
-	"mp/data/archive"
 )
 
 const maxSidecar = 1 << 20 // bytes of a sample's .cls or .json
@@ -32,58 +27,6 @@ var (
 	numberedTar = regexp.MustCompile(`\d\.t[a-z.]+$`)
 	numberList  = regexp.MustCompile(`^\d+([\s,;|]+\d+)+$`)
 )
-
-// tarMember is a file in a shard.
-type tarMember struct {
-	io.Reader
-	name, key, extension string
-	kind                 string // all of its extensions, such as mask.png
-	offset, size         int64  // the offset is -1 in a compressed shard
-}
-
-// forEachMember visits the files of a tar archive. It skips the content that visit does not read.
-func forEachMember(f io.ReaderAt, size int64, visit func(tarMember) error) error {
-	file := io.NewSectionReader(&pageReader{from: f}, 0, size)
-	var r io.Reader = file
-	if magic, _ := appendAt(nil, f, 257, 5); string(magic) != "ustar" {
-		plain, end, err := archive.Decompress(bufio.NewReaderSize(file, 64<<10))
-		if err != nil {
-			return markCorrupt(err)
-		}
-		defer end()
-		r = io.LimitReader(plain, max(16<<30, 4*size))
-	}
-	for t := tar.NewReader(r); ; {
-		h, err := t.Next()
-		if err == io.EOF {
-			_, err = io.Copy(io.Discard, r) // read to the end to verify the checksum
-			return markCorrupt(err)
-		} else if err != nil {
-			return markCorrupt(err)
-		}
-		m := tarMember{Reader: t, name: path.Clean(h.Name), offset: -1, size: h.Size}
-		dir, base := path.Split(m.name)
-		if h.Typeflag != tar.TypeReg || strings.HasPrefix(base, ".") {
-			continue
-		}
-		base, m.kind, _ = strings.Cut(base, ".")
-		m.key, m.extension = dir+base, strings.ToLower(path.Ext("."+m.kind))
-		if r == io.Reader(file) {
-			m.offset, _ = file.Seek(0, io.SeekCurrent)
-		}
-		if err := visit(m); err != nil {
-			return err
-		}
-	}
-}
-
-// checkEndMarker detects an uncompressed tar file that is truncated, even between two members.
-func checkEndMarker(f io.ReaderAt, size int64) error {
-	if end, _ := appendAt(nil, f, max(size-1024, 0), 1024); strings.Trim(string(end), "\x00") != "" {
-		return markCorrupt(errors.New("its end marker is missing"))
-	}
-	return nil
-}
 
 // isShard reports whether a tar archive starts with WebDataset samples. JSON files also accompany images in ordinary archives, so
 // they count only in a numbered one.
@@ -119,7 +62,7 @@ func readShards(ctx context.Context, d *Dataset, files []string) (partitions []*
 		if failed.Err() != nil {
 			break
 		}
-		partitions[i] = &partition{name: name, file: filepath.Join(d.Dir, name), nameInfo: parseName(name, true), keys: map[string]int{}}
+		partitions[i] = &partition{name: name, file: filepath.Join(d.Dir, name), nameInfo: parseName(name, true)}
 		g.Go(func() error {
 			if err := d.readShard(ctx, partitions[i]); err != nil {
 				errs[i] = fmt.Errorf("%s: %w", name, err)
@@ -138,94 +81,180 @@ func (d *Dataset) isSelectedImage(m tarMember) bool {
 	return imageFile.MatchString(m.extension) && (d.ImageColumn == "" || d.ImageColumn == m.kind)
 }
 
+// shardListing has the samples of a shard while it is being indexed.
+type shardListing struct {
+	images []tarMember
+	byKey  map[string]int               // index in images
+	fields map[string]map[string]string // by column and key
+	nested map[string]bool              // by column
+}
+
+// listShard reads the samples of a shard. If emit is not nil, it receives their images.
+func (d *Dataset) listShard(ctx context.Context, f *pooledFile, emit func([]byte) error) (*shardListing, error) {
+	l := &shardListing{byKey: map[string]int{}, fields: map[string]map[string]string{}, nested: map[string]bool{}}
+	return l, forEachMember(f, f.info.Size(), func(m tarMember) error {
+		if !d.isSelectedImage(m) {
+			return cmp.Or(l.addSidecar(m), ctx.Err())
+		}
+		if err := l.addImage(m); err != nil || emit == nil {
+			return err
+		}
+		return emitMember(m, emit)
+	})
+}
+
+func emitMember(m tarMember, emit func([]byte) error) error {
+	image, err := io.ReadAll(m)
+	if err != nil {
+		return err
+	}
+	return emit(image)
+}
+
+func (l *shardListing) addImage(m tarMember) error {
+	earlier, hasImage := l.byKey[m.key]
+	switch {
+	case hasImage && l.images[earlier].kind == m.kind:
+		return fmt.Errorf("it contains %s twice; write the shard again with another key for each sample", m.name)
+	case hasImage:
+		return &ChoiceError{fmt.Sprintf("sample %s has several images", m.key), "image-column", []string{l.images[earlier].kind, m.kind}}
+	case m.size > maxImageBytes || len(l.images) == maxImages:
+		return fmt.Errorf("%s exceeds the limit of %d images of %d MiB", m.name, maxImages, maxImageBytes>>20)
+	}
+
+	m.Reader = nil
+	l.byKey[m.key] = len(l.images)
+	l.images = append(l.images, m)
+	return data.CheckName(m.name)
+}
+
+// addSidecar adds the fields of a .cls or .json file, and ignores other members.
+func (l *shardListing) addSidecar(m tarMember) error {
+	if m.extension != ".cls" && m.extension != ".json" {
+		return nil
+	}
+	if m.size > maxSidecar {
+		return fmt.Errorf("%s exceeds the limit of %d MiB", m.name, maxSidecar>>20)
+	}
+
+	set := func(column, value string, isNested bool) {
+		if l.fields[column] == nil {
+			l.fields[column] = map[string]string{}
+		}
+		l.fields[column][m.key] = value
+		l.nested[column] = isNested
+	}
+	text, err := io.ReadAll(m)
+	if err != nil || m.extension == ".cls" {
+		set("cls", strings.TrimSpace(string(text)), false)
+		return markCorrupt(err)
+	}
+
+	var object map[string]any
+	if err := json.Unmarshal(text, &object); err != nil {
+		return fmt.Errorf("%s: %w", m.name, err)
+	}
+	ForEachScalar(object, set)
+	return nil
+}
+
 // readShard indexes the images of one tar file, reads their labels into p, and sets its read
 // function.
 func (d *Dataset) readShard(ctx context.Context, p *partition) error {
-	f, size, err := d.open(p.name)
+	f, _, err := d.open(p.name)
 	if err != nil {
 		return err
 	}
-	var images []tarMember
-	fields := map[string]map[string]string{} // by column and key
-	seen, nested := map[string]bool{}, map[string]bool{}
-	set := func(column, key, value string) {
-		if fields[column] == nil {
-			fields[column] = map[string]string{}
-		}
-		fields[column][key] = value
+
+	index := d.indexCompressedShard
+	if isPlainTar(f) {
+		index = d.indexPlainShard
 	}
-	err = forEachMember(f, size, func(m tarMember) error {
-		switch isImage := d.isSelectedImage(m); {
-		case isImage && seen[m.key]:
-			first := images[slices.IndexFunc(images, func(other tarMember) bool { return other.key == m.key })]
-			return &ChoiceError{fmt.Sprintf("sample %s has several images", m.key), "image-column", []string{first.kind, m.kind}}
-		case isImage && (m.size > maxImageBytes || len(images) == maxImages):
-			return fmt.Errorf("%s exceeds the limit of %d images of %d MiB", m.name, maxImages, maxImageBytes>>20)
-		case isImage:
-			m.Reader, seen[m.key], p.keys[m.name] = nil, true, len(images)
-			images, p.names = append(images, m), append(p.names, m.name)
-			return data.CheckName(m.name)
-		case m.extension != ".cls" && m.extension != ".json":
-			return ctx.Err()
-		case m.size > maxSidecar:
-			return fmt.Errorf("%s exceeds the limit of %d MiB", m.name, maxSidecar>>20)
-		}
-		text, err := io.ReadAll(m)
-		if err != nil || m.extension == ".cls" {
-			set("cls", m.key, strings.TrimSpace(string(text)))
-			return markCorrupt(err)
-		}
-		var object map[string]any
-		if err := json.Unmarshal(text, &object); err != nil {
-			return fmt.Errorf("%s: %w", m.name, err)
-		}
-		ForEachScalar(object, func(column, value string, isNested bool) {
-			set(column, m.key, value)
-			nested[column] = isNested
-		})
-		return ctx.Err()
-	})
+	l, err := index(ctx, p, f)
 	if err != nil {
 		return err
 	}
-	if p.count = len(images); p.count == 0 && d.ImageColumn != "" {
+
+	p.count = len(l.images)
+	if p.count == 0 && d.ImageColumn != "" {
 		return fmt.Errorf("--image-column %s: no image has this extension", d.ImageColumn)
 	}
-	if p.count > 0 && images[0].offset >= 0 {
-		if err := checkEndMarker(f, size); err != nil {
-			return err
-		}
+	if err := p.setNames(func(i int) string { return l.images[i].name }); err != nil || len(l.fields) == 0 {
+		return err
 	}
-	ranges := make([][2]int64, p.count) // a sixth of the size of images, which p must not keep
-	for i, m := range images {
-		ranges[i] = [2]int64{m.offset, m.size}
+	if err := p.addShardColumns(l); err != nil {
+		return err
 	}
-	p.read = func(b []byte, i int) ([]byte, error) { return appendAt(b, f, ranges[i][0], ranges[i][1]) }
-	if p.count > 0 && images[0].offset < 0 {
-		p.read = d.spools.newReader(p.count, func(emit func([]byte) error) error {
-			return forEachMember(f, size, func(m tarMember) error {
-				if !d.isSelectedImage(m) {
-					return nil
-				}
-				image, err := io.ReadAll(m)
-				return errors.Join(err, emit(image))
-			})
+	return d.readShardLabels(p, l)
+}
+
+func (d *Dataset) indexPlainShard(ctx context.Context, p *partition, f *pooledFile) (*shardListing, error) {
+	l, err := d.listShard(ctx, f, nil)
+	if err != nil || len(l.images) == 0 {
+		return l, err
+	}
+
+	ranges := byteRanges{file: f, offsets: make([]int64, len(l.images)), sizes: make([]int32, len(l.images))}
+	for i, m := range l.images {
+		ranges.offsets[i] = m.offset
+		ranges.sizes[i] = int32(m.size)
+	}
+	p.read = ranges.read
+	return l, checkEndMarker(f, f.info.Size())
+}
+
+// indexCompressedShard has to decompress the images to reach the labels, so it keeps them if there is room.
+func (d *Dataset) indexCompressedShard(ctx context.Context, p *partition, f *pooledFile) (l *shardListing, err error) {
+	s := &stream{cache: &d.spools, bytes: f.info.Size()}
+	list := func(emit func([]byte) error) error {
+		l, err = d.listShard(ctx, f, emit)
+		return err
+	}
+	if !s.prefill(list) && list(nil) != nil {
+		return nil, err
+	}
+
+	s.count = len(l.images)
+	s.bytes = 0
+	for _, m := range l.images {
+		s.bytes += m.size
+	}
+	s.scan = func(emit func([]byte) error) error {
+		return forEachMember(f, f.info.Size(), func(m tarMember) error {
+			if !d.isSelectedImage(m) {
+				return nil
+			}
+			return emitMember(m, emit)
 		})
 	}
-	if len(fields) == 0 {
-		return nil
+
+	p.streams = []*stream{s}
+	p.read = p.readStreams
+	return l, nil
+}
+
+// addShardColumns copies the fields of l, which is too large to keep.
+func (p *partition) addShardColumns(l *shardListing) error {
+	if slices.ContainsFunc(l.images, func(m tarMember) bool { return path.Dir(m.key) != path.Dir(l.images[0].key) }) {
+		folderOf := func(i int) string { return path.Dir(p.names.at(i)[len(p.name)+1:]) }
+		p.columns = append(p.columns, newListColumn("directory", p.count, folderOf))
 	}
-	if slices.ContainsFunc(images, func(m tarMember) bool { return path.Dir(m.key) != path.Dir(images[0].key) }) {
-		p.columns = append(p.columns, newListColumn("directory", p.count, func(i int) string { return path.Dir(images[i].key) }))
-	}
-	for _, name := range slices.Sorted(maps.Keys(fields)) {
-		values := make([]unique.Handle[string], p.count)
-		for i, m := range images {
-			values[i] = unique.Make(fields[name][m.key])
+
+	for _, name := range slices.Sorted(maps.Keys(l.fields)) {
+		values, err := newTextList(p.count, func(i int) string { return l.fields[name][l.images[i].key] })
+		if err != nil {
+			return err
 		}
-		p.columns = append(p.columns, newListColumn(name, p.count, func(i int) string { return values[i].Value() }))
+		p.columns = append(p.columns, newListColumn(name, p.count, values.at))
 	}
-	needsFlag := func(column string) bool { return nested[column] && column != d.LabelColumn }
+	return nil
+}
+
+// readShardLabels chooses the label column of p, and parses it.
+func (d *Dataset) readShardLabels(p *partition, l *shardListing) (err error) {
+	fields := l.fields
+	images := l.images
+	needsFlag := func(column string) bool { return l.nested[column] && column != d.LabelColumn }
 	all, likely := slices.DeleteFunc(slices.Sorted(maps.Keys(fields)), needsFlag), []string{"cls"}
 	if fields["cls"] == nil {
 		likely = slices.DeleteFunc(slices.Clone(all), func(column string) bool { return parseName(column, false).role != "labels" })
@@ -248,6 +277,8 @@ func (d *Dataset) readShard(ctx context.Context, p *partition) error {
 // parseLabels sets the labels of p from their texts, which are numbers or names, or empty.
 func (p *partition) parseLabels(textOf func(i int) string) error {
 	name, hasNumbers, hasOtherNames := "", false, false
+	p.numbers = make([]int32, 0, p.count)
+	p.texts = make([]string, 0, p.count)
 	for i := range p.count {
 		text, label := textOf(i), int32(-1)
 		if v, err := strconv.ParseFloat(text, 64); err == nil {

@@ -2,99 +2,185 @@ package container
 
 import (
 	"bufio"
-	"fmt"
+	"cmp"
 	"io"
 	"os"
 	"slices"
 	"sync"
+
+	"golang.org/x/sys/unix"
+
+	"mp/internal/fspath"
 )
 
-// Beyond these limits, the oldest spools are evicted. They are decompressed again when needed.
+// spoolLimits bound the bytes of a dataset's spools. The two newest spools may exceed disk.
+type spoolLimits struct{ memory, disk int64 }
+
+// Planned images are certain to be read, so they get more space: enough for ImageNet's validation images.
 const (
-	maxSpools     = 64
-	maxSpoolBytes = 2 << 30
+	unplannedMemory = 32 << 20
+	unplannedDisk   = 2 << 30
+	plannedMemory   = 256 << 20
+	plannedDisk     = 8 << 30
+
+	filesPerLimit = 32 // disk space is freed a file at a time
 )
 
-// spoolCache provides random access to compressed images. A stream is decompressed completely on
-// first use, so its checksum is verified before any image is returned. The result is kept in an
-// unlinked temporary file, which takes no memory and cannot be left behind.
+// spoolCache stores decompressed images in memory and, beyond its limit, in unlinked temporary
+// files, which cannot be left behind. It evicts the oldest spools from the disk.
 type spoolCache struct {
 	dir string
 
-	mu     sync.Mutex
-	filled []*spool
-	bytes  int64
+	mu      sync.Mutex  // also guards its streams and spools
+	planned spoolLimits // zero until the first plan
+	used    spoolLimits
+	onDisk  []*spool   // oldest first
+	newest  *spoolFile // may be nil
 }
 
-// spool is the temporary file for one compressed stream of images.
+// spool is a copy of some or all images of a stream.
 type spool struct {
-	fill func(emit func(image []byte) error) error
-	file *os.File // nil until it is filled
-	ends []int64  // end offset of each image, after a leading 0
+	rows   []int32 // sorted indices of its images in the stream; nil: all
+	unread int     // reads after which it is dropped; 0: it stays
+
+	ends   []int64 // end offset of each image, after a leading 0; nil unless it is filled
+	memory []byte
+	file   *spoolFile // replaces memory
+	start  int64      // in file
 }
 
-// newReader returns a function that appends image i of a stream to b. fill must pass the stream's
-// count images to emit in order. If fill fails, every later call returns that error.
-func (c *spoolCache) newReader(count int, fill func(emit func(image []byte) error) error) func(b []byte, i int) ([]byte, error) {
-	s := &spool{fill: fill}
-	var loadErr error
-	return func(b []byte, i int) ([]byte, error) {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		if s.file == nil && loadErr == nil {
-			loadErr = c.load(s, count)
+// spoolFile is a temporary file that consecutive spools share.
+type spoolFile struct {
+	*os.File
+	size   int64
+	spools int
+}
+
+func (c *spoolCache) limits() spoolLimits {
+	return cmp.Or(c.planned, spoolLimits{memory: unplannedMemory, disk: unplannedDisk})
+}
+
+// raiseLimits sets the limits for planned reads, which leave half of the free disk space.
+func (c *spoolCache) raiseLimits() {
+	if c.planned != (spoolLimits{}) {
+		return
+	}
+
+	c.planned = spoolLimits{memory: plannedMemory, disk: plannedDisk}
+	for _, dir := range c.listFolders() {
+		if free, _, err := fspath.Space(dir); err == nil && unix.Access(dir, unix.W_OK) == nil {
+			c.planned.disk = min(plannedDisk, max(int64(free/2), plannedMemory))
+			return
 		}
-		if loadErr != nil {
-			return b, loadErr
-		}
-		return appendAt(b, s.file, s.ends[i], s.ends[i+1]-s.ends[i])
 	}
 }
 
-// load fills s, after evicting old spools if necessary. The caller holds c.mu.
-func (c *spoolCache) load(s *spool, count int) error {
-	// Always keep the newest two, because concurrent readers straddle the boundary between them.
-	for len(c.filled) > 1 && (len(c.filled) >= maxSpools || c.bytes > maxSpoolBytes) {
-		old := c.filled[0]
-		old.file.Close()
-		c.filled, c.bytes, old.file = c.filled[1:], c.bytes-old.ends[len(old.ends)-1], nil
-	}
-	f, err := os.CreateTemp(c.dir, ".mp-spool") // preferred to the system's temporary folder, which may be in memory
-	if err != nil {
-		if f, err = os.CreateTemp("", "mp-spool"); err != nil {
-			return err
-		}
-	}
-	os.Remove(f.Name())
-	w, size := bufio.NewWriterSize(f, 1<<20), int64(0)
-	s.ends = append(s.ends[:0], 0)
-	err = s.fill(func(image []byte) error {
+// listFolders returns where temporary files may be. The system's folder is last, because it may be in memory.
+func (c *spoolCache) listFolders() []string { return []string{c.dir, os.TempDir()} }
+
+// fill stores the images that scan emits in s. After an error, s is empty.
+func (c *spoolCache) fill(s *spool, scan scanFunc) error {
+	var file *bufio.Writer
+	var size int64
+	s.ends = []int64{0}
+	err := scan(func(image []byte) error {
 		size += int64(len(image))
 		s.ends = append(s.ends, size)
-		_, err := w.Write(image)
+		if file == nil && c.used.memory+size <= c.limits().memory {
+			s.memory = append(s.memory, image...)
+			return nil
+		}
+
+		if file == nil {
+			if err := c.moveToFile(s); err != nil {
+				return err
+			}
+			file = bufio.NewWriterSize(io.NewOffsetWriter(s.file, s.file.size), 64<<10)
+		}
+		c.growFile(s.file, len(image))
+		_, err := file.Write(image)
 		return err
 	})
-	if err == nil && len(s.ends) != count+1 {
-		err = fmt.Errorf("%d images instead of %d", len(s.ends)-1, count)
-	}
-	if err == nil {
-		err = w.Flush()
+
+	c.used.memory += int64(len(s.memory))
+	if err == nil && file != nil {
+		err = file.Flush()
 	}
 	if err != nil {
-		f.Close()
-		return markCorrupt(err)
+		c.release(s)
 	}
-	s.file, c.filled, c.bytes = f, append(c.filled, s), c.bytes+size
-	return nil
+	return err
 }
 
-// appendAt appends size bytes of r, starting at offset, to b. After a short read it appends
-// nothing, and returns ErrCorrupt or the file system's error.
-func appendAt(b []byte, r io.ReaderAt, offset, size int64) ([]byte, error) {
-	start := len(b)
-	b = slices.Grow(b, int(size))[:start+int(size)]
-	if n, err := r.ReadAt(b[start:], offset); n < int(size) {
-		return b[:start], markCorrupt(err)
+// moveToFile moves what s has in memory to the end of a temporary file.
+func (c *spoolCache) moveToFile(s *spool) error {
+	if c.newest == nil || c.newest.size >= c.limits().disk/filesPerLimit {
+		f, err := c.createFile()
+		if err != nil {
+			return err
+		}
+		c.newest = &spoolFile{File: f}
 	}
-	return b, nil
+
+	s.file = c.newest
+	s.start = s.file.size
+	s.file.spools++
+	c.onDisk = append(c.onDisk, s)
+
+	c.growFile(s.file, len(s.memory))
+	_, err := s.file.WriteAt(s.memory, s.start)
+	s.memory = nil
+	return err
+}
+
+func (c *spoolCache) createFile() (f *os.File, err error) {
+	for _, dir := range c.listFolders() {
+		if f, err = os.CreateTemp(dir, ".mp-spool"); err == nil {
+			os.Remove(f.Name())
+			break
+		}
+	}
+	return f, err
+}
+
+// growFile makes room for more bytes in f. It keeps the two newest spools, because concurrent
+// readers straddle the boundary between them.
+func (c *spoolCache) growFile(f *spoolFile, bytes int) {
+	f.size += int64(bytes)
+	c.used.disk += int64(bytes)
+	for c.used.disk > c.limits().disk && len(c.onDisk) > 2 {
+		c.release(c.onDisk[0])
+	}
+}
+
+// release empties s. It can be filled again.
+func (c *spoolCache) release(s *spool) {
+	f := s.file
+	c.used.memory -= int64(len(s.memory))
+	*s = spool{rows: s.rows, unread: s.unread}
+	if f == nil {
+		return
+	}
+
+	at := slices.Index(c.onDisk, s)
+	c.onDisk = slices.Delete(c.onDisk, at, at+1)
+	f.spools--
+	if f.spools > 0 {
+		return
+	}
+
+	f.Close()
+	c.used.disk -= f.size
+	if f == c.newest {
+		c.newest = nil
+	}
+}
+
+// appendImage appends the image at a position in s to b.
+func (s *spool) appendImage(b []byte, at int) ([]byte, error) {
+	from, to := s.ends[at], s.ends[at+1]
+	if s.file == nil {
+		return append(b, s.memory[from:to]...), nil
+	}
+	return appendAt(b, s.file, s.start+from, to-from)
 }

@@ -80,6 +80,41 @@ func (s Source) Read() ([]byte, error) {
 	return s.Append(nil)
 }
 
+// Load returns s with its content in memory, for several reads. After an error it returns s, which reports that when it is read.
+func (s Source) Load() Source {
+	if content, err := s.Read(); err == nil {
+		s.store = loadedImage(content)
+	}
+	return s
+}
+
+type loadedImage []byte
+
+func (m loadedImage) Append(b []byte, _ string) ([]byte, error) { return append(b, m...), nil }
+
+// StreamPosition returns where the image is stored, if that is in a row group or a compressed file.
+// Reading such an image decompresses its neighbours too.
+func (s Source) StreamPosition() (partition string, index int, isStreamed bool) {
+	if s.in == nil {
+		return "", 0, false
+	}
+	return s.in.StreamPosition(s.name)
+}
+
+// PlanReads announces that sources will be read in this order; see container.Dataset.Plan. The
+// Entries of a split need no plan, because they are in storage order.
+func PlanReads(sources []Source, passes container.Passes) {
+	names := map[*container.Dataset][]string{}
+	for _, s := range sources {
+		if s.in != nil {
+			names[s.in] = append(names[s.in], s.name)
+		}
+	}
+	for d := range names {
+		d.Plan(names[d], passes)
+	}
+}
+
 // IsOpaque8Bit reports whether the images are known to be opaque, with 8 bits per channel.
 func (r *Root) IsOpaque8Bit() bool {
 	if pool, ok := r.layout.(*pooledLayout); ok {
