@@ -15,8 +15,8 @@ import (
 
 	"mp/data"
 	"mp/data/augment"
+	"mp/data/container"
 	"mp/data/pack"
-	"mp/ops/pixel"
 	"mp/run/job"
 )
 
@@ -46,9 +46,15 @@ func (s *Session) Read(ctx context.Context, images []Image) (Batch, []error, err
 		transforms = append(transforms, n.Transform)
 	}
 	pixels, errs := make([][][]byte, len(images)), make([]error, len(images))
+	images = slices.Clone(images)
 	err := data.Parallel(ctx, len(images), func(i int) {
-		if pixels[i], errs[i] = images[i].Read(transforms...); errs[i] == nil && s.OriginalSize > 0 {
-			pixels[i][0], errs[i] = s.readOriginal(images[i])
+		m := images[i].load()
+		pixels[i], errs[i] = m.Read(transforms...)
+		if errs[i] == nil && s.OriginalSize > 0 {
+			pixels[i][0], errs[i] = s.readOriginal(m)
+		}
+		if errs[i] == nil && m.facts == nil {
+			images[i].facts = s.wanted.collect(m)
 		}
 	})
 	if err != nil {
@@ -74,6 +80,7 @@ func (s *Session) Read(ctx context.Context, images []Image) (Batch, []error, err
 // places in the batch.
 func (s *Session) Batches(ctx context.Context, size int, visit func(Batch) error) error {
 	s.flushMessages()
+	PlanReads(s.Images, container.OnePass)
 	batches := make(chan Batch)
 	g, ctx := errgroup.WithContext(ctx)
 	var unreadable []error
@@ -119,6 +126,7 @@ func (s *Session) Batches(ctx context.Context, size int, visit func(Batch) error
 	if err := g.Wait(); err != nil {
 		return err
 	}
+	s.wanted = wantedFacts{}
 	s.Images, s.Unreadable = readable, append(s.Unreadable, unreadable...)
 	return nil
 }
@@ -128,9 +136,14 @@ func (s *Session) Batches(ctx context.Context, size int, visit func(Batch) error
 func (s *Session) Hash(ctx context.Context) error {
 	digests := make([][]byte, len(s.Images))
 	s.imageSizes = make([]image.Point, len(s.Images))
+	PlanReads(slices.DeleteFunc(slices.Clone(s.Images), Image.hasDigest), container.OnePass)
 	err := data.Parallel(ctx, len(digests), func(i int) {
-		original, _ := s.Images[i].decode(pixel.Conversion{}) // Read reports errors
-		digests[i], s.imageSizes[i] = hashPixels(original), image.Pt(original.W, original.H)
+		m := s.Images[i]
+		if !m.hasDigest() {
+			m.facts = wantedFacts{digest: true}.collect(m)
+		}
+		digests[i] = m.facts.digest
+		s.imageSizes[i] = m.facts.size
 	})
 	if err != nil {
 		return err
@@ -147,6 +160,8 @@ func (s *Session) Hash(ctx context.Context) error {
 // duplicates.
 func (s *Session) Scan(ctx context.Context) error {
 	const batch = 64
+	s.wanted = wantedFacts{digest: true, records: s.listSplitRecords()}
+	PlanReads(s.Images, container.SeveralPasses)
 	if err := s.Batches(ctx, batch, func(Batch) error { return nil }); err != nil {
 		return err
 	}

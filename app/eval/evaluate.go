@@ -9,6 +9,7 @@ import (
 	"mp/app/eval/corruption"
 	"mp/app/eval/journal"
 	"mp/app/eval/smoothing"
+	"mp/data/container"
 	"mp/run/metrics/classification"
 	"mp/run/result"
 )
@@ -122,11 +123,12 @@ func Evaluate(ctx context.Context, host Host, c Config) (*Result, error) {
 	}
 	defer e.Close()
 	s.sampleEvenly(c.Images)
-	if err := s.checkDuplicates(ctx); err != nil {
-		return nil, err
+	if c.Corruptions != nil || c.Smoothing.Sigma != 0 {
+		PlanReads(s.Images, container.SeveralPasses)
 	}
 	totals := newMetricTotals(s, len(s.Images))
-	if err := totals.addImages(ctx, e); err != nil {
+	s.wanted.digest = true
+	if err := totals.addCheckedImages(ctx, e, s.checkDuplicates); err != nil {
 		return nil, err
 	}
 	if err := s.Hash(ctx); err != nil {

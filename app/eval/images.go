@@ -33,6 +33,7 @@ type Image struct {
 
 	pack   *pack.Pack
 	record int
+	facts  *imageFacts // set by Session.Read; may be nil
 }
 
 // DisplayName returns Name, followed by the file name that the image's container records, if any.
@@ -218,7 +219,7 @@ func (s *Session) openContainers(ctx context.Context, o Options) error {
 	for i := range s.Images {
 		s.Images[i].Label = -1
 	}
-	return s.completeInputs(o, root.DatasetInfo(entries))
+	return s.completeInputs(o, s.sampleSizes(o, root, entries))
 }
 
 // noteSkipped reports the files that the dataset's layout excludes.
@@ -256,7 +257,7 @@ func (s *Session) openDataset(ctx context.Context, o Options) error {
 		s.adoptFolderNames(c.dir)
 		s.dropAbsentClasses()
 		s.noteSkipped(c.root)
-		return s.completeInputs(o, c.root.DatasetInfo(entries))
+		return s.completeInputs(o, s.sampleSizes(o, c.root, entries))
 	}
 	if c.root != nil || o.Labels != PreferLabels {
 		return listErr

@@ -85,10 +85,9 @@ func (n Network) defaultsToImageNetInput(o Options) bool {
 // pixel range, orientation). A conflict with the pack is an error; a setting that a sample of the image files
 // would need causes a warning.
 func (s *Session) checkConversions() error {
-	const sampled = 8
 	var content pixel.Content
-	for i := 0; i < len(s.Images); i += len(s.Images)/sampled + 1 {
-		file, _ := s.Images[i].Append(nil) // errors are reported when the image is read
+	for _, m := range s.sampleImages() {
+		file, _ := m.Append(nil) // errors are reported when the image is read
 		content = content.Merge(pixel.Survey(file))
 	}
 	for _, n := range s.Networks {

@@ -76,10 +76,7 @@ func FindMistakes(ctx context.Context, host Host, c MistakesConfig) (*Mistakes, 
 	}
 	defer e.Close()
 	totals := newMetricTotals(s, 0)
-	if err := totals.addImages(ctx, e); err != nil {
-		return nil, err
-	}
-	if err := s.CheckHeldOut(ctx); err != nil {
+	if err := totals.addCheckedImages(ctx, e, s.CheckHeldOut); err != nil {
 		return nil, err
 	}
 	result := &Mistakes{Images: len(s.Images), Splits: s.rankLabels(totals.classes, c.Top), Measurement: s.Measurement()}

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"mp/data"
+	"mp/data/container"
 	"mp/data/layout"
 	"mp/data/pack"
 	"mp/internal/bounded"
@@ -222,16 +223,42 @@ func (s *Session) countTrainedImages(ctx context.Context, n Network, images []Im
 	isHeldOut := s.Split == string(data.Val) || s.Split == string(data.Test) // not meant for training
 	if training.Len() == 0 && (c.isTrainingData || isHeldOut) {
 		origin, training = c.dir, s.findTrainingSet(ctx, n, job.Spec{Data: c.dir})
+		if !c.isTrainingData && isCostlyToCompare(training, c.root) {
+			s.Note("the images are not checked for duplicates of the training images, which would read all of those; `mp data verify` does that")
+			return 0, origin, nil
+		}
 	}
-	files := make([]layout.Source, len(images))
-	for i, m := range images {
-		files[i] = m.Source
+	if training.Len() == 0 {
+		return 0, origin, nil
 	}
+
+	files := sourcesOf(sortByStorage(images))
+	layout.PlanReads(files, container.SeveralPasses)
 	count, err = training.Duplicates(ctx, files)
 	return count, origin, err
 }
 
+// isCostlyToCompare reports whether finding duplicates would read many image files from the shards or archives of root.
+func isCostlyToCompare(training pack.TrainingSet, root *layout.Root) bool {
+	const maxImages = 1000
+	if training.Pack != nil || len(training.Files) <= maxImages || root.IsOpaque8Bit() {
+		return false
+	}
+	return training.Files[0].File() != training.Files[0].Path
+}
+
+// listSplitRecords returns the records of all networks.
+func (s *Session) listSplitRecords() (records []*pack.SplitRecord) {
+	for _, n := range s.Networks {
+		records = append(records, s.readSplitRecords(n)...)
+	}
+	return records
+}
+
 func (m Image) isTrainedIn(record *pack.SplitRecord) bool {
+	if m.facts != nil && slices.Contains(m.facts.compared, record) {
+		return slices.Contains(m.facts.trainedIn, record)
+	}
 	if m.pack != nil {
 		return record.HasTrainedOnRecord(m.pack, m.record)
 	}

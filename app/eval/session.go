@@ -80,6 +80,7 @@ type Session struct {
 	OriginalSize int
 
 	imageSizes    []image.Point // before preprocessing; set by Hash
+	wanted        wantedFacts
 	dataset       *sourceDataset
 	fastPaths     *fastpath.Journal // of the device that LoadModels opened, or nil
 	keepsSigmoid  bool              // as in Options

@@ -28,10 +28,29 @@ func newMetricTotals(s *Session, images int) *metricTotals {
 	return &metricTotals{session: s, classes: classification.NewCollector(s.Outputs(), images)}
 }
 
-// addImages runs e on the session's images and adds them. It fails if too many are unreadable.
+// addCheckedImages is addImages with a check for training images, in the order that reads them only once.
+func (t *metricTotals) addCheckedImages(ctx context.Context, e *Ensemble, check func(context.Context) error) error {
+	s := t.session
+	s.wanted.records = s.listSplitRecords()
+	if s.wanted.records == nil { // if the check reads the images, it leaves copies of them
+		if err := check(ctx); err != nil {
+			return err
+		}
+		return t.addImages(ctx, e)
+	}
+
+	if err := t.addImages(ctx, e); err != nil {
+		return err
+	}
+	return check(ctx)
+}
+
+// addImages runs e on the session's images in storage order, and adds them. It fails if too many are unreadable.
 func (t *metricTotals) addImages(ctx context.Context, e *Ensemble) error {
 	s := t.session
 	bar := s.Progress("evaluate", int64(len(s.Images)))
+	given := s.Images
+	s.Images = sortByStorage(given)
 	err := s.Batches(ctx, e.inference.Batch, func(b Batch) error {
 		logits, err := e.Logits(ctx, b)
 		if err != nil {
@@ -43,7 +62,29 @@ func (t *metricTotals) addImages(ctx context.Context, e *Ensemble) error {
 	if bar.Finish(); err != nil {
 		return err
 	}
+
+	t.restoreOrder(given)
 	return s.CheckUnreadable()
+}
+
+// restoreOrder sorts the session's images and their predictions like given, which also has the unreadable images.
+func (t *metricTotals) restoreOrder(given []Image) {
+	s := t.session
+	positions := make(map[int32]int, len(s.Images))
+	for i, m := range s.Images {
+		positions[m.ID] = i
+	}
+
+	order := make([]int, 0, len(s.Images))
+	images := make([]Image, 0, len(s.Images))
+	for _, m := range given {
+		if i, isReadable := positions[m.ID]; isReadable {
+			order = append(order, i)
+			images = append(images, s.Images[i])
+		}
+	}
+	s.Images = images
+	t.classes.Reorder(order)
 }
 
 // add adds a batch. A NaN loss of any network is an error.

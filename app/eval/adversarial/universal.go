@@ -16,6 +16,7 @@ import (
 	"mp/app/eval"
 	"mp/attack"
 	"mp/data"
+	"mp/data/container"
 	"mp/ops"
 	"mp/run/checkpoint"
 )
@@ -114,6 +115,12 @@ func (ev *evaluation) prepareUniversal(ctx context.Context, l *localModels) erro
 	}
 	p.universal = &universal
 	order, next := rand.New(rand.NewPCG(ev.AttackSeed, 0)).Perm(len(images)), 0
+	drawn := make([]eval.Image, min(p.options.Steps*ev.Batch, len(images)))
+	for i := range drawn {
+		drawn[i] = images[order[i]]
+	}
+	eval.PlanReads(drawn, container.SeveralPasses)
+
 	bar := s.Progress("train", int64(p.options.Steps))
 	defer bar.Finish()
 	for step := range p.options.Steps {

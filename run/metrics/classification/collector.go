@@ -106,6 +106,18 @@ func (c *Collector) Add(logits []float32, labels []int64) error {
 	return nil
 }
 
+// Reorder puts the image that was added at position order[i] at position i. order must be a permutation.
+func (c *Collector) Reorder(order []int) {
+	predictions := slices.Clone(c.Predictions)
+	logOdds := slices.Clone(c.logOdds)
+	for to, from := range order {
+		c.Predictions[to] = predictions[from]
+		if logOdds != nil {
+			c.logOdds[to] = logOdds[from]
+		}
+	}
+}
+
 // Summarize returns the metrics of the images added so far. names is as in Counts.Describe.
 func (c *Collector) Summarize(names []string) Summary {
 	s := Summary{

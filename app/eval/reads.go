@@ -1,0 +1,127 @@
+package eval
+
+import (
+	"cmp"
+	"image"
+	"slices"
+
+	"mp/data"
+	"mp/data/container"
+	"mp/data/input"
+	"mp/data/layout"
+	"mp/data/pack"
+	"mp/ops/pixel"
+)
+
+// This file keeps a session from reading an image, or the row group or compressed file around it, several times.
+
+// smallSample is the number of images that are inspected for warnings.
+const smallSample = 8
+
+// PlanReads announces that images will be read in this order. Batches does that itself.
+func PlanReads(images []Image, passes container.Passes) { layout.PlanReads(sourcesOf(images), passes) }
+
+func sourcesOf(images []Image) []layout.Source {
+	sources := make([]layout.Source, len(images))
+	for i, m := range images {
+		sources[i] = m.Source
+	}
+	return sources
+}
+
+func isStreamed(source layout.Source) bool {
+	_, _, found := source.StreamPosition()
+	return found
+}
+
+// sortByStorage returns a copy of images in which those in streams are in storage order. The others keep theirs.
+func sortByStorage(images []Image) []Image {
+	type position struct {
+		partition    string
+		index, given int
+	}
+	positions := make([]position, len(images))
+	for i, m := range images {
+		partition, index, _ := m.StreamPosition()
+		positions[i] = position{partition: partition, index: index, given: i}
+	}
+	slices.SortFunc(positions, func(a, b position) int {
+		return cmp.Or(cmp.Compare(a.partition, b.partition), a.index-b.index, a.given-b.given)
+	})
+
+	sorted := make([]Image, len(images))
+	for i, p := range positions {
+		sorted[i] = images[p.given]
+	}
+	return sorted
+}
+
+// sampleImages returns a few of the session's images: evenly spaced ones or, in streams, neighbours.
+func (s *Session) sampleImages() (sample []Image) {
+	if len(s.Images) > 0 && isStreamed(s.Images[0].Source) {
+		return sortByStorage(s.Images)[:min(smallSample, len(s.Images))]
+	}
+	for i := 0; i < len(s.Images); i += len(s.Images)/smallSample + 1 {
+		sample = append(sample, s.Images[i])
+	}
+	return sample
+}
+
+// sampleSizes is root.DatasetInfo. In streams it reads only the first images, unless the others may change an input size.
+func (s *Session) sampleSizes(o Options, root *layout.Root, entries []data.Entry) input.DatasetInfo {
+	if len(entries) <= smallSample || !isStreamed(root.Source(entries[0].Name)) {
+		return root.DatasetInfo(entries)
+	}
+
+	first := root.DatasetInfo(entries[:smallSample])
+	arePhotos := !first.Uniform && first.ImageSize >= input.MiniPlacesSize // larger ones have the same defaults
+	lacksSize := func(n Network) bool { return cmp.Or(o.Size, n.FixedSize(), n.Input.Size) == 0 }
+	if arePhotos || !slices.ContainsFunc(s.Networks, lacksSize) {
+		return first
+	}
+	return root.DatasetInfo(entries)
+}
+
+// wantedFacts selects what the next call of Batches records about each image, for Hash and checkDuplicates.
+type wantedFacts struct {
+	digest  bool
+	records []*pack.SplitRecord
+}
+
+// imageFacts are the results for wantedFacts.
+type imageFacts struct {
+	digest    []byte      // of the pixels before preprocessing
+	size      image.Point // set with digest
+	compared  []*pack.SplitRecord
+	trainedIn []*pack.SplitRecord // those of compared that have the image
+}
+
+// collect returns the wanted facts about m, or nil if there are none.
+func (w wantedFacts) collect(m Image) *imageFacts {
+	if !w.digest && w.records == nil {
+		return nil
+	}
+
+	facts := &imageFacts{compared: w.records}
+	if w.digest {
+		original, _ := m.decode(pixel.Conversion{}) // Read reports errors
+		facts.digest = hashPixels(original)
+		facts.size = image.Pt(original.W, original.H)
+	}
+	for _, record := range w.records {
+		if m.isTrainedIn(record) {
+			facts.trainedIn = append(facts.trainedIn, record)
+		}
+	}
+	return facts
+}
+
+func (m Image) hasDigest() bool { return m.facts != nil && m.facts.digest != nil }
+
+// load returns m with its file in memory.
+func (m Image) load() Image {
+	if m.pack == nil {
+		m.Source = m.Load()
+	}
+	return m
+}
