@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/config"
@@ -22,15 +23,12 @@ var errProcessOutput = errors.New("the output of credential_process is not valid
 // error wraps ErrConfig unless a retry may help.
 // s holds the SDK's resolved configuration and the selected profile.
 func (c *Config) setCredentials(ctx context.Context, s sdkSettings) error {
-	c.Credentials = credentials.New(sdkProvider{s.sdk.Credentials})
+	c.provider = &sdkProvider{cache: s.sdk.Credentials}
+	c.Credentials = credentials.New(c.provider)
 	_, err := c.Credentials.GetWithContext(&credentials.CredContext{Context: ctx})
 
-	var origin aws.CredentialSource
-	if p, ok := s.sdk.Credentials.(aws.CredentialProviderSource); ok && len(p.ProviderSources()) > 0 {
-		origin = p.ProviderSources()[0]
-	}
 	retryable := true // a credentials service may be temporarily unavailable
-	switch origin {
+	switch findOrigin(s.sdk.Credentials) {
 	case aws.CredentialSourceEnvVars:
 		c.Source = "AWS_ACCESS_KEY_ID"
 	case aws.CredentialSourceEnvVarsSTSWebIDToken:
@@ -56,20 +54,45 @@ func (c *Config) setCredentials(ctx context.Context, s sdkSettings) error {
 	return fmt.Errorf("%w: get credentials from %s: %w", ErrConfig, c.Source, err)
 }
 
+func findOrigin(provider aws.CredentialsProvider) aws.CredentialSource {
+	if p, ok := provider.(aws.CredentialProviderSource); ok && len(p.ProviderSources()) > 0 {
+		return p.ProviderSources()[0]
+	}
+	return aws.CredentialSourceUndefined
+}
+
 // sdkProvider adapts the AWS SDK's credentials to minio-go's credentials.Provider.
-type sdkProvider struct{ cache aws.CredentialsProvider }
+type sdkProvider struct {
+	cache   aws.CredentialsProvider // minio-go serializes the calls that use it
+	isStale atomic.Bool             // the credentials were rejected, or could not be retrieved
+}
+
+// reload reads the SDK's files again, which the SDK itself does only once. It keeps the old settings if the new ones
+// have another origin: a file that is being replaced must not select another identity.
+func (p *sdkProvider) reload(ctx context.Context) {
+	s, err := loadSettings(ctx)
+	if err == nil && findOrigin(s.sdk.Credentials) == findOrigin(p.cache) {
+		p.cache = s.sdk.Credentials
+	}
+}
 
 // IsExpired is always true, which leaves caching and refreshing to the AWS SDK.
-func (sdkProvider) IsExpired() bool { return true }
+func (*sdkProvider) IsExpired() bool { return true }
 
-func (p sdkProvider) Retrieve() (credentials.Value, error) { return p.RetrieveWithCredContext(nil) }
+func (p *sdkProvider) Retrieve() (credentials.Value, error) { return p.RetrieveWithCredContext(nil) }
 
-func (p sdkProvider) RetrieveWithCredContext(cc *credentials.CredContext) (credentials.Value, error) {
+func (p *sdkProvider) RetrieveWithCredContext(cc *credentials.CredContext) (credentials.Value, error) {
 	ctx := context.Background()
 	if cc != nil && cc.Context != nil {
 		ctx = cc.Context
 	}
+	if p.isStale.Swap(false) {
+		p.reload(ctx)
+	}
 	v, err := p.cache.Retrieve(ctx)
+	if err != nil {
+		p.isStale.Store(true)
+	}
 	switch {
 	case err != nil && strings.Contains(err.Error(), "parse failed of process output"): // the SDK quotes the output, with its secret
 		return credentials.Value{}, errProcessOutput

@@ -104,6 +104,10 @@ func (c *mockAWS) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 				`<SessionToken>t</SessionToken><Expiration>%s</Expiration></Credentials></ACTIONResult></ACTIONResponse>`, "ACTION", action))
 	default:
 		_, c.lastScope, _ = strings.Cut(r.Header.Get("Authorization"), "Credential=")
+		if strings.HasPrefix(c.lastScope, "revoked/") {
+			w.WriteHeader(http.StatusForbidden)
+			return
+		}
 		w.WriteHeader(http.StatusNoContent)
 	}
 }
@@ -133,6 +137,25 @@ const (
 	profiles        = "[default]\naws_access_key_id = usual\naws_secret_access_key = very-secret\n" + labProfile
 	assumingProfile = "[default]\nrole_arn = arn:role\nsource_profile = lab\n"
 )
+
+func TestRejectedCredentialsAreReadAgain(t *testing.T) {
+	c := newMockAWS(t, map[string]string{"AWS_SHARED_CREDENTIALS_FILE": strings.Replace(profiles, "usual", "revoked", 1)})
+	s, err := newStoreFromEnv()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, next := range []string{"", profiles} { // an editor empties the file before it writes
+		if err := s.Remove(t.Context(), "a"); !errors.Is(err, os.ErrPermission) {
+			t.Fatalf("got %v, want a rejection", err)
+		}
+		if err := os.WriteFile(os.Getenv("AWS_SHARED_CREDENTIALS_FILE"), []byte(next), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := c.signingScope(t, s); got != "usual us-east-1" {
+		t.Errorf("signed by %q, want the new key", got)
+	}
+}
 
 func TestStaticCredentials(t *testing.T) {
 	for want, variables := range map[string]map[string]string{

@@ -1,5 +1,5 @@
 // Package s3 implements checkpoint.Store on S3-compatible storage (Amazon S3, MinIO, Ceph, Garage,
-// gateways). It treats objects as opaque. Only Config.Configure reads the environment, and
+// gateways). It treats objects as opaque. Only Config.Configure and its credentials read the environment, and
 // credentials never appear in logs or errors.
 //
 // Large objects use multipart uploads with three concurrent parts (put.go). The server verifies the
@@ -51,6 +51,8 @@ type Config struct {
 	// NoChecksums omits the CRC-32C, for servers that reject it. It is implied for Google Cloud
 	// Storage.
 	NoChecksums bool
+
+	provider *sdkProvider // behind Credentials, if Configure has set them
 }
 
 // Validate returns an error that matches ErrConfig if the configuration is invalid.
@@ -134,11 +136,15 @@ func New(c Config) (*Store, error) {
 func (s *Store) objectName(key string) string { return path.Join(s.cfg.Prefix, key) }
 
 // wrapError adds the operation and key to err. It maps a missing key to fs.ErrNotExist and denied
-// access to fs.ErrPermission.
+// access to fs.ErrPermission. After a rejection, the next request reads the credentials again.
 func (s *Store) wrapError(op, key string, err error) error {
 	var response minio.ErrorResponse
 	if !errors.As(err, &response) {
 		return fmt.Errorf("%s %s at %s: %w", op, key, s.cfg.Endpoint, err)
+	}
+	rejections := []int{http.StatusBadRequest, http.StatusUnauthorized, http.StatusForbidden} // an expired token gives the first
+	if s.cfg.provider != nil && slices.Contains(rejections, response.StatusCode) {
+		s.cfg.provider.isStale.Store(true)
 	}
 	switch {
 	case response.Code == "NoSuchBucket":
