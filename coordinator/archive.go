@@ -7,7 +7,7 @@ import (
 	"mp/protocol/mppb"
 )
 
-// Archive lists the archived jobs in order, with only their ID, state, directory and end time.
+// Archive lists the archived jobs in order, with only their ID, state, directory, end time and deliveries.
 func (c *Coordinator) Archive() (jobs []*mppb.Job) {
 	c.fsm.read(func(s *membership.State) {
 		for _, a := range s.Archive {
@@ -36,7 +36,7 @@ func (c *Coordinator) archivePage(page uint64) *mppb.JobsReply {
 		if r, err := c.Files.ReadJobRecord(j); err == nil {
 			j = r.Job
 		}
-		reply.Jobs = append(reply.Jobs, fromJob(membership.New(), j))
+		c.fsm.read(func(s *membership.State) { reply.Jobs = append(reply.Jobs, fromJob(s, j)) })
 		size += len(j.Spec) + 2<<10
 	}
 	slices.Reverse(reply.Jobs)

@@ -110,8 +110,6 @@ type Config struct {
 	DeliverResults func(context.Context, *mppb.Job, *membership.ResultFindings)
 	// FlushLogs is called before a job is done, which waits while it returns an error. It may be nil.
 	FlushLogs func() error
-	// PrepareRemoval is called before an ended job is removed, which waits while it returns an error. It may be nil.
-	PrepareRemoval func(*mppb.Job) error
 	// RepairRun rewrites a job's damaged job file, and drops the damaged lines of its unrecorded logs. It may be nil.
 	RepairRun func(job string) error
 	// OpenCopy opens the copy of a run file, named RUN/PATH, that no coordinator has any more. Its error

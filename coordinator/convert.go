@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"slices"
+	"strings"
 
 	"mp/coordinator/membership"
 	"mp/internal/cudalibs"
@@ -267,7 +268,10 @@ func fromJob(s *membership.State, j *membership.Job) *mppb.Job {
 	}
 	if j.Uncopied != "" {
 		m.Uncopied = true
-		m.Reason = j.Reason + "; " + j.Uncopied
+		m.Reason = strings.TrimPrefix(j.Reason+"; "+j.Uncopied, "; ") // a summary has no reason
+	}
+	for _, d := range s.DeliveriesOf(j.ID) {
+		m.Deliveries = append(m.Deliveries, &mppb.Delivery{Target: string(d.Target), Since: d.Since, Error: d.Failure})
 	}
 	if j.AutoShards {
 		m.Open = append(m.Open, "shards")

@@ -32,6 +32,9 @@ func newFileService(c *Coordinator) *runfiles.Service {
 	})
 }
 
+// Node gives the services around the coordinator access to its replicated state.
+func (c *Coordinator) Node() runfiles.Node { return fileNode{c} }
+
 // fileNode implements runfiles.Node with raft.
 type fileNode struct{ c *Coordinator }
 

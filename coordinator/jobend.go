@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -9,7 +10,6 @@ import (
 
 	"mp/coordinator/membership"
 	"mp/internal/ctxtime"
-	"mp/protocol/mppb"
 )
 
 // checkResults decides whether a job whose workers have finished is done, and tells the decider.
@@ -48,23 +48,27 @@ func (loop *leaderLoop) checkResults(ctx context.Context, check membership.Resul
 	}
 }
 
-// removalPollInterval is the time between calls of Config.PrepareRemoval.
+// removalPollInterval is the time between calls of checkDelivered.
 const removalPollInterval = 100 * time.Millisecond
 
-// awaitRemovable blocks until Config.PrepareRemoval agrees, or the caller's deadline is near.
-func (c *Coordinator) awaitRemovable(ctx context.Context, job string) error {
-	var ended *mppb.Job
+// checkDelivered returns an error while an ended job is being delivered outside the cluster. A failing delivery does not
+// count, because a removal may be needed to free the disk.
+func (c *Coordinator) checkDelivered(job string) (err error) {
 	c.fsm.read(func(s *membership.State) {
-		if j := s.Job(job); j != nil && j.State.Ended() {
-			ended = fromJob(s, j)
+		for _, d := range s.DeliveriesOf(job) {
+			if d.Target != membership.TargetReplicas && d.Failure == "" {
+				err = fmt.Errorf("%s is still being copied to %s", job, s.Destinations[d.Target])
+			}
 		}
 	})
-	if ended == nil || c.cfg.PrepareRemoval == nil {
-		return nil
-	}
+	return err
+}
+
+// awaitRemovable blocks until checkDelivered passes, or the caller's deadline is near.
+func (c *Coordinator) awaitRemovable(ctx context.Context, job string) error {
 	deadline, isLimited := ctx.Deadline()
 	for c.IsLeader() {
-		err := c.cfg.PrepareRemoval(ended)
+		err := c.checkDelivered(job)
 		if err == nil {
 			return nil
 		}

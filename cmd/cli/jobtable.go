@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"mp/coordinator/server"
+	"mp/internal/plain"
 	"mp/internal/quantity"
 	"mp/run/job"
 	"mp/run/metrics"
@@ -39,7 +40,18 @@ func WriteJobs(out io.Writer, jobs []server.JobInfo) error {
 	heading := []string{
 		"id", "state", "run", ">updates", ">", ">epochs", ">workers", ">images/s", ">best top-1", "submitted", ">loss", ">left", "model", "data", "reason",
 	}
-	return WriteTable(out, heading, rows)
+	if err := WriteTable(out, heading, rows); err != nil {
+		return err
+	}
+
+	separator := "\n"
+	for _, j := range jobs {
+		for _, failure := range server.DescribeFailures(j.Deliveries) {
+			fmt.Fprintf(out, "%sThe run of %s is %s\n", separator, j.ID, plain.Escape(failure))
+			separator = ""
+		}
+	}
+	return nil
 }
 
 // formatJobProgress returns the training loss, the best top-1 and the remaining time, where known.

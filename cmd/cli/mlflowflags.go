@@ -2,6 +2,7 @@ package cli
 
 import (
 	"fmt"
+	"path/filepath"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -32,5 +33,8 @@ func CompleteTracking(e *Env, t *server.Tracking) error {
 		return strings.TrimRight(value, "\r\n") // a mounted secret may end in a newline
 	}
 	t.Auth = mlflow.Auth{Username: get("USERNAME"), Password: get("PASSWORD"), Token: get("TOKEN")}
+	if home, _ := e.Lookup("HOME"); home != "" {
+		t.Auth.File = filepath.Join(home, ".mlflow", "credentials")
+	}
 	return nil
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"log/slog"
 
+	"github.com/spf13/pflag"
+
 	"mp/app/admin/watch"
 	"mp/run/metrics"
 )
@@ -41,4 +43,9 @@ func (l *jsonLinesSink) Emit(e metrics.Event) {
 		return
 	}
 	fmt.Fprintf(l.env.Stdout, "%s\n", text)
+}
+
+// AddWaitForCopyFlag adds the flag for watch.Options.WaitForCopy.
+func AddWaitForCopyFlag(f *pflag.FlagSet, wait *bool) {
+	f.BoolVar(wait, "wait-for-copy", false, "if the watched job is trained but its copy to --checkpoints is failing, wait for the copy instead of exiting with 1")
 }

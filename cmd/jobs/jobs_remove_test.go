@@ -37,7 +37,7 @@ func TestRemoveJobWithServedDataset(t *testing.T) {
 	})
 	checkOutput(rejected, "specify the job IDs", "jobs", "remove", "--yes")
 	checkOutput(rejected, `job "job-2" not found`, "jobs", "remove", "1", "2", "--yes")
-	checkOutput(done, "no job ended", "jobs", "remove", "--older-than", "1h", "--yes")
+	checkOutput(done, "no removable job ended", "jobs", "remove", "--older-than", "1h", "--yes")
 	checkOutput(done, "would be removed", "jobs", "remove", "1")
 	if found, _ := filepath.Glob(filepath.Join(runs, "*", "checkpoints", "latest")); len(found) != 1 {
 		t.Fatalf("before --yes the runs have %v", found)

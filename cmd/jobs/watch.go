@@ -15,10 +15,11 @@ import (
 
 // watchOptions holds the flags of `mp watch`.
 type watchOptions struct {
-	cluster   cli.ClusterFlags
-	natsCreds string
-	jobKey    string
-	history   int
+	cluster     cli.ClusterFlags
+	natsCreds   string
+	jobKey      string
+	history     int
+	waitForCopy bool
 }
 
 // NewWatchCommand returns `mp watch`.
@@ -37,6 +38,7 @@ func NewWatchCommand(e *cli.Env) *cobra.Command {
 	c.Flags().IntVar(&o.history, "history", 5, "number of past steps, validations and events to show first, of each kind")
 	c.Flags().StringVar(&o.natsCreds, "nats-creds", "", "credentials file for the cluster's external NATS server; default: the credentials in its URL, if any")
 	c.Flags().StringVar(&o.jobKey, "job-key", "", "follow the job that is submitted with this --key within --wait, and exit with code 85 if interrupted; default: select the job by ID")
+	cli.AddWaitForCopyFlag(c.Flags(), &o.waitForCopy)
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if o.history < 0 {
 			return fmt.Errorf("%w: --history %d: must not be negative", job.ErrConfig, o.history)
@@ -59,7 +61,9 @@ func NewWatchCommand(e *cli.Env) *cobra.Command {
 // watchJob prints a job's events until the job ends or ctx is done. An empty id selects the job of
 // --job-key, or the running one. It returns an error if the job does not succeed.
 func watchJob(ctx context.Context, e *cli.Env, o watchOptions, id string) error {
-	id, err := e.WatchJob(ctx, watch.Options{Cluster: o.cluster.Target, Job: id, Key: o.jobKey, NATSCreds: o.natsCreds, History: o.history})
+	id, err := e.WatchJob(ctx, watch.Options{
+		Cluster: o.cluster.Target, Job: id, Key: o.jobKey, NATSCreds: o.natsCreds, History: o.history, WaitForCopy: o.waitForCopy,
+	})
 	isInterrupted := err != nil && ctx.Err() != nil
 	if isInterrupted && o.jobKey != "" { // a scheduler would take exit code 0 for the job's success
 		return exitcode.ErrDrained

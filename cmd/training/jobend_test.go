@@ -117,6 +117,20 @@ func TestClusterDeliversCompleteRuns(t *testing.T) {
 			t.Errorf("it exited with %d: %s", code, stderr)
 		}
 	})
+	t.Run("mp jobs shows the failure", func(t *testing.T) {
+		if out := mustRun(t, "jobs", "--coordinator", address); !strings.Contains(out, id+" is not copied to --checkpoints") {
+			t.Errorf("got %s", out)
+		}
+	})
+	t.Run("removal by age keeps the only copy", func(t *testing.T) {
+		mustRun(t, "jobs", "remove", "--older-than", "1ms", "--yes", "--coordinator", address)
+		awaitEnd(t, address, id, "copying")
+	})
+	t.Run("removal by name warns", func(t *testing.T) {
+		if _, _, stderr := cmdtest.Run("jobs", "remove", id, "--coordinator", address); !strings.Contains(stderr, "loses data") {
+			t.Errorf("got %s", stderr)
+		}
+	})
 	t.Run("a resumed job keeps the best checkpoint", func(t *testing.T) {
 		want, err1 := checkpoint.Read(filepath.Join(fetched, "checkpoints/best"))
 		got, err2 := checkpoint.Read(filepath.Join(runs, second.Directory, "checkpoints/best"))

@@ -67,6 +67,9 @@ func NewSubmitCommand(e *cli.Env) *cobra.Command {
 				return "", err
 			}
 			if g != nil {
+				if outcome.waitForCopy {
+					fmt.Fprintln(e.Human(), "note: --wait-for-copy has no effect on a grid, which succeeds without its copies")
+				}
 				watch := outcome.watch || g.NeedsClient() && !c.Flags().Changed("watch")
 				return "", submitGrid(c.Context(), e, g, grid.ClusterConfig{Submit: config, Runs: cli.RunsDir(c), Watch: watch, DryRun: dryRun})
 			}

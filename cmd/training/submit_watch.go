@@ -22,11 +22,12 @@ const (
 )
 
 // outcomeFlags are the flags with which `mp submit` stands for the entire job, as in a Kubernetes Job.
-type outcomeFlags struct{ watch, releaseWorkers bool }
+type outcomeFlags struct{ watch, waitForCopy, releaseWorkers bool }
 
 func (o *outcomeFlags) add(c *cobra.Command) {
 	c.Flags().BoolVar(&o.watch, "watch", false,
 		"follow the job until it ends; the exit code is 1 if it fails, and 85 if this command is interrupted, which does not stop the job; on by default for a grid with attacks or stages")
+	cli.AddWaitForCopyFlag(c.Flags(), &o.waitForCopy)
 	c.Flags().BoolVar(&o.releaseWorkers, "release-workers", false,
 		"if the submission fails, record a cancelled job under --key, so that the workers with that --job-key exit")
 }
@@ -36,10 +37,13 @@ func (o outcomeFlags) run(ctx context.Context, e *cli.Env, cluster client.Target
 	if o.releaseWorkers && key == "" {
 		return fmt.Errorf("%w: --release-workers requires --key", job.ErrConfig)
 	}
+	if o.waitForCopy && !o.watch {
+		return fmt.Errorf("%w: --wait-for-copy requires --watch", job.ErrConfig)
+	}
 	id, err := submitJob()
 	switch {
 	case err == nil && o.watch && id != "":
-		_, err = e.WatchJob(ctx, watch.Options{Cluster: cluster, Job: id, History: watchHistory})
+		_, err = e.WatchJob(ctx, watch.Options{Cluster: cluster, Job: id, History: watchHistory, WaitForCopy: o.waitForCopy})
 	case err != nil && o.releaseWorkers && ctx.Err() == nil:
 		cluster.Wait = min(cluster.Wait, releaseTimeout)
 		err = errors.Join(err, submit.ReleaseWorkers(ctx, submit.Config{Cluster: cluster, Key: key}))

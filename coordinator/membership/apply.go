@@ -91,6 +91,10 @@ func (s *State) Apply(index uint64, c Command) Result {
 		return a.applySetAttack(c.SetAttack)
 	case c.Adopt != nil:
 		return a.applyAdopt(c.Adopt)
+	case c.SetTarget != nil:
+		return a.applySetTarget(c.SetTarget)
+	case c.Deliver != nil:
+		return a.applyDeliver(c.Deliver)
 	case c.SetLevel != nil:
 		a.raiseLevel(c.SetLevel.Level)
 		return Result{}
@@ -106,6 +110,7 @@ func (c *Command) countSet() int {
 		c.Join != nil, c.Leave != nil, c.SetView != nil, c.Progress != nil, c.Submit != nil, c.ControlJob != nil, c.Start != nil,
 		c.End != nil, c.RollBack != nil, c.File != nil, c.Checkpoint != nil, c.Quarantine != nil, c.Release != nil,
 		c.Note != nil, c.Revoke != nil, c.SetCredentialKey != nil, c.SetLevel != nil, c.SetAttack != nil, c.Adopt != nil,
+		c.SetTarget != nil, c.Deliver != nil,
 	} {
 		if set {
 			n++
@@ -168,7 +173,9 @@ func (a *applier) applyNote(n *Note) Result {
 		View:          a.LatestView(n.Job).Number,
 		OutageSeconds: finiteOrZero(n.OutageSeconds),
 	}
-	if n.Job != "" {
+	if archived := a.findArchived(n.Job); archived != nil && n.Copied && a.Level >= DeliveryLevel {
+		archived.Uncopied = "" // the event has no job, because its logs are final
+	} else if n.Job != "" {
 		j := a.Job(n.Job)
 		if j == nil {
 			return failf("note about job %q: %w", truncate(n.Job, maxName), ErrUnknown)

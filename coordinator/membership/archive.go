@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"mp/internal/rundir"
 )
 
 // archiveLevel is the Level from which old jobs are archived. Below it they are discarded.
@@ -17,6 +19,10 @@ type Archived struct {
 	State     JobState `json:"s"`
 	Directory string   `json:"d"`
 	Ended     int64    `json:"e"` // Unix seconds
+
+	// These can change after the JobRecord is written.
+	Uncopied string      `json:"u,omitempty"` // see Job.Uncopied
+	Results  []FileState `json:"r,omitempty"` // that arrived later, each with the coordinator that received it
 }
 
 // JobRecord is an archived job with its last events.
@@ -28,10 +34,22 @@ type JobRecord struct {
 // Job expands the summary into a Job whose other fields are unset.
 func (a Archived) Job() *Job {
 	return &Job{
-		ID: "job-" + strconv.FormatUint(a.Number, 10), State: a.State, Directory: a.Directory,
-		Ended: a.Ended * 1e9, Plan: Plan{Batch: 1},
+		ID: formatJobID(a.Number), State: a.State, Directory: a.Directory,
+		Ended: a.Ended * 1e9, Plan: Plan{Batch: 1}, Uncopied: a.Uncopied, Files: a.Results,
 	}
 }
+
+// Update adds to a record what has changed since it was written. summary is the result of Archived.Job.
+func (r JobRecord) Update(summary *Job) {
+	r.Job.Uncopied = summary.Uncopied
+	for _, f := range summary.Files {
+		if i, ok := r.Job.findFile(f.Path); !ok {
+			r.Job.Files = slices.Insert(r.Job.Files, i, f)
+		}
+	}
+}
+
+func formatJobID(number uint64) string { return "job-" + strconv.FormatUint(number, 10) }
 
 func jobNumber(id string) uint64 {
 	n, _ := strconv.ParseUint(strings.TrimPrefix(id, "job-"), 10, 64)
@@ -46,10 +64,37 @@ func (s *State) ArchiveIndex(number uint64) (int, bool) {
 
 // ArchivedJob returns the summary of an archived job as a Job, or nil.
 func (s *State) ArchivedJob(id string) *Job {
-	if i, ok := s.ArchiveIndex(jobNumber(id)); ok && s.Archive[i].Job().ID == id {
-		return s.Archive[i].Job()
+	if archived := s.findArchived(id); archived != nil {
+		return archived.Job()
 	}
 	return nil
+}
+
+// findArchived returns the summary of an archived job, or nil.
+func (s *State) findArchived(id string) *Archived {
+	if i, ok := s.ArchiveIndex(jobNumber(id)); ok && formatJobID(s.Archive[i].Number) == id {
+		return &s.Archive[i]
+	}
+	return nil
+}
+
+// addArchivedResult records a result of an archived job, which accepts no other change to its files.
+func (a *applier) addArchivedResult(archived *Archived, c *File) Result {
+	f := c.File
+	isResult := checkPath(f.Path) == nil && rundir.KindOf(f.Path).IsResult() && rundir.ResultSHA256(f.Path) == f.SHA256
+	switch {
+	case !isResult || c.Node == "":
+		return failf("file %q of the archived %s: %w", truncate(f.Path, maxName), c.Job, ErrUnknown)
+	case slices.ContainsFunc(archived.Results, func(other FileState) bool { return other.Path == f.Path }):
+		return Result{}
+	case len(archived.Results) >= maxFiles:
+		return failf("%s already has the maximum of %d results: %w", c.Job, maxFiles, ErrState)
+	}
+
+	f.Nodes = []string{truncate(c.Node, maxName)}
+	archived.Results = append(archived.Results, f)
+	a.enqueue(c.Job, listTargetsOfFile(f.Path)...)
+	return Result{}
 }
 
 // archiveEndedJobs moves all but the last maxEndedJobs ended jobs from Jobs to Archive (below
@@ -64,14 +109,17 @@ func (a *applier) archiveEndedJobs() (records []JobRecord) {
 	for _, j := range ended[:max(0, len(ended)-maxEndedJobs)] {
 		a.Jobs = slices.DeleteFunc(a.Jobs, func(other *Job) bool { return other == j })
 		if a.Level < archiveLevel {
+			a.dropDeliveries(j.ID)
 			continue
 		}
-		if j.Uncopied != "" { // nothing could clear it in a record
+		if j.Uncopied != "" && a.Level < DeliveryLevel { // nothing could clear it
 			j.Reason += "; " + j.Uncopied
 			j.Uncopied = ""
 		}
 		i, _ := a.ArchiveIndex(jobNumber(j.ID))
-		a.Archive = slices.Insert(a.Archive, i, Archived{Number: jobNumber(j.ID), State: j.State, Directory: j.Directory, Ended: j.Ended / 1e9})
+		a.Archive = slices.Insert(a.Archive, i, Archived{
+			Number: jobNumber(j.ID), State: j.State, Directory: j.Directory, Ended: j.Ended / 1e9, Uncopied: j.Uncopied,
+		})
 		records = append(records, JobRecord{Job: j, Events: a.LastEvents(j.ID)})
 	}
 	return records

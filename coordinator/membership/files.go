@@ -30,6 +30,9 @@ func (j *Job) findFile(path string) (int, bool) {
 // reason of a queued job that awaits its upload. Without c.Node, it removes the file and the
 // checkpoints that need it.
 func (a *applier) applyFile(c *File) Result {
+	if archived := a.findArchived(c.Job); archived != nil && a.Level >= DeliveryLevel {
+		return a.addArchivedResult(archived, c)
+	}
 	j := a.Job(c.Job)
 	if j == nil {
 		return failf("file of job %q: %w", truncate(c.Job, maxName), ErrUnknown)
@@ -58,10 +61,12 @@ func (a *applier) applyFile(c *File) Result {
 		return failf("%s already has the maximum of %d files: %w", j.ID, len(j.Files), ErrState)
 	case !ok:
 		j.Files = slices.Insert(j.Files, i, FileState{Path: c.File.Path, Size: c.File.Size, SHA256: sha, Nodes: []string{node}})
+		a.enqueueIfEnded(j, listTargetsOfFile(c.File.Path)...)
 	case j.Files[i].SHA256 != sha || j.Files[i].Size != c.File.Size:
 		j.Files[i].Size = c.File.Size
 		j.Files[i].SHA256 = sha
 		j.Files[i].Nodes = []string{node}
+		a.enqueueIfEnded(j, listTargetsOfFile(c.File.Path)...)
 	default:
 		f := &j.Files[i]
 		if n, has := slices.BinarySearch(f.Nodes, node); !has && len(f.Nodes) < maxNodes {

@@ -242,6 +242,7 @@ func (a *applier) applyControlJob(c *ControlJob) Result {
 		Topic: topic, Job: j.ID, JobState: j.State, Update: j.Update, View: a.LatestView(j.ID).Number,
 		Text: fmt.Sprintf("%s is %s: %s (was %s)", j.ID, j.State, j.Reason, previous),
 	})
+	a.enqueueIfEnded(j, ListTargets()...)
 	return Result{Job: j.ID, Events: a.events, Archived: a.archiveEndedJobs()}
 }
 
@@ -357,5 +358,6 @@ func (a *applier) applyEnd(c *End) Result {
 		j.Outcome = &o
 	}
 	a.emit(e)
+	a.enqueueIfEnded(j, ListTargets()...)
 	return Result{Job: j.ID, Events: a.events, Archived: a.archiveEndedJobs()}
 }

@@ -15,7 +15,12 @@ package membership
 //     and the time of a revocation (revokeTimeLevel)
 //  9. jobs that have ended before their copy (copyLevel)
 //  10. the version of libtorch in a job's Binding (libtorchLevel)
-const Level = 10
+//  11. the queue of deliveries, and the late results of archived jobs (DeliveryLevel)
+const Level = 11
+
+// DeliveryLevel is the Level from which all coordinators have the same State.Deliveries, and summaries of archived jobs
+// have Uncopied and Results.
+const DeliveryLevel = 11
 
 // libtorchLevel is the Level from which Binding.Libtorch is recorded.
 const libtorchLevel = 10

@@ -21,6 +21,7 @@ func (a *applier) removeJob(j *Job, by string) Result {
 	}
 	a.Jobs = slices.DeleteFunc(a.Jobs, func(other *Job) bool { return other == j })
 	a.Archive = slices.DeleteFunc(a.Archive, func(other Archived) bool { return other.Number == jobNumber(j.ID) })
+	a.dropDeliveries(j.ID)
 	text := j.ID + " was removed"
 	if !a.hasDirectory(j.Directory) {
 		a.Removals = append(a.Removals[max(0, len(a.Removals)+1-maxRemovals):], Removal{Index: a.Index, Directory: j.Directory})

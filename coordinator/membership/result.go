@@ -59,6 +59,7 @@ const (
 	TopicLeave      = "leave"
 	TopicDrain      = "drain"
 	TopicCheckpoint = "checkpoint"
+	TopicCopy       = "copy"
 	TopicLeader     = "leader"
 	TopicJob        = "job"
 	TopicSlow       = "slow" // a worker is slow or makes no progress

@@ -19,15 +19,18 @@ type State struct {
 	Index       uint64              `json:"index"`   // raft index of the last applied entry
 	Workers     []*Worker           `json:"workers"` // sorted by ID
 	Current                         // the newest view; the only one below ConcurrentLevel
-	Others      []Current           `json:"others,omitempty"`   // the current views of other jobs, sorted by number
-	Jobs        []*Job              `json:"jobs"`               // in submission order; at most 100 have ended
-	Archive     []Archived          `json:"archive,omitempty"`  // older ended jobs, sorted by number
-	JobCount    uint64              `json:"jobCount"`           // the number in the newest job ID
-	Events      []Event             `json:"events"`             // the newest 10,000
-	Sequence    uint64              `json:"sequence"`           // of the newest event
-	Quarantines []*QuarantineRecord `json:"quarantines"`        // of devices kept out of views for failing repeatedly
-	Revoked     []Revocation        `json:"revoked,omitempty"`  // revoked tokens and certificates
-	Removals    []Removal           `json:"removals,omitempty"` // run directories of removed jobs; the newest 1,000
+	Others      []Current           `json:"others,omitempty"`     // the current views of other jobs, sorted by number
+	Jobs        []*Job              `json:"jobs"`                 // in submission order; at most 100 have ended
+	Archive     []Archived          `json:"archive,omitempty"`    // older ended jobs, sorted by number
+	JobCount    uint64              `json:"jobCount"`             // the number in the newest job ID
+	Events      []Event             `json:"events"`               // the newest 10,000
+	Sequence    uint64              `json:"sequence"`             // of the newest event
+	Quarantines []*QuarantineRecord `json:"quarantines"`          // of devices kept out of views for failing repeatedly
+	Revoked     []Revocation        `json:"revoked,omitempty"`    // revoked tokens and certificates
+	Removals    []Removal           `json:"removals,omitempty"`   // run directories of removed jobs; the newest 1,000
+	Deliveries  []Delivery          `json:"deliveries,omitempty"` // sorted by job, then target
+	// Destinations names the targets to which the latest leader delivers.
+	Destinations map[Target]string `json:"destinations,omitempty"`
 	// Level is the newest level that every coordinator supports.
 	Level uint32 `json:"level,omitempty"`
 	// CredentialKey is the random key with which any coordinator can verify a worker credential that

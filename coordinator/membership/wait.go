@@ -81,5 +81,9 @@ func (s *State) raiseLevel(level uint32) {
 			v.DatasetFailed = s.datasetFailed(v)
 		}
 	}
+	if s.Level < DeliveryLevel && level >= DeliveryLevel { // they may differ between coordinators; SetTarget rebuilds them
+		s.Deliveries = nil
+		s.Destinations = nil
+	}
 	s.Level = max(s.Level, level)
 }

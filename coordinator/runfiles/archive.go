@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"maps"
 	"math"
 	"os"
 	"path/filepath"
@@ -53,16 +54,20 @@ func (svc *Service) ArchiveJob(r membership.JobRecord, replay bool) {
 	}
 }
 
-// WithJob calls fn with a job, archived or not, and a state that contains its events. fn must not
+// WithJob calls fn with a job, archived or not, and a state that contains its events and deliveries. fn must not
 // retain either. It fetches a missing job record from a peer, and returns a gRPC error if the job
 // is unknown or no node has its record.
 func (svc *Service) WithJob(id string, fn func(*membership.State, *membership.Job)) error {
 	var j, archived *membership.Job
+	excerpt := &membership.State{}
 	svc.node.ReadState(func(s *membership.State) {
 		j = s.Job(id)
 		archived = s.ArchivedJob(id)
 		if j != nil {
 			fn(s, j)
+		} else {
+			excerpt.Deliveries = s.DeliveriesOf(id)
+			excerpt.Destinations = maps.Clone(s.Destinations)
 		}
 	})
 	switch {
@@ -86,12 +91,13 @@ func (svc *Service) WithJob(id string, fn func(*membership.State, *membership.Jo
 			"%s is %s, but no running coordinator has %s/%s in its --runs (%v); restore the run directory, or use `mp jobs remove`",
 			id, archived.State, archived.Directory, jobRecordPath(id), err)
 	}
-	fn(&membership.State{Events: r.Events}, r.Job)
+	excerpt.Events = r.Events
+	fn(excerpt, r.Job)
 	return nil
 }
 
-// ReadJobRecord reads the local job record of an archived job, and checks that it belongs to that
-// job.
+// ReadJobRecord reads the local job record of an archived job, checks that it belongs to that
+// job, and updates it from the summary j.
 func (svc *Service) ReadJobRecord(j *membership.Job) (r membership.JobRecord, err error) {
 	f, _, err := svc.files.Open(j.Directory, jobRecordPath(j.ID))
 	if err != nil {
@@ -105,6 +111,7 @@ func (svc *Service) ReadJobRecord(j *membership.Job) (r membership.JobRecord, er
 	if !sameJob || r.Job.Plan.Batch == 0 {
 		return r, errors.New("it is damaged, or the record of another job")
 	}
+	r.Update(j)
 	return r, nil
 }
 

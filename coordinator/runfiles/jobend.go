@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"mp/coordinator/files"
@@ -25,15 +24,11 @@ func (svc *Service) FindDamagedResults(ctx context.Context, j *mppb.Job, outcome
 		latest = newestOther(j, "")
 		hasOtherVersion := j.Version != "" && j.Version != svc.cfg.Version
 		wasUpgraded = len(j.FormerVersions) > 0 || hasOtherVersion
-		intermediate := listIntermediate(j)
-		promised = slices.DeleteFunc(slices.Clone(j.Files), func(f membership.FileState) bool {
-			return files.IsDataset(f.Path) || slices.Contains(intermediate, files.CheckpointOf(f.Path))
-		})
+		promised = listFinalFiles(j)
 	})
 	if err != nil {
 		return findings, err
 	}
-	slices.SortStableFunc(promised, func(a, b membership.FileState) int { return CompareUploadOrder(a.Path, b.Path) })
 
 	isBestInherited := svc.cfg.ResumedEpochs > 0 && int(outcome.BestEpoch) <= svc.cfg.ResumedEpochs
 	toleratesLoss := wasUpgraded || isBestInherited

@@ -137,7 +137,7 @@ func (m *mirror) ensureLocalLocked(ctx context.Context, w missingFile) error {
 // isEditable reports whether p is a file that users or their commands may rewrite, such as a report.
 func isEditable(p string) bool {
 	isResult := files.CheckpointOf(p) != "" || isPointer(p) || isAppendOnly(p) || path.Dir(p) == rundir.SampleImagesFolder
-	return !isResult && !files.IsInput(p) && p != rundir.RunFile && p != rundir.JobFile
+	return !isResult && !rundir.KindOf(p).IsResult() && !files.IsInput(p) && p != rundir.RunFile && p != rundir.JobFile
 }
 
 // recordEdit records the leader's version of an editable file. Other nodes keep theirs.

@@ -48,8 +48,8 @@ func (svc *Service) authorizeResult(ctx context.Context, job string, m files.Des
 	return err
 }
 
-// putArchivedResult stores a result of an archived job. The replicated state lists no files of such
-// a job, so the leader itself sends the file to its peers.
+// putArchivedResult stores a result of an archived job. No mirror watches such a job, so the leader itself
+// sends the file to a majority, and the queue of deliveries to the others.
 func (svc *Service) putArchivedResult(stream mppb.Control_PutFileServer, first *mppb.FilePart) error {
 	ctx := stream.Context()
 	file := first.File
@@ -71,6 +71,15 @@ func (svc *Service) putArchivedResult(stream mppb.Control_PutFileServer, first *
 	if rpc.IsPeerCall(ctx) {
 		return stream.SendAndClose(file)
 	}
+	canRecord := false
+	svc.node.ReadState(func(s *membership.State) { canRecord = s.Level >= membership.DeliveryLevel })
+	if canRecord {
+		state := membership.FileState{Path: file.Path, Size: file.Size, SHA256: file.Sha256}
+		if err := svc.commit(ctx, membership.Command{File: &membership.File{Job: file.Job, Node: svc.cfg.ID, File: state}}); err != nil {
+			return err
+		}
+	}
+
 	var failures []error
 	for _, p := range svc.otherPeers() {
 		if err := svc.sendToPeer(ctx, p, f.directory, file); err != nil {

@@ -1,19 +1,17 @@
 package server
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"slices"
 	"strings"
-	"time"
 
-	"mp/internal/transfer"
 	"mp/protocol/mppb"
 	"mp/run/checkpoint"
 	"mp/run/checkpoint/s3"
 	"mp/run/job"
+	"mp/run/metrics/mlflow"
 )
 
 // IsStoreURL reports whether a location, as in --resume, is the URL of an object store rather than a
@@ -61,52 +59,11 @@ func NewCopyConfig(environment func(name string) (string, bool), location string
 	return CopyConfig{to: s, destination: location}, nil
 }
 
-// copyInterval is the time between polls, which find checkpoints that no event announced and retry
-// failed copies.
-const copyInterval = time.Second
-
-// checkpointSignal is signalled when there may be checkpoints to copy.
-type checkpointSignal chan struct{}
-
-// notify signals new checkpoints. It never blocks.
-func (n checkpointSignal) notify() {
-	select {
-	case n <- struct{}{}:
-	default: // already signalled
-	}
-}
-
-// Follow calls fn at the start, on each signal and every copyInterval, until ctx is done. It then
-// retries fn until it succeeds or finalTimeout has passed, and returns the last error. A call that
-// makes progress may exceed the timeout.
-func (n checkpointSignal) Follow(ctx context.Context, finalTimeout time.Duration, fn func(context.Context) error) error {
-	tick := time.NewTicker(copyInterval)
-	defer tick.Stop()
-	for ctx.Err() == nil {
-		fn(ctx)
-		select {
-		case <-n:
-		case <-tick.C:
-		case <-ctx.Done():
-		}
-	}
-	ctx, cancel := transfer.WithIdleTimeout(context.WithoutCancel(ctx), finalTimeout)
-	defer cancel()
-	for start := time.Now(); ; {
-		err := fn(ctx)
-		if err == nil || isPermanent(err) || time.Since(start) > finalTimeout {
-			return err
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return err
-		}
-	}
-}
-
 // isPermanent reports whether retrying can fix none of the errors that err joins.
 func isPermanent(err error) bool {
+	if errors.Is(err, mlflow.ErrRefused) {
+		return true
+	}
 	if joined, ok := err.(interface{ Unwrap() []error }); ok {
 		return !slices.ContainsFunc(joined.Unwrap(), func(err error) bool { return !isPermanent(err) })
 	}

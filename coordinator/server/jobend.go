@@ -3,33 +3,61 @@ package server
 import (
 	"context"
 	"fmt"
+	"slices"
+	"time"
 
 	"mp/coordinator/membership"
 	"mp/internal/rundir"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
-	"mp/run/metrics"
 )
 
 // This file has the server's part in the end of a job, which is the same for `mp train` and in a
 // cluster. The job is done once flushLogs and the coordinator's check of its files have passed, and
-// deliverResults has returned. Removal and shutdown wait for the copy of its last events.
+// deliverResults has returned.
+
+// copyNoteDelay is the time after which a job's wait for its copy appears in its events.
+const copyNoteDelay = 2 * time.Second
+
+// topicUncopied is the topic of the event that a job has stopped waiting for its copy.
+const topicUncopied = "uncopied"
+
+// HasIncompleteCopy reports whether a job has recently stopped waiting for its copy.
+func HasIncompleteCopy(d *mppb.JobDetail) bool {
+	return slices.ContainsFunc(d.Events, func(e *mppb.Event) bool { return e.Topic == topicUncopied })
+}
 
 // deliverResults implements coordinator.Config.DeliverResults.
 func (srv *Server) deliverResults(ctx context.Context, j *mppb.Job, findings *membership.ResultFindings) {
 	if srv.copier != nil {
-		if err := srv.copier.awaitCopy(ctx, j); err != nil && ctx.Err() == nil {
-			findings.Uncopied = err.Error()
-			srv.Coordinator.AddNote(ctx, membership.Note{
-				Topic: topicUncopied, Job: j.Id, Warning: true, Text: j.Id + ": " + err.Error(),
-				Advice: "the coordinators have its files, and the leader keeps retrying",
-			})
-		}
+		findings.Uncopied = srv.awaitCopy(ctx, j)
 	}
-	current, err := srv.Coordinator.Job(j.Id)
-	if isEnding := ctx.Err() == nil && err == nil && client.IsActive(current.State); isEnding && !srv.Runs.finishMLflow(j) {
-		findings.Warnings = append(findings.Warnings, "at its end MLflow had not received its status")
+	if srv.deliveries.config.Track.URL != "" {
+		ctx, cancel := context.WithTimeout(ctx, mlflowTimeout)
+		defer cancel()
+		_ = srv.deliveries.queues[membership.TargetMLflow].Await(ctx, j.Id) // the queue reports a failure, and retries
 	}
+}
+
+// awaitCopy blocks until a job's run is copied completely. If it gives up, it returns the reason.
+func (srv *Server) awaitCopy(ctx context.Context, j *mppb.Job) (uncopied string) {
+	to := srv.copier.config.Copies.destination
+	note := time.AfterFunc(copyNoteDelay, func() {
+		text := fmt.Sprintf("%s waits until %s is copied to %s", j.Id, j.Directory, to)
+		srv.Coordinator.AddNote(ctx, membership.Note{Topic: membership.TopicCopy, Job: j.Id, Text: text})
+	})
+	defer note.Stop()
+	err := srv.deliveries.queues[membership.TargetCheckpoints].Await(ctx, j.Id)
+	if err == nil || ctx.Err() != nil {
+		return ""
+	}
+
+	uncopied = fmt.Sprintf("at its end it was not copied to %s: %v", to, err)
+	srv.Coordinator.AddNote(ctx, membership.Note{
+		Topic: topicUncopied, Job: j.Id, Warning: true, Text: j.Id + ": " + uncopied,
+		Advice: "the coordinators have its files, and the leader keeps retrying",
+	})
+	return uncopied
 }
 
 // flushLogs waits briefly until the events published so far are in their runs' files. It fails if a
@@ -47,48 +75,4 @@ func (srv *Server) flushLogs() error {
 		return fmt.Errorf("%s and %s are incomplete: %v", rundir.EventsFile, rundir.MetricsFile, *failure)
 	}
 	return nil
-}
-
-// prepareRemoval returns an error while the run of an ended job is still being copied. A failing copy
-// does not prevent the removal, which may be needed to free the disk.
-func (srv *Server) prepareRemoval(j *mppb.Job) error {
-	if srv.copier != nil && srv.copier.getState(j.Id) == copyPending {
-		srv.checkpointSaved.notify()
-		return fmt.Errorf("%s is still being copied to %s", j.Directory, srv.copier.config.Copies.destination)
-	}
-	if srv.Runs.track.URL != "" {
-		srv.Runs.removed.Store(j.Id, &mppb.Job{State: j.State})
-	}
-	return nil
-}
-
-// startCopier copies runs in the background. Both results complete the copies: stop must be called
-// before the coordinator stops, and finish after the logs are closed.
-func (srv *Server) startCopier() (stop, finish func() error) {
-	ctx, cancel := context.WithCancel(context.Background())
-	result := make(chan error, 1)
-	needsLastEvents := false
-	go func() { result <- srv.copier.run(ctx) }()
-	stop = func() error {
-		cancel()
-		err := <-result
-		needsLastEvents = err == nil && !srv.Coordinator.HasPeers() // or else the next leader copies them
-		return err
-	}
-	finish = func() error {
-		if !needsLastEvents {
-			return nil
-		}
-		return srv.copier.run(ctx)
-	}
-	return stop, finish
-}
-
-// readStats returns the values of the node's metrics.
-func (srv *Server) readStats() metrics.ClusterStats {
-	stats := srv.Coordinator.Facts()
-	if srv.copier != nil {
-		stats.FailingCopies, stats.CopyFailures = srv.copier.countFailures()
-	}
-	return stats
 }

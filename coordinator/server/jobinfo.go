@@ -51,9 +51,17 @@ type (
 		UID         string `json:"uid"`                   // unique across clusters
 		Fingerprint string `json:"fingerprint,omitempty"` // hash of the resolved options and the input files
 
+		Deliveries []DeliveryInfo `json:"deliveries,omitempty"` // the pending ones
+
 		Progress *JobProgress `json:"progress,omitempty"` // nil if the run's logs were not read
 
 		Parsed job.Spec `json:"-"` // Spec, decoded
+	}
+	// DeliveryInfo is a pending delivery of a job's run.
+	DeliveryInfo struct {
+		Target string    `json:"target"` // a membership.Target
+		Since  time.Time `json:"since"`
+		Error  string    `json:"error,omitempty"` // empty unless it is failing
 	}
 	// JobProgress has the latest results in a run's logs.
 	JobProgress struct {
@@ -147,11 +155,34 @@ func NewJobInfo(j *mppb.Job) JobInfo {
 		i.Spec = []byte(job.RemoveGuard(string(j.Spec)))
 		i.Epochs = i.Parsed.Epochs
 	}
+	i.Deliveries = ListDeliveries(j)
 	if o := j.Outcome; o != nil {
 		i.Outcome = &outcomeInfo{BestTop1: o.BestTop1, BestTop5: o.BestTop5, BestEpoch: o.BestEpoch, Epochs: o.Epochs, Checkpoint: o.Checkpoint,
 			SHA256: o.Sha256, OptimizerSHA256: o.OptimizerSha256}
 	}
 	return i
+}
+
+// ListDeliveries converts a job's pending deliveries to their JSON form.
+func ListDeliveries(j *mppb.Job) (all []DeliveryInfo) {
+	for _, d := range j.Deliveries {
+		all = append(all, DeliveryInfo{Target: d.Target, Since: time.Unix(0, d.Since), Error: d.Error})
+	}
+	return all
+}
+
+// DescribeFailures returns one line for each failing delivery, such as "not copied to --mlflow: connection refused".
+func DescribeFailures(deliveries []DeliveryInfo) (lines []string) {
+	for _, d := range deliveries {
+		target := "--" + d.Target
+		if d.Target == string(membership.TargetReplicas) {
+			target = "all coordinators"
+		}
+		if d.Error != "" {
+			lines = append(lines, "not copied to "+target+": "+strings.ReplaceAll(d.Error, "\n", "; "))
+		}
+	}
+	return lines
 }
 
 // optionalTime converts Unix nanoseconds to a time, and 0 to nil.

@@ -57,22 +57,22 @@ type Tracking struct {
 	URL        string // empty disables the export
 	Experiment string
 	Auth       mlflow.Auth
-	Warn       func(text string) // also gets the warnings, for a terminal; may be nil
+	Warn       func(text string) // also gets the warning at shutdown, for a terminal; may be nil
 }
 
 // Server is a running coordinator with its services.
 type Server struct {
-	Coordinator     *coordinator.Coordinator
-	NATSURL         string               // empty: no NATS
-	NATS            NATSAccess           // how to connect to NATSURL
-	trust           *trust.Identity      // this node's identity; nil means plain TCP
-	Runs            *runSinks            // writes jobs' events to their run directories
-	Metrics         *prometheus.Registry // metrics of the node and of the runs that it records
-	recorder        *nats.Recorder       // nil: no NATS
-	checkpointSaved checkpointSignal     // wakes the copying of checkpoints
-	copier          *copier              // nil: no copies
-	web             *web.Server          // nil: no page
-	PageURL         string               // URL of the web page
+	Coordinator *coordinator.Coordinator
+	NATSURL     string               // empty: no NATS
+	NATS        NATSAccess           // how to connect to NATSURL
+	trust       *trust.Identity      // this node's identity; nil means plain TCP
+	Runs        *runSinks            // writes jobs' events to their run directories
+	Metrics     *prometheus.Registry // metrics of the node and of the runs that it records
+	recorder    *nats.Recorder       // nil: no NATS
+	deliveries  *deliveries
+	copier      *copier     // nil: no copies
+	web         *web.Server // nil: no page
+	PageURL     string      // URL of the web page
 }
 
 // component is a service that runs in its own goroutine until it is stopped.
@@ -115,10 +115,8 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 	onFailure := func() { cancel(errComponentFailed) }
 	var server, node, publishing, recorder, page *component
 	var listener net.Listener // for the web page
-	finishCopies := func() error { return nil }
 	srv := &Server{
 		NATS: NATSAccess{File: c.NATSFile, Trust: c.Coordinator.Trust}, trust: c.Coordinator.Trust,
-		checkpointSaved: make(checkpointSignal, 1),
 	}
 	// Stop in the reverse order of startup, so that the coordinator's last events are still
 	// recorded and shown. NATS stops last.
@@ -132,7 +130,7 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 		}
 		err = errors.Join(err, node.stop())
 		publishErr = publishing.stop()
-		err = errors.Join(err, publishErr, srv.flushLogs(), recorder.stop(), finishCopies(), page.stop(), server.stop())
+		err = errors.Join(err, publishErr, srv.flushLogs(), recorder.stop(), srv.deliveries.finish(), page.stop(), server.stop())
 		if page == nil && listener != nil {
 			listener.Close()
 		}
@@ -165,7 +163,7 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 	c.Coordinator.OnEvent = func(e *mppb.Event) {
 		publisher.add(e)
 		if e.Topic == membership.TopicCheckpoint {
-			srv.checkpointSaved.notify()
+			srv.deliveries.queues[membership.TargetCheckpoints].Wake()
 		}
 	}
 	if c.Replicate {
@@ -173,7 +171,6 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 	}
 	c.Coordinator.ResolveOptions = resolveDeviceOptions
 	c.Coordinator.FlushLogs = srv.flushLogs
-	c.Coordinator.PrepareRemoval = srv.prepareRemoval
 	if c.Copies.to != nil {
 		srv.copier = newCopier(srv, c)
 		c.Coordinator.OpenCopy = srv.copier.open
@@ -184,6 +181,7 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 	if srv.Coordinator, err = coordinator.New(c.Coordinator); err != nil {
 		return err
 	}
+	srv.deliveries = newDeliveries(srv, c)
 	if listener != nil {
 		if page, err = srv.startWeb(c, listener, onFailure); err != nil {
 			return err
@@ -210,11 +208,8 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 	if c.Replicate {
 		defer startComponent("log replication", onFailure, srv.replicateLogs).stop()
 	}
-	if c.Copies.to != nil {
-		var stop func() error
-		stop, finishCopies = srv.startCopier()
-		defer func() { err = errors.Join(err, stop()) }()
-	}
+	srv.deliveries.start()
+	defer func() { err = errors.Join(err, srv.deliveries.stop()) }()
 	return body(ctx, srv)
 }
 

@@ -21,7 +21,7 @@ import (
 )
 
 // runSinks creates the sinks for jobs' events: the files in their run directories, the web page,
-// MLflow, Prometheus and, for events since startup, the console. It is safe for concurrent use.
+// Prometheus and, for events since startup, the console. It is safe for concurrent use.
 type runSinks struct {
 	runs           string // folder of run directories
 	fixedRun       string // if set, the run directory of all jobs; see Config.Run
@@ -31,28 +31,25 @@ type runSinks struct {
 	webSink        func(run string) metrics.Sink // sink of the web page; may be nil
 	started        time.Time
 	prometheusSink func(job string) metrics.Sink // nil: none
-	track          Tracking                      // export to MLflow
 	log            *slog.Logger
 	replicate      bool // see Config.Replicate
 
 	openMu sync.Mutex
 	logs   sync.Map // the *runLog of each job that has one open
 
-	tracked     sync.Map              // the *mlflow.Sink of each job that has one open
-	removed     sync.Map              // the last state of each removed job, if runs are exported to MLflow
 	lastFailure atomic.Pointer[error] // of any sink, since all events were last found recorded
 }
 
 func newRunSinks(c Config) *runSinks {
 	return &runSinks{
 		runs: c.Coordinator.RunsDir, fixedRun: c.Run, claim: func(string) error { return nil },
-		console: c.Console, started: time.Now(), track: c.Track, log: c.Log, replicate: c.Replicate,
+		console: c.Console, started: time.Now(), log: c.Log, replicate: c.Replicate,
 	}
 }
 
 // sink returns the sink for the events of a job that arrive at this node, or nil if open finds no
 // run. When its Emit returns, the event is in the files, or Err reports the failure. Events
-// replicated from other nodes go only to the files, so that MLflow and Prometheus count each event
+// replicated from other nodes go only to the files, so that Prometheus counts each event
 // once.
 func (r *runSinks) sink(job string) (metrics.Sink, error) {
 	log, err := r.open(job)
@@ -60,13 +57,6 @@ func (r *runSinks) sink(job string) (metrics.Sink, error) {
 		return nil, r.noteFailure(err)
 	}
 	all := metrics.Tee{log}
-	if r.track.URL != "" {
-		tracked, err := r.openMLflow(job, log.run, log.tail.Dir)
-		if err != nil {
-			return nil, errors.Join(err, all.Close())
-		}
-		all = append(all, tracked)
-	}
 	if r.prometheusSink != nil {
 		all = append(all, r.prometheusSink(job))
 	}
@@ -179,24 +169,6 @@ func (r *runSinks) openLogFiles(dir string) (*metrics.JSONL, error) {
 		files.Replicate()
 	}
 	return files, err
-}
-
-// mlflowStatus returns the MLflow status of a finished job, or "" if it has not finished.
-func (r *runSinks) mlflowStatus(job string) string {
-	j, err := r.LookupJob(job)
-	if last, ok := r.removed.Load(job); ok {
-		j = last.(*mppb.Job)
-		err = nil
-	}
-	if err != nil || r.isSuperseded(j) {
-		return ""
-	}
-	return map[mppb.Job_State]string{mppb.Job_DONE: "FINISHED", mppb.Job_FAILED: "FAILED", mppb.Job_CANCELLED: "KILLED"}[j.State]
-}
-
-// isSuperseded reports whether `mp train` has cancelled j in order to continue its run with a new job.
-func (r *runSinks) isSuperseded(j *mppb.Job) bool {
-	return r.fixedRun != "" && j.State == mppb.Job_CANCELLED && time.Unix(0, j.Submitted).Before(r.started)
 }
 
 // noteFailure remembers err, unless it is nil, and returns it.

@@ -321,6 +321,7 @@ func webJob(j *mppb.Job) web.Job {
 	return web.Job{
 		ID: j.Id, State: client.FormatState(j), Reason: j.Reason, Directory: j.Directory, Update: j.Update, Updates: j.Updates,
 		SHA256: j.GetOutcome().GetSha256(), Kind: j.Kind, Priority: j.Priority, Workers: j.WorkerNames, Waiting: j.Waiting,
+		Undelivered: DescribeFailures(ListDeliveries(j)),
 	}
 }
 

@@ -317,7 +317,7 @@ func (x SteerRequest_Verb) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use SteerRequest_Verb.Descriptor instead.
 func (SteerRequest_Verb) EnumDescriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{29, 0}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{30, 0}
 }
 
 type Chunk struct {
@@ -2778,6 +2778,7 @@ type Job struct {
 	Uncopied         bool                   `protobuf:"varint,34,opt,name=uncopied,proto3" json:"uncopied,omitempty"`                                         // with DONE: its copy to --checkpoints is incomplete, and users see the state "copying"
 	Key              string                 `protobuf:"bytes,35,opt,name=key,proto3" json:"key,omitempty"`                                                    // as submitted. Empty from coordinators of earlier versions
 	Libtorch         string                 `protobuf:"bytes,36,opt,name=libtorch,proto3" json:"libtorch,omitempty"`                                          // the version that it is bound to; empty before it starts, and for a job of an earlier version
+	Deliveries       []*Delivery            `protobuf:"bytes,37,rep,name=deliveries,proto3" json:"deliveries,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -3057,6 +3058,74 @@ func (x *Job) GetLibtorch() string {
 	return ""
 }
 
+func (x *Job) GetDeliveries() []*Delivery {
+	if x != nil {
+		return x.Deliveries
+	}
+	return nil
+}
+
+// Delivery means that a target still lacks a part of a job's run.
+type Delivery struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Target        string                 `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"` // "checkpoints", "mlflow" or "replicas"
+	Since         int64                  `protobuf:"varint,2,opt,name=since,proto3" json:"since,omitempty"`
+	Error         string                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"` // empty unless it is failing
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Delivery) Reset() {
+	*x = Delivery{}
+	mi := &file_mppb_mp_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Delivery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Delivery) ProtoMessage() {}
+
+func (x *Delivery) ProtoReflect() protoreflect.Message {
+	mi := &file_mppb_mp_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Delivery.ProtoReflect.Descriptor instead.
+func (*Delivery) Descriptor() ([]byte, []int) {
+	return file_mppb_mp_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *Delivery) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
+func (x *Delivery) GetSince() int64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
+func (x *Delivery) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
 type JobDetail struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Job           *Job                   `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
@@ -3070,7 +3139,7 @@ type JobDetail struct {
 
 func (x *JobDetail) Reset() {
 	*x = JobDetail{}
-	mi := &file_mppb_mp_proto_msgTypes[26]
+	mi := &file_mppb_mp_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3082,7 +3151,7 @@ func (x *JobDetail) String() string {
 func (*JobDetail) ProtoMessage() {}
 
 func (x *JobDetail) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[26]
+	mi := &file_mppb_mp_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3095,7 +3164,7 @@ func (x *JobDetail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobDetail.ProtoReflect.Descriptor instead.
 func (*JobDetail) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{26}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *JobDetail) GetJob() *Job {
@@ -3151,7 +3220,7 @@ type Ledger struct {
 
 func (x *Ledger) Reset() {
 	*x = Ledger{}
-	mi := &file_mppb_mp_proto_msgTypes[27]
+	mi := &file_mppb_mp_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3163,7 +3232,7 @@ func (x *Ledger) String() string {
 func (*Ledger) ProtoMessage() {}
 
 func (x *Ledger) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[27]
+	mi := &file_mppb_mp_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3176,7 +3245,7 @@ func (x *Ledger) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ledger.ProtoReflect.Descriptor instead.
 func (*Ledger) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{27}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Ledger) GetEpoch() uint32 {
@@ -3255,7 +3324,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_mppb_mp_proto_msgTypes[28]
+	mi := &file_mppb_mp_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3267,7 +3336,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[28]
+	mi := &file_mppb_mp_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3280,7 +3349,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{28}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Checkpoint) GetName() string {
@@ -3329,7 +3398,7 @@ type SteerRequest struct {
 
 func (x *SteerRequest) Reset() {
 	*x = SteerRequest{}
-	mi := &file_mppb_mp_proto_msgTypes[29]
+	mi := &file_mppb_mp_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3341,7 +3410,7 @@ func (x *SteerRequest) String() string {
 func (*SteerRequest) ProtoMessage() {}
 
 func (x *SteerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[29]
+	mi := &file_mppb_mp_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3354,7 +3423,7 @@ func (x *SteerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SteerRequest.ProtoReflect.Descriptor instead.
 func (*SteerRequest) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{29}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *SteerRequest) GetId() string {
@@ -3407,7 +3476,7 @@ type WorkerInfo struct {
 
 func (x *WorkerInfo) Reset() {
 	*x = WorkerInfo{}
-	mi := &file_mppb_mp_proto_msgTypes[30]
+	mi := &file_mppb_mp_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3419,7 +3488,7 @@ func (x *WorkerInfo) String() string {
 func (*WorkerInfo) ProtoMessage() {}
 
 func (x *WorkerInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[30]
+	mi := &file_mppb_mp_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3432,7 +3501,7 @@ func (x *WorkerInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerInfo.ProtoReflect.Descriptor instead.
 func (*WorkerInfo) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{30}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *WorkerInfo) GetWorker() uint64 {
@@ -3590,7 +3659,7 @@ type WorkersRequest struct {
 
 func (x *WorkersRequest) Reset() {
 	*x = WorkersRequest{}
-	mi := &file_mppb_mp_proto_msgTypes[31]
+	mi := &file_mppb_mp_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3602,7 +3671,7 @@ func (x *WorkersRequest) String() string {
 func (*WorkersRequest) ProtoMessage() {}
 
 func (x *WorkersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[31]
+	mi := &file_mppb_mp_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3615,7 +3684,7 @@ func (x *WorkersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkersRequest.ProtoReflect.Descriptor instead.
 func (*WorkersRequest) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{31}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{32}
 }
 
 type WorkersReply struct {
@@ -3628,7 +3697,7 @@ type WorkersReply struct {
 
 func (x *WorkersReply) Reset() {
 	*x = WorkersReply{}
-	mi := &file_mppb_mp_proto_msgTypes[32]
+	mi := &file_mppb_mp_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3640,7 +3709,7 @@ func (x *WorkersReply) String() string {
 func (*WorkersReply) ProtoMessage() {}
 
 func (x *WorkersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[32]
+	mi := &file_mppb_mp_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3653,7 +3722,7 @@ func (x *WorkersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkersReply.ProtoReflect.Descriptor instead.
 func (*WorkersReply) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{32}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *WorkersReply) GetWorkers() []*WorkerInfo {
@@ -3679,7 +3748,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_mppb_mp_proto_msgTypes[33]
+	mi := &file_mppb_mp_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3691,7 +3760,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[33]
+	mi := &file_mppb_mp_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3704,7 +3773,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{33}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *StatusRequest) GetOwn() bool {
@@ -3726,7 +3795,7 @@ type ClusterStatus struct {
 
 func (x *ClusterStatus) Reset() {
 	*x = ClusterStatus{}
-	mi := &file_mppb_mp_proto_msgTypes[34]
+	mi := &file_mppb_mp_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3738,7 +3807,7 @@ func (x *ClusterStatus) String() string {
 func (*ClusterStatus) ProtoMessage() {}
 
 func (x *ClusterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[34]
+	mi := &file_mppb_mp_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3751,7 +3820,7 @@ func (x *ClusterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStatus.ProtoReflect.Descriptor instead.
 func (*ClusterStatus) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{34}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ClusterStatus) GetLeader() string {
@@ -3793,7 +3862,7 @@ type EventsRequest struct {
 
 func (x *EventsRequest) Reset() {
 	*x = EventsRequest{}
-	mi := &file_mppb_mp_proto_msgTypes[35]
+	mi := &file_mppb_mp_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3805,7 +3874,7 @@ func (x *EventsRequest) String() string {
 func (*EventsRequest) ProtoMessage() {}
 
 func (x *EventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[35]
+	mi := &file_mppb_mp_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3818,7 +3887,7 @@ func (x *EventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventsRequest.ProtoReflect.Descriptor instead.
 func (*EventsRequest) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{35}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *EventsRequest) GetFrom() uint64 {
@@ -3867,7 +3936,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_mppb_mp_proto_msgTypes[36]
+	mi := &file_mppb_mp_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3879,7 +3948,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[36]
+	mi := &file_mppb_mp_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3892,7 +3961,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{36}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Event) GetSequence() uint64 {
@@ -4011,7 +4080,7 @@ type FileName struct {
 
 func (x *FileName) Reset() {
 	*x = FileName{}
-	mi := &file_mppb_mp_proto_msgTypes[37]
+	mi := &file_mppb_mp_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4023,7 +4092,7 @@ func (x *FileName) String() string {
 func (*FileName) ProtoMessage() {}
 
 func (x *FileName) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[37]
+	mi := &file_mppb_mp_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4036,7 +4105,7 @@ func (x *FileName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileName.ProtoReflect.Descriptor instead.
 func (*FileName) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{37}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *FileName) GetJob() string {
@@ -4074,7 +4143,7 @@ type FileState struct {
 
 func (x *FileState) Reset() {
 	*x = FileState{}
-	mi := &file_mppb_mp_proto_msgTypes[38]
+	mi := &file_mppb_mp_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4086,7 +4155,7 @@ func (x *FileState) String() string {
 func (*FileState) ProtoMessage() {}
 
 func (x *FileState) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[38]
+	mi := &file_mppb_mp_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4099,7 +4168,7 @@ func (x *FileState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileState.ProtoReflect.Descriptor instead.
 func (*FileState) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{38}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *FileState) GetJob() string {
@@ -4153,7 +4222,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_mppb_mp_proto_msgTypes[39]
+	mi := &file_mppb_mp_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4165,7 +4234,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[39]
+	mi := &file_mppb_mp_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4178,7 +4247,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{39}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *BackupRequest) GetFinished() bool {
@@ -4198,7 +4267,7 @@ type RevokeRequest struct {
 
 func (x *RevokeRequest) Reset() {
 	*x = RevokeRequest{}
-	mi := &file_mppb_mp_proto_msgTypes[40]
+	mi := &file_mppb_mp_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4210,7 +4279,7 @@ func (x *RevokeRequest) String() string {
 func (*RevokeRequest) ProtoMessage() {}
 
 func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[40]
+	mi := &file_mppb_mp_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4223,7 +4292,7 @@ func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeRequest.ProtoReflect.Descriptor instead.
 func (*RevokeRequest) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{40}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RevokeRequest) GetName() string {
@@ -4249,7 +4318,7 @@ type RevokeReply struct {
 
 func (x *RevokeReply) Reset() {
 	*x = RevokeReply{}
-	mi := &file_mppb_mp_proto_msgTypes[41]
+	mi := &file_mppb_mp_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4261,7 +4330,7 @@ func (x *RevokeReply) String() string {
 func (*RevokeReply) ProtoMessage() {}
 
 func (x *RevokeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[41]
+	mi := &file_mppb_mp_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4274,7 +4343,7 @@ func (x *RevokeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeReply.ProtoReflect.Descriptor instead.
 func (*RevokeReply) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{41}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RevokeReply) GetRevoked() []*Revocation {
@@ -4296,7 +4365,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_mppb_mp_proto_msgTypes[42]
+	mi := &file_mppb_mp_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4308,7 +4377,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[42]
+	mi := &file_mppb_mp_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4321,7 +4390,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{42}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Revocation) GetName() string {
@@ -4357,7 +4426,7 @@ type FilePart struct {
 
 func (x *FilePart) Reset() {
 	*x = FilePart{}
-	mi := &file_mppb_mp_proto_msgTypes[43]
+	mi := &file_mppb_mp_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4369,7 +4438,7 @@ func (x *FilePart) String() string {
 func (*FilePart) ProtoMessage() {}
 
 func (x *FilePart) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[43]
+	mi := &file_mppb_mp_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4382,7 +4451,7 @@ func (x *FilePart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FilePart.ProtoReflect.Descriptor instead.
 func (*FilePart) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{43}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *FilePart) GetFile() *FileState {
@@ -4424,7 +4493,7 @@ type FileList struct {
 
 func (x *FileList) Reset() {
 	*x = FileList{}
-	mi := &file_mppb_mp_proto_msgTypes[44]
+	mi := &file_mppb_mp_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4436,7 +4505,7 @@ func (x *FileList) String() string {
 func (*FileList) ProtoMessage() {}
 
 func (x *FileList) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[44]
+	mi := &file_mppb_mp_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4449,7 +4518,7 @@ func (x *FileList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileList.ProtoReflect.Descriptor instead.
 func (*FileList) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{44}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *FileList) GetFiles() []*FileState {
@@ -4488,7 +4557,7 @@ type StateRequest struct {
 
 func (x *StateRequest) Reset() {
 	*x = StateRequest{}
-	mi := &file_mppb_mp_proto_msgTypes[45]
+	mi := &file_mppb_mp_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4500,7 +4569,7 @@ func (x *StateRequest) String() string {
 func (*StateRequest) ProtoMessage() {}
 
 func (x *StateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[45]
+	mi := &file_mppb_mp_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4513,7 +4582,7 @@ func (x *StateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateRequest.ProtoReflect.Descriptor instead.
 func (*StateRequest) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{45}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *StateRequest) GetJob() string {
@@ -4579,7 +4648,7 @@ type StatePart struct {
 
 func (x *StatePart) Reset() {
 	*x = StatePart{}
-	mi := &file_mppb_mp_proto_msgTypes[46]
+	mi := &file_mppb_mp_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4591,7 +4660,7 @@ func (x *StatePart) String() string {
 func (*StatePart) ProtoMessage() {}
 
 func (x *StatePart) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[46]
+	mi := &file_mppb_mp_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4604,7 +4673,7 @@ func (x *StatePart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatePart.ProtoReflect.Descriptor instead.
 func (*StatePart) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{46}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *StatePart) GetNumber() uint32 {
@@ -4897,7 +4966,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	".mp.v1.JobR\x04jobs\x12\x1b\n" +
 	"\tnext_page\x18< \x01(\x04R\bnextPage\"\x19\n" +
 	"\aJobName\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\xe7\b\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\x98\t\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12&\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x10.mp.v1.Job.StateR\x05state\x12\x12\n" +
@@ -4940,7 +5009,10 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\x11coordinator_level\x18! \x01(\rR\x10coordinatorLevel\x12\x1a\n" +
 	"\buncopied\x18\" \x01(\bR\buncopied\x12\x10\n" +
 	"\x03key\x18# \x01(\tR\x03key\x12\x1a\n" +
-	"\blibtorch\x18$ \x01(\tR\blibtorch\"_\n" +
+	"\blibtorch\x18$ \x01(\tR\blibtorch\x12/\n" +
+	"\n" +
+	"deliveries\x18% \x03(\v2\x0f.mp.v1.DeliveryR\n" +
+	"deliveries\"_\n" +
 	"\x05State\x12\n" +
 	"\n" +
 	"\x06QUEUED\x10\x00\x12\v\n" +
@@ -4951,7 +5023,11 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\x04DONE\x10\x04\x12\n" +
 	"\n" +
 	"\x06FAILED\x10\x05\x12\r\n" +
-	"\tCANCELLED\x10\x06J\x04\b\x10\x10\x11\"\xd8\x01\n" +
+	"\tCANCELLED\x10\x06J\x04\b\x10\x10\x11\"N\n" +
+	"\bDelivery\x12\x16\n" +
+	"\x06target\x18\x01 \x01(\tR\x06target\x12\x14\n" +
+	"\x05since\x18\x02 \x01(\x03R\x05since\x12\x14\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"\xd8\x01\n" +
 	"\tJobDetail\x12\x1c\n" +
 	"\x03job\x18\x01 \x01(\v2\n" +
 	".mp.v1.JobR\x03job\x12+\n" +
@@ -5150,7 +5226,7 @@ func file_mppb_mp_proto_rawDescGZIP() []byte {
 }
 
 var file_mppb_mp_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_mppb_mp_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
+var file_mppb_mp_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
 var file_mppb_mp_proto_goTypes = []any{
 	(Phase)(0),             // 0: mp.v1.Phase
 	(Prepared_Delay)(0),    // 1: mp.v1.Prepared.Delay
@@ -5183,27 +5259,28 @@ var file_mppb_mp_proto_goTypes = []any{
 	(*JobsReply)(nil),      // 28: mp.v1.JobsReply
 	(*JobName)(nil),        // 29: mp.v1.JobName
 	(*Job)(nil),            // 30: mp.v1.Job
-	(*JobDetail)(nil),      // 31: mp.v1.JobDetail
-	(*Ledger)(nil),         // 32: mp.v1.Ledger
-	(*Checkpoint)(nil),     // 33: mp.v1.Checkpoint
-	(*SteerRequest)(nil),   // 34: mp.v1.SteerRequest
-	(*WorkerInfo)(nil),     // 35: mp.v1.WorkerInfo
-	(*WorkersRequest)(nil), // 36: mp.v1.WorkersRequest
-	(*WorkersReply)(nil),   // 37: mp.v1.WorkersReply
-	(*StatusRequest)(nil),  // 38: mp.v1.StatusRequest
-	(*ClusterStatus)(nil),  // 39: mp.v1.ClusterStatus
-	(*EventsRequest)(nil),  // 40: mp.v1.EventsRequest
-	(*Event)(nil),          // 41: mp.v1.Event
-	(*FileName)(nil),       // 42: mp.v1.FileName
-	(*FileState)(nil),      // 43: mp.v1.FileState
-	(*BackupRequest)(nil),  // 44: mp.v1.BackupRequest
-	(*RevokeRequest)(nil),  // 45: mp.v1.RevokeRequest
-	(*RevokeReply)(nil),    // 46: mp.v1.RevokeReply
-	(*Revocation)(nil),     // 47: mp.v1.Revocation
-	(*FilePart)(nil),       // 48: mp.v1.FilePart
-	(*FileList)(nil),       // 49: mp.v1.FileList
-	(*StateRequest)(nil),   // 50: mp.v1.StateRequest
-	(*StatePart)(nil),      // 51: mp.v1.StatePart
+	(*Delivery)(nil),       // 31: mp.v1.Delivery
+	(*JobDetail)(nil),      // 32: mp.v1.JobDetail
+	(*Ledger)(nil),         // 33: mp.v1.Ledger
+	(*Checkpoint)(nil),     // 34: mp.v1.Checkpoint
+	(*SteerRequest)(nil),   // 35: mp.v1.SteerRequest
+	(*WorkerInfo)(nil),     // 36: mp.v1.WorkerInfo
+	(*WorkersRequest)(nil), // 37: mp.v1.WorkersRequest
+	(*WorkersReply)(nil),   // 38: mp.v1.WorkersReply
+	(*StatusRequest)(nil),  // 39: mp.v1.StatusRequest
+	(*ClusterStatus)(nil),  // 40: mp.v1.ClusterStatus
+	(*EventsRequest)(nil),  // 41: mp.v1.EventsRequest
+	(*Event)(nil),          // 42: mp.v1.Event
+	(*FileName)(nil),       // 43: mp.v1.FileName
+	(*FileState)(nil),      // 44: mp.v1.FileState
+	(*BackupRequest)(nil),  // 45: mp.v1.BackupRequest
+	(*RevokeRequest)(nil),  // 46: mp.v1.RevokeRequest
+	(*RevokeReply)(nil),    // 47: mp.v1.RevokeReply
+	(*Revocation)(nil),     // 48: mp.v1.Revocation
+	(*FilePart)(nil),       // 49: mp.v1.FilePart
+	(*FileList)(nil),       // 50: mp.v1.FileList
+	(*StateRequest)(nil),   // 51: mp.v1.StateRequest
+	(*StatePart)(nil),      // 52: mp.v1.StatePart
 }
 var file_mppb_mp_proto_depIdxs = []int32{
 	12, // 0: mp.v1.FromWorker.hello:type_name -> mp.v1.Hello
@@ -5212,7 +5289,7 @@ var file_mppb_mp_proto_depIdxs = []int32{
 	14, // 3: mp.v1.ToWorker.welcome:type_name -> mp.v1.Welcome
 	16, // 4: mp.v1.ToWorker.view:type_name -> mp.v1.View
 	15, // 5: mp.v1.ToWorker.refusal:type_name -> mp.v1.Refusal
-	46, // 6: mp.v1.ToWorker.revoked:type_name -> mp.v1.RevokeReply
+	47, // 6: mp.v1.ToWorker.revoked:type_name -> mp.v1.RevokeReply
 	9,  // 7: mp.v1.ToWorker.needs:type_name -> mp.v1.Needs
 	21, // 8: mp.v1.ToWorker.probe:type_name -> mp.v1.ProbeRequest
 	10, // 9: mp.v1.Needs.jobs:type_name -> mp.v1.Need
@@ -5231,71 +5308,72 @@ var file_mppb_mp_proto_depIdxs = []int32{
 	19, // 22: mp.v1.Status.replica:type_name -> mp.v1.Replica
 	20, // 23: mp.v1.Status.step_time:type_name -> mp.v1.StepTime
 	13, // 24: mp.v1.SubmitRequest.data:type_name -> mp.v1.Dataset
-	43, // 25: mp.v1.SubmitRequest.files:type_name -> mp.v1.FileState
+	44, // 25: mp.v1.SubmitRequest.files:type_name -> mp.v1.FileState
 	30, // 26: mp.v1.JobsReply.jobs:type_name -> mp.v1.Job
 	3,  // 27: mp.v1.Job.state:type_name -> mp.v1.Job.State
 	25, // 28: mp.v1.Job.outcome:type_name -> mp.v1.Outcome
-	43, // 29: mp.v1.Job.files:type_name -> mp.v1.FileState
+	44, // 29: mp.v1.Job.files:type_name -> mp.v1.FileState
 	13, // 30: mp.v1.Job.data:type_name -> mp.v1.Dataset
-	30, // 31: mp.v1.JobDetail.job:type_name -> mp.v1.Job
-	35, // 32: mp.v1.JobDetail.workers:type_name -> mp.v1.WorkerInfo
-	32, // 33: mp.v1.JobDetail.ledger:type_name -> mp.v1.Ledger
-	41, // 34: mp.v1.JobDetail.events:type_name -> mp.v1.Event
-	33, // 35: mp.v1.JobDetail.checkpoints:type_name -> mp.v1.Checkpoint
-	43, // 36: mp.v1.Checkpoint.files:type_name -> mp.v1.FileState
-	4,  // 37: mp.v1.SteerRequest.verb:type_name -> mp.v1.SteerRequest.Verb
-	0,  // 38: mp.v1.WorkerInfo.phase:type_name -> mp.v1.Phase
-	20, // 39: mp.v1.WorkerInfo.step_time:type_name -> mp.v1.StepTime
-	35, // 40: mp.v1.WorkersReply.workers:type_name -> mp.v1.WorkerInfo
-	47, // 41: mp.v1.RevokeReply.revoked:type_name -> mp.v1.Revocation
-	43, // 42: mp.v1.FilePart.file:type_name -> mp.v1.FileState
-	43, // 43: mp.v1.FileList.files:type_name -> mp.v1.FileState
-	31, // 44: mp.v1.FileList.job:type_name -> mp.v1.JobDetail
-	7,  // 45: mp.v1.Control.Session:input_type -> mp.v1.FromWorker
-	48, // 46: mp.v1.Control.PutFile:input_type -> mp.v1.FilePart
-	42, // 47: mp.v1.Control.HasFile:input_type -> mp.v1.FileName
-	26, // 48: mp.v1.Cluster.Submit:input_type -> mp.v1.SubmitRequest
-	27, // 49: mp.v1.Cluster.Jobs:input_type -> mp.v1.JobsRequest
-	29, // 50: mp.v1.Cluster.Show:input_type -> mp.v1.JobName
-	34, // 51: mp.v1.Cluster.Steer:input_type -> mp.v1.SteerRequest
-	38, // 52: mp.v1.Cluster.Status:input_type -> mp.v1.StatusRequest
-	36, // 53: mp.v1.Cluster.Workers:input_type -> mp.v1.WorkersRequest
-	21, // 54: mp.v1.Cluster.Probe:input_type -> mp.v1.ProbeRequest
-	40, // 55: mp.v1.Cluster.Events:input_type -> mp.v1.EventsRequest
-	29, // 56: mp.v1.Cluster.ListFiles:input_type -> mp.v1.JobName
-	42, // 57: mp.v1.Cluster.GetFile:input_type -> mp.v1.FileName
-	44, // 58: mp.v1.Cluster.Backup:input_type -> mp.v1.BackupRequest
-	45, // 59: mp.v1.Cluster.Revoke:input_type -> mp.v1.RevokeRequest
-	5,  // 60: mp.v1.Cluster.Tunnel:input_type -> mp.v1.Chunk
-	5,  // 61: mp.v1.Cluster.Relay:input_type -> mp.v1.Chunk
-	29, // 62: mp.v1.Cluster.FollowLog:input_type -> mp.v1.JobName
-	50, // 63: mp.v1.Peer.State:input_type -> mp.v1.StateRequest
-	21, // 64: mp.v1.Peer.Fill:input_type -> mp.v1.ProbeRequest
-	8,  // 65: mp.v1.Control.Session:output_type -> mp.v1.ToWorker
-	43, // 66: mp.v1.Control.PutFile:output_type -> mp.v1.FileState
-	43, // 67: mp.v1.Control.HasFile:output_type -> mp.v1.FileState
-	30, // 68: mp.v1.Cluster.Submit:output_type -> mp.v1.Job
-	28, // 69: mp.v1.Cluster.Jobs:output_type -> mp.v1.JobsReply
-	31, // 70: mp.v1.Cluster.Show:output_type -> mp.v1.JobDetail
-	30, // 71: mp.v1.Cluster.Steer:output_type -> mp.v1.Job
-	39, // 72: mp.v1.Cluster.Status:output_type -> mp.v1.ClusterStatus
-	37, // 73: mp.v1.Cluster.Workers:output_type -> mp.v1.WorkersReply
-	22, // 74: mp.v1.Cluster.Probe:output_type -> mp.v1.ProbeReply
-	41, // 75: mp.v1.Cluster.Events:output_type -> mp.v1.Event
-	49, // 76: mp.v1.Cluster.ListFiles:output_type -> mp.v1.FileList
-	48, // 77: mp.v1.Cluster.GetFile:output_type -> mp.v1.FilePart
-	48, // 78: mp.v1.Cluster.Backup:output_type -> mp.v1.FilePart
-	46, // 79: mp.v1.Cluster.Revoke:output_type -> mp.v1.RevokeReply
-	5,  // 80: mp.v1.Cluster.Tunnel:output_type -> mp.v1.Chunk
-	5,  // 81: mp.v1.Cluster.Relay:output_type -> mp.v1.Chunk
-	5,  // 82: mp.v1.Cluster.FollowLog:output_type -> mp.v1.Chunk
-	51, // 83: mp.v1.Peer.State:output_type -> mp.v1.StatePart
-	48, // 84: mp.v1.Peer.Fill:output_type -> mp.v1.FilePart
-	65, // [65:85] is the sub-list for method output_type
-	45, // [45:65] is the sub-list for method input_type
-	45, // [45:45] is the sub-list for extension type_name
-	45, // [45:45] is the sub-list for extension extendee
-	0,  // [0:45] is the sub-list for field type_name
+	31, // 31: mp.v1.Job.deliveries:type_name -> mp.v1.Delivery
+	30, // 32: mp.v1.JobDetail.job:type_name -> mp.v1.Job
+	36, // 33: mp.v1.JobDetail.workers:type_name -> mp.v1.WorkerInfo
+	33, // 34: mp.v1.JobDetail.ledger:type_name -> mp.v1.Ledger
+	42, // 35: mp.v1.JobDetail.events:type_name -> mp.v1.Event
+	34, // 36: mp.v1.JobDetail.checkpoints:type_name -> mp.v1.Checkpoint
+	44, // 37: mp.v1.Checkpoint.files:type_name -> mp.v1.FileState
+	4,  // 38: mp.v1.SteerRequest.verb:type_name -> mp.v1.SteerRequest.Verb
+	0,  // 39: mp.v1.WorkerInfo.phase:type_name -> mp.v1.Phase
+	20, // 40: mp.v1.WorkerInfo.step_time:type_name -> mp.v1.StepTime
+	36, // 41: mp.v1.WorkersReply.workers:type_name -> mp.v1.WorkerInfo
+	48, // 42: mp.v1.RevokeReply.revoked:type_name -> mp.v1.Revocation
+	44, // 43: mp.v1.FilePart.file:type_name -> mp.v1.FileState
+	44, // 44: mp.v1.FileList.files:type_name -> mp.v1.FileState
+	32, // 45: mp.v1.FileList.job:type_name -> mp.v1.JobDetail
+	7,  // 46: mp.v1.Control.Session:input_type -> mp.v1.FromWorker
+	49, // 47: mp.v1.Control.PutFile:input_type -> mp.v1.FilePart
+	43, // 48: mp.v1.Control.HasFile:input_type -> mp.v1.FileName
+	26, // 49: mp.v1.Cluster.Submit:input_type -> mp.v1.SubmitRequest
+	27, // 50: mp.v1.Cluster.Jobs:input_type -> mp.v1.JobsRequest
+	29, // 51: mp.v1.Cluster.Show:input_type -> mp.v1.JobName
+	35, // 52: mp.v1.Cluster.Steer:input_type -> mp.v1.SteerRequest
+	39, // 53: mp.v1.Cluster.Status:input_type -> mp.v1.StatusRequest
+	37, // 54: mp.v1.Cluster.Workers:input_type -> mp.v1.WorkersRequest
+	21, // 55: mp.v1.Cluster.Probe:input_type -> mp.v1.ProbeRequest
+	41, // 56: mp.v1.Cluster.Events:input_type -> mp.v1.EventsRequest
+	29, // 57: mp.v1.Cluster.ListFiles:input_type -> mp.v1.JobName
+	43, // 58: mp.v1.Cluster.GetFile:input_type -> mp.v1.FileName
+	45, // 59: mp.v1.Cluster.Backup:input_type -> mp.v1.BackupRequest
+	46, // 60: mp.v1.Cluster.Revoke:input_type -> mp.v1.RevokeRequest
+	5,  // 61: mp.v1.Cluster.Tunnel:input_type -> mp.v1.Chunk
+	5,  // 62: mp.v1.Cluster.Relay:input_type -> mp.v1.Chunk
+	29, // 63: mp.v1.Cluster.FollowLog:input_type -> mp.v1.JobName
+	51, // 64: mp.v1.Peer.State:input_type -> mp.v1.StateRequest
+	21, // 65: mp.v1.Peer.Fill:input_type -> mp.v1.ProbeRequest
+	8,  // 66: mp.v1.Control.Session:output_type -> mp.v1.ToWorker
+	44, // 67: mp.v1.Control.PutFile:output_type -> mp.v1.FileState
+	44, // 68: mp.v1.Control.HasFile:output_type -> mp.v1.FileState
+	30, // 69: mp.v1.Cluster.Submit:output_type -> mp.v1.Job
+	28, // 70: mp.v1.Cluster.Jobs:output_type -> mp.v1.JobsReply
+	32, // 71: mp.v1.Cluster.Show:output_type -> mp.v1.JobDetail
+	30, // 72: mp.v1.Cluster.Steer:output_type -> mp.v1.Job
+	40, // 73: mp.v1.Cluster.Status:output_type -> mp.v1.ClusterStatus
+	38, // 74: mp.v1.Cluster.Workers:output_type -> mp.v1.WorkersReply
+	22, // 75: mp.v1.Cluster.Probe:output_type -> mp.v1.ProbeReply
+	42, // 76: mp.v1.Cluster.Events:output_type -> mp.v1.Event
+	50, // 77: mp.v1.Cluster.ListFiles:output_type -> mp.v1.FileList
+	49, // 78: mp.v1.Cluster.GetFile:output_type -> mp.v1.FilePart
+	49, // 79: mp.v1.Cluster.Backup:output_type -> mp.v1.FilePart
+	47, // 80: mp.v1.Cluster.Revoke:output_type -> mp.v1.RevokeReply
+	5,  // 81: mp.v1.Cluster.Tunnel:output_type -> mp.v1.Chunk
+	5,  // 82: mp.v1.Cluster.Relay:output_type -> mp.v1.Chunk
+	5,  // 83: mp.v1.Cluster.FollowLog:output_type -> mp.v1.Chunk
+	52, // 84: mp.v1.Peer.State:output_type -> mp.v1.StatePart
+	49, // 85: mp.v1.Peer.Fill:output_type -> mp.v1.FilePart
+	66, // [66:86] is the sub-list for method output_type
+	46, // [46:66] is the sub-list for method input_type
+	46, // [46:46] is the sub-list for extension type_name
+	46, // [46:46] is the sub-list for extension extendee
+	0,  // [0:46] is the sub-list for field type_name
 }
 
 func init() { file_mppb_mp_proto_init() }
@@ -5323,7 +5401,7 @@ func file_mppb_mp_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_mppb_mp_proto_rawDesc), len(file_mppb_mp_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   47,
+			NumMessages:   48,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

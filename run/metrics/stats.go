@@ -24,6 +24,14 @@ type ClusterStats struct {
 	LostFiles            int    // of which the leader found no intact copy
 	FailingCopies        int    // runs whose last copy to --checkpoints failed
 	CopyFailures         uint64 // failed attempts since the process started
+	Deliveries           []DeliveryStats
+}
+
+// DeliveryStats counts the runs of which one target lacks a part.
+type DeliveryStats struct {
+	Target  string
+	Pending int
+	Failing int // the last attempt failed; only the leader counts these
 }
 
 // WorkerStates returns the keys of ClusterStats.Workers.

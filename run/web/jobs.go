@@ -51,6 +51,8 @@ type Job struct {
 	Priority int32    `json:"priority"`
 	Workers  []string `json:"workers,omitempty"` // their names
 	Waiting  string   `json:"waiting,omitempty"` // why it has no workers
+
+	Undelivered []string `json:"undelivered,omitempty"` // describes each failing delivery of its run
 }
 
 // Job details.

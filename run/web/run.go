@@ -25,6 +25,8 @@ type Run struct {
 	Reason string `json:"reason,omitempty"`
 	Job    string `json:"job,omitempty"` // job ID in the connected cluster
 
+	Undelivered []string `json:"undelivered,omitempty"` // see Job.Undelivered
+
 	Dataset       string     `json:"dataset,omitempty"` // path, as in the job
 	Model         string     `json:"model,omitempty"`
 	Recipe        string     `json:"recipe,omitempty"`
@@ -131,6 +133,7 @@ const staleAfter = 3 * time.Minute
 // unless the logs already record the end of the job. It also takes the job's ID, progress and digest from j.
 func (r *Run) resolveState(j Job, known bool, now time.Time) {
 	r.State, r.Reason, r.Job = r.loggedState, "", ""
+	r.Undelivered = j.Undelivered
 	expectsOutput := jobstate.IsActive(r.loggedState) && r.loggedState != jobstate.Paused
 	stale := r.LastEventTime != nil && now.Sub(*r.LastEventTime) > staleAfter
 	switch {

@@ -20,6 +20,7 @@ func unmarked() map[string][]string {
 		"it reports a bug, not bad input":                 {"app/bench.ErrConvMismatch"},
 		"a retry may succeed":                             {"internal/atomicfile.ErrBusy", "internal/transfer.ErrChecksum"},
 		"it fails a request, not the process": {
+			"run/metrics/mlflow.ErrRefused",
 			"coordinator/files.ErrBadName", "coordinator/files.ErrCheckpointExists", "coordinator/files.ErrOffset", "coordinator/files.ErrBusy", "run/web.ErrRefused",
 			"coordinator/membership.ErrCommand", "coordinator/membership.ErrStale", "coordinator/membership.ErrUnknown",
 			"coordinator/membership.ErrState", "coordinator/membership.ErrJob", "coordinator/membership.ErrRefused",

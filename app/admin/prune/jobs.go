@@ -9,6 +9,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"mp/coordinator/membership"
+	"mp/coordinator/server"
 	"mp/internal/shell"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
@@ -23,6 +25,8 @@ type JobOptions struct {
 	Delete    bool          // false: a dry run
 
 	OnUserFiles func(directory string, files []string) // reports what stays of a run, before anything is deleted
+	// OnUndelivered reports a job whose delivery outside the cluster is failing. It is kept unless IDs names it.
+	OnUndelivered func(j Job, isKept bool)
 }
 
 // Job is a job that was removed, or would be.
@@ -33,6 +37,8 @@ type Job struct {
 	Bytes     int64     `json:"bytes"` // of its recorded files, on each coordinator
 	Ended     time.Time `json:"ended"`
 	UserFiles []string  `json:"user_files,omitempty"` // entries of the run that are kept, on the coordinator that answered
+
+	Deliveries []server.DeliveryInfo `json:"deliveries,omitempty"` // the failing ones, which a removal abandons
 }
 
 // Jobs removes the selected finished jobs and their run directories on every coordinator, and
@@ -90,10 +96,21 @@ func (o JobOptions) selectJobs(all []*mppb.Job) ([]Job, error) {
 	for _, j := range all {
 		r := Job{ID: j.Id, State: client.FormatState(j), Directory: j.Directory, Ended: time.Unix(0, j.Ended)}
 		expired := o.OlderThan > 0 && !client.IsActive(j.State) && time.Since(r.Ended) > o.OlderThan
-		if !expired && !slices.Contains(o.IDs, j.Id) {
+		isNamed := slices.Contains(o.IDs, j.Id)
+		if !expired && !isNamed {
 			continue
 		}
-		selected = append(selected, r)
+
+		r.Deliveries = slices.DeleteFunc(server.ListDeliveries(j), func(d server.DeliveryInfo) bool {
+			return d.Error == "" || d.Target == string(membership.TargetReplicas)
+		})
+		isUndelivered := len(r.Deliveries) > 0
+		if isUndelivered {
+			o.OnUndelivered(r, !isNamed)
+		}
+		if isNamed || !isUndelivered {
+			selected = append(selected, r)
+		}
 	}
 	return selected, nil
 }

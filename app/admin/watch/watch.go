@@ -29,6 +29,8 @@ type Options struct {
 	History   int           // past events to show first, of each kind
 	Detailed  bool          // also emit worker and goodput events
 	Logger    *slog.Logger
+
+	WaitForCopy bool // keep following a job in the state "copying", instead of failing
 }
 
 // Watcher follows one job.
@@ -123,7 +125,8 @@ func (w *Watcher) Run(ctx context.Context, out metrics.Sink) error {
 	}
 	w.out.Emit(w.summaryEvent(last))
 	// Older coordinators report an incomplete copy only as an event, which says nothing about a later time.
-	if hasWaited := client.IsActive(w.initial.State); last.Uncopied || hasWaited && w.isUncopied {
+	isUncopiedByEvent := w.isUncopied && client.IsActive(w.initial.State) && !w.opts.WaitForCopy
+	if last.Uncopied || isUncopiedByEvent {
 		return fmt.Errorf("%s is trained: %s", w.id, last.Reason)
 	}
 	return nil
@@ -216,7 +219,8 @@ func (w *Watcher) emitUntilFinished(ctx context.Context, initial *mppb.Job) (*mp
 	var idleTimer *time.Timer
 	var idle, deadline <-chan time.Time // nil until the job has finished
 	for {
-		if deadline == nil && !client.IsActive(last.State) {
+		awaitsCopy := w.opts.WaitForCopy && last.Uncopied
+		if deadline == nil && !client.IsActive(last.State) && !awaitsCopy {
 			idleTimer, deadline = time.NewTimer(drainIdleTime), time.After(drainTimeout)
 			idle = idleTimer.C
 			defer idleTimer.Stop()

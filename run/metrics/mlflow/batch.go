@@ -5,10 +5,18 @@ import (
 	"encoding/json"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
-	"time"
 
 	"mp/run/metrics"
+)
+
+// Limits of one request, according to MLflow's documentation.
+const (
+	maxPerRequest  = 1000 // metrics, parameters and tags together
+	maxParams      = 100
+	maxParamLen    = 500 // of a parameter's value; newer servers allow more
+	tagsPerRequest = 2
 )
 
 // metric is one data point in the format of MLflow's REST API.
@@ -27,10 +35,9 @@ type keyValue struct {
 
 // batch holds the parameters and metrics that have not been sent yet.
 type batch struct {
-	params     []keyValue
-	metrics    []metric
-	startTime  time.Time // start of the run; zero if unknown
-	historyLen int       // number of metrics that were read from the logs
+	params  []keyValue
+	metrics []metric
+	starts  []int64 // timestamps of the start and of each resume
 }
 
 // add appends the parameters or metrics of e. It ignores other kinds of events. updates maps an update to MLflow's
@@ -43,8 +50,10 @@ func (b *batch) add(e metrics.Event, updates *metrics.UpdateOffset) {
 	}
 	switch {
 	case e.Start != nil:
-		b.startTime = e.Time
-		b.params = jobParams(e.Start.Job)
+		b.starts = append(b.starts, e.Time.UnixMilli())
+		if b.params == nil { // the server keeps the first ones, whenever it gets them
+			b.params = jobParams(e.Start.Job)
+		}
 	case e.Step != nil:
 		s := e.Step
 		point(s.Update, "train/loss", float64(s.Loss))
@@ -66,6 +75,10 @@ func (b *batch) add(e metrics.Event, updates *metrics.UpdateOffset) {
 			point(v.Update, "val/robust_top1", v.Robust.Top1)
 		}
 	}
+}
+
+func (b *batch) hasStartAfter(timestamp int64) bool {
+	return len(b.starts) > 0 && slices.Max(b.starts) > timestamp
 }
 
 // jobParams converts a job's options to parameters, in order. It omits empty values and those that
@@ -97,7 +110,10 @@ func jobParams(job json.RawMessage) []keyValue {
 func (b batch) split() (out []batch) {
 	for len(b.params) > 0 || len(b.metrics) > 0 {
 		p := min(len(b.params), maxParams)
-		m := min(len(b.metrics), maxPerRequest-maxParams-1)
+		m := min(len(b.metrics), maxPerRequest-maxParams-tagsPerRequest)
+		for m > 1 && m < len(b.metrics) && b.metrics[m-1].Timestamp == b.metrics[m].Timestamp {
+			m-- // lastSentTag cannot describe a part of an event
+		}
 		out = append(out, batch{params: b.params[:p], metrics: b.metrics[:m]})
 		b.params, b.metrics = b.params[p:], b.metrics[m:]
 	}

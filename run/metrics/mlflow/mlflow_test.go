@@ -2,19 +2,19 @@ package mlflow
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"maps"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -26,18 +26,19 @@ import (
 // fakeServer implements the documented MLflow API for a single experiment.
 type fakeServer struct {
 	mu            sync.Mutex
-	failFirst     int  // number of initial requests that fail with 503
+	failRequest   int  // number of the request that fails with 503
 	unauthorized  bool // all requests fail with 401
 	hasExperiment bool // the experiment exists
 	runs          []*fakeRun
 	requests      int
+	points        int // received, including duplicates
 }
 
 type fakeRun struct {
-	name, status string
-	params       map[string]string
-	points       map[string]float64 // by name and step
-	tags         map[string]string
+	name, status, stage string
+	params              map[string]string
+	points              map[string]float64 // by name and step
+	tags                map[string]string
 }
 
 func (s *fakeServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -52,8 +53,7 @@ func (s *fakeServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		fail(http.StatusUnauthorized, "")
 		return
 	}
-	if s.failFirst > 0 {
-		s.failFirst--
+	if s.requests == s.failRequest {
 		fail(http.StatusServiceUnavailable, "TEMPORARILY_UNAVAILABLE")
 		return
 	}
@@ -89,11 +89,17 @@ func (s *fakeServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return s.runs[i]
 	}
 	info := func(i int) map[string]any {
-		var tags []keyValue
+		var tags, params []keyValue
+		for k, v := range s.runs[i].params {
+			params = append(params, keyValue{k, v})
+		}
 		for k, v := range s.runs[i].tags {
 			tags = append(tags, keyValue{k, v})
 		}
-		return map[string]any{"info": map[string]any{"run_id": fmt.Sprint("run-", i)}, "data": map[string]any{"tags": tags}}
+		return map[string]any{
+			"info": map[string]any{"run_id": fmt.Sprint("run-", i), "lifecycle_stage": s.runs[i].stage},
+			"data": map[string]any{"tags": tags, "params": params},
+		}
 	}
 	response := map[string]any{}
 	switch strings.TrimPrefix(r.URL.Path, "/api/2.0/mlflow/") {
@@ -134,6 +140,7 @@ func (s *fakeServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			}
 			k.params[p.Key] = p.Value
 		}
+		s.points += len(q.Metrics)
 		for _, m := range q.Metrics {
 			k.points[fmt.Sprint(m.Key, " ", m.Step)] = m.Value
 		}
@@ -153,40 +160,81 @@ func (s *fakeServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func runEvents(lr string, steps int) []metrics.Event {
 	start := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	job := `{"model":"simplenet","lr":` + lr + `,"name":"","graph":"` + strings.Repeat("x", maxParamLen+1) + `"}`
-	all := []metrics.Event{{Time: start, Start: &metrics.Start{Job: json.RawMessage(job)}}}
+	all := []metrics.Event{{Time: start, Kind: metrics.KindStart, Start: &metrics.Start{Job: json.RawMessage(job)}}}
 	for i := 1; i <= steps; i++ {
 		step := &metrics.Step{Update: i, Loss: metrics.Value(5 - float64(i)/1000), Top1: 25}
-		all = append(all, metrics.Event{Time: start.Add(time.Duration(i) * time.Second), Step: step})
+		all = append(all, metrics.Event{Time: start.Add(time.Duration(i) * time.Second), Kind: metrics.KindStep, Step: step})
 	}
 	validation := &metrics.Validation{Update: steps, Top1: 50, Top5: 75, Loss: 2}
-	return append(all, metrics.Event{Time: start.Add(time.Duration(steps+1) * time.Second), Validation: validation})
+	return append(all, metrics.Event{Time: start.Add(time.Duration(steps+1) * time.Second), Kind: metrics.KindValidation, Validation: validation})
 }
 
-func sendEvents(t *testing.T, url string, history, events []metrics.Event, status string) {
+// logEvents returns a new run directory with the events. All have the same name.
+func logEvents(t *testing.T, events []metrics.Event) string {
 	t.Helper()
-	var final atomic.Value
-	final.Store("")
-	s, err := New(Config{
-		URL: url, Experiment: "an experiment", Run: "20260102-030405-it's",
-		Logger: slog.New(slog.NewTextHandler(t.Output(), nil)), FinalStatus: func() string { return final.Load().(string) }, closeTimeout: time.Minute,
-	}, slices.Values(history))
+	dir := filepath.Join(t.TempDir(), "20260102-030405-it's")
+	if err := os.Mkdir(dir, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	appendEvents(t, dir, events)
+	return dir
+}
+
+func appendEvents(t *testing.T, dir string, events []metrics.Event) {
+	t.Helper()
+	logs, err := metrics.NewJSONL(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, e := range events {
-		s.Emit(e)
+		logs.Emit(e)
 	}
-	final.Store(status)
-	if err := s.Close(); err != nil {
-		t.Error(err)
+	if err := logs.Close(); err != nil {
+		t.Fatal(err)
 	}
 }
 
-// The server is unavailable at first, the run is resumed by another process, and its metrics exceed
-// one request.
+func newExporter(t *testing.T, c Config) *Exporter {
+	t.Helper()
+	c.Experiment = "an experiment"
+	if c.UIDs == nil {
+		c.UIDs = []string{"first"}
+	}
+	e, err := New(c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return e
+}
+
+func mustSync(t *testing.T, e *Exporter, status string) {
+	t.Helper()
+	if err := e.Sync(t.Context(), End{Status: status, Time: time.Now()}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// sendEvents exports a run as a new process does, which finds history in the logs and then logs events.
+func sendEvents(t *testing.T, url string, history, events []metrics.Event, status string, uids ...string) {
+	t.Helper()
+	dir := logEvents(t, history)
+	e := newExporter(t, Config{URL: url, Dir: dir, UIDs: uids})
+	mustSync(t, e, "")
+	appendEvents(t, dir, events)
+	mustSync(t, e, status)
+}
+
+func startFake(t *testing.T) (s *fakeServer, url string) {
+	s = &fakeServer{}
+	httpServer := httptest.NewServer(s)
+	t.Cleanup(httpServer.Close)
+	return s, httpServer.URL
+}
+
+// The run is resumed by another process, and its metrics exceed one request.
 func TestResumedRunIsLoggedCompletely(t *testing.T) {
 	t.Parallel()
-	s := &fakeServer{failFirst: 1}
+	s := &fakeServer{}
 	httpServer := httptest.NewServer(s)
 	defer httpServer.Close()
 	events := runEvents("0.05", 700)
@@ -206,39 +254,107 @@ func TestResumedRunIsLoggedCompletely(t *testing.T) {
 	}
 }
 
-// An unreachable server does not block the run, and a rejected request is not retried.
-func TestServerFailureDoesNotBlockRun(t *testing.T) {
+func TestSyncAfterAnyFailedRequestSendsEachPointOnce(t *testing.T) {
 	t.Parallel()
-	var warnings []string
-	sink, err := New(Config{Warn: func(text string) { warnings = append(warnings, text) }, URL: "http://" + testutil.FreeAddress(t), Experiment: "e", Run: "r", Logger: slog.New(slog.DiscardHandler)}, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for range 100 {
-		for _, e := range runEvents("1", 1000) {
-			sink.Emit(e)
+	dir := logEvents(t, runEvents("1", 500))
+	for request := 1; request <= 8; request++ {
+		s, url := startFake(t)
+		s.failRequest = request
+		e := newExporter(t, Config{URL: url, Dir: dir})
+		if err := e.Sync(t.Context(), End{Status: Finished}); err == nil || errors.Is(err, ErrRefused) {
+			t.Fatalf("request %d: got %v, want a transient error", request, err)
+		}
+		mustSync(t, e, Finished)
+		got := fmt.Sprint(len(s.runs), len(s.runs[0].points), s.points, len(s.runs[0].params), " ", s.runs[0].status)
+		if want := "1 2003 2003 2 FINISHED"; got != want {
+			t.Errorf("request %d: got runs, points, sent points, parameters and status %s, want %s", request, got, want)
+		}
+
+		before := s.requests
+		mustSync(t, e, Finished)
+		if s.requests != before {
+			t.Errorf("an unchanged run caused %d requests", s.requests-before)
 		}
 	}
-	if n := len(sink.pending.metrics); n > maxBuffered+4 {
-		t.Errorf("%d metrics are buffered, want at most %d", n, maxBuffered)
+}
+
+func TestLateEventIsSentByAnotherProcess(t *testing.T) {
+	s, url := startFake(t)
+	events := runEvents("1", 5)
+	withGap := slices.Concat(events[:2], events[3:])
+	sendEvents(t, url, withGap, nil, "")
+	sendEvents(t, url, append(withGap, events[2]), nil, Finished)
+	if got := len(s.runs[0].points); got != 23 {
+		t.Errorf("got %d points, want 23", got)
 	}
-	if err := sink.Close(); err != nil {
-		t.Error(err)
+}
+
+func TestRunsOfOneNameAreToldApart(t *testing.T) {
+	events := runEvents("1", 3)
+	shifted := slices.Clone(events)
+	for i := range shifted {
+		shifted[i].Time = shifted[i].Time.Add(time.Minute)
 	}
-	s := &fakeServer{unauthorized: true}
-	httpServer := httptest.NewServer(s)
+	keep := func(*fakeRun) {}
+	asReleased := func(r *fakeRun) {
+		delete(r.tags, uidTag)
+		delete(r.tags, countTag)
+	}
+	remove := func(r *fakeRun) { r.stage = "deleted" }
+	for name, c := range map[string]struct {
+		change func(*fakeRun)
+		events []metrics.Event
+		uids   []string
+		runs   int
+	}{
+		"another job":                        {keep, events, []string{"other"}, 2},
+		"a job that continues it":            {keep, events, []string{"first", "second"}, 1},
+		"the run of a release":               {asReleased, events, nil, 1},
+		"another run than that of a release": {asReleased, shifted, []string{"other"}, 2},
+		"a deleted run":                      {remove, events, nil, 1},
+		"a deleted run that is resumed":      {remove, slices.Concat(events, shifted), nil, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, url := startFake(t)
+			sendEvents(t, url, nil, events, "")
+			c.change(s.runs[0])
+			sendEvents(t, url, c.events[:len(events)], c.events[len(events):], Finished, c.uids...)
+			if len(s.runs) != c.runs {
+				t.Errorf("got %d runs, want %d", len(s.runs), c.runs)
+			}
+		})
+	}
+}
+
+func TestCredentialsFileIsReadAgain(t *testing.T) {
+	s := &fakeServer{}
+	httpServer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, password, _ := r.BasicAuth()
+		s.unauthorized = password != "new #1%"
+		s.ServeHTTP(w, r)
+	}))
 	defer httpServer.Close()
-	sendEvents(t, httpServer.URL, nil, runEvents("1", 3), "FINISHED")
-	if s.requests != 1 {
-		t.Errorf("got %d requests to a server that rejects them, want 1", s.requests)
+	file := filepath.Join(t.TempDir(), "credentials")
+	e := newExporter(t, Config{URL: httpServer.URL, Dir: logEvents(t, runEvents("1", 1)), Auth: Auth{File: file}})
+	for _, step := range []struct {
+		password string
+		want     error
+	}{{"old", ErrRefused}, {"new #1%%", nil}} {
+		text := "\ufeff[mlflow]\r\nMLFLOW_TRACKING_USERNAME = me\r\nmlflow_tracking_password = " + step.password + "\r\n"
+		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if err := e.Sync(t.Context(), End{}); !errors.Is(err, step.want) {
+			t.Errorf("password %q: got %v, want %v", step.password, err, step.want)
+		}
 	}
+}
+
+func TestInvalidURLIsRejected(t *testing.T) {
 	for _, bad := range []string{"127.0.0.1:5000", "ftp://host", "http://", "mlflow"} {
-		if _, err := New(Config{URL: bad}, nil); err == nil {
+		if _, err := New(Config{URL: bad}); err == nil {
 			t.Errorf("invalid URL %q was accepted", bad)
 		}
-	}
-	if all := strings.Join(warnings, "\n"); !strings.Contains(all, "events were dropped") {
-		t.Errorf("got the warnings %q, want one about dropped events", all)
 	}
 }
 
@@ -261,17 +377,13 @@ func TestCredentialsAreSentAndRejectionsShown(t *testing.T) {
 		{"", Auth{Username: "me", Password: "sesame", Token: "t"}, "Basic bWU6c2VzYW1l", "check MLFLOW_TRACKING_USERNAME"},
 		{"me:sesame@", Auth{Username: "you", Password: "p"}, "Basic bWU6c2VzYW1l", "in the URL"},
 	} {
-		var header, warning string
+		var header string
 		httpServer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			header = r.Header.Get("Authorization")
 			w.WriteHeader(http.StatusUnauthorized)
 		}))
-		s, err := New(Config{URL: strings.Replace(httpServer.URL, "//", "//"+c.user, 1), Auth: c.auth, Logger: slog.New(slog.DiscardHandler),
-			Warn: func(text string) { warning = text }, closeTimeout: time.Minute}, slices.Values(runEvents("1", 1)))
-		if err != nil {
-			t.Fatal(err)
-		}
-		s.Close()
+		e := newExporter(t, Config{URL: strings.Replace(httpServer.URL, "//", "//"+c.user, 1), Auth: c.auth})
+		warning := fmt.Sprint(e.Sync(t.Context(), End{}))
 		httpServer.Close()
 		hasAdvice := strings.Contains(warning, "401") && strings.Contains(warning, c.advice)
 		if header != c.header || !hasAdvice || strings.Contains(warning, "sesame") {
@@ -307,6 +419,7 @@ func TestRealMLflowHasTheRun(t *testing.T) {
 	}
 	events := runEvents("0.05", 700)
 	sendEvents(t, url, nil, events[:400], "")
+	sendEvents(t, url, nil, runEvents("0.5", 700), "FINISHED", "another job of the same name")
 	sendEvents(t, url, events[:500], events[500:], "FINISHED")
 	r, err := http.Post(url+"/api/2.0/mlflow/runs/search", "application/json", strings.NewReader(`{"experiment_ids":["1"]}`))
 	if err != nil {
@@ -327,15 +440,17 @@ func TestRealMLflowHasTheRun(t *testing.T) {
 	if err := json.NewDecoder(r.Body).Decode(&found); err != nil {
 		t.Fatal(err)
 	}
-	if len(found.Runs) != 1 {
-		t.Fatalf("got runs %+v, want one", found.Runs)
+	if len(found.Runs) != 2 {
+		t.Fatalf("got runs %+v, want two", found.Runs)
 	}
-	if run := found.Runs[0]; run.Info.Status != "FINISHED" || len(run.Data.Metrics) != 7 || len(run.Data.Params) != 2 {
-		t.Errorf("got %+v, want a finished run with 7 metrics and 2 parameters", run)
-	}
-	for _, m := range found.Runs[0].Data.Metrics {
-		if m.Key == "train/loss" && (m.Value != 4.3 || m.Step != 700) {
-			t.Errorf("got last loss %+v, want 4.3 at step 700", m)
+	for _, run := range found.Runs {
+		if run.Info.Status != "FINISHED" || len(run.Data.Metrics) != 7 || len(run.Data.Params) != 2 {
+			t.Errorf("got %+v, want a finished run with 7 metrics and 2 parameters", run)
+		}
+		for _, m := range run.Data.Metrics {
+			if m.Key == "train/loss" && (m.Value != 4.3 || m.Step != 700) {
+				t.Errorf("got last loss %+v, want 4.3 at step 700", m)
+			}
 		}
 	}
 }

@@ -47,6 +47,8 @@ type clusterCollector struct{ read func() metrics.ClusterStats }
 type clusterMetrics struct {
 	underReplicated, lostFiles  constMetric
 	failingCopies, copyFailures constMetric
+	pendingDeliveries           constMetric
+	failingDeliveries           constMetric
 	disks                       diskMetrics
 
 	isLeader, term, applied, committed, leaderChanges, failures, workers, jobs constMetric
@@ -77,7 +79,10 @@ func newClusterMetrics() clusterMetrics {
 		lostFiles:       newConstMetric(gauge, "mp_lost_files", "Run files of which no intact replica or copy was found."),
 		failingCopies:   newConstMetric(gauge, "mp_failing_copies", "Runs whose last copy to --checkpoints failed."),
 		copyFailures:    newConstMetric(counter, "mp_copy_failures_total", "Failed attempts to copy a run to --checkpoints."),
-		disks:           newDiskMetrics(),
+		pendingDeliveries: newConstMetric(gauge, "mp_pending_deliveries",
+			"Runs of which a target lacks a part, by target: checkpoints, mlflow, replicas.", "target"),
+		failingDeliveries: newConstMetric(gauge, "mp_failing_deliveries", "Runs whose last delivery by this leader failed, by target.", "target"),
+		disks:             newDiskMetrics(),
 	}
 }
 
@@ -87,7 +92,7 @@ func (c clusterCollector) Describe(to chan<- *client.Desc) {
 	for _, f := range []constMetric{
 		t.isLeader, t.term, t.applied, t.committed, t.leaderChanges, t.failures, t.workers,
 		t.jobs, t.update, t.updates, t.epochs, t.lost, t.repeated, t.checkpointAge,
-		t.underReplicated, t.lostFiles, t.failingCopies, t.copyFailures, t.disks.free, t.disks.size,
+		t.underReplicated, t.lostFiles, t.failingCopies, t.copyFailures, t.pendingDeliveries, t.failingDeliveries, t.disks.free, t.disks.size,
 	} {
 		to <- f.desc
 	}
@@ -109,6 +114,10 @@ func (c clusterCollector) Collect(to chan<- client.Metric) {
 	to <- t.lostFiles.withValue(float64(stats.LostFiles))
 	to <- t.failingCopies.withValue(float64(stats.FailingCopies))
 	to <- t.copyFailures.withValue(float64(stats.CopyFailures))
+	for _, d := range stats.Deliveries {
+		to <- t.pendingDeliveries.withValue(float64(d.Pending), d.Target)
+		to <- t.failingDeliveries.withValue(float64(d.Failing), d.Target)
+	}
 	t.disks.collect(to, stats.Disks)
 	for cause, n := range stats.Failures {
 		to <- t.failures.withValue(float64(n), cause)

@@ -24,8 +24,9 @@ import (
 func sampleClusterFacts() metrics.ClusterStats {
 	return metrics.ClusterStats{
 		IsLeader: true, Term: 3, Applied: 100, Committed: 101, LeaderChanges: 2, Failures: map[string]uint64{"vanished": 4, "silent": 0},
-		Workers: map[string]int{metrics.WorkerComputing: 2, metrics.WorkerWaiting: 1},
-		Disks:   []metrics.DiskStats{{Directory: "runs", Free: 1, Size: 2}},
+		Workers:    map[string]int{metrics.WorkerComputing: 2, metrics.WorkerWaiting: 1},
+		Disks:      []metrics.DiskStats{{Directory: "runs", Free: 1, Size: 2}},
+		Deliveries: []metrics.DeliveryStats{{Target: "mlflow", Pending: 2, Failing: 1}},
 		Jobs: []metrics.JobStats{
 			{ID: "job-1", State: "done", Update: 50, Updates: 50, Epochs: 5, Ended: true, Saved: time.Now()},
 			{ID: "job-2", State: "running", Update: 7, Updates: 70, Saved: time.Now().Add(-90 * time.Second)},

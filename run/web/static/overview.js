@@ -93,7 +93,7 @@ function row(r) {
     el('td', { class: 'options' }, options.map(o => o.text).join(', ') || dash),
     el('td', { class: 'name', title: r.dataset }, r.dataset ? lastElement(r.dataset) : dash),
     el('td', { class: 'name', title: r.model }, r.model ? modelName(r.model) : dash, r.recipe && el('div', { class: 'soft small' }, `recipe ${r.recipe}`)),
-    el('td', {}, pill(r.state)),
+    el('td', {}, pill(r.state), r.undelivered && el('div', { class: 'small', title: r.undelivered.join('\n') }, 'delivery failing')),
     el('td', {}, el('span', { class: 'meter' }, meter(share(r), { width: 50 }), r.updates ? percent(100 * share(r), 0) : dash)),
     el('td', { class: 'num' }, figure(latestTraining(r)?.loss)),
     el('td', { class: 'num' }, figure(latestTraining(r)?.images_per_second)),

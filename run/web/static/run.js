@@ -66,6 +66,7 @@ function drawState() {
   if (run.state === 'failed' || run.state === 'cancelled') list.push({ kind: 'bad', text: `The run ${run.state === 'failed' ? 'failed' : 'was cancelled'}${run.reason ? `: ${run.reason}` : ''}.` });
   else if (run.state !== 'running' && run.state !== 'done' && run.reason) list.push({ text: `${state[0].toUpperCase()}${state.slice(1)}: ${run.reason}.` });
   else if (run.state === 'paused' && run.cluster === 'none') list.push({ text: 'The run is unfinished. If it was interrupted, mp train --resume continues it.' });
+  for (const failure of run.undelivered ?? []) list.push({ kind: 'warn', text: `This run is ${failure}.` });
   if (run.trouble) list.push({ kind: 'warn', text: `The coordinator is unreachable; showing data from the run directory. ${run.trouble}` });
   for (const p of run.problems ?? []) list.push({ kind: run.state === 'queued' || run.state === 'unknown' ? '' : 'warn', text: p });
   notes(list);
@@ -148,7 +149,7 @@ try {
     state: s => {
       if (s.revision !== run.revision) reload();
       if (s.state !== run.state) say(`The run is ${stateWords[s.state] ?? s.state}`);
-      for (const key of ['best', 'step', 'goodput', 'reason', 'trouble', 'problems', 'job']) delete run[key]; // left out where there is none
+      for (const key of ['best', 'step', 'goodput', 'reason', 'trouble', 'problems', 'job', 'undelivered']) delete run[key]; // left out where there is none
       Object.assign(run, s, { revision: run.revision }); // only a snapshot changes it
       redraw(drawState, drawShort, drawWorkers, drawRecords);
     },

@@ -1,0 +1,81 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+	"time"
+
+	"mp/coordinator/delivery"
+	"mp/internal/rundir"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/run/checkpoint"
+	"mp/run/metrics/mlflow"
+)
+
+// mlflowSender is the delivery.Sender for MLflow.
+type mlflowSender struct {
+	srv       *Server
+	config    Config
+	exporters map[string]*mlflow.Exporter // by job
+}
+
+func newMLflowSender(srv *Server, c Config) *mlflowSender {
+	return &mlflowSender{srv: srv, config: c, exporters: map[string]*mlflow.Exporter{}}
+}
+
+func (m *mlflowSender) Send(ctx context.Context, a delivery.Attempt) error {
+	j, err := m.srv.findRunOwner(a.Job)
+	if j == nil || j.Id != a.Job { // the job that continues the run exports all of it
+		return err
+	}
+	hasEnded := !client.IsActive(j.State)
+	var incomplete error
+	if hasEnded && a.IsPending {
+		incomplete = m.srv.Coordinator.Files.GatherRun(ctx, j.Id, func(k rundir.Kind) bool { return k == rundir.Log })
+	}
+	exporter, err := m.openExporter(j)
+	if err != nil {
+		return err
+	}
+
+	var end mlflow.End
+	switch {
+	case hasEnded && !m.isBeingContinued(j):
+		statuses := map[mppb.Job_State]string{mppb.Job_DONE: mlflow.Finished, mppb.Job_FAILED: mlflow.Failed, mppb.Job_CANCELLED: mlflow.Killed}
+		end = mlflow.End{Status: statuses[j.State], Time: time.Unix(0, j.Ended)}
+	case a.IsAwaited:
+		end = mlflow.End{Status: mlflow.Finished, Time: time.Now()}
+	}
+	return errors.Join(incomplete, exporter.Sync(ctx, end))
+}
+
+func (m *mlflowSender) Forget(job string) { delete(m.exporters, job) }
+
+func (m *mlflowSender) openExporter(j *mppb.Job) (*mlflow.Exporter, error) {
+	if exporter := m.exporters[j.Id]; exporter != nil {
+		return exporter, nil
+	}
+	dir := filepath.Join(m.config.Coordinator.RunsDir, j.Directory)
+	owner, err := checkpoint.ReadRunInfo(dir)
+	if err != nil && m.config.Coordinator.Embedded { // a cluster's run is found by its job alone
+		return nil, err
+	}
+	lineage := RunInfoOf(j).WithPredecessor(owner)
+	exporter, err := mlflow.New(mlflow.Config{
+		URL:        m.config.Track.URL,
+		Experiment: m.config.Track.Experiment,
+		Auth:       m.config.Track.Auth,
+		Dir:        dir,
+		UIDs:       append(lineage.Previous, lineage.UID),
+	})
+	m.exporters[j.Id] = exporter
+	return exporter, err
+}
+
+// isBeingContinued reports whether `mp train` has cancelled j in order to continue its run with a new job.
+func (m *mlflowSender) isBeingContinued(j *mppb.Job) bool {
+	isFromEarlierProcess := time.Unix(0, j.Submitted).Before(m.srv.Runs.started)
+	return m.config.Coordinator.Embedded && j.State == mppb.Job_CANCELLED && isFromEarlierProcess
+}
