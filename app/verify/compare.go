@@ -11,9 +11,9 @@ import (
 const maxDifferences = 5
 
 // compareRerun describes how the states and metrics that the run recorded for span x differ from
-// those that its rerun logged.
-func compareRerun(x *span, rerunLog *segment) []string {
-	var out []string
+// those that its rerun logged. unlogged names the metrics that the rerun may have lost: if its view changes, as
+// when it rebalances by speed, the reporting worker can miss one update.
+func compareRerun(x *span, rerunLog *segment) (out, unlogged []string) {
 	differs := func(format string, args ...any) {
 		if text := fmt.Sprintf(format, args...); !slices.Contains(out, text) {
 			out = append(out, text)
@@ -38,10 +38,18 @@ func compareRerun(x *span, rerunLog *segment) []string {
 		name, numbers := x.reproducibleValues(e)
 		computed[name] = numbers
 	}
+	missedUpdates := map[int]bool{}
 	for _, e := range x.events {
 		name, numbers := x.reproducibleValues(e)
 		got, found := computed[name]
 		if name != "" && !found {
+			p, _ := eventPosition(e)
+			mayBeMissed := missedUpdates[p.update] || len(missedUpdates) < rerunLog.viewChanges
+			if mayBeMissed && e.Validation == nil { // the next worker repeats validations
+				missedUpdates[p.update] = true
+				unlogged = append(unlogged, name)
+				continue
+			}
 			differs("the run has metrics for %s, but the replay does not", name)
 		}
 		for i, n := range numbers {
@@ -54,7 +62,7 @@ func compareRerun(x *span, rerunLog *segment) []string {
 	if n := len(out) - maxDifferences; n > 0 {
 		out = append(out[:maxDifferences], fmt.Sprintf("and %d more differences", n))
 	}
-	return out
+	return out, unlogged
 }
 
 // sameDatasets reports whether two start events record the same training, validation and extra data.

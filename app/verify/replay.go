@@ -90,22 +90,31 @@ func (r *recording) rerun(ctx context.Context, x *span, o Options, dir string, p
 }
 
 // rerunPositions returns the job option that makes a rerun log its state wherever the run recorded
-// one, and stop at the span's end. It omits the states that a rerun logs anyway, because a job's
-// size is limited.
+// one, and stop at the span's end.
 func (x *span) rerunPositions() string {
 	var all []string
-	for _, c := range x.states {
-		p, step := statePosition(c.State), c.Update%x.steps
-		every := x.job.CheckpointEvery
-		atEpochEnd := p.update == p.epoch*x.steps
-		atCheckpoint := step != 0 && every > 0 && step%every == 0
-		regular := p.replay == 0 && (atEpochEnd || atCheckpoint)
-		inside := x.contains(p) && p != x.to
-		if inside && !regular && !slices.Contains(all, p.String()) {
+	for _, p := range x.listIrregularStates() {
+		if x.contains(p) && p != x.to {
 			all = append(all, p.String())
 		}
 	}
 	return strings.Join(append(all, x.to.String()), " ")
+}
+
+// listIrregularStates returns the positions, in order, of the recorded states that a rerun logs only on request.
+func (s *segment) listIrregularStates() (all []position) {
+	every := s.job.CheckpointEvery
+	for _, c := range s.states {
+		step := c.Update % s.steps
+		atEpochEnd := c.Update == c.Epoch*s.steps
+		atCheckpoint := step != 0 && every > 0 && step%every == 0
+		isScheduled := atEpochEnd || atCheckpoint
+		if c.Replay > 0 || !isScheduled {
+			all = append(all, statePosition(c.State))
+		}
+	}
+	slices.SortFunc(all, position.compare)
+	return slices.Compact(all)
 }
 
 // rerunSpec returns a segment's job, with the paths of the files that are available now.

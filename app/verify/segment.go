@@ -64,6 +64,7 @@ type segment struct {
 	handoffs []int                      // updates after which another worker or process took over
 	midBatch bool                       // the last of states may be a mid-batch state that is not marked as one
 
+	viewChanges     int  // views with members, other than a cluster's first
 	roundingChanged bool // a worker logged metrics.TopicRounding
 
 	originProblem string // why its starting state cannot be reproduced, so that it can be rerun only from its own checkpoints
@@ -145,6 +146,10 @@ func (s *segment) add(e metrics.Event) {
 		s.addShardChanges(*e.Message)
 	case e.View != nil:
 		s.handoffs = append(s.handoffs, e.View.Update)
+		isNewView := e.View.Number > 1 && e.View.RecoverSeconds == 0
+		if isNewView && e.View.Waiting == "" {
+			s.viewChanges++
+		}
 	case e.State != nil:
 		s.addState(recordedState{State: *e.State})
 		// UnrecordedReplayStop marks the jobs of versions with the flaw that dropMidBatchState

@@ -93,7 +93,7 @@ func (r *recording) allSpans() []*span {
 		} else {
 			continue
 		}
-		stops := []position{s.end}
+		stops := append(s.listSplits(), s.end)
 		for _, child := range r.segments {
 			if child.parent == s && child.rerunProblem == "" && child.originProblem == "" {
 				stops = append(stops, child.from)
@@ -109,6 +109,24 @@ func (r *recording) allSpans() []*span {
 		}
 	}
 	return out
+}
+
+// statesPerSpan is the number of irregular states after which a span is split, because a rerun's job lists
+// them and its size is limited. A span has at most twice as many.
+const statesPerSpan = 400
+
+// listSplits returns the positions at which a long segment is split. It prefers the start of an epoch,
+// because a rerun that starts later does not check that epoch's means.
+func (s *segment) listSplits() (splits []position) {
+	states := s.listIrregularStates()
+	for i := statesPerSpan; i < len(states); i += statesPerSpan {
+		split := states[i]
+		if states[i-statesPerSpan].epoch < split.epoch {
+			split = position{update: split.epoch * s.steps, epoch: split.epoch}
+		}
+		splits = append(splits, split)
+	}
+	return splits
 }
 
 // describeUnverifiable returns a message for each segment whose first updates cannot be rerun, with

@@ -140,9 +140,9 @@ func (r *recording) checkSpan(ctx context.Context, v *result.VerifyResult, x *sp
 	}
 	start := time.Now()
 	rerunLog, err := rerun(ctx)
-	var differences []string
+	var differences, unlogged []string
 	if err == nil {
-		differences = compareRerun(x, rerunLog)
+		differences, unlogged = compareRerun(x, rerunLog)
 	}
 	if len(differences) > 0 {
 		err = compareLibraries(rerunLog.startEvent.Versions, assumedVersions(x.startEvent))
@@ -174,6 +174,9 @@ func (r *recording) checkSpan(ctx context.Context, v *result.VerifyResult, x *sp
 			"verify the run on a GPU with more free memory", job.ErrConfig)
 	case x.segment.mayPredateGuards():
 		differences = append(differences, "possible cause: "+correctedGradients)
+	}
+	for _, name := range unlogged {
+		v.Unchecked = append(v.Unchecked, "the metrics of "+name+": the replay changed its workers, and did not log them")
 	}
 	check := newCheck(r.spanName(x), differences...)
 	check.Seconds = time.Since(start).Seconds()
