@@ -31,9 +31,10 @@ type controller struct {
 	stateLostAt  time.Duration // when the last worker with the training state was lost; 0: a worker has it
 
 	// Load balancing.
-	speedCheckUpdate   uint64             // update of the last check for stragglers
-	rebalanceCheckedAt time.Duration      // when a better shard assignment was last searched for
-	rebalance          rebalanceTracker   // whether moving shards has shortened the steps
+	speedCheckUpdate   uint64           // update of the last check for stragglers
+	rebalanceCheckedAt time.Duration    // when a better shard assignment was last searched for
+	rebalance          rebalanceTracker // whether moving shards has shortened the steps
+	dataWait           dataWaitTracker
 	review             standbyReview      // timing of the checks whether the job is faster without some workers
 	standbys           map[uint64]standby // by worker
 	resharder          resharder

@@ -329,7 +329,8 @@ func (l *Leader) matchWorkers(now time.Duration, s *State, j *Job) (r request, c
 			f := min(fits[i], p.deviceFit(j, b))
 			if f == fitReady {
 				onStandby := jc != nil && jc.isOnStandby(now, p)
-				if onStandby || s.quarantineCount(p.worker) > 0 {
+				isReplaced := jc != nil && p == jc.dataWait.replaced
+				if onStandby || isReplaced || s.quarantineCount(p.worker) > 0 {
 					f = fitLastResort
 				}
 			}

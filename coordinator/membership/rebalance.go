@@ -129,6 +129,9 @@ func (jc *controller) describeSlowCompute(p *peer, typical float64, earliest arr
 	if wait := jc.unexplainedWait(p, earliest); wait > 0 {
 		return fmt.Sprintf("other workers wait %s per step longer than its shards explain", formatSeconds(wait))
 	}
+	if wait := jc.avoidableDataWait(p); wait > 0 && len(jc.ranks) > 1 {
+		return fmt.Sprintf("it waits %s per step for its data", formatSeconds(jc.dataWait.seconds))
+	}
 	return ""
 }
 
@@ -209,7 +212,12 @@ func (jc *controller) unexplainedWait(p *peer, earliest arrival) float64 {
 	}
 	st := &p.status
 	explained := earliest.skew + max(0, finiteOrZero(st.ShardSeconds)*float64(len(p.member.Shards))-earliest.compute)
-	if wait := finiteOrZero(st.ArrivalSkew) - explained; wait > slowWaitFraction*finiteOrZero(st.StepSeconds) && wait > 0.01 {
+	return p.significantWait(finiteOrZero(st.ArrivalSkew) - explained)
+}
+
+// significantWait returns wait, in seconds per step, or 0 if it is too short to make the worker slow.
+func (p *peer) significantWait(wait float64) float64 {
+	if wait > slowWaitFraction*finiteOrZero(p.status.StepSeconds) && wait > 0.01 {
 		return wait
 	}
 	return 0
@@ -238,7 +246,7 @@ func (jc *controller) estimateShardSeconds(candidates []candidate, assignees []a
 			t = typical
 		}
 		if n := len(candidates[i].shards()); n > 0 {
-			t += jc.unexplainedWait(p, earliest) / float64(n)
+			t += max(jc.unexplainedWait(p, earliest), jc.avoidableDataWait(p)) / float64(n)
 		}
 		if p.shardlessSince != 0 && t > typical {
 			// A worker that lost all its shards is no longer measured. Its estimate decays towards

@@ -47,6 +47,11 @@ func (l *Leader) schedule(now time.Duration, s *State) []Command {
 	}
 
 	grants := allocate(len(l.peerList), demands)
+	for i, r := range requests {
+		if jc := l.controllers[r.job.ID]; jc != nil {
+			jc.trackDataWait(now, r.job, demands[i].choices)
+		}
+	}
 	out := l.scheduleAttacks(now, s, demands, grants)
 	out = append(out, l.moveWorkers(now, requests, demands, grants)...)
 	if scan {
@@ -126,7 +131,7 @@ func (l *Leader) buildDemand(now time.Duration, s *State, j *Job, choices []choi
 
 // ownedWorkers returns the job's workers as indices into peerList, most valuable first: the one with
 // the best training state, members with shards, other members, non-members with the state, and the
-// rest. It omits workers that are leaving, disconnected or set aside, or have lost the dataset. Non-members in
+// rest. It omits workers that are leaving, disconnected, replaced or set aside, or have lost the dataset. Non-members in
 // quarantine or on standby are omitted too, unless they have the best state.
 func (jc *controller) ownedWorkers(now time.Duration, s *State, j *Job) []int {
 	var ranked [4][]int
@@ -135,7 +140,7 @@ func (jc *controller) ownedWorkers(now time.Duration, s *State, j *Job) []int {
 	holder := unassigned
 	best := []uint64{0, j.checkpointUpdate()} // a stale state is still better than an older checkpoint
 	for i, p := range jc.peerList {
-		departing := p.status.Leaving || p.disconnectReason != ""
+		departing := p.status.Leaving || p.disconnectReason != "" || p == jc.dataWait.replaced
 		if p.ownedBy != jc || departing || p.lostDataset(j) || p.isSetAside() {
 			continue
 		}

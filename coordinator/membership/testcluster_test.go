@@ -440,6 +440,9 @@ func (s *testCluster) train(v *View) {
 			compute := a.shardSeconds * float64(len(v.findMember(a.id).Shards))
 			a.status.StepTime = StepTime{Compute: compute + 0.001, Communication: communication, Stragglers: step - compute}
 		}
+		if len(v.findMember(a.id).Shards) > 0 {
+			a.status.StepTime.Data = atof(a.options["datawait"])
+		}
 	}
 }
 

@@ -113,6 +113,8 @@ func (jc *controller) describeDeparture(j *Job) string {
 			return c.worker.displayName() + " declines the job"
 		case p.preempted && p.lostDataset(j):
 			return c.worker.displayName() + " has to get the dataset again"
+		case p.preempted && p == jc.dataWait.replaced:
+			return c.worker.displayName() + " is replaced, because it waits for its data"
 		case c.leaving && p.isSetAside():
 			return p.describeSetAside()
 		case c.leaving:
