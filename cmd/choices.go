@@ -47,6 +47,7 @@ func flagChoices() map[string][]string {
 		"data show --split": words("train val test"), "data pack --split": words("train val test"),
 
 		"coordinator --nats": words("embedded none"), "token --role": words("worker client viewer coordinator"),
+		"deploy install --overlay": deploy.Overlays(), "deploy install --with": deploy.Components(),
 		"deploy render --overlay": deploy.Overlays(), "deploy render --with": deploy.Components(),
 
 		"drill --tls": words("on off"), "drill soak --tls": words("on off"), "drill soak --faults": words("kill stop term leader"),

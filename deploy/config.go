@@ -1,11 +1,14 @@
 package deploy
 
 import (
+	"cmp"
 	"fmt"
 	"path"
 	"regexp"
 	"slices"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
 	"sigs.k8s.io/kustomize/api/types"
 )
@@ -23,14 +26,17 @@ func Overlays() []string { return []string{Local, GPU, Kueue, JobSet} }
 
 // Optional kustomize components.
 const (
-	withNATS       = "nats"       // a separate NATS server
-	withDRA        = "dra"        // GPUs through Dynamic Resource Allocation
-	withMonitoring = "monitoring" // Prometheus monitoring
-	withRestore    = "restore"    // new coordinators wait for a backup
+	withNATS        = "nats"         // a separate NATS server
+	withDRA         = "dra"          // GPUs through Dynamic Resource Allocation
+	withMonitoring  = "monitoring"   // Prometheus monitoring
+	withRestore     = "restore"      // new coordinators wait for a backup
+	withPodSecurity = "pod-security" // the namespace enforces the restricted Pod Security Standard
 )
 
 // Components returns the optional components that Config.With may list.
-func Components() []string { return []string{withDRA, withMonitoring, withNATS, withRestore} }
+func Components() []string {
+	return []string{withDRA, withMonitoring, withNATS, withPodSecurity, withRestore}
+}
 
 // Config describes the cluster to deploy.
 type Config struct {
@@ -60,6 +66,8 @@ type Config struct {
 	Checkpoints string
 	// Endpoint is the URL of the S3 server. Empty means AWS.
 	Endpoint string
+	// MLflow, if not empty, is the URL of the server to which coordinators log runs.
+	MLflow string
 	// Queue is the Kueue LocalQueue. It applies only to that overlay.
 	Queue string
 	// With lists optional components; see Components.
@@ -73,6 +81,9 @@ type Config struct {
 	JobKey string
 	// Patches are the user's; see ReadPatches.
 	Patches []types.Patch
+
+	installation     *Installation // set if only a job's objects are wanted
+	patchedEndpoints []string      // see findPatchedEndpoints
 }
 
 // DefaultConfig returns the configuration of the unmodified overlay.
@@ -112,12 +123,19 @@ func (c Config) Validate() error {
 	invalid := func(format string, args ...any) error {
 		return fmt.Errorf("%w: %s", ErrConfig, fmt.Sprintf(format, args...))
 	}
+	if err := cmp.Or(CheckNamespace(c.Namespace), checkJobKey(c.JobKey)); err != nil {
+		return err
+	}
+	for _, text := range []string{c.Data, c.DataStore, c.Checkpoints, c.Endpoint, c.MLflow} {
+		if !utf8.ValidString(text) || strings.ContainsFunc(text, unicode.IsControl) {
+			return invalid("%q has a control character, or is not UTF-8", text)
+		}
+	}
+
 	usesOnlyDataStore := c.Data == "" && c.DataStore != "" // the workers need no data volume
 	switch {
 	case !slices.Contains(Overlays(), c.Overlay):
 		return invalid("unknown overlay %q: choose one of %s", c.Overlay, strings.Join(Overlays(), ", "))
-	case !dnsLabel.MatchString(c.Namespace):
-		return invalid("invalid namespace %q: use up to 63 lowercase letters, digits and hyphens", c.Namespace)
 	case c.Image == "":
 		return invalid("--image is required: specify an image built from deploy/Dockerfile")
 	case !imageRef.MatchString(c.Image):
@@ -132,8 +150,6 @@ func (c Config) Validate() error {
 		return invalid("--gpus-per-pod needs GPUs, but overlay %s has none: use --gpus", Local)
 	case c.MinWorkers < 1 || c.MinWorkers > c.Workers:
 		return invalid("--min-workers %d must be between 1 and the number of workers, %d", c.MinWorkers, c.Workers)
-	case c.JobKey != "" && (!dnsLabel.MatchString(c.JobKey) || len(c.JobKey) > maxJobKeyLength):
-		return invalid("invalid --job-key %q: use up to %d lowercase letters, digits and hyphens", c.JobKey, maxJobKeyLength)
 	case c.Queue != "" && c.Overlay != Kueue:
 		return invalid("--queue %q requires --overlay %s", c.Queue, Kueue)
 	case c.Overlay == Kueue && !dnsLabel.MatchString(c.Queue):
@@ -148,6 +164,9 @@ func (c Config) Validate() error {
 	if err := c.checkStorage(); err != nil { // Checkpoints, DataStore and Endpoint
 		return invalid("%v", err)
 	}
+	if _, err := parseServer(c.MLflow); c.MLflow != "" && err != nil {
+		return invalid("invalid --mlflow: want a URL such as http://mlflow.tracking.svc:5000")
+	}
 	for i, component := range c.With {
 		switch {
 		case !slices.Contains(Components(), component):
@@ -159,6 +178,29 @@ func (c Config) Validate() error {
 		}
 	}
 	return nil
+}
+
+// CheckNamespace returns an error that wraps ErrConfig if name is not valid for a namespace.
+func CheckNamespace(name string) error {
+	if !dnsLabel.MatchString(name) {
+		return fmt.Errorf("%w: invalid namespace %q: use up to 63 lowercase letters, digits and hyphens", ErrConfig, name)
+	}
+	return nil
+}
+
+func checkJobKey(key string) error {
+	isValid := dnsLabel.MatchString(key) && len(key) <= maxJobKeyLength
+	if key != "" && !isValid {
+		return fmt.Errorf("%w: invalid --job-key %q: use up to %d lowercase letters, digits and hyphens", ErrConfig, key, maxJobKeyLength)
+	}
+	return nil
+}
+
+// DeriveVersion returns the Version for an image: as much of its tag as is valid in a label.
+func DeriveVersion(image string) string {
+	const maxLabelLength = 63
+	tag := Config{Image: image}.imageOverride().NewTag
+	return strings.Trim(tag[:min(len(tag), maxLabelLength)], "_.-")
 }
 
 // dataIsHostPath reports whether Data is a directory on the nodes rather than a claim.

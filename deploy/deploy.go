@@ -2,7 +2,7 @@
 // kubernetes directory, which are embedded in the program. Config sets the sizes, storage and
 // image; the kustomizations define the rest. The package must not import mp's commands: the
 // manifests only name their flags and exit codes, and a test checks that these exist. Start reading
-// at Config, then kustomize.go. docs/deployment.md describes the usage.
+// at Config, then kustomize.go and installation.go. docs/kubernetes.md describes the usage.
 package deploy
 
 import (
@@ -41,6 +41,7 @@ const (
 
 // Render returns the manifests of a cluster, in the order in which they can be applied.
 func Render(c Config) (resmap.ResMap, error) {
+	c.patchedEndpoints = c.findPatchedEndpoints()
 	files, err := newClusterFS(c)
 	if err != nil {
 		return nil, err
@@ -54,12 +55,16 @@ func Render(c Config) (resmap.ResMap, error) {
 		_, cause := kustomizeBuild(files, path.Join(clusterDir, patchedDir))
 		return nil, fmt.Errorf("%w: --patch: %w", ErrConfig, cmp.Or(cause, err))
 	}
-	return all, err
+	if err != nil {
+		return nil, err
+	}
+	return all, checkSizes(all)
 }
 
 // Write writes the embedded tree and the cluster's kustomization under dir, replacing existing
 // files. It returns the directory to pass to `kubectl apply -k`.
 func Write(c Config, dir string) (string, error) {
+	c.patchedEndpoints = c.findPatchedEndpoints()
 	files, err := newClusterFS(c)
 	if err != nil {
 		return "", err

@@ -73,7 +73,7 @@ func (c Config) addMultiGPUPods(settings, assembled *types.Kustomization) error 
 			{"name": "MP_CACHE_SIZE", "value": fmt.Sprint(22 * n)},
 		},
 		"resources": object{
-			"requests": object{"cpu": fmt.Sprint(6 * n), "memory": gib(24)},
+			"requests": object{"cpu": fmt.Sprint(6 * n), "memory": gib(24), "ephemeral-storage": gib(10)},
 			"limits":   object{"memory": gib(48), "nvidia.com/gpu": n},
 		},
 	}

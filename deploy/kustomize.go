@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 
 	"sigs.k8s.io/kustomize/api/types"
@@ -34,6 +35,7 @@ func (c Config) writeKustomizations(write func(name string, content []byte) erro
 		c.addDataStore(settings),
 		c.addMultiGPUPods(settings, assembled),
 		c.addCheckpointCopies(assembled),
+		c.addEndpoints(assembled),
 		c.addHostPathVolume(assembled),
 	)
 	if err != nil {
@@ -46,6 +48,9 @@ func (c Config) writeKustomizations(write func(name string, content []byte) erro
 	}
 	patched := newKustomization(path.Join("..", assembledDir))
 	patched.Patches = c.Patches
+	if c.installation != nil {
+		patched.Patches = slices.Concat(c.installation.listJobPatches(), c.Patches)
+	}
 	all := map[string]*types.Kustomization{settingsDir: settings, assembledDir: assembled, patchedDir: patched, ".": c.buildFinalKustomization()}
 	for dir, k := range all {
 		content, err := yaml.Marshal(k)
@@ -112,10 +117,7 @@ func (c Config) addCheckpointCopies(k *types.Kustomization) error {
 	spec := object{"containers": []object{container}}
 	if hasBucket(c.Checkpoints) {
 		addComponent(k, "checkpoints")
-		env, err := c.allowEndpoint(k, "mp-checkpoints")
-		if err != nil {
-			return err
-		}
+		env := c.allowEndpoint(k, "mp-checkpoints")
 		container["env"] = append(container["env"].([]object), env...)
 	} else {
 		container["env"] = []object{{"name": "MP_CHECKPOINTS", "value": "/checkpoints"}}
@@ -234,9 +236,13 @@ func (c Config) dataVolume() object {
 
 // disruptionBudgetPatch rejects evictions that would leave fewer than MinWorkers.
 func (c Config) disruptionBudgetPatch() object {
+	minAvailable := c.numPods(c.MinWorkers)
+	if c.numPods(c.Workers) == 1 { // it could never be evicted, and it saves the job before it exits
+		minAvailable = 0
+	}
 	return object{
 		"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": object{"name": "mp-worker"},
-		"spec": object{"minAvailable": c.numPods(c.MinWorkers)},
+		"spec": object{"minAvailable": minAvailable},
 	}
 }
 

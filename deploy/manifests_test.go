@@ -82,9 +82,9 @@ func TestCheckpointDestination(t *testing.T) {
 			t.Errorf("%s: port %d is open, and coordinators have %v; want port %d, %s and %s", name, port, env, w.port, w.value, w.endpoint)
 		}
 	}
-	for endpoint, want := range map[string]int{"": 443, "https://s3.example": 443, "http://s3.example/": 80, "https://[::1]:9000": 9000} {
-		if got, err := (Config{Endpoint: endpoint}).endpointPort(); got != want || err != nil {
-			t.Errorf("the port of %q is %d, %v; want %d", endpoint, got, err, want)
+	for endpoint, want := range map[string]int{amazonS3: 443, "https://s3.example": 443, "http://s3.example/": 80, "https://[::1]:9000": 9000} {
+		if got, err := parseServer(endpoint); got.port != want || err != nil {
+			t.Errorf("the port of %q is %d, %v; want %d", endpoint, got.port, err, want)
 		}
 	}
 	for _, wrong := range []Config{
@@ -140,6 +140,7 @@ func TestPodsWithSeveralGPUs(t *testing.T) {
 		r := p.Containers[0].Resources
 		all := map[string]int64{
 			"cpu": r.Requests.Cpu().Value(), "memory": r.Requests.Memory().Value(),
+			"storage": r.Requests.StorageEphemeral().Value(),
 			"limit": r.Limits.Memory().Value(), "gpus": r.Limits.Name("nvidia.com/gpu", "").Value(),
 		}
 		for _, v := range p.Volumes {

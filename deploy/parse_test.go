@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	admissionv1 "k8s.io/api/admissionregistration/v1"
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -177,6 +178,10 @@ func (c *parsedCluster) addManifest(kind, id string, text []byte) {
 		parseStrict[prometheusRule](c, text)
 	case "resource.k8s.io/v1 ResourceClaimTemplate":
 		parseStrict[resourcev1.ResourceClaimTemplate](c, text)
+	case "admissionregistration.k8s.io/v1 ValidatingAdmissionPolicy":
+		parseStrict[admissionv1.ValidatingAdmissionPolicy](c, text)
+	case "admissionregistration.k8s.io/v1 ValidatingAdmissionPolicyBinding":
+		parseStrict[admissionv1.ValidatingAdmissionPolicyBinding](c, text)
 	default:
 		c.t.Errorf("%s: %s has the unchecked kind %s", c.name, id, kind)
 	}

@@ -17,8 +17,8 @@ import (
 	"mp/internal/textfile"
 )
 
-// maxPatchBytes limits the size of a patch file. The API server accepts no object that is much larger.
-const maxPatchBytes = 1 << 20
+// maxFileBytes limits the size of a file of patches or manifests. The API server accepts no object that is much larger.
+const maxFileBytes = 1 << 20
 
 var errPatchFormat = errors.New("expected a strategic merge patch with kind and metadata.name, or a list `patches:` as in kustomization.yaml")
 
@@ -30,7 +30,7 @@ func ReadPatches(file string) (all []types.Patch, err error) {
 			err = fmt.Errorf("%w: --patch %s: %w", ErrConfig, file, err)
 		}
 	}()
-	text, err := readPatchText(file)
+	text, err := readManifestText(file)
 	if err != nil {
 		return nil, err
 	}
@@ -51,8 +51,8 @@ func ReadPatches(file string) (all []types.Patch, err error) {
 	return all, nil
 }
 
-func readPatchText(file string) ([]byte, error) {
-	content, err := bounded.ReadFile(file, maxPatchBytes)
+func readManifestText(file string) ([]byte, error) {
+	content, err := bounded.ReadFile(file, maxFileBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -78,7 +78,7 @@ func parsePatches(document *kyaml.RNode, dir string) (all []types.Patch, err err
 	}
 	for _, p := range list.Patches {
 		if p.Path != "" && p.Patch == "" {
-			content, err := readPatchText(filepath.Join(dir, p.Path))
+			content, err := readManifestText(filepath.Join(dir, p.Path))
 			if err != nil {
 				return nil, err
 			}
@@ -129,6 +129,11 @@ func (c Config) checkPatchTargets() error {
 	objects, err := kustomizeBuild(files, path.Join(clusterDir, assembledDir))
 	if err != nil {
 		return err
+	}
+	if c.installation != nil {
+		if err := removeObjects(objects, func(o *kyaml.RNode) bool { return !belongsToJob(o) }); err != nil {
+			return err
+		}
 	}
 	var names []string
 	for _, r := range objects.Resources() {

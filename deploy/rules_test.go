@@ -253,7 +253,7 @@ func (c *parsedCluster) checkProbes(p podTemplate, k corev1.Container) {
 	}
 }
 
-// checkPodSecurity checks the "restricted" Pod Security Standard, which the namespace enforces, and
+// checkPodSecurity checks the "restricted" Pod Security Standard, which the namespace may enforce, and
 // a few stricter rules.
 func (c *parsedCluster) checkPodSecurity() {
 	t := c.t
@@ -280,6 +280,8 @@ func (c *parsedCluster) checkPodSecurity() {
 			failIf(sc.ReadOnlyRootFilesystem == nil || !*sc.ReadOnlyRootFilesystem, "has a writable root file system")
 			failIf(sc.Capabilities == nil || fmt.Sprint(sc.Capabilities.Drop) != "[ALL]" || len(sc.Capabilities.Add) > 0, "keeps capabilities")
 			failIf(k.Resources.Limits.Memory().IsZero() || k.Resources.Requests.Cpu().IsZero(), "lacks a memory limit or CPU request")
+			hasScratch := slices.ContainsFunc(s.Volumes, func(v corev1.Volume) bool { return v.EmptyDir != nil })
+			failIf(hasScratch && k.Resources.Requests.StorageEphemeral().IsZero(), "requests no ephemeral storage")
 			failIf(len(k.Command) > 0, "overrides the entrypoint, which must be PID 1")
 		}
 	}

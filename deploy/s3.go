@@ -1,10 +1,7 @@
 package deploy
 
 import (
-	"errors"
 	"fmt"
-	"net/url"
-	"strconv"
 	"strings"
 
 	"sigs.k8s.io/kustomize/api/types"
@@ -30,46 +27,19 @@ func (c Config) checkStorage() error {
 	case !hasBucket(c.Checkpoints) && c.DataStore == "":
 		return fmt.Errorf("--s3-endpoint %s requires --checkpoints s3://BUCKET/PREFIX or --data-store", c.Endpoint)
 	}
-	if _, err := c.endpointPort(); err != nil {
+	if _, err := parseServer(c.Endpoint); err != nil {
 		return fmt.Errorf("invalid --s3-endpoint %q: want a URL such as https://s3.example:9000", c.Endpoint)
 	}
 	return nil
 }
 
-// endpointPort returns the TCP port of the S3 server.
-func (c Config) endpointPort() (int, error) {
+// allowEndpoint opens Endpoint in a component's NetworkPolicy. It returns the environment variables that select it.
+func (c Config) allowEndpoint(k *types.Kustomization, policy string) []object {
 	if c.Endpoint == "" {
-		return 443, nil
+		return nil
 	}
-	u, err := url.Parse(c.Endpoint)
-	switch {
-	case err != nil:
-		return 0, err
-	case u.Hostname() == "" || u.Scheme != "http" && u.Scheme != "https":
-		return 0, errors.New("not an HTTP or HTTPS URL")
-	case u.Port() != "":
-		return strconv.Atoi(u.Port())
-	case u.Scheme == "http":
-		return 80, nil
-	}
-	return 443, nil
-}
-
-// allowEndpoint opens the port of Endpoint in a component's NetworkPolicy. It returns the
-// environment variables that select the endpoint.
-func (c Config) allowEndpoint(k *types.Kustomization, policy string) ([]object, error) {
-	if c.Endpoint == "" {
-		return nil, nil
-	}
-	port, err := c.endpointPort()
-	if err != nil {
-		return nil, err
-	}
-	k.Patches = append(k.Patches, types.Patch{
-		Target: selectResource("NetworkPolicy", policy),
-		Patch:  fmt.Sprintf(`[{"op": "replace", "path": "/spec/egress/0/ports/0/port", "value": %d}]`, port),
-	})
-	return []object{{"name": "AWS_ENDPOINT_URL", "value": c.Endpoint}}, nil
+	c.allowServers(k, policy, c.Endpoint)
+	return []object{{"name": "AWS_ENDPOINT_URL", "value": c.Endpoint}}
 }
 
 // addDataStore lets workers download datasets from S3.
@@ -79,10 +49,7 @@ func (c Config) addDataStore(settings *types.Kustomization) error {
 		return nil
 	}
 	addComponent(settings, "data-store")
-	env, err := c.allowEndpoint(settings, "mp-data-store")
-	if err != nil {
-		return err
-	}
+	env := c.allowEndpoint(settings, "mp-data-store")
 	container := object{"name": "worker", "env": append(env, object{"name": "MP_DATA_STORE", "value": c.DataStore})}
 	pod := object{"containers": []object{container}}
 	if c.Data == "" {

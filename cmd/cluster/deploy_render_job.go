@@ -33,7 +33,10 @@ func (o *renderOptions) readJob() (err error) {
 }
 
 // checkJob rejects a job that the pod with the given volume mounts could not submit.
-func (o *renderOptions) checkJob(ctx context.Context, mounts []string) error {
+func (o *renderOptions) checkJob(ctx context.Context, e *cli.Env, mounts []string) error {
+	if isSubmittedByUser := o.config.JobKey != "" && o.jobFile == ""; isSubmittedByUser && o.config.MinWorkers > 1 {
+		fmt.Fprintln(e.Stderr, "warning: with --job-key alone, --min-workers only limits evictions; pass it to `mp submit` too")
+	}
 	if o.jobFile == "" {
 		return nil
 	}
@@ -67,13 +70,23 @@ func (o *renderOptions) listSubmitCommands() []string {
 	if o.config.MinWorkers > 1 {
 		submit.Add("min-workers", fmt.Sprint(o.config.MinWorkers))
 	}
-	key, kubectl := o.config.ResolveJobKey(), "kubectl -n "+o.config.Namespace
+
+	program := "kubectl"
+	if o.kubeContext != "" {
+		program += " --context " + shell.Quote(o.kubeContext)
+	}
+	kubectl := program + " -n " + o.config.Namespace
+	key := o.config.ResolveJobKey()
 	submitCommand := shell.Command("mp submit {...} --key {}", submit, key)
 	if o.job.NamesDataset() && !fspath.Exists(o.job.Spec.Data) {
 		submitCommand = shell.Command("mp submit DATA {...} --key {}", submit, key) + "   # DATA is this machine's copy of the dataset"
 	}
+	renderCommand := shell.Command("mp deploy render {...} --job-key {}", render, key)
+	if o.command == "job" {
+		renderCommand = shell.Command("mp deploy job {...} --job-key {}", render, key)
+	}
 	return []string{
-		shell.Command("mp deploy render {...} --job-key {}", render, key) + " | kubectl apply -f -",
+		renderCommand + " | " + program + " apply -f -",
 		kubectl + " rollout status statefulset/mp-coordinator",
 		kubectl + " port-forward mp-coordinator-0 7070 &",
 		"export MP_TOKEN=$(" + kubectl + " get secret mp-client-token -o jsonpath='{.data.token}' | base64 -d)",

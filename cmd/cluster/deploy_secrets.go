@@ -36,6 +36,9 @@ func newSecretsCommand(e *cli.Env) *cobra.Command {
 		if file != "" && secret == "" {
 			return fmt.Errorf("%w: --worker-token requires the cluster secret: pass it in MP_TOKEN", job.ErrConfig)
 		}
+		if err := deploy.CheckNamespace(namespace); err != nil && file == "" {
+			return err
+		}
 		creds := deploy.Credentials{}
 		if secret == "" {
 			// The prefix keeps NATS from parsing a secret that starts with a digit as a number.

@@ -11,6 +11,7 @@ import (
 
 	"mp/app/launch"
 	"mp/cmd/cli"
+	"mp/ops"
 	"mp/protocol/client"
 	"mp/protocol/health"
 	"mp/worker"
@@ -23,6 +24,7 @@ type workerOptions struct {
 	gpu         int // -1 if not set
 	cpu         bool
 	allGPUs     bool
+	expectGPU   bool
 	slot        int  // distinguishes the CPU workers of a machine; -1: the process ID
 	threads     int  // intra-op threads; 0: one per core
 	graphs      bool // --cuda-graphs
@@ -79,6 +81,10 @@ func NewWorkerCommand(e *cli.Env) *cobra.Command {
 			e.Logger(slog.LevelInfo).Info("restarting with another instruction set", "as", to.Arithmetic)
 			return o.reexecute(e, to.Arithmetic)
 		}
+		// Waiting here would not help: a container gets its driver when it starts. %v drops the mark of bad input.
+		if o.expectGPU && errors.Is(err, ops.ErrNoGPU) {
+			return fmt.Errorf("the GPU driver may not be ready yet: %v", err)
+		}
 		return err
 	}
 	return c
@@ -95,6 +101,7 @@ func (o *workerOptions) addFlags(c *cobra.Command) {
 	cli.AddPackFlags(c, &o.packs)
 	f.IntVar(&o.gpu, "gpu", -1, "GPU index to use; without --gpu and --cpu, GPU 0 is used if available")
 	f.BoolVar(&o.allGPUs, "all-gpus", false, "run one worker process per visible GPU; the worker on GPU i adds 10*i to the ports of --listen, --advertise and --monitor")
+	f.BoolVar(&o.expectGPU, "expect-gpu", false, "exit with code 1 instead of 64 if the driver or all GPUs are missing, so that a supervisor retries until the driver is ready")
 	f.BoolVar(&o.cpu, "cpu", false, "use the CPU")
 	f.IntVar(&o.slot, "slot", -1, "number that distinguishes CPU workers on one machine; -1 uses the process ID")
 	f.IntVar(&o.threads, "threads", 0, "CPU threads per operation, unless the job sets them; 0 uses one per core")

@@ -190,6 +190,8 @@ func (o workerOptions) resolveDevice() (string, error) {
 		return job.DeviceCPU, nil
 	case o.gpu >= 0:
 		return strconv.Itoa(o.gpu), nil
+	case o.expectGPU:
+		return "0", nil
 	}
 	return cli.PickDevice(job.DeviceAuto)
 }

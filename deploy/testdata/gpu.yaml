@@ -6,9 +6,6 @@ metadata:
     app.kubernetes.io/managed-by: kustomize
     app.kubernetes.io/name: mp
     app.kubernetes.io/version: "1.2"
-    pod-security.kubernetes.io/audit: restricted
-    pod-security.kubernetes.io/enforce: restricted
-    pod-security.kubernetes.io/warn: restricted
   name: team-a
 ---
 apiVersion: v1
@@ -121,6 +118,7 @@ spec:
             memory: 2Gi
           requests:
             cpu: 500m
+            ephemeral-storage: 256Mi
             memory: 512Mi
         securityContext:
           allowPrivilegeEscalation: false
@@ -299,6 +297,8 @@ spec:
               name: mp-worker-9797762b
         - name: MP_GPU
           value: "0"
+        - name: MP_EXPECT_GPU
+          value: "true"
         - name: POD_IP
           valueFrom:
             fieldRef:
@@ -347,6 +347,7 @@ spec:
             nvidia.com/gpu: 1
           requests:
             cpu: "6"
+            ephemeral-storage: 10Gi
             memory: 24Gi
         securityContext:
           allowPrivilegeEscalation: false
@@ -851,6 +852,7 @@ spec:
             memory: 8Gi
           requests:
             cpu: 100m
+            ephemeral-storage: 1Gi
             memory: 256Mi
         securityContext:
           allowPrivilegeEscalation: false

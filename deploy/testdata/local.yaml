@@ -6,9 +6,6 @@ metadata:
     app.kubernetes.io/managed-by: kustomize
     app.kubernetes.io/name: mp
     app.kubernetes.io/version: "1.2"
-    pod-security.kubernetes.io/audit: restricted
-    pod-security.kubernetes.io/enforce: restricted
-    pod-security.kubernetes.io/warn: restricted
   name: team-a
 ---
 apiVersion: v1
@@ -121,6 +118,7 @@ spec:
             memory: 2Gi
           requests:
             cpu: 50m
+            ephemeral-storage: 256Mi
             memory: 256Mi
         securityContext:
           allowPrivilegeEscalation: false
@@ -348,6 +346,7 @@ spec:
             memory: 8Gi
           requests:
             cpu: 100m
+            ephemeral-storage: 1Gi
             memory: 1Gi
         securityContext:
           allowPrivilegeEscalation: false
@@ -895,6 +894,7 @@ spec:
             memory: 8Gi
           requests:
             cpu: 100m
+            ephemeral-storage: 1Gi
             memory: 256Mi
         securityContext:
           allowPrivilegeEscalation: false

@@ -51,6 +51,9 @@ func Main(m *testing.M, p Program) {
 	if err := os.Setenv(AsMP, "1"); err != nil { // parallel tests cannot call t.Setenv
 		panic(err)
 	}
+	if err := os.Setenv("KUBECONFIG", os.DevNull); err != nil { // `mp deploy` would read the developer's cluster
+		panic(err)
+	}
 	flag.Parse()
 	isExplicit := false
 	flag.Visit(func(f *flag.Flag) { isExplicit = isExplicit || f.Name == "test.parallel" })

@@ -122,6 +122,7 @@ spec:
             requests:
               cpu: 500m
               memory: 512Mi
+              ephemeral-storage: 256Mi
             limits:
               memory: 2Gi
           securityContext:

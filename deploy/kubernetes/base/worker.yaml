@@ -24,7 +24,7 @@ spec:
           containerName: worker
           operator: In
           values: [85]
-      - action: FailIndex # bad configuration, data or driver: the same pod fails again, and others go on
+      - action: FailIndex # bad configuration, data or an old driver: the same pod fails again, and others go on
         onExitCodes:
           containerName: worker
           operator: In
@@ -129,6 +129,7 @@ spec:
             requests:
               cpu: "1"
               memory: 4Gi
+              ephemeral-storage: 10Gi # an estimate; the sum of the sizeLimits would not fit on most nodes
             limits:
               memory: 8Gi
           securityContext:

@@ -73,6 +73,7 @@ spec:
             requests:
               cpu: 100m
               memory: 256Mi
+              ephemeral-storage: 1Gi
             limits:
               memory: 8Gi # for packing images and reading a model
           securityContext:

@@ -14,6 +14,8 @@ spec:
               $patch: delete
             - name: MP_GPU
               value: "0" # of those that the container sees, which is one
+            - name: MP_EXPECT_GPU # the driver of a new node may not be ready yet
+              value: "true"
           resources:
             requests:
               cpu: "6"

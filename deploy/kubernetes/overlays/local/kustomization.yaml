@@ -16,7 +16,7 @@ patches:
         value: ScheduleAnyway
       - op: replace
         path: /spec/template/spec/containers/0/resources/requests
-        value: {cpu: 50m, memory: 256Mi}
+        value: {cpu: 50m, memory: 256Mi, ephemeral-storage: 256Mi}
       - op: replace
         path: /spec/volumeClaimTemplates/0/spec/resources/requests/storage
         value: 5Gi
@@ -26,4 +26,4 @@ patches:
     patch: |
       - op: replace
         path: /spec/template/spec/containers/0/resources/requests
-        value: {cpu: 100m, memory: 1Gi}
+        value: {cpu: 100m, memory: 1Gi, ephemeral-storage: 1Gi}
