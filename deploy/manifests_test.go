@@ -141,7 +141,7 @@ func TestPodsWithSeveralGPUs(t *testing.T) {
 		all := map[string]int64{
 			"cpu": r.Requests.Cpu().Value(), "memory": r.Requests.Memory().Value(),
 			"storage": r.Requests.StorageEphemeral().Value(),
-			"limit": r.Limits.Memory().Value(), "gpus": r.Limits.Name("nvidia.com/gpu", "").Value(),
+			"limit":   r.Limits.Memory().Value(), "gpus": r.Limits.Name("nvidia.com/gpu", "").Value(),
 		}
 		for _, v := range p.Volumes {
 			if v.EmptyDir != nil && (v.Name == "shm") == (v.EmptyDir.Medium == corev1.StorageMediumMemory) {

@@ -48,7 +48,7 @@ func startControlPlane(t *testing.T, bin string) *controlPlane {
 	store, peers, api := freePort(t), freePort(t), freePort(t)
 	key := filepath.Join(dir, "accounts.key")
 	writeKey(t, key)
-	writeFile(t, filepath.Join(dir, "tokens.csv"), "test,admin,1,\"system:masters\"\n")
+	writeFile(t, filepath.Join(dir, "tokens.csv"), "test,admin,1,system:masters\nfirst,first,2,mp-users\nsecond,second,3,mp-users\n")
 	startDaemon(t, dir, filepath.Join(bin, "etcd"), "--data-dir="+filepath.Join(dir, "etcd"),
 		"--listen-client-urls=http://"+store, "--advertise-client-urls=http://"+store, "--listen-peer-urls=http://"+peers,
 		"--initial-advertise-peer-urls=http://"+peers, "--initial-cluster=default=http://"+peers, "--log-level=warn")

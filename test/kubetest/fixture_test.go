@@ -29,7 +29,8 @@ func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == ContainerInitArg {
 		RunContainerInit()
 	}
-	if os.Getenv("MP") != "" { // otherwise every test is skipped
+	os.Setenv("KUBECONFIG", os.DevNull) // `mp deploy` would read the developer's cluster
+	if os.Getenv("MP") != "" {          // otherwise every test is skipped
 		if err := EnterNetworkNamespace(); err != nil {
 			fmt.Fprintf(os.Stderr, "create a network namespace (requires root): %v\n", err)
 			os.Exit(1)

@@ -32,7 +32,7 @@ func TestManifestsAreAccepted(t *testing.T) {
 		{"local", "--workers", "--data /srv/images --with monitoring,nats"},
 		{"gpu", "--gpus", "--data /srv/images --with dra,monitoring,nats"},
 		{"kueue", "--gpus", "--data images --with dra,monitoring,nats --data-store s3://bucket/data " +
-			"--checkpoints s3://bucket/runs --s3-endpoint http://s3.example:9000"},
+			"--mlflow http://mlflow --checkpoints s3://bucket/runs --s3-endpoint http://s3.example:9000"},
 		{"jobset", "--gpus", "--data images --with dra,monitoring,nats"},
 	} {
 		for name, args := range map[string]string{
@@ -40,7 +40,7 @@ func TestManifestsAreAccepted(t *testing.T) {
 			c.overlay + "-full": c.full + " --coordinators 5 --min-workers 2 --job job.yaml",
 		} {
 			t.Run(name, func(t *testing.T) {
-				command := "deploy render --json --image registry.example:5000/a/mp:1.2 --namespace " + name +
+				command := "deploy render --json --image registry.example:5000/a/mp:1.2 --with pod-security --namespace " + name +
 					" --overlay " + c.overlay + " " + c.size + " 3 " + args
 				list, err := mpOutput(t.Context(), requireEnv(t, "MP"), dir, strings.Fields(command)...)
 				if err != nil {

@@ -77,9 +77,10 @@ func wantOutput(t *testing.T, output string, lines ...string) {
 // walkThrough runs the manual's commands.
 type walkThrough struct {
 	*fixture
-	*userShell
-	t         *testing.T
-	forwarded string // the pod of kubectl port-forward
+	*userShell                   // of the current section
+	admin, firstUser, secondUser *userShell
+	t                            *testing.T
+	forwarded                    string // the pod of kubectl port-forward
 }
 
 // startWalkThrough provides what the manual assumes: a cluster, a dataset and the examples. `make image-root` stands in for docker.
@@ -87,6 +88,10 @@ func startWalkThrough(t *testing.T) *walkThrough {
 	p := startControlPlane(t, requireEnv(t, "CONTROL_PLANE"))
 	f := newFixture(t, p.api)
 	w := &walkThrough{fixture: f, userShell: f.startShell(p), t: t}
+	w.admin = w.userShell
+	w.firstUser = f.startUserShell(p, "first")
+	w.secondUser = f.startUserShell(p, "second")
+
 	examples, err := filepath.Abs("../../examples")
 	if err != nil {
 		t.Fatal(err)
@@ -98,7 +103,7 @@ func startWalkThrough(t *testing.T) *walkThrough {
 
 // runCommand runs a command of the manual on CPUs, and forwards to a coordinator that is not the leader.
 func (w *walkThrough) runCommand(c manualCommand) {
-	text := strings.NewReplacer("--gpus 2 --gpus-per-pod 2", "--workers 2", " /srv/", " "+w.root+"/srv/").Replace(c.text)
+	text := strings.NewReplacer("--gpus-per-pod 2", "--overlay local", "--gpus ", "--workers ", " /srv/", " "+w.root+"/srv/").Replace(c.text)
 	if strings.Contains(text, "port-forward") {
 		if w.forwarded = "mp-coordinator-0"; w.leaderPod().Name == w.forwarded {
 			w.forwarded = "mp-coordinator-1"
@@ -108,9 +113,39 @@ func (w *walkThrough) runCommand(c manualCommand) {
 	wantOutput(w.t, w.run(text), c.output...)
 }
 
+// runSection runs a section as the person that it addresses. A user's commands must leave the others' objects unchanged.
 func (w *walkThrough) runSection(s manualSection) {
+	switch s.title {
+	case "Build the image", "Provide the data", "Install the cluster", "Back up", "Restore", "Upgrade", "Remove the cluster":
+		w.userShell = w.admin
+	case "Run a second job":
+		w.userShell = w.secondUser
+		defer w.expectUnchanged("first")()
+	default:
+		w.userShell = w.firstUser
+		defer w.expectUnchanged("second")()
+	}
+
 	for _, c := range s.commands {
 		w.runCommand(c)
+	}
+}
+
+// expectUnchanged returns a function that checks that the installation, the coordinators' pods and the job of a key are as they are now.
+func (w *walkThrough) expectUnchanged(key string) (check func()) {
+	describe := func() string {
+		const fields = `{range .items[*]}{.kind} {.metadata.name} {.metadata.uid} {.metadata.generation} {.metadata.labels} {.spec} {.data}{"\n"}{end}`
+		const get = "kubectl -n mp get -o jsonpath='" + fields + "' "
+		return w.admin.run("{ " + get + "statefulset,service,configmap,pdb,networkpolicy,pvc,pv -l app.kubernetes.io/part-of=mp-installation && " +
+			get + "pod -l app.kubernetes.io/component=coordinator && " + get + "job,configmap,pdb -l job-key=" + key +
+			`; } | while read -r kind name rest; do echo "$kind $name $(cksum <<<"$rest")"; done`)
+	}
+	before := describe()
+	wantOutput(w.t, before, "StatefulSet mp-coordinator", "Pod mp-coordinator-2", "ConfigMap mp-installation")
+	return func() {
+		if after := describe(); after != before {
+			w.t.Errorf("the objects of others have changed from\n%s\nto\n%s", before, after)
+		}
 	}
 }
 
@@ -141,7 +176,7 @@ func (w *walkThrough) wantWeightsOfTrain(id, flags string) {
 	}
 }
 
-// The commands of docs/deployment.md work in their order, and print what it shows.
+// The commands of docs/deployment.md work in their order for an administrator and two users, and print what it shows.
 func TestManual(t *testing.T) {
 	requireEnv(t, "NEXT_IMAGE")
 	w := startWalkThrough(t)
@@ -161,7 +196,9 @@ func TestManual(t *testing.T) {
 			wantOutput(t, w.run("kubectl -n mp exec mp-coordinator-2 -- /usr/bin/mp jobs fetch 3 --out /tmp/third"), "/tmp/third")
 			wantOutput(t, w.run("kubectl -n mp exec mp-coordinator-0 -- /usr/bin/mp version"), "next")
 		},
-		"Remove": func() { wantOutput(t, w.run("kubectl get pv,pods --all-namespaces"), "No resources found") },
+		"Remove the cluster": func() {
+			wantOutput(t, w.run("kubectl get pv,pods,validatingadmissionpolicy --all-namespaces"), "No resources found")
+		},
 	}
 	for _, s := range readWalkThrough(t) {
 		w.runSection(s)
@@ -178,7 +215,7 @@ func TestManual(t *testing.T) {
 // A job's workers and status do not depend on other jobs, or on the pod that follows it.
 func TestJobsAreIndependent(t *testing.T) {
 	w := startWalkThrough(t)
-	for _, s := range readWalkThrough(t)[:3] { // until the first job is applied
+	for _, s := range readWalkThrough(t)[:4] { // until the first job is applied
 		w.runSection(s)
 	}
 	await := func(key, condition string) string {
@@ -186,13 +223,17 @@ func TestJobsAreIndependent(t *testing.T) {
 		w.wantWorkersReleased(key)
 		return w.run("kubectl -n mp logs --tail=-1 -l app.kubernetes.io/component=client,job-key=" + key)
 	}
+	w.userShell = w.secondUser
+	defer w.expectUnchanged("first")()
+	w.run(`render() { mp deploy job "$@"; }`)
+
 	// Kueue suspends a Job until it admits it.
 	w.run(`echo '{kind: Job, metadata: {name: mp-worker}, spec: {suspend: true}}' > queue.yaml`)
 	w.run("render --workers 1 --job job.yaml --job-key queued --patch queue.yaml | kubectl apply -f -")
 	w.run("echo 'init: /data/missing.pth' > missing.yaml && render --workers 1 --job missing.yaml --job-key rejected | kubectl apply -f -")
 	await("first", "Complete")
 	wantOutput(t, await("rejected", "Failed"), "/data/missing.pth")
-	wantOutput(t, w.run("! render --job missing.yaml --job-key first | kubectl apply --dry-run=server -f -"), "immutable")
+	wantOutput(t, w.run("! render --workers 1 --job missing.yaml --job-key first | kubectl apply -f -"), "choose another key")
 
 	w.run("kubectl -n mp delete pod -l job-key=queued")
 	waitUntil(t, 2*time.Minute, "another pod follows the queued job", func(ctx context.Context) bool { return len(w.runningPods(ctx, "client")) == 1 })
@@ -215,7 +256,7 @@ func TestEarlierReleaseIsUpgraded(t *testing.T) {
 	t.Setenv("IMAGE", earlier)
 	w := startWalkThrough(t)
 	const flags = " deploy render --workers 1 --image " + firstImage + " --data $PWD/photos"
-	w.run(`render() { mp` + flags + ` "$@"; }`)
+	w.run(`installation() { mp deploy install --overlay local --data $PWD/photos "$@"; }`)
 	// Outside its container, the earlier program would load the libraries of the checkout in which it was built.
 	w.run(fmt.Sprintf(`earlier() { LD_LIBRARY_PATH=%[1]q/usr/lib/mp/lib %[1]q/usr/bin/mp "$@"; }`, earlier))
 	w.run(`printf 'model: resnet8\nimage-size: 32\nepochs: 20\n' > job.yaml && earlier data pack photos`)
@@ -229,6 +270,9 @@ func TestEarlierReleaseIsUpgraded(t *testing.T) {
 		}
 	}
 	w.run(inPod + "jobs resume 1 && " + inPod + "watch 1 --history 0")
-	w.run("echo 'epochs: 1' > short.yaml && render --image " + nextImage + " --job job.yaml --job short.yaml --job-key next | kubectl apply -f -")
+	w.run("echo 'epochs: 1' > short.yaml && mp deploy job --workers 1 --job job.yaml --job short.yaml --job-key next | kubectl apply -f -")
 	w.run("kubectl -n mp wait job/mp-submit-next --for=condition=Complete --timeout=5m")
+
+	defer w.expectUnchanged("next")()
+	wantOutput(t, w.run("! earlier"+flags+" | kubectl apply -f -"), "all jobs share this object")
 }

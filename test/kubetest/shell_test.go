@@ -24,7 +24,7 @@ type userShell struct {
 	kill    func()
 }
 
-// startShell starts a session in the fixture's directory.
+// startShell starts the administrator's session in the fixture's directory.
 func (f *fixture) startShell(p *controlPlane) *userShell {
 	t := f.t
 	cmd := exec.Command("bash", "-o", "pipefail")
@@ -43,6 +43,14 @@ func (f *fixture) startShell(p *controlPlane) *userShell {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { s.kill(); _ = cmd.Wait() })
+	return s
+}
+
+// startUserShell starts a session of the user "first" or "second", who has only the rights of the group mp-users.
+func (f *fixture) startUserShell(p *controlPlane, user string) *userShell {
+	s := f.startShell(p)
+	s.run(fmt.Sprintf(`cp "$KUBECONFIG" %[1]s.kubeconfig && KUBECONFIG=$PWD/%[1]s.kubeconfig && kubectl config set-credentials a --token=%[1]s`, user))
+	s.run("! kubectl auth can-i create persistentvolumes")
 	return s
 }
 
