@@ -1,6 +1,7 @@
 package launch
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -9,6 +10,7 @@ import (
 	"mp/data/layout/reading"
 	"mp/data/pack"
 	"mp/internal/fspath"
+	"mp/internal/host"
 	"mp/protocol/mppb"
 	"mp/run/job"
 	"mp/run/metrics"
@@ -32,6 +34,8 @@ func (b *builder) openDataset(ctx context.Context) error {
 	if !isLocal {
 		return b.identifyRemoteDataset()
 	}
+
+	defer host.LimitGarbage()()
 	root, err := b.openPacks(ctx)
 	if err != nil {
 		return err
@@ -61,20 +65,23 @@ func (b *builder) openDataset(ctx context.Context) error {
 }
 
 // openPacks opens the training and validation packs into b.Data. It returns the dataset's layout
-// (its classes and image files), which is nil if there are only packs. It fails if a resumed run's
-// dataset no longer has the images that the run used.
+// (its classes and image files), which is nil if there are only packs, or if the files differ from
+// a resumed run's packs. It fails if neither packs nor files have the images that the run used.
 func (b *builder) openPacks(ctx context.Context) (*layout.Root, error) {
+	requested := b.Spec
 	found, err := b.findJobPacks(ctx, b.chooseWithheldRevisions())
 	if err == nil && b.mayLackRevisions(found.Root) {
 		found, err = b.inferRevisions(ctx, found)
+	}
+	if b.keepsImages() && b.openRecordedPacks(ctx, found, requested) {
+		return nil, cmp.Or(ctx.Err(), b.Spec.Validate())
 	}
 	if err != nil {
 		return nil, err
 	}
 	b.warnOfKeptReading(found.Root)
-	if b.previous != nil && b.previous.canIdentifyPacks() && hasSameSplitFlags(b.previous.spec, b.Spec) {
-		// Prefer the packs that the resumed run used, even if they are out of date.
-		found.KeepStale = b.wasPackUsed
+	if b.keepsImages() {
+		b.preferRecorded(&found)
 	}
 	if found.Root != nil && b.host.OnImagesFound != nil {
 		b.host.OnImagesFound(b.Spec.Data, found.Root)
@@ -95,6 +102,9 @@ func (b *builder) openPacks(ctx context.Context) (*layout.Root, error) {
 	if b.usesResumedDataset() && b.previous.spec.SamePacking(b.Spec) && !b.previous.usedPack(b.Data.Train) {
 		return nil, data.Errorf("%s does not have the training images that %s was trained on: "+
 			"pass the run's dataset as DATA, or pass %[1]s to continue on these", b.Spec.Data, b.previous.dir)
+	}
+	if b.keepsImages() {
+		b.warnOfOtherImages()
 	}
 	if b.Request.Cluster != nil {
 		b.warnOfSecondResize(found)

@@ -8,8 +8,12 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
 
 	"mp/data"
 	"mp/data/container"
@@ -33,10 +37,13 @@ func (b *builder) openExtraData(ctx context.Context) (err error) {
 	var usedBefore func(*pack.Pack) bool
 	if b.previous != nil && b.previous.canIdentifyPacks() && isSamePath(b.previous.spec.ExtraData, s.ExtraData) {
 		usedBefore = b.previous.usedPack
+		b.Data.Extra = b.openRecordedExtraData()
 	}
 	paths := job.SplitPaths(s.ExtraData)
 	largest, err := b.statExtraData(paths)
 	switch {
+	case b.Data.Extra != nil:
+		err = nil // its sources may be gone
 	case err != nil:
 	case b.isDryRun() && largest > maxDryRunFileBytes:
 		return b.checkExtraDataExists()
@@ -61,6 +68,16 @@ func (b *builder) openExtraData(ctx context.Context) (err error) {
 			s.ExtraData)
 	}
 	return b.reportExtraData(extra.Len(), joined.ByIndex)
+}
+
+// openRecordedExtraData opens the resumed run's pack of extra data, or returns nil.
+func (b *builder) openRecordedExtraData() *pack.Pack {
+	p := pack.OpenByHash(listJobPackFolders(b.Spec), data.Train, readPackHashes(b.previous.dir).extra)
+	if p != nil && b.previous.spec.Conversion() != b.Spec.Conversion() {
+		p.Close()
+		return nil
+	}
+	return p
 }
 
 // reportExtraData validates the options against the number of extra images, and prints a summary line.
@@ -105,6 +122,7 @@ func (b *builder) extraPackOptions(keepsReading bool) (PackOptions, error) {
 	o, err := PackOptionsFor(b.Spec)
 	o.StoreSize, o.Store, o.ValSplit, o.Choices = strconv.Itoa(b.Data.Train.ImageSize()), pack.StoreRaw, "none", reading.Choices{}
 	o.Without |= reading.AllRevisions &^ reading.LabelsFromOne // numeric labels start where the dataset's do
+	o.ForPackingOnly = true
 	if keepsReading {
 		o.Mode = reading.RecordedMode(b.previous.spec.RevisedReading)
 	}
@@ -148,7 +166,7 @@ func (b *builder) packExtraData(ctx context.Context, path string, keep func(*pac
 	// Listing an .npz takes time and memory for every image, so a stamp file, which has the hash
 	// and name of its pack, lets later runs skip that.
 	stamp := npzStampPath(path, o)
-	if p := openStampedPack(stamp); p != nil {
+	if p := openStampedPack(stamp, path); p != nil {
 		return p, nil
 	}
 	o.Force = stamp != "" && keep == nil
@@ -200,8 +218,13 @@ func npzStampPath(path string, o PackOptions) string {
 }
 
 // openStampedPack opens the pack that a stamp file names. It returns nil if that is missing or was
-// replaced.
-func openStampedPack(stamp string) *pack.Pack {
+// replaced, or if one of the sources has changed since, even with its size and modification time kept.
+func openStampedPack(stamp string, sources ...string) *pack.Pack {
+	info, err := os.Stat(stamp)
+	if err != nil || slices.ContainsFunc(sources, func(path string) bool { return hasChangedSince(path, info.ModTime()) }) {
+		return nil
+	}
+
 	text, _ := os.ReadFile(stamp)
 	hash, name, _ := strings.Cut(string(text), " ")
 	p, err := pack.Open(filepath.Join(filepath.Dir(stamp), name))
@@ -210,4 +233,14 @@ func openStampedPack(stamp string) *pack.Pack {
 		return nil
 	}
 	return p
+}
+
+// hasChangedSince compares the change times of an .npz and its companions with t. A pack has its hash instead.
+func hasChangedSince(path string, t time.Time) bool {
+	files, _ := os.ReadDir(filepath.Dir(path)) // npzStampPath has read it
+	return !pack.IsPack(path) && slices.ContainsFunc(files, func(f os.DirEntry) bool {
+		var s unix.Stat_t
+		isPart := container.BelongsTo(f.Name(), filepath.Base(path))
+		return isPart && unix.Stat(filepath.Join(filepath.Dir(path), f.Name()), &s) == nil && s.Ctim.Nano() > t.UnixNano()
+	})
 }

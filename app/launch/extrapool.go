@@ -26,7 +26,7 @@ func (b *builder) poolExtraData(ctx context.Context, paths []string, usedBefore 
 		return nil, err
 	}
 	folder, stamp := locatePool(parent, paths, o, train)
-	if p := openStampedPack(stamp); p != nil {
+	if p := openStampedPack(stamp, paths...); p != nil {
 		return p, nil
 	}
 	pool := pack.Packs{ImageSize: train.ImageSize(), Store: pack.StoreRaw}
@@ -38,7 +38,7 @@ func (b *builder) poolExtraData(ctx context.Context, paths []string, usedBefore 
 		if err != nil {
 			return nil, err
 		}
-		part := layout.PoolPart{Path: path, Root: source.Root}
+		part := layout.PoolPart{Path: path}
 		var classes []string
 		if p != nil {
 			defer p.Close()
@@ -46,21 +46,23 @@ func (b *builder) poolExtraData(ctx context.Context, paths []string, usedBefore 
 				return nil, fmt.Errorf("%s: %w", path, err)
 			}
 			part, classes = p.AsPoolPart(), p.Classes()
-		} else if part.Entries, err = source.Root.Entries(data.Train); err != nil {
+		} else if part.Images, err = source.Root.List(data.Train); err != nil {
 			return nil, err
 		} else {
 			pool, classes, isRevised = source, source.Root.Classes(), isRevised || source.Root.DiffersFromLegacy()
-			allowed.Count += source.SkipBad.Limit(len(part.Entries))
+			part.Opaque8Bit = source.Root.IsOpaque8Bit()
+			allowed.Count += source.SkipBad.Limit(part.Images.Len)
 		}
 		if part.ClassMap, _, err = pack.MatchClasses(train.Classes(), classes); err != nil {
 			return nil, fmt.Errorf("%s: %w", path, err)
 		}
-		parts, images = append(parts, part), images+len(part.Entries)
+		parts, images = append(parts, part), images+part.Images.Len
 	}
 	if b.exceedsDryRun(images) {
 		return nil, notPackedError{images}
 	}
 	pool.Root, pool.Folders, pool.SkipBad, pool.Rebuild = layout.Pool(train.Classes(), parts), []string{folder}, allowed, stamp != ""
+	pool.Name = b.Spec.Data
 	p, err := pool.Open(ctx, data.Train)
 	if err != nil {
 		return nil, err

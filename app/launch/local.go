@@ -47,11 +47,17 @@ func (p Plan) TrainLocally(ctx context.Context, c localcluster.Config, onStart f
 	} else {
 		trainer := localcluster.Trainer{Config: c}
 		finishRecord := p.startSplitRecord(ctx, c.Directory, c.Out)
+		p.claimPacks(c.Directory)
 		result, err = trainer.Train(ctx)
 		finishRecord(err != nil)
 	}
+	hasNeverStarted := errors.Is(err, localcluster.ErrNotStarted) && c.Fresh
+	if err == nil || hasNeverStarted {
+		p.releasePacks(c.Directory)
+	}
+
 	isKept := p.Request.Local.KeepFailed && ctx.Err() == nil && run.Exists(c.Directory)
-	if errors.Is(err, localcluster.ErrNotStarted) && c.Fresh && !isKept { // leave no empty run
+	if hasNeverStarted && !isKept { // leave no empty run
 		err = errors.Join(err, run.RemoveCreated(c.Directory))
 	}
 	return result, err

@@ -30,6 +30,7 @@ type PackOptions struct {
 	Without reading.Revisions
 	// KeepsPackedSplit reads the dataset as an earlier release did, if it has that release's packs.
 	KeepsPackedSplit bool
+	ForPackingOnly   bool // see reading.Options
 
 	Out   string // folder for the packs; empty: the first writable one of PackFolders
 	Force bool   // repack even if the packs are current

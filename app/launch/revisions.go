@@ -1,10 +1,8 @@
 package launch
 
 import (
-	"bytes"
 	"context"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 
@@ -12,6 +10,7 @@ import (
 	"mp/data/layout"
 	"mp/data/layout/reading"
 	"mp/data/pack"
+	"mp/internal/fspath"
 	"mp/internal/rundir"
 	"mp/run"
 	"mp/run/job"
@@ -73,8 +72,8 @@ func (b *builder) findEarlierJob() (job.Spec, bool) {
 
 // wasPackUsed reports whether the resumed run, or the one that is being verified, used a pack.
 func (b *builder) wasPackUsed(p *pack.Pack) bool {
-	if hashes, err := os.ReadFile(filepath.Join(b.previous.dir, rundir.ReplayedPacksFile)); err == nil {
-		return bytes.Contains(hashes, fmt.Appendf(nil, "%x", p.Hash()))
+	if fspath.Exists(filepath.Join(b.previous.dir, rundir.ReplayedPacksFile)) {
+		return slices.Contains(readPackHashes(b.previous.dir).list(), fmt.Sprintf("%x", p.Hash()))
 	}
 	return b.previous.usedPack(p)
 }
@@ -92,7 +91,8 @@ func (b *builder) mayLackRevisions(root *layout.Root) bool {
 // inferRevisions returns the packs with the default revisions if the resumed run used those, and otherwise unrevised.
 func (b *builder) inferRevisions(ctx context.Context, unrevised pack.Packs) (pack.Packs, error) {
 	wasUsed := func(packs pack.Packs) bool {
-		packs.KeepStale, packs.Log = b.wasPackUsed, nil
+		b.preferRecorded(&packs)
+		packs.Log = nil
 		p, err := packs.Open(ctx, data.Train)
 		if err != nil {
 			return false // opening it again reports the error

@@ -31,7 +31,7 @@ func (b *builder) warnOfUnusedOptions() {
 		{"pretrained", keepsOtherWeights, "the weights come from --resume"},
 		{readingOptions + " store-size", !b.hasDataset(),
 			"without DATA, the job uses the packs that the cluster has; pass DATA, or give the flag to the process that serves the dataset"},
-		{readingOptions, b.PacksOnly, s.Data + " has only packs, whose images, labels and splits were fixed by `mp data pack`"},
+		{readingOptions, b.PacksOnly && !b.keepsImages(), s.Data + " has only packs, whose images, labels and splits were fixed by `mp data pack`"},
 		{"interpolation", b.Explicit.Interpolation == input.Random && s.Interpolation != input.Random,
 			"random is for the course's images of 128 px, so the run uses " + s.Interpolation},
 		{"adv-batch-norm adv-watch adv-precision", !s.IsAdversarial(), "the run has no --adversarial attack"},

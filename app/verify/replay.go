@@ -37,7 +37,7 @@ func (r *recording) rerun(ctx context.Context, x *span, o Options, dir string, p
 		return nil, err
 	}
 	if start := x.startEvent; start.TrainSHA256 != "" { // another run may have repacked the dataset with its own split
-		if err := os.WriteFile(filepath.Join(dir, rundir.ReplayedPacksFile), fmt.Appendln(nil, start.TrainSHA256, start.ValSHA256), 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, rundir.ReplayedPacksFile), fmt.Appendln(nil, start.TrainSHA256, start.ValSHA256, start.ExtraSHA256), 0o644); err != nil {
 			return nil, fmt.Errorf("create a scratch directory: %w", err)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/app/admin/prune"
+	"mp/app/launch"
 	"mp/cmd/cli"
 	"mp/internal/fspath"
 	"mp/internal/plain"
@@ -32,6 +33,7 @@ func NewRunsCommand(e *cli.Env) *cobra.Command {
 			}
 		},
 		OnUserFiles: e.ReportUserFiles,
+		OnRemove:    launch.ReleasePacks,
 		OnIncompatible: func(path string, err error) {
 			fmt.Fprintf(e.Stderr, "skipped %s: %s\n", plain.Escape(path), plain.Escape(err.Error()))
 		},

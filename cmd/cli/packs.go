@@ -64,6 +64,7 @@ func FindPacks(ctx context.Context, e *Env, dir string, o launch.PackOptions) (p
 		},
 		Log: func(text string) { fmt.Fprintln(e.progressWriter(), plain.EscapeLines(text)) },
 	}
+	p.Name = cmp.Or(o.Out, dir)
 	if o.Out != "" {
 		p.Folders = []string{o.Out}
 	}
@@ -85,6 +86,7 @@ func FindPacks(ctx context.Context, e *Env, dir string, o launch.PackOptions) (p
 	options := reading.Options{
 		ValSplit: o.ValSplit, Choices: o.Choices, Mode: o.Mode, Without: o.Without, IndexFolders: p.Folders, SaveIndex: true, Reindex: o.Force,
 	}
+	options.ForPackingOnly = o.ForPackingOnly
 	open := OpenDataset
 	if o.KeepsPackedSplit {
 		open = OpenDatasetAsPacked

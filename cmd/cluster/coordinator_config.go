@@ -144,7 +144,6 @@ func (o coordinatorOptions) openPackServer(ctx context.Context, e *cli.Env) (pac
 			local.Val.Close()
 			local.Train.Close()
 		}
-		source.Close()
 	}, nil
 }
 

@@ -15,6 +15,7 @@ import (
 	"mp/data/layout"
 	"mp/data/layout/reading"
 	"mp/data/pack"
+	"mp/internal/host"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/run/job"
@@ -30,8 +31,10 @@ type dataSource struct {
 // open returns the packs built with d.options, and a Source that builds packs from the same images
 // with a job's options. If the directory contains images that d.options cannot read, it prints a
 // warning and returns nil packs without an error, since a job's options may read them. The caller
-// must close the packs and the Source.
+// must close the packs.
 func (d dataSource) open(ctx context.Context, e *cli.Env) (local pack.Dataset, source *packs.Source, err error) {
+	defer host.LimitGarbage()()
+
 	own := d.options
 	own.KeepsPackedSplit = true // the other workers and running jobs may have these packs
 	found, err := cli.FindPacks(ctx, e, d.dir, own)
@@ -53,15 +56,13 @@ func (d dataSource) open(ctx context.Context, e *cli.Env) (local pack.Dataset, s
 			source.Fallbacks = append(source.Fallbacks, func(ctx context.Context) (pack.Packs, error) { return cli.FindPacks(ctx, e, d.dir, options) })
 		}
 	}
-	// KeepReplaced keeps any packs that this rebuild replaces available to jobs.
-	source.KeepReplaced(func() { local.Train, local.Val, err = found.OpenTrainVal(ctx) })
+	local.Train, local.Val, err = found.OpenTrainVal(ctx)
 	// Root lists the dataset's images.
 	hasImages := found.Root != nil || layout.NeedsChoices(found.RootErr)
 	if errors.Is(err, data.ErrData) && hasImages {
 		source.Unreadable = fmt.Errorf("%s: %w", source.Name, err)
 		fmt.Fprintf(e.Stderr, "warning: %v\nIt is used only for jobs that are submitted with DATA, and read with their options.\n", source.Unreadable)
 	} else if err != nil {
-		source.Close()
 		return local, nil, err
 	}
 	return local, source, nil

@@ -134,7 +134,6 @@ func TestDataSourceProvidesReleasedPacks(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer own.Close()
-			defer source.Close()
 			if isKept, hadPacks := fmt.Sprintf("%x", own.Train.Hash()) == want, name == "automatic"; isKept != hadPacks {
 				t.Errorf("the worker's own pack is the earlier version's: got %t, want %t", isKept, hadPacks)
 			}

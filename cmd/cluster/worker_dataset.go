@@ -35,7 +35,7 @@ func (o workerOptions) openDataset(ctx context.Context, e *cli.Env, c *worker.Co
 		var local pack.Dataset
 		// c.Source builds packs from the same images for jobs with other options.
 		if local, c.Source, err = (dataSource{"--data", o.data, o.packs}).open(ctx, e); err == nil {
-			c.Data.Train, c.Data.Val, release = local.Train, local.Val, c.Source.Close
+			c.Data = local
 		}
 	}
 	return func() {

@@ -10,6 +10,7 @@ import (
 	"mp/cmd/cli"
 	"mp/data"
 	"mp/data/pack"
+	"mp/internal/host"
 	"mp/internal/shell"
 	"mp/internal/table"
 )
@@ -45,6 +46,8 @@ func packData(ctx context.Context, e *cli.Env, dir string, names []string, o lau
 	if err != nil {
 		return err
 	}
+
+	defer host.LimitGarbage()()
 	packs, err := cli.FindPacks(ctx, e, dir, o)
 	if err == nil {
 		// Packing needs the image files. Root lists them, and RootErr is the error from opening

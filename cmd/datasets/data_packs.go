@@ -2,11 +2,15 @@ package datasets
 
 import (
 	"fmt"
+	"path/filepath"
 
 	"github.com/spf13/cobra"
 
 	"mp/app/admin/prune"
+	"mp/app/launch"
 	"mp/cmd/cli"
+	"mp/internal/plain"
+	"mp/internal/shell"
 	"mp/internal/table"
 	"mp/worker/packs"
 )
@@ -15,13 +19,19 @@ import (
 func newPacksCommand(e *cli.Env) *cobra.Command {
 	var cache cli.CacheOptions
 	var o prune.PackOptions
+	var runs string
 	c := &cobra.Command{
-		Use:     "packs",
-		Short:   "List or remove the datasets cached by workers",
-		Long:    "List the datasets that `mp worker` has downloaded to this machine, or remove them with --remove. Nothing is deleted without --yes.",
-		Example: "  mp data packs\n  mp data packs --remove unused --yes",
-		Args:    cobra.NoArgs,
-		RunE: func(_ *cobra.Command, _ []string) (err error) {
+		Use:   "packs [DIR]",
+		Short: "List or remove the packs of a dataset, or those cached by workers",
+		Long: "List the packs of the dataset DIR, including those that were replaced when its images changed, with the runs that need them. " +
+			"Without DIR, list the datasets that `mp worker` has downloaded to this machine.\n\n" +
+			"--remove frees their space. Nothing is deleted without --yes.",
+		Example: "  mp data packs photos\n  mp data packs photos --remove unused --yes\n  mp data packs --remove unused --yes",
+		Args:    cobra.MaximumNArgs(1),
+		RunE: func(_ *cobra.Command, args []string) (err error) {
+			if len(args) > 0 {
+				return pruneDatasetPacks(e, args[0], runs, o)
+			}
 			if o.Cache, err = cache.Open(); err != nil {
 				return err
 			}
@@ -33,7 +43,8 @@ func newPacksCommand(e *cli.Env) *cobra.Command {
 		},
 	}
 	c.Flags().StringVar(&cache.Dir, "cache", "", cli.CacheHelp)
-	c.Flags().StringSliceVar(&o.Names, "remove", nil, "comma-separated datasets to remove, or unused for all that are not in use; default: none")
+	c.Flags().StringSliceVar(&o.Names, "remove", nil, "comma-separated names to remove, or unused for all that are not in use; default: none")
+	c.Flags().StringVar(&runs, "runs", cli.DefaultRuns, "directory with further runs that may need the packs of DIR")
 	cli.AddYesFlag(c.Flags(), &o.Delete)
 	return c
 }
@@ -61,4 +72,63 @@ func printPacks(e *cli.Env, r prune.PackList, deleted bool) error {
 
 func formatPackRow(p packs.Entry, note string) []string {
 	return []string{p.Name, cli.FormatSize(p.Bytes), p.Used.Format(cli.MinuteLayout), note}
+}
+
+// pruneDatasetPacks lists the packs of the dataset dir, and removes those that o selects.
+func pruneDatasetPacks(e *cli.Env, dir, runs string, o prune.PackOptions) error {
+	list, err := launch.ListDatasetPacks(dir, runs)
+	if err != nil {
+		return err
+	}
+	if err := list.SelectForRemoval(o.Names); err != nil {
+		return err
+	}
+	if o.Delete {
+		if err := list.Remove(); err != nil {
+			return err
+		}
+	}
+	if e.JSON {
+		return e.PrintJSON(list)
+	}
+	if len(list.Packs)+len(list.Removed) == 0 {
+		fmt.Fprintf(e.Human(), "%s has no packs\n", dir)
+		return nil
+	}
+
+	rows := [][]string{{"name", "size", "images", "file", ""}}
+	var freeable int64
+	for _, p := range list.Packs {
+		rows = append(rows, formatDatasetPackRow(p, describePackUse(p)))
+		if p.CanBeFreed() {
+			freeable += p.Bytes
+		}
+	}
+	for _, p := range list.Removed {
+		rows = append(rows, formatDatasetPackRow(p, cli.RemovalNote(o.Delete)))
+	}
+	fmt.Fprintf(e.Human(), "%s\n%s", dir, table.Align("  ", rows, false, true, true))
+	if freeable > 0 {
+		fmt.Fprintf(e.Human(), "%s can be freed: %s\n", cli.FormatSize(freeable), shell.Command("mp data packs {} --runs {} --remove unused --yes", dir, runs))
+	}
+	return nil
+}
+
+func formatDatasetPackRow(p launch.DatasetPack, note string) []string {
+	return []string{p.Name, cli.FormatSize(p.Bytes), fmt.Sprint(p.Images), filepath.Base(p.Path), plain.Escape(note)}
+}
+
+func describePackUse(p launch.DatasetPack) string {
+	const maxRuns = 2
+	switch {
+	case len(p.Unfinished) > 0:
+		return "needed by " + plain.JoinTruncated(p.Unfinished, maxRuns)
+	case !p.IsReplaced:
+		return "current"
+	case len(p.Missing) > 0:
+		return "kept for " + plain.JoinTruncated(p.Missing, maxRuns) + " (moved or deleted); --remove " + p.Name + " frees it"
+	case len(p.Finished) > 0:
+		return "unused, except to verify or extend " + plain.JoinTruncated(p.Finished, maxRuns)
+	}
+	return "unused"
 }

@@ -25,7 +25,7 @@ func newVerifyCommand(e *cli.Env) *cobra.Command {
 		Short: "Check the label lists, images and packs of a dataset",
 		Long: "Print the detected layout of a dataset, and check that every image exists and can be decoded. Given a .pack file, check only that file.\n\n" +
 			"For MiniPlaces, every line of the label lists is checked too. Duplicate images are counted, and listed with --verbose. Packs in DIR and in " +
-			"~/.cache/mp are checksummed and compared with the images.",
+			"~/.cache/mp are checksummed and compared with the content of every image.",
 		Example: "  mp data verify photos\n  mp data verify photos/train.pack --json",
 		Args:    cli.ExactArgs("DIR"),
 		RunE:    func(c *cobra.Command, args []string) error { return verifyData(c.Context(), e, args[0], o, jobs) },
@@ -46,7 +46,7 @@ func verifyData(ctx context.Context, e *cli.Env, path string, o reading.Options,
 	}}
 	if !strings.HasSuffix(path, ".pack") {
 		c.Root, err = cli.OpenDatasetAsPacked(ctx, e, path, o)
-		c.Packs = pack.ListAll(launch.PackFolders(path))
+		c.Packs = pack.ListAll(pack.AddReplacedFolders(launch.PackFolders(path)))
 		nothingToVerify := err != nil && len(c.Packs) == 0 // neither a dataset nor a directory of packs
 		if nothingToVerify || errors.Is(err, reading.ErrLabels) {
 			return err

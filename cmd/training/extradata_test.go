@@ -129,6 +129,14 @@ func TestExtraDataAddsUp(t *testing.T) {
 		t.Errorf("verify exited with %d: %s", code, problems)
 	}
 	writeGenerated(t, path("c.npz"), 2, 205, 206, 207)
+	cmdtest.Run(append(args, path("a, b"), "--extra-data", path("c.npz"), "--dry-run")...)
+	replaced := cmdtest.OnlyMatch(t, path("mp/real*/.mp-extra/pool-*/.mp-packs/*/*.pack"))
+	if code, _, stderr := cmdtest.Run("train", "--resume", got.Directory, "--epochs", "2", "--dry-run"); code != exitcode.Done {
+		t.Errorf("resuming on the replaced pool exited with %d: %s", code, stderr)
+	}
+	if err := os.Remove(replaced); err != nil {
+		t.Fatal(err)
+	}
 	_, _, stderr = cmdtest.Run("train", "--resume", got.Directory, "--epochs", "2", "--dry-run")
 	cmdtest.WantAll(t, stderr, "has changed")
 }

@@ -258,6 +258,9 @@ func (a *array) readLabels() (l labels, err error) {
 		return l, fmt.Errorf("shape %v exceeds the limit of %d labels or %d GiB", a.shape, maxImages, maxLabelData>>30)
 	}
 	l.count = n
+	if !isText && n > 0 {
+		l.numbers = make([]int32, 0, n)
+	}
 	pos := 0 // the position in the file, in elements
 	err = a.forEachRow(func(row []byte) error {
 		if isText {

@@ -46,6 +46,7 @@ type Options struct {
 	NoLabels       bool     // the caller has the labels, so no column is chosen for them
 	KeepBlankClass bool     // an empty string in an array is a class instead of a missing label
 	Unpacked       bool     // also search the folders of unpacked archives
+	PrefersRows    bool     // see Dataset.Rows
 
 	// Assign returns the split of a file or array, or "" to infer it from the name, and whether to
 	// use it. It may be nil.
@@ -59,6 +60,7 @@ type Dataset struct {
 	Classes        []string
 	Unnamed        bool // the classes have numbers but no names
 	Entries        map[data.Split][]data.Entry
+	Rows           *Rows                   // may be set with PrefersRows; Entries then has only a sample of the training images
 	Origins        map[data.Split][]string // the files or arrays of a split
 	Missing        []string                // the entries that have no image, such as null cells
 	Notes          []string
@@ -136,6 +138,9 @@ func Open(ctx context.Context, path string, o Options) (*Dataset, error) {
 	}
 	// A few image files next to a container are illustrations. A container next to many is a by-product, such as their embeddings.
 	total := len(d.Entries[data.Train]) + len(d.Entries[data.Val]) + len(d.Entries[data.Test])
+	if d.Rows != nil {
+		total += d.Rows.Len() - len(d.Entries[data.Train])
+	}
 	hasManyImageFiles := found.looseImages > 0 && total <= 10*found.looseImages
 	choice, isChoice := errors.AsType[*ChoiceError](err)
 	needsFlag := isChoice && choice.Flag != ""
@@ -200,6 +205,7 @@ func (d *Dataset) mergePartitions(format string, partitions []*partition) error 
 			d.Classes = append(d.Classes, strconv.Itoa(i))
 		}
 	}
+	d.allocateEntries(partitions)
 	for _, p := range partitions {
 		switch {
 		case p.split == "" && reference.split != "":
@@ -249,15 +255,16 @@ func (d *Dataset) multipleDatasetsError(partitions []*partition) error {
 // Hugging Face marks with -1. It registers p in d.partitions and frees p's labels.
 func (d *Dataset) addEntries(p *partition) error {
 	split := cmp.Or(p.split, data.Train)
-	entries := slices.Grow(d.Entries[split], p.count)
-	p.first, d.ordered = len(entries), append(d.ordered, p)
+	entries := d.Entries[split]
+	p.first = len(entries)
+	d.ordered = append(d.ordered, p)
+	isRows := d.Rows != nil && split == data.Train
+	if isRows {
+		d.Rows.startPartition(p)
+	}
+
 	for i := range p.count {
 		e := data.Entry{Label: -1}
-		if p.names != nil {
-			e.Name = p.names.at(i)
-		} else {
-			e.Name = p.name + "/" + strconv.Itoa(i)
-		}
 		if p.numbers != nil {
 			e.Label = p.numbers[i]
 		} else if p.texts != nil && (p.texts[i] != "" || !p.hasBlanks) {
@@ -269,7 +276,10 @@ func (d *Dataset) addEntries(p *partition) error {
 		} else if int(e.Label) >= len(d.Classes) {
 			return fmt.Errorf("image %d has label %d, but only %d classes are named", i, e.Label, len(d.Classes))
 		}
-		entries = append(entries, e)
+		if !isRows || d.Rows.add(e.Label) {
+			e.Name = p.nameImage(i)
+			entries = append(entries, e)
+		}
 	}
 	d.Entries[split], d.Origins[split], d.partitions[p.name] = entries, append(d.Origins[split], p.name), p
 	p.numbers = nil

@@ -78,11 +78,23 @@ func openContainers(ctx context.Context, dir string, o reading.Options) (*Root, 
 	} else if r.Containers == nil {
 		return nil, nil
 	}
+	var sample []data.Entry
+	if r.Containers.Rows != nil {
+		sample = slices.Clone(r.Containers.Entries[data.Train])
+	}
 	d, err := r.describeContainers(given, settings)
 	if err != nil {
 		return nil, reading.LabelsError{Err: err}
 	}
 	root, err := r.read(ctx, d)
+	hasMissingLabel := err != nil && slices.ContainsFunc(sample, func(e data.Entry) bool { return e.Label < 0 })
+	if r.Containers.Rows != nil && !hasMissingLabel {
+		if err == nil && !r.mayJoinTables() && root.expandRows(sample) {
+			return root, nil
+		}
+		o.ForPackingOnly = false // the sample may not stand for all rows
+		return openContainers(ctx, dir, o)
+	}
 	if err != nil {
 		return nil, reading.LabelsError{Err: err}
 	}
@@ -97,6 +109,7 @@ func (r *opener) containerOptions(given reading.Description, settings reading.So
 		LabelColumn: strings.Join(settings.LabelColumn, ","), ImageColumn: settings.ImageColumn, Ignore: r.Ignored,
 		LabelTitles: tables.LabelTitles(), NoLabels: settings.Labels != reading.Embedded, Unlabeled: true, KeepBlankClass: r.Options.Mode == reading.Legacy,
 		Unpacked: r.Options.Unpacked, Assign: r.newSplitAssigner(given),
+		PrefersRows: r.Options.ForPackingOnly && settings.Labels == reading.Embedded,
 	}
 }
 

@@ -77,8 +77,12 @@ func buildRoot(m *inventory.Labeler, validation *Root) (*Root, error) {
 			dividedGroups.Add("%s", name)
 		}
 	}
+	var unassigned []int
 	for i, k := range m.Assignments {
 		add(m.Finder.Images[i].Name, k)
+		if k.Split == "" {
+			unassigned = append(unassigned, i)
+		}
 	}
 	absent := map[string]bool{}
 	for _, name := range slices.Sorted(maps.Keys(m.Unscanned)) {
@@ -122,6 +126,8 @@ func buildRoot(m *inventory.Labeler, validation *Root) (*Root, error) {
 	if err != nil {
 		return nil, err
 	}
+	m.Assignments = nil // holding out images needs their memory
+
 	// Names are hashed relative to the parent of the class folders or the table, so that an
 	// enclosing folder does not affect the split.
 	prefix := m.Nodes[m.Description.Primary()][0].RelPath
@@ -149,7 +155,7 @@ func buildRoot(m *inventory.Labeler, validation *Root) (*Root, error) {
 	if m.Options.SplitValues != "" && cmp.Or(m.Description.Primary().SplitColumn, reading.None) == reading.None {
 		m.Summary.AddWarning("--split-values has no effect, because no column assigns the splits; name one with --split-column")
 	}
-	summarize(m, classes)
+	summarize(m, classes, unassigned)
 	return &Root{
 		dir: m.Dir, classes: classes, layout: l, summary: m.Summary, description: m.Description.String(),
 		containers: m.Containers, validation: validation, missing: absent, differsFromLegacy: m.DiffersFromLegacy,
@@ -165,12 +171,22 @@ func allocateSplits(m *inventory.Labeler, l *listedLayout) (hasGroups bool) {
 				n, hasGroups = n+1, hasGroups || k.Group != 0
 			}
 		}
-		l.bySplit[split] = make([]data.Entry, 0, n)
+		if split == data.Train && startsWithTrainingRows(m, n) {
+			l.bySplit[split] = m.Finder.Images[:0:n] // only their labels change
+		} else {
+			l.bySplit[split] = make([]data.Entry, 0, n)
+		}
 	}
 	for _, k := range m.Unscanned {
 		hasGroups = hasGroups || k.Group != 0
 	}
 	return hasGroups
+}
+
+// startsWithTrainingRows reports whether the first n images are labelled training images in containers.
+func startsWithTrainingRows(m *inventory.Labeler, n int) bool {
+	isOther := func(k inventory.Assignment) bool { return k.Split != data.Train || k.Label < 0 }
+	return m.Containers != nil && !slices.ContainsFunc(m.Assignments[:n], isOther)
 }
 
 // assignClasses replaces the label index of every entry with its class index, and returns the class

@@ -38,8 +38,8 @@ func (r *Root) Sizes(entries []data.Entry) iter.Seq[image.Point] {
 // SplitSizes is Sizes for all images of a split. An index remembers the result.
 func (r *Root) SplitSizes(split data.Split) iter.Seq[image.Point] {
 	sample := func() iter.Seq[image.Point] {
-		entries, _ := r.Entries(split) // a split that cannot be listed has no sizes
-		return r.Sizes(entries)
+		images, _ := r.List(split) // a split that cannot be listed has no sizes
+		return sampleSizes(images.Len, images.Source)
 	}
 	if !r.HasIndex() {
 		return sample()

@@ -2,7 +2,6 @@ package layout
 
 import (
 	"os"
-	"slices"
 	"strings"
 
 	"mp/data"
@@ -19,16 +18,13 @@ type Source struct {
 	// nil for an image file
 	in    *container.Dataset
 	name  string
-	store ImageStore // replaces the file, if it is set
+	store func(b []byte) ([]byte, error) // replaces the file, if it is set
 }
 
 // Source returns the source of an image that Entries names.
 func (r *Root) Source(name string) Source {
 	if other, ok := strings.CutPrefix(name, inventory.ValDataPrefix); ok && r.validation != nil {
 		return r.validation.Source(other)
-	}
-	if pool, ok := r.layout.(*pooledLayout); ok {
-		return pool.source(name)
 	}
 	return Source{Path: r.Path(name), in: r.containers, name: name}
 }
@@ -64,7 +60,7 @@ func (s Source) OriginalName() string {
 // if it affects only this image.
 func (s Source) Append(b []byte) ([]byte, error) {
 	if s.store != nil {
-		return s.store.Append(b, s.name)
+		return s.store(b)
 	}
 	if s.in != nil {
 		return s.in.Append(b, s.name)
@@ -83,14 +79,10 @@ func (s Source) Read() ([]byte, error) {
 // Load returns s with its content in memory, for several reads. After an error it returns s, which reports that when it is read.
 func (s Source) Load() Source {
 	if content, err := s.Read(); err == nil {
-		s.store = loadedImage(content)
+		s.store = func(b []byte) ([]byte, error) { return append(b, content...), nil }
 	}
 	return s
 }
-
-type loadedImage []byte
-
-func (m loadedImage) Append(b []byte, _ string) ([]byte, error) { return append(b, m...), nil }
 
 // StreamPosition returns where the image is stored, if that is in a row group or a compressed file.
 // Reading such an image decompresses its neighbours too.
@@ -117,8 +109,8 @@ func PlanReads(sources []Source, passes container.Passes) {
 
 // IsOpaque8Bit reports whether the images are known to be opaque, with 8 bits per channel.
 func (r *Root) IsOpaque8Bit() bool {
-	if pool, ok := r.layout.(*pooledLayout); ok {
-		return !slices.ContainsFunc(pool.parts, func(p PoolPart) bool { return p.Root != nil && !p.Root.IsOpaque8Bit() })
+	if l, ok := r.layout.(*computedLayout); ok {
+		return l.opaque8Bit
 	}
 	if r.containers == nil || !r.containers.Opaque8Bit {
 		return false

@@ -31,8 +31,8 @@ func (r *Root) Count(split data.Split) (int, error) {
 	if l, ok := r.layout.(*listedLayout); ok && l.indexed[split].count > 0 {
 		return l.indexed[split].count, nil
 	}
-	entries, err := r.Entries(split)
-	return len(entries), err
+	images, err := r.List(split)
+	return images.Len, err
 }
 
 // FolderNames returns the names that the folders of MiniPlaces give to numeric classes, or nil.

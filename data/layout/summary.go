@@ -44,7 +44,8 @@ func noteSimilarClasses(s *dataset.Summary, classes []string) {
 }
 
 // summarize records how the description was applied, and which images, rows and files were skipped.
-func summarize(m *inventory.Labeler, classes []string) {
+// unassigned has the indices of the images without a split.
+func summarize(m *inventory.Labeler, classes []string, unassigned []int) {
 	s, train := &m.Summary, m.Description.Primary()
 	for _, split := range naming.SplitNames() {
 		from := m.Description.Splits[split]
@@ -84,10 +85,7 @@ func summarize(m *inventory.Labeler, classes []string) {
 		}
 	}
 	inTables, inFolders := m.ImageMask(tables...), m.ImageMask(folders...)
-	for i, k := range m.Assignments {
-		if k.Split != "" {
-			continue
-		}
+	for _, i := range unassigned {
 		switch {
 		case m.Exclusions[i] != inventory.Included:
 			filtered.Add("%s", m.Finder.Images[i].Name)

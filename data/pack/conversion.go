@@ -147,12 +147,12 @@ type splitContent struct {
 // writable folder.
 func (s Packs) scanContent(ctx context.Context, split data.Split) (splitContent, error) {
 	return layout.Remember(s.Root, "content "+string(split), func() (splitContent, error) {
-		entries, _ := s.Root.Entries(split) // Open reports an invalid list
-		return s.scanEntries(ctx, split, entries)
+		images, _ := s.Root.List(split) // Open reports an invalid list
+		return s.scanEntries(ctx, split, images)
 	})
 }
 
-func (s Packs) scanEntries(ctx context.Context, split data.Split, entries []data.Entry) (splitContent, error) {
+func (s Packs) scanEntries(ctx context.Context, split data.Split, images layout.List) (splitContent, error) {
 	var current, cached struct {
 		Key string `json:"key"`
 		splitContent
@@ -160,18 +160,18 @@ func (s Packs) scanEntries(ctx context.Context, split data.Split, entries []data
 	if s.Root.IsOpaque8Bit() {
 		return current.splitContent, nil
 	}
-	var names []string
-	for _, e := range entries {
-		if !jpegExtension.MatchString(filepath.Ext(e.Name)) {
-			names = append(names, e.Name)
+	var scanned []int
+	for i := range images.Len {
+		if !jpegExtension.MatchString(filepath.Ext(images.Entry(i).Name)) {
+			scanned = append(scanned, i)
 		}
 	}
 	key := sha256.New()
 	key.Write([]byte("frames\n")) // scans that did not count them have another key
-	for i, name := range names {
-		key.Write([]byte(name + "\n"))
-		if i%(len(names)/scanCacheSamples+1) == 0 {
-			key.Write(statFile(s.Root.Source(name).File()).appendTo(nil))
+	for i, index := range scanned {
+		key.Write([]byte(images.Entry(index).Name + "\n"))
+		if i%(len(scanned)/scanCacheSamples+1) == 0 {
+			key.Write(statFile(images.Source(index).File()).stamp(0).appendTo(nil))
 		}
 	}
 	current.Key = fmt.Sprintf("%x", key.Sum(nil))
@@ -188,8 +188,8 @@ func (s Packs) scanEntries(ctx context.Context, split data.Split, entries []data
 	defer stop(nil)
 	var mu sync.Mutex
 	start, done := time.Now(), 0
-	err := data.Parallel(ctx, len(names), func(i int) {
-		file, err := s.Root.Source(names[i]).Append(nil)
+	err := data.Parallel(ctx, len(scanned), func(i int) {
+		file, err := images.Source(scanned[i]).Append(nil)
 		if err != nil && !errors.Is(err, data.ErrData) {
 			stop(err)
 		}
@@ -198,11 +198,13 @@ func (s Packs) scanEntries(ctx context.Context, split data.Split, entries []data
 		defer mu.Unlock()
 		current.Content = current.Merge(found)
 		if isMultiFrame {
-			current.MultiFrame, current.Example = current.MultiFrame+1, min(cmp.Or(current.Example, names[i]), names[i])
+			name := images.Entry(scanned[i]).Name
+			current.MultiFrame++
+			current.Example = min(cmp.Or(current.Example, name), name)
 		}
 		done++
 		if time.Since(start) > 5*slowScan {
-			report(done, len(names))
+			report(done, len(scanned))
 		}
 	})
 	if err != nil {

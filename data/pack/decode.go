@@ -27,22 +27,18 @@ const (
 	maxListed   = 20       // bad files named in one error
 )
 
-// decodeTask reads and decodes the images of entries in parallel.
+// decodeTask reads and decodes images in parallel.
 type decodeTask struct {
-	root      *layout.Root
-	entries   []data.Entry
+	images    layout.List
 	first     int                   // run skips the entries before it
 	decoder   Decoder               // nil: defaultDecoder
 	imageSize int                   // record size in pixels; 0: 128
 	workers   int                   // goroutines; 0 means one per CPU
 	progress  func(done, total int) // called by one goroutine at a time; may be nil
 
-	// canReuse reports whether decoding of image i can be skipped. It is called with a nil file
-	// before the file is read and, if that returns false, again with the content. If canReuse is
-	// nil, all images are decoded.
-	canReuse  func(i int, file []byte) bool
-	hashFiles bool // fill in decodedBatch.sums
-	keepJPEGs bool // fill in decodedBatch.encoded
+	old       *previousPack // its unchanged images are not decoded; may be nil
+	hashFiles bool          // fill in decodedBatch.sums
+	keepJPEGs bool          // fill in decodedBatch.encoded
 	// makeRecord, if set, replaces the decoder. Its results go to decodedBatch.encoded.
 	makeRecord func(file []byte) ([]byte, error)
 
@@ -57,8 +53,10 @@ type decodedBatch struct {
 	sums   [][sha256.Size]byte // per image: hash of the file, if it was read and hashFiles is set
 	pixels []byte              // len(errs) records
 
-	encoded [][]byte // per image: the result of makeRecord, or the file if keepJPEGs is set and it can be stored unchanged
-	files   []byte   // read buffer
+	entries []data.Entry
+	stamps  []fileStamp // per image: of its file
+	encoded [][]byte    // per image: the result of makeRecord, or the file if keepJPEGs is set and it can be stored unchanged
+	files   []byte      // read buffer
 }
 
 // defaultDecoder decodes every image format that package pixel supports.
@@ -92,13 +90,13 @@ func (d *decodeTask) run(ctx context.Context, visit func(context.Context, *decod
 			var b decodedBatch
 			for {
 				first := int(next.Add(int64(batch))) - batch
-				if first >= len(d.entries) {
+				if first >= d.images.Len {
 					return nil
 				}
 				if err := ctx.Err(); err != nil {
 					return err
 				}
-				n := min(batch, len(d.entries)-first)
+				n := min(batch, d.images.Len-first)
 				if err := d.loadBatch(&b, first, n); err != nil {
 					return err
 				}
@@ -108,7 +106,7 @@ func (d *decodeTask) run(ctx context.Context, visit func(context.Context, *decod
 				mu.Lock()
 				done += n
 				if d.progress != nil {
-					d.progress(done, len(d.entries))
+					d.progress(done, d.images.Len)
 				}
 				mu.Unlock()
 			}
@@ -123,6 +121,8 @@ func (d *decodeTask) loadBatch(b *decodedBatch, first, n int) error {
 	size := data.ImageBytes(d.imageSize)
 	b.first, b.errs, b.reused = first, make([]error, n), make([]bool, n)
 	b.sums, b.encoded = make([][sha256.Size]byte, n), make([][]byte, n)
+	b.entries = make([]data.Entry, n)
+	b.stamps = make([]fileStamp, n)
 	if cap(b.pixels) < n*size {
 		b.pixels = make([]byte, n*size)
 	}
@@ -142,20 +142,27 @@ func (d *decodeTask) loadBatch(b *decodedBatch, first, n int) error {
 func (d *decodeTask) readAndDecode(b *decodedBatch, from int) (next int, err error) {
 	b.files = b.files[:0]
 	var ends []int
+	var stats statCache
 	for next = from; next < len(b.errs) && len(b.files) < readAhead; next++ {
-		index := b.first + next
-		if d.canReuse != nil && d.canReuse(index, nil) {
+		b.entries[next] = d.images.Entry(b.first + next)
+		source := d.images.Source(b.first + next)
+		status := stats.stat(source.File())
+		b.stamps[next] = status.stamp(0)
+		if d.old.canReuse(b.entries[next].Name, status, &b.stamps[next]) {
 			b.reused[next] = true
 		} else {
 			start := len(b.files)
-			b.files, b.errs[next] = d.root.Source(d.entries[index].Name).Append(b.files)
+			b.files, b.errs[next] = source.Append(b.files)
 			if err := b.errs[next]; err != nil && !errors.Is(err, data.ErrData) {
 				return next, err
 			}
 			if b.errs[next] == nil && d.hashFiles {
 				b.sums[next] = sha256.Sum256(b.files[start:])
 			}
-			if b.errs[next] == nil && d.canReuse != nil && d.canReuse(index, b.files[start:]) {
+			if b.errs[next] == nil {
+				b.stamps[next].sum = contentChecksum(b.files[start:])
+			}
+			if b.errs[next] == nil && d.old.canReuse(b.entries[next].Name, status, &b.stamps[next]) {
 				b.reused[next], b.files = true, b.files[:start]
 			}
 		}
@@ -168,7 +175,7 @@ func (d *decodeTask) readAndDecode(b *decodedBatch, from int) (next int, err err
 		first := end - len(pending)
 		for i, err := range d.decoder.Decode(pending, d.imageSize, b.pixels[first*size:end*size]) {
 			if err != nil {
-				b.errs[first+i] = data.Errorf("%s: %w", d.root.Path(d.entries[b.first+first+i].Name), err)
+				b.errs[first+i] = data.Errorf("%s: %w", d.images.Source(b.first+first+i).Path, err)
 			}
 		}
 		pending = pending[:0]
@@ -185,7 +192,7 @@ func (d *decodeTask) readAndDecode(b *decodedBatch, from int) (next int, err err
 		if d.makeRecord == nil {
 			pending = append(pending, file)
 		} else if b.encoded[from+i], err = d.makeRecord(file); err != nil {
-			b.errs[from+i] = data.Errorf("%s: %w", d.root.Path(d.entries[b.first+from+i].Name), err)
+			b.errs[from+i] = data.Errorf("%s: %w", d.images.Source(b.first+from+i).Path, err)
 		}
 		if pixel.HasSeveralFrames(file) {
 			d.multiFrame.Add(1)

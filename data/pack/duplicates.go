@@ -106,7 +106,7 @@ func (t TrainingSet) readChecksums() []uint64 {
 		if record == len(stamps) || !strings.HasSuffix(file.Path, t.Pack.Name(record)) { // packing skipped it
 			continue
 		}
-		if now, packed := stats.stat(file.File()), stamps[record]; now.size == packed.size && now.modTime == packed.modTime {
+		if packed := stamps[record]; stats.stat(file.File()).matches(packed, t.Pack.manifest.createdAt) {
 			sums[i] = packed.sum
 		}
 		record++
@@ -137,19 +137,4 @@ func centerHash(record []byte) uint64 {
 func DuplicatesWarning(duplicates, total int, kind, trainingDir string) string {
 	return fmt.Sprintf("%d of the %d %s images duplicate training images of %s, so accuracy on them is too high",
 		duplicates, total, kind, trainingDir)
-}
-
-// OpenByHash opens the pack of a split in folders that has a hexadecimal hash, or returns nil.
-func OpenByHash(folders []string, split data.Split, hash string) *Pack {
-	for _, path := range ListAll(folders) {
-		p, err := Open(path)
-		if err != nil {
-			continue
-		}
-		if p.Split() == split && fmt.Sprintf("%x", p.Hash()) == hash {
-			return p
-		}
-		p.Close()
-	}
-	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
+	"hash"
 	"hash/crc32"
 
 	"mp/data"
@@ -251,9 +252,9 @@ func parseClasses(b []byte, count uint32) ([]string, error) {
 // crc32c returns the CRC-32C of b.
 func crc32c(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 
-// contentHash returns the pack's hash: the SHA-256 of a line with the format and the split, the
-// class names, and the digests of all records in order.
-func (h *packHeader) contentHash(classes []string, digests []byte) (hash [sha256.Size]byte) {
+// startContentHash starts the pack's hash: the SHA-256 of a line with the format and the split, the
+// class names, and the digests of all records in order, which the caller writes.
+func (h *packHeader) startContentHash(classes []string) hash.Hash {
 	s := sha256.New()
 	encoding := ""
 	if h.encoding != Pixels {
@@ -264,7 +265,5 @@ func (h *packHeader) contentHash(classes []string, digests []byte) (hash [sha256
 		fmt.Fprintf(s, "%q %q\n", h.conversion.Background, h.conversion.PixelRange)
 	}
 	s.Write(encodeClasses(classes))
-	s.Write(digests)
-	s.Sum(hash[:0])
-	return hash
+	return s
 }

@@ -1,15 +1,15 @@
 package pack
 
 import (
-	"bytes"
+	"bufio"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
+	"io"
 	"os"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"mp/internal/atomicfile"
 )
@@ -22,7 +22,7 @@ import (
 //	number of changed files, number of skipped files, size of the skip list in bytes (uint32 each)
 //	per skipped file: label (int32), stamp, lengths of name and reason (uint32 each), name, reason
 //	CRC-32C of all of the above
-//	per image, a stamp: size in bytes (int64), modification time (int64, ns), checksum (uint64)
+//	per image, a stamp: size in bytes (int64), times (int64), checksum (uint64)
 //	CRC-32C of the stamps
 //
 // If the manifest is missing, damaged or belongs to another pack, the source files are compared with
@@ -31,18 +31,11 @@ const (
 	manifestMagic      = "\x89mpMADE\n"
 	manifestVersion    = 1
 	manifestHeaderSize = len(manifestMagic) + 4 + 4 + sha256.Size + 8 + 8 + 4 + 4 + 4
-	fileStampSize      = 3 * 8
 
 	// decoderVersion must change whenever a file decodes to different pixels. That prevents reusing
 	// the records of older packs.
 	decoderVersion = 1
 )
-
-// fileStamp identifies the version of a source file.
-type fileStamp struct {
-	size, modTime int64  // bytes, or -1 if the file changed or is missing; Unix time in ns
-	sum           uint64 // see contentChecksum; 0: unknown
-}
 
 // manifest records the source files of a pack.
 type manifest struct {
@@ -51,13 +44,12 @@ type manifest struct {
 	createdAt int64             // Unix time in ns; 0: unknown
 	changed   uint32            // number of source files known to have changed since createdAt
 	skipped   []Skipped         // unusable images that were omitted from the pack
-	files     []fileStamp       // one per record; readManifest does not load them
-	count     uint64            // number of images
+	count     uint64            // number of stamps
 }
 
 func manifestPath(pack string) string { return pack + ".made" }
 
-// encode returns the content of the manifest file.
+// encode returns the manifest file up to the per-record stamps.
 func (m *manifest) encode() []byte {
 	le := binary.LittleEndian
 	var skipped []byte
@@ -66,29 +58,14 @@ func (m *manifest) encode() []byte {
 		skipped = le.AppendUint32(le.AppendUint32(skipped, uint32(len(s.Name))), uint32(len(s.Reason)))
 		skipped = append(append(skipped, s.Name...), s.Reason...)
 	}
-	b := make([]byte, 0, manifestHeaderSize+len(skipped)+4+fileStampSize*len(m.files)+4)
+	b := make([]byte, 0, manifestHeaderSize+len(skipped)+4)
 	b = append(b, manifestMagic...)
 	b = le.AppendUint32(le.AppendUint32(b, manifestVersion), m.decoder)
 	b = append(b, m.hash[:]...)
-	b = le.AppendUint64(le.AppendUint64(b, uint64(m.createdAt)), uint64(len(m.files)))
+	b = le.AppendUint64(le.AppendUint64(b, uint64(m.createdAt)), m.count)
 	b = le.AppendUint32(le.AppendUint32(le.AppendUint32(b, m.changed), uint32(len(m.skipped))), uint32(len(skipped)))
 	b = append(b, skipped...)
-	b = le.AppendUint32(b, crc32c(b))
-	files := len(b)
-	for _, f := range m.files {
-		b = f.appendTo(b)
-	}
-	return le.AppendUint32(b, crc32c(b[files:]))
-}
-
-func (f fileStamp) appendTo(b []byte) []byte {
-	le := binary.LittleEndian
-	return le.AppendUint64(le.AppendUint64(le.AppendUint64(b, uint64(f.size)), uint64(f.modTime)), f.sum)
-}
-
-func parseFileStamp(b []byte) fileStamp {
-	le := binary.LittleEndian
-	return fileStamp{size: int64(le.Uint64(b)), modTime: int64(le.Uint64(b[8:])), sum: le.Uint64(b[16:])}
+	return le.AppendUint32(b, crc32c(b))
 }
 
 // errBadManifest is returned by parseManifest for a damaged or unsupported manifest.
@@ -152,64 +129,25 @@ func parseManifest(b []byte) (m manifest, err error) {
 	return m, nil
 }
 
-// readFileStamps returns the stamp of each record's source file, or nil if there is no valid
-// manifest that matches the pack's header, p.h.
-func (p *Pack) readFileStamps() []fileStamp {
-	if p.manifest.createdAt == 0 || p.manifest.count != p.h.count {
-		return nil
-	}
-	b, err := os.ReadFile(manifestPath(p.path))
-	size := fileStampSize*p.Len() + 4
-	if err != nil || len(b) < manifestHeaderSize+size || !bytes.Equal(b[len(manifestMagic)+8:][:sha256.Size], p.h.hash[:]) {
-		return nil
-	}
-	b = b[len(b)-size:]
-	if crc32c(b[:size-4]) != binary.LittleEndian.Uint32(b[size-4:]) {
-		return nil
-	}
-	files := make([]fileStamp, p.Len())
-	for i := range files {
-		files[i] = parseFileStamp(b[i*fileStampSize:])
-	}
-	return files
-}
+// writeManifest atomically writes m next to the pack. forEachStamp must visit m.count stamps.
+func writeManifest(pack string, m manifest, forEachStamp func(visit func(fileStamp)) error) error {
+	err := atomicfile.Replace(manifestPath(pack), 0o644, func(f io.Writer) error {
+		if _, err := f.Write(m.encode()); err != nil {
+			return err
+		}
 
-// writeManifest atomically writes m next to the pack.
-func writeManifest(pack string, m manifest) error {
-	if err := atomicfile.Write(manifestPath(pack), m.encode(), 0o644); err != nil {
+		sum := crc32.New(crc32.MakeTable(crc32.Castagnoli))
+		w := bufio.NewWriterSize(io.MultiWriter(f, sum), 64<<10)
+		err := forEachStamp(func(stamp fileStamp) { w.Write(stamp.appendTo(w.AvailableBuffer())) })
+		if err := errors.Join(err, w.Flush()); err != nil {
+			return err
+		}
+		return binary.Write(f, binary.LittleEndian, sum.Sum32())
+	})
+	if err != nil {
 		return fmt.Errorf("write the file list of %s: %w", pack, err)
 	}
 	return nil
-}
-
-// contentChecksum returns the CRC-32C of file, tagged so that it is never 0. It distinguishes
-// versions of a file that have the same size.
-func contentChecksum(file []byte) uint64 { return uint64(crc32c(file))<<1 | 1 }
-
-// statFile returns a file's size and modification time. The size is -1 if stat fails.
-func statFile(path string) fileStamp {
-	var s unix.Stat_t
-	err := unix.Stat(path, &s)
-	for errors.Is(err, unix.EINTR) {
-		err = unix.Stat(path, &s)
-	}
-	if err != nil {
-		return fileStamp{size: -1}
-	}
-	return fileStamp{size: s.Size, modTime: s.Mtim.Nano()}
-}
-
-// statCache is statFile for consecutive images, which share a file if they are in a container.
-type statCache struct {
-	path  string
-	stamp fileStamp
-}
-
-func (c *statCache) stat(path string) fileStamp {
-	if path != c.path || path == "" {
-		c.path, c.stamp = path, statFile(path)
-	}
-	return c.stamp
 }
 
 // CreatedAt returns the time at which the pack was built, or the zero time if it is unknown.

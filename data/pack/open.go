@@ -22,6 +22,7 @@ import (
 	"mp/data/layout/reading"
 	"mp/internal/atomicfile"
 	"mp/internal/fraction"
+	"mp/internal/shell"
 	"mp/ops/pixel"
 )
 
@@ -35,6 +36,7 @@ const (
 
 // Packs locates the packs of a dataset, and builds those that are missing or stale.
 type Packs struct {
+	Name         string             // the dataset's path in suggested commands; may be empty
 	Root         *layout.Root       // source images; nil if there are only packs
 	RootErr      error              // the reason why Root is nil
 	Folders      []string           // searched in order; a new pack goes to the first writable one
@@ -46,6 +48,7 @@ type Packs struct {
 	SkipBad      fraction.Allowance // number of unusable images that may be skipped
 	Rebuild      bool               // rebuild existing packs
 	KeepStale    func(*Pack) bool   // selects stale packs to use anyway; nil: none
+	Recorded     []string           // hexadecimal hashes of packs to prefer, even if they are stale or replaced
 	Memory       uint64             // RAM in bytes, for StoreAuto; 0: query the system
 
 	Workers int // goroutines that read and decode; 0 means one per CPU
@@ -240,6 +243,10 @@ type opener struct {
 // open returns the first existing pack if it is up to date, and otherwise builds one. A stale pack
 // is returned as it is if KeepStale selects it.
 func (o *opener) open(ctx context.Context) (*Pack, error) {
+	if p := o.openRecorded(); p != nil {
+		return p, nil
+	}
+
 	var old *Pack
 	defer func() {
 		if old != nil {
@@ -293,7 +300,7 @@ func (o *opener) openAndCheckStale(ctx context.Context, path string) (p *Pack, s
 	if p.Conversion() != o.Conversion {
 		return p, "it has another --fit, --background, --pixel-range or --orientation", nil
 	}
-	if stale, err = o.rememberStaleness(p, func() (string, error) { return o.compareWithSources(ctx, p) }); err != nil {
+	if stale, err = o.DescribeChanges(ctx, p); err != nil {
 		p.Close()
 		return nil, "", err
 	} else if stale != "" {
@@ -313,7 +320,7 @@ func (o *opener) buildPack(ctx context.Context, folder string, old *Pack) (*Pack
 		return nil, data.Errorf("create the pack folder: %w; pack elsewhere with `mp data pack --out DIR`, "+
 			"and pass DIR instead of the image folder", err)
 	}
-	entries, err := o.Root.Entries(o.split)
+	images, err := o.Root.List(o.split)
 	if err != nil {
 		return nil, err
 	}
@@ -337,20 +344,24 @@ func (o *opener) buildPack(ctx context.Context, folder string, old *Pack) (*Pack
 	}
 	report, end := o.startProgress("pack " + string(o.split))
 	defer end()
+	isOldKept := false
 	c := Config{
 		Root: o.Root, Split: o.split, Path: path, ImageSize: o.window.Size,
 		Decoder: defaultDecoder{augment.WithConversion(o.window, o.Conversion)},
 		SkipBad: o.SkipBad, Workers: o.Workers, Progress: report,
-		conversion: o.Conversion, old: old, log: o.logf,
+		conversion: o.Conversion, old: old, log: o.logf, onKept: func() { isOldKept = true },
 	}
 	if c.Encoding, err = o.selectEncoding(folder); err != nil {
 		discardPart(f, path)
 		return nil, err
 	}
-	if err := writePack(ctx, c, entries, f); err != nil {
+	if err := writePack(ctx, c, images, f); err != nil {
 		return nil, err
 	}
 	end()
+	if isOldKept && o.Name != "" {
+		o.logf("The previous pack is kept for the runs that used it; `%s` shows what can be freed.", shell.Command("mp data packs {}", o.Name))
+	}
 	p, err := Open(path)
 	if err != nil {
 		return nil, err

@@ -166,7 +166,7 @@ func TestPackIsRebuiltWhenDatasetChanges(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.open(t, dir)
-	if f := openTestPack(t, p.Path()).readFileStamps(); f == nil || f[5].modTime != now.UnixNano() {
+	if f := openTestPack(t, p.Path()).readFileStamps(); f == nil || f[5] != statFile(path).stamp(f[5].sum) {
 		t.Error("the new time is not in the manifest")
 	}
 
@@ -395,7 +395,7 @@ func TestConcurrentOpensPackOnce(t *testing.T) {
 		t.Errorf("the waiting Open reported progress %q", got)
 	}
 	entries := must(s.Root.Entries(data.Train))
-	if err := writePack(context.Background(), Config{Root: s.Root, Split: data.Train, Path: path}, entries, f); err != nil {
+	if err := writePack(context.Background(), Config{Root: s.Root, Split: data.Train, Path: path}, s.Root.NewList(entries), f); err != nil {
 		t.Fatal(err)
 	}
 	first := must(os.Stat(path))

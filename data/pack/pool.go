@@ -12,28 +12,24 @@ import (
 	"mp/internal/badinput"
 )
 
-// recordStore implements layout.ImageStore for a raw pack.
-type recordStore struct {
-	pack        *Pack
-	indexByName map[string]int32
-}
-
 // AsPoolPart returns the images of a raw pack as a part without a class map.
 func (p *Pack) AsPoolPart() layout.PoolPart {
-	store, entries := &recordStore{p, make(map[string]int32, p.Len())}, make([]data.Entry, p.Len())
-	for i := range entries {
-		entries[i] = data.Entry{Name: p.Name(i), Label: int32(min(p.Label(i), len(p.classes)-1))} // Append reports a damaged label
-		store.indexByName[entries[i].Name] = int32(i)
+	images := layout.List{Len: p.Len()}
+	images.Entry = func(i int) data.Entry {
+		p.limitResidentPages(i)
+		return data.Entry{Name: p.Name(i), Label: int32(min(p.Label(i), len(p.classes)-1))} // appendAsFile reports a damaged label
 	}
-	return layout.PoolPart{Path: p.path, Store: store, Entries: entries}
+	images.Source = func(i int) layout.Source {
+		return layout.NewStoredSource(p.path, func(b []byte) ([]byte, error) { return p.appendAsFile(b, i) })
+	}
+	return layout.PoolPart{Path: p.path, Images: images, Opaque8Bit: true}
 }
 
-func (s *recordStore) Append(b []byte, name string) ([]byte, error) {
-	i := s.indexByName[name]
-	if err := s.pack.Check([]int32{i}); err != nil {
+func (p *Pack) appendAsFile(b []byte, i int) ([]byte, error) {
+	if err := p.Check([]int32{int32(i)}); err != nil {
 		return b, badinput.New(err.Error()) // not ErrData, which --skip-bad would skip
 	}
-	return append(fmt.Appendf(b, "P6 %d %[1]d 255\n", s.pack.ImageSize()), s.pack.Record(int(i))...), nil
+	return append(fmt.Appendf(b, "P6 %d %[1]d 255\n", p.ImageSize()), p.Record(i)...), nil
 }
 
 // recordRange is consecutive records whose names start with prefix.

@@ -27,7 +27,7 @@ func newPreviousPack(p *Pack, h *packHeader) *previousPack {
 // canReuse reports whether the record of an image is still valid. f is the current stamp of its
 // file, with sum 0 if the file has not been read yet; on success it is completed from the manifest.
 // o may be nil.
-func (o *previousPack) canReuse(name string, f *fileStamp) bool {
+func (o *previousPack) canReuse(name string, status fileStatus, f *fileStamp) bool {
 	if o == nil {
 		return false
 	}
@@ -41,9 +41,9 @@ func (o *previousPack) canReuse(name string, f *fileStamp) bool {
 			*f = o.files[i]
 		}
 	case o.files == nil:
-		ok = f.sum == 0 && f.modTime <= o.createdAt
+		ok = f.sum == 0 && status.modTime <= o.createdAt
 	case f.sum == 0:
-		ok = o.files[i].size == f.size && o.files[i].modTime == f.modTime
+		ok = status.matches(o.files[i], o.createdAt)
 	default:
 		ok = o.files[i].sum == f.sum
 	}

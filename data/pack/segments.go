@@ -9,7 +9,7 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
+	"runtime"
 
 	"mp/data"
 )
@@ -31,20 +31,32 @@ const (
 
 // segment is a run of consecutive entries.
 type segment struct {
-	first, end int
-	hash       [sha256.Size]byte
-	journalEnd int64 // offset after it in the journal
-
-	// verifySegment sets these.
-	isValid bool
-	bad     []badFile
+	first   int
+	offset  int64 // in the records
+	size    int64 // of its records
+	hash    [sha256.Size]byte
+	records []recordInfo
 }
 
-// journal is the state of the list of segments.
+func (s *segment) computeHash() [sha256.Size]byte {
+	h := sha256.New()
+	for i := range s.records {
+		h.Write(s.records[i].digest[:])
+	}
+	return [sha256.Size]byte(h.Sum(nil))
+}
+
+func (s *segment) countJournalBytes() int64 {
+	return int64(segmentHeadSize + segmentEntrySize*len(s.records))
+}
+
+// journal is the list of segments.
 type journal struct {
 	path    string
-	entries int   // in its segments
-	size    int64 // bytes; 0 until a segment is finished
+	header  []byte
+	file    *os.File // nil until a segment is finished
+	size    int64    // bytes after the header
+	pending segment  // the unfinished one
 }
 
 func (w *packWriter) journalHeader() []byte {
@@ -52,135 +64,177 @@ func (w *packWriter) journalHeader() []byte {
 	return sum[:]
 }
 
-// recordStart returns the offset of entry i in the records.
-func (w *packWriter) recordStart(i int) uint64 {
-	if i == 0 {
-		return 0
+func (j *journal) close() {
+	if j.file != nil {
+		j.file.Close()
+		j.file = nil
 	}
-	return w.ends[i-1]
 }
 
-func (w *packWriter) hashSegment(first, end int) [sha256.Size]byte {
-	return sha256.Sum256(w.digests[sha256.Size*first : sha256.Size*end])
-}
+// add appends records to the unfinished segment, and writes it if it is full.
+func (j *journal) add(records []recordInfo) (err error) {
+	s := &j.pending
+	s.records = append(s.records, records...)
+	for _, r := range records {
+		s.size += int64(r.size)
+	}
+	if s.size < segmentBytes {
+		return nil
+	}
 
-// finishSegment adds the entries before end to the journal, if they fill a segment.
-func (w *packWriter) finishSegment(end int) error {
-	j, le := &w.journal, binary.LittleEndian
-	if w.written-w.recordStart(j.entries) < segmentBytes {
-		return nil
-	}
-	var b []byte
-	if j.size == 0 {
-		b = w.journalHeader()
-	}
-	hash := w.hashSegment(j.entries, end)
-	b = append(le.AppendUint32(b, uint32(end-j.entries)), hash[:]...)
-	for i := j.entries; i < end; i++ {
-		b = w.files[i].appendTo(le.AppendUint32(b, uint32(w.ends[i]-w.recordStart(i))))
-	}
-	f, err := os.OpenFile(j.path, os.O_WRONLY|os.O_CREATE, 0o644)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	if _, err := f.WriteAt(b, j.size); err != nil {
-		return err
-	}
-	j.entries, j.size = end, j.size+int64(len(b))
-	return f.Truncate(j.size)
-}
-
-// readJournal returns the segments that an earlier writer of this pack listed, and loads their
-// offsets and stamps into w. It stops at the first that is incomplete or exceeds the file.
-func (w *packWriter) readJournal() (segments []segment) {
-	f, err := os.Open(w.journal.path)
-	if err != nil {
-		return nil
-	}
-	defer f.Close()
-	r, offset := bufio.NewReader(f), int64(0)
-	read := func(b []byte) bool {
-		n, err := io.ReadFull(r, b)
-		offset += int64(n)
-		return err == nil
-	}
-	header, head, entry := make([]byte, sha256.Size), make([]byte, segmentHeadSize), make([]byte, segmentEntrySize)
-	if !read(header) || !bytes.Equal(header, w.journalHeader()) {
-		return nil
-	}
-	recordBytes := statFile(w.f.Name()).size - int64(w.h.records.offset)
-	for first := 0; read(head); {
-		end := first + int(binary.LittleEndian.Uint32(head))
-		if end == first || end > len(w.entries) {
-			break
+	if j.file == nil {
+		if j.file, err = os.OpenFile(j.path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644); err != nil {
+			return err
 		}
-		for i := first; i < end; i++ {
-			if !read(entry) {
-				return segments
+		if _, err := j.file.Write(j.header); err != nil {
+			return err
+		}
+	}
+	hash := s.computeHash()
+	b := binary.LittleEndian.AppendUint32(make([]byte, 0, s.countJournalBytes()), uint32(len(s.records)))
+	b = append(b, hash[:]...)
+	for _, r := range s.records {
+		b = r.file.appendTo(binary.LittleEndian.AppendUint32(b, r.size))
+	}
+	_, err = j.file.WriteAt(b, sha256.Size+j.size)
+	j.size += int64(len(b))
+	j.pending = segment{records: s.records[:0]}
+	return err
+}
+
+// forEachPacked visits the size and the stamp of every record.
+func (j *journal) forEachPacked(visit func(recordInfo)) error {
+	visitSegment := func(s segment) {
+		for _, r := range s.records {
+			if r.size > 0 {
+				visit(r)
 			}
-			w.ends[i], w.files[i] = w.recordStart(i)+uint64(binary.LittleEndian.Uint32(entry)), parseFileStamp(entry[4:])
 		}
-		if int64(w.ends[end-1]) > recordBytes {
-			break
-		}
-		segments, first = append(segments, segment{first: first, end: end, hash: [sha256.Size]byte(head[4:]), journalEnd: offset}), end
 	}
-	return segments
+	r := segmentReader{from: bufio.NewReader(io.NewSectionReader(j.file, sha256.Size, j.size))}
+	for done := int64(0); done < j.size; {
+		s, err := r.read()
+		if err != nil {
+			return fmt.Errorf("read %s: %w", j.path, err)
+		}
+		visitSegment(s)
+		done += s.countJournalBytes()
+	}
+	visitSegment(j.pending)
+	return nil
+}
+
+// segmentReader reads the segments of a journal in order.
+type segmentReader struct {
+	from   io.Reader
+	first  int   // of the next segment
+	offset int64 // likewise
+}
+
+func (r *segmentReader) read() (segment, error) {
+	head := make([]byte, segmentHeadSize)
+	if _, err := io.ReadFull(r.from, head); err != nil {
+		return segment{}, err
+	}
+
+	s := segment{first: r.first, offset: r.offset, hash: [sha256.Size]byte(head[4:])}
+	count := binary.LittleEndian.Uint32(head)
+	entry := make([]byte, segmentEntrySize)
+	for range count {
+		if _, err := io.ReadFull(r.from, entry); err != nil {
+			return segment{}, err
+		}
+		size := binary.LittleEndian.Uint32(entry)
+		s.records = append(s.records, recordInfo{size: size, file: parseFileStamp(entry[4:])})
+		s.size += int64(size)
+	}
+	r.first += len(s.records)
+	r.offset += s.size
+	return s, nil
 }
 
 // verifySegment checks that the records of s have its hash, that their source files are unchanged,
-// and that its skipped files are still unusable.
-func (w *packWriter) verifySegment(s *segment, d *decodeTask) {
-	start := w.recordStart(s.first)
-	records := make([]byte, w.ends[s.end-1]-start)
-	if _, err := w.f.ReadAt(records, int64(w.h.records.offset+start)); err != nil {
-		return
+// and that its skipped files are still unusable. It completes s.records.
+func (w *packWriter) verifySegment(s *segment, d *decodeTask) bool {
+	start := int64(w.h.records.offset) + s.offset
+	exceedsPack := s.first+len(s.records) > w.images.Len || start+s.size > statFile(w.f.Name()).size
+	if len(s.records) == 0 || exceedsPack {
+		return false
 	}
+	stored := make([]byte, s.size)
+	if _, err := w.f.ReadAt(stored, start); err != nil {
+		return false
+	}
+
+	recordedAt := statFile(w.journal.path).modTime
 	var stats statCache
-	for i := s.first; i < s.end; i++ {
-		now := stats.stat(w.c.Root.Source(w.entries[i].Name).File())
-		if now.size != w.files[i].size || now.modTime != w.files[i].modTime {
-			return
+	for i := range s.records {
+		r := &s.records[i]
+		if !stats.stat(w.images.Source(s.first+i).File()).matches(r.file, recordedAt) {
+			return false
 		}
-		if record := records[w.recordStart(i)-start : w.ends[i]-start]; len(record) > 0 {
-			w.hashRecord(i, record)
+		if r.size > 0 {
+			r.setContent(w.images.Entry(s.first+i), stored[:r.size])
+			stored = stored[r.size:]
 			continue
 		}
 		var b decodedBatch
-		if d.loadBatch(&b, i, 1) != nil || b.errs[0] == nil {
-			return
+		if d.loadBatch(&b, s.first+i, 1) != nil || b.errs[0] == nil {
+			return false
 		}
-		s.bad = append(s.bad, badFile{i, b.errs[0]})
+		r.err = b.errs[0]
 	}
-	s.isValid = w.hashSegment(s.first, s.end) == s.hash
+	return s.computeHash() == s.hash
+}
+
+// adoptSegments advances over the leading valid segments of the open journal.
+func (w *packWriter) adoptSegments(ctx context.Context, d *decodeTask) error {
+	r := segmentReader{from: bufio.NewReader(w.journal.file)}
+	header := make([]byte, sha256.Size)
+	_, readErr := io.ReadFull(r.from, header)
+	if !bytes.Equal(header, w.journal.header) {
+		return nil
+	}
+
+	for {
+		segments := make([]segment, runtime.GOMAXPROCS(0)) // those after the end stay empty, and so invalid
+		for i := 0; i < len(segments) && readErr == nil; i++ {
+			segments[i], readErr = r.read()
+		}
+		isValid := make([]bool, len(segments))
+		if err := data.Parallel(ctx, len(segments), func(i int) { isValid[i] = w.verifySegment(&segments[i], d) }); err != nil {
+			return err
+		}
+		for i, s := range segments {
+			if !isValid[i] {
+				return nil
+			}
+			if err := w.advance(s.records); err != nil {
+				return err
+			}
+			w.journal.size += s.countJournalBytes()
+		}
+	}
 }
 
 // resume adopts the leading valid segments of an earlier writer, and discards the rest of the file.
 func (w *packWriter) resume(ctx context.Context, d *decodeTask) error {
-	segments := w.readJournal()
-	if err := data.Parallel(ctx, len(segments), func(i int) { w.verifySegment(&segments[i], d) }); err != nil {
-		return err
-	}
-	if i := slices.IndexFunc(segments, func(s segment) bool { return !s.isValid }); i >= 0 {
-		segments = segments[:i]
-	}
-	for _, s := range segments {
-		for _, f := range s.bad {
-			w.skipEntry(f.index, f.err)
+	if f, err := os.OpenFile(w.journal.path, os.O_RDWR, 0); err == nil {
+		w.journal.file = f
+		if err := w.adoptSegments(ctx, d); err != nil {
+			return err
 		}
-		w.next, w.written, w.journal.entries, w.journal.size = s.end, w.ends[s.end-1], s.end, s.journalEnd
 	}
-	clear(w.digests[sha256.Size*w.next:])
 	if w.next == 0 {
+		w.journal.close()
 		os.Remove(w.journal.path)
 		return w.f.Truncate(0)
 	}
+
 	if w.c.log != nil {
-		w.c.log("Resuming %s: %d of %d images are already packed.", w.c.Path, w.next, len(w.entries))
+		w.c.log("Resuming %s: %d of %d images are already packed.", w.c.Path, w.next, w.images.Len)
 	}
-	// A writer that was killed in finish has left bytes where there may now be padding.
-	if _, err := w.f.WriteAt(make([]byte, w.h.records.offset), 0); err != nil {
+	if err := w.journal.file.Truncate(sha256.Size + w.journal.size); err != nil {
 		return err
 	}
 	return w.f.Truncate(int64(w.h.records.offset + w.written))

@@ -96,7 +96,7 @@ func TestInterruptedBuildKeepsFinishedSplits(t *testing.T) {
 // Whatever a journal contains, the pack is the same.
 func FuzzJournal(f *testing.F) {
 	c := Config{Root: openTestRoot(f, datatest.MiniPlaces(f, 3, 2)), Split: data.Train, Path: filepath.Join(f.TempDir(), "train.pack"), ImageSize: 16}
-	w := packWriter{c: c, classes: c.Root.Classes(), entries: must(c.Root.Entries(data.Train))}
+	w := packWriter{c: c, classes: c.Root.Classes(), images: must(c.Root.List(data.Train))}
 	if err := errors.Join(w.start(), Write(f.Context(), c)); err != nil {
 		f.Fatal(err)
 	}

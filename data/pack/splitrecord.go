@@ -72,6 +72,7 @@ func NewSplitRecord(ctx context.Context, d Dataset) (*SplitRecord, error) {
 				return nil, err
 			}
 			set.keys[i] = keyOfRecord(p.storedBytes(i))
+			p.limitResidentPages(i)
 		}
 		slices.Sort(set.keys)
 		r.Trained = append(r.Trained, set)

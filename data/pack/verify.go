@@ -79,7 +79,7 @@ func verifySplit(ctx context.Context, c VerifyConfig, split data.Split, seen map
 	var bad badFiles
 	sums := make([][16]byte, len(entries))
 	good := make([]bool, len(entries))
-	d := decodeTask{root: c.Root, entries: entries, decoder: c.Decoder, workers: c.Workers, hashFiles: true}
+	d := decodeTask{images: c.Root.NewList(entries), decoder: c.Decoder, workers: c.Workers, hashFiles: true}
 	if c.Progress != nil {
 		d.progress = func(done, total int) { c.Progress(split, done, total) }
 	}
@@ -137,7 +137,8 @@ func (f *Findings) findEmptyClasses(classes []string, entries []data.Entry) {
 }
 
 // VerifyFile checks every bit of the pack at path. If root is not nil and has the pack's split, it
-// also compares the two. An invalid file is reported as a problem, not as an error.
+// also compares the contents of the two, unless the pack is a replaced one.
+// An invalid file is reported as a problem, not as an error.
 func VerifyFile(ctx context.Context, path string, root *layout.Root, progress func(done, total int)) (Findings, error) {
 	f := Findings{Subject: path}
 	p, err := Open(path)
@@ -156,7 +157,7 @@ func VerifyFile(ctx context.Context, path string, root *layout.Root, progress fu
 	if f.Problems == 0 {
 		f.Hash = fmt.Sprintf("%x", p.h.hash)
 	}
-	if root != nil && slices.Contains(root.Splits(), p.Split()) {
+	if root != nil && !IsReplaced(path) && slices.Contains(root.Splits(), p.Split()) {
 		if err := p.compareWithDataset(ctx, &f, root); err != nil {
 			f.addProblem("%v", err)
 		}
@@ -252,7 +253,9 @@ func (p *Pack) verifyPaddingAndHash(f *Findings, bad int, digests []byte) {
 		f.addProblem("pack %s is damaged: it has %d bytes of names that belong to no record; rebuild the pack with `mp data pack`",
 			p.path, p.h.names.size-usedNameBytes)
 	}
-	if hash := p.h.contentHash(p.classes, digests); hash != p.h.hash {
+	content := p.h.startContentHash(p.classes)
+	content.Write(digests)
+	if hash := [sha256.Size]byte(content.Sum(nil)); hash != p.h.hash {
 		f.addProblem("pack %s is damaged: its content has hash %x, but its header has %x; rebuild the pack with `mp data pack`",
 			p.path, hash[:8], p.h.hash[:8])
 	}
@@ -265,6 +268,7 @@ func (p *Pack) compareWithDataset(ctx context.Context, f *Findings, root *layout
 	if err != nil {
 		return err
 	}
+	images := root.NewList(entries)
 	list := root.Origin(p.Split())
 	const remedy = "; rebuild the pack with `mp data pack`"
 	if !slices.Equal(root.Classes(), p.Classes()) {
@@ -288,9 +292,15 @@ func (p *Pack) compareWithDataset(ctx context.Context, f *Findings, root *layout
 			return nil
 		}
 	}
-	c, err := p.compareFiles(ctx, root)
-	if err == nil && c.replaced > 0 {
-		f.addProblem("pack %s is older than its images: %s"+remedy, p.path, datasetDiff{replaced: c.replaced})
+
+	skippedIndices, matches := p.matchEntries(p.classes, images)
+	if !matches { // only the skipped images differ
+		images = root.NewList(entries)
+	}
+	c := fileComparison{pack: p, images: images, skippedIndices: skippedIndices, readsAll: true}
+	err = c.run(ctx)
+	if replaced := int(c.replaced.Load()); err == nil && replaced > 0 {
+		f.addProblem("pack %s is older than its images: %s"+remedy, p.path, datasetDiff{replaced: replaced})
 	}
 	return err
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash"
 	"io"
 	"os"
 	"slices"
@@ -39,16 +40,17 @@ type Config struct {
 	conversion input.Conversion                 // the fit, background and pixel range that Decoder applies
 	old        *Pack                            // earlier pack whose unchanged records are reused; may be nil
 	log        func(format string, args ...any) // may be nil
+	onKept     func()                           // called if the pack replaces another; may be nil
 }
 
 // Write decodes every image of a split into a pack. The write is atomic and durable. After an
-// interruption, the next Write keeps the finished segments.
+// interruption, the next Write keeps the finished segments. A different pack at c.Path moves to ReplacedFolder.
 //
 // Unusable files are skipped up to the limit c.SkipBad. Beyond it, Write still tries all files,
 // then returns an ErrData that counts the bad ones and names the first 20. Space for raw pixels is
 // preallocated, so a full disk is detected before decoding; that error is not ErrData.
 func Write(ctx context.Context, c Config) error {
-	entries, err := c.Root.Entries(c.Split)
+	images, err := c.Root.List(c.Split)
 	if err != nil {
 		return err
 	}
@@ -59,13 +61,14 @@ func Write(ctx context.Context, c Config) error {
 	if err != nil {
 		return err
 	}
-	return writePack(ctx, c, entries, f)
+	return writePack(ctx, c, images, f)
 }
 
 // writePack writes a pack to the temporary file f, which comes from atomicfile.OpenPart, renames it
 // to c.Path and writes its manifest. If writing the pack fails, it removes f, unless that can be resumed.
-func writePack(ctx context.Context, c Config, entries []data.Entry, f *os.File) error {
-	w := packWriter{c: c, classes: c.Root.Classes(), entries: entries, f: f, journal: journal{path: c.Path + journalSuffix}}
+func writePack(ctx context.Context, c Config, images layout.List, f *os.File) error {
+	w := packWriter{c: c, classes: c.Root.Classes(), images: images, f: f, journal: journal{path: c.Path + journalSuffix}}
+	defer w.journal.close()
 	if err := w.write(ctx); err != nil {
 		isDiskFull := errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT)
 		if fspath.Exists(w.journal.path) && !isDiskFull && !errors.Is(err, data.ErrData) {
@@ -78,11 +81,29 @@ func writePack(ctx context.Context, c Config, entries []data.Entry, f *os.File) 
 		}
 		return fmt.Errorf("write pack %s: %w", c.Path, err)
 	}
-	if err := atomicfile.CommitPart(f, c.Path); err != nil {
+	return w.commit()
+}
+
+// commit gives the finished file its name, and writes its manifest.
+func (w *packWriter) commit() error {
+	isKept, err := keepReplaced(w.c.Path, w.h.hash)
+	if err != nil {
+		atomicfile.CloseLocked(w.f)
+		return fmt.Errorf("keep the previous version of %s: %w", w.c.Path, err)
+	}
+	os.Remove(w.journal.path) // under the lock, so that the next writer cannot change the open journal
+	if err := atomicfile.CommitPart(w.f, w.c.Path); err != nil {
 		return err
 	}
-	os.Remove(w.journal.path)
-	return writeManifest(c.Path, w.manifest())
+	_ = Remove(locateReplaced(w.c.Path, w.h.hash)) // a second copy, if an edit was undone
+	if isKept && w.c.onKept != nil {
+		w.c.onKept()
+	}
+
+	m := manifest{decoder: decoderVersion, hash: w.h.hash, createdAt: w.startTime.UnixNano(), skipped: w.skipped, count: w.h.count}
+	return writeManifest(w.c.Path, m, func(visit func(fileStamp)) error {
+		return w.journal.forEachPacked(func(r recordInfo) { visit(r.file) })
+	})
 }
 
 // discardPart removes f, the temporary file of the pack at path, and its journal.
@@ -92,20 +113,18 @@ func discardPart(f *os.File, path string) {
 }
 
 // packWriter writes a pack's file. Images are decoded in parallel but written in order, so that
-// skipped images leave no gaps.
+// skipped images leave no gaps. It keeps nothing in memory for each image: checksums go to the file, and
+// sizes and stamps to the journal.
 type packWriter struct {
 	c       Config
 	classes []string
-	entries []data.Entry
+	images  layout.List
 	f       *os.File
 	journal journal
 
 	h          packHeader
 	startTime  time.Time
-	sums       []byte        // per entry: CRC-32C of the record
-	digests    []byte        // per entry: see recordDigest
-	ends       []uint64      // per entry: end offset in the records; a skipped entry has length 0
-	files      []fileStamp   // per entry: stamp of the source file
+	content    hash.Hash     // see startContentHash
 	old        *previousPack // may be nil
 	bad        badFiles
 	maxSkipped int
@@ -120,7 +139,7 @@ type packWriter struct {
 
 // start lays out the file for all entries.
 func (w *packWriter) start() error {
-	n, classes := len(w.entries), encodeClasses(w.classes)
+	n, classes := w.images.Len, encodeClasses(w.classes)
 	imageSize := w.c.ImageSize
 	if imageSize == 0 {
 		imageSize = data.ImageSize
@@ -128,16 +147,24 @@ func (w *packWriter) start() error {
 	if imageSize < data.MinImageSize || imageSize > data.MaxImageSize {
 		return data.Errorf("invalid stored image size %d: choose %d to %d", imageSize, data.MinImageSize, data.MaxImageSize)
 	}
+	if n > data.MaxImages {
+		return data.Errorf("pack %s: %d images; the limit is %d", w.c.Root.Dir(), n, data.MaxImages)
+	}
 	w.startTime = time.Now()
 	w.h = packHeader{
 		imageSize: uint32(imageSize), encoding: w.c.Encoding, count: uint64(n), split: w.c.Split,
 		classCount: uint32(len(w.classes)), classesSum: crc32c(classes), conversion: w.c.conversion,
 	}
-	w.h.layOutSections(uint64(len(classes)), uint64(totalNameBytes(w.entries)), 0)
-	w.sums, w.digests, w.ends, w.files = make([]byte, 4*n), make([]byte, sha256.Size*n), make([]uint64, n), make([]fileStamp, n)
+	nameBytes := 0
+	for i := range n {
+		nameBytes += len(w.images.Entry(i).Name)
+	}
+	w.h.layOutSections(uint64(len(classes)), uint64(nameBytes), 0)
+	w.content = w.h.startContentHash(w.classes)
+	w.journal.header = w.journalHeader()
 	w.advanced = make(chan struct{})
 	w.maxSkipped = w.c.SkipBad.Limit(n)
-	if w.c.old != nil {
+	if w.c.old != nil && !w.c.Root.IsOpaque8Bit() { // arrays need no decoding, so reuse would only cost memory
 		w.old = newPreviousPack(w.c.old, &w.h)
 	}
 	return nil
@@ -149,8 +176,8 @@ func (w *packWriter) write(ctx context.Context) error {
 		return err
 	}
 	d := decodeTask{
-		root: w.c.Root, entries: w.entries, decoder: w.c.Decoder, imageSize: int(w.h.imageSize), workers: w.c.Workers, progress: w.reportProgress,
-		canReuse: w.canReuse, keepJPEGs: w.c.Encoding == JPEGFiles,
+		images: w.images, decoder: w.c.Decoder, imageSize: int(w.h.imageSize), workers: w.c.Workers, progress: w.reportProgress,
+		old: w.old, keepJPEGs: w.c.Encoding == JPEGFiles,
 	}
 	if w.c.Encoding == WholeFiles {
 		d.makeRecord = w.h.makeWholeRecord
@@ -169,9 +196,12 @@ func (w *packWriter) write(ctx context.Context) error {
 		return err
 	}
 	if w.bad.count > w.maxSkipped {
-		return w.bad.limitError(w.c.Root, w.c.Split, len(w.entries))
+		return w.bad.limitError(w.c.Root, w.c.Split, w.images.Len)
 	}
-	return w.finish()
+	if err := w.finish(); err != nil {
+		return err
+	}
+	return w.f.Sync() // while the journal exists, because this may take minutes
 }
 
 // reportProgress reports to the callback and to processes that are waiting for this pack.
@@ -182,35 +212,24 @@ func (w *packWriter) reportProgress(done, total int) {
 	}
 }
 
-// canReuse reports whether the earlier pack's record of entry i is still valid. It is called with a
-// nil file before the file is read and, if that returns false, again with the content. It stores
-// the file's stamp in w.files.
-func (w *packWriter) canReuse(i int, file []byte) bool {
-	if file == nil {
-		w.files[i] = statFile(w.c.Root.Source(w.entries[i].Name).File())
-	} else {
-		w.files[i].sum = contentChecksum(file)
-	}
-	return w.old.canReuse(w.entries[i].Name, &w.files[i])
-}
-
 // writeBatch encodes and hashes a batch, waits until all earlier batches are written, and appends
 // it.
 func (w *packWriter) writeBatch(ctx context.Context, b *decodedBatch) error {
 	size := data.ImageBytes(int(w.h.imageSize))
 	stored := make([][]byte, len(b.errs))
+	records := make([]recordInfo, len(b.errs))
 	for i := range b.errs {
-		index := b.first + i
+		records[i] = recordInfo{file: b.stamps[i], err: b.errs[i]}
 		switch {
 		case b.errs[i] != nil:
 			continue
 		case w.h.encoding == Pixels:
 			stored[i] = b.pixels[i*size : (i+1)*size]
 			if b.reused[i] {
-				copy(stored[i], w.old.record(w.entries[index].Name))
+				copy(stored[i], w.old.record(b.entries[i].Name))
 			}
 		case b.reused[i]:
-			stored[i] = w.old.record(w.entries[index].Name)
+			stored[i] = w.old.record(b.entries[i].Name)
 		case b.encoded[i] != nil:
 			stored[i] = b.encoded[i]
 		default:
@@ -219,7 +238,7 @@ func (w *packWriter) writeBatch(ctx context.Context, b *decodedBatch) error {
 				return err
 			}
 		}
-		w.hashRecord(index, stored[i])
+		records[i].setContent(b.entries[i], stored[i])
 	}
 	if err := w.waitForTurn(ctx, b.first); err != nil {
 		return err
@@ -230,42 +249,68 @@ func (w *packWriter) writeBatch(ctx context.Context, b *decodedBatch) error {
 			return err
 		}
 	}
-	for i, s := range stored {
-		if b.errs[i] != nil {
-			w.skipEntry(b.first+i, b.errs[i])
+	offset := int64(w.h.records.offset + w.written)
+	for i := 0; i < len(stored) && !contiguous; i++ {
+		if _, err := w.f.WriteAt(stored[i], offset); err != nil {
+			return err
 		}
-		if !contiguous {
-			if _, err := w.f.WriteAt(s, int64(w.h.records.offset+w.written)); err != nil {
-				return err
-			}
-		}
-		w.written += uint64(len(s))
-		w.ends[b.first+i] = w.written
+		offset += int64(len(stored[i]))
 	}
-	if err := w.finishSegment(b.first + len(b.errs)); err != nil {
+	if err := w.journal.add(records); err != nil {
 		return err
 	}
+	return w.advance(records)
+}
+
+// recordInfo describes the record of an entry.
+type recordInfo struct {
+	size   uint32            // 0 if it is skipped
+	sum    uint32            // see recordSum
+	digest [sha256.Size]byte // see recordDigest; zero if it is skipped
+	file   fileStamp
+	err    error // why it is skipped
+}
+
+// setContent sets the size, the checksum and the digest.
+func (r *recordInfo) setContent(e data.Entry, stored []byte) {
+	name := []byte(e.Name)
+	r.size = uint32(len(stored))
+	r.sum = recordSum(e.Label, name, stored)
+	r.digest = recordDigest(e.Label, name, stored)
+}
+
+// advance accounts for the next entries, whose records are in the file, and lets the following batch be written.
+func (w *packWriter) advance(records []recordInfo) error {
+	sumsOffset := int64(w.h.sums.offset) + 4*int64(w.next-w.bad.count)
+	sums := make([]byte, 0, 4*len(records))
+	for i := range records {
+		r := &records[i]
+		if r.err != nil {
+			w.skipEntry(w.next+i, r)
+			continue
+		}
+		sums = binary.LittleEndian.AppendUint32(sums, r.sum)
+		w.content.Write(r.digest[:])
+		w.written += uint64(r.size)
+	}
+	if _, err := w.f.WriteAt(sums, sumsOffset); err != nil {
+		return err
+	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.next += len(b.errs)
+	w.next += len(records)
 	close(w.advanced)
 	w.advanced = make(chan struct{})
 	return nil
 }
 
-// hashRecord sets the checksum and the digest of an entry.
-func (w *packWriter) hashRecord(index int, record []byte) {
-	e := w.entries[index]
-	binary.LittleEndian.PutUint32(w.sums[4*index:], recordSum(e.Label, []byte(e.Name), record))
-	digest := recordDigest(e.Label, []byte(e.Name), record)
-	copy(w.digests[sha256.Size*index:], digest[:])
-}
-
 // skipEntry records that an entry's file is unusable. Calls must be in the order of the entries.
-func (w *packWriter) skipEntry(index int, reason error) {
-	w.bad.add(index, reason)
-	if e := w.entries[index]; len(w.skipped) < w.maxSkipped {
-		w.skipped = append(w.skipped, Skipped{Name: e.Name, Label: e.Label, Reason: reason.Error(), file: w.files[index]})
+func (w *packWriter) skipEntry(index int, r *recordInfo) {
+	w.bad.add(index, r.err)
+	if len(w.skipped) < w.maxSkipped {
+		e := w.images.Entry(index)
+		w.skipped = append(w.skipped, Skipped{Name: e.Name, Label: e.Label, Reason: r.err.Error(), file: r.file})
 		w.skippedIndices = append(w.skippedIndices, index)
 	}
 }
@@ -287,72 +332,6 @@ func (w *packWriter) waitForTurn(ctx context.Context, first int) error {
 	}
 }
 
-// finish writes the header and the index sections. If skipped images made these shorter, it moves
-// the records towards the start.
-func (w *packWriter) finish() error {
-	classes := encodeClasses(w.classes)
-	if w.bad.count > 0 {
-		w.removeSkipped()
-	}
-	from := w.h.records.offset
-	labels, nameEnds, names := encodeEntries(w.entries)
-	w.h.count = uint64(len(w.entries))
-	w.h.layOutSections(uint64(len(classes)), uint64(len(names)), w.written)
-	if err := moveDown(w.f, int64(from), int64(w.h.records.offset), int64(w.written)); err != nil {
-		return err
-	}
-	if err := w.f.Truncate(int64(w.h.fileSize)); err != nil {
-		return err
-	}
-	w.h.hash = w.h.contentHash(w.classes, w.digests)
-	var fileEnds []byte
-	if w.h.encoding != Pixels {
-		for _, end := range w.ends {
-			fileEnds = binary.LittleEndian.AppendUint64(fileEnds, end)
-		}
-	}
-	for _, section := range []struct {
-		offset  uint64
-		content []byte
-	}{
-		{w.h.classes.offset, classes},
-		{w.h.labels.offset, labels},
-		{w.h.nameEnds.offset, nameEnds},
-		{w.h.names.offset, names},
-		{w.h.sums.offset, w.sums},
-		{w.h.fileEnds.offset, fileEnds},
-		{0, w.h.encode()},
-	} {
-		if _, err := w.f.WriteAt(section.content, int64(section.offset)); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// removeSkipped deletes the skipped images from all per-entry slices.
-func (w *packWriter) removeSkipped() {
-	good, skipped := 0, w.skippedIndices
-	entries := make([]data.Entry, 0, len(w.entries)-len(skipped))
-	for i, e := range w.entries {
-		if len(skipped) > 0 && skipped[0] == i {
-			skipped = skipped[1:]
-			continue
-		}
-		entries = append(entries, e)
-		copy(w.sums[4*good:4*good+4], w.sums[4*i:])
-		copy(w.digests[sha256.Size*good:sha256.Size*(good+1)], w.digests[sha256.Size*i:])
-		w.ends[good], w.files[good] = w.ends[i], w.files[i]
-		good++
-	}
-	w.entries, w.sums, w.digests, w.ends, w.files = entries, w.sums[:4*good], w.digests[:sha256.Size*good], w.ends[:good], w.files[:good]
-}
-
-// manifest returns the manifest of the finished pack.
-func (w *packWriter) manifest() manifest {
-	return manifest{decoder: decoderVersion, hash: w.h.hash, createdAt: w.startTime.UnixNano(), skipped: w.skipped, files: w.files}
-}
-
 // moveDown moves size bytes of f to a lower offset. The ranges may overlap.
 func moveDown(f *os.File, from, to, size int64) error {
 	if from == to {
@@ -370,24 +349,6 @@ func moveDown(f *os.File, from, to, size int64) error {
 		done += int64(len(chunk))
 	}
 	return nil
-}
-
-func totalNameBytes(entries []data.Entry) (n int) {
-	for _, e := range entries {
-		n += len(e.Name)
-	}
-	return n
-}
-
-// encodeEntries returns the labels, name ends and names sections.
-func encodeEntries(entries []data.Entry) (labels, ends, names []byte) {
-	labels, ends, names = make([]byte, 0, 4*len(entries)), make([]byte, 0, 8*len(entries)), make([]byte, 0, totalNameBytes(entries))
-	for _, e := range entries {
-		labels = binary.LittleEndian.AppendUint32(labels, uint32(e.Label))
-		names = append(names, e.Name...)
-		ends = binary.LittleEndian.AppendUint64(ends, uint64(len(names)))
-	}
-	return labels, ends, names
 }
 
 // preallocate extends f to at least size bytes, and reserves their disk space if the file system

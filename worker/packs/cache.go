@@ -34,6 +34,9 @@ type Cache struct {
 // downloading it.
 type Entry = transfer.CacheEntry
 
+// Unused is the name that selects everything that is not in use for removal.
+const Unused = "unused"
+
 // ErrTooLarge is wrapped by errors about a dataset that does not fit in the cache.
 var ErrTooLarge = badinput.New("too large for the cache")
 

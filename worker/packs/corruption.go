@@ -52,7 +52,7 @@ func (c *Cache) removeCorrupt(d *openedDataset) {
 			os.Remove(receipt)
 		}
 		inCache := filepath.Dir(filepath.Dir(p.Path())) == filepath.Clean(c.Dir)
-		if p.Damage() != nil && inCache && isAtPath(p) { // isAtPath is false if another worker has already replaced the file
+		if p.Damage() != nil && inCache && p.IsAtPath() { // IsAtPath is false if another worker has already replaced the file
 			_ = os.Remove(p.Path()) // on failure, the next download overwrites it
 		}
 	}

@@ -9,7 +9,6 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"mp/data"
@@ -44,7 +43,6 @@ type Source struct {
 	// if it has them.
 	Unreadable error
 
-	replaced []*pack.Pack              // packs whose files were replaced, kept open until Close because a job may need them
 	failures map[string]packingFailure // by the name of the cache entry
 }
 
@@ -62,40 +60,15 @@ type deriveRequest struct {
 	progress func(done, total int) // in images; may be nil
 }
 
-// KeepReplaced calls update, and keeps any of the folder's packs that update replaces open until
-// Close. A job may need them, because `mp submit --upload=false` may have just written them with
-// other options.
-func (s *Source) KeepReplaced(update func()) {
-	before := s.openExisting()
-	update()
-	for _, p := range before {
-		if isAtPath(p) {
-			p.Close()
-		} else {
-			s.replaced = append(s.replaced, p)
-		}
-	}
-}
-
-// Close closes the packs that KeepReplaced kept open.
-func (s *Source) Close() { closeAll(s.replaced) }
-
 func closeAll(all []*pack.Pack) {
 	for _, p := range all {
 		p.Close()
 	}
 }
 
-// isAtPath reports whether a pack's path still refers to the file that it has open.
-func isAtPath(p *pack.Pack) bool {
-	opened, _ := p.File().Stat()
-	now, err := os.Stat(p.Path())
-	return err == nil && os.SameFile(opened, now)
-}
-
-// openExisting opens all readable packs in s.Folders. The caller must close them.
+// openExisting opens all readable packs in s.Folders, including replaced ones. The caller must close them.
 func (s *Source) openExisting() (all []*pack.Pack) {
-	for _, folder := range s.Folders {
+	for _, folder := range pack.AddReplacedFolders(s.Folders) {
 		paths, _ := glob.In(folder, "*.pack") // an archive or a missing folder has none
 		for _, path := range paths {
 			if p, err := pack.Open(path); err == nil {
@@ -110,7 +83,7 @@ func (s *Source) openExisting() (all []*pack.Pack) {
 func (s *Source) findExisting(ctx context.Context, d deriveRequest) (found map[data.Split]*pack.Pack, done func()) {
 	all := s.openExisting()
 	found = map[data.Split]*pack.Pack{}
-	for _, p := range slices.Concat(all, s.replaced) {
+	for _, p := range all {
 		hash := p.Hash()
 		isWanted := found[p.Split()] == nil && bytes.Equal(d.want[p.Split()], hash[:])
 		if isWanted && d.cache.verifyOnce(ctx, p, p.CheckAll) == nil {
@@ -191,7 +164,7 @@ func (s *Source) fillEntry(ctx context.Context, d deriveRequest, folder string, 
 // linkOrCopy symlinks a pack into a cache entry, or copies it if its file has been unlinked.
 func linkOrCopy(p *pack.Pack, folder string) error {
 	to := pack.PathForSize(folder, p.Split(), p.ImageSize())
-	if from, err := filepath.Abs(p.Path()); err == nil && isAtPath(p) {
+	if from, err := filepath.Abs(p.Path()); err == nil && p.IsAtPath() {
 		_ = os.Remove(to) // may be a stale link to a replaced pack
 		if os.Symlink(from, to) == nil {
 			return nil

@@ -51,7 +51,7 @@ func TestSourceTriesBothEncodings(t *testing.T) {
 	l := startWithSource(t, newTestSource(own, new(int)), want)
 	l.waitForStatus("job", "")
 	l.checkValid("job", want)
-	if !isAtPath(own.Train) {
+	if !own.Train.IsAtPath() {
 		t.Error("the folder's own pack was replaced")
 	}
 }
@@ -60,9 +60,7 @@ func TestSourceReusesExistingAndReplacedPacks(t *testing.T) {
 	t.Parallel()
 	own, opened := newTinyDataset(t, 1), 0
 	s := newTestSource(own, &opened)
-	defer s.Close()
-	var now pack.Dataset
-	s.KeepReplaced(func() { now = repack(t, own, s.Folders[0], pack.StoreJPEG) })
+	now := repack(t, own, s.Folders[0], pack.StoreJPEG)
 	for name, want := range map[string]pack.Dataset{"replaced": own, "present": now} {
 		t.Run(name, func(t *testing.T) {
 			l := startWithSource(t, s, want)

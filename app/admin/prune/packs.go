@@ -6,13 +6,10 @@ import (
 	"mp/worker/packs"
 )
 
-// unusedPacks is the name that selects all datasets that are not in use.
-const unusedPacks = "unused"
-
 // PackOptions select datasets in a worker's cache.
 type PackOptions struct {
 	Cache  *packs.Cache
-	Names  []string // datasets to remove, or unusedPacks
+	Names  []string // datasets to remove, or packs.Unused
 	Delete bool     // false: a dry run
 }
 
@@ -31,13 +28,13 @@ func Packs(o PackOptions) (PackList, error) {
 		return PackList{}, err
 	}
 	for _, name := range o.Names {
-		if name != unusedPacks && !slices.ContainsFunc(all, func(p packs.Entry) bool { return p.Name == name }) {
+		if name != packs.Unused && !slices.ContainsFunc(all, func(p packs.Entry) bool { return p.Name == name }) {
 			return PackList{}, o.Cache.Remove(name) // returns the error for an unknown name
 		}
 	}
 	result := PackList{Dir: o.Cache.Dir}
 	for _, p := range all {
-		unused := !p.InUse && slices.Contains(o.Names, unusedPacks)
+		unused := !p.InUse && slices.Contains(o.Names, packs.Unused)
 		if unused || slices.Contains(o.Names, p.Name) {
 			result.Removed = append(result.Removed, p)
 		} else {

@@ -30,6 +30,7 @@ type RunOptions struct {
 	OnNotARun      func(path string)                 // reports an entry of Dir that is not a run
 	OnIncompatible func(path string, err error)      // reports a run that this version cannot read, or may not remove
 	OnUserFiles    func(path string, files []string) // reports what stays of a selected run, before anything is deleted
+	OnRemove       func(path string)                 // called before a run is deleted; may be nil
 }
 
 // Run is a run directory.
@@ -94,7 +95,11 @@ func Runs(o RunOptions) (RunList, error) {
 		return result, nil
 	}
 	for _, r := range result.Removed {
-		if err := run.Remove(filepath.Join(o.Dir, r.Name)); err != nil {
+		path := filepath.Join(o.Dir, r.Name)
+		if o.OnRemove != nil {
+			o.OnRemove(path)
+		}
+		if err := run.Remove(path); err != nil {
 			return RunList{}, fmt.Errorf("remove run %s: %w", r.Name, err)
 		}
 	}

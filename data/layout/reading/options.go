@@ -41,6 +41,10 @@ type Options struct {
 	// IsModelClass is set if a model is evaluated on the dataset, which then need not be fit for training.
 	IsModelClass func(name string) bool
 
+	// ForPackingOnly means that the caller uses only Root.List of the training split, and holds out nothing.
+	// Arrays then take four bytes of memory per image.
+	ForPackingOnly bool
+
 	// IndexFolders may have the index of a large dataset of shards, which replaces reading them.
 	IndexFolders []string
 	SaveIndex    bool // write a missing or stale index to the first writable folder

@@ -1,0 +1,88 @@
+package launch
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"mp/data/pack"
+	"mp/internal/bounded"
+	"mp/internal/glob"
+	"mp/run"
+)
+
+// A claim is a file .mp-packs/HASH.INODE.run with the path of an unfinished run that needs the pack
+// HASH. The inode of the run's directory identifies it after a rename.
+const claimSuffix = ".run"
+
+// identifyRun returns the INODE of a claim, or "" if dir is missing.
+func identifyRun(dir string) string {
+	var s unix.Stat_t
+	if unix.Stat(dir, &s) != nil {
+		return ""
+	}
+	return fmt.Sprint(s.Ino)
+}
+
+// claimPacks records that the run in dir needs the plan's packs. It ignores errors, because the packs
+// may be read-only, and a claim only informs ListDatasetPacks.
+func (p Plan) claimPacks(dir string) {
+	absolute, err := filepath.Abs(dir)
+	if isReplay := p.Spec.Replay != ""; isReplay || err != nil {
+		return
+	}
+	for _, needed := range p.Data.Packs() {
+		claim := locateClaim(needed, dir)
+		if pack.MakeSubfolder(filepath.Dir(claim)) == nil {
+			_ = os.WriteFile(claim, []byte(absolute), 0o644)
+		}
+	}
+}
+
+func locateClaim(p *pack.Pack, dir string) string {
+	folder := filepath.Join(filepath.Dir(p.Path()), pack.ReplacedFolder)
+	if pack.IsReplaced(p.Path()) {
+		folder = filepath.Dir(filepath.Dir(p.Path()))
+	}
+	return filepath.Join(folder, p.ShortHash()+"."+identifyRun(dir)+claimSuffix)
+}
+
+// releasePacks reverses claimPacks.
+func (p Plan) releasePacks(dir string) {
+	for _, needed := range p.Data.Packs() {
+		os.Remove(locateClaim(needed, dir))
+	}
+}
+
+// ReleasePacks deletes the claims of the run in dir, which is about to be removed.
+func ReleasePacks(dir string) {
+	s, err := run.Spec(dir)
+	if err != nil {
+		return
+	}
+	for _, c := range readClaims(listJobPackFolders(s)) {
+		if c.runID == identifyRun(dir) {
+			os.Remove(c.path)
+		}
+	}
+}
+
+type packClaim struct{ path, shortHash, runID, runDir string }
+
+// readClaims returns the readable claims on the packs in folders.
+func readClaims(folders []string) (claims []packClaim) {
+	for _, folder := range folders {
+		paths, _ := glob.In(filepath.Join(folder, pack.ReplacedFolder), "*"+claimSuffix) // most folders have none
+		for _, path := range paths {
+			dir, err := bounded.ReadFile(path, unix.PathMax)
+			hash, id, isValid := strings.Cut(strings.TrimSuffix(filepath.Base(path), claimSuffix), ".")
+			if err == nil && isValid {
+				claims = append(claims, packClaim{path: path, shortHash: hash, runID: id, runDir: string(dir)})
+			}
+		}
+	}
+	return claims
+}
