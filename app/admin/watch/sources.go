@@ -23,11 +23,9 @@ import (
 // with the workers' metrics.
 
 // readEventLog returns the job's events from the coordinators' event log, and the sequence number of the
-// next event.
+// next event. It has no timeout, because the client leaves a stalled leader, and an error would pass for the job's failure.
 func (w *Watcher) readEventLog(ctx context.Context) (events []metrics.Event, next uint64, err error) {
 	err = client.CallLeader(ctx, w.client, func(ctx context.Context, c mppb.ClusterClient) error {
-		ctx, cancel := context.WithTimeout(ctx, historyTimeout)
-		defer cancel()
 		events, next = nil, 0
 		stream, err := c.Events(ctx, &mppb.EventsRequest{From: 1})
 		if err != nil {

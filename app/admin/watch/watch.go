@@ -183,7 +183,7 @@ func pickJob(jobs []*mppb.Job) *mppb.Job {
 }
 
 const (
-	historyTimeout = 5 * time.Second // for reading past events from a source
+	historyTimeout = 5 * time.Second // for reading past events from NATS
 	pollInterval   = time.Second     // between requests for the job's state
 
 	// After the job has finished, its last events may still be in transit. The watcher keeps
