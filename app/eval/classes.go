@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"mp/data/imagenet"
+	"mp/data/layout/naming"
 )
 
 // ClassName returns the name of an output for display.
@@ -84,6 +85,21 @@ func (s *Session) newClassMatcher() func(name string) bool {
 	return func(name string) bool { return names[name] || mayBeImageNet && imagenet.Find(name) >= 0 }
 }
 
+// completeImageNetIndices gives a shard of ImageNet with numeric labels all 1,000 classes, if the first network has as many.
+func (s *Session) completeImageNetIndices() {
+	c := s.dataset
+	lacksNumbers := len(c.classes) < imagenet.Classes && naming.ParseIndices(c.classes) != nil
+	if !lacksNumbers || s.Networks[0].Outputs() != imagenet.Classes || c.root.ImageNetIndices() == nil {
+		return
+	}
+
+	c.classes = make([]string, imagenet.Classes)
+	for i := range c.classes {
+		c.classes[i] = strconv.Itoa(i)
+	}
+	s.Images = c.relabel(s.Images)
+}
+
 // dropAbsentClasses removes the dataset's classes that the first network lacks, if none of the images has one.
 func (s *Session) dropAbsentClasses() {
 	c, known := s.dataset, map[string]bool{}
@@ -107,6 +123,10 @@ func (c *sourceDataset) relabel(images []Image) (kept []Image) {
 	}
 	listed := c.spellClasses(c.root.Classes())
 	for _, m := range images {
+		if m.Label < 0 {
+			kept = append(kept, m)
+			continue
+		}
 		var ok bool
 		if m.Label, ok = labels[listed[m.Label]]; ok {
 			kept = append(kept, m)

@@ -255,6 +255,7 @@ func (s *Session) openDataset(ctx context.Context, o Options) error {
 	if listErr == nil {
 		c.classes, c.numbered, s.Images = c.root.Classes(), c.root.HasExplicitClassIndices(), imagesOf(c.root, entries)
 		s.adoptFolderNames(c.dir)
+		s.completeImageNetIndices()
 		s.dropAbsentClasses()
 		s.noteSkipped(c.root)
 		return s.completeInputs(o, s.sampleSizes(o, c.root, entries))

@@ -100,6 +100,9 @@ func (s *Session) openWithJobChoices(ctx context.Context, spec job.Spec, explici
 	if !isUnchanged || spec.Data == "" {
 		o.Without &^= reading.NamedTable
 	}
+	if !isOwn {
+		o.Without &^= reading.ImageNetParts
+	}
 	// For any other model, numeric labels may be the positions of its outputs.
 	if o.IsModelClass = s.newClassMatcher(); o.IsModelClass("1") && !o.IsModelClass("0") {
 		o.Without &^= reading.LabelsFromOne

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/parquet-go/parquet-go"
+
 	"mp/app/eval"
 	"mp/app/eval/adversarial"
 	"mp/app/eval/corruption"
@@ -144,4 +146,67 @@ func TestImageNetC(t *testing.T) {
 		_, _, stderr := cmdtest.Run(append([]string{"evaluate"}, args...)...)
 		cmdtest.WantAll(t, stderr, "fog/4 has no copy of "+names[1])
 	})
+}
+
+func TestImageNetShardWithoutTheLastClasses(t *testing.T) {
+	t.Parallel()
+	var members []datatest.Member
+	for i, class := range []string{"5", "700", "5", "5"} {
+		key := fmt.Sprintf("ILSVRC2012_val_%08d", i+1)
+		photo := datatest.EncodeJPEG(t, datatest.Image(uint64(i), 32, 32))
+		members = append(members, datatest.Member{Name: key + ".jpg", Content: string(photo)}, datatest.Member{Name: key + ".cls", Content: class})
+	}
+	network := writeImageNetModel(t, "resnet8", checkpoint.Images{Classes: imagenet.Names()}.WithInput(input.Default(32)))
+	list := writeImageList(t, members[6].Name, members[2].Name)
+
+	var hashes []string
+	for name, shard := range map[string][]byte{"val-0.tar": datatest.Tar(t, members...), "val-0.tar.gz": datatest.Gzip(t, datatest.Tar(t, members...))} {
+		dir := t.TempDir()
+		datatest.WriteFile(t, dir, name, shard)
+		got := cmdtest.Evaluate(t, dir, "--checkpoint", network, "--image-list", list)
+		if got.Top1 != 50 {
+			t.Errorf("%s: got top-1 %g, want 50", name, got.Top1)
+		}
+		hashes = append(hashes, got.SHA256)
+	}
+	if hashes[0] != hashes[1] {
+		t.Errorf("got the hashes %q, want that of the list's order for both", hashes)
+	}
+}
+
+// It is not parallel, because it counts the bytes of the whole process.
+func TestShuffledListReadsParquetOnce(t *testing.T) {
+	type row struct {
+		Image []byte `parquet:"image,plain"`
+		Label int64  `parquet:"label"`
+	}
+	photo := append(datatest.EncodeJPEG(t, datatest.Image(1, 16, 16)), make([]byte, 20_000)...)
+	rows := make([]row, imagenet.Classes)
+	for i := range rows {
+		rows[i] = row{Image: photo, Label: int64(i)}
+	}
+	file := filepath.Join(t.TempDir(), "validation.parquet")
+	if err := parquet.WriteFile(file, rows, parquet.MaxRowsPerRowGroup(10), parquet.SkipPageBounds("image"), parquet.DataPageStatistics(false)); err != nil {
+		t.Fatal(err)
+	}
+
+	var names []string
+	for i := range 300 {
+		names = append(names, fmt.Sprint(i*377%len(rows)))
+	}
+	list := writeImageList(t, names...)
+	network := writeImageNetModel(t, "resnet8", checkpoint.Images{}.WithInput(input.Default(16)))
+	countBytes := func() int {
+		var read, written int
+		if _, err := fmt.Sscanf(string(datatest.ReadFile(t, "/proc/self/io")), "rchar: %d\nwchar: %d", &read, &written); err != nil {
+			t.Fatal(err)
+		}
+		return read + written
+	}
+
+	before := countBytes()
+	cmdtest.Evaluate(t, file, "--checkpoint", network, "--image-list", list)
+	if got, want := countBytes()-before, len(rows)*len(photo)*3/2; got > want {
+		t.Errorf("read and wrote %d bytes, want at most %d", got, want)
+	}
 }

@@ -47,6 +47,7 @@ type Options struct {
 	KeepBlankClass bool     // an empty string in an array is a class instead of a missing label
 	Unpacked       bool     // also search the folders of unpacked archives
 	PrefersRows    bool     // see Dataset.Rows
+	Part           *Part    // if set, only its files are read
 
 	// Assign returns the split of a file or array, or "" to infer it from the name, and whether to
 	// use it. It may be nil.
@@ -64,6 +65,7 @@ type Dataset struct {
 	Origins        map[data.Split][]string // the files or arrays of a split
 	Missing        []string                // the entries that have no image, such as null cells
 	Notes          []string
+	MissingShards  []string    // describes each incomplete set of numbered files
 	Labels         []string    // the columns that the labels are from
 	HasBlankLabels bool        // an array of labels has empty strings
 	Unused         []string    // the files next to the containers that were not read, relative to the opened folder
@@ -111,7 +113,7 @@ type labels struct {
 // there are none, or if the folder is a dataset of image files. Errors match data.ErrData, except
 // for ctx's.
 func Open(ctx context.Context, path string, o Options) (*Dataset, error) {
-	found, err := findContainers(path, o.Unpacked)
+	found, err := o.listContainers(path)
 	if err != nil || len(found.files) == 0 {
 		return nil, err
 	}
@@ -225,7 +227,8 @@ func (d *Dataset) mergePartitions(format string, partitions []*partition) error 
 	if strings.Join(d.Classes, "") == "" && len(d.Labels) > 0 {
 		return d.emptyLabelsError(d.Labels[0])
 	}
-	if n := len(d.Classes); n < 2 || n > maxClasses {
+	isOneClassArchive := len(d.Classes) == 1 && slices.Contains(d.Labels, classArchiveLabels)
+	if n := len(d.Classes); !isOneClassArchive && (n < 2 || n > maxClasses) {
 		return fmt.Errorf("its labels have %d classes; a dataset needs 2 to %d", n, maxClasses)
 	}
 	return nil

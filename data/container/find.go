@@ -69,6 +69,14 @@ func Exists(path string) bool {
 	return len(f.files) > 0 && f.looseImages == 0
 }
 
+// listContainers returns the containers of o.Part, or else those at path.
+func (o Options) listContainers(path string) (searchResult, error) {
+	if o.Part != nil {
+		return o.Part.listContainers(), nil
+	}
+	return findContainers(path, o.Unpacked)
+}
+
 // findContainers lists the containers in a folder. If root is a file, it lists that file and its
 // companions, such as the labels of an idx file. It finds none in a folder with more than
 // maxLooseFiles loose images. Two formats in a folder without loose images are an error. If
@@ -93,6 +101,7 @@ func findContainers(root string, unpacked bool) (searchResult, error) {
 			_, unzipped := slices.BinarySearch(all, strings.TrimSuffix(name, ".gz")) // torchvision keeps both
 			return !kind.pattern.MatchString(strings.ToLower(path.Base(name))) || unzipped && strings.HasSuffix(name, ".gz")
 		})
+		files = slices.DeleteFunc(files, func(name string) bool { return path.Base(name) == DevkitArchive })
 		hasFormat := len(files) > 0
 		if hasFormat && kind.matchesContent != nil {
 			hasFormat = slices.ContainsFunc(files, func(name string) bool { return kind.matchesContent(filepath.Join(f.dir, name)) })
@@ -108,7 +117,7 @@ func findContainers(root string, unpacked bool) (searchResult, error) {
 		f.files, f.format = files, kind
 	}
 	if f.files == nil {
-		f.files, f.format = selectImageNetArchives(f.dir, all), format{name: "ImageNet archives", read: readImageNet, restorable: true}
+		f.files, f.format = selectImageNetArchives(f.dir, all), imageNetFormat()
 	}
 	// Strip the common parent folders from the names, so that an archive and its unpacked content
 	// give the same packs.

@@ -16,6 +16,9 @@ import (
 	"sync"
 
 	"github.com/parquet-go/parquet-go"
+
+	"mp/data"
+	"mp/data/imagenet"
 )
 
 // Limits of a Parquet file.
@@ -34,14 +37,9 @@ var listLevels = regexp.MustCompile(`\.list\.(element|item)\b`)
 var scaledType = regexp.MustCompile(`^(DECIMAL\(\d+,[1-9]|DATE|TIME)`)
 
 // readParquet reads tables with a column of image files, as Hugging Face's datasets library writes
-// them, and returns the images and labels of each file. It rejects an incomplete set of numbered
-// files.
+// them, and returns the images and labels of each file.
 func readParquet(ctx context.Context, d *Dataset, files []string) (partitions []*partition, err error) {
-	shards := map[[2]string]int{}
 	for _, name := range files {
-		if m := shardOfPattern.FindStringSubmatch(name); m != nil {
-			shards[[2]string{m[1], m[2]}]++
-		}
 		partitions = append(partitions, &partition{name: name, file: filepath.Join(d.Dir, name), nameInfo: parseName(name, true)})
 	}
 	for _, isTest := range []bool{false, true} { // test files may need d.trainColumn
@@ -54,15 +52,40 @@ func readParquet(ctx context.Context, d *Dataset, files []string) (partitions []
 			}
 		}
 	}
-	for _, name := range files {
-		if m := shardOfPattern.FindStringSubmatch(name); m != nil && len(files) > 1 {
-			if want, _ := strconv.Atoi(m[2]); shards[[2]string{m[1], m[2]}] != want {
-				return nil, fmt.Errorf("found %d of the %d shards %s*; download the others, or remove -of-%s from the names to use only these",
-					shards[[2]string{m[1], m[2]}], want, m[1], m[2])
-			}
+	return partitions, d.checkShardCounts(partitions)
+}
+
+// checkShardCounts rejects an incomplete set of numbered files, unless the dataset is a single file. ImageNet
+// may have any of its training shards, but several validation shards suggest an interrupted download.
+func (d *Dataset) checkShardCounts(partitions []*partition) error {
+	counts := map[[2]string]int{} // by prefix and total
+	for _, p := range partitions {
+		if m := shardOfPattern.FindStringSubmatch(p.name); m != nil {
+			counts[[2]string(m[1:])]++
 		}
 	}
-	return partitions, nil
+
+	for _, p := range partitions {
+		m := shardOfPattern.FindStringSubmatch(p.name)
+		if m == nil {
+			continue
+		}
+		found := counts[[2]string(m[1:])]
+		delete(counts, [2]string(m[1:]))
+		want, _ := strconv.Atoi(m[2])
+		if found == 0 || found == want {
+			continue
+		}
+
+		isDeliberate := found == 1 || p.split != data.Val
+		if found < want && isDeliberate && imagenet.IsStandardList(p.classes) {
+			d.MissingShards = append(d.MissingShards, fmt.Sprintf("%d of the %d shards %s*, which were not given", want-found, want, m[1]))
+		} else if len(partitions) > 1 {
+			return fmt.Errorf("found %d of the %d shards %s*; download the others, or remove -of-%s from the names to use only these",
+				found, want, m[1], m[2])
+		}
+	}
+	return nil
 }
 
 // recoverPanic calls f and converts a panic, which parquet-go raises on malformed files, to an

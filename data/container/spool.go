@@ -43,7 +43,9 @@ type spool struct {
 	rows   []int32 // sorted indices of its images in the stream; nil: all
 	unread int     // reads after which it is dropped; 0: it stays
 
-	ends   []int64 // end offset of each image, after a leading 0; nil unless it is filled
+	count  int     // images that it has; 0 unless it is filled
+	stride int64   // the size of each image, while ends is nil
+	ends   []int64 // end offset of each image, after a leading 0
 	memory []byte
 	file   *spoolFile // replaces memory
 	start  int64      // in file
@@ -82,10 +84,9 @@ func (c *spoolCache) listFolders() []string { return []string{c.dir, os.TempDir(
 func (c *spoolCache) fill(s *spool, scan scanFunc) error {
 	var file *bufio.Writer
 	var size int64
-	s.ends = []int64{0}
 	err := scan(func(image []byte) error {
 		size += int64(len(image))
-		s.ends = append(s.ends, size)
+		s.addEnd(size)
 		if file == nil && c.used.memory+size <= c.limits().memory {
 			s.memory = append(s.memory, image...)
 			return nil
@@ -176,9 +177,28 @@ func (c *spoolCache) release(s *spool) {
 	}
 }
 
+// addEnd records where the next image ends. The rows of an array need no offsets.
+func (s *spool) addEnd(end int64) {
+	s.count++
+	if s.count == 1 {
+		s.stride = end
+	}
+	if s.ends == nil && end == int64(s.count)*s.stride {
+		return
+	}
+
+	for i := len(s.ends); i < s.count; i++ {
+		s.ends = append(s.ends, int64(i)*s.stride)
+	}
+	s.ends = append(s.ends, end)
+}
+
 // appendImage appends the image at a position in s to b.
 func (s *spool) appendImage(b []byte, at int) ([]byte, error) {
-	from, to := s.ends[at], s.ends[at+1]
+	from, to := int64(at)*s.stride, int64(at+1)*s.stride
+	if s.ends != nil {
+		from, to = s.ends[at], s.ends[at+1]
+	}
 	if s.file == nil {
 		return append(b, s.memory[from:to]...), nil
 	}

@@ -43,11 +43,11 @@ func (p *partition) readStreams(b []byte, i int) ([]byte, error) {
 	if from != nil {
 		defer s.countRead(from)
 	}
-	if from == nil || s.all.ends != nil {
+	if from == nil || s.all.count > 0 {
 		from, at = &s.all, row
 	}
 
-	if from.ends == nil && s.err == nil {
+	if from.count == 0 && s.err == nil {
 		s.err = markCorrupt(s.cache.fill(from, s.selectRows(from.rows)))
 	}
 	if s.err != nil {

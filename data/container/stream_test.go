@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -15,7 +16,10 @@ const (
 	testBytes      = testStreams * imagesOfStream * testImageBytes
 )
 
-func padName(name string) string { return fmt.Sprintf("%*s", testImageBytes, name) }
+// padName returns the content of an image. Some are shorter, so that not all spools have rows of one size.
+func padName(name string) string {
+	return fmt.Sprintf("%*s", testImageBytes-strings.Count(name, "77"), name)
+}
 
 // newStreamedDataset returns a dataset whose images are their padded names. It counts the scans of its streams.
 func newStreamedDataset(t *testing.T, scans *int) (d *Dataset, names []string) {

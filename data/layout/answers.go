@@ -31,23 +31,26 @@ type answer struct {
 
 // answerSearch tries the alternatives of a dataset's questions.
 type answerSearch struct {
-	dir         string
-	options     reading.Options
-	trials      map[string]trial // by flags
-	found       int
-	explored    map[string]bool // by topicOf
-	isExpanding bool            // further questions get all their answers, not only the first usable one
+	dir           string
+	options       reading.Options
+	trials        map[string]trial // by flags
+	found         int
+	explored      map[string]bool // by topicOf
+	isExpanding   bool            // further questions get all their answers, not only the first usable one
+	acceptsAbsurd bool
+	failure       error // of the first answer that cannot be opened
 }
 
-// trial is the result of opening the dataset with an answer. Both fields are nil if that is unusable.
+// trial is the result of opening the dataset with an answer. Both pointers are nil if that fails.
 type trial struct {
 	outcome  *outcome
 	question *reading.AmbiguityError
+	isAbsurd bool
 }
 
 // CompleteQuestion improves the question, if any, in an error of Open with the same arguments. Its
 // alternatives then also answer the questions that would follow, and state the images and classes that
-// they give. Those that fail, are absurd or repeat another are removed, unless none would be left.
+// they give. Those that fail or repeat another are removed, and so are absurd ones unless no other is left.
 func CompleteQuestion(ctx context.Context, dir string, o reading.Options, err error) {
 	question, ok := errors.AsType[*reading.AmbiguityError](err)
 	if !ok {
@@ -58,11 +61,15 @@ func CompleteQuestion(ctx context.Context, dir string, o reading.Options, err er
 	o.SaveIndex, o.Progress = false, nil
 	s := &answerSearch{dir: dir, options: o, trials: map[string]trial{}, explored: map[string]bool{}}
 	answers := s.tryAll(ctx, question, answer{}) // so that no single alternative uses up the limits
+	if len(answers) == 0 {
+		s.acceptsAbsurd = true
+		answers = s.tryAll(ctx, question, answer{})
+	}
 	s.isExpanding, s.found = true, 0
 	expanded := slices.DeleteFunc(s.tryAll(ctx, question, answer{}), func(a answer) bool { return a.outcome == nil })
 	answers = mergeFolds(selectAnswers(append(expanded, answers...)))
-	if len(answers) == 0 {
-		return
+	if len(answers) == 0 && s.failure != nil {
+		question.FollowUps = []string{strings.TrimPrefix(firstLine(s.failure), "open dataset "+question.Dir+": ")}
 	}
 	question.Alternatives = nil
 	topics := map[string]bool{topicOf(question.Reason): true}
@@ -74,6 +81,11 @@ func CompleteQuestion(ctx context.Context, dir string, o reading.Options, err er
 			}
 		}
 	}
+}
+
+func firstLine(err error) string {
+	line, _, _ := strings.Cut(err.Error(), "\n")
+	return line
 }
 
 // topicOf returns a question's reason without the values and counts that depend on earlier answers.
@@ -107,7 +119,7 @@ func (s *answerSearch) try(ctx context.Context, a answer) []answer {
 	case t.question != nil && !slices.Contains(a.followUps, t.question.Reason):
 		a.followUps = append(slices.Clip(a.followUps), t.question.Reason)
 		return s.tryAll(ctx, t.question, a)
-	case t.outcome == nil:
+	case t.outcome == nil, t.isAbsurd && !s.acceptsAbsurd:
 		return nil
 	}
 	a.outcome = t.outcome
@@ -128,9 +140,10 @@ func (s *answerSearch) open(ctx context.Context, a answer) (t trial, isTried boo
 		return t, false
 	}
 	if t.question, _ = errors.AsType[*reading.AmbiguityError](err); err == nil {
-		if counts := measureOutcome(root, a.Path+o.ImageColumn); o.IsForEvaluation() || !counts.isAbsurd(a.hasFlag("split-values")) {
-			t.outcome = counts
-		}
+		t.outcome = measureOutcome(root, a.Path+o.ImageColumn)
+		t.isAbsurd = !o.IsForEvaluation() && t.outcome.isAbsurd(a.hasFlag("split-values"))
+	} else if t.question == nil && s.failure == nil {
+		s.failure = err
 	}
 	s.trials[a.String()] = t
 	return t, true

@@ -32,6 +32,9 @@ func archivesToUnpack(f *filetree.Folder) []string {
 
 // openArchive unpacks an archive if necessary and opens it as a dataset.
 func openArchive(ctx context.Context, file string, o reading.Options) (*Root, error) {
+	if err := checkIsNotDevkit(file); err != nil {
+		return nil, err
+	}
 	dir, err := dataset.UnpackOnce(ctx, file, o)
 	if err != nil {
 		return nil, err

@@ -32,8 +32,8 @@ func (r *opener) addEmbedded(entries []data.Entry, classes []string, split data.
 }
 
 // openContainers opens a dataset whose images are stored in containers, such as CIFAR batches or
-// Parquet. It returns nil for any other dataset.
-func openContainers(ctx context.Context, dir string, o reading.Options) (*Root, error) {
+// Parquet. It returns nil for any other dataset. If part is not nil, the other files in dir are ignored.
+func openContainers(ctx context.Context, dir string, part *container.Part, o reading.Options) (*Root, error) {
 	given, common, err := reading.ReadDescription(filepath.Join(dir, naming.DescriptionFile))
 	train := given.Primary()
 	labels, trainLabels := cmp.Or(o.Labels, common.Labels, reading.Embedded), cmp.Or(cmp.Or(train, &reading.Source{}).Labels, reading.Embedded)
@@ -52,7 +52,7 @@ func openContainers(ctx context.Context, dir string, o reading.Options) (*Root, 
 	if root := index.load(ctx); root != nil {
 		return root, nil
 	}
-	r := &opener{Reader: dataset.NewReader(strings.TrimSuffix(dir, "/"), o)}
+	r := &opener{Reader: dataset.NewReader(strings.TrimSuffix(dir, "/"), o), part: part}
 	if r.Summary.FromFile = train != nil; train == nil {
 		r.Overrides = common
 	}
@@ -93,7 +93,7 @@ func openContainers(ctx context.Context, dir string, o reading.Options) (*Root, 
 			return root, nil
 		}
 		o.ForPackingOnly = false // the sample may not stand for all rows
-		return openContainers(ctx, dir, o)
+		return openContainers(ctx, dir, r.part, o)
 	}
 	if err != nil {
 		return nil, reading.LabelsError{Err: err}
@@ -108,8 +108,8 @@ func (r *opener) containerOptions(given reading.Description, settings reading.So
 	return container.Options{
 		LabelColumn: strings.Join(settings.LabelColumn, ","), ImageColumn: settings.ImageColumn, Ignore: r.Ignored,
 		LabelTitles: tables.LabelTitles(), NoLabels: settings.Labels != reading.Embedded, Unlabeled: true, KeepBlankClass: r.Options.Mode == reading.Legacy,
-		Unpacked: r.Options.Unpacked, Assign: r.newSplitAssigner(given),
 		PrefersRows: r.Options.ForPackingOnly && settings.Labels == reading.Embedded,
+		Unpacked: r.Options.Unpacked, Part: r.part, Assign: r.newSplitAssigner(given),
 	}
 }
 
@@ -152,6 +152,9 @@ func (r *opener) convertChoice(e *container.ChoiceError) error {
 // newSplitAssigner returns container.Options.Assign for the content of dataset.yaml.
 func (r *opener) newSplitAssigner(given reading.Description) func(file, name string) (data.Split, bool) {
 	return func(file, name string) (data.Split, bool) {
+		if r.part != nil {
+			return r.part.Split, true
+		}
 		if file = filetree.RelativePath(r.Dir, file); strings.HasPrefix(file+"/", r.Options.ValData+"/") {
 			return "", false
 		}
@@ -180,6 +183,7 @@ func (r *opener) describeContainers(given reading.Description, settings reading.
 		return d, err
 	}
 	r.countUnusedFiles()
+	r.Summary.Skipped = append(r.Summary.Skipped, c.MissingShards...)
 	for _, split := range naming.SplitNames() {
 		if c.Origins[split] == nil || split == data.Val && r.Options.ValData != "" {
 			continue

@@ -12,6 +12,7 @@ import (
 
 	"mp/data"
 	"mp/data/archive"
+	"mp/data/container"
 	"mp/data/layout/check"
 	"mp/data/layout/dataset"
 	"mp/data/layout/detect"
@@ -33,6 +34,7 @@ type opener struct {
 	*dataset.Reader
 	validation       *Root             // the dataset of embedded validation images; may be nil
 	validationSource *validationSource // how validation was opened
+	part             *container.Part   // the only containers to read; may be nil
 }
 
 // openFolder scans a folder, builds its description and applies that to the images. If the folder
@@ -162,8 +164,7 @@ func (r *opener) read(ctx context.Context, d reading.Description) (*Root, error)
 // locateSources adds the images that d names outside the dataset to the inventory.
 func (r *opener) locateSources(ctx context.Context, d reading.Description) (err error) {
 	val := d.Splits[data.Val]
-	embedsVal := val != nil && val != d.Primary() && val.Embedded == nil &&
-		(val.Labels == reading.Embedded || r.Summary.FromFile) && r.isEmbeddedSource(ctx, val.Images[0])
+	embedsVal := val != nil && val != d.Primary() && val.Embedded == nil && r.needsEmbedding(ctx, val)
 	for _, s := range d.Sources() {
 		if s.Embedded != nil || s == val && embedsVal {
 			continue
@@ -275,7 +276,8 @@ func (r *opener) applyChoices(ctx context.Context, d *reading.Description) error
 	} else if r.Options.ValData == reading.None {
 		return nil
 	}
-	if r.isEmbeddedSource(ctx, r.Options.ValData) {
+	hasOfficialLabels := train.Labels == reading.ByFolders && isBareImageNetValidation(r.Path(r.Options.ValData))
+	if hasOfficialLabels || r.isEmbeddedSource(ctx, r.Options.ValData) {
 		if d.Splits[data.Val] = (&reading.Source{Images: []string{r.Options.ValData}, Labels: reading.Embedded}); !reading.IsTable(train.Labels) {
 			d.Splits[data.Val].LabelColumn = overrides.LabelColumn
 		}

@@ -30,6 +30,14 @@ func (r *opener) isEmbeddedSource(ctx context.Context, name string) bool {
 	return err == nil && container.Exists(dir)
 }
 
+// needsEmbedding reports whether the validation images must be opened with embedValidation.
+func (r *opener) needsEmbedding(ctx context.Context, val *reading.Source) bool {
+	if val.Labels == reading.Embedded {
+		return isBareImageNetValidation(r.Path(val.Images[0])) || r.isEmbeddedSource(ctx, val.Images[0])
+	}
+	return r.Summary.FromFile && r.isEmbeddedSource(ctx, val.Images[0])
+}
+
 // embedValidation opens the images of val as a dataset, and adds its validation split, or else all
 // of it, to the inventory.
 func (r *opener) embedValidation(ctx context.Context, val, train *reading.Source) (err error) {

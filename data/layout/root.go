@@ -40,7 +40,15 @@ func Open(ctx context.Context, dir string, o reading.Options) (*Root, error) {
 		return nil, err
 	}
 	o.Choices = o.RelativeTo(dir)
-	if r, err := openContainers(ctx, dir, o); r != nil || err != nil {
+	if parts := findImageNetParts(dir); parts != nil {
+		return parts.open(ctx, o)
+	}
+	return openByRules(ctx, dir, o)
+}
+
+// openByRules implements Open for a dataset that has one layout.
+func openByRules(ctx context.Context, dir string, o reading.Options) (*Root, error) {
+	if r, err := openContainers(ctx, dir, nil, o); r != nil || err != nil {
 		return r, err
 	}
 	if IsArchive(dir) {

@@ -9,10 +9,16 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"mp/data/datatest"
+	"mp/data/layout"
+	"mp/data/layout/reading"
 )
 
+const defaultLayouts = 600
+
 var (
-	numLayouts = flag.Int("layouts", 600, "number of datasets to generate")
+	numLayouts = flag.Int("layouts", defaultLayouts, "number of datasets to generate")
 	firstSeed  = flag.Uint64("first", 0, "seed of the first dataset")
 	keepDir    = flag.String("keep", "", "folder in which to keep the minimized datasets that fail")
 	maxReports = flag.Int("reports", 10, "number of failures to minimize and report")
@@ -67,6 +73,29 @@ func TestRareLayouts(t *testing.T) {
 		if result, explanation := run(t, generate(seed, nil), scratch); result.isFailure() {
 			t.Errorf("seed %d: %s\n%s", seed, result, explanation)
 		}
+	}
+}
+
+func TestShardsWithoutAReadingOfferNoAnswer(t *testing.T) {
+	for want, names := range map[string]string{
+		"1.jpg twice":           "0.cls 0.jpg 1.cls 1.jpg 1.cls 1.jpg",
+		"3 labels for 2 images": "0.cls 0.jpg 0.png 1.cls 1.jpg 2.cls 2.png",
+	} {
+		t.Run(want, func(t *testing.T) {
+			var members []datatest.Member
+			for name := range strings.FieldsSeq(names) {
+				members = append(members, datatest.Member{Name: name, Content: name[:1]})
+			}
+			dir := t.TempDir()
+			datatest.WriteFile(t, dir, "train-0.tar", datatest.Tar(t, members...))
+
+			_, err := layout.Open(t.Context(), dir, reading.Options{})
+			layout.CompleteQuestion(t.Context(), dir, reading.Options{}, err)
+			datatest.WantError(t, err, want)
+			if offered := (command{path: dir}).suggestedBy(err.Error()); offered != nil {
+				t.Errorf("got the answers %q, want none", offered)
+			}
+		})
 	}
 }
 

@@ -28,6 +28,7 @@ const (
 	unexplained outcome = "NO NOTE"           // the truth, but an unused field is not reported
 	needless    outcome = "NEEDLESS QUESTION" // about an unambiguous dataset
 	deadEnd     outcome = "DEAD END"          // no suggestion recovers the truth
+	badAnswer   outcome = "BAD ANSWER"        // an offered answer does not open the dataset
 	unstable    outcome = "NOT RESUMABLE"     // the truth, but a resumed run would read something else
 )
 
@@ -67,12 +68,40 @@ func (d *dataset) check(ctx context.Context, dir string) (outcome, string) {
 	if result == asked && !d.mayAsk {
 		result = needless
 	}
-	if result == asked && len(d.samples)%4 == 0 { // only some, since each answer opens the dataset again
-		o, _ := first.parse(dir)
-		layout.CompleteQuestion(ctx, first.path, reading.Options{Choices: o}, err)
+	isSampled := len(d.samples)%4 == 0 || *numLayouts != defaultLayouts // each answer opens the dataset again
+	if result.isFailure() || result == asked && !isSampled {
+		return result, err.Error()
+	}
+
+	o, _ := first.parse(dir)
+	layout.CompleteQuestion(ctx, first.path, reading.Options{Choices: o}, err)
+	if failure := first.tryAnswers(ctx, dir, err); failure != nil {
+		return badAnswer, fmt.Sprintf("%v\n%v", err, failure)
+	}
+	if result == asked {
 		result = d.answerQuestions(ctx, dir, err)
 	}
 	return result, err.Error()
+}
+
+// tryAnswers adds each answer of a completed question to c, as it is printed, and returns the first error.
+func (c command) tryAnswers(ctx context.Context, dir string, err error) error {
+	question, ok := errors.AsType[*reading.AmbiguityError](err)
+	if !ok {
+		return nil
+	}
+
+	for _, a := range question.Alternatives {
+		suggested := c.suggestedBy("  " + a.String())
+		next := command{path: suggested[0].path, flags: suggested[len(suggested)-1].flags}
+		_, err := next.open(ctx, dir, reading.Options{})
+		_, asksAgain := errors.AsType[*reading.AmbiguityError](err)
+		mayAskAgain := strings.HasPrefix(a.Outcome, "not tried")
+		if err != nil && !(asksAgain && mayAskAgain) {
+			return fmt.Errorf("%s: %w", a, err)
+		}
+	}
+	return nil
 }
 
 // answerQuestions follows the suggestions of an error, and of the errors that follow, breadth first.

@@ -25,6 +25,7 @@ type knownDataset struct {
 	isRecent    bool   // the mode Legacy lacks this row
 
 	isMarkerRecent bool // the mode Legacy ignores the marker
+	isInParts      bool // the training or the validation images may be missing
 }
 
 // knownDatasets returns the known datasets in the order in which they are tried. The list in
@@ -40,7 +41,7 @@ test: {images: images, list: annotations/test.txt, image-column: 1}`},
 train: {images: ['HAM10000_images*', images], labels: 'HAM10000_metadata*', image-column: image_id, label-column: dx, group-column: lesion_id}`},
 		{name: "CUB-200-2011 or NABirds", description: `
 train: {images: images, labels: folders, list: train_test_split.txt, ids: images.txt, image-column: 1, split-column: 2, split-values: {1: train, 0: test}}`},
-		{name: "ImageNet from Kaggle", description: `
+		{name: "ImageNet from Kaggle", isInParts: true, description: `
 train: {images: ILSVRC/Data/CLS-LOC/train, labels: folders}
 val: {images: ILSVRC/Data/CLS-LOC/val, labels: LOC_val_solution.csv, image-column: ImageId, label-column: PredictionString, label-pattern: '^(\S+)'}
 test: {images: ILSVRC/Data/CLS-LOC/test, labels: none}`},
@@ -144,11 +145,14 @@ func (k knownDataset) matchLayout(g *detector) (bool, error) {
 	return false, nil
 }
 
-// describe returns the description of k in p, if its training images and one of its tables exist.
+// describe returns the description of k in p, if its training images and one of its tables exist, or one of its parts.
 func (k knownDataset) describe(r *dataset.Reader, p filetree.Node) (reading.Description, bool) {
 	d := k.parse()
 	d.Rebase(p.RelPath)
 	train := d.Splits[data.Train]
+	if k.isInParts && reflect.ValueOf(r.Overrides).IsZero() && keepOnlyPart(r, d) {
+		return d, true
+	}
 	if train == nil || !resolvePaths(r, train) {
 		return d, false
 	}
@@ -177,6 +181,18 @@ func (k knownDataset) describe(r *dataset.Reader, p filetree.Node) (reading.Desc
 		r.Summary.Notes = notes
 	}
 	return d, hasTable
+}
+
+// keepOnlyPart removes the missing splits from d if exactly one of training and validation has images, and reports whether it did.
+func keepOnlyPart(r *dataset.Reader, d reading.Description) bool {
+	hasTrain := resolvePaths(r, d.Splits[data.Train])
+	hasValImages := resolvePaths(r, &reading.Source{Images: d.Splits[data.Val].Images})
+	isOnlyVal := !hasTrain && resolvePaths(r, d.Splits[data.Val])
+	isOnlyTrain := hasTrain && !hasValImages && r.AppliesRevision(reading.ImageNetParts)
+	if isOnlyVal || isOnlyTrain {
+		maps.DeleteFunc(d.Splits, func(_ data.Split, s *reading.Source) bool { return !resolvePaths(r, s) })
+	}
+	return isOnlyVal || isOnlyTrain
 }
 
 // matchPattern is the rule that matches a dataset by its label pattern.

@@ -44,12 +44,19 @@ const MaxAlternatives = 16
 func (e *AmbiguityError) Unwrap() error { return data.ErrData }
 
 func (e *AmbiguityError) Error() string {
+	if len(e.Alternatives) == 0 {
+		return fmt.Sprintf("open dataset %s: %s;\nnone of the likely flags resolves this: correct the files, or describe the dataset in %s (see `mp help datasets`)",
+			plain.Escape(e.Dir), e.formatReasons(), naming.DescriptionFile)
+	}
 	return fmt.Sprintf("open dataset %s: %s; choose an interpretation:\n%sor describe the dataset in %s (see `mp help datasets`)",
 		plain.Escape(e.Dir), e.formatReasons(), e.formatAlternatives(Alternative.String), naming.DescriptionFile)
 }
 
 // WithoutFlags rewords e for a dataset to which flags do not apply, such as extra data.
 func (e *AmbiguityError) WithoutFlags() error {
+	if len(e.Alternatives) == 0 {
+		return LabelsError{e}
+	}
 	return LabelsError{data.Errorf("open dataset %s: %s; write one of these lines to %s in its folder:\n%s",
 		plain.Escape(e.Dir), e.formatReasons(), naming.DescriptionFile, strings.TrimSuffix(e.formatAlternatives(Alternative.yaml), "\n"))}
 }

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Revisions is a set of corrections to the way in which versions before release b4f0a12 read datasets.
+// Revisions is a set of corrections to the way in which earlier releases read datasets.
 // A job records those that applied to its dataset, and its run is always read without the others.
 type Revisions uint8
 
@@ -18,14 +18,16 @@ const (
 	Stratified
 	// LabelsFromOne adds no empty class 0 to numeric labels.
 	LabelsFromOne
+	// ImageNetParts uses both splits of ImageNet if they are stored in different ways, and unpacks neither.
+	ImageNetParts
 
 	// DefaultRevisions apply without any flag.
-	DefaultRevisions = Stratified | LabelsFromOne
+	DefaultRevisions = Stratified | LabelsFromOne | ImageNetParts
 	AllRevisions     = NamedTable | ReservedTest | DefaultRevisions
 )
 
 // revisionNames are stored in jobs. They are in the order of the bits.
-const revisionNames = "named-table reserved-test stratified labels-from-one"
+const revisionNames = "named-table reserved-test stratified labels-from-one imagenet-parts"
 
 // String returns the form in which a job records r.
 func (r Revisions) String() string {
