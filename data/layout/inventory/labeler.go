@@ -121,7 +121,7 @@ func NewLabeler(r *dataset.Reader, d reading.Description) (*Labeler, error) {
 
 // ImageMask returns, for each image, whether it is in the folders of one of sources.
 func (m *Labeler) ImageMask(sources ...*reading.Source) []bool {
-	in := make([]bool, len(m.Assignments))
+	in := make([]bool, len(m.Finder.Images))
 	for _, s := range sources {
 		for _, p := range m.Nodes[s] {
 			for i := range p.Total {
