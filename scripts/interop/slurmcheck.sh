@@ -173,7 +173,7 @@ for i in range(24):
     with open(f"large/class{i % 2}/{i}.png", "wb") as file:
         file.write(b"\x89PNG\r\n\x1a\n" + chunk(b"IHDR", struct.pack(">IIBBBBB", 240, 200, 8, 2, 0, 0, 0)) + chunk(b"IDAT", zlib.compress(rows)) + chunk(b"IEND", b""))
 PY
-job=(large "${options[@]}" --image-size 160 --cpu --batch-size 8 --epochs 1)
+job=(large "${options[@]}" --image-size 160 --store whole --cpu --batch-size 8 --epochs 1)
 g=$(sbatch --parsable --cpus-per-task=1 "$scripts/cluster.sh" "${job[@]}")
 until_ "cluster.sh completes with --image-size 160" 300 is "$g" COMPLETED
 mp train "${job[@]}" --runs alone-large --http none --quiet >/dev/null
