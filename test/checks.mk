@@ -72,9 +72,9 @@ layouts: libs ## dataset detection on 20,000 generated layouts, five minutes (LA
 	go test -count=1 -timeout 0 -v ./test/layouts -first $(SEED)00000 -layouts $(LAYOUTS)
 
 # Each SEED selects other sequences. They wait for timeouts half of the time, so two run per core.
-SEQUENCES ?= 2000
-sequences: gpu-pretend ## 2,000 random sequences of cluster commands and faults against a model, three hours (SEQUENCES=, SEED=)
-	go test -count=1 -timeout 0 -parallel $$((2 * $$(nproc))) ./test/sequences -run 'TestSequences|TestStorageFaults' -seed $(SEED)00000 -seeds $$((($(SEQUENCES) + 1) / 2)) -shrink
+SEQUENCES ?= 3000
+sequences: gpu-pretend ## 3,000 random sequences of cluster commands and faults against a model, four hours (SEQUENCES=, SEED=)
+	go test -count=1 -timeout 0 -parallel $$((2 * $$(nproc))) ./test/sequences -run 'TestSequences|TestStorageFaults|TestDeliveries' -seed $(SEED)00000 -seeds $$((($(SEQUENCES) + 2) / 3)) -shrink
 
 TLS ?= off
 drills: all ## every fault of mp drill, 30 minutes; some need root (TLS=on)

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -37,11 +38,18 @@ func newBucket(t *testing.T) *bucket {
 	}
 	s3 := storetest.DecodeChunked(t, gofakes3.New(b.objects).Server())
 	b.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method == http.MethodPut && b.decide(r.URL.Path, false) != 0 {
-			w.WriteHeader(http.StatusInsufficientStorage)
-			return
+		var failure syscall.Errno
+		if r.Method == http.MethodPut {
+			failure = b.decide(r.URL.Path, false)
 		}
-		s3.ServeHTTP(w, r)
+		switch failure {
+		case 0:
+			s3.ServeHTTP(w, r)
+		case syscall.EACCES:
+			w.WriteHeader(http.StatusForbidden)
+		default:
+			w.WriteHeader(http.StatusInsufficientStorage)
+		}
 	}))
 	t.Cleanup(b.Close)
 	return b

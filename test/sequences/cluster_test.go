@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -27,6 +28,7 @@ type cluster struct {
 	nodes, spare    []*node             // the members, and those that can be added
 	peers           []string            // the last --peers
 	bucket          *bucket             // nil: no copies
+	tracker         *tracker            // nil: no MLflow
 	faulty          map[target]bool     // the kinds of process whose disks fail in this sequence
 	withoutLibtorch []string            // see stubLibtorch
 	leader          *client.Client      // for polling, which is too frequent for commands
@@ -57,15 +59,22 @@ func (c *cluster) callLeader(call func(context.Context, grpc.ClientConnInterface
 	return c.leader.Do(ctx, call)
 }
 
-// listJobs returns the jobs by ID.
+// listJobs returns the jobs by ID, including archived ones, but without attacks and fillers.
 func (c *cluster) listJobs() (map[string]server.JobInfo, error) {
 	jobs := map[string]server.JobInfo{}
 	err := c.callLeader(func(ctx context.Context, conn grpc.ClientConnInterface) error {
-		list, err := mppb.NewClusterClient(conn).Jobs(ctx, &mppb.JobsRequest{})
-		for _, j := range list.GetJobs() {
-			jobs[j.Id] = server.NewJobInfo(j)
+		for page := uint64(0); ; {
+			list, err := mppb.NewClusterClient(conn).Jobs(ctx, &mppb.JobsRequest{Page: page})
+			for _, j := range list.GetJobs() {
+				if j.Kind == "" && !strings.HasPrefix(j.Directory, fillerPrefix) {
+					jobs[j.Id] = server.NewJobInfo(j)
+				}
+			}
+			page = list.GetNextPage()
+			if page == 0 {
+				return err
+			}
 		}
-		return err
 	})
 	return jobs, err
 }
@@ -77,7 +86,10 @@ func (c *cluster) startProcess(config process.Config, d *disk) (*process.Process
 		config.Log = c.path(config.Name + ".log")
 	}
 	config.ExtraEnv = append(config.ExtraEnv, quietRuntime...)
-	if computes := config.Args[0] == "worker" || config.Args[0] == "train"; !computes {
+	if config.Args[0] == "verify" { // its replays must be on d
+		config.ExtraEnv = append(config.ExtraEnv, "TMPDIR="+c.dir)
+	}
+	if computes := slices.Contains([]string{"worker", "train", "verify"}, config.Args[0]); !computes {
 		config.ExtraEnv = append(config.ExtraEnv, c.withoutLibtorch...)
 	}
 	if d != nil {
@@ -188,12 +200,14 @@ func (c *cluster) processes() (all []*process.Process) {
 			all = append(all, n.Process)
 		}
 	}
-	for _, w := range c.workers {
-		if w != nil {
-			all = append(all, w.Process)
-		}
+	for _, w := range c.runningWorkers() {
+		all = append(all, w.Process)
 	}
 	return all
+}
+
+func (c *cluster) runningWorkers() []*worker {
+	return slices.DeleteFunc(slices.Clone(c.workers[:]), func(w *worker) bool { return w == nil })
 }
 
 // checkProcesses returns an error if a process has exited unexpectedly.

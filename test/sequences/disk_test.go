@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -22,13 +23,17 @@ import (
 // faultyDiskEnv makes a child install the filter, and send its listener through file descriptor 3.
 const faultyDiskEnv = "SEQUENCES_TEST_FAULTY_DISK"
 
-// faultKind is the way in which a disk fails.
+// faultKind is the way in which a disk or a server fails.
 type faultKind string
 
 const (
 	diskFull   faultKind = "is full"
 	writeFails faultKind = "fails to write"
 	fsyncFails faultKind = "fails to fsync"
+
+	accessDenied faultKind = "denies access"
+	unavailable  faultKind = "is unavailable"
+	replyLost    faultKind = "loses its replies"
 )
 
 // diskFault describes which calls of a process fail.
@@ -41,8 +46,28 @@ type diskFault struct {
 
 // disk is the storage of one process, across its restarts. It is safe for concurrent use.
 type disk struct {
-	mu    sync.Mutex
-	fault diskFault
+	mu           sync.Mutex
+	fault        diskFault
+	syncTime     time.Duration // added to each fsync
+	stalledUntil time.Time     // no fsync ends earlier
+}
+
+func (d *disk) slowDown(syncTime time.Duration) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.syncTime = syncTime
+}
+
+func (d *disk) stallFor(duration time.Duration) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.stalledUntil = time.Now().Add(duration)
+}
+
+func (d *disk) syncDelay() time.Duration {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return max(d.syncTime, time.Until(d.stalledUntil))
 }
 
 func (d *disk) set(f diskFault) {
@@ -75,8 +100,11 @@ func (d *disk) decide(path string, isSync bool) syscall.Errno {
 	case f.count > 1:
 		d.fault.count--
 	}
-	if f.kind == diskFull {
+	switch f.kind {
+	case diskFull:
 		return syscall.ENOSPC
+	case accessDenied:
+		return syscall.EACCES
 	}
 	return syscall.EIO
 }
@@ -150,6 +178,8 @@ type (
 // serve answers a process's calls until it and its children have exited.
 func (d *disk) serve(listener int, root string) {
 	defer unix.Close(listener)
+	var delayed sync.WaitGroup
+	defer delayed.Wait()
 	for {
 		waiting := []unix.PollFd{{Fd: int32(listener), Events: unix.POLLIN}}
 		if _, err := unix.Poll(waiting, -1); err != nil {
@@ -163,13 +193,22 @@ func (d *disk) serve(listener int, root string) {
 			continue // a signal interrupted the call, which is then repeated
 		}
 		reply := response{id: n.id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
+		send := func() { ioctl(listener, unix.SECCOMP_IOCTL_NOTIF_SEND, unsafe.Pointer(&reply)) }
 		target, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/%d", n.thread, n.args[0]))
 		if name, isOnDisk := strings.CutPrefix(target, root); isOnDisk && n.args[0] > 2 {
-			if errno := d.decide(name, n.call == unix.SYS_FSYNC || n.call == unix.SYS_FDATASYNC); errno != 0 {
+			isSync := n.call == unix.SYS_FSYNC || n.call == unix.SYS_FDATASYNC
+			if errno := d.decide(name, isSync); errno != 0 {
 				reply = response{id: n.id, errno: -int32(errno)}
 			}
+			if delay := d.syncDelay(); isSync && delay > 0 {
+				delayed.Go(func() {
+					time.Sleep(delay)
+					send()
+				})
+				continue
+			}
 		}
-		ioctl(listener, unix.SECCOMP_IOCTL_NOTIF_SEND, unsafe.Pointer(&reply))
+		send()
 	}
 }
 

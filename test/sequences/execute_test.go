@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 )
 
 // execution is a sequence in progress: the real cluster, and the model of what it must contain.
@@ -13,11 +14,12 @@ type execution struct {
 	oracle           *oracle
 	hasStorageFaults bool // the coordinators' files may change and their jobs go back
 
-	jobs     map[int]modelJob            // those in the cluster, by the number of their submission
-	backups  map[string]map[int]modelJob // jobs by backup file
-	userRuns map[string]userRun          // by directory name
-	replays  []func() error              // run once the cluster has stopped, which would slow them down
-	guard    fileGuard
+	jobs       map[int]modelJob            // those in the cluster, by the number of their submission
+	backups    map[string]map[int]modelJob // jobs by backup file
+	userRuns   map[string]userRun          // by directory name
+	replays    []func() error              // run once the cluster has stopped, which would slow them down
+	replayDisk *disk                       // nil: it is not slow
+	guard      fileGuard
 }
 
 // modelJob is the expected state of a job.
@@ -26,6 +28,7 @@ type modelJob struct {
 	id, directory string
 	damaged       map[string]*damageRecord // by path in the run
 	pictures      int                      // that addPictures wrote
+	results       []modelResult            // oldest first
 	options       options
 	firstStep     int  // of the checkpoint that it resumes
 	canceled      bool // a cancel was requested; the job may have finished first
@@ -104,6 +107,21 @@ func (x *execution) apply(op operation) error {
 		return x.shutDown()
 	case tryBackup:
 		return x.tryBackup(op)
+	case startOutage:
+		return x.startOutage(op)
+	case awaitDeliveries:
+		return x.awaitDeliveries()
+	case restartLeader:
+		return x.restartLeader(op)
+	case archiveJobs:
+		return x.archiveJobs()
+	case slowDisks:
+		x.slowDisks(op.target, op.delay)
+		return nil
+	case idle:
+		x.logf("sleep %.0f", op.delay.Seconds())
+		time.Sleep(op.delay)
+		return nil
 	case addWorker, killWorker, replaceWorker, corruptCache, damageScratch:
 		return x.applyToWorker(op)
 	}
@@ -120,7 +138,13 @@ func (x *execution) apply(op operation) error {
 		return x.resumeCopy(j)
 	case addPictures:
 		return x.addPictures(j)
-	case awaitSave, awaitPause, awaitEnd:
+	case attackJob:
+		return x.attack(j)
+	case withdrawResult:
+		return x.withdraw(j)
+	case preemptWorkers:
+		return x.preemptWorkers(j, op)
+	case awaitSave, awaitNextSave, awaitPause, awaitEnd:
 		return x.await(j, op.action)
 	case removeJob:
 		return x.remove(j)

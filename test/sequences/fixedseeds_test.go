@@ -107,6 +107,9 @@ func TestFixedSeedsHaveEverySituation(t *testing.T) {
 	t.Run("storage", func(t *testing.T) {
 		checkSituations(t, fixedStorageSeeds, slices.Sorted(maps.Keys(storageSituations)), storageSituationsOf)
 	})
+	t.Run("deliveries", func(t *testing.T) {
+		checkSituations(t, fixedDeliverySeeds, slices.Sorted(maps.Keys(deliverySituations)), deliverySituationsOf)
+	})
 }
 
 func checkSituations(t *testing.T, seeds []uint64, names []string, situationsOf func(seed uint64) map[string]bool) {

@@ -26,7 +26,7 @@ const maxNodes = 5
 
 // node is a coordinator.
 type node struct {
-	*process.Process // nil before its first start
+	*process.Process // nil before its first start, and during an outage
 	disk
 	id            string
 	address, nats string // reserved, so that they stay the same after a restart
@@ -74,6 +74,9 @@ func (c *cluster) startCoordinators(nodes ...*node) error {
 		}
 		if c.bucket != nil {
 			args = append(args, "--checkpoints="+bucketURL)
+		}
+		if c.tracker != nil {
+			args = append(args, "--mlflow="+c.tracker.URL)
 		}
 		p, err := c.startProcess(process.Config{Name: "coordinator-" + n.id, Args: args, ExtraEnv: c.bucket.environ()}, c.diskOf(onLeader, &n.disk))
 		if err != nil {

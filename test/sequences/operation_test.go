@@ -1,10 +1,13 @@
 package sequences
 
+import "time"
+
 // sequence is a test case.
 type sequence struct {
 	gpu          bool // the workers use simulated GPUs
-	coordinators int  // at the start of a sequence with storage faults; 0 for the other kind, which has one
+	coordinators int  // at the start of a sequence with storage faults or deliveries; 0 for the other kind, which has one
 	copies       bool // the coordinators copy runs to a bucket
+	tracking     bool // they log runs to MLflow
 	operations   []operation
 }
 
@@ -49,6 +52,18 @@ const (
 	resumeCopy    action = "resume from the bucket"
 	tryBackup     action = "back up and restore elsewhere"
 	addPictures   action = "add the pictures of a long run"
+
+	// Only sequences of deliveries have these.
+	startOutage     action = "start an outage"
+	awaitDeliveries action = "wait for the deliveries"
+	restartLeader   action = "restart the leader"
+	attackJob       action = "attack"
+	withdrawResult  action = "withdraw a result"
+	archiveJobs     action = "archive the jobs"
+	idle            action = "let time pass"
+	slowDisks       action = "slow down disks"
+	awaitNextSave   action = "wait for another checkpoint"
+	preemptWorkers  action = "preempt all workers"
 )
 
 // target selects the processes or places of an operation.
@@ -63,6 +78,8 @@ const (
 	onCoordinators
 	scattered // another file on each coordinator
 	everywhere
+	onTracker
+	onReplay // the processes of mp verify
 )
 
 // operation is a step of a sequence. It is skipped if its job, directory, backup or worker does not exist, so that any subsequence can run.
@@ -89,11 +106,26 @@ type operation struct {
 	files   string // a regular expression for the files to damage
 	choice  int    // selects one of them
 	settled bool   // the job has finished
+
+	delay  time.Duration // of a slow disk, or the time to let pass
+	notice time.Duration // within which preempted workers must exit; 0: -patience
+}
+
+// affectsDisk reports whether the operation makes the disk of its target slow or faulty.
+func (op operation) affectsDisk() bool {
+	switch op.action {
+	case addMembers, startOutage:
+		return op.fault.kind == diskFull
+	case failDisk, slowDisks:
+		return true
+	}
+	return op.action == preemptWorkers && op.delay > 0
 }
 
 // options determine the weights of a run, together with the device.
 type options struct {
 	dataset     string // one of datasets
+	length      runLength
 	adversarial bool
 	earlyBest   bool // the first epoch stays the best
 	extensions  int  // how often the finished run was resumed for one more epoch
@@ -110,7 +142,20 @@ const baseEpochs = 4
 
 const stepsPerEpoch = 3
 
-func (o options) epochs() int { return baseEpochs + o.extensions }
+// runLength decides which checkpoints a run saves.
+type runLength int
+
+const (
+	shortRun   runLength = iota // one after every epoch
+	longRun                     // also one whenever the disk is idle
+	endlessRun                  // its budget of bytes allows one after every other epoch; it must be cancelled
+)
+
+func (l runLength) epochs() int {
+	return [...]int{shortRun: baseEpochs, longRun: 12, endlessRun: 100_000}[l]
+}
+
+func (o options) epochs() int { return o.length.epochs() + o.extensions }
 
 func (o options) extended() options {
 	o.extensions++

@@ -55,9 +55,19 @@ func (o *oracle) dataset(name string) string { return filepath.Join(o.dir, name)
 
 // settings lists the job options of a run that starts from scratch, without the dataset. None is left to the coordinator or the machine.
 func (o *oracle) settings(opts options, gpu bool) [][2]string {
+	model := filepath.Join(o.dir, modelFile)
+	if opts.length == endlessRun { // with AdamW, its checkpoints are just too large to save all
+		model = "resnet20"
+	}
 	all := [][2]string{
-		{"model", filepath.Join(o.dir, modelFile)}, {"image-size", "16"}, {"batch-size", "4"}, {"epochs", fmt.Sprint(baseEpochs)}, {"warmup", "0"},
+		{"model", model}, {"image-size", "16"}, {"batch-size", "4"}, {"epochs", fmt.Sprint(opts.length.epochs())}, {"warmup", "0"},
 		{"shards", "2"}, {"threads", "1"}, {"precision", "fp32"}, {"channels-last", "true"}, {"pictures", "false"},
+	}
+	switch opts.length {
+	case longRun:
+		all = append(all, [2]string{"checkpoint-interval", "1ms"})
+	case endlessRun:
+		all = append(all, [][2]string{{"optimizer", "adamw"}, {"lr", "0.0001"}, {"print-freq", "1"}}...)
 	}
 	if !gpu {
 		all = append(all, [2]string{"device", "cpu"})

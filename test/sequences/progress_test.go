@@ -26,8 +26,13 @@ func (x *execution) await(j modelJob, until action) error {
 	var info server.JobInfo
 	var listedAt time.Time
 	start := time.Now()
+	savedBefore := 0
+	if until == awaitNextSave {
+		savedBefore = x.findSavedUpdate(j)
+	}
+	awaitsCheckpoint := until == awaitSave || until == awaitNextSave
 	reached := func() bool {
-		hasCheckpoint := until == awaitSave && slices.ContainsFunc(x.nodes, func(n *node) bool { return savedUpdate(n.runs.path(j.directory)) > 0 })
+		hasCheckpoint := awaitsCheckpoint && x.findSavedUpdate(j) > savedBefore
 		return info.Ended != nil || hasCheckpoint || until == awaitPause && info.State == "paused"
 	}
 	err := x.poll(j.id, func() (bool, error) {
@@ -44,6 +49,14 @@ func (x *execution) await(j modelJob, until action) error {
 		return fmt.Errorf("%w\n%s is %s at update %d; reason: %q; waiting: %q", err, j.id, info.State, info.Update, info.Reason, info.Waiting)
 	}
 	return nil
+}
+
+// findSavedUpdate returns the update of a job's latest checkpoint on any coordinator.
+func (c *cluster) findSavedUpdate(j modelJob) (update int) {
+	for _, n := range c.nodes {
+		update = max(update, savedUpdate(n.runs.path(j.directory)))
+	}
+	return update
 }
 
 // applyRemedy resumes a paused job and the paused jobs that it waits for, and starts a worker if it waits for one and none is running.

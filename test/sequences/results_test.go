@@ -49,6 +49,9 @@ func (x *execution) checkWeights(name string, opts options, weights, optimizer s
 
 // verify fetches a finished job, compares its checkpoint with its result, and queues its replay.
 func (x *execution) verify(j modelJob) error {
+	if j.options.length == endlessRun {
+		return x.verifyCanceled(j)
+	}
 	listed, err := x.listJobs()
 	if err != nil || !isTrained(listed[j.id]) || j.filesLost {
 		return err
@@ -74,13 +77,33 @@ func (x *execution) verify(j modelJob) error {
 	return nil
 }
 
+// verifyCanceled fetches a cancelled job that has a checkpoint, and queues its replay.
+func (x *execution) verifyCanceled(j modelJob) error {
+	step := x.findSavedUpdate(j)
+	if step == 0 {
+		return nil
+	}
+	dir := x.path("verified", j.id)
+	x.replays = append(x.replays, func() error { return x.replay(j, dir, "", step) })
+	_, err := x.fetchStored(j, dir, diskFault{})
+	return err
+}
+
+func (x *execution) runVerify(dir string) commandResult {
+	args := []string{"verify", dir, "--all", x.oneWorkerFlag(), "--json"}
+	if x.replayDisk != nil {
+		return x.runChild(x.replayDisk, args...)
+	}
+	return x.runOnDevice(args...)
+}
+
 // replay runs mp verify on a fetched run, whose last checkpoint has these weights and this step.
 func (x *execution) replay(j modelJob, dir, weights string, step int) error {
-	replayKey := describeReplay(j, dir, weights)
+	replayKey := fmt.Sprint(describeReplay(j, dir, weights), x.replayDisk != nil)
 	if _, hasPassed := x.oracle.verified.Load(replayKey); hasPassed && x.hasStorageFaults {
 		return nil
 	}
-	output := x.runOnDevice("verify", dir, "--all", x.oneWorkerFlag(), "--json")
+	output := x.runVerify(dir)
 	if step == j.firstStep { // it resumed a run that was paused before its last validation, so there is no step to replay
 		return output.expectCode(exitcode.BadInput)
 	}

@@ -63,6 +63,8 @@ func TestSequences(t *testing.T) {
 
 func TestStorageFaults(t *testing.T) { runSeeds(t, fixedStorageSeeds, drawStorageSequence) }
 
+func TestDeliveries(t *testing.T) { runSeeds(t, fixedDeliverySeeds, drawDeliverySequence) }
+
 // runSeeds runs the sequences of the seeds that the flags select, or else of the fixed ones.
 func runSeeds(t *testing.T, fixed []uint64, draw func(seed uint64) sequence) {
 	name := t.Name()
@@ -114,8 +116,11 @@ func runSequence(t *testing.T, o *oracle, s sequence) (failure string) {
 	if s.copies {
 		c.bucket = newBucket(t)
 	}
+	if s.tracking {
+		c.tracker = newTracker(t)
+	}
 	for _, op := range s.operations {
-		if op.action == failDisk || op.action == addMembers && op.fault.kind != "" {
+		if op.affectsDisk() {
 			c.faulty[op.target] = true
 		}
 	}
@@ -152,6 +157,9 @@ func runSequence(t *testing.T, o *oracle, s sequence) (failure string) {
 // shrink removes each operation in turn, the last one first, and keeps the removal if the sequence still fails.
 func shrink(s sequence, fails func(sequence) bool) {
 	for i := len(s.operations) - 1; i >= 0; i-- {
+		if cancelsEndlessRun := s.operations[i].action == cancelJob && countActions(s.operations, awaitNextSave) > 0; cancelsEndlessRun {
+			continue
+		}
 		shorter := s
 		if shorter.operations = slices.Delete(slices.Clone(s.operations), i, i+1); fails(shorter) {
 			s = shorter

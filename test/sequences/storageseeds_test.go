@@ -7,8 +7,11 @@ import (
 // fixedStorageSeeds are the seeds of TestStorageFaults that CI runs. Together they cover storageSituations.
 var fixedStorageSeeds = []uint64{2738, 55745, 38699, 9916, 6138}
 
-// storageSituations have each lost results or stalled a cluster. A function gets a sequence, split before one of its operations.
-var storageSituations = map[string]func(s sequence, before, rest []operation) bool{
+// situationTable has predicates by name. Each gets a sequence, split before one of its operations.
+type situationTable map[string]func(s sequence, before, rest []operation) bool
+
+// storageSituations have each lost results or stalled a cluster.
+var storageSituations = situationTable{
 	"a failed write of the only best checkpoint": func(_ sequence, before, rest []operation) bool {
 		f := rest[0].fault
 		failsOnce := f.scope == "/.mp-uploads" && f.skip == 0 && f.count == 1
@@ -50,9 +53,13 @@ func countActions(operations []operation, a action) int {
 }
 
 func storageSituationsOf(seed uint64) map[string]bool {
-	s, found := drawStorageSequence(seed), map[string]bool{}
+	return storageSituations.findIn(drawStorageSequence(seed))
+}
+
+func (table situationTable) findIn(s sequence) map[string]bool {
+	found := map[string]bool{}
 	for i := range s.operations {
-		for name, matches := range storageSituations {
+		for name, matches := range table {
 			if matches(s, s.operations[:i], s.operations[i:]) {
 				found[name] = true
 			}
