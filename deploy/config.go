@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"sigs.k8s.io/kustomize/api/types"
+	kyaml "sigs.k8s.io/kustomize/kyaml/yaml"
 )
 
 // Kustomize overlays select the environment in which a cluster runs.
@@ -140,6 +141,8 @@ func (c Config) Validate() error {
 		return invalid("--image is required: specify an image built from deploy/Dockerfile")
 	case !imageRef.MatchString(c.Image):
 		return invalid("invalid image %q: want NAME[:TAG][@sha256:DIGEST]", c.Image)
+	case !isYAMLString(c.Image): // Kustomize does not quote it
+		return invalid("invalid image %q: YAML does not read it as text, so add a registry or a tag", c.Image)
 	case c.Coordinators != 1 && c.Coordinators != 3 && c.Coordinators != 5:
 		return invalid("--coordinators %d: use 1, 3 or 5; an even number adds no fault tolerance", c.Coordinators)
 	case c.Workers < 1 || c.Workers > maxWorkers:
@@ -194,6 +197,10 @@ func checkJobKey(key string) error {
 		return fmt.Errorf("%w: invalid --job-key %q: use up to %d lowercase letters, digits and hyphens", ErrConfig, key, maxJobKeyLength)
 	}
 	return nil
+}
+
+func isYAMLString(text string) bool {
+	return kyaml.NewScalarRNode(text).YNode().ShortTag() == kyaml.NodeTagString
 }
 
 // DeriveVersion returns the Version for an image: as much of its tag as is valid in a label.

@@ -99,6 +99,7 @@ func checkManifestNames(t *testing.T, c Config, manifest string) {
 
 func TestInputsThatTheAPIServerRejectsAreRefused(t *testing.T) {
 	for name, change := range map[string]func(*Config){
+		"a number as image":   func(c *Config) { c.Image = "123" },
 		"port 0":              func(c *Config) { c.Endpoint = "http://s3:0" },
 		"port 65536":          func(c *Config) { c.MLflow = "http://mlflow:65536" },
 		"a path in Latin-1":   func(c *Config) { c.Data = "/srv/gr\xf6\xdfe" },

@@ -47,9 +47,11 @@ func (c Config) addMultiGPUPods(settings, assembled *types.Kustomization) error 
 		})
 	}
 	appendTo := func(kind, name, path string, values []object) {
+		var operations []object
 		for _, v := range values {
-			addOperations(assembled, selectResource(kind, name), setField(path+"/-", v))
+			operations = append(operations, setField(path+"/-", v))
 		}
+		addOperations(assembled, selectResource(kind, name), operations...)
 	}
 	appendTo("NetworkPolicy", "mp-worker", "/spec/ingress/0/ports", ring)
 	appendTo("NetworkPolicy", "mp-worker", "/spec/egress/0/ports", ring)

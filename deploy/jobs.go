@@ -47,7 +47,7 @@ func (c Config) addStatusJob(k *types.Kustomization) error {
 	addComponent(k, "submit")
 	if len(c.Job) == 0 {
 		container := object{
-			"name": "submit", "args": []string{"watch", "--job-key=" + key, "--history=100"},
+			"name": "submit", "args": []string{"watch", "--job-key=" + key, "--history=100", "--wait-for-copy"},
 			"volumeMounts": []object{{"mountPath": DataMount, "$patch": "delete"}, {"mountPath": "/etc/mp", "$patch": "delete"}},
 		}
 		volumes := []object{{"name": "data", "$patch": "delete"}, {"name": "job", "$patch": "delete"}}

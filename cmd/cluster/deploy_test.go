@@ -206,6 +206,9 @@ func (s workloadSpec) checkContainers(t *testing.T, source string, seen map[stri
 				t.Errorf("%s: termination grace period is %d s, want at least %s", source, s.Template.Spec.Grace, process.StopGrace)
 			}
 		case "submit":
+			if !command.Flags().Changed("wait-for-copy") {
+				t.Errorf("%s fails if the copy of a trained job is late", source)
+			}
 			want := map[string]string{
 				strconv.Itoa(exitcode.Failed): "FailJob", strconv.Itoa(exitcode.BadInput): "FailJob", strconv.Itoa(exitcode.Drained): "Ignore",
 			}

@@ -35,7 +35,7 @@ func TestExistingObjectsAreRespected(t *testing.T) {
 	checkScaling(user, "mp deploy job", "installed")
 
 	for _, s := range []*userShell{user, admin} {
-		wantOutput(t, s.run("! "+render+" --gpus 1"+apply), "image mp:1 instead of mp:2", "statefulsets ... all jobs share this object")
+		wantOutput(t, s.run("! "+render+" --gpus 1"+apply), "image mp:1 instead of mp:2", "statefulsets.apps ... all jobs share this object")
 	}
 	wantOutput(t, admin.run("kubectl -n mp get statefulset mp-coordinator -o jsonpath='{..image} {..env[*].value}'"), "mp:2 ...s3://bucket")
 	wantOutput(t, admin.run("kubectl get namespace mp --show-labels"), "enforce=baseline")

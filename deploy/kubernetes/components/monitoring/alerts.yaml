@@ -94,3 +94,10 @@ spec:
           annotations:
             summary: A worker in {{ $labels.namespace }} gets no jobs because its disk fails
             description: mp jobs names the worker and the cause. It returns automatically once it can write again.
+        - alert: MPDeliveriesFailing
+          expr: max by (namespace, target) (mp_failing_deliveries{target!="checkpoints"}) > 0
+          for: 15m
+          labels: {severity: warning}
+          annotations:
+            summary: Runs in {{ $labels.namespace }} cannot be delivered to {{ $labels.target }}
+            description: mp jobs names the runs and the error. The leader keeps retrying.

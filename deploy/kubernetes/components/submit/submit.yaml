@@ -50,6 +50,7 @@ spec:
             - submit
             - --job=/etc/mp/job.yaml
             - --watch
+            - --wait-for-copy # an outage of --checkpoints must not fail this Job
             - --release-workers
           env:
             - name: MP_WAIT
