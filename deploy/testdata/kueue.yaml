@@ -787,6 +787,16 @@ spec:
       for: 1m
       labels:
         severity: warning
+    - alert: MPDeliveriesFailing
+      annotations:
+        description: mp jobs names the runs and the error. The leader keeps retrying.
+        summary: Runs in {{ $labels.namespace }} cannot be delivered to {{ $labels.target
+          }}
+      expr: max by (namespace, target) (mp_failing_deliveries{target!="checkpoints"})
+        > 0
+      for: 15m
+      labels:
+        severity: warning
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -863,6 +873,7 @@ spec:
         - submit
         - --job=/etc/mp/job.yaml
         - --watch
+        - --wait-for-copy
         - --release-workers
         - --upload=false
         - /data

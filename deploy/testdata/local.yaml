@@ -866,6 +866,7 @@ spec:
         - submit
         - --job=/etc/mp/job.yaml
         - --watch
+        - --wait-for-copy
         - --release-workers
         - --upload=false
         - /data
