@@ -43,9 +43,15 @@ type controlPlane struct {
 // finishes. There is no scheduler.
 func startControlPlane(t *testing.T, bin string) *controlPlane {
 	t.Helper()
+	requireEnv(t, "MP") // see TestMain
 	p := &controlPlane{}
 	dir := t.TempDir()
-	store, peers, api := freePort(t), freePort(t), freePort(t)
+	// The tests have their own network namespace, in which no outgoing connection gets these ports.
+	const (
+		store = "127.0.0.1:2379"
+		peers = "127.0.0.1:2380"
+		api   = "127.0.0.1:6443"
+	)
 	key := filepath.Join(dir, "accounts.key")
 	writeKey(t, key)
 	writeFile(t, filepath.Join(dir, "tokens.csv"), "test,admin,1,system:masters\nfirst,first,2,mp-users\nsecond,second,3,mp-users\n")
@@ -129,16 +135,6 @@ func (p *controlPlane) applyOne(ctx context.Context, o *unstructured.Unstructure
 	options := metav1.ApplyOptions{FieldManager: "test", Force: true}
 	_, err = p.dynamic.Resource(m.Resource).Namespace(o.GetNamespace()).Apply(ctx, o.GetName(), o, options)
 	return err
-}
-
-func freePort(t *testing.T) string {
-	t.Helper()
-	f, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close()
-	return f.Addr().String()
 }
 
 func writeFile(t *testing.T, path, text string) {
