@@ -152,10 +152,10 @@ func (s *Session) findTrainingSet(ctx context.Context, n Network, spec job.Spec)
 		root, _ = s.OpenRoot(ctx, dir, recordedOptions(spec)) // the dataset may have been removed
 	}
 	if root != nil {
-		t.Files = root.Sources(data.Train)
+		t.Files, _ = root.List(data.Train) // an absent split has no images
 	}
 	// The newest pack may be that of another fold or --val-split.
-	if t.Pack != nil && t.Files != nil && !t.Pack.HasEntriesOf(root) {
+	if t.Pack != nil && t.Files.Len > 0 && !t.Pack.HasEntriesOf(root) {
 		t.Pack = nil
 	}
 	return t
@@ -169,6 +169,25 @@ func (s *Session) checkDuplicates(ctx context.Context) error {
 		s.warn("the run validated on these test images, so they have selected its best checkpoint; train with --val-split 10%% to keep them apart")
 	}
 	return s.warnOfTrainedImages(ctx, s.Images, "evaluated")
+}
+
+// warnOfEditedImages warns if validation images of the first network's run now have other contents.
+func (s *Session) warnOfEditedImages() {
+	if !s.dataset.isTrainingData || s.Split != string(data.Val) {
+		return
+	}
+	p := s.openRunPack(s.Networks[0], s.dataset.dir, data.Val)
+	if p == nil {
+		return
+	}
+
+	byName := map[string]layout.Source{}
+	for _, m := range s.Images {
+		byName[m.Name] = m.Source
+	}
+	if edited := p.CountEditedFiles(byName); edited > 0 {
+		s.warn("%d of the %d images were edited after the run validated on them; pass %s as DATA for the originals", edited, len(s.Images), p.Path())
+	}
 }
 
 // CheckHeldOut is checkDuplicates for results that show the training split as such.
@@ -241,10 +260,10 @@ func (s *Session) countTrainedImages(ctx context.Context, n Network, images []Im
 // isCostlyToCompare reports whether finding duplicates would read many image files from the shards or archives of root.
 func isCostlyToCompare(training pack.TrainingSet, root *layout.Root) bool {
 	const maxImages = 1000
-	if training.Pack != nil || len(training.Files) <= maxImages || root.IsOpaque8Bit() {
+	if training.Pack != nil || training.Files.Len <= maxImages || root.IsOpaque8Bit() {
 		return false
 	}
-	return training.Files[0].File() != training.Files[0].Path
+	return training.Files.Source(0).File() != training.Files.Source(0).Path
 }
 
 // listSplitRecords returns the records of all networks.

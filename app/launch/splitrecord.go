@@ -10,6 +10,7 @@ import (
 	"mp/data/pack"
 	"mp/internal/atomicfile"
 	"mp/internal/fspath"
+	"mp/internal/host"
 	"mp/internal/rundir"
 )
 
@@ -50,6 +51,8 @@ func (p Plan) startSplitRecord(ctx context.Context, dir string, out io.Writer) (
 }
 
 func (p Plan) writeSplitRecord(ctx context.Context, path string) error {
+	defer host.LimitGarbage()()
+
 	record, err := pack.NewSplitRecord(ctx, p.Data)
 	if err != nil {
 		return err

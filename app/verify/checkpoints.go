@@ -2,6 +2,7 @@ package verify
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -14,6 +15,9 @@ import (
 	"strings"
 	"time"
 
+	"mp/app/launch"
+	"mp/data"
+	"mp/data/pack"
 	"mp/internal/cudalibs"
 	"mp/internal/exitcode"
 	"mp/internal/glob"
@@ -210,25 +214,17 @@ func (r *recording) checkBest(ctx context.Context, v *result.VerifyResult, o Opt
 	if err := checkpoint.SetBest(filepath.Join(dir, rundir.CheckpointsFolder), c.name); err != nil {
 		return err
 	}
-	p, stderr, err := s.command(ctx, o, "evaluate", dir, "--json")
-	if err != nil {
-		return err
-	}
-	var out bytes.Buffer
-	var got metrics.Validation
-	p.Stdout = &out
 	problem := ""
-	if err := p.Run(); ctx.Err() != nil {
-		return ctx.Err()
-	} else if p.ProcessState.ExitCode() == exitcode.Failed { // this machine failed, for example its GPU
-		return fmt.Errorf("validate the best checkpoint: %s", lastLine(stderr))
-	} else if err != nil {
-		problem = lastLine(stderr)
-	} else if err := json.Unmarshal(out.Bytes(), &got); err != nil {
-		return fmt.Errorf("validate the best checkpoint: %w", err)
-	} else if !sameValidation(&got, recorded) {
-		problem = fmt.Sprintf("recorded top-1 %.2f %% and loss %.4f, measured %.2f %% and %.4f",
-			recorded.Top1, recorded.Loss, got.Top1, got.Loss)
+	for _, images := range listValidationSources(r.rerunSpec(s, o), s.startEvent.ValSHA256) {
+		found, err := s.validateAgain(ctx, o, append([]string{dir}, images...), recorded)
+		if err != nil {
+			return err
+		}
+		if found == "" {
+			problem = ""
+			break
+		}
+		problem = cmp.Or(problem, found)
 	}
 	if problem != "" {
 		if d := r.describeOtherLibraries(s); d != "" {
@@ -243,6 +239,45 @@ func (r *recording) checkBest(ctx context.Context, v *result.VerifyResult, o Opt
 	check.Seconds = time.Since(start).Seconds()
 	v.Checks = append(v.Checks, check)
 	return nil
+}
+
+// listValidationSources returns the arguments DATA of `mp evaluate` to try: the run's own pack if it exists,
+// because the dataset may have been edited, and then none, because the pack may be damaged.
+func listValidationSources(spec job.Spec, hash string) [][]string {
+	p := pack.OpenByHash(launch.PackFolders(spec.Data), data.Val, hash)
+	if p == nil {
+		return [][]string{nil}
+	}
+	defer p.Close()
+	return [][]string{{p.Path()}, nil}
+}
+
+// validateAgain runs `mp evaluate`, and returns how its result differs from the recorded one, or "".
+func (s *segment) validateAgain(ctx context.Context, o Options, args []string, recorded *metrics.Validation) (problem string, err error) {
+	p, stderr, err := s.command(ctx, o, append([]string{"evaluate", "--json"}, args...)...)
+	if err != nil {
+		return "", err
+	}
+	var out bytes.Buffer
+	p.Stdout = &out
+	err = p.Run()
+	switch {
+	case ctx.Err() != nil:
+		return "", ctx.Err()
+	case p.ProcessState.ExitCode() == exitcode.Failed: // this machine failed, for example its GPU
+		return "", fmt.Errorf("validate the best checkpoint: %s", lastLine(stderr))
+	case err != nil:
+		return lastLine(stderr), nil
+	}
+
+	var got metrics.Validation
+	if err := json.Unmarshal(out.Bytes(), &got); err != nil {
+		return "", fmt.Errorf("validate the best checkpoint: %w", err)
+	}
+	if sameValidation(&got, recorded) {
+		return "", nil
+	}
+	return fmt.Sprintf("recorded top-1 %.2f %% and loss %.4f, measured %.2f %% and %.4f", recorded.Top1, recorded.Loss, got.Top1, got.Loss), nil
 }
 
 // sameValidation reports whether two validations have equal accuracies and, within the tolerance, equal losses.

@@ -121,6 +121,18 @@ func TestSubmitUsesDatasetOfJobFileOrRun(t *testing.T) {
 			t.Errorf("%v: got the files %v, want a record of the split", args, j.Files)
 		}
 	}
+	if err := os.RemoveAll(filepath.Join(images, "images")); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Rename(filepath.Join(tinyDataset(t, 3), "images"), filepath.Join(images, "images")); err != nil {
+		t.Fatal(err)
+	}
+	if j := k.Show(submitTo(t, k.Addresses(), tinyOptions(images)...).ID).Job; j.Data.GetTrainSha256() == want {
+		t.Error("a new job has the images from before the edit")
+	}
+	if j := k.Show(submitTo(t, k.Addresses(), sources[0]...).ID).Job; j.Data.GetTrainSha256() != want {
+		t.Errorf("after an edit, the resumed run has the dataset %v, want %s", j.Data, want)
+	}
 	if err := os.RemoveAll(images); err != nil {
 		t.Fatal(err)
 	}

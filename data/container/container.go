@@ -78,6 +78,7 @@ type Dataset struct {
 	ordered     []*partition
 	files       filePool
 	spools      spoolCache
+	fields      fieldFile
 }
 
 // partition is a sequence of images of one split in one file. Image i is named name/i, unless

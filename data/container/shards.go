@@ -182,7 +182,7 @@ func (d *Dataset) readShard(ctx context.Context, p *partition) error {
 	if err := p.setNames(func(i int) string { return l.images[i].name }); err != nil || len(l.fields) == 0 {
 		return err
 	}
-	if err := p.addShardColumns(l); err != nil {
+	if err := d.addShardColumns(p, l); err != nil {
 		return err
 	}
 	return d.readShardLabels(p, l)
@@ -234,17 +234,23 @@ func (d *Dataset) indexCompressedShard(ctx context.Context, p *partition, f *poo
 }
 
 // addShardColumns copies the fields of l, which is too large to keep.
-func (p *partition) addShardColumns(l *shardListing) error {
+func (d *Dataset) addShardColumns(p *partition, l *shardListing) error {
 	if slices.ContainsFunc(l.images, func(m tarMember) bool { return path.Dir(m.key) != path.Dir(l.images[0].key) }) {
 		folderOf := func(i int) string { return path.Dir(p.names.at(i)[len(p.name)+1:]) }
 		p.columns = append(p.columns, newListColumn("directory", p.count, folderOf))
 	}
 
+	room := max(maxFieldBytes*p.count, 4<<10) // tiny shards need no file
 	for _, name := range slices.Sorted(maps.Keys(l.fields)) {
 		values, err := newTextList(p.count, func(i int) string { return l.fields[name][l.images[i].key] })
 		if err != nil {
 			return err
 		}
+		if values.countBytes() > room {
+			p.columns = append(p.columns, d.storeColumn(name, values))
+			continue
+		}
+		room -= values.countBytes()
 		p.columns = append(p.columns, newListColumn(name, p.count, values.at))
 	}
 	return nil

@@ -171,6 +171,29 @@ func (c *fileComparison) save(skipped []Skipped) {
 	})
 }
 
+// CountEditedFiles counts the image files that have the name of a record, but the content of none. It
+// reads only those with a new size or time, and ignores images in containers.
+func (p *Pack) CountEditedFiles(byName map[string]layout.Source) (edited int) {
+	stamps := p.readFileStamps()
+	isPacked := map[uint64]bool{}
+	for _, stamp := range stamps {
+		isPacked[stamp.sum] = true
+	}
+
+	for i, stamp := range stamps {
+		source, isListed := byName[p.Name(i)]
+		if !isListed || stamp.sum == 0 || source.File() != source.Path {
+			continue
+		}
+		status := statFile(source.Path)
+		isTouched := status.size >= 0 && !status.matches(stamp, p.manifest.createdAt)
+		if isTouched && !isPacked[sourceChecksum(source)] {
+			edited++
+		}
+	}
+	return edited
+}
+
 // sourceChecksum returns the checksum of a source's content, or 0 if it is unreadable.
 func sourceChecksum(source layout.Source) uint64 {
 	b, err := source.Append(nil)

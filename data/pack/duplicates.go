@@ -12,10 +12,10 @@ import (
 	"mp/ops/pixel"
 )
 
-// TrainingSet identifies the images that a network was trained on. Either field may be nil.
+// TrainingSet identifies the images that a network was trained on. Either field may be zero.
 type TrainingSet struct {
 	Pack  *Pack
-	Files []layout.Source
+	Files layout.List
 }
 
 // Len returns the number of training images, including those that packing skipped.
@@ -23,7 +23,7 @@ func (t TrainingSet) Len() int {
 	if t.Pack != nil {
 		return t.Pack.Len() + len(t.Pack.Skipped())
 	}
-	return len(t.Files)
+	return t.Files.Len
 }
 
 // fingerprint identifies an image. quickHash is cheap to compute and filters the training images,
@@ -37,11 +37,11 @@ type fingerprint struct {
 // that were saved again in another format; otherwise it compares the bytes of the files. Unreadable files are not counted. The only
 // error is ctx's.
 func (t TrainingSet) Duplicates(ctx context.Context, files []layout.Source) (int, error) {
-	n, quickHash := len(t.Files), func(i int) uint64 { return uint64(statFile(t.Files[i].Path).size) }
-	content := func(i int) []byte { b, _ := t.Files[i].Append(nil); return b }
+	n, quickHash := t.Files.Len, func(i int) uint64 { return uint64(statFile(t.Files.Source(i).Path).size) }
+	content := func(i int) []byte { b, _ := t.Files.Source(i).Append(nil); return b }
 	identify := func(file []byte) fingerprint { return fingerprint{uint64(len(file)), sha256.Sum256(file)} }
 	if p := t.Pack; p != nil && p.Encoding() == Pixels {
-		n, quickHash, content = p.Len(), func(i int) uint64 { return centerHash(p.Record(i)) }, p.Record
+		n, quickHash, content = p.Len(), p.hashCenter, p.Record
 		identify = func(file []byte) fingerprint {
 			record := make([]byte, data.ImageBytes(p.ImageSize()))
 			if augment.WithConversion(pixel.Square(p.ImageSize()), p.Conversion()).Decode([][]byte{file}, record) != nil {
@@ -49,7 +49,7 @@ func (t TrainingSet) Duplicates(ctx context.Context, files []layout.Source) (int
 			}
 			return fingerprint{centerHash(record), sha256.Sum256(record)}
 		}
-	} else if n > 0 && t.Files[0].File() != t.Files[0].Path { // the images are inside larger files, such as Parquet
+	} else if n > 0 && t.Files.Source(0).File() != t.Files.Source(0).Path { // the images are inside larger files, such as Parquet
 		recorded := t.readChecksums()
 		identify = func(file []byte) fingerprint { return fingerprint{contentChecksum(file), sha256.Sum256(file)} }
 		quickHash = func(i int) uint64 {
@@ -96,13 +96,15 @@ func (t TrainingSet) Duplicates(ctx context.Context, files []layout.Source) (int
 
 // readChecksums returns the contentChecksum of each file that is unchanged since it was packed, and 0 for the others.
 func (t TrainingSet) readChecksums() []uint64 {
-	sums := make([]uint64, len(t.Files))
+	sums := make([]uint64, t.Files.Len)
 	if t.Pack == nil {
 		return sums
 	}
 	stamps, record := t.Pack.readFileStamps(), 0
 	var stats statCache
-	for i, file := range t.Files {
+	for i := range t.Files.Len {
+		file := t.Files.Source(i)
+		t.Pack.limitResidentPages(i)
 		if record == len(stamps) || !strings.HasSuffix(file.Path, t.Pack.Name(record)) { // packing skipped it
 			continue
 		}
@@ -120,10 +122,16 @@ func CountValDuplicates(ctx context.Context, root *layout.Root, train *Pack) (in
 	return layout.Remember(root, fmt.Sprintf("duplicates %x", train.HeaderHash()), func() (int, error) {
 		training := TrainingSet{Pack: train}
 		if train.Encoding() != Pixels {
-			training.Files = root.Sources(data.Train)
+			training.Files, _ = root.List(data.Train) // an absent split has no images
 		}
 		return training.Duplicates(ctx, root.Sources(data.Val))
 	})
+}
+
+// hashCenter returns the centerHash of a record, in a pass over the pack.
+func (p *Pack) hashCenter(i int) uint64 {
+	p.limitResidentPages(i)
+	return centerHash(p.Record(i))
 }
 
 // centerHash hashes a few hundred bytes in the middle of a record, which touches one or two pages of a mapped pack.

@@ -50,7 +50,7 @@ func (j *Joined) Prefetch(ids []int32) {
 // limitResidentPages must be called for each record i of a pass over the pack. It regularly unmaps the pages
 // that were read, which stay in the page cache but no longer count as the process's memory.
 func (p *Pack) limitResidentPages(i int) {
-	const interval = 2048
+	const interval = 2039 // a prime, so that each goroutine of data.Parallel gets its turn
 	if i%interval == interval-1 && p.file != nil {
 		_ = unix.Madvise(p.raw, unix.MADV_DONTNEED) // only advice
 	}

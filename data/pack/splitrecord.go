@@ -97,6 +97,12 @@ func NewSplitRecord(ctx context.Context, d Dataset) (*SplitRecord, error) {
 // Encode returns the content of the record's file.
 func (r *SplitRecord) Encode() []byte {
 	b, _ := json.Marshal(r) // numbers and strings always marshal
+	keys := len(r.heldOut)
+	for _, set := range r.Trained {
+		keys += len(set.keys)
+	}
+	b = slices.Grow(b, 1+8*keys+crc32.Size)
+
 	b, _ = binary.Append(append(b, '\n'), binary.LittleEndian, r.heldOut)
 	for _, set := range r.Trained {
 		b, _ = binary.Append(b, binary.LittleEndian, set.keys)

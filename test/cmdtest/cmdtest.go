@@ -43,7 +43,9 @@ var program struct {
 func Main(m *testing.M, p Program) {
 	isTestRun := len(os.Args) > 1 && strings.HasPrefix(os.Args[1], "-test.")
 	if os.Getenv(AsMP) != "" && !isTestRun {
-		debug.SetGCPercent(400) // the heap of such a child is tiny, so collections would be frequent
+		if os.Getenv("GOGC") == "" {
+			debug.SetGCPercent(400) // the heap of such a child is tiny, so collections would be frequent
+		}
 		os.Exit(p.Main(os.Args[1:], os.Stdout, os.Stderr))
 	}
 	program.Program, program.moduleRoot = p, findModuleRoot()

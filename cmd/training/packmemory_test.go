@@ -1,0 +1,127 @@
+package training
+
+import (
+	"archive/zip"
+	"bytes"
+	"errors"
+	"flag"
+	"fmt"
+	"image"
+	"image/jpeg"
+	"image/png"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"mp/data/datatest"
+	"mp/test/cmdtest"
+	"mp/test/testenv"
+)
+
+var packedImages = flag.Int("packed-images", 500_000, "the size of the datasets of TestPackingMemory, a multiple of 10,000")
+
+const (
+	imagesPerShard = 10_000
+	baselineImages = 2 * imagesPerShard
+	tinySize       = 16
+)
+
+// TestPackingMemory compares the peak resident memory of packing with that for a small dataset.
+func TestPackingMemory(t *testing.T) {
+	testenv.Long(t)
+	for name, test := range map[string]struct {
+		prepare  func(t *testing.T, dir string, images int) (args []string)
+		maxBytes int // per image
+	}{
+		"extra":  {prepare: prepareExtraArray, maxBytes: 32},
+		"shards": {prepare: prepareShards, maxBytes: 200},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Setenv("XDG_CACHE_HOME", t.TempDir())
+			t.Setenv("GOGC", "100")
+			t.Setenv("GOMAXPROCS", "2") // the small dataset must fill the buffers of all threads
+			small := measurePeakMemory(t, test.prepare(t, t.TempDir(), baselineImages))
+			large := measurePeakMemory(t, test.prepare(t, t.TempDir(), *packedImages))
+
+			perImage := (large - small) / (*packedImages - baselineImages)
+			t.Logf("%d MB for %d images, %d MB for %d: %d bytes per image", small/1e6, baselineImages, large/1e6, *packedImages, perImage)
+			if perImage >= test.maxBytes {
+				t.Errorf("want less than %d bytes per image", test.maxBytes)
+			}
+		})
+	}
+}
+
+// measurePeakMemory runs mp, and returns bytes. The result of wait4 would include the peak of this process.
+func measurePeakMemory(t *testing.T, args []string) int {
+	p := cmdtest.StartProcess(t, args...)
+	var kibibytes int
+	for !cmdtest.HasExited(p) {
+		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.Pid)) // it may have just exited
+		_, peak, _ := strings.Cut(string(status), "VmHWM:")
+		fmt.Sscan(peak, &kibibytes)
+		time.Sleep(10 * time.Millisecond)
+	}
+	if p.Code != 0 {
+		t.Fatalf("%v exited with %d:\n%s", args, p.Code, datatest.ReadFile(t, p.Log))
+	}
+	return kibibytes << 10
+}
+
+func prepareExtraArray(t *testing.T, dir string, images int) []string {
+	f, err := os.Create(filepath.Join(dir, "generated.npz"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	z := zip.NewWriter(f) // Close reports the errors
+	w, _ := z.CreateHeader(&zip.FileHeader{Name: "label.npy"})
+	w.Write(encodeNPY(fmt.Sprintf("%d,", images), bytes.Repeat([]byte{0, 1}, images/2)))
+	w, _ = z.CreateHeader(&zip.FileHeader{Name: "image.npy"})
+	w.Write(encodeNPY(fmt.Sprintf("%d, %d, %[2]d", images, tinySize), nil))
+	pixels := make([]byte, imagesPerShard*tinySize*tinySize)
+	for range images / imagesPerShard {
+		w.Write(pixels)
+	}
+	if err := errors.Join(z.Close(), f.Close()); err != nil {
+		t.Fatal(err)
+	}
+
+	return []string{
+		"train", cmdtest.NoiseFolder(t, filepath.Join(dir, "real"), 0, 20, png.NoCompression), "--extra-data", f.Name(), "--extra-fraction=0.5",
+		"--store-size=16", "--image-size=16", "--cpu", "--model=resnet8", "--batch-size=8", "--epochs=1", "--threads=1", "--workers=1",
+		"--fail-after=60s", "--pictures=false", "--http=none", "--runs", filepath.Join(dir, "runs"),
+	}
+}
+
+func prepareShards(t *testing.T, dir string, images int) []string {
+	var members []datatest.Member
+	noise := rand.NewChaCha8([32]byte{})
+	for key := range imagesPerShard {
+		m := image.NewGray(image.Rect(0, 0, tinySize, tinySize))
+		noise.Read(m.Pix)
+		var file strings.Builder
+		if err := jpeg.Encode(&file, m, &jpeg.Options{Quality: 20}); err != nil {
+			t.Fatal(err)
+		}
+		members = append(members,
+			datatest.Member{Name: fmt.Sprintf("%09d.jpg", key), Content: file.String()},
+			datatest.Member{Name: fmt.Sprintf("%09d.cls", key), Content: fmt.Sprint(key % 10)})
+	}
+
+	// Other quantization tables give each shard its own pixels, without encoding them.
+	const tableOffset = 7
+	shard := datatest.Tar(t, members...)
+	start := []byte(members[0].Content[:tableOffset])
+	for n := range images / imagesPerShard {
+		for block := 0; block < len(shard); block += 512 {
+			if bytes.HasPrefix(shard[block:], start) {
+				copy(shard[block+tableOffset:], []byte{byte(1 + n%10*25), byte(1 + n/10%10*25), byte(1 + n/100%10*25)})
+			}
+		}
+		datatest.WriteFile(t, dir, fmt.Sprintf("train-%06d.tar", n), shard)
+	}
+	return []string{"data", "pack", dir}
+}
