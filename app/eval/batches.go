@@ -165,7 +165,6 @@ func (s *Session) Scan(ctx context.Context) error {
 	if err := s.Batches(ctx, batch, func(Batch) error { return nil }); err != nil {
 		return err
 	}
-	s.warnOfEditedImages()
 	return cmp.Or(s.Hash(ctx), s.checkDuplicates(ctx))
 }
 

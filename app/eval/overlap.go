@@ -168,6 +168,7 @@ func (s *Session) checkDuplicates(ctx context.Context) error {
 	if c.isTrainingData && s.Split == string(data.Test) && c.root.ValidatesOnTest() {
 		s.warn("the run validated on these test images, so they have selected its best checkpoint; train with --val-split 10%% to keep them apart")
 	}
+	s.warnOfEditedImages()
 	return s.warnOfTrainedImages(ctx, s.Images, "evaluated")
 }
 
@@ -186,7 +187,7 @@ func (s *Session) warnOfEditedImages() {
 		byName[m.Name] = m.Source
 	}
 	if edited := p.CountEditedFiles(byName); edited > 0 {
-		s.warn("%d of the %d images were edited after the run validated on them; pass %s as DATA for the originals", edited, len(s.Images), p.Path())
+		s.warn("%d of the %d images were edited after the run validated on them; %s has the originals, and can be evaluated as DATA", edited, len(s.Images), p.Path())
 	}
 }
 

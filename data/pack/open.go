@@ -144,7 +144,7 @@ func (s Packs) OpenTrainVal(ctx context.Context) (train, val *Pack, err error) {
 	return train, val, nil
 }
 
-// openWithoutSources opens an existing pack when the source images are unavailable. It prefers the
+// openWithoutSources opens an existing pack when the source images are unavailable. It prefers a recorded one, then the
 // requested kind (whole images or squares) and image size, then the largest. If there is no pack, it returns sourceErr, or a generic
 // error if that is nil.
 func (s Packs) openWithoutSources(split data.Split, sourceErr error) (*Pack, error) {
@@ -158,6 +158,11 @@ func (s Packs) openWithoutSources(split data.Split, sourceErr error) (*Pack, err
 	}
 	for _, folder := range s.Folders {
 		paths := List(folder, split)
+		if len(s.Recorded) > 0 && s.ImageSize == 0 {
+			if p := openFirst(paths, s.isRecorded); p != nil {
+				return p, nil
+			}
+		}
 		if sameKind := slices.DeleteFunc(slices.Clone(paths), func(p string) bool { return isWholePack(p) != wantsWhole }); len(sameKind) > 0 {
 			paths = sameKind
 		} else if len(paths) > 0 && wantsWhole && split == data.Train {

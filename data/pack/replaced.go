@@ -89,7 +89,7 @@ func preserveFile(from, to string) error {
 	if os.Link(from, to) == nil {
 		return nil
 	}
-	return os.Rename(from, to)
+	return atomicfile.Rename(from, to)
 }
 
 // MakeSubfolder is os.MkdirAll with the permissions of the parent, so that all who may replace the
@@ -153,5 +153,9 @@ func (o *opener) openRecorded() *Pack {
 	for _, folder := range AddReplacedFolders(o.Folders) {
 		paths = append(paths, o.packPath(folder))
 	}
-	return openFirst(paths, func(p *Pack) bool { return slices.Contains(o.Recorded, fmt.Sprintf("%x", p.Hash())) })
+	return openFirst(paths, o.isRecorded)
+}
+
+func (s Packs) isRecorded(p *Pack) bool {
+	return slices.Contains(s.Recorded, fmt.Sprintf("%x", p.Hash()))
 }

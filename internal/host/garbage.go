@@ -7,33 +7,32 @@ import (
 	"time"
 )
 
-// garbageLimit is held during LimitGarbage, because the setting belongs to the process.
-var garbageLimit sync.Mutex
-
 // LimitGarbage keeps the heap within 10 % or 12 MiB of its live size until stop is called. By default
 // Go lets it double, which is too much for the list of a large dataset.
 func LimitGarbage() (stop func()) {
-	if !garbageLimit.TryLock() {
-		return func() {}
-	}
-
 	stopped := make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() { adjustGCPercent(stopped) })
 	return func() {
 		close(stopped)
 		wg.Wait()
-		garbageLimit.Unlock()
 	}
 }
 
 func adjustGCPercent(stopped <-chan struct{}) {
-	const minPercent, minGarbage = 10, 12 << 20
+	const (
+		minPercent     = 10
+		defaultPercent = 100
+		minGarbage     = 12 << 20
+	)
 	samples := []metrics.Sample{{Name: "/gc/gogc:percent"}, {Name: "/gc/heap/live:bytes"}}
 	metrics.Read(samples)
 	original := int(samples[0].Value.Uint64())
-	current := original
+	if original < defaultPercent { // set by the user, or by a concurrent call
+		return
+	}
 
+	current := original
 	for {
 		select {
 		case <-stopped:
