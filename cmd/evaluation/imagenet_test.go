@@ -79,7 +79,7 @@ func TestImageNetModelsOnWordNetFolders(t *testing.T) {
 		}
 	}
 	preprocessing := []string{"--val-size", "28", "--scale", "32", "--interpolation", "bicubic"}
-	const wantInput = "28x28 RGB (resize to 32, bicubic, centre crop)"
+	const wantInput = "28x28 RGB (resize to 32, bicubic, centre crop, orientation stored)"
 	t.Run("attack", func(t *testing.T) {
 		var got adversarial.Result
 		cmdtest.RunJSON(t, &got, append([]string{

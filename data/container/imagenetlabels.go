@@ -8,9 +8,9 @@ import (
 	"regexp"
 	"strings"
 
-	"mp/data"
 	"mp/data/archive"
 	"mp/data/imagenet"
+	"mp/internal/badinput"
 	"mp/internal/fspath"
 	"mp/internal/textfile"
 )
@@ -25,8 +25,8 @@ const (
 )
 
 // ErrNoImageNetLabels is the error for validation images for which FindImageNetLabels finds nothing.
-var ErrNoImageNetLabels = data.Errorf("the labels of ImageNet's validation images are missing: "+
-	"put the development kit, %s, or Kaggle's %s next to their archive or folder (see `mp help imagenet`)", DevkitArchive, KaggleLabels)
+var ErrNoImageNetLabels = badinput.New("the labels of ImageNet's validation images are missing: put the development kit, " +
+	DevkitArchive + ", or Kaggle's " + KaggleLabels + " next to their archive or folder (see `mp help imagenet`)")
 
 var kaggleRow = regexp.MustCompile(`(ILSVRC2012_val_\d{8})["\t ,;]+(n\d{8})\b`)
 

@@ -68,9 +68,7 @@ func CompleteQuestion(ctx context.Context, dir string, o reading.Options, err er
 	s.isExpanding, s.found = true, 0
 	expanded := slices.DeleteFunc(s.tryAll(ctx, question, answer{}), func(a answer) bool { return a.outcome == nil })
 	answers = mergeFolds(selectAnswers(append(expanded, answers...)))
-	if len(answers) == 0 && s.failure != nil {
-		question.FollowUps = []string{strings.TrimPrefix(firstLine(s.failure), "open dataset "+question.Dir+": ")}
-	}
+	question.Failure = s.failure
 	question.Alternatives = nil
 	topics := map[string]bool{topicOf(question.Reason): true}
 	for _, a := range answers {
@@ -81,11 +79,6 @@ func CompleteQuestion(ctx context.Context, dir string, o reading.Options, err er
 			}
 		}
 	}
-}
-
-func firstLine(err error) string {
-	line, _, _ := strings.Cut(err.Error(), "\n")
-	return line
 }
 
 // topicOf returns a question's reason without the values and counts that depend on earlier answers.

@@ -171,7 +171,7 @@ func (p *imageNetParts) openWithoutLabels(ctx context.Context, o reading.Options
 		return nil, err
 	}
 
-	missing := fmt.Errorf("open dataset %s: %w", plain.Escape(p.path), container.ErrNoImageNetLabels)
+	missing := data.Errorf("open dataset %s: %w", plain.Escape(p.path), container.ErrNoImageNetLabels)
 	if errors.Is(err, reading.ErrLabels) {
 		missing = reading.LabelsError{Err: missing}
 	}

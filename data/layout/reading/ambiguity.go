@@ -24,6 +24,7 @@ type AmbiguityError struct {
 	DoubtsClass bool // the question is whether a folder is a class
 
 	FollowUps []string // the reasons of further questions, which the alternatives answer too
+	Failure   error    // of the first alternative that was removed because it fails; may be nil
 }
 
 // Alternative is one reading of an ambiguous dataset. Its flags are added to those already given,
@@ -45,11 +46,19 @@ func (e *AmbiguityError) Unwrap() error { return data.ErrData }
 
 func (e *AmbiguityError) Error() string {
 	if len(e.Alternatives) == 0 {
-		return fmt.Sprintf("open dataset %s: %s;\nnone of the likely flags resolves this: correct the files, or describe the dataset in %s (see `mp help datasets`)",
-			plain.Escape(e.Dir), e.formatReasons(), naming.DescriptionFile)
+		return e.formatUnanswerable()
 	}
 	return fmt.Sprintf("open dataset %s: %s; choose an interpretation:\n%sor describe the dataset in %s (see `mp help datasets`)",
 		plain.Escape(e.Dir), e.formatReasons(), e.formatAlternatives(Alternative.String), naming.DescriptionFile)
+}
+
+func (e *AmbiguityError) formatUnanswerable() string {
+	text := fmt.Sprintf("open dataset %s: %s; none of the likely flags resolves this, so correct the files, or describe the dataset in %s (see `mp help datasets`)",
+		plain.Escape(e.Dir), e.formatReasons(), naming.DescriptionFile)
+	if e.Failure != nil {
+		text += fmt.Sprintf("\nthe most likely reading fails: %v", e.Failure)
+	}
+	return text
 }
 
 // WithoutFlags rewords e for a dataset to which flags do not apply, such as extra data.
