@@ -156,6 +156,7 @@ func readSource(find findFunc) (s source, err error) {
 	}
 
 	in.Preprocessor = s.library
+	in.Orientation, _ = s.config[orientationKey].(string)
 	in = in.WithDefaults(input.Default(0))
 	if in.Resize == in.Size {
 		in.Resize = 0

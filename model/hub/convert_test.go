@@ -121,6 +121,7 @@ func TestWriteFolderRoundTrip(t *testing.T) {
 		t.Fatalf("%v, or the classes are not distinct", err)
 	}
 	out := filepath.Join(t.TempDir(), "out")
+	want.Meta.Images.Orientation = "stored"
 	if _, err := WriteFolder(out, want); err != nil {
 		t.Fatal(err)
 	}

@@ -16,6 +16,9 @@ import (
 	"mp/run/job"
 )
 
+// orientationKey in config.json records --orientation, which timm and transformers leave to their callers.
+const orientationKey = "mp_orientation"
+
 // Folder describes a model that WriteFolder wrote.
 type Folder struct {
 	Library  string   // input.Timm or input.Transformers: the one that loads it
@@ -45,10 +48,10 @@ func WriteFolder(dir string, s *checkpoint.State) (Folder, error) {
 
 	f := Folder{Library: input.Transformers, Load: fmt.Sprintf("transformers.AutoModelForImageClassification.from_pretrained(%q)", dir)}
 	files := map[string]any{}
+	var config map[string]any
 	if m.original["architecture"] == nil {
-		config := m.transformersConfig()
+		config = m.transformersConfig()
 		m.resizePositionEmbeddings(config)
-		files[ConfigFile] = config
 		files[processorFile] = newProcessor(m.in)
 		f.Warnings = cropWarnings(m.in)
 		if m.isBackbone() {
@@ -59,7 +62,7 @@ func WriteFolder(dir string, s *checkpoint.State) (Folder, error) {
 				"apply classifier.weight and classifier.bias of %s to its features", m.class, weightsFile))
 		}
 	} else {
-		if files[ConfigFile], err = m.timmConfig(); err != nil {
+		if config, err = m.timmConfig(); err != nil {
 			return f, err
 		}
 		if isWrapper := m.original["model_type"] != nil; !isWrapper || m.outputs == 0 {
@@ -67,6 +70,10 @@ func WriteFolder(dir string, s *checkpoint.State) (Folder, error) {
 			f.Load = fmt.Sprintf("timm.create_model(%q, pretrained=True)", "local-dir:"+dir)
 		}
 	}
+	if m.in.Orientation != "" {
+		config[orientationKey] = m.in.Orientation
+	}
+	files[ConfigFile] = config
 	if background := m.in.Canonical().Background; background != "" && background != input.White {
 		f.Warnings = append(f.Warnings, fmt.Sprintf("%s cannot express --background %s: composite transparent images on it first", f.Library, background))
 	}
@@ -134,6 +141,7 @@ func (m folderModel) problemType() any {
 // describe the original's classes, task or files. Without labels, transformers returns the features as logits.
 func (m folderModel) transformersConfig() map[string]any {
 	config := maps.Clone(m.original)
+	delete(config, orientationKey)
 	for key := range strings.FieldsSeq(`problem_type function_to_apply finetuning_task _num_labels _name_or_path name_or_path _commit_hash
 		transformers_weights image_processor_type torch_dtype use_bfloat16 torchscript return_dict`) {
 		delete(config, key)
