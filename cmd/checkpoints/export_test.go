@@ -21,6 +21,10 @@ func TestOwnAttacksMatchPyTorch(t *testing.T) {
 	runWithMP(t, testenv.PeersPython(t), "../../python/test_attack.py")
 }
 
+func TestPythonFollowsOrientation(t *testing.T) {
+	runWithMP(t, testenv.PeersPython(t), "../../python/test_orientation.py")
+}
+
 // runWithMP runs a Python script with this test binary on its PATH as mp.
 func runWithMP(t *testing.T, python string, args ...string) {
 	t.Helper()

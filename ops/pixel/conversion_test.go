@@ -105,3 +105,35 @@ func FuzzNetpbm(f *testing.F) {
 		}
 	})
 }
+
+func TestIgnoreExif(t *testing.T) {
+	files := readPillowFiles(t)
+	stored := files["turned-1.jpg.rgb"]
+	reference, err := DecodeFile(files["turned-1.jpg"])
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for name, wantWidth := range map[string]int{
+		"turned-3.jpg": reference.W, "turned-6.jpg": reference.W, "turned.png": reference.W, "turned.webp": reference.W,
+		"turned.tif": reference.H, // as in Pillow
+	} {
+		t.Run(name, func(t *testing.T) {
+			source, err := Conversion{IgnoreExif: true}.Open(files[name])
+			if err != nil {
+				t.Fatal(err)
+			}
+			if source.W != wantWidth {
+				t.Fatalf("got width %d, want %d", source.W, wantWidth)
+			}
+
+			got := Image{Pix: make([]byte, len(stored)), W: source.W, H: source.H}
+			if err := source.ResizeRegion(got, source.Bounds(), Nearest); err != nil {
+				t.Fatal(err)
+			}
+			if isJPEG(files[name]) && !bytes.Equal(got.Pix, stored) {
+				t.Error("the pixels differ from Pillow's")
+			}
+		})
+	}
+}

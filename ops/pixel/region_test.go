@@ -4,6 +4,9 @@ import (
 	"bytes"
 	"image"
 	"math/rand/v2"
+	"os"
+	"regexp"
+	"strings"
 	"testing"
 )
 
@@ -74,5 +77,25 @@ func TestRegionsOfDamagedJPEGsMatchLibjpeg(t *testing.T) {
 		}
 		checkRegions(t, file[:len(file)*3/4])
 		checkRegions(t, append(bytes.Clone(file[:len(file)*3/4]), 0xff, 0xd9))
+	}
+}
+
+func TestHuffmanDecoderNeedsCheckedLibrary(t *testing.T) {
+	maps, err := os.ReadFile("/proc/self/maps")
+	if err != nil {
+		t.Fatal(err)
+	}
+	library, err := os.ReadFile(string(regexp.MustCompile(`/\S*libjpeg\S*`).Find(maps)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	isChecked := bytes.Contains(library, []byte("libjpeg-turbo version 2.1.5 "))
+
+	isActive, reason := QueryHuffmanDecoder()
+	if strings.Contains(reason, "jpegint.h") || strings.Contains(reason, "BMI2") {
+		t.Skip(reason)
+	}
+	if isActive != isChecked {
+		t.Errorf("got active %t (%s), want %t", isActive, reason, isChecked)
 	}
 }

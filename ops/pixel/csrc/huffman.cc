@@ -146,7 +146,7 @@ constexpr std::array kCheckedVersions{std::string_view("2.1.5")};
 
 // Returns the mapped segment of a program or library that contains address.
 std::string_view find_segment(const char *address) {
-  std::string_view found(address, 0);
+  std::string_view found(address, 1);
   const auto visit = [](dl_phdr_info *object, size_t, void *result) {
     auto &segment = *static_cast<std::string_view *>(result);
     for (int i = 0; i < object->dlpi_phnum; i++) {
