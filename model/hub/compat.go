@@ -62,3 +62,10 @@ func adoptUncheckedConversion(ctx context.Context, path, sourceHash string) bool
 	_ = writeFile(path+checksumSuffix, checksumFileText(ctx, path, sourceHash)) // best effort: the cache may be read-only
 	return true
 }
+
+// formatImagesKey formats m as the releases without an orientation did. That keeps the path of a converted folder, by
+// which runs are recognized. The key has the orientation as part of config.json.
+func formatImagesKey(m checkpoint.Images) string {
+	return fmt.Sprintf("{%v %s %d %d %v %v %s %s %s %s {%s %s %s}}", m.Classes, m.Output, m.Size, m.Channels, m.Mean, m.Std,
+		m.Scale, m.Interpolation, m.Precision, m.Preprocessor, m.Fit, m.Background, m.PixelRange)
+}

@@ -129,7 +129,7 @@ func (c Client) get(ctx context.Context, name string, size int) (m Model, err er
 			fmt.Fprint(key, remote.unconfirmed)
 		}
 	} else if info, err := os.Stat(s.weights[0]); err == nil {
-		fmt.Fprint(key, s.rawConfig, s.images, s.warnings, info.Size(), info.ModTime().UnixNano())
+		fmt.Fprint(key, s.rawConfig, " "+formatImagesKey(s.images)+" ", s.warnings, info.Size(), info.ModTime().UnixNano())
 	}
 	fmt.Fprint(key, conversionVersion, m.Pinned)
 	sourceHash := "" // not needed for the hub, where the commit identifies the content
