@@ -180,6 +180,9 @@ func (r *recording) checkLogs() (problems []string) {
 		if j.ImageSize == job.Auto || j.ValSize == job.Auto { // workers resolved them
 			j.ImageSize, j.ValSize, j.Scale, j.Interpolation = s.job.ImageSize, s.job.ValSize, s.job.Scale, s.job.Interpolation
 		}
+		if j.Data == job.WorkersDataset && j.Orientation == "" { // their packs decided it
+			j.Orientation = s.job.Orientation
+		}
 		return s.job.Changes(j)
 	}
 	if !slices.ContainsFunc(r.segments[first:], func(s *segment) bool { return len(changes(s)) == 0 }) {
