@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"mp/data/datatest"
+	"mp/run/metrics"
 	"mp/test/cmdtest"
 )
 
@@ -39,9 +40,10 @@ func TestRunKeepsDatasetFlags(t *testing.T) {
 		t.Errorf("training on the packs of an ambiguous dataset: exit code %d, %s", code, stderr)
 	}
 
+	original := metrics.LastStart(run.Directory).TrainSHA256
 	run = cmdtest.Train(t, append(train, "--resume", run.Directory, "--epochs", "2")...)
-	if now, err := os.ReadFile(filepath.Join(dir, "train-32.pack")); err != nil || string(now) != string(shapes) {
-		t.Errorf("the resumed run trained on other labels, %v", err)
+	if resumed := metrics.LastStart(run.Directory).TrainSHA256; resumed != original {
+		t.Errorf("the resumed run trained on the pack %s, want %s", resumed, original)
 	}
 	if got := cmdtest.Evaluate(t, run.Directory); got.Split != "val" || got.Images%4 != 0 || got.Top1 != run.BestTop1 {
 		t.Errorf("the run has top-1 %g, evaluate %+v", run.BestTop1, got)

@@ -238,7 +238,7 @@ func TestOpenRejectsInvalidFiles(t *testing.T) {
 	wantRejected(append(bytes.Clone(good), 0), "overwritten")
 	other := bytes.Clone(good)
 	binary.LittleEndian.PutUint32(other[len(packMagic):], packVersion+1)
-	wantRejected(other, "version 4", "reads versions 1 to 3", "mp data pack")
+	wantRejected(other, "version 5", "reads versions 1 to 4", "mp data pack")
 	_, err = Open(filepath.Join(dir, "gone.pack"))
 	datatest.WantError(t, err, "gone.pack", "no such file", "mp data pack "+dir)
 	_, err = Open(dir)
