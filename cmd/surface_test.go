@@ -151,6 +151,7 @@ func scrapeMetrics(t *testing.T) (all []string) {
 	cluster := metrics.ClusterStats{Failures: map[string]uint64{"vanished": 1}, Jobs: []metrics.JobStats{{ID: "job-1", State: "running", Saved: time.Now()}}}
 	worker := metrics.WorkerStats{GPU: &metrics.GPU{Busy: new(.5)}, Disks: make([]metrics.DiskStats, 1)}
 	cluster.Disks = worker.Disks
+	cluster.Deliveries = make([]metrics.DeliveryStats, 1)
 	for _, source := range []prometheus.Source{{Cluster: func() metrics.ClusterStats { return cluster }}, {Worker: func() metrics.WorkerStats { return worker }}} {
 		r := prometheus.New("v1", source)
 		sink, at := r.Sink("job-1"), time.Now()
