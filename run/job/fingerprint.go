@@ -59,6 +59,8 @@ func Explicit(layers ...Layer) ([]string, error) {
 
 // SamePacking reports whether two jobs produce the same training pack from a dataset.
 func (s Spec) SamePacking(other Spec) bool {
+	s.Orientation = s.Conversion().EffectiveOrientation()
+	other.Orientation = other.Conversion().EffectiveOrientation()
 	return s == s.WithPackingOf(other) && s.DatasetOverrides == other.DatasetOverrides
 }
 

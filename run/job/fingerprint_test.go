@@ -44,3 +44,11 @@ func TestExplicitIncludesZeroValues(t *testing.T) {
 		t.Errorf("got %q, %v; want %q", got, err, want)
 	}
 }
+
+func TestMissingOrientationPacksLikeExif(t *testing.T) {
+	for orientation, want := range map[string]bool{"exif": true, "stored": false} {
+		if got := (Spec{}).SamePacking(Spec{Orientation: orientation}); got != want {
+			t.Errorf("%s: got %t, want %t", orientation, got, want)
+		}
+	}
+}
