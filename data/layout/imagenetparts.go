@@ -44,6 +44,9 @@ func (p *imageNetParts) openSeparately(ctx context.Context, o reading.Options) (
 	if root.ImageNetIndices() == nil {
 		return nil, errOtherClasses
 	}
+	if len(root.classes) == 1 && p.train.Form != 0 && !o.IsForEvaluation() {
+		return nil, data.Errorf("open dataset %s: it has only the class %s; training needs at least two", plain.Escape(p.path), root.classes[0])
+	}
 
 	root.dir = p.path
 	root.description = "# The parts of ImageNet are found by their names, and need no description.\n"

@@ -190,7 +190,10 @@ func TestImageNetPartsOpenByTheirOwnPaths(t *testing.T) {
 	}
 	t.Run("one class", func(t *testing.T) {
 		part := filepath.Join(writeParts(t, trains["unpacked"]), "train", wordNetIDOf(0)+".tar")
-		wantPart(t, openReadOnly(t, part, reading.Options{}), data.Train, imagesOfPart/3)
+		wantPart(t, openReadOnly(t, part, reading.Options{IsModelClass: imagenet.IsID}), data.Train, imagesOfPart/3)
+
+		_, err := layout.Open(t.Context(), part, reading.Options{})
+		datatest.WantError(t, err, "training needs at least two")
 	})
 }
 
