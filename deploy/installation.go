@@ -140,7 +140,7 @@ func buildGuard(namespace string) []object {
 			"namespaceSelector": object{"matchLabels": object{"kubernetes.io/metadata.name": namespace}},
 			"objectSelector":    object{"matchLabels": object{partOfLabel: installationName}},
 			"resourceRules": []object{
-				{"operations": []string{"UPDATE"}, "apiGroups": every, "apiVersions": every, "resources": every, "scope": "Namespaced"},
+				{"operations": []string{"UPDATE"}, "apiGroups": every, "apiVersions": every, "resources": every, "scope": "*"},
 			},
 		},
 		"validations": []object{{
