@@ -34,11 +34,15 @@ func HasGrowingLogs(j *membership.Job) bool {
 
 // OpenLogs lists the jobs whose logs may still grow. It is empty while the raft log is reapplied at
 // startup (up to replayIndex), when removed jobs reappear temporarily.
+//
+// Only the leader lists a job that never started, whose events are all in the replicated state. Otherwise the
+// streams for a cancelled grid could keep the nodes too busy to elect a leader, without which they never end.
 func (svc *Service) OpenLogs() (jobs []string) {
-	replayIndex := svc.node.Status().ReplayIndex
+	node := svc.node.Status()
 	svc.node.ReadState(func(s *membership.State) {
 		for _, j := range s.Jobs {
-			if s.Index >= replayIndex && HasGrowingLogs(j) {
+			isNeededHere := j.Started != 0 || node.IsLeader
+			if s.Index >= node.ReplayIndex && isNeededHere && HasGrowingLogs(j) {
 				jobs = append(jobs, j.ID)
 			}
 		}
