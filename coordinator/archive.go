@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"slices"
+	"time"
 
 	"mp/coordinator/membership"
 	"mp/protocol/mppb"
@@ -17,6 +18,9 @@ func (c *Coordinator) Archive() (jobs []*mppb.Job) {
 	return jobs
 }
 
+// recordFetchTime is how long a page fetches missing job records from peers, which may hang or lack them too.
+const recordFetchTime = 2 * time.Second
+
 // archivePage returns the newest archived jobs with numbers below page that fit into one message,
 // in ascending order. NextPage is set if older ones remain.
 func (c *Coordinator) archivePage(page uint64) *mppb.JobsReply {
@@ -27,6 +31,7 @@ func (c *Coordinator) archivePage(page uint64) *mppb.JobsReply {
 	})
 	reply := &mppb.JobsReply{}
 	size := 0
+	start := time.Now()
 	for _, a := range slices.Backward(before) {
 		if size > mppb.MaxMessageBytes/4 {
 			reply.NextPage = a.Number + 1
@@ -35,6 +40,8 @@ func (c *Coordinator) archivePage(page uint64) *mppb.JobsReply {
 		j := a.Job()
 		if r, err := c.Files.ReadJobRecord(j); err == nil {
 			j = r.Job
+		} else if time.Since(start) < recordFetchTime {
+			_ = c.Files.WithJob(j.ID, func(_ *membership.State, full *membership.Job) { j = full }) // or else the summary is listed
 		}
 		c.fsm.read(func(s *membership.State) { reply.Jobs = append(reply.Jobs, fromJob(s, j)) })
 		size += len(j.Spec) + 2<<10

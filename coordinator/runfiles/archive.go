@@ -82,8 +82,12 @@ func (svc *Service) WithJob(id string, fn func(*membership.State, *membership.Jo
 		svc.node.BetweenEntries(func() { r, err = svc.ReadJobRecord(archived) })
 	}
 	for _, p := range svc.otherPeers() {
-		if err != nil && svc.fetchJobRecord(p, archived) == nil {
-			r, err = svc.ReadJobRecord(archived)
+		if err == nil {
+			break
+		}
+		if fetched, failure := svc.fetchJobRecord(p, archived); failure == nil {
+			r = fetched
+			err = nil
 		}
 	}
 	if err != nil {
@@ -104,7 +108,11 @@ func (svc *Service) ReadJobRecord(j *membership.Job) (r membership.JobRecord, er
 		return r, err
 	}
 	defer f.Close()
-	if err := json.NewDecoder(io.LimitReader(f, files.MaxStateBytes)).Decode(&r); err != nil {
+	return decodeJobRecord(f, j)
+}
+
+func decodeJobRecord(from io.Reader, j *membership.Job) (r membership.JobRecord, err error) {
+	if err := json.NewDecoder(io.LimitReader(from, files.MaxStateBytes)).Decode(&r); err != nil {
 		return r, err
 	}
 	sameJob := r.Job != nil && r.Job.ID == j.ID && r.Job.Directory == j.Directory
@@ -116,10 +124,10 @@ func (svc *Service) ReadJobRecord(j *membership.Job) (r membership.JobRecord, er
 }
 
 // fetchJobRecord downloads the job record of an archived job from a peer and stores it.
-func (svc *Service) fetchJobRecord(from rpc.Peer, j *membership.Job) error {
+func (svc *Service) fetchJobRecord(from rpc.Peer, j *membership.Job) (r membership.JobRecord, err error) {
 	conn, err := svc.cfg.Conns.Connect(from)
 	if err != nil {
-		return err
+		return r, err
 	}
 	ctx, cancel := transfer.WithIdleTimeout(context.Background(), svc.cfg.FailAfter)
 	defer cancel()
@@ -129,9 +137,13 @@ func (svc *Service) fetchJobRecord(from rpc.Peer, j *membership.Job) error {
 		Write: func(data []byte) error { text.Write(data); return nil },
 	})
 	if err != nil {
-		return err
+		return r, err
 	}
-	return svc.files.Put(j.Directory, jobRecordPath(j.ID), text.Bytes())
+	r, err = decodeJobRecord(bytes.NewReader(text.Bytes()), j)
+	if err == nil {
+		_ = svc.files.Put(j.Directory, jobRecordPath(j.ID), text.Bytes()) // a full disk must not hide the job; mirrorRun retries
+	}
+	return r, err
 }
 
 // mirrorArchive fetches the run files of archived jobs that this node lacks, because it was down or
@@ -171,6 +183,9 @@ func (svc *Service) mirrorArchive(ctx context.Context) {
 func (svc *Service) mirrorRun(ctx context.Context, j *membership.Job) error {
 	var all []membership.FileState
 	err := svc.WithJob(j.ID, func(_ *membership.State, j *membership.Job) { all = j.Files })
+	if err == nil && !svc.hasFileOfMinSize(j.Directory, membership.FileState{Path: jobRecordPath(j.ID)}) {
+		return errors.New("cannot store the job record")
+	}
 	slices.SortStableFunc(all, func(a, b membership.FileState) int { return CompareUploadOrder(a.Path, b.Path) })
 	for _, f := range all {
 		if shouldReplicate(j, f) && !svc.hasFileOfMinSize(j.Directory, f) {
