@@ -27,15 +27,20 @@ import (
 	"mp/test/testutil"
 )
 
-// archiveEndedJobs ends a hundred jobs with the given options.
+// archiveEndedJobs ends jobs with the given options until the oldest one is archived.
 func archiveEndedJobs(t *testing.T, leader *client.Client, spec []byte) {
 	t.Helper()
-	for range 100 {
+	for isArchived := false; !isArchived; {
 		mustSucceed(t, client.CallLeader(t.Context(), leader, func(ctx context.Context, c mppb.ClusterClient) error {
 			j, err := c.Submit(ctx, &mppb.SubmitRequest{Spec: spec})
 			if err == nil {
 				_, err = c.Steer(ctx, &mppb.SteerRequest{Id: j.Id, Verb: mppb.SteerRequest_CANCEL})
 			}
+			if err != nil {
+				return err
+			}
+			recent, err := c.Jobs(ctx, &mppb.JobsRequest{})
+			isArchived = err == nil && recent.Jobs[0].Id != "job-1"
 			return err
 		}))
 	}

@@ -5,12 +5,16 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"mp/internal/rundir"
 )
 
 // archiveLevel is the Level from which old jobs are archived. Below it they are discarded.
 const archiveLevel = 4
+
+// logsTimeout is how long after its end a job may stay unarchived because its logs are not recorded.
+const logsTimeout = 10 * time.Minute
 
 // Archived is the summary that State keeps of an old ended job. Its run directory has the full
 // JobRecord.
@@ -107,6 +111,10 @@ func (a *applier) archiveEndedJobs() (records []JobRecord) {
 		slices.SortStableFunc(ended, func(x, y *Job) int { return cmp.Compare(x.Ended, y.Ended) })
 	}
 	for _, j := range ended[:max(0, len(ended)-maxEndedJobs)] {
+		isRecent := a.time-j.Ended < int64(logsTimeout)
+		if isRecent && a.awaitsLogs(j) {
+			continue
+		}
 		a.Jobs = slices.DeleteFunc(a.Jobs, func(other *Job) bool { return other == j })
 		if a.Level < archiveLevel {
 			a.dropDeliveries(j.ID)
@@ -123,6 +131,17 @@ func (a *applier) archiveEndedJobs() (records []JobRecord) {
 		records = append(records, JobRecord{Job: j, Events: a.LastEvents(j.ID)})
 	}
 	return records
+}
+
+// awaitsLogs reports whether archiving an ended job would keep its logs from the other coordinators, which fetch only
+// the files in its record.
+func (s *State) awaitsLogs(j *Job) bool {
+	isUnrecorded := func(path string) bool {
+		_, ok := j.findFile(path)
+		return !ok
+	}
+	hasReplicas := s.Level >= DeliveryLevel && s.Destinations[TargetReplicas] != ""
+	return hasReplicas && j.HasTrained() && slices.ContainsFunc(rundir.LogFiles(), isUnrecorded)
 }
 
 // LastEvents returns the newest hundred events of a job, in order.

@@ -7,8 +7,8 @@ import (
 	"mp/internal/rundir"
 )
 
-// No decision and no event depends on the queue of deliveries. So it is also kept below DeliveryLevel, where older
-// coordinators ignore its commands, and is rebuilt when the cluster reaches that level.
+// The queue of deliveries is also kept below DeliveryLevel, where older coordinators ignore its commands. Nothing else
+// in the state depends on it there, and it is rebuilt when the cluster reaches that level.
 
 // Target is a place to which runs are delivered.
 type Target string

@@ -20,7 +20,7 @@ type State struct {
 	Workers     []*Worker           `json:"workers"` // sorted by ID
 	Current                         // the newest view; the only one below ConcurrentLevel
 	Others      []Current           `json:"others,omitempty"`     // the current views of other jobs, sorted by number
-	Jobs        []*Job              `json:"jobs"`                 // in submission order; at most 100 have ended
+	Jobs        []*Job              `json:"jobs"`                 // in submission order; about 100 have ended
 	Archive     []Archived          `json:"archive,omitempty"`    // older ended jobs, sorted by number
 	JobCount    uint64              `json:"jobCount"`             // the number in the newest job ID
 	Events      []Event             `json:"events"`               // the newest 10,000
