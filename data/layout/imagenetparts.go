@@ -167,7 +167,7 @@ func (r *Root) ImageNetIndices() []int {
 		return indices
 	}
 
-	// A shard may lack the last classes. But subsets such as ImageNet-100 number their classes anew.
+	// A shard may lack the last classes. But subsets such as ImageNet-100 renumber their classes.
 	numbers := naming.ParseIndices(r.classes)
 	if r.containers == nil || numbers == nil || slices.Max(numbers) >= imagenet.Classes {
 		return nil
