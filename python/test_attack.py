@@ -156,6 +156,18 @@ class OwnAttacks(unittest.TestCase):
         self.assertAlmostEqual(worst["top1"], 100 * (1 - len(fooled) / IMAGES))
         self.assertLess(worst["top1"], min(rows[0]["top1"], rows[1]["top1"]))
 
+    def test_several_norms_have_a_union(self) -> None:
+        def own(s: Shard, adv: Tensor) -> Tensor:
+            return ce(s.net(adv), s.y)
+
+        threats = {"norm": ["linf", "l2"], "eps": ["1/255", 0.1]}
+        rows = self.attack("fgsm", loss=own, **threats)
+        [union] = rows.unions
+        self.assertEqual([(t["norm"], t["eps"]) for t in union["threats"]], [("linf", 1 / 255), ("l2", 0.1)])
+
+        with self.assertRaisesRegex(TypeError, "FILE.py:NAME"):
+            self.attack(lambda s: pgd(s, lambda adv: own(s, adv), steps=1), **threats)
+
     def test_mistakes_are_explained(self) -> None:
         mistakes: list[tuple[str, Any, Callable[..., Any]]] = [
             ("after the shard", "loss", lambda s: ce(s.net(s.x), s.y)),

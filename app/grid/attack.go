@@ -78,7 +78,11 @@ func parseAttackEntry(n *node, stages []stage) (all []attack, err error) {
 		}
 	}
 
-	combinations, err := expandAttackEntry(n.without(stageKey), "")
+	flags, err := joinValuesPerNorm(n.without(stageKey))
+	if err != nil {
+		return nil, err
+	}
+	combinations, err := expandAttackEntry(flags, "")
 	for _, c := range combinations {
 		entry.flags = c.collectAttackFlags()
 		all = append(all, entry.withOutputLabel(strings.Join(c.labels, "_")))

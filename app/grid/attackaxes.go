@@ -16,9 +16,59 @@ const trainingEps = "training"
 
 // isAttackAxis reports whether a list under key is an axis. For other flags, such as mean, a list is one value.
 func isAttackAxis(key string) bool {
-	const axes = `eps norm steps step-size restarts loss eot seed targeted target fixed-target ascend smoothing smoothing-n0 shared
+	const axes = `eps steps step-size restarts loss eot seed targeted target fixed-target ascend smoothing smoothing-n0 shared
 		surrogate teacher weights precision data split images image-list logits val-size scale interpolation orientation original-pixels`
 	return slices.Contains(strings.Fields(axes), key) || strings.HasPrefix(key, hyperparameterPrefix)
+}
+
+// joinValuesPerNorm returns an entry in which each list with a value per norm is a scalar, and so no axis.
+func joinValuesPerNorm(entry *node) (*node, error) {
+	norm := entry.find(normKey)
+	if norm == nil {
+		return entry, nil
+	}
+	norms, err := norm.join(normKey, ",")
+	if !strings.Contains(norms, ",") {
+		return entry, err
+	}
+
+	joined := *entry
+	joined.items = slices.Clone(entry.items)
+	for i, key := range entry.keys {
+		if key != epsKey && key != "step-size" {
+			continue
+		}
+		if joined.items[i], err = joinInnerLists(key, entry.items[i]); err != nil {
+			return nil, err
+		}
+	}
+
+	if eps := joined.find(epsKey); eps != nil && strings.Contains(eps.text, trainingEps) {
+		return nil, eps.errorf("eps: %s stands for one norm: set a value for each of %s", trainingEps, norms)
+	}
+	return &joined, nil
+}
+
+// joinInnerLists turns a list of values into a scalar, and a list of such lists into a list of scalars.
+func joinInnerLists(key string, n *node) (joined *node, err error) {
+	joined = new(*n)
+	isAxis := slices.ContainsFunc(n.items, func(item *node) bool { return item.kind == listNode })
+	if !isAxis {
+		joined.kind = scalarNode
+		joined.text, err = n.join(key, ",")
+		return joined, err
+	}
+
+	joined.items = slices.Clone(n.items)
+	for i, item := range n.items {
+		if item.kind != listNode {
+			continue
+		}
+		if joined.items[i], err = joinInnerLists(key, item); err != nil {
+			return nil, err
+		}
+	}
+	return joined, nil
 }
 
 // expandAttackEntry returns the product of the axes of a mapping, whose keys get a prefix.

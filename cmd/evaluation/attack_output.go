@@ -24,7 +24,7 @@ func printAttack(e *cli.Env, result *adversarial.Result, o adversarial.Config) e
 	byModel := slices.Collect(slices.Chunk(result.Rows, len(result.Rows)/len(o.Checkpoints)))
 	if len(byModel[0]) > 1 {
 		for _, rows := range byModel {
-			fmt.Fprintln(e.Human(), formatRobustAccuracy(findStrongest(rows), result.WorstCases))
+			fmt.Fprintln(e.Human(), formatHeadline(rows, result, o))
 		}
 		fmt.Fprintln(e.Human())
 	}
@@ -50,10 +50,10 @@ func printAttack(e *cli.Env, result *adversarial.Result, o adversarial.Config) e
 	for _, r := range result.Rows {
 		// Before and After are the predictions for a single image, without and with the attack.
 		if r.Before != "" {
-			fmt.Fprintf(e.Stdout, "%s: %s before, %s after\n", r.Attack, plain.Escape(r.Before), plain.Escape(r.After))
+			fmt.Fprintf(e.Stdout, "%s: %s before, %s after\n", r.Name(), plain.Escape(r.Before), plain.Escape(r.After))
 		}
 		if r.Median != nil {
-			fmt.Fprintf(e.Stdout, "%s: the median smallest eps is %s, over correctly classified images\n", r.Attack, r.MedianText())
+			fmt.Fprintf(e.Stdout, "%s: the median smallest eps is %s, over correctly classified images\n", r.Name(), r.MedianText())
 		}
 	}
 	for _, w := range result.Warnings() {
@@ -65,6 +65,34 @@ func printAttack(e *cli.Env, result *adversarial.Result, o adversarial.Config) e
 		}
 	}
 	return printAttackCurve(e, result.Curve, o.Curve)
+}
+
+// formatHeadline summarizes the rows of one model.
+func formatHeadline(rows []adversarial.Row, all *adversarial.Result, o adversarial.Config) string {
+	if !o.HasSeveralNorms() {
+		return formatRobustAccuracy(findStrongest(rows), all.WorstCases)
+	}
+	for _, union := range all.Unions {
+		if union.Checkpoint == rows[0].Checkpoint {
+			return formatUnion(union, formatModel(rows[0]))
+		}
+	}
+
+	var lines []string // A randomized model has no union.
+	for ofNorm := range slices.Chunk(rows, len(o.Attacks)) {
+		lines = append(lines, formatRobustAccuracy(findStrongest(ofNorm), nil))
+	}
+	return strings.Join(lines, "\n")
+}
+
+// formatUnion returns a line for the union, and one for each of its threat models.
+func formatUnion(u result.Union, ofModel string) string {
+	text := fmt.Sprintf("Robust top-1%s: %.1f %% under %s (union of %d norms), the worst case per image; standard error %.1f. Clean: %.1f %%.",
+		ofModel, u.Top1, strings.Join(u.Threats[0].Attacks, " + "), len(u.Threats), u.StandardError, u.Clean1)
+	for _, w := range u.Threats {
+		text += fmt.Sprintf("\n  %5.1f %% in %s, eps %s", w.Top1, w.Norm, result.FormatEps(w.Eps)+w.Suffix())
+	}
+	return text
 }
 
 // formatRobustAccuracy summarizes the attacks with the threat model of the strongest.
@@ -128,7 +156,7 @@ func printRobustClasses(e *cli.Env, rows []adversarial.Row) error {
 	}
 	heading := []string{"class", ">images", ">clean"}
 	for _, r := range rows {
-		heading = append(heading, ">"+r.Attack)
+		heading = append(heading, ">"+r.Name())
 	}
 	var cells [][]string
 	for _, i := range ranked[:min(len(ranked), shownClasses)] {
@@ -139,7 +167,7 @@ func printRobustClasses(e *cli.Env, rows []adversarial.Row) error {
 		}
 		cells = append(cells, line)
 	}
-	fmt.Fprintf(e.Stdout, "\n%s:\n", titleWorstClasses(len(ranked), "top-1"+formatModel(strongest)+" under "+strongest.Attack))
+	fmt.Fprintf(e.Stdout, "\n%s:\n", titleWorstClasses(len(ranked), "top-1"+formatModel(strongest)+" under "+strongest.Name()))
 	return cli.WriteTable(e.Stdout, heading, cells)
 }
 

@@ -104,6 +104,14 @@ func TestAttacksExpand(t *testing.T) {
 				"attacks: [{attack: pgd, eps: training}]",
 			[]string{"attack=pgd eps=2/255 norm=linf", "attack=pgd eps=0.5 norm=l2"}, []int{1, 1, 2},
 		},
+		{
+			"several norms", "attacks: [{attack: pgd, norm: [linf, l2], eps: [8/255, 0.5], step-size: [2/255, 0.1]}]",
+			[]string{"attack=pgd eps=8/255,0.5 norm=linf,l2 step-size=2/255,0.1"}, []int{1},
+		},
+		{
+			"axis of unions", "attacks: [{attack: pgd, norm: 'linf,l2', eps: [[4/255, 0.5], [8/255, 1]]}]",
+			[]string{"attack=pgd eps=4/255,0.5 norm=linf,l2", "attack=pgd eps=8/255,1 norm=linf,l2"}, []int{2},
+		},
 		{"one stage", "stages: [{name: a}, {name: b, epochs: 2}]\nattacks: [{attack: pgd, stage: b}]", []string{"attack=pgd"}, []int{0, 1}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -160,6 +168,7 @@ func TestInvalidGridStartsNoRun(t *testing.T) {
 		{"attacks: [{attack: pgd, stage: a}]", "", "has this name"},
 		{"attacks: [{attack: pgd, eps: training}]", "", "needs a run with adversarial training"},
 		{"adversarial: pgd\nattacks: [{attack: pgd, eps: training, norm: l2}]", "", "remove norm"},
+		{"adversarial: pgd\nattacks: [{attack: pgd, eps: training, norm: [linf, l2]}]", "", "stands for one norm"},
 		{fmt.Sprintf("attacks: [{seed: %s, steps: %[1]s, restarts: [1, 2]}]", ten), "", "at most 100"},
 		{"attacks: [{attack: pgd, data: nowhere}]", "", "data nowhere"},
 		{"attacks: [{attack: pgd, eps: 8}]", "", "8/255"},

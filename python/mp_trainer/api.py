@@ -104,9 +104,13 @@ class Attack(TypedDict):
 
 
 class Attacks(list[Attack]):
-    """The rows of the attacks. worst_cases has the accuracy, as top1, under all attacks that share a threat model."""
+    """The rows of the attacks. worst_cases has the accuracy, as top1, under all attacks that share a threat model.
+
+    With several norms, unions has each model's accuracy under all of them, and under each one as threats.
+    """
 
     worst_cases: list[dict[str, Any]]
+    unions: list[dict[str, Any]]
 
 
 class Predictions(list[Prediction]):
@@ -242,7 +246,8 @@ def attack(
     By default, the course's weak attack is followed by PGD.
 
     Without data, a run is attacked on its own dataset. Pass eps as a string such as "8/255" for pixel values: with
-    the default attacks, a number is in the course's normalized units.
+    the default attacks, a number is in the course's normalized units. For a union of threat models, pass lists, as in
+    norm=["linf", "l2", "l1"], eps=["8/255", 0.5, 12].
 
     An attack or the loss can be your own function of a Shard. In a list of attacks, ("apgd", function) is APGD with
     that loss.
@@ -256,6 +261,7 @@ def attack(
         result = _run("attack", arguments, attack_flags(given, folder, lambda flags: _run("attack", arguments, flags)))
     rows = Attacks(result["rows"])
     rows.worst_cases = result.get("worst_cases", [])
+    rows.unions = result.get("unions", [])
     return rows
 
 

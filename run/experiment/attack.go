@@ -21,6 +21,7 @@ type Attack struct {
 	settings   values // of the algorithm
 	conditions values // the images, weights and threat model: equal for all attacks of a worst case
 	split      string
+	norm       string
 	ball       string // the norm and eps, with which the threat model starts
 	isRandom   bool   // the network's predictions are
 	notes      []string
@@ -82,7 +83,7 @@ func parseAttack(recorded result.RecordedAttack) (Attack, error) {
 	}
 	a := Attack{
 		name: row.Attack, seed: all["seed"], digest: all["checkpoint_sha256"], isRandom: row.Diagnostics.Randomized || all["smoothing"] != "",
-		split: all["split"], ball: describeBall(row.AttackRow),
+		split: all["split"], norm: row.Norm, ball: describeBall(row.Norm, row.Eps),
 		images: row.Images, clean: recorded.Clean, attacked: recorded.Attacked,
 		settings:   values{"steps": strconv.Itoa(row.Steps)},
 		conditions: values{imagesKey: describeImages(row.Images, all["split"]), threatKey: describeThreat(row.AttackRow, all)},
@@ -119,13 +120,13 @@ func formatSetting(value json.RawMessage) (text string) {
 func describeImages(n int, split string) string { return fmt.Sprintf("%d of %s", n, split) }
 
 // describeBall returns text such as "linf 8/255". It does not round eps, because it is also compared.
-func describeBall(row result.AttackRow) string {
-	return row.Norm + " " + shortenFraction(strconv.FormatFloat(row.Eps, 'g', 15, 64))
+func describeBall(norm string, eps float64) string {
+	return norm + " " + shortenFraction(strconv.FormatFloat(eps, 'g', 15, 64))
 }
 
 // describeThreat returns text such as "linf 8/255 at 32 px".
 func describeThreat(row result.AttackRow, settings values) string {
-	text := fmt.Sprintf("%s at %s px", describeBall(row), cmp.Or(settings["eps_size"], settings["size"]))
+	text := fmt.Sprintf("%s at %s px", describeBall(row.Norm, row.Eps), cmp.Or(settings["eps_size"], settings["size"]))
 	if row.Unit != "pixel" {
 		text += ", unit " + cmp.Or(row.Unit, "unknown")
 	}

@@ -40,8 +40,7 @@ func (b *builder) listEntries(r *Run) []entry {
 	repetitions := map[string]int{} // a randomized model has a measurement for each attack
 	sets := groupBy(all, func(m measurement) string {
 		repetitions[m.conditions.key()]++
-		rest := m.attacks[0].describeThreatWithoutBall()
-		return fmt.Sprint(m.conditions.without(threatKey).key(), rest, repetitions[m.conditions.key()])
+		return fmt.Sprint(m.keyWithoutBall(), repetitions[m.conditions.key()])
 	})
 	return collect(sets, func(set []measurement) entry { return set })
 }
@@ -76,11 +75,11 @@ func (b *builder) computeResult(e entry, d describer) RunResult {
 	for _, m := range e {
 		ball := ""
 		if slices.Contains(b.Columns, byEps) {
-			ball = m.attacks[0].ball
+			ball = m.describeBall()
 			add(column{ball: ball}, *m.result.Robust)
-			figures.Robust = nil // threat models have no common worst case
+			figures.Robust = nil // the row has several threat models
 		}
-		if !slices.Contains(b.Columns, byAttack) {
+		if !slices.Contains(b.Columns, byAttack) || m.isUnion() {
 			continue
 		}
 		for _, repeated := range groupBy(m.attacks, Attack.key) {
@@ -98,8 +97,6 @@ func (b *builder) describeEntry(e entry, d describer) Conditions {
 	}
 
 	c.Threat = e[0].attacks[0].describeThreatWithoutBall()
-	if slices.ContainsFunc(e, func(m measurement) bool { return d.describe(m).Attacks != c.Attacks }) {
-		c.Attacks = strings.Join(collect(e, func(m measurement) string { return m.attacks[0].ball + ": " + d.describe(m).Attacks }), "; ")
-	}
+	c.Attacks = d.describeAttacksByBall(slices.DeleteFunc(slices.Clone(e), measurement.isUnion))
 	return c
 }

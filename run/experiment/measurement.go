@@ -14,16 +14,20 @@ import (
 type measurement struct {
 	run        *Run
 	conditions values
-	attacks    []Attack // sorted by key; none if the figure is that of validation
+	attacks    []Attack      // sorted by threat model and key; none if the figure is that of validation
+	threats    []measurement // the parts of a union
 	result     RunResult
 }
 
 // key is equal for measurements that may be averaged.
 func (m measurement) key() string {
+	if m.isUnion() {
+		return fmt.Sprintf("%s %q", m.conditions.key(), collect(m.threats, measurement.key))
+	}
 	return fmt.Sprintf("%s %q", m.conditions.key(), collect(m.attacks, Attack.key))
 }
 
-// measure returns a worst case for each set of conditions under which a finished run was attacked.
+// measure returns a worst case for each set of conditions under which a finished run was attacked, and then their unions.
 func (b *builder) measure(r *Run) []measurement {
 	sets := groupBy(b.selectAttacks(r), func(a Attack) string {
 		if a.isRandom { // each attack samples its own noise, so the union of their errors would understate the accuracy
@@ -31,21 +35,27 @@ func (b *builder) measure(r *Run) []measurement {
 		}
 		return a.conditions.key()
 	})
-	return collect(sets, func(attacks []Attack) measurement {
+	singles := collect(sets, func(attacks []Attack) measurement {
 		if attacks[0].isRandom {
 			attacks = attacks[len(attacks)-1:]
 		}
 		slices.SortStableFunc(attacks, func(a, b Attack) int { return cmp.Compare(a.key(), b.key()) })
-		m := newMeasurement(r, attacks[0].conditions)
-		clean := collect(attacks, func(a Attack) result.ImageSet { return a.clean })
-		m.attacks = attacks
-		m.result.Clean = new(result.PercentInAll(attacks[0].images, clean...))
-		m.result.Robust = new(computeWorstCase(attacks))
-		return m
+		return combineAttacks(r, attacks)
 	})
+	return append(singles, b.measureUnions(r, singles)...)
 }
 
-// computeWorstCase returns the percentage of the images that resist all attacks, which must have equal conditions.
+// combineAttacks returns the worst case of attacks, with the conditions of the first.
+func combineAttacks(r *Run, attacks []Attack) measurement {
+	m := newMeasurement(r, attacks[0].conditions)
+	clean := collect(attacks, func(a Attack) result.ImageSet { return a.clean })
+	m.attacks = attacks
+	m.result.Clean = new(result.PercentInAll(attacks[0].images, clean...))
+	m.result.Robust = new(computeWorstCase(attacks))
+	return m
+}
+
+// computeWorstCase returns the percentage of the images that resist all attacks, which must share images and weights.
 func computeWorstCase(attacks []Attack) float64 {
 	var sets []result.ImageSet
 	for _, a := range attacks {
@@ -133,7 +143,7 @@ func newDescriber(all []measurement) describer {
 func (d describer) describe(m measurement) Conditions {
 	c := Conditions{
 		Images: m.conditions[imagesKey], Weights: m.conditions[weightsKey], Threat: m.conditions[threatKey],
-		Attacks: strings.Join(collect(groupBy(m.attacks, Attack.key), d.describeAttack), ", "), Evaluation: m.conditions.describe(d.conditions),
+		Attacks: d.describeAttacks(m), Evaluation: m.conditions.describe(d.conditions),
 	}
 	if d.showsImagesHash && len(m.attacks) > 0 {
 		c.Images += " (" + m.conditions.format(imagesHash) + ")"
@@ -142,6 +152,21 @@ func (d describer) describe(m measurement) Conditions {
 		c.Weights += " (EMA)"
 	}
 	return c
+}
+
+func (d describer) describeAttacks(m measurement) string {
+	if m.isUnion() {
+		return d.describeAttacksByBall(m.threats)
+	}
+	return strings.Join(collect(groupBy(m.attacks, Attack.key), d.describeAttack), ", ")
+}
+
+// describeAttacksByBall names the balls only if their attacks differ.
+func (d describer) describeAttacksByBall(all []measurement) string {
+	if len(groupBy(all, d.describeAttacks)) == 1 {
+		return d.describeAttacks(all[0])
+	}
+	return strings.Join(collect(all, func(m measurement) string { return m.describeBall() + ": " + d.describeAttacks(m) }), "; ")
 }
 
 // describeAttack describes one algorithm, which ran once with each of several random seeds.

@@ -9,7 +9,7 @@ import (
 
 // Summary is what a list of runs shows of one run. Its figures are those that a Table averages.
 type Summary struct {
-	Robust  []RobustAccuracy `json:"robust,omitempty"`  // first under the conditions that most runs share
+	Robust  []RobustAccuracy `json:"robust,omitempty"`  // first under the conditions that most runs share; of those, a union
 	Options []Option         `json:"options,omitempty"` // the user's choices that differ between the runs
 	Parents []Parent         `json:"parents,omitempty"`
 }
@@ -84,7 +84,7 @@ func listRobustAccuracies(runs []*Run) map[*Run][]RobustAccuracy {
 	d := newDescriber(all)
 	sets := groupBy(all, measurement.key)
 	slices.SortFunc(sets, func(a, b []measurement) int {
-		return cmp.Or(cmp.Compare(len(b), len(a)), compareWords(a[0].key(), b[0].key()))
+		return cmp.Or(cmp.Compare(len(b), len(a)), cmp.Compare(len(b[0].threats), len(a[0].threats)), compareWords(a[0].key(), b[0].key()))
 	})
 
 	byRun := map[*Run][]RobustAccuracy{}

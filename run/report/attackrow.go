@@ -20,6 +20,7 @@ type attackRow struct {
 	Settings map[string]any `json:"settings,omitempty"` // all other settings that affect the results
 
 	combined []attackRow    // the attacks of a worst case; see worstcase.go
+	threats  []attackRow    // the worst cases in a union, which has no Eps of its own
 	key      string         // see experiment.IdentifyAttack
 	sheet    result.Picture // zero without one
 	dataset  string         // empty for the run's own
@@ -85,7 +86,7 @@ func (a attackRow) differingSettings(b attackRow) []string {
 	}
 	names["steps"], names["number of images"] = a.Steps != b.Steps, a.Images != b.Images
 	names["attacked checkpoint"] = a.Checkpoint != "" || b.Checkpoint != "" // it may be of another run
-	names["attacks"] = len(a.combined) != len(b.combined)
+	names["attacks"] = !slices.EqualFunc(a.combined, b.combined, func(x, y attackRow) bool { return x.Attack == y.Attack && x.Norm == y.Norm })
 	for i := range min(len(a.combined), len(b.combined)) {
 		for _, name := range a.combined[i].differingSettings(b.combined[i]) {
 			names[name] = true
@@ -173,6 +174,8 @@ func (a attackRow) resolution() result.Resolution {
 func (a attackRow) formatEpsUnit() string {
 	text := result.FormatEps(a.Eps)
 	switch {
+	case a.isUnion():
+		return a.formatUnionEps()
 	case a.Unit == "area": // eps is a fraction of the image's area
 		return text + " of the image"
 	case a.Unit == "normalised" || a.impliesNormalizedUnit(): // eps applies to the network's normalized input

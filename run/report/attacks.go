@@ -88,7 +88,7 @@ func (r *Run) attackWarnings() (l List) {
 	seen := map[string]bool{}
 	for _, row := range r.listAttackPoints() {
 		for _, w := range row.Warnings {
-			if kind := metrics.WarningKind(row.Attack + ": " + w); !seen[kind] {
+			if kind := metrics.WarningKind(row.Name() + ": " + w); !seen[kind] {
 				seen[kind] = true
 				l.Items = append(l.Items, parseSpans(row.label()+": "+r.displayText(w)))
 			}
@@ -204,13 +204,13 @@ func (b *builder) addAttackImages(r *Run) {
 	isShown := map[string]bool{}
 	for _, row := range r.attacks {
 		hasEnough := b.isComparison() && len(isShown) > 0 && row.Attack != courseAttack
-		if row.sheet.File == "" || isShown[row.Attack] || hasEnough {
+		if row.sheet.File == "" || isShown[row.Name()] || hasEnough {
 			continue
 		}
 		caption := fmt.Sprintf("Images%s before and after %s, with the amplified perturbation.", b.ofRun(r), row.label())
 		if m, ok := r.loadSheet(row.sheet, caption); ok {
 			b.add(ImageBlock{m, caption})
-			isShown[row.Attack] = true
+			isShown[row.Name()] = true
 		}
 	}
 }

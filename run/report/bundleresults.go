@@ -112,21 +112,38 @@ type attackResult struct {
 	Rows       []attackRow        `json:"rows"`
 	Curve      []attackRow        `json:"curve"`
 	WorstCases []result.WorstCase `json:"worst_cases,omitempty"`
+	Unions     []result.Union     `json:"unions,omitempty"`
 }
 
 func (r *Run) mergeAttackResults() attackResult {
 	all := attackResult{Rows: r.attacks, Curve: slices.Concat(r.curves...)}
 	for _, w := range r.worstCases {
-		var resolution result.Resolution
-		settings, _ := json.Marshal(w.Settings)   // they were decoded before
-		_ = json.Unmarshal(settings, &resolution) // early releases have none
-
-		all.WorstCases = append(all.WorstCases, result.WorstCase{
-			Attacks: w.listCombinedAttacks(), Norm: w.Norm, Unit: w.Unit, Eps: w.Eps, Images: w.Images,
-			Top1: w.Top1, StandardError: result.StandardError(w.Top1, w.Images), Checkpoint: w.Checkpoint, Resolution: resolution,
-		})
+		if w.isUnion() {
+			all.Unions = append(all.Unions, w.toUnion())
+		} else {
+			all.WorstCases = append(all.WorstCases, w.toWorstCase())
+		}
 	}
 	return all
+}
+
+func (a attackRow) toWorstCase() result.WorstCase {
+	var resolution result.Resolution
+	settings, _ := json.Marshal(a.Settings)   // they were decoded before
+	_ = json.Unmarshal(settings, &resolution) // early releases have none
+
+	return result.WorstCase{
+		Attacks: a.listCombinedAttacks(), Norm: a.Norm, Unit: a.Unit, Eps: a.Eps, Images: a.Images,
+		Top1: a.Top1, StandardError: result.StandardError(a.Top1, a.Images), Checkpoint: a.Checkpoint, Resolution: resolution,
+	}
+}
+
+func (a attackRow) toUnion() result.Union {
+	union := result.Union{Images: a.Images, Clean1: a.Clean1, Top1: a.Top1, StandardError: result.StandardError(a.Top1, a.Images)}
+	for _, threat := range a.threats {
+		union.Threats = append(union.Threats, threat.toWorstCase())
+	}
+	return union
 }
 
 // benchRow keeps the conditions of a row among those of several benchmarks.

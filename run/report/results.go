@@ -92,7 +92,7 @@ func (r *Run) addAttacks(record result.Record, tabulated []experiment.WorstCase)
 		if row.Checkpoint == "" || record.Checkpoint != "" { // otherwise it may be of another network
 			row.key = experiment.IdentifyAttack(recorded)
 		}
-		if i := slices.IndexFunc(sheets, func(p result.Picture) bool { return p.Name == row.Attack }); i >= 0 {
+		if i := slices.IndexFunc(sheets, func(p result.Picture) bool { return p.Name == row.Name() }); i >= 0 {
 			row.sheet = sheets[i]
 			sheets = slices.Delete(sheets, i, i+1)
 		}

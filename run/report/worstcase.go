@@ -12,22 +12,44 @@ import (
 // addTabulatedWorstCases adds the figures of `mp runs table`, unless they only repeat that of one attack.
 func (r *Run) addTabulatedWorstCases(tabulated []experiment.WorstCase) {
 	for _, w := range tabulated {
-		var combined []attackRow
-		for _, key := range w.Attacks {
-			if i := r.findAttack(key); i >= 0 {
-				combined = append(combined, r.attacks[i])
-			}
-		}
-		if len(combined) < len(w.Attacks) {
+		if slices.ContainsFunc(w.Attacks, func(key string) bool { return r.findAttack(key) < 0 }) {
 			continue
 		}
 
-		row := newWorstCaseRow(combined, w.Robust)
-		row.Clean1 = w.Clean
-		if len(combined) > 1 || row.robustAccuracy() != combined[0].robustAccuracy() {
+		row := r.newTabulatedRow(w)
+		if len(row.combined) > 1 || row.robustAccuracy() != row.combined[0].robustAccuracy() {
 			r.worstCases = append(r.worstCases, row)
 		}
 	}
+}
+
+// newTabulatedRow returns the row of a worst case or a union, whose attacks must be in r.attacks.
+func (r *Run) newTabulatedRow(w experiment.WorstCase) attackRow {
+	var combined []attackRow
+	for _, key := range w.Attacks {
+		combined = append(combined, r.attacks[r.findAttack(key)])
+	}
+	row := newWorstCaseRow(combined, w.Robust)
+	row.Clean1 = w.Clean
+
+	for _, threat := range w.Threats {
+		row.threats = append(row.threats, r.newTabulatedRow(threat))
+	}
+	if row.isUnion() {
+		row.Norm = "union"
+	}
+	return row
+}
+
+func (a attackRow) isUnion() bool { return len(a.threats) > 0 }
+
+// formatUnionEps returns text such as "8/255 (linf), 0.5 (l2)".
+func (a attackRow) formatUnionEps() string {
+	var radii []string
+	for _, threat := range a.threats {
+		radii = append(radii, result.FormatEps(threat.Eps)+" ("+threat.Norm+")")
+	}
+	return strings.Join(radii, ", ")
 }
 
 func (a attackRow) robustAccuracy() accuracy { return newAccuracy(a.Top1, a.Images) }

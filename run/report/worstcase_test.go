@@ -1,11 +1,13 @@
 package report
 
 import (
+	"bytes"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"mp/run/checkpoint"
 	"mp/run/result"
 )
 
@@ -70,4 +72,17 @@ func TestBundledAttacksHaveWorstCasesAndNoLocalPaths(t *testing.T) {
 	if w := got.WorstCases[0]; w.Top1 != 20 || w.Checkpoint != "other.pth" || got.Rows[0].Checkpoint != "other.pth" {
 		t.Errorf("got %+v, want a worst case of 20 %% and results for other.pth", got)
 	}
+}
+
+func TestUnionIsShownAndBundledApartFromWorstCases(t *testing.T) {
+	dir := copyTestRun(t)
+	attacks := append(newRecordedAttack("bim", 0xff, 0b11110000), newRecordedAttack("bim", 0xff, 0b00111110)...)
+	attacks[1].Row = bytes.ReplaceAll(attacks[1].Row, []byte("linf"), []byte("l2"))
+	union := result.Union{Threats: []result.WorstCase{{Norm: "linf", Eps: .3}, {Norm: "l2", Eps: .3}}}
+	writeRecord(t, dir, result.Record{Weights: checkpoint.WeightsBest, Checkpoint: saveBest(t, dir, 40), Attacks: attacks, Unions: []result.Union{union}})
+
+	page, files := readEverything(t, dir)
+	wantText(t, page, "union | 0.3 (linf), 0.3 (l2) | 8 | 100.0 | 25.0")
+	wantText(t, files, `"unions"`)
+	wantNoText(t, files, `"worst_cases"`)
 }

@@ -1,6 +1,7 @@
 package result
 
 import (
+	"cmp"
 	"math"
 )
 
@@ -26,7 +27,11 @@ type AttackRow struct {
 	Seconds float64 `json:"seconds"`
 
 	Checkpoint string `json:"checkpoint,omitempty"` // if there are several
+	Label      string `json:"label,omitempty"`      // such as pgd-l2, if the command has several norms
 }
+
+// Name distinguishes the row, its files and its pictures from the others of its command.
+func (r AttackRow) Name() string { return cmp.Or(r.Label, r.Attack) }
 
 // ExceedsEps reports whether the attack may leave its threat model, so that no WorstCase includes it.
 // It repeats attack.ExceedsEps, which this package cannot import; a test there compares the two.
@@ -44,6 +49,17 @@ type WorstCase struct {
 	StandardError float64  `json:"standard_error"`       // of Top1, binomial
 	Checkpoint    string   `json:"checkpoint,omitempty"` // if there are several
 	Resolution
+}
+
+// Union is the accuracy of one network under several threat models, as in Maini et al. (2020).
+// An image counts only if it counts in each of them.
+type Union struct {
+	Threats       []WorstCase `json:"threats"`
+	Images        int         `json:"images"`
+	Clean1        float64     `json:"clean_top1"`           // per cent
+	Top1          float64     `json:"top1"`                 // per cent
+	StandardError float64     `json:"standard_error"`       // of Top1, binomial
+	Checkpoint    string      `json:"checkpoint,omitempty"` // if there are several
 }
 
 // StandardError returns the binomial standard error of an accuracy, in percentage points.

@@ -163,12 +163,14 @@ func (r *Record) decodeAttacks(files fs.FS, text []byte) error {
 		Rows       []json.RawMessage
 		Curve      []json.RawMessage
 		WorstCases []WorstCase `json:"worst_cases"`
+		Unions     []Union
 	}
 	if err := json.Unmarshal(text, &output); err != nil {
 		return err
 	}
 	r.Curve = output.Curve
 	r.WorstCases = output.WorstCases
+	r.Unions = output.Unions
 
 	details := readImageDetails(files, r.File)
 	for i, text := range output.Rows {
@@ -184,7 +186,7 @@ func (r *Record) decodeAttacks(files fs.FS, text []byte) error {
 			attack.Clean, attack.Attacked = details[i].findCorrect(row.AttackRow)
 		}
 		r.Attacks = append(r.Attacks, attack)
-		r.addSheet(files, row.Attack, path.Base(row.Attack)+".png")
+		r.addSheet(files, row.Name(), path.Base(row.Name())+".png")
 		if row.Checkpoint == "" { // otherwise the rows name their several checkpoints themselves
 			r.origin = row.Settings
 		}

@@ -37,6 +37,7 @@ type Record struct {
 	Attacks      []RecordedAttack  `json:"attacks,omitempty"`
 	Curve        []json.RawMessage `json:"curve,omitempty"` // as in AttackFile
 	WorstCases   []WorstCase       `json:"worst_cases,omitempty"`
+	Unions       []Union           `json:"unions,omitempty"`
 	Evaluation   *Measured         `json:"evaluation,omitempty"`
 	Explanations []ExplainRow      `json:"explanations,omitempty"`
 	Convolution  *Convolution      `json:"convolution,omitempty"`

@@ -77,7 +77,7 @@ type Line struct {
 	Warnings   []string           `json:"warnings,omitempty"`
 }
 
-// Summarize returns a line for each attack, or one for another kind of result.
+// Summarize returns a line for each attack and union, or one for another kind of result.
 func (r Record) Summarize() (lines []Line) {
 	switch r.Kind() {
 	case KindEvaluation, KindCertificate:
@@ -94,7 +94,35 @@ func (r Record) Summarize() (lines []Line) {
 		}
 		lines = append(lines, line)
 	}
+	for _, union := range r.Unions {
+		lines = append(lines, union.summarize(r.attackRows()))
+	}
 	return lines
+}
+
+func (u Union) summarize(rows []summarizedAttack) Line {
+	var conditions []string
+	for _, w := range u.Threats {
+		conditions = append(conditions, w.Norm+" "+FormatEps(w.Eps)+w.Suffix())
+	}
+	if len(rows) > 0 {
+		conditions = append(conditions, rows[0].listSharedConditions()...)
+	}
+
+	line := Line{
+		Name:       "union",
+		Result:     formatAttackResult(u.Top1, u.Clean1),
+		Conditions: strings.Join(conditions, ", "),
+		Figures:    map[string]float64{"top1": u.Top1, "clean_top1": u.Clean1},
+	}
+	if slices.ContainsFunc(rows, func(a summarizedAttack) bool { return len(a.Warnings) > 0 }) {
+		line.Warnings = []string{"it includes attacks with warnings"}
+	}
+	return line
+}
+
+func formatAttackResult(attacked, clean float64) string {
+	return fmt.Sprintf("top-1 %.2f %% attacked, %.2f %% clean", attacked, clean)
 }
 
 // findCurveAxis returns the option in which the points of an attack's curve differ.
@@ -110,12 +138,9 @@ func (r Record) findCurveAxis(row AttackRow) string {
 	return "steps"
 }
 
-func (a summarizedAttack) summarize() Line {
-	threat := a.Norm + " " + FormatEps(a.Eps) + a.Settings.Suffix()
-	if a.Unit != "" && a.Unit != "pixel" {
-		threat += " (" + a.Unit + ")"
-	}
-	conditions := []string{threat, fmt.Sprintf("steps %d", a.Steps), describeImages(a.Images, a.Settings.Split)}
+// listSharedConditions returns the conditions that are equal for the attacks of a union.
+func (a summarizedAttack) listSharedConditions() []string {
+	conditions := []string{describeImages(a.Images, a.Settings.Split)}
 	if a.Settings.Course != "" {
 		conditions = append(conditions, a.Settings.Course)
 	} else if goal := a.Settings.Goal; goal != "" && goal != "untargeted" {
@@ -124,10 +149,19 @@ func (a summarizedAttack) summarize() Line {
 	if a.Settings.Surrogate != "" {
 		conditions = append(conditions, fmt.Sprintf("surrogate %.8s", a.Settings.Surrogate))
 	}
+	return conditions
+}
+
+func (a summarizedAttack) summarize() Line {
+	threat := a.Norm + " " + FormatEps(a.Eps) + a.Settings.Suffix()
+	if a.Unit != "" && a.Unit != "pixel" {
+		threat += " (" + a.Unit + ")"
+	}
+	conditions := append([]string{threat, fmt.Sprintf("steps %d", a.Steps)}, a.listSharedConditions()...)
 
 	return Line{
-		Name:       a.Attack,
-		Result:     fmt.Sprintf("top-1 %.2f %% attacked, %.2f %% clean", a.Top1, a.Clean1),
+		Name:       a.Name(),
+		Result:     formatAttackResult(a.Top1, a.Clean1),
 		Conditions: strings.Join(conditions, ", "),
 		Figures:    map[string]float64{"top1": a.Top1, "clean_top1": a.Clean1, "eps": a.Eps},
 		Warnings:   slices.Concat(a.Settings.Warnings, a.Warnings),

@@ -38,6 +38,14 @@ type ModelCard struct {
 	Settings Settings `json:"settings"`
 }
 
+// nameCardFile returns CardFile, or a name such as model-card-l2.json if there are several norms.
+func (c *Config) nameCardFile(card ModelCard) string {
+	if !c.HasSeveralNorms() {
+		return CardFile
+	}
+	return strings.TrimSuffix(CardFile, ".json") + "-" + strings.ToLower(card.Threat) + ".json"
+}
+
 // hasModelCard reports whether p is the attack that RobustBench ranks by.
 func (p plan) hasModelCard() bool { return p.name == "autoattack" }
 

@@ -43,8 +43,9 @@ type Config struct {
 
 	Attacks         []string // nil: the course attack, and PGD at the same eps
 	Universal       string   // instead of Attacks: attack.Universal, attack.Patch, or a file with a trained perturbation
-	Eps, StepSize   string   // numbers, or fractions such as 8/255
-	Norm, Loss      string
+	Norm            string   // comma-separated
+	Eps, StepSize   string   // for each norm, a number or a fraction such as 8/255
+	Loss            string
 	Steps, Restarts *int
 	EOT             *int    // gradients averaged per step; with Smoothing, noisy copies per step
 	Targeted        *string // a class, LeastLikely or Random
@@ -88,6 +89,10 @@ const safetensors = ".safetensors"
 
 // validate rejects invalid or conflicting options, and unusable output paths.
 func (c *Config) validate() error {
+	if err := c.checkNorms(); err != nil {
+		return err
+	}
+
 	switch {
 	case len(c.Checkpoints) == 0:
 		return eval.Invalid("%w", eval.ErrNoCheckpoint)

@@ -73,7 +73,12 @@ func listTracingSizes(ctx context.Context, runs []*evaluation) (*Result, error) 
 		if err := cmp.Or(ev.scan(ctx), ev.readTeacher()); err != nil {
 			return nil, err
 		}
-		all.Sizes = append(all.Sizes, ev.tracingSizes(ev.plans[0]))
+
+		var sizes []method.Sizes
+		for _, p := range ev.plans {
+			sizes = append(sizes, ev.tracingSizes(p))
+		}
+		all.Sizes = append(all.Sizes, slices.Compact(sizes)...)
 	}
 	return all, nil
 }
@@ -108,7 +113,7 @@ func (c *Config) loopArguments(p plan) map[string]string {
 		values["steps"] = fmt.Sprint(*c.Steps)
 	}
 	if p.name == attack.Custom && c.StepSize != "" {
-		values["step_size"] = c.StepSize
+		values["step_size"] = p.function.stepSize
 	}
 	return values
 }

@@ -32,7 +32,8 @@ func resolveAlias(name string) string {
 // function is the user's own attack or loss. The points of a curve share it with their attack.
 type function struct {
 	source         method.Source
-	*method.Method // nil until it is loaded
+	stepSize       string // the item of Config.StepSize for its norm
+	*method.Method        // nil until it is loaded
 }
 
 // name returns the name of the Python function, or else of the exported file.
@@ -86,7 +87,7 @@ func (c *planner) parseAttack(item string) (plan, error) {
 	case name == attack.Custom && c.Curve == CurveSteps:
 		return plan{}, eval.Invalid("--curve steps cannot change the loop of %s: use --curve eps", file)
 	}
-	return plan{name: name, function: &function{source: source}}, nil
+	return plan{name: name, function: &function{source: source, stepSize: c.StepSize}}, nil
 }
 
 // applyLoss sets Config.Loss in the options of p, or notes that p ignores it.

@@ -30,7 +30,7 @@ func (ev *evaluation) writeOutputs(r *Result) error {
 		return err
 	}
 	for i, row := range r.Rows {
-		if err := eval.WriteSheet(filepath.Join(ev.Out, row.Attack+".png"), ev.contactSheet(row, ev.plans[i], ev.outcomes[i])); err != nil {
+		if err := eval.WriteSheet(filepath.Join(ev.Out, row.Name()+".png"), ev.contactSheet(row, ev.plans[i], ev.outcomes[i])); err != nil {
 			return err
 		}
 	}
@@ -53,7 +53,7 @@ func (ev *evaluation) writeOutputs(r *Result) error {
 		}
 	}
 	for _, c := range r.Cards {
-		if err := eval.WriteJSON(filepath.Join(ev.Out, CardFile), c); err != nil {
+		if err := eval.WriteJSON(filepath.Join(ev.Out, ev.nameCardFile(c)), c); err != nil {
 			return err
 		}
 	}
@@ -170,10 +170,10 @@ func (ev *evaluation) writeDetails(rows []Row) error {
 		})
 		all = append(all, d)
 		confusion := table.CSV(result.ConfusionTable(classes, cells))
-		if err := eval.WriteFile(filepath.Join(ev.Out, row.Attack+"-classes.csv"), confusion); err != nil {
+		if err := eval.WriteFile(filepath.Join(ev.Out, row.Name()+"-classes.csv"), confusion); err != nil {
 			return err
 		}
-		if err := eval.WriteChart(filepath.Join(ev.Out, row.Attack+"-classes.png"), result.ConfusionChart(classes, cells)); err != nil {
+		if err := eval.WriteChart(filepath.Join(ev.Out, row.Name()+"-classes.png"), result.ConfusionChart(classes, cells)); err != nil {
 			return err
 		}
 	}

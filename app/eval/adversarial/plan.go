@@ -36,6 +36,9 @@ type planner struct {
 // plans returns a plan for each attack, followed by one for each point of their curves of accuracy
 // over eps or steps. If no attack is named, it sets c.Attacks to the default ones.
 func (c *planner) plans() ([]plan, error) {
+	if c.HasSeveralNorms() {
+		return c.planEachNorm()
+	}
 	if c.Universal != "" {
 		p, err := c.universalPlan()
 		return []plan{p}, cmp.Or(err, c.checkFunctions(nil))
@@ -207,7 +210,7 @@ func (c *planner) addNote(format string, args ...any) {
 // is explicit.
 func (c *planner) epsCurvePlans(p plan) ([]plan, error) {
 	var radii []float64
-	for _, text := range c.curvePoints() {
+	for _, text := range splitList(c.Points) {
 		if isZero(text) {
 			radii = append(radii, 0)
 			continue
@@ -251,7 +254,7 @@ func isZero(text string) bool {
 // stepsCurvePlans returns the points of p's curve over the number of steps. The default step size
 // depends on that number.
 func (c *planner) stepsCurvePlans(p plan) ([]plan, error) {
-	points := c.curvePoints()
+	points := splitList(c.Points)
 	if points == nil {
 		points = []string{"1", "2", "5", "10", "20", "50", "100"}
 	}
@@ -265,14 +268,4 @@ func (c *planner) stepsCurvePlans(p plan) ([]plan, error) {
 		out = append(out, p)
 	}
 	return out, nil
-}
-
-// curvePoints splits Config.Points at its commas. It returns nil if that is empty.
-func (c *planner) curvePoints() (points []string) {
-	if c.Points != "" {
-		for text := range strings.SplitSeq(c.Points, ",") {
-			points = append(points, strings.TrimSpace(text))
-		}
-	}
-	return points
 }

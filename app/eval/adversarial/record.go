@@ -59,14 +59,11 @@ func (ev *evaluation) writeRecord(r *Result) error {
 			return err
 		}
 		o := ev.outcomes[i]
-		record.Attacks = append(record.Attacks, result.RecordedAttack{
-			Row:      text,
-			Clean:    result.NewImageSet(row.Images, func(k int) bool { return o.Clean[k][0] == int(o.labels[k]) }),
-			Attacked: result.NewImageSet(row.Images, func(k int) bool { return o.Attacked[k][0] == int(o.labels[k]) }),
-		})
+		clean, attacked := o.findCorrect()
+		record.Attacks = append(record.Attacks, result.RecordedAttack{Row: text, Clean: clean, Attacked: attacked})
 
 		sheet := ev.contactSheet(row, ev.plans[i], o)
-		pictures, err := eval.DrawPictures(row.Attack,
+		pictures, err := eval.DrawPictures(row.Name(),
 			eval.TaggedSheet{Sheet: sheet},
 			eval.TaggedSheet{Tag: metrics.TagImages, Sheet: eval.SelectTiles(sheet, 0, tilesPerImage)},
 			eval.TaggedSheet{Tag: metrics.TagAdversarial, Sheet: eval.SelectTiles(sheet, 1, tilesPerImage)})
@@ -87,6 +84,14 @@ func (ev *evaluation) writeRecord(r *Result) error {
 	for _, worst := range r.WorstCases {
 		worst.Checkpoint = ""
 		record.WorstCases = append(record.WorstCases, result.WorstCase(worst))
+	}
+	for _, union := range r.Unions {
+		union.Checkpoint = ""
+		union.Threats = slices.Clone(union.Threats)
+		for i := range union.Threats {
+			union.Threats[i].Checkpoint = ""
+		}
+		record.Unions = append(record.Unions, union)
 	}
 	return ev.run.Write(ev.session, record)
 }

@@ -116,6 +116,9 @@ func (ev *evaluation) buildRow(p plan, o *outcome) Row {
 	if len(ev.Checkpoints) > 1 {
 		row.Checkpoint = ev.session.Networks[0].Path
 	}
+	if ev.HasSeveralNorms() {
+		row.Label = row.Attack + "-" + row.Norm
+	}
 	ev.addDiagnostics(&row, p, o.Diagnostics)
 	if p.name == attack.Custom {
 		row.warnIfFarWithinEps(p.options.Norm, o)

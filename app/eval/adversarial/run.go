@@ -10,6 +10,7 @@ import (
 	"mp/attack/measure"
 	"mp/attack/method"
 	"mp/model/network"
+	"mp/run/result"
 )
 
 // Result is the result of Run.
@@ -18,9 +19,10 @@ type Result struct {
 	Curve []Row       `json:"curve,omitempty"`       // the points of the curves of accuracy over eps or steps
 	Cards []ModelCard `json:"model_cards,omitempty"` // of AutoAttack's rows
 
-	WorstCases []WorstCase `json:"worst_cases,omitempty"`
+	WorstCases []WorstCase    `json:"worst_cases,omitempty"`
+	Unions     []result.Union `json:"unions,omitempty"` // by network, if there are several norms
 
-	Sizes []method.Sizes `json:"sizes,omitempty"` // by network, for Config.OnlySizes
+	Sizes []method.Sizes `json:"sizes,omitempty"` // by network and norm, for Config.OnlySizes
 }
 
 // Run attacks each network and writes the outputs that c specifies. If c.Out or c.Save is set, an
@@ -80,6 +82,7 @@ func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
 		}
 		all.Rows, all.Curve = append(all.Rows, result.Rows...), append(all.Curve, result.Curve...)
 		all.Cards, all.WorstCases = append(all.Cards, result.Cards...), append(all.WorstCases, result.WorstCases...)
+		all.Unions = append(all.Unions, result.Unions...)
 	}
 	for _, ev := range runs { // only now, so that a resumed attack skips the finished networks
 		ev.journal.Remove()
@@ -318,6 +321,9 @@ func (ev *evaluation) buildResult() *Result {
 		}
 	}
 	result.WorstCases = combineAttacks(result.Rows, ev.outcomes)
+	if ev.HasSeveralNorms() {
+		ev.addUnion(result)
+	}
 	if ev.comparesWithCourse {
 		result.Rows[0].warnIfWeaker(result.Rows[1])
 	}

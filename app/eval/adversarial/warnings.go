@@ -36,7 +36,7 @@ func (r *Result) Warnings() []string {
 	var lines []string
 	seen := map[key]bool{}
 	for i, row := range slices.Concat(r.Rows, r.Curve) {
-		subject, point := row.Attack, i >= len(r.Rows)
+		subject, point := row.Name(), i >= len(r.Rows)
 		if point {
 			subject += fmt.Sprintf(" (eps %s, steps %d)", result.FormatEps(row.Eps), row.Steps)
 		}

@@ -43,3 +43,25 @@ func TestWorstCaseCountsImagesThatResistEveryAttack(t *testing.T) {
 		}
 	}
 }
+
+func TestUnionCountsImagesThatResistEveryNorm(t *testing.T) {
+	var rows []Row
+	var outcomes []*outcome
+	for i, norm := range []string{"linf", "linf", "l2", "l1"} {
+		o := &outcome{labels: make([]int64, 5)}
+		o.Clean = slices.Repeat([][]int{{0}}, 5)
+		o.Attacked = slices.Clone(o.Clean)
+		o.Attacked[i] = []int{1} // Each attack fools another image.
+		outcomes = append(outcomes, o)
+		rows = append(rows, Row{AttackRow: result.AttackRow{Norm: norm, Images: 5}})
+	}
+
+	union, _ := combineThreats(rows, outcomes)
+	got := []float64{union.Top1}
+	for _, w := range union.Threats {
+		got = append(got, w.Top1)
+	}
+	if want := []float64{20, 60, 80, 80}; !slices.Equal(got, want) {
+		t.Errorf("got %v for the union and its norms, want %v", got, want)
+	}
+}

@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Literal
 
 _METHOD_OPTIONS = ("training_method", "hyperparameters", "teacher", "adv_watch_images", "adv_eps", "adv_norm")
+_TRACE_PER_NORM = 'a function that depends on the norm or step size needs a trace per norm: pass it as "FILE.py:NAME"'
 
 
 def method_flags(options: Mapping[str, Any], dry_run: Callable[[Mapping[str, Any]], Any]) -> dict[str, Any]:
@@ -100,7 +101,7 @@ class _AttackTracer:
 
     @functools.cached_property
     def _sizes(self) -> dict[str, Any]:
-        """The sizes that all models share."""
+        """The sizes that all models and norms share."""
         placeholders = {"attack": "apgd-ce", "loss": None, "hyperparameters": None, "print_sizes": True, "quiet": True}
         first, *others = self._run({**self._options, **placeholders})["sizes"]
         return {key: size for key, size in first.items() if all(other.get(key) == size for other in others)}
@@ -109,14 +110,24 @@ class _AttackTracer:
         """Returns the file of a function, and any other value unchanged."""
         if not callable(function):
             return function
-        from ..methodexport import describe, select_arguments, warn_of
+        from ..methodexport import SizeError, describe, select_arguments, warn_of
 
         given = select_arguments(function, self._options["hyperparameters"] or {})
         self.used |= set(given)
         loop = {
             name: self._options[name] for name in ("steps", "step_size") if kind == "attack" and self._options.get(name)
         }
-        described = describe(function, select_arguments(function, loop) | given, self._sizes, kind)
+        loop = select_arguments(function, loop)
+        has_several_norms = "norm" not in self._sizes
+        if has_several_norms and "step_size" in loop:
+            raise TypeError(_TRACE_PER_NORM)
+
+        try:
+            described = describe(function, loop | given, self._sizes, kind)
+        except SizeError as error:
+            if has_several_norms:
+                raise TypeError(_TRACE_PER_NORM) from error
+            raise
         warn_of(described)
         path = pathlib.Path(tempfile.mkdtemp(dir=self._folder), re.sub(r"\W", "", described["name"]) + ".json")
         path.write_text(json.dumps(described | {"warnings": []}), encoding="utf-8")
