@@ -55,6 +55,7 @@ type Result struct {
 	Queries  []int          // N: number of victim evaluations per sample
 	Targets  []int64        // N: target classes; nil if untargeted
 	FooledBy map[string]int // autoattack: number of samples fooled by each of its attacks
+	Masked   int            // see Diagnostics.Masked
 
 	// GradientPeak [N 1 1 1] is each sample's largest absolute input gradient over all steps: NaN
 	// or +Inf if a gradient was non-finite, and -1 if none was computed. It is undefined if the

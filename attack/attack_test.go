@@ -325,7 +325,7 @@ func TestFewClasses(t *testing.T) {
 				_, at := s.TopK(few.Logits(s, b.X), 1)
 				b.Labels = ops.Values[int64](s, at)
 			})
-			for _, name := range []string{"apgd-dlr", "apgd-t", "fab-t", "deepfool", "autoattack"} {
+			for _, name := range []string{"apgd-dlr", "apgd-t", "fab-t", "deepfool", "autoattack", "fast"} {
 				o, err := attack.Defaults(name)
 				if err != nil {
 					t.Fatal(err)

@@ -91,6 +91,7 @@ func Diagnose(ctx context.Context, s *ops.Scope, t Trial) (Diagnostics, error) {
 	props := propertiesOf(t.Name)
 	d := DiagnosePredictions(slices.Concat(clean...), bs.labels)
 	d.FooledBy = t.Result.FooledBy
+	d.Masked = t.Result.Masked
 	d.UsedEOT = t.Options.EOT > 1
 	var pending, resisted []int // samples that were not fooled before the attack; those still not fooled after it
 	for i, label := range bs.labels {

@@ -211,7 +211,7 @@ func TestWarnsIfStepsCannotReachEps(t *testing.T) {
 	}
 
 	stepping := []string{"course", "fgsm-rs", "nfgsm", "bim", "pgd", "mifgsm", "difgsm", "tifgsm", "eotpgd"}
-	others := []string{"fgsm", "rfgsm", "cw", "deepfool", "apgd-ce", "apgd-dlr", "apgd-t", "fab-t", "square", "autoattack"}
+	others := []string{"fgsm", "rfgsm", "cw", "deepfool", "apgd-ce", "apgd-dlr", "apgd-t", "fab-t", "square", "autoattack", "fast"}
 	for _, name := range slices.Concat(stepping, others) {
 		o, err := attack.Defaults(name)
 		if err != nil {

@@ -21,6 +21,7 @@ type Diagnostics struct {
 	ZeroGradient int `json:"zero_gradient"`       // all input gradients were zero
 	Unperturbed  int `json:"unmoved"`             // the perturbation is zero, although the attack returns its last iterate
 	Missed       int `json:"missed"`              // the attack failed, but a single step on the logit margin succeeded
+	Masked       int `json:"masked,omitempty"`    // fast: random searches got much further than gradient ascent
 
 	Randomized    bool `json:"randomised"`         // two passes of the same images gave different logits
 	UsedEOT       bool `json:"used_eot,omitempty"` // the attack averaged gradients over several passes
@@ -44,6 +45,7 @@ func (d *Diagnostics) Add(o Diagnostics) {
 	d.ZeroGradient += o.ZeroGradient
 	d.Unperturbed += o.Unperturbed
 	d.Missed += o.Missed
+	d.Masked += o.Masked
 	d.Randomized = d.Randomized || o.Randomized
 	d.UsedEOT = d.UsedEOT || o.UsedEOT
 	addCounts(&d.FooledBy, o.FooledBy)
@@ -67,13 +69,15 @@ const WeakAttack = "weak attack"
 const (
 	// maskingThreshold is the fraction of images that only Square may fool, as in AutoAttack's own checks.
 	maskingThreshold = .002
+	// maskedThreshold is the fraction of the correctly classified images that may count as Masked.
+	maskedThreshold = .02
 	// weakAttackThreshold is the fraction of images that an attack may miss, to which one standard deviation is added.
 	// The cross-entropy and the margin always disagree on a few images.
 	weakAttackThreshold = .05
 	// collapseThreshold applies to the predictions of classes other than the most frequent one, as a fraction of the
 	// images of those classes.
 	collapseThreshold = .05
-	// minEvidence is the number of images needed to report a weak attack or a collapse. One or two may be chance.
+	// minEvidence is the number of images needed to report a weak attack, masked images or a collapse. One or two may be chance.
 	minEvidence = 3
 )
 
@@ -110,10 +114,13 @@ func (d Diagnostics) Warnings(class func(int) string) []string {
 			"so the attack is ineffective", d.CorrectAttacked, d.Images, d.Correct)
 	allowed := weakAttackThreshold * float64(d.Images)
 	warn(d.Missed >= minEvidence && float64(d.Missed) > allowed+math.Sqrt(allowed),
-		WeakAttack+": a single step on the logit margin fools %d of %d images that resisted it; measure with apgd-t or autoattack",
+		WeakAttack+": a single step on the logit margin fools %d of %d images that resisted it; measure with fast or autoattack",
 		d.Missed, d.Images)
 	warn(float64(d.FooledBy[blackBoxStage]) > maskingThreshold*float64(d.Images),
 		"gradient masking: square, which uses no gradient, fooled %d images that resisted the gradient attacks", d.FooledBy[blackBoxStage])
+	warn(d.Masked >= minEvidence && float64(d.Masked) > maskedThreshold*float64(d.Correct),
+		"gradient masking: on %d of %d images, random search got much further than the gradient alone, so a longer attack may fool more; "+
+			"raise --restarts, and add square to --attack", d.Masked, d.Images)
 	return out
 }
 

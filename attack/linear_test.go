@@ -198,7 +198,7 @@ func TestAttacksReachTheExactRobustAccuracyOrWarn(t *testing.T) {
 						d, warnings := diagnose(t, s, m.net(s, scale), b, c)
 						summary := fmt.Sprintf("%s in %s, %d classes, logits times %g: %d images resist, want %d",
 							c.Name, norm, classes, scale, d.CorrectAttacked, robust)
-						triesAllClasses := slices.Contains([]string{"apgd-t", "fab-t", "deepfool", "autoattack"}, c.Name)
+						triesAllClasses := slices.Contains([]string{"apgd-t", "fab-t", "deepfool", "autoattack", "fast"}, c.Name)
 						standard := slices.Contains([]string{"fgsm", "bim", "pgd", "mifgsm", "eotpgd", "apgd-ce", "apgd-dlr", "cw"}, c.Name)
 						strong := triesAllClasses || classes == 2 && standard
 						switch near := d.CorrectAttacked <= robust+slack; {

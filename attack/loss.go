@@ -191,6 +191,17 @@ func argmax[T float32 | float64](row []T) int {
 	return best
 }
 
+// maxOfOthers returns the largest element other than that of class.
+func maxOfOthers(row []float64, class int64) float64 {
+	largest := math.Inf(-1)
+	for k, v := range row {
+		if int64(k) != class && v > largest {
+			largest = v
+		}
+	}
+	return largest
+}
+
 // argmin returns the index of the first smallest element.
 func argmin(row []float64) int {
 	best := 0

@@ -72,12 +72,24 @@ const (
 	oneFixedStep                       // it takes one step of StepSize, regardless of Steps
 	stepsSumToEps                      // it reaches eps by construction
 	apgdSteps                          // see UsesAPGDSchedule
+	annealedSteps                      // its noisy steps shrink on a fixed schedule
 	optimizerSteps                     // StepSize is a learning rate
 	ownSteps                           // it chooses the size of its steps in another way
 )
 
 // UsesAPGDSchedule reports whether the named attack keeps its best iterate, and reduces its step size when the loss stalls.
 func UsesAPGDSchedule(name string) bool { return propertiesOf(name).steps == apgdSteps }
+
+// AmplifiesRounding reports whether the last bits of a loss can change the course of the named attack.
+func AmplifiesRounding(name string) bool {
+	steps := propertiesOf(name).steps
+	return steps == apgdSteps || steps == annealedSteps
+}
+
+// IgnoresStepSize reports whether the named attack chooses the size of its steps itself. A user's function receives it.
+func IgnoresStepSize(name string) bool {
+	return name != Custom && slices.Contains([]stepKind{apgdSteps, annealedSteps, ownSteps}, propertiesOf(name).steps)
+}
 
 // HasLearningRate reports whether the named attack's Options.StepSize is a learning rate, which does not scale with eps.
 func HasLearningRate(name string) bool { return propertiesOf(name).steps == optimizerSteps }

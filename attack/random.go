@@ -14,6 +14,7 @@ const (
 	streamPatchPosition
 	streamNoise
 	streamFunction
+	streamAnnealing
 )
 
 // Keys returns the random keys of the samples with the given IDs at a step. They depend only on the

@@ -247,6 +247,18 @@ func table() []definition {
 			},
 		},
 		{
+			name:        "fast",
+			description: "a strong attack for everyday use, which searches longest where an image is nearly fooled",
+			build:       newFast,
+			defaults:    Options{Eps: eps, Steps: 100, Classes: 9, EarlyStop: true},
+			norms:       allNorms,
+			goals:       untargeted,
+			properties: properties{
+				cost: fastCost, bound: withinEps, search: gradientSearch, steps: annealedSteps, onFailure: returnsIterate,
+				eot: noEOT, losses: ownLoss, customLoss: noCustomLoss, static: noStaticForm,
+			},
+		},
+		{
 			name:        "eotpgd",
 			description: "PGD with the gradient averaged over several passes, for networks with random operations",
 			build:       newEOTPGD,

@@ -21,7 +21,9 @@ type square struct {
 	earlyStop       bool
 }
 
-func newSquare(o Options) Attack {
+func newSquare(o Options) Attack { return squareFromOptions(o) }
+
+func squareFromOptions(o Options) square {
 	return square{ball: ball{o.Norm, o.Eps}, queries: o.Steps, initialFraction: .8, goal: o.Goal, earlyStop: o.EarlyStop}
 }
 
@@ -52,13 +54,7 @@ func (bs *batchState) margins(logits [][]float64) []float64 {
 		if bs.targets != nil {
 			class = bs.targets[i]
 		}
-		other := math.Inf(-1)
-		for k, v := range row {
-			if int64(k) != class && v > other {
-				other = v
-			}
-		}
-		out[i] = row[class] - other
+		out[i] = row[class] - maxOfOthers(row, class)
 		if bs.targets != nil {
 			out[i] = -out[i]
 		}

@@ -473,7 +473,7 @@ func (t *Trainer) summarize(j *mppb.Job) (Result, error) {
 		if t.Spec.AdvNorm == job.AdvL2 {
 			norm.Add("norm", job.AdvL2)
 		}
-		s.Next[0] = shell.Command("mp attack {} --attack apgd-ce --eps {} {...}", dir, t.Spec.EvaluationEps(), norm)
+		s.Next[0] = shell.Command("mp attack {} --attack fast --eps {} {...}", dir, t.Spec.EvaluationEps(), norm)
 	}
 	// Findings are the run's robustness results and warnings.
 	t.filter.Findings(dir).Fill(s)

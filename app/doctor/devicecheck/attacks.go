@@ -36,7 +36,7 @@ func (c *suite) checkAttacks(ctx context.Context) error {
 			return fmt.Errorf("attack with %s on the CPU: %w", name, err)
 		}
 		limit := .02
-		if attack.UsesAPGDSchedule(name) { // the schedule depends on the last bits of the loss
+		if attack.AmplifiesRounding(name) {
 			limit = .1
 		}
 		err = c.runCheck(ctx, "attacks, float32", name, limit, func() (float64, error) {

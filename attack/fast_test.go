@@ -1,0 +1,150 @@
+package attack_test
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+
+	torch "github.com/wangkuiyi/gotorch"
+
+	"mp/attack"
+	"mp/attack/attacktest"
+	"mp/ops"
+)
+
+// defaultCase returns an attack with its default options in a threat model.
+func defaultCase(t *testing.T, name string, norm attack.Norm, eps float64) attacktest.Case {
+	t.Helper()
+	o, err := attack.Defaults(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	o.Norm = norm
+	o.Eps = eps
+	return attacktest.Case{Name: name, Options: o}
+}
+
+func TestFastCostsAtMostATenthOfAutoAttack(t *testing.T) {
+	countPasses := func(name string) int {
+		cost := attack.MaxCost(name, defaultCase(t, name, attack.Linf, .1).Options)
+		return cost.Forwards + 2*cost.Gradients
+	}
+	if got, limit := countPasses("fast"), countPasses("autoattack")/10; got > limit {
+		t.Errorf("fast costs up to %d forward passes, want at most %d", got, limit)
+	}
+}
+
+func TestFastFindsTheExactRobustAccuracy(t *testing.T) {
+	const robust = 12
+	attacktest.WithDevice(t, func(s *ops.Scope) error {
+		for _, classes := range []int{2, 30} {
+			m := newLinearModel(classes, 40, 1, 8, 8)
+			for _, norm := range []attack.Norm{attack.Linf, attack.L2, attack.L1} {
+				d, warnings := diagnose(t, s, m.net(s, 1), m.batch(s), defaultCase(t, "fast", norm, m.radius(norm, robust)))
+				if d.CorrectAttacked != robust {
+					t.Errorf("%s, %d classes: %d images resist, want %d", norm, classes, d.CorrectAttacked, robust)
+				}
+				if warnings != "" {
+					t.Errorf("%s, %d classes: warnings = %q, want none", norm, classes, warnings)
+				}
+			}
+		}
+		return s.Err()
+	})
+}
+
+func TestFastSpendsMostOnNearlyFooledImages(t *testing.T) {
+	attacktest.WithDevice(t, func(s *ops.Scope) error {
+		m := newLinearModel(2, 1, 1, 8, 8)
+		distance := m.distance(attack.Linf, 0, 1-int(m.labels[0]))
+		const (
+			fooled = 1 + 11                    // the clean image and the first search
+			far    = fooled + 4 + 11 + 21 + 31 // the rounds for all images, and Square
+			long   = 15 + 41 + 71 + 101        // the selective rounds
+		)
+		for _, test := range []struct {
+			eps      float64 // in units of distance
+			restarts int
+			want     int
+		}{
+			{1.1, 1, fooled},
+			{.5, 1, far},
+			{.99, 1, far + long},
+			{.99, 2, far + long + 21 + long},
+		} {
+			o := defaultCase(t, "fast", attack.Linf, test.eps*distance).Options
+			o.Restarts = test.restarts
+			a, err := attack.New("fast", o)
+			if err != nil {
+				return err
+			}
+			res, err := a.Perturb(context.Background(), s, m.net(s, 1), m.batch(s))
+			if err != nil {
+				return err
+			}
+			if got := res.Queries[0]; got != test.want {
+				t.Errorf("eps at %g of the distance, %d restarts: %d queries, want %d", test.eps, test.restarts, got, test.want)
+			}
+		}
+		return s.Err()
+	})
+}
+
+// Like robust MNIST networks, this one ignores values below a threshold, so black images have no gradient. Above it, half
+// of the 64 values raise the wrong class, and the others lower it.
+func TestFastCrossesFlatRegionsAndWarns(t *testing.T) {
+	const images = 6
+	attacktest.WithDevice(t, func(s *ops.Scope) error {
+		b := newLinearModel(2, images, 1, 8, 8).batch(s)
+		b.X = s.Scale(b.X, 0)
+		clear(b.Labels)
+		weights := ops.From(s, slices.Repeat([]float32{0, 1, 0, -1}, 32), 64, 2)
+
+		for _, test := range []struct {
+			norm                    attack.Norm
+			eps, threshold, optimum float64
+		}{
+			{attack.Linf, .3, .2, 32 * .1},
+			{attack.L2, 1, .25, 4 * .25},
+			{attack.L1, 1, .5, .5},
+		} {
+			for fraction, want := range map[float64]int{.8: 0, 1.01: images} {
+				margin := ops.From(s, []float32{float32(fraction * test.optimum), 0}, 1, 2)
+				v := &attack.Net{Forward: func(s *ops.Scope, x torch.Tensor) torch.Tensor {
+					above := s.ReLU(s.Offset(x, -test.threshold))
+					return s.Add(s.MatMul(s.Reshape(above, -1, 64), weights), margin)
+				}}
+
+				d, warnings := diagnose(t, s, v, b, defaultCase(t, "fast", test.norm, test.eps))
+				if d.CorrectAttacked != want {
+					t.Errorf("%s, margin at %g of the optimum: %d images resist, want %d", test.norm, fraction, d.CorrectAttacked, want)
+				}
+				if !strings.Contains(warnings, "gradient masking") {
+					t.Errorf("%s, margin at %g of the optimum: warnings = %q, want gradient masking", test.norm, fraction, warnings)
+				}
+			}
+		}
+		return s.Err()
+	})
+}
+
+// The gradient is neither zero nor non-finite, but points away from the boundary, so only Square makes progress.
+func TestFastWarnsOfMisleadingGradients(t *testing.T) {
+	attacktest.WithDevice(t, func(s *ops.Scope) error {
+		m := newLinearModel(2, 20, 1, 8, 8)
+		honest := m.net(s, 1)
+		v := &attack.Net{Forward: func(s *ops.Scope, x torch.Tensor) torch.Tensor {
+			var twice torch.Tensor
+			s.NoGrad(func() { twice = s.Scale(x, 2) })
+			return honest.Forward(s, s.Sub(twice, x))
+		}}
+		for _, norm := range []attack.Norm{attack.Linf, attack.L2, attack.L1} {
+			_, warnings := diagnose(t, s, v, m.batch(s), defaultCase(t, "fast", norm, m.radius(norm, 10)))
+			if !strings.Contains(warnings, "gradient masking") {
+				t.Errorf("%s: warnings = %q, want gradient masking", norm, warnings)
+			}
+		}
+		return s.Err()
+	})
+}
