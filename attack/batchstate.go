@@ -251,7 +251,7 @@ func (bs *batchState) isFooled(i int, row []float64) bool {
 }
 
 // evaluation is the loss and its input gradient at one iterate. The tensors belong to the scope
-// passed to lossAndGrad.
+// passed to lossAndGrad. They are detached, so that an iterate that is computed from them keeps no autograd graph.
 type evaluation struct {
 	grad   torch.Tensor // [N C H W]; losses are summed, so each image's gradient is independent of the others
 	logits torch.Tensor // [N K]
@@ -284,6 +284,8 @@ func (bs *batchState) differentiate(s *ops.Scope, x torch.Tensor, f imageObjecti
 	leaf := c.Leaf(x)
 	losses, logits := f(c, leaf)
 	grad := bs.sanitizeGradient(c, c.Grad(c.Sum(losses), leaf)[0])
+	logits = c.Call("detach", logits)
+	losses = c.Call("detach", losses)
 	return evaluation{moveToParent(s, c, grad), moveToParent(s, c, logits), moveToParent(s, c, losses)}
 }
 

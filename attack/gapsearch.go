@@ -158,7 +158,7 @@ func (st *gapSearchState) computeGradient(s *ops.Scope, isCandidate bool) torch.
 	x := st.x.tensor
 	eval := st.batch.lossAndGrad(s, x, st.loss)
 	if isCandidate {
-		s.NoGrad(func() { st.keepBest(s, subtractLabelLogit(s, eval.logits, st.labels)) })
+		st.keepBest(s, subtractLabelLogit(s, eval.logits, st.labels))
 	}
 	if st.ball.norm == Linf {
 		return eval.grad

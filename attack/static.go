@@ -184,7 +184,7 @@ func (st *staticState) project(s *ops.Scope, x torch.Tensor) torch.Tensor {
 // updateBest records the current iterate for the samples whose loss [N] is their highest so far. It
 // returns a mask [N 1 1 1] of these samples, which is undefined on the first call.
 func (st *staticState) updateBest(s *ops.Scope, loss torch.Tensor) (better torch.Tensor) {
-	loss = s.Reshape(s.Call("detach", loss), -1, 1, 1, 1)
+	loss = s.Reshape(loss, -1, 1, 1, 1)
 	if ops.Defined(st.bestLoss.tensor) {
 		better = s.Less(st.bestLoss.tensor, loss)
 	}
@@ -210,7 +210,7 @@ type staticAPGDState struct {
 // stepAPGD performs step i of Auto-PGD. eval is the evaluation at the current iterate.
 func (st *staticState) stepAPGD(s *ops.Scope, eval evaluation, i int) {
 	grad := eval.grad
-	loss := s.Reshape(s.Call("detach", eval.loss), -1, 1, 1, 1)
+	loss := s.Reshape(eval.loss, -1, 1, 1, 1)
 	st.bestGrad.setWhere(s, st.updateBest(s, eval.loss), s.Share(grad))
 	if i == 0 {
 		zero := s.Call("zeros_like", loss)
