@@ -97,7 +97,7 @@ func parseAttack(recorded result.RecordedAttack) (Attack, error) {
 	}
 	_ = json.Unmarshal(row.Settings["warnings"], &a.notes) // most rows have none
 	for _, warning := range row.Warnings {
-		a.notes = append(a.notes, a.name+": "+warning)
+		a.notes = append(a.notes, row.Name()+": "+warning)
 	}
 	if all["enlarged_images"] != "" && all["original_pixels"] == "" {
 		a.notes = append(a.notes, fmt.Sprintf("eps applies at %s px, after the images were enlarged", all["eps_size"]))

@@ -116,7 +116,7 @@ func (u Union) summarize(rows []summarizedAttack) Line {
 		Figures:    map[string]float64{"top1": u.Top1, "clean_top1": u.Clean1},
 	}
 	if slices.ContainsFunc(rows, func(a summarizedAttack) bool { return len(a.Warnings) > 0 }) {
-		line.Warnings = []string{"it includes attacks with warnings"}
+		line.Warnings = []string{"the union includes attacks with warnings"}
 	}
 	return line
 }
