@@ -3,7 +3,9 @@ package reporting
 import (
 	"slices"
 
+	"mp/data/imagenet"
 	"mp/internal/shell"
+	"mp/run/checkpoint"
 	"mp/run/job"
 )
 
@@ -49,6 +51,25 @@ func TrainCommand(s job.Spec) string {
 		}
 	}
 	return shell.Command("mp train {} {...}", s.Data, flags)
+}
+
+// findImplicitOrientation returns the orientation of a run whose job file has none, or "" if that is the default
+// or the run has no checkpoint. On ImageNet, the releases up to b4f0a12 used exif.
+func findImplicitOrientation(runDir string) string {
+	path, _, err := checkpoint.Latest(runDir)
+	if err != nil {
+		return ""
+	}
+	state, err := checkpoint.Read(path)
+	if err != nil {
+		return "" // The evaluation reports it.
+	}
+
+	images := state.Meta.Images
+	if imagenet.AreClasses(images.Classes) {
+		return images.EffectiveOrientation()
+	}
+	return images.Orientation
 }
 
 // needsJobFile reports whether flags cannot describe s: it changed its shards, or started from files that may

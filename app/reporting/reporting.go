@@ -172,6 +172,9 @@ func (o Options) evaluateRun(ctx context.Context, in *report.Input) error {
 		in.Warnings = append(in.Warnings, fmt.Sprintf("The model was not evaluated: %v.", err))
 		return nil
 	}
+	if spec.Orientation == "" {
+		spec.Orientation = findImplicitOrientation(in.Directory)
+	}
 	in.Command = TrainCommand(spec)
 	if o.NoCompute {
 		return nil

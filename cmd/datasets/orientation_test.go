@@ -164,6 +164,11 @@ func TestImageNetRunWithoutOrientationKeepsExif(t *testing.T) {
 			t.Errorf("got orientation %q, want none", got.Orientation)
 		}
 	})
+	t.Run("reported", func(t *testing.T) {
+		out := t.TempDir()
+		cmdtest.RunJSON(t, new(any), "report", earlier, "--no-compute", "--out", out)
+		cmdtest.WantAll(t, string(datatest.ReadFile(t, filepath.Join(out, "report.html"))), "--orientation exif")
+	})
 	t.Run("grid", func(t *testing.T) {
 		trainGrid(t, dataset)
 		if got := len(run.List(runs)); got != 1 {
