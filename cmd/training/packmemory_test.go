@@ -37,6 +37,7 @@ func TestPackingMemory(t *testing.T) {
 		maxBytes int // per image
 	}{
 		"extra":  {prepare: prepareExtraArray, maxBytes: 32},
+		"pool":   {prepare: prepareExtraPool, maxBytes: 32},
 		"shards": {prepare: prepareShards, maxBytes: 200},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -72,7 +73,22 @@ func measurePeakMemory(t *testing.T, args []string) int {
 }
 
 func prepareExtraArray(t *testing.T, dir string, images int) []string {
-	f, err := os.Create(filepath.Join(dir, "generated.npz"))
+	return append(prepareTraining(t, dir), "--extra-data", writeUniformArray(t, images, 0))
+}
+
+func prepareExtraPool(t *testing.T, dir string, images int) []string {
+	const files = 4
+	args := prepareTraining(t, dir)
+	for i := range files {
+		args = append(args, "--extra-data", writeUniformArray(t, images/files, byte(i)))
+	}
+	return args
+}
+
+// writeUniformArray returns the path of an .npz whose pixels all have one value.
+func writeUniformArray(t *testing.T, images int, value byte) string {
+	const imagesPerWrite = 100
+	f, err := os.Create(filepath.Join(t.TempDir(), "generated.npz"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -81,16 +97,19 @@ func prepareExtraArray(t *testing.T, dir string, images int) []string {
 	w.Write(encodeNPY(fmt.Sprintf("%d,", images), bytes.Repeat([]byte{0, 1}, images/2)))
 	w, _ = z.CreateHeader(&zip.FileHeader{Name: "image.npy"})
 	w.Write(encodeNPY(fmt.Sprintf("%d, %d, %[2]d", images, tinySize), nil))
-	pixels := make([]byte, imagesPerShard*tinySize*tinySize)
-	for range images / imagesPerShard {
+	pixels := bytes.Repeat([]byte{value}, imagesPerWrite*tinySize*tinySize)
+	for range images / imagesPerWrite {
 		w.Write(pixels)
 	}
 	if err := errors.Join(z.Close(), f.Close()); err != nil {
 		t.Fatal(err)
 	}
+	return f.Name()
+}
 
+func prepareTraining(t *testing.T, dir string) []string {
 	return []string{
-		"train", cmdtest.NoiseFolder(t, filepath.Join(dir, "real"), 0, 20, png.NoCompression), "--extra-data", f.Name(), "--extra-fraction=0.5",
+		"train", cmdtest.NoiseFolder(t, filepath.Join(dir, "real"), 0, 20, png.NoCompression), "--extra-fraction=0.5",
 		"--store-size=16", "--image-size=16", "--cpu", "--model=resnet8", "--batch-size=8", "--epochs=1", "--threads=1", "--workers=1",
 		"--fail-after=60s", "--pictures=false", "--http=none", "--runs", filepath.Join(dir, "runs"),
 	}
