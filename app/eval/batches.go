@@ -161,11 +161,16 @@ func (s *Session) Hash(ctx context.Context) error {
 func (s *Session) Scan(ctx context.Context) error {
 	const batch = 64
 	s.wanted = wantedFacts{digest: true, records: s.listSplitRecords()}
-	PlanReads(s.Images, container.SeveralPasses)
-	if err := s.Batches(ctx, batch, func(Batch) error { return nil }); err != nil {
+	keepImages(s.Images)
+	if _, err := s.visitInStorageOrder(ctx, batch, func(Batch) error { return nil }); err != nil {
 		return err
 	}
-	return cmp.Or(s.Hash(ctx), s.checkDuplicates(ctx))
+	if err := cmp.Or(s.Hash(ctx), s.checkDuplicates(ctx)); err != nil {
+		return err
+	}
+
+	PlanReads(s.Images, container.SeveralPasses) // for those without room for a copy
+	return nil
 }
 
 // Skipped returns the error messages of Unreadable. The result is never nil.

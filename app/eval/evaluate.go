@@ -9,7 +9,6 @@ import (
 	"mp/app/eval/corruption"
 	"mp/app/eval/journal"
 	"mp/app/eval/smoothing"
-	"mp/data/container"
 	"mp/run/metrics/classification"
 	"mp/run/result"
 )
@@ -124,7 +123,7 @@ func Evaluate(ctx context.Context, host Host, c Config) (*Result, error) {
 	defer e.Close()
 	s.sampleEvenly(c.Images)
 	if c.Corruptions != nil || c.Smoothing.Sigma != 0 {
-		PlanReads(s.Images, container.SeveralPasses)
+		keepImages(s.Images)
 	}
 	totals := newMetricTotals(s, len(s.Images))
 	s.wanted.digest = true

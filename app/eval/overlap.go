@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 
 	"mp/data"
-	"mp/data/container"
 	"mp/data/layout"
 	"mp/data/pack"
 	"mp/internal/bounded"
@@ -253,7 +252,7 @@ func (s *Session) countTrainedImages(ctx context.Context, n Network, images []Im
 	}
 
 	files := sourcesOf(sortByStorage(images))
-	layout.PlanReads(files, container.SeveralPasses)
+	layout.KeepImages(files)
 	count, err = training.Duplicates(ctx, files)
 	return count, origin, err
 }
@@ -264,7 +263,7 @@ func isCostlyToCompare(training pack.TrainingSet, root *layout.Root) bool {
 	if training.Pack != nil || training.Files.Len <= maxImages || root.IsOpaque8Bit() {
 		return false
 	}
-	return training.Files.Source(0).File() != training.Files.Source(0).Path
+	return training.Files.Source(0).IsInContainer()
 }
 
 // listSplitRecords returns the records of all networks.

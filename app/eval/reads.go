@@ -2,6 +2,7 @@ package eval
 
 import (
 	"cmp"
+	"context"
 	"image"
 	"slices"
 
@@ -29,10 +30,8 @@ func sourcesOf(images []Image) []layout.Source {
 	return sources
 }
 
-func isStreamed(source layout.Source) bool {
-	_, _, found := source.StreamPosition()
-	return found
-}
+// keepImages announces that images will be read more than once.
+func keepImages(images []Image) { layout.KeepImages(sourcesOf(images)) }
 
 // sortByStorage returns a copy of images in which those in streams are in storage order. The others keep theirs.
 func sortByStorage(images []Image) []Image {
@@ -56,9 +55,47 @@ func sortByStorage(images []Image) []Image {
 	return sorted
 }
 
+// visitInStorageOrder is Batches, in the order of sortByStorage. Images and Unreadable keep the given order.
+// It returns the position at which each of Images was visited.
+func (s *Session) visitInStorageOrder(ctx context.Context, size int, visit func(Batch) error) (order []int, err error) {
+	given := s.Images
+	sorted := sortByStorage(given)
+	earlier := len(s.Unreadable)
+	s.Images = sorted
+	if err := s.Batches(ctx, size, visit); err != nil {
+		return nil, err
+	}
+
+	visited := s.Images
+	positions := make(map[int32]int, len(visited))
+	for i, m := range visited {
+		positions[m.ID] = i
+	}
+	failures := map[int32]error{}
+	remaining := s.Unreadable[earlier:]
+	for _, m := range sorted {
+		if _, isReadable := positions[m.ID]; !isReadable {
+			failures[m.ID] = remaining[0]
+			remaining = remaining[1:]
+		}
+	}
+
+	s.Images = make([]Image, 0, len(visited))
+	s.Unreadable = s.Unreadable[:earlier]
+	for _, m := range given {
+		if i, isReadable := positions[m.ID]; isReadable {
+			order = append(order, i)
+			s.Images = append(s.Images, visited[i])
+		} else {
+			s.Unreadable = append(s.Unreadable, failures[m.ID])
+		}
+	}
+	return order, nil
+}
+
 // sampleImages returns a few of the session's images: evenly spaced ones or, in streams, neighbours.
 func (s *Session) sampleImages() (sample []Image) {
-	if len(s.Images) > 0 && isStreamed(s.Images[0].Source) {
+	if len(s.Images) > 0 && s.Images[0].IsStreamed() {
 		return sortByStorage(s.Images)[:min(smallSample, len(s.Images))]
 	}
 	for i := 0; i < len(s.Images); i += len(s.Images)/smallSample + 1 {
@@ -69,7 +106,7 @@ func (s *Session) sampleImages() (sample []Image) {
 
 // sampleSizes is root.DatasetInfo. In streams it reads only the first images, unless the others may change an input size.
 func (s *Session) sampleSizes(o Options, root *layout.Root, entries []data.Entry) input.DatasetInfo {
-	if len(entries) <= smallSample || !isStreamed(root.Source(entries[0].Name)) {
+	if len(entries) <= smallSample || !root.Source(entries[0].Name).IsStreamed() {
 		return root.DatasetInfo(entries)
 	}
 
@@ -86,6 +123,13 @@ func (s *Session) sampleSizes(o Options, root *layout.Root, entries []data.Entry
 type wantedFacts struct {
 	digest  bool
 	records []*pack.SplitRecord
+}
+
+// PrepareHeldOutCheck lets the next call of Batches do the reading for CheckHeldOut.
+func (s *Session) PrepareHeldOutCheck() {
+	if s.Split == string(data.Val) || s.Split == string(data.Test) {
+		s.wanted.records = s.listSplitRecords()
+	}
 }
 
 // imageFacts are the results for wantedFacts.

@@ -49,9 +49,7 @@ func (t *metricTotals) addCheckedImages(ctx context.Context, e *Ensemble, check 
 func (t *metricTotals) addImages(ctx context.Context, e *Ensemble) error {
 	s := t.session
 	bar := s.Progress("evaluate", int64(len(s.Images)))
-	given := s.Images
-	s.Images = sortByStorage(given)
-	err := s.Batches(ctx, e.inference.Batch, func(b Batch) error {
+	order, err := s.visitInStorageOrder(ctx, e.inference.Batch, func(b Batch) error {
 		logits, err := e.Logits(ctx, b)
 		if err != nil {
 			return err
@@ -63,28 +61,8 @@ func (t *metricTotals) addImages(ctx context.Context, e *Ensemble) error {
 		return err
 	}
 
-	t.restoreOrder(given)
-	return s.CheckUnreadable()
-}
-
-// restoreOrder sorts the session's images and their predictions like given, which also has the unreadable images.
-func (t *metricTotals) restoreOrder(given []Image) {
-	s := t.session
-	positions := make(map[int32]int, len(s.Images))
-	for i, m := range s.Images {
-		positions[m.ID] = i
-	}
-
-	order := make([]int, 0, len(s.Images))
-	images := make([]Image, 0, len(s.Images))
-	for _, m := range given {
-		if i, isReadable := positions[m.ID]; isReadable {
-			order = append(order, i)
-			images = append(images, s.Images[i])
-		}
-	}
-	s.Images = images
 	t.classes.Reorder(order)
+	return s.CheckUnreadable()
 }
 
 // add adds a batch. A NaN loss of any network is an error.

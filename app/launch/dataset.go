@@ -97,6 +97,9 @@ func (b *builder) openPacks(ctx context.Context) (*layout.Root, error) {
 	if b.Data.Train, b.Data.Val, err = found.OpenTrainVal(ctx); err != nil {
 		return nil, err
 	}
+	if b.Spec.PixelRange == job.Auto {
+		b.Spec.PixelRange = b.Data.Train.Conversion().PixelRange
+	}
 	// The path in a run's job file may now refer to other images, or be relative to another
 	// directory.
 	if b.usesResumedDataset() && b.previous.spec.SamePacking(b.Spec) && !b.previous.usedPack(b.Data.Train) {

@@ -56,7 +56,7 @@ func PackOptionsFor(s job.Spec) (PackOptions, error) {
 }
 
 // findJobPacks locates a job's packs. It also sets the options that depend on the images, such
-// as the image size and pixel range.
+// as the image size. The pixel range of a new run stays auto until its images are packed.
 func (b *builder) findJobPacks(ctx context.Context, without reading.Revisions) (pack.Packs, error) {
 	s, mode := &b.Spec, b.readingMode()
 	o, err := PackOptionsFor(*s)
@@ -80,8 +80,10 @@ func (b *builder) findJobPacks(ctx context.Context, without reading.Revisions) (
 	if packs.Root != nil {
 		s.ReadingRevisions = packs.Root.Revisions().String()
 	}
-	if packs.Conversion, err = packs.ResolveConversion(ctx); err != nil {
-		return packs, err
+	if b.previous != nil || b.isDryRun() { // otherwise packing measures the pixel range, without a pass of its own
+		if packs.Conversion, err = packs.ResolveConversion(ctx); err != nil {
+			return packs, err
+		}
 	}
 	b.chooseStorage(&packs)
 	// The job then takes its conversion from the existing pack.

@@ -84,6 +84,15 @@ func TestConversionIsStoredWithTheModel(t *testing.T) {
 	}
 }
 
+func TestNewRunRecordsTheMeasuredRange(t *testing.T) {
+	t.Parallel()
+	dir := writeDrawings(t)
+	trained := cmdtest.Train(t, listPhotoTrainArgs(t.TempDir(), dir)...)
+
+	cmdtest.WantAll(t, string(datatest.ReadFile(t, filepath.Join(trained.Directory, "job.yaml"))), "0,1000")
+	cmdtest.OnlyMatch(t, filepath.Join(dir, "val*.white.0-1000.pack"))
+}
+
 func TestFurtherFramesAreReported(t *testing.T) {
 	dir := t.TempDir()
 	for i := range 12 {

@@ -196,17 +196,9 @@ func TestShuffledListReadsParquetOnce(t *testing.T) {
 	}
 	list := writeImageList(t, names...)
 	network := writeImageNetModel(t, "resnet8", checkpoint.Images{}.WithInput(input.Default(16)))
-	countBytes := func() int {
-		var read, written int
-		if _, err := fmt.Sscanf(string(datatest.ReadFile(t, "/proc/self/io")), "rchar: %d\nwchar: %d", &read, &written); err != nil {
-			t.Fatal(err)
-		}
-		return read + written
-	}
 
-	before := countBytes()
-	cmdtest.Evaluate(t, file, "--checkpoint", network, "--image-list", list)
-	if got, want := countBytes()-before, len(rows)*len(photo)*3/2; got > want {
+	read, written := datatest.CountIO(t, func() { cmdtest.Evaluate(t, file, "--checkpoint", network, "--image-list", list) })
+	if got, want := read+written, len(rows)*len(photo)*3/2; got > want {
 		t.Errorf("read and wrote %d bytes, want at most %d", got, want)
 	}
 }

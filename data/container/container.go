@@ -48,6 +48,7 @@ type Options struct {
 	Unpacked       bool     // also search the folders of unpacked archives
 	PrefersRows    bool     // see Dataset.Rows
 	Part           *Part    // if set, only its files are read
+	SpoolBytes     int64    // the limit of each kind of temporary file; 0: 8 GiB
 
 	// Assign returns the split of a file or array, or "" to infer it from the name, and whether to
 	// use it. It may be nil.
@@ -91,6 +92,7 @@ type partition struct {
 	columns []column
 	names   *nameIndex                            // nil: images are numbered
 	streams []*stream                             // nil if the file allows random access
+	kept    map[int]*keptImage                    // by index, the images of Keep; nil until one is copied
 	read    func(b []byte, i int) ([]byte, error) // appends image i to b as an image file
 
 	originalNames func() []string // reads the images' file names on first use; nil if none are recorded
@@ -123,6 +125,7 @@ func Open(ctx context.Context, path string, o Options) (*Dataset, error) {
 		partitions: map[string]*partition{}, Entries: map[data.Split][]data.Entry{}, Origins: map[data.Split][]string{},
 	}
 	d.spools.dir = d.Dir
+	d.spools.maxBytes = o.SpoolBytes
 	partitions, err := found.format.read(ctx, d, found.files)
 	partitions = slices.DeleteFunc(partitions, func(p *partition) bool {
 		use := true
@@ -355,7 +358,7 @@ func (d *Dataset) Append(b []byte, name string) ([]byte, error) {
 	if err != nil {
 		return b, err
 	}
-	extended, err := p.read(b, i)
+	extended, err := d.spools.readImage(b, p, i)
 	if err != nil {
 		return b, fmt.Errorf("read %s: %w", p.file, err)
 	}

@@ -262,7 +262,7 @@ func TestRestoredDatasetHasTheSameImages(t *testing.T) {
 			if err != nil || len(opened.Entries[data.Train]) == 0 {
 				t.Fatalf("no training images: %v", err)
 			}
-			restored := List(dir).Restore(t.Context(), "")
+			restored := List(dir).Restore(t.Context(), Options{}, func(string) *ShardContents { return nil })
 			for _, entries := range opened.Entries {
 				for _, e := range entries {
 					want, _ := opened.Append(nil, e.Name)

@@ -84,8 +84,8 @@ func (f *pooledFile) ReadAt(b []byte, offset int64) (int, error) {
 // pageReader buffers small reads, so that the headers and the label of a sample take one system call.
 type pageReader struct {
 	from       io.ReaderAt
-	page       [4096]byte
-	start, end int64 // the range that is in page
+	page       [2048]byte // a larger one would read small images twice
+	start, end int64      // the range that is in page
 }
 
 func (r *pageReader) ReadAt(b []byte, offset int64) (int, error) {

@@ -25,14 +25,55 @@ func (l *Listing) Files() (dir string, names []string, looseImages int) {
 	return l.found.root, l.found.all, l.found.looseImages
 }
 
+// ShardContents lists the images of a compressed shard, which otherwise takes a pass over it.
+type ShardContents struct {
+	Members []string
+	Bytes   int64 // of all images
+}
+
+// ListCompressedShards returns the contents for Restore, by file name.
+func (d *Dataset) ListCompressedShards() map[string]*ShardContents {
+	shards := map[string]*ShardContents{}
+	for _, p := range d.ordered {
+		if p.names == nil || p.streams == nil {
+			continue
+		}
+		members := make([]string, p.count)
+		for i := range members {
+			members[i] = p.names.at(i)[len(p.name)+1:]
+		}
+		shards[p.name] = &ShardContents{Members: members, Bytes: p.streams[0].bytes}
+	}
+	return shards
+}
+
+func (d *Dataset) restoreShard(name string, saved *ShardContents) (*partition, error) {
+	f, _, err := d.open(name)
+	if err != nil {
+		return nil, err
+	}
+
+	p := &partition{name: name, file: f.path, labels: labels{count: len(saved.Members)}}
+	d.setShardStream(p, &stream{cache: &d.spools, count: p.count, bytes: saved.Bytes}, f)
+	return p, p.setNames(func(i int) string { return saved.Members[i] })
+}
+
 // Restore returns a Dataset without labels and entries, for a caller that has saved those of an earlier
-// Open. It indexes a file when the first of its images is read.
-func (l *Listing) Restore(ctx context.Context, imageColumn string) *Dataset {
-	d := &Dataset{Dir: l.found.dir, Options: Options{ImageColumn: imageColumn, NoLabels: true, Unlabeled: true}, partitions: map[string]*partition{}}
+// Open. It indexes a file when the first of its images is read, unless loadShard returns its contents.
+func (l *Listing) Restore(ctx context.Context, o Options, loadShard func(name string) *ShardContents) *Dataset {
+	o.NoLabels = true
+	o.Unlabeled = true
+	d := &Dataset{Dir: l.found.dir, Options: o, partitions: map[string]*partition{}}
 	d.spools.dir = d.Dir
+	d.spools.maxBytes = o.SpoolBytes
+
 	var mu sync.Mutex // reading modifies d
 	for _, name := range l.found.files {
 		d.partitions[name] = &partition{name: name, file: filepath.Join(d.Dir, name), index: sync.OnceValues(func() (*partition, error) {
+			if saved := loadShard(name); saved != nil {
+				return d.restoreShard(name, saved)
+			}
+
 			mu.Lock()
 			defer mu.Unlock()
 			partitions, err := l.found.format.read(ctx, d, []string{name})

@@ -219,6 +219,12 @@ func (d *Dataset) indexCompressedShard(ctx context.Context, p *partition, f *poo
 	for _, m := range l.images {
 		s.bytes += m.size
 	}
+	d.setShardStream(p, s, f)
+	return l, nil
+}
+
+// setShardStream makes p read the compressed shard f through s.
+func (d *Dataset) setShardStream(p *partition, s *stream, f *pooledFile) {
 	s.scan = func(emit func([]byte) error) error {
 		return forEachMember(f, f.info.Size(), func(m tarMember) error {
 			if !d.isSelectedImage(m) {
@@ -230,7 +236,6 @@ func (d *Dataset) indexCompressedShard(ctx context.Context, p *partition, f *poo
 
 	p.streams = []*stream{s}
 	p.read = p.readStreams
-	return l, nil
 }
 
 // addShardColumns copies the fields of l, which is too large to keep.

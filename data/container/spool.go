@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"cmp"
 	"io"
+	"math"
 	"os"
 	"slices"
 	"sync"
@@ -16,12 +17,10 @@ import (
 // spoolLimits bound the bytes of a dataset's spools. The two newest spools may exceed disk.
 type spoolLimits struct{ memory, disk int64 }
 
-// Planned images are certain to be read, so they get more space: enough for ImageNet's validation images.
+// The spools and the kept images each have these limits.
 const (
-	unplannedMemory = 32 << 20
-	unplannedDisk   = 2 << 30
-	plannedMemory   = 256 << 20
-	plannedDisk     = 8 << 30
+	maxSpoolMemory = 256 << 20
+	maxSpoolDisk   = 8 << 30 // enough for ImageNet's validation images
 
 	filesPerLimit = 32 // disk space is freed a file at a time
 )
@@ -29,10 +28,13 @@ const (
 // spoolCache stores decompressed images in memory and, beyond its limit, in unlinked temporary
 // files, which cannot be left behind. It evicts the oldest spools from the disk.
 type spoolCache struct {
-	dir string
+	dir      string
+	maxBytes int64 // see Options.SpoolBytes
 
-	mu      sync.Mutex  // also guards its streams and spools
-	planned spoolLimits // zero until the first plan
+	mu      sync.Mutex // also guards its streams and spools, and partition.kept
+	free    int64      // disk space before its first use; 0: not measured yet
+	hasPlan bool
+	kept    keptImages
 	used    spoolLimits
 	onDisk  []*spool   // oldest first
 	newest  *spoolFile // may be nil
@@ -58,23 +60,35 @@ type spoolFile struct {
 	spools int
 }
 
+// limits returns those of the spools. Most of the memory is reserved for planned ones, which free it after use.
 func (c *spoolCache) limits() spoolLimits {
-	return cmp.Or(c.planned, spoolLimits{memory: unplannedMemory, disk: unplannedDisk})
+	l := c.limitTo(c.measureFreeSpace() / 4)
+	if !c.hasPlan {
+		l.memory /= 8
+	}
+	return l
 }
 
-// raiseLimits sets the limits for planned reads, which leave half of the free disk space.
-func (c *spoolCache) raiseLimits() {
-	if c.planned != (spoolLimits{}) {
-		return
+func (c *spoolCache) limitsOfKept() spoolLimits { return c.limitTo(c.measureFreeSpace() / 2) }
+
+func (c *spoolCache) limitTo(space int64) spoolLimits {
+	disk := min(cmp.Or(c.maxBytes, maxSpoolDisk), max(space, maxSpoolMemory))
+	return spoolLimits{memory: min(maxSpoolMemory, disk/2), disk: disk}
+}
+
+func (c *spoolCache) measureFreeSpace() int64 {
+	if c.free != 0 {
+		return c.free
 	}
 
-	c.planned = spoolLimits{memory: plannedMemory, disk: plannedDisk}
+	c.free = math.MaxInt64
 	for _, dir := range c.listFolders() {
 		if free, _, err := fspath.Space(dir); err == nil && unix.Access(dir, unix.W_OK) == nil {
-			c.planned.disk = min(plannedDisk, max(int64(free/2), plannedMemory))
-			return
+			c.free = max(int64(free), 1)
+			break
 		}
 	}
+	return c.free
 }
 
 // listFolders returns where temporary files may be. The system's folder is last, because it may be in memory.

@@ -47,11 +47,15 @@ func (p *partition) readStreams(b []byte, i int) ([]byte, error) {
 		from, at = &s.all, row
 	}
 
-	if from.count == 0 && s.err == nil {
-		s.err = markCorrupt(s.cache.fill(from, s.selectRows(from.rows)))
+	kept := p.kept[i]
+	if kept == nil && from.count == 0 && s.err == nil {
+		s.err = markCorrupt(s.cache.fill(from, s.selectRows(p, from.rows)))
 	}
 	if s.err != nil {
 		return b, s.err
+	}
+	if kept != nil && from.count == 0 { // a spool is more likely to be in memory
+		return s.cache.kept.appendImage(b, kept)
 	}
 	return from.appendImage(b, at)
 }
@@ -75,12 +79,16 @@ func (s *stream) countRead(planned *spool) {
 	planned.unread = max(planned.unread-1, 0)
 }
 
-// selectRows returns a scan of the images with these sorted indices, or of all if rows is nil.
-func (s *stream) selectRows(rows []int32) scanFunc {
+// selectRows returns a scan of the images with these sorted indices, or of all if rows is nil. It also
+// copies the images that p keeps.
+func (s *stream) selectRows(p *partition, rows []int32) scanFunc {
 	return func(emit func([]byte) error) error {
 		seen := 0
 		err := s.scan(func(image []byte) error {
 			_, isSelected := slices.BinarySearch(rows, int32(seen))
+			if seen < s.count {
+				s.cache.keepIfWanted(p, s.first+seen, image)
+			}
 			seen++
 			if isSelected || rows == nil {
 				return emit(image)
@@ -115,24 +123,26 @@ const (
 
 // Plan announces the images that will be read, in their order. A stream is then decompressed once for
 // all of them, and its other images take no space. A plan that exceeds the space is divided into
-// consecutive windows, each of which reads its streams once. Images of an earlier plan stay in that.
+// consecutive windows, each of which reads its streams once. Images of an earlier plan stay in that,
+// and those that Keep has copied need none.
 func (d *Dataset) Plan(names []string, passes Passes) {
 	type position struct {
 		*stream
-		row int
+		partition *partition
+		row       int
 	}
 	var positions []position
 	for _, name := range names {
 		if p, i, err := d.locate(name); err == nil && p.streams != nil { // Append reports the error
 			s, row := p.findStream(i)
-			positions = append(positions, position{stream: s, row: row})
+			positions = append(positions, position{stream: s, partition: p, row: row})
 		}
 	}
 
 	c := &d.spools
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.raiseLimits()
+	c.hasPlan = true
 
 	maxWindow := c.limits().disk / 8 * 7 // the sizes are estimates
 	window := map[*stream][]int32{}
@@ -143,7 +153,8 @@ func (d *Dataset) Plan(names []string, passes Passes) {
 			clear(window)
 			bytes = 0
 		}
-		if earlier, _ := at.findPlanned(at.row); earlier == nil {
+		isKept := at.partition.kept[at.first+at.row] != nil
+		if earlier, _ := at.findPlanned(at.row); earlier == nil && !isKept {
 			window[at.stream] = append(window[at.stream], int32(at.row))
 			bytes += at.bytes / int64(at.count)
 		}

@@ -1,6 +1,7 @@
 package container
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -48,7 +49,7 @@ func newStreamedDataset(t *testing.T, scans *int) (d *Dataset, names []string) {
 }
 
 func TestStreamsAreScannedOnceInBoundedSpace(t *testing.T) {
-	limits := spoolLimits{memory: testBytes / 50, disk: testBytes / 4}
+	limits := spoolLimits{memory: testBytes / 8, disk: testBytes / 4}
 	for name, c := range map[string]struct {
 		percent, passes, wantScans int
 		isShuffled, isUnplanned    bool
@@ -63,7 +64,7 @@ func TestStreamsAreScannedOnceInBoundedSpace(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			scans := 0
 			d, names := newStreamedDataset(t, &scans)
-			d.spools.planned = limits
+			d.spools.maxBytes = limits.disk
 			if c.isShuffled {
 				rand.New(rand.NewPCG(1, 2)).Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
 			}
@@ -99,5 +100,38 @@ func TestStreamsAreScannedOnceInBoundedSpace(t *testing.T) {
 				t.Errorf("left %v behind", left)
 			}
 		})
+	}
+}
+
+func TestKeptImagesStayWithinTheirLimits(t *testing.T) {
+	scans := 0
+	d, names := newStreamedDataset(t, &scans)
+	d.spools.maxBytes = testBytes / 2 // and half as much memory
+	d.Keep(names)
+
+	for range 2 {
+		d.Plan(names, OnePass)
+		for _, name := range names {
+			if got, err := d.Append(nil, name); string(got) != padName(name) {
+				t.Fatalf("%s: got %q, %v", name, got, err)
+			}
+		}
+	}
+	if want := testStreams + testStreams/4; scans != want {
+		t.Errorf("got %d scans, want %d", scans, want)
+	}
+}
+
+func TestKeptImageOfCorruptStreamIsRejected(t *testing.T) {
+	d, names := newStreamedDataset(t, new(int))
+	s := d.partitions["a"].streams[0]
+	intact := s.scan
+	s.scan = func(emit func([]byte) error) error { return errors.Join(intact(emit), errors.New("wrong checksum")) }
+
+	d.Keep(names)
+	for _, name := range names[:2] {
+		if _, err := d.Append(nil, name); !errors.Is(err, ErrCorrupt) {
+			t.Errorf("%s: got %v, want ErrCorrupt", name, err)
+		}
 	}
 }

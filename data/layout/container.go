@@ -98,6 +98,9 @@ func openContainers(ctx context.Context, dir string, part *container.Part, o rea
 	if err != nil {
 		return nil, reading.LabelsError{Err: err}
 	}
+	if o.SaveIndex {
+		root.keepSamples()
+	}
 	index.save(root, r)
 	return root, nil
 }
@@ -109,7 +112,7 @@ func (r *opener) containerOptions(given reading.Description, settings reading.So
 		LabelColumn: strings.Join(settings.LabelColumn, ","), ImageColumn: settings.ImageColumn, Ignore: r.Ignored,
 		LabelTitles: tables.LabelTitles(), NoLabels: settings.Labels != reading.Embedded, Unlabeled: true, KeepBlankClass: r.Options.Mode == reading.Legacy,
 		PrefersRows: r.Options.ForPackingOnly && settings.Labels == reading.Embedded,
-		Unpacked:    r.Options.Unpacked, Part: r.part, Assign: r.newSplitAssigner(given),
+		Unpacked:    r.Options.Unpacked, Part: r.part, Assign: r.newSplitAssigner(given), SpoolBytes: r.Options.SpoolBytes,
 	}
 }
 

@@ -158,9 +158,10 @@ func (x *index) restore(ctx context.Context, f *indexFile) *Root {
 	if hasOtherRules || s.Stamp != x.stamp || s.ReadStamp != stampFiles(absolute(x.dir), s.Read) {
 		return nil
 	}
+	options := container.Options{ImageColumn: s.ImageColumn, SpoolBytes: x.options.SpoolBytes}
 	root := &Root{
 		dir: x.dir, classes: s.Classes, summary: s.Summary, description: s.Description, missing: s.Missing,
-		containers: x.listing.Restore(ctx, s.ImageColumn), differsFromLegacy: s.DiffersFromLegacy,
+		containers: x.listing.Restore(ctx, options, f.readShard), differsFromLegacy: s.DiffersFromLegacy,
 	}
 	if v := s.Validation; v != nil {
 		o := validationOptions(x.options)
@@ -223,8 +224,9 @@ func (x *index) save(root *Root, r *opener) {
 	for _, split := range l.splits() {
 		s.Counts[split] = len(l.bySplit[split])
 	}
+	members := listIndexMembers(s, l.bySplit, r.Containers)
 	paths := x.listPaths(x.options.Mode)
-	if slices.ContainsFunc(paths, func(path string) bool { return writeIndexFile(path, s, l.bySplit) == nil }) {
+	if slices.ContainsFunc(paths, func(path string) bool { return writeMembers(path, members) == nil }) {
 		root.facts = newFactCache(s.ID, paths, func() bool { return true })
 		root.Summary() // every later command needs these facts, and they are cheap while the shards are indexed
 		_, _ = root.CountTrainingClasses()

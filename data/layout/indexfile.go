@@ -13,6 +13,7 @@ import (
 	"slices"
 
 	"mp/data"
+	"mp/data/container"
 	"mp/internal/atomicfile"
 )
 
@@ -33,14 +34,20 @@ type indexFile struct {
 
 func entriesMember(split data.Split, first int) string { return fmt.Sprintf("%s-%d", split, first) }
 
-func writeIndexFile(path string, root savedRoot, bySplit map[data.Split][]data.Entry) error {
+func shardMember(name string) string { return fmt.Sprintf("shard-%x", name) }
+
+// listIndexMembers returns the values of an index by name.
+func listIndexMembers(root savedRoot, bySplit map[data.Split][]data.Entry, containers *container.Dataset) map[string]any {
 	members := map[string]any{rootMember: root}
+	for name, contents := range containers.ListCompressedShards() {
+		members[shardMember(name)] = contents
+	}
 	for split, entries := range bySplit {
 		for first := 0; first < len(entries); first += entriesPerMember {
 			members[entriesMember(split, first)] = entries[first:min(first+entriesPerMember, len(entries))]
 		}
 	}
-	return writeMembers(path, members)
+	return members
 }
 
 func openIndexFile(path string) (*indexFile, error) {
@@ -72,6 +79,15 @@ func (f *indexFile) readEntries(split data.Split) ([]data.Entry, error) {
 		entries = append(entries, more...)
 	}
 	return entries, nil
+}
+
+// readShard returns nil if the index does not have the contents of a file.
+func (f *indexFile) readShard(name string) *container.ShardContents {
+	var contents container.ShardContents
+	if readMember(f.ReadCloser, shardMember(name), &contents) != nil {
+		return nil
+	}
+	return &contents
 }
 
 // writeMembers atomically writes an archive of values by name.

@@ -1,6 +1,9 @@
 package layout
 
-import "mp/data"
+import (
+	"mp/data"
+	"mp/data/container"
+)
 
 // List is the images of a split by index. Unlike a slice of entries, it need not store their names. Its
 // functions are safe for concurrent use.
@@ -26,6 +29,25 @@ func (r *Root) NewList(entries []data.Entry) List {
 		Entry:  func(i int) data.Entry { return entries[i] },
 		Source: func(i int) Source { return r.Source(entries[i].Name) },
 	}
+}
+
+// PlanPass announces one pass over the images from first on, so that their streams need no temporary files.
+func (l List) PlanPass(first int) {
+	const minPlanned = 1 << 16 // Planning a few files at a time saves memory.
+
+	var sources []Source
+	for i := first; i < l.Len; i++ {
+		s := l.Source(i)
+		if s.isInArray() || !s.IsStreamed() { // an array is one stream
+			break
+		}
+		if len(sources) >= minPlanned && s.File() != sources[len(sources)-1].File() {
+			PlanReads(sources, container.OnePass)
+			sources = sources[:0]
+		}
+		sources = append(sources, s)
+	}
+	PlanReads(sources, container.OnePass)
 }
 
 // computedLayout is a training split whose entries are computed on demand. It is for packing, which

@@ -65,13 +65,34 @@ func (r *Root) SplitInfo(split data.Split) (input.DatasetInfo, error) {
 // sampleSizes yields the sizes of up to sizeSamples evenly spaced, readable images among files.
 func sampleSizes(files int, source func(i int) Source) iter.Seq[image.Point] {
 	return func(yield func(image.Point) bool) {
-		n := min(files, sizeSamples)
-		for i := range n {
-			if size, ok := readSize(source(i * files / n)); ok && !yield(size) {
+		for _, i := range listSizeSamples(files) {
+			if size, ok := readSize(source(i)); ok && !yield(size) {
 				return
 			}
 		}
 	}
+}
+
+func listSizeSamples(files int) []int {
+	indices := make([]int, min(files, sizeSamples))
+	for i := range indices {
+		indices[i] = i * files / len(indices)
+	}
+	return indices
+}
+
+// keepSamples lets all samples of this file share one read of each row group or compressed shard.
+func (r *Root) keepSamples() {
+	var sources []Source
+	for _, split := range r.Splits() {
+		images, _ := r.List(split) // a split that cannot be listed has no samples
+		for _, i := range slices.Concat(listSizeSamples(images.Len), dataset.SampleIndices(images.Len, sizeSamples)) {
+			if s := images.Source(i); s.in == r.containers && s.IsStreamed() {
+				sources = append(sources, s)
+			}
+		}
+	}
+	KeepImages(sources)
 }
 
 // describeSizes formats the range of sizes in a sample of entries. It returns "" if none is
@@ -109,8 +130,7 @@ func (r *Root) noteMultiFrame(entries []data.Entry) []string {
 		}
 		sampled++
 		s := r.Source(entries[i].Name)
-		isArray := s.in != nil && s.in.Size != image.Point{}
-		if isArray || strings.HasPrefix(strings.ToLower(path.Ext(s.Path)), ".j") {
+		if s.isInArray() || strings.HasPrefix(strings.ToLower(path.Ext(s.Path)), ".j") {
 			continue
 		}
 		file, _ = s.Append(file[:0]) // packing reports the error
@@ -126,7 +146,7 @@ func (r *Root) noteMultiFrame(entries []data.Entry) []string {
 
 // readSize returns the width and height of an image, from its header if possible.
 func readSize(s Source) (size image.Point, ok bool) {
-	if s.in != nil && s.in.Size != size {
+	if s.isInArray() {
 		return s.in.Size, true
 	}
 	if f, err := os.Open(s.Path); err == nil {

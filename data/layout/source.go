@@ -1,6 +1,7 @@
 package layout
 
 import (
+	"image"
 	"os"
 	"strings"
 
@@ -93,18 +94,40 @@ func (s Source) StreamPosition() (partition string, index int, isStreamed bool) 
 	return s.in.StreamPosition(s.name)
 }
 
-// PlanReads announces that sources will be read in this order; see container.Dataset.Plan. The
-// Entries of a split need no plan, because they are in storage order.
+// IsStreamed reports whether the image has a StreamPosition.
+func (s Source) IsStreamed() bool {
+	_, _, isStreamed := s.StreamPosition()
+	return isStreamed
+}
+
+// IsInContainer reports whether the image is inside a larger file, such as Parquet.
+func (s Source) IsInContainer() bool { return s.in != nil }
+
+func (s Source) isInArray() bool { return s.in != nil && s.in.Size != image.Point{} }
+
+// PlanReads announces that sources will be read in this order; see container.Dataset.Plan.
 func PlanReads(sources []Source, passes container.Passes) {
+	for d, names := range groupByDataset(sources) {
+		d.Plan(names, passes)
+	}
+}
+
+// KeepImages announces that sources will be needed again; see container.Dataset.Keep.
+func KeepImages(sources []Source) {
+	for d, names := range groupByDataset(sources) {
+		d.Keep(names)
+	}
+}
+
+// groupByDataset returns the names of the images that are in containers.
+func groupByDataset(sources []Source) map[*container.Dataset][]string {
 	names := map[*container.Dataset][]string{}
 	for _, s := range sources {
 		if s.in != nil {
 			names[s.in] = append(names[s.in], s.name)
 		}
 	}
-	for d := range names {
-		d.Plan(names[d], passes)
-	}
+	return names
 }
 
 // IsOpaque8Bit reports whether the images are known to be opaque, with 8 bits per channel.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"mp/data"
+	"mp/data/input"
 	"mp/data/layout"
 	"mp/internal/glob"
 )
@@ -17,6 +18,10 @@ func Build(ctx context.Context, packs Packs, splits []data.Split) ([]Built, erro
 	all := []Built{}
 	for i, split := range splits {
 		s := packs
+		s.laterSplits = splits[i+1:]
+		if s.countsDuplicates(split) && !slices.Contains(s.laterSplits, data.Val) {
+			s.laterSplits = append([]data.Split{data.Val}, s.laterSplits...)
+		}
 		if s.Rebuild && slices.ContainsFunc(splits[i+1:], s.wasInterrupted) { // the interrupted command had finished this split
 			s.Rebuild = !s.hasValidPack(ctx, split)
 		}
@@ -27,6 +32,61 @@ func Build(ctx context.Context, packs Packs, splits []data.Split) ([]Built, erro
 		all = append(all, built)
 	}
 	return all, nil
+}
+
+// OpenTrainVal opens the training and validation packs.
+func (s Packs) OpenTrainVal(ctx context.Context) (train, val *Pack, err error) {
+	first := s
+	first.laterSplits = []data.Split{data.Val}
+	if train, err = first.Open(ctx, data.Train); err != nil {
+		return nil, nil, err
+	}
+
+	if s.Root != nil && s.Conversion.PixelRange == input.Auto {
+		s.Val.PixelRange = train.Conversion().PixelRange
+	}
+	if s.Val.Size == 0 {
+		val, err = s.Open(ctx, data.Val)
+	} else {
+		val, err = s.OpenForEval(ctx, data.Val, s.Val)
+	}
+	if err != nil {
+		train.Close()
+		return nil, nil, err
+	}
+	return train, val, nil
+}
+
+// keepLaterSplits asks for copies of the images whose second read would add much to packing those of o.split.
+func (o *opener) keepLaterSplits(images layout.List) {
+	if images.Len == 0 || !images.Source(0).IsInContainer() {
+		return
+	}
+	for _, split := range o.laterSplits {
+		later, _ := o.Root.List(split)                                      // opening its pack reports the error
+		isLargeAndCompared := split == data.Val && 4*later.Len > images.Len // see CountValDuplicates
+		if isLargeAndCompared || haveCommonStreams(images, later) {
+			layout.KeepImages(o.Root.Sources(split))
+		}
+	}
+}
+
+// haveCommonStreams reports whether a file without random access has images of both lists.
+func haveCommonStreams(a, b layout.List) bool {
+	if !a.Source(0).IsStreamed() {
+		return false
+	}
+
+	files := map[string]bool{}
+	for i := range b.Len {
+		files[b.Source(i).File()] = true
+	}
+	for i := range a.Len {
+		if files[a.Source(i).File()] {
+			return true
+		}
+	}
+	return false
 }
 
 // wasInterrupted reports whether a split has an unfinished pack.
@@ -58,7 +118,7 @@ func buildSplit(ctx context.Context, packs Packs, split data.Split) (Built, erro
 	}
 	defer p.Close()
 	seconds := time.Since(start).Seconds()
-	if split == data.Train && packs.Root != nil && packs.Root.HasIndex() { // training would otherwise read the shards for this
+	if packs.countsDuplicates(split) {
 		if _, err := CountValDuplicates(ctx, packs.Root, p); err != nil {
 			return Built{}, err
 		}
@@ -67,6 +127,11 @@ func buildSplit(ctx context.Context, packs Packs, split data.Split) (Built, erro
 		Pack: p.Path(), Split: string(p.Split()), Images: p.Len(), Skipped: len(p.Skipped()), Classes: len(p.Classes()), Side: p.ImageSize(), Store: p.Encoding().String(),
 		Bytes: p.Size(), Hash: fmt.Sprintf("%x", p.Hash()), Seconds: seconds, ImagesPerSecond: float64(p.Len()) / seconds,
 	}, nil
+}
+
+// countsDuplicates reports whether Build calls CountValDuplicates after a split. Training would otherwise read the shards for that.
+func (s Packs) countsDuplicates(split data.Split) bool {
+	return split == data.Train && s.Root != nil && s.Root.HasIndex()
 }
 
 // Built describes a pack and the time it took to build it, or only to open it if no build was needed.

@@ -3,43 +3,30 @@ package pack
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
-	"time"
 
 	"mp/data"
 	"mp/data/imagenet"
 	"mp/data/input"
 	"mp/data/layout"
-	"mp/internal/atomicfile"
+	"mp/internal/glob"
 	"mp/internal/median"
 	"mp/internal/plain"
 	"mp/ops/pixel"
 )
 
-const (
-	// minFullRange is the smallest range of 16-bit values that is not rescaled. Above it, rescaling
-	// would gain at most 0.2 bits over keeping the high byte.
-	minFullRange = 65536 * 7 / 8
-	// scanCacheSamples is the number of files whose size and modification time are part of a cached
-	// scan's lookup key.
-	scanCacheSamples = 2000
-	// slowScan is the duration above which a scan's result is cached.
-	slowScan = 200 * time.Millisecond
-)
+// minFullRange is the smallest range of 16-bit values that is not rescaled. Above it, rescaling
+// would gain at most 0.2 bits over keeping the high byte.
+const minFullRange = 65536 * 7 / 8
 
-var (
-	jpegExtension    = regexp.MustCompile(`(?i)^\.(jpe?g|jpe|jfif)$`)
-	conversionSuffix = regexp.MustCompile(`\.(whole|pad|squash|stored|white|black|[0-9a-f]{6}|\d+-\d+)\b`)
-)
+var conversionSuffix = regexp.MustCompile(`\.(whole|pad|squash|stored|white|black|[0-9a-f]{6}|\d+-\d+)\b`)
+
+// errOtherConversion stops a writer of packWhileInspecting. As an ErrData, it discards the unfinished pack.
+var errOtherConversion = data.Errorf("an image needs another conversion")
 
 // ResolveConversion returns s.Conversion with the pixel range "auto" replaced by the measured range
 // of the training images, or of the first split if there are none. The range becomes empty if the
@@ -49,12 +36,31 @@ func (s Packs) ResolveConversion(ctx context.Context) (input.Conversion, error) 
 	if c.PixelRange != input.Auto || s.Root == nil || len(s.Root.Splits()) == 0 {
 		return c, nil
 	}
-	c.PixelRange = ""
-	found, err := s.scanContent(ctx, s.Root.Splits()[0])
-	if found.Has16Bit && found.High > found.Low && found.High-found.Low < minFullRange {
-		c.PixelRange = fmt.Sprintf("%d,%d", found.Low, found.High)
-	}
+	x := s.startInspection(s.Root.Splits()[0])
+	err := x.finish(ctx)
+	c.PixelRange = choosePixelRange(x.found.Content)
 	return c, err
+}
+
+func choosePixelRange(found pixel.Content) string {
+	if found.Has16Bit && found.High > found.Low && found.High-found.Low < minFullRange {
+		return fmt.Sprintf("%d,%d", found.Low, found.High)
+	}
+	return ""
+}
+
+// reduceConversion returns the options of c that affect images with this content.
+func reduceConversion(c input.Conversion, found pixel.Content) input.Conversion {
+	if c.PixelRange == input.Auto {
+		c.PixelRange = choosePixelRange(found)
+	}
+	if !found.Transparent {
+		c.Background = ""
+	}
+	if !found.Has16Bit {
+		c.PixelRange = ""
+	}
+	return c.Canonical()
 }
 
 // ChooseOrientation returns the default orientation of a split. ImageNet's is input.Stored, as in published results.
@@ -89,38 +95,113 @@ func (s Packs) findPackedOrientation(split data.Split) (orientation string) {
 	return orientation
 }
 
-// selectConversion reduces o.Conversion to the options that affect the split's images. For the
-// training split, it logs how the conversion changes them.
-func (o *opener) selectConversion(ctx context.Context) error {
-	c, err := o.ResolveConversion(ctx)
-	if err != nil {
-		return err
-	}
-	if c = c.Canonical(); c.Background != "" || c.PixelRange != "" {
-		found, err := o.scanContent(ctx, o.split)
-		if err != nil {
-			return err
-		}
-		if found.MultiFrame > 0 {
-			o.logf("note: %s", layout.DescribeMultiFrame(fmt.Sprintf("%d of the %s files", found.MultiFrame, o.split), plain.Escape(found.Example)))
-		}
-		if !found.Transparent {
-			c.Background = ""
-		}
-		if !found.Has16Bit {
-			c.PixelRange = ""
+// openFunc opens or builds the pack for opener.Conversion.
+type openFunc func(context.Context) (*Pack, error)
+
+// openConverted reduces o.Conversion to the options that affect the split's images, and calls open.
+func (o *opener) openConverted(ctx context.Context, open openFunc) (p *Pack, err error) {
+	if slices.Index(o.Root.Splits(), o.split) != 0 { // another split decides the pixel range
+		if o.Conversion, err = o.ResolveConversion(ctx); err != nil {
+			return nil, err
 		}
 	}
-	o.Conversion = c
-	if o.split != data.Train {
+	x := &inspection{}
+	if c := o.Conversion.Canonical(); c.Background != "" || c.PixelRange != "" || o.Conversion.PixelRange == input.Auto {
+		x = o.startInspection(o.split)
+	}
+
+	if !x.isComplete() && x.images.Source(0).IsInContainer() && o.willReadAllImages() {
+		o.logGeometry()
+		return o.packWhileInspecting(ctx, x, open)
+	}
+
+	if err := x.finish(ctx); err != nil {
+		return nil, err
+	}
+	o.Conversion = reduceConversion(o.Conversion, x.found.Content)
+	o.logContent(x.found)
+	o.logGeometry()
+	return open(ctx)
+}
+
+// willReadAllImages reports whether no existing pack can be used, whatever the conversion.
+func (o *opener) willReadAllImages() bool {
+	hasPack := slices.ContainsFunc(o.Folders, func(folder string) bool {
+		paths, _ := glob.In(folder, string(o.split)+"*.pack")
+		return len(paths) > 0
+	})
+	return len(o.Recorded) == 0 && (o.Rebuild || !hasPack)
+}
+
+// packWhileInspecting saves the pass of an inspection. It packs with the conversion that the images so far
+// need, and starts again if another image changes that.
+func (o *opener) packWhileInspecting(ctx context.Context, x *inspection, open openFunc) (*Pack, error) {
+	requested := o.Conversion
+	o.inspect = func(i int, file []byte) error {
+		if found, hasChanged := x.addFile(i, file); hasChanged && reduceConversion(requested, found) != o.Conversion {
+			return errOtherConversion
+		}
 		return nil
 	}
-	if c.Background != "" {
-		o.logf("note: transparent pixels are composited on %s; --background chooses another color", c.Background)
+	if err := x.readImage(0); err != nil {
+		return nil, err
 	}
-	if low, high := c.Range(); high > 0 {
+
+	for {
+		if x.found.Has16Bit && requested.PixelRange == input.Auto { // any image may widen the range
+			if err := x.finish(ctx); err != nil {
+				return nil, err
+			}
+		}
+		o.Conversion = reduceConversion(requested, x.found.Content)
+		p, err := open(ctx)
+		if errors.Is(err, errOtherConversion) {
+			continue
+		} else if err != nil {
+			return nil, err
+		}
+
+		if err := x.finish(ctx); err != nil { // the images that another process has packed
+			p.Close()
+			return nil, err
+		}
+		if reduceConversion(requested, x.found.Content) != o.Conversion {
+			p.Close()
+			continue
+		}
+
+		if !o.Root.HasIndex() {
+			x.writeCache()
+		}
+		o.logContent(x.found)
+		return p, nil
+	}
+}
+
+// logContent logs files with several frames, and how the conversion changes the training images.
+func (o *opener) logContent(found splitContent) {
+	if found.MultiFrame > 0 {
+		o.logf("note: %s", layout.DescribeMultiFrame(fmt.Sprintf("%d of the %s files", found.MultiFrame, o.split), plain.Escape(found.Example)))
+	}
+	if o.split != data.Train {
+		return
+	}
+
+	if color := o.Conversion.Background; color != "" {
+		o.logf("note: transparent pixels are composited on %s; --background chooses another color", color)
+	}
+	if low, high := o.Conversion.Range(); high > 0 {
 		o.logf("note: 16-bit values from %d to %d are scaled to 8 bits; --pixel-range chooses others", low, high)
 	}
+}
+
+// logGeometry logs how the training images are oriented and cropped.
+func (o *opener) logGeometry() {
+	if o.split != data.Train {
+		return
+	}
+
+	c := o.Conversion.Canonical()
 	if c.IgnoresExif() {
 		o.logf("note: photos keep their stored orientation, as in published results on ImageNet; --orientation exif rotates them")
 	}
@@ -132,94 +213,6 @@ func (o *opener) selectConversion(ctx context.Context) error {
 		o.logf("note: cropping to a square discards %.0f%% of a typical image; --fit pad or --fit squash keeps all of it",
 			median.Of(croppedPercent))
 	}
-	return nil
-}
-
-// splitContent is the result of scanContent.
-type splitContent struct {
-	pixel.Content
-	MultiFrame int    `json:"multi_frame"` // number of files with several pages or frames
-	Example    string `json:"example"`     // the first of them by name
-}
-
-// scanContent checks all images of a split for transparency, 16-bit values and further frames. It ignores
-// unreadable images, which packing reports. The result of a slow scan is cached in the first
-// writable folder.
-func (s Packs) scanContent(ctx context.Context, split data.Split) (splitContent, error) {
-	return layout.Remember(s.Root, "content "+string(split), func() (splitContent, error) {
-		images, _ := s.Root.List(split) // Open reports an invalid list
-		return s.scanEntries(ctx, split, images)
-	})
-}
-
-func (s Packs) scanEntries(ctx context.Context, split data.Split, images layout.List) (splitContent, error) {
-	var current, cached struct {
-		Key string `json:"key"`
-		splitContent
-	}
-	if s.Root.IsOpaque8Bit() {
-		return current.splitContent, nil
-	}
-	var scanned []int
-	for i := range images.Len {
-		if !jpegExtension.MatchString(filepath.Ext(images.Entry(i).Name)) {
-			scanned = append(scanned, i)
-		}
-	}
-	key := sha256.New()
-	key.Write([]byte("frames\n")) // scans that did not count them have another key
-	for i, index := range scanned {
-		key.Write([]byte(images.Entry(index).Name + "\n"))
-		if i%(len(scanned)/scanCacheSamples+1) == 0 {
-			key.Write(statFile(images.Source(index).File()).stamp(0).appendTo(nil))
-		}
-	}
-	current.Key = fmt.Sprintf("%x", key.Sum(nil))
-	cacheName := ".mp-content-" + string(split)
-	for _, folder := range s.Folders {
-		text, err := os.ReadFile(filepath.Join(folder, cacheName))
-		if err == nil && json.Unmarshal(text, &cached) == nil && cached.Key == current.Key {
-			return cached.splitContent, nil
-		}
-	}
-	report, end := s.startProgress("inspect " + string(split))
-	defer end()
-	ctx, stop := context.WithCancelCause(ctx)
-	defer stop(nil)
-	var mu sync.Mutex
-	start, done := time.Now(), 0
-	err := data.Parallel(ctx, len(scanned), func(i int) {
-		file, err := images.Source(scanned[i]).Append(nil)
-		if err != nil && !errors.Is(err, data.ErrData) {
-			stop(err)
-		}
-		found, isMultiFrame := pixel.Survey(file), pixel.HasSeveralFrames(file)
-		mu.Lock()
-		defer mu.Unlock()
-		current.Content = current.Merge(found)
-		if isMultiFrame {
-			name := images.Entry(scanned[i]).Name
-			current.MultiFrame++
-			current.Example = min(cmp.Or(current.Example, name), name)
-		}
-		done++
-		if time.Since(start) > 5*slowScan {
-			report(done, len(scanned))
-		}
-	})
-	if err != nil {
-		return splitContent{}, context.Cause(ctx)
-	}
-	if time.Since(start) < slowScan {
-		return current.splitContent, nil
-	}
-	text, _ := json.Marshal(current)
-	for _, folder := range s.Folders {
-		if os.MkdirAll(folder, 0o755) == nil && atomicfile.Write(filepath.Join(folder, cacheName), text, 0o644) == nil {
-			break
-		}
-	}
-	return current.splitContent, nil
 }
 
 // addConversionSuffix adds the non-default options of c to a pack's path, as in

@@ -41,6 +41,8 @@ type decodeTask struct {
 	keepJPEGs bool          // fill in decodedBatch.encoded
 	// makeRecord, if set, replaces the decoder. Its results go to decodedBatch.encoded.
 	makeRecord func(file []byte) ([]byte, error)
+	// inspect, if set, receives each file before it is decoded. Its error stops the task.
+	inspect func(i int, file []byte) error
 
 	multiFrame atomic.Int64 // counts the decoded files that have further pages or frames
 }
@@ -188,6 +190,11 @@ func (d *decodeTask) readAndDecode(b *decodedBatch, from int) (next int, err err
 				flush(from + i)
 			}
 			continue
+		}
+		if d.inspect != nil {
+			if err := d.inspect(b.first+from+i, file); err != nil {
+				return next, err
+			}
 		}
 		if d.makeRecord == nil {
 			pending = append(pending, file)

@@ -8,6 +8,7 @@ import (
 
 	"mp/data"
 	"mp/data/augment"
+	"mp/data/container"
 	"mp/data/layout"
 	"mp/ops/pixel"
 )
@@ -37,11 +38,19 @@ type fingerprint struct {
 // that were saved again in another format; otherwise it compares the bytes of the files. Unreadable files are not counted. The only
 // error is ctx's.
 func (t TrainingSet) Duplicates(ctx context.Context, files []layout.Source) (int, error) {
-	n, quickHash := t.Files.Len, func(i int) uint64 { return uint64(statFile(t.Files.Source(i).Path).size) }
-	content := func(i int) []byte { b, _ := t.Files.Source(i).Append(nil); return b }
+	n := t.Files.Len
+	quickHashes := map[uint64]bool{} // of files
 	identify := func(file []byte) fingerprint { return fingerprint{uint64(len(file)), sha256.Sum256(file)} }
+	// readCandidate returns a training image that has one of quickHashes, or nil.
+	readCandidate := func(i int) (file []byte) {
+		if source := t.Files.Source(i); quickHashes[uint64(statFile(source.Path).size)] {
+			file, _ = source.Append(nil)
+		}
+		return file
+	}
+
 	if p := t.Pack; p != nil && p.Encoding() == Pixels {
-		n, quickHash, content = p.Len(), p.hashCenter, p.Record
+		n = p.Len()
 		identify = func(file []byte) fingerprint {
 			record := make([]byte, data.ImageBytes(p.ImageSize()))
 			if augment.WithConversion(pixel.Square(p.ImageSize()), p.Conversion()).Decode([][]byte{file}, record) != nil {
@@ -49,19 +58,22 @@ func (t TrainingSet) Duplicates(ctx context.Context, files []layout.Source) (int
 			}
 			return fingerprint{centerHash(record), sha256.Sum256(record)}
 		}
-	} else if n > 0 && t.Files.Source(0).File() != t.Files.Source(0).Path { // the images are inside larger files, such as Parquet
-		recorded := t.readChecksums()
-		identify = func(file []byte) fingerprint { return fingerprint{contentChecksum(file), sha256.Sum256(file)} }
-		quickHash = func(i int) uint64 {
-			if recorded[i] != 0 {
-				return recorded[i]
+		readCandidate = func(i int) []byte {
+			if !quickHashes[p.hashCenter(i)] {
+				return nil
 			}
-			return contentChecksum(content(i))
+			return p.Record(i)
 		}
+	} else if n > 0 && t.Files.Source(0).IsInContainer() {
+		packed := t.listPackedFiles()
+		identify = func(file []byte) fingerprint { return fingerprint{contentChecksum(file), sha256.Sum256(file)} }
+		readCandidate = func(i int) []byte { return t.readIfWanted(i, packed[i], quickHashes) }
 	}
 	if n == 0 {
 		return 0, nil
 	}
+
+	layout.PlanReads(files, container.OnePass)
 	fingerprints := make([]fingerprint, len(files))
 	err := data.Parallel(ctx, len(files), func(i int) {
 		if file, err := files[i].Append(nil); err == nil {
@@ -71,7 +83,7 @@ func (t TrainingSet) Duplicates(ctx context.Context, files []layout.Source) (int
 	if err != nil {
 		return 0, err
 	}
-	quickHashes, copies := map[uint64]bool{}, map[[sha256.Size]byte]int{}
+	copies := map[[sha256.Size]byte]int{}
 	for _, p := range fingerprints {
 		if p != (fingerprint{}) {
 			quickHashes[p.quickHash] = true
@@ -80,8 +92,8 @@ func (t TrainingSet) Duplicates(ctx context.Context, files []layout.Source) (int
 	}
 	sums := make([]*[sha256.Size]byte, n)
 	err = data.Parallel(ctx, n, func(i int) {
-		if quickHashes[quickHash(i)] {
-			sums[i] = new(sha256.Sum256(content(i)))
+		if content := readCandidate(i); content != nil {
+			sums[i] = new(sha256.Sum256(content))
 		}
 	})
 	count := 0
@@ -94,11 +106,36 @@ func (t TrainingSet) Duplicates(ctx context.Context, files []layout.Source) (int
 	return count, err
 }
 
-// readChecksums returns the contentChecksum of each file that is unchanged since it was packed, and 0 for the others.
-func (t TrainingSet) readChecksums() []uint64 {
-	sums := make([]uint64, t.Files.Len)
+// packedFile is a training file that is unchanged since it was packed. It is zero for the others.
+type packedFile struct {
+	sum    uint64 // see contentChecksum
+	record int
+}
+
+// readIfWanted returns file i if its contentChecksum is wanted, or nil. It prefers a copy in the pack to the container.
+func (t TrainingSet) readIfWanted(i int, packed packedFile, wanted map[uint64]bool) []byte {
+	if packed.sum != 0 {
+		if !wanted[packed.sum] {
+			return nil
+		}
+		isIntact := t.Pack.Check([]int32{int32(packed.record)}) == nil
+		if isIntact && contentChecksum(t.Pack.storedBytes(packed.record)) == packed.sum {
+			return t.Pack.storedBytes(packed.record)
+		}
+	}
+
+	file, _ := t.Files.Source(i).Append(nil)
+	if !wanted[contentChecksum(file)] {
+		return nil
+	}
+	return file
+}
+
+// listPackedFiles returns a packedFile for each of t.Files.
+func (t TrainingSet) listPackedFiles() []packedFile {
+	files := make([]packedFile, t.Files.Len)
 	if t.Pack == nil {
-		return sums
+		return files
 	}
 	stamps, record := t.Pack.readFileStamps(), 0
 	var stats statCache
@@ -109,11 +146,11 @@ func (t TrainingSet) readChecksums() []uint64 {
 			continue
 		}
 		if packed := stamps[record]; stats.stat(file.File()).matches(packed, t.Pack.manifest.createdAt) {
-			sums[i] = packed.sum
+			files[i] = packedFile{sum: packed.sum, record: record}
 		}
 		record++
 	}
-	return sums
+	return files
 }
 
 // CountValDuplicates counts the validation images of root that duplicate one of its training images,

@@ -85,10 +85,13 @@ func (s Packs) OpenForEval(ctx context.Context, split data.Split, in input.Spec)
 	if d, _ := s.Root.SplitInfo(split); d.Uniform && d.ImageSize >= data.MinImageSize && d.ImageSize <= max(o.window.Resize, data.ImageSize) {
 		o.window = pixel.Square(d.ImageSize)
 	}
-	if err := o.selectConversion(ctx); err != nil {
-		return nil, err
-	}
-	o.forceEvaluationPath = slices.ContainsFunc(s.Folders, func(folder string) bool {
+	return o.openConverted(ctx, o.openAvoidingJPEG)
+}
+
+// openAvoidingJPEG is open, under another name if a JPEG pack has the usual one.
+func (o *opener) openAvoidingJPEG(ctx context.Context) (*Pack, error) {
+	o.forceEvaluationPath = false
+	o.forceEvaluationPath = slices.ContainsFunc(o.Folders, func(folder string) bool {
 		p, err := Open(o.packPath(folder))
 		if err != nil {
 			return false

@@ -58,6 +58,7 @@ type Packs struct {
 	Log           func(text string) // receives messages for the user; may be nil
 
 	staleCheckTimeout time.Duration // 0: defaultStaleCheckTimeout
+	laterSplits       []data.Split  // those that the caller will read next
 }
 
 // defaultStaleCheckTimeout is how long Open waits for the comparison with the source files. On a
@@ -107,10 +108,7 @@ func (s Packs) Open(ctx context.Context, split data.Split) (*Pack, error) {
 	if size := o.window.Size; size < data.MinImageSize || size > data.MaxImageSize {
 		return nil, data.Errorf("invalid stored image size %d: choose %d to %d", size, data.MinImageSize, data.MaxImageSize)
 	}
-	if err := o.selectConversion(ctx); err != nil {
-		return nil, err
-	}
-	return o.open(ctx)
+	return o.openConverted(ctx, o.open)
 }
 
 // keepsStale reports whether p is to be used even if it is stale.
@@ -125,23 +123,6 @@ func (s Packs) storedImageSize(split data.Split) int {
 		return s.ImageSize
 	}
 	return s.limitToSourceSize(split, max(s.MaxInputSize, data.ImageSize))
-}
-
-// OpenTrainVal opens the training and validation packs.
-func (s Packs) OpenTrainVal(ctx context.Context) (train, val *Pack, err error) {
-	if train, err = s.Open(ctx, data.Train); err != nil {
-		return nil, nil, err
-	}
-	if s.Val.Size == 0 {
-		val, err = s.Open(ctx, data.Val)
-	} else {
-		val, err = s.OpenForEval(ctx, data.Val, s.Val)
-	}
-	if err != nil {
-		train.Close()
-		return nil, nil, err
-	}
-	return train, val, nil
 }
 
 // openWithoutSources opens an existing pack when the source images are unavailable. It prefers a recorded one, then the
@@ -243,6 +224,8 @@ type opener struct {
 	// is a plain square. A JPEG pack then occupies the default path, and workers or earlier runs
 	// may depend on it.
 	forceEvaluationPath bool
+
+	inspect func(i int, file []byte) error // see decodeTask
 }
 
 // open returns the first existing pack if it is up to date, and otherwise builds one. A stale pack
@@ -354,12 +337,13 @@ func (o *opener) buildPack(ctx context.Context, folder string, old *Pack) (*Pack
 		Root: o.Root, Split: o.split, Path: path, ImageSize: o.window.Size,
 		Decoder: defaultDecoder{augment.WithConversion(o.window, o.Conversion)},
 		SkipBad: o.SkipBad, Workers: o.Workers, Progress: report,
-		conversion: o.Conversion, old: old, log: o.logf, onKept: func() { isOldKept = true },
+		conversion: o.Conversion, inspect: o.inspect, old: old, log: o.logf, onKept: func() { isOldKept = true },
 	}
 	if c.Encoding, err = o.selectEncoding(folder); err != nil {
 		discardPart(f, path)
 		return nil, err
 	}
+	o.keepLaterSplits(images)
 	if err := writePack(ctx, c, images, f); err != nil {
 		return nil, err
 	}

@@ -12,6 +12,7 @@ import (
 
 	"mp/data"
 	"mp/data/augment"
+	"mp/data/container"
 	"mp/data/input"
 	"mp/data/layout"
 	"mp/ops/pixel"
@@ -200,9 +201,18 @@ func (r *SplitRecord) FindHeldOut(ctx context.Context, root *layout.Root, entrie
 			wanted[key&compared], names[key&compared&name] = append(wanted[key&compared], key), true
 		}
 		candidates := slices.DeleteFunc(slices.Clone(entries), func(e data.Entry) bool { return found[e.Name] || !names[keyOfFile(e.Name, 0)&compared] })
+		sources := make([]layout.Source, len(candidates))
+		for i, e := range candidates {
+			sources[i] = root.Source(e.Name)
+		}
+		if compared == name|content { // the caller is about to evaluate these
+			layout.KeepImages(sources)
+			layout.PlanReads(sources, container.OnePass)
+		}
+
 		keys, isMatch := make([]uint64, len(candidates)), make([]bool, len(candidates))
 		if err := data.Parallel(ctx, len(candidates), func(i int) {
-			source := root.Source(candidates[i].Name)
+			source := sources[i]
 			keys[i] = keyOfFile(candidates[i].Name, sourceChecksum(source)) & compared
 			// Half a key may match a training image by chance.
 			isMatch[i] = wanted[keys[i]] != nil && (compared == name|content || !r.HasTrainedOnFile(source))

@@ -38,6 +38,7 @@ type Config struct {
 	Progress func(done, total int)
 
 	conversion input.Conversion                 // the fit, background and pixel range that Decoder applies
+	inspect    func(i int, file []byte) error   // see decodeTask
 	old        *Pack                            // earlier pack whose unchanged records are reused; may be nil
 	log        func(format string, args ...any) // may be nil
 	onKept     func()                           // called if the pack replaces another; may be nil
@@ -177,7 +178,7 @@ func (w *packWriter) write(ctx context.Context) error {
 	}
 	d := decodeTask{
 		images: w.images, decoder: w.c.Decoder, imageSize: int(w.h.imageSize), workers: w.c.Workers, progress: w.reportProgress,
-		old: w.old, keepJPEGs: w.c.Encoding == JPEGFiles,
+		old: w.old, keepJPEGs: w.c.Encoding == JPEGFiles, inspect: w.c.inspect,
 	}
 	if w.c.Encoding == WholeFiles {
 		d.makeRecord = w.h.makeWholeRecord
@@ -192,6 +193,7 @@ func (w *packWriter) write(ctx context.Context) error {
 		return err
 	}
 	d.first = w.next
+	w.images.PlanPass(d.first)
 	if err := d.run(ctx, w.writeBatch); err != nil {
 		return err
 	}

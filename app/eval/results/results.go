@@ -152,6 +152,7 @@ func (v Evaluator) predict(ctx context.Context, s *eval.Session, progress func(d
 	total := len(s.Images)
 	collector := classification.NewCollector(s.Outputs(), total)
 	progress(0, total)
+	s.PrepareHeldOutCheck()
 	eval.PlanReads(s.Images, container.SeveralPasses)
 	err = s.Batches(ctx, v.Batch, func(b eval.Batch) error {
 		logits, err := ensemble.Logits(ctx, b)

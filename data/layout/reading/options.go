@@ -50,6 +50,8 @@ type Options struct {
 	SaveIndex    bool // write a missing or stale index to the first writable folder
 	Reindex      bool // ignore an existing index
 
+	SpoolBytes int64 // see container.Options
+
 	Unpacked bool // the folder's content comes from archives
 	IsTrial  bool // Labels is a suggestion that the user has not chosen yet
 }
