@@ -57,7 +57,8 @@ func NewAttackCommand(e *cli.Env) *cobra.Command {
 			"\n\n`mp help own-functions` shows how to write your own attack or loss. For an unlabeled image, the model's own prediction is used as the label. " +
 			"Unset options use each attack's defaults; norm and eps default to those of training for a run with a published recipe or --adv-norm, and otherwise to 8/255 in linf. " +
 			"With --coordinator, the attack is a job of the cluster, whose workers share the batches; the results equal those of one device of the same type with the same --threads.",
-		Example: "  mp attack photo.jpg --checkpoint RUN --attack pgd --eps 1/255 --out attacked\n" +
+		Example: "  mp attack RUN --attack fast --eps 8/255\n" +
+			"  mp attack photo.jpg --checkpoint RUN --attack pgd --eps 1/255 --out attacked\n" +
 			"  mp attack photos --checkpoint RUN --attack autoattack --eps 4/255 --images 200\n" +
 			"  mp attack RUN --attack autoattack --norm linf,l2,l1 --eps 8/255,0.5,12\n" +
 			"  mp attack photos --checkpoint RUN --surrogate OTHER --attack mifgsm,tifgsm\n" +
@@ -110,11 +111,11 @@ func (o *attackFlags) addFlags(f *pflag.FlagSet) {
 	o.session.addModelFlags(f)
 	o.session.addDatasetFlags(f)
 	o.session.addSubsetFlags(f)
-	f.StringSliceVar(&o.attacks, "attack", nil, "comma-separated attacks, such as pgd or autoattack; --help lists all; FILE.py:NAME is your own attack, and apgd+FILE.py:NAME is apgd with your own loss; default: course, and pgd at the same eps")
+	f.StringSliceVar(&o.attacks, "attack", nil, "comma-separated attacks, such as fast or autoattack; fast is a strong attack for everyday use; --help lists all; FILE.py:NAME is your own attack, and apgd+FILE.py:NAME is apgd with your own loss; default: course, and pgd at the same eps")
 	f.StringVar(&o.Eps, "eps", "", "perturbation budget, such as 8/255; measured in --norm, with one value for each norm; default: as in the run's training, or the attack's own")
 	f.IntVar(&o.steps, "steps", 0, "number of gradient steps, or queries for square; 0 stands for the attack's default")
 	f.StringVar(&o.StepSize, "step-size", "", "step size, such as 2/255; one for each norm; the learning rate for cw; default: 2.5 eps / steps")
-	f.StringVar(&o.Norm, "norm", "", "linf, l2 or l1, or a comma-separated list for their union; l1 is supported by apgd, fab-t, square and autoattack; default: as in the run's training, or the attack's own")
+	f.StringVar(&o.Norm, "norm", "", "linf, l2 or l1, or a comma-separated list for their union; l1 is supported by apgd, fab-t, square, fast and autoattack; default: as in the run's training, or the attack's own")
 	f.IntVar(&o.restarts, "restarts", 0, "number of random restarts; for cw, binary search steps for its constant")
 	f.StringVar(&o.Loss, "loss", "", "loss maximized by bim, pgd and similar attacks: ce, dlr, kl or cw, the margin between logits, or your own as FILE.py:NAME; default: the attack's own")
 	f.StringVar(&o.Hyperparameters, "hyperparameters", "", "arguments of your own attacks and losses, such as kappa=5,decay=0.9; default: those in their definitions")

@@ -36,7 +36,7 @@ func (b *builder) addAdversarialComparison() {
 			b.addConfounders(r, baseline, "adversarial")
 		}
 		if !hasCommonAttack && len(baselines) > 0 {
-			command := shell.Command("mp attack {} --attack pgd --norm {} --eps {}",
+			command := shell.Command("mp attack {} --attack fast --norm {} --eps {}",
 				r.displayDir(), cmp.Or(r.option("adv-norm"), "linf"), cmp.Or(r.option("adv-eps"), "8/255"))
 			b.addMissing(r, "No equal attacks to compare: run `%s`, and the same for %s.", command, baselines[0].Name)
 		}

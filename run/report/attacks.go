@@ -23,7 +23,7 @@ func (b *builder) addAttackSection() {
 	}
 
 	b.startSection(2, sectionAttacks, "Adversarial robustness")
-	attack := "pgd"
+	attack := "fast"
 	if b.isCourseWork() {
 		attack = courseAttack
 	}

@@ -41,7 +41,7 @@ func (c *planner) selectDefaultAttacks() {
 	}
 	c.Attacks, c.comparesWithCourse = []string{course, pgd}, true
 	if len(c.trainingThreats) > 0 && c.Eps == "" {
-		c.addNote("the default attacks do not use the norm and eps of training (%s): use --attack pgd for those", c.trainingThreats[0])
+		c.addNote("the default attacks do not use the norm and eps of training (%s): use --attack fast for those", c.trainingThreats[0])
 	}
 }
 
