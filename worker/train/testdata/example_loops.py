@@ -131,6 +131,14 @@ def gradalign(b: Step) -> Tensor:
     return F.cross_entropy(b.net(adv), b.y) + 0.2 * (1 - (u * v).sum(1).mean())
 
 
+def pairing(b: Step) -> Tensor:
+    start = (b.x + EPS * b.uniform()).clamp(0, 1).requires_grad_()
+    before = b.net(start)
+    (grad,) = torch.autograd.grad(F.cross_entropy(before, b.y), start, retain_graph=True)
+    after = b.net((start.detach() + EPS * grad.sign()).clamp(0, 1))
+    return F.cross_entropy(after, b.y) + 3 * F.mse_loss(after, before)
+
+
 def smoothadv(b: Step) -> Tensor:
     noises, eps = (0.25 * b.normal(2)).chunk(2), 0.5 * min(b.epoch + 1, 10) / 10
 
