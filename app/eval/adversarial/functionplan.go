@@ -126,6 +126,9 @@ func (c *planner) planAttack(item string) (plan, error) {
 	if p.function != nil && !attack.UsesAPGDSchedule(p.name) && c.EveryStep == nil {
 		p.options.EarlyStop = false
 	}
+	if c.StepSize != "" && attack.IgnoresStepSize(p.name) && !p.hasModelCard() { // the card reports the deviation
+		c.addNote("%s chooses its own steps, and ignores --step-size", p.label())
+	}
 	err = c.applyLoss(&p)
 	return p, err
 }
