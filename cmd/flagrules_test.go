@@ -31,8 +31,8 @@ func forEachFlag(visit func(c *cobra.Command, f *pflag.Flag, name string)) {
 
 func TestNoRepeatedInputIsDropped(t *testing.T) {
 	isList := regexp.MustCompile(`comma-separated|repeat the flag|separated by commas`)
-	// These describe one cluster, and one set of labels. A later value replaces the whole description.
-	scalars := []string{"coordinator", "label-column"}
+	// These describe one cluster, one set of labels, and one threat model. A later value replaces the whole description.
+	scalars := []string{"coordinator", "label-column", "norm"}
 	added, replaced := 0, 0
 	forEachFlag(func(_ *cobra.Command, f *pflag.Flag, name string) {
 		kind := f.Value.Type()
