@@ -119,8 +119,8 @@ func (d Diagnostics) Warnings(class func(int) string) []string {
 	warn(float64(d.FooledBy[blackBoxStage]) > maskingThreshold*float64(d.Images),
 		"gradient masking: square, which uses no gradient, fooled %d images that resisted the gradient attacks", d.FooledBy[blackBoxStage])
 	warn(d.Masked >= minEvidence && float64(d.Masked) > maskedThreshold*float64(d.Correct),
-		"gradient masking: on %d of %d images, random search got much further than the gradient alone, so a longer attack may fool more; "+
-			"raise --restarts, and add square to --attack", d.Masked, d.Images)
+		"gradient masking: on %d of %d images, random search reduced the margin much more than gradient ascent, so the accuracy may be too high; "+
+			"measure with --attack fast,autoattack", d.Masked, d.Images)
 	return out
 }
 
