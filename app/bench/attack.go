@@ -110,7 +110,7 @@ func Attack(ctx context.Context, h Host, o AttackOptions) ([]Row, error) {
 			return nil, err
 		}
 	}
-	return rows, nil
+	return requireComparison(ctx, rows)
 }
 
 // attackCost returns the operations of an attack on one image, in forward passes.
@@ -137,7 +137,7 @@ func (o AttackOptions) compareAttacks(spec stepSpec, ours, torch func(string) *e
 	if torchSpec.Compile = o.Compiled; spec.Mode == ModePerCore {
 		torchSpec.Mode = ModeFP32
 	}
-	both, err := startResidents(variant{"mp", o.ourSpec(spec), ours}, variant{"torchattacks", torchSpec, torch})
+	both, err := startResidents(newVariant("mp", o.ourSpec(spec), ours), newPeer("torchattacks", torchSpec, torch))
 	if err != nil {
 		return nil, err
 	}
@@ -155,10 +155,18 @@ func (o AttackOptions) compareAttacks(spec stepSpec, ours, torch func(string) *e
 		if spec.Model != job.ModelSimpleNet {
 			name = spec.Model + " " + name
 		}
-		if ourPasses, theirPasses := all[0][0][0].Passes, all[1][0][0].Passes; ourPasses != theirPasses {
-			return nil, fmt.Errorf("measure %s: mp made %g passes per image, and torchattacks %g", name, ourPasses, theirPasses)
+		if all[1].failure == nil {
+			ourPasses, theirPasses := all[0].measurements[0][0].Passes, all[1].measurements[0][0].Passes
+			if ourPasses != theirPasses {
+				return nil, fmt.Errorf("measure %s: mp made %g passes per image, and torchattacks %g", name, ourPasses, theirPasses)
+			}
 		}
-		rows = append(rows, throughputRow(name, all[0].throughputs(spec.Batch, seconds), both[1].name, all[1].throughputs(spec.Batch, seconds)))
+
+		row := all[0].compareWith(all[1], name, seconds)
+		for _, failure := range both[1].ready.Failures {
+			row.Baseline += "; " + failure
+		}
+		rows = append(rows, row)
 	}
 	return rows, nil
 }

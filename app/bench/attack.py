@@ -9,6 +9,7 @@ import os
 import sys
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import torch
@@ -69,6 +70,22 @@ def run_attack(name: str, victim: Victim, x: torch.Tensor, labels: torch.Tensor,
     return time.perf_counter() - start
 
 
+def warm_up(calls: dict[str, Callable[[], Any]]) -> tuple[dict[str, Callable[[], Any]], list[str]]:
+    """Runs each call once, which compiles it. Returns those that work, and the cause of each other's failure."""
+    working, failures = {}, []
+    for name, call in calls.items():
+        try:
+            call()
+            working[name] = call
+        except Exception as error:  # noqa: BLE001 - a compiler may raise anything
+            # torch.compile's later paragraphs are general advice.
+            cause = " ".join(str(error).strip().split("\n\n")[0].split())
+            failures.append(f"{name} failed: {type(error).__name__}: {cause:.500}")
+    if not working:
+        sys.exit("; ".join(failures))
+    return working, failures
+
+
 def main(spec: dict[str, Any]) -> None:
     torch.set_num_threads(spec["threads"])
     torch.manual_seed(0)
@@ -92,18 +109,16 @@ def main(spec: dict[str, Any]) -> None:
         }
     x = torch.rand(spec["batch"], spec["channels"], spec["size"], spec["size"], device=device)
     labels = torch.randint(classes, (spec["batch"],), device=device)
-    # The first round is the warm-up.
-    rounds = [
-        {
-            name: run_attack("pgd", v.eval(), x.contiguous(memory_format=v.form), labels, 1)
-            for name, v in victims.items()
-        }
-        for _ in range(3)
-    ]
-    fastest = min(victims, key=lambda name: min(times[name] for times in rounds))
+    probes: dict[str, Callable[[], float]] = {
+        name: partial(run_attack, "pgd", v.eval(), x.contiguous(memory_format=v.form), labels, 1)
+        for name, v in victims.items()
+    }
+    probes, failures = warm_up(probes)
+    rounds = [{name: probe() for name, probe in probes.items()} for _ in range(2)]
+    fastest = min(probes, key=lambda name: min(times[name] for times in rounds))
     victim = victims[fastest]
     x = x.contiguous(memory_format=victim.form)
-    print(json.dumps({"name": fastest}), flush=True)
+    print(json.dumps({"name": fastest, "failures": failures}), flush=True)
     for task in sys.stdin:
         seconds: list[float] = []
         while not seconds or sum(seconds) < spec["seconds"]:

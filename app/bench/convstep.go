@@ -24,7 +24,7 @@ func compareConvSteps(ctx context.Context, o ConvOptions) ([]Row, error) {
 	defer os.RemoveAll(spec.Data)
 	own := spec
 	own.OwnConv = true
-	all, err := compare(min(o.Repetitions, 3), variant{"default", spec, selfCommand(ctx, "step")}, variant{"--conv own", own, selfCommand(ctx, "step")})
+	all, err := compare(min(o.Repetitions, 3), newVariant("default", spec, selfCommand(ctx, "step")), newVariant("--conv own", own, selfCommand(ctx, "step")))
 	if err != nil {
 		return nil, err
 	}

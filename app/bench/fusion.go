@@ -75,11 +75,11 @@ func Fusion(ctx context.Context, h Host, o FusionOptions) ([]Row, error) {
 			fused.Strategy = training.strategy
 			library := fused
 			library.LibraryGPULayers = true
-			all, err := compare(o.Repetitions, variant{job.LayersTuned, fused, step}, variant{job.LayersLibrary, library, step})
+			all, err := compare(o.Repetitions, newVariant(job.LayersTuned, fused, step), newVariant(job.LayersLibrary, library, step))
 			if err != nil {
 				return err
 			}
-			rates := func(i int) []float64 { return all[i].throughputs(fused.Batch, measurement.medianStep) }
+			rates := func(i int) []float64 { return all[i].throughputs(measurement.medianStep) }
 			rows = appendRows(h, rows, throughputRow(fused.Model+" "+fused.Mode+" "+training.name+shard, rates(0), "libtorch's layers", rates(1)))
 		}
 		return nil

@@ -2,7 +2,6 @@ package bench
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
@@ -123,14 +122,6 @@ func (m measurement) meanStep() (mean float64) {
 	return mean
 }
 
-// variant is a program and configuration in a comparison. command builds one rank's process from
-// its stepSpec as JSON.
-type variant struct {
-	name    string
-	spec    stepSpec
-	command func(spec string) *exec.Cmd
-}
-
 // selfCommand returns a function that builds the command `mp bench SUBCOMMAND --measure SPEC`.
 func selfCommand(ctx context.Context, subcommand string) func(spec string) *exec.Cmd {
 	return func(spec string) *exec.Cmd {
@@ -140,88 +131,6 @@ func selfCommand(ctx context.Context, subcommand string) func(spec string) *exec
 			c.Err = fmt.Errorf("find the mp executable: %w", err)
 		}
 		return c
-	}
-}
-
-// measure runs one process per rank and returns their timings.
-func (s variant) measure() (measurement, error) {
-	printed, err := measureRanks(max(s.spec.Workers, 1), s.command, func(rank int, dir string) any {
-		s.spec.Rank, s.spec.Dir = rank, dir
-		return s.spec
-	})
-	m := make(measurement, len(printed))
-	for rank := 0; rank < len(m) && err == nil; rank++ {
-		if json.Unmarshal(printed[rank], &m[rank]) != nil || len(m[rank].Seconds) == 0 {
-			err = fmt.Errorf("rank %d printed no timings: %.100q", rank, printed[rank])
-		}
-	}
-	if err != nil {
-		return nil, s.wrapError(err)
-	}
-	return m, nil
-}
-
-func (s variant) wrapError(err error) error {
-	return fmt.Errorf("measure %s %s, %s: %w", s.spec.Model, s.spec.Mode, s.name, err)
-}
-
-// variantResults holds a variant's measurements, one per repetition.
-type variantResults []measurement
-
-func (s variantResults) values(of func(measurement) float64) []float64 {
-	values := make([]float64, len(s))
-	for i, m := range s {
-		values[i] = of(m)
-	}
-	return values
-}
-
-// throughputs returns the images per second of each repetition. seconds extracts the step duration.
-func (s variantResults) throughputs(batch int, seconds func(measurement) float64) []float64 {
-	return s.values(func(m measurement) float64 { return float64(batch) / seconds(m) })
-}
-
-// compare returns the results of each variant, from new processes for each repetition.
-func compare(repetitions int, variants ...variant) ([]variantResults, error) {
-	return alternate(repetitions, len(variants), func(i int) (measurement, error) { return variants[i].measure() })
-}
-
-// alternate measures n variants in rotating order, so that a change in the machine's speed affects all of them.
-func alternate(repetitions, n int, measure func(variant int) (measurement, error)) ([]variantResults, error) {
-	all := make([]variantResults, n)
-	for repetition := range repetitions {
-		for turn := range n {
-			i := (repetition + turn) % n
-			m, err := measure(i)
-			if err != nil {
-				return nil, err
-			}
-			all[i] = append(all[i], m)
-		}
-	}
-	return all, nil
-}
-
-// medianRatio returns the median of a[i]/b[i] over the positive b[i], or 0 if there are none.
-func medianRatio(a, b []float64) float64 {
-	var r []float64
-	for i := range a {
-		if b[i] > 0 {
-			r = append(r, a[i]/b[i])
-		}
-	}
-	if len(r) == 0 {
-		return 0
-	}
-	return median.Of(r)
-}
-
-// throughputRow returns a result that compares mp's images per second (ours) with a baseline's
-// (theirs). Both have one value per repetition.
-func throughputRow(name string, ours []float64, baseline string, theirs []float64) Row {
-	return Row{
-		Name: name, Value: median.Of(ours), Unit: "images/s",
-		Ratio: medianRatio(ours, theirs), Baseline: fmt.Sprintf("%s %.5g", baseline, median.Of(theirs)),
 	}
 }
 

@@ -118,7 +118,7 @@ func (g *linkedGroup) measureStep(ctx context.Context, mbit float64) (linkedStep
 	}
 	m, err := g.measureTask("step")
 	if err != nil {
-		return linkedStep{}, err
+		return linkedStep{}, g.wrapError(err)
 	}
 	after, err := g.machines.links.readSentBytes(ctx, 0)
 	if err != nil {

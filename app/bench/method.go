@@ -66,18 +66,18 @@ func Method(ctx context.Context, h Host, o StepOptions) ([]Row, error) {
 	err = o.forEachSpec(ctx, func(spec stepSpec) error {
 		plain, ours := spec, selfCommand(ctx, "step")
 		plain.Method = ""
-		variants := []variant{{"method", spec, ours}, {"built-in", plain, ours}, {"PyTorch", spec, torch}}
+		variants := []variant{newVariant("method", spec, ours), newVariant("built-in", plain, ours), newPeer("PyTorch", spec, torch)}
 		all, err := compare(o.Repetitions, variants...)
 		for i := 1; i < len(all); i++ {
 			name := fmt.Sprintf("%s %s trades as a method", spec.Model, spec.Mode)
-			rows = appendRows(h, rows, throughputRow(name, all[0].throughputs(spec.Batch, seconds), variants[i].name, all[i].throughputs(spec.Batch, seconds)))
+			rows = appendRows(h, rows, all[0].compareWith(all[i], name, seconds))
 		}
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	return rows, nil
+	return requireComparison(ctx, rows)
 }
 
 // useMethod makes a job train with the method in a file.

@@ -42,7 +42,7 @@ func (p *peakMeter) measurePeak(ctx context.Context, spec stepSpec) (gflops floa
 	}
 	threads := spec.Threads * max(spec.Workers, 1)
 	product := stepSpec{Model: "matrix multiplication", Mode: precision, Size: peakMatrixSize, Threads: threads}
-	m, err := variant{"PyTorch", product, p.python.standaloneCommand(ctx, torchPeak, fmt.Sprint("OPENBLAS_NUM_THREADS=", threads))}.measure()
+	m, err := newPeer("PyTorch", product, p.python.standaloneCommand(ctx, torchPeak, fmt.Sprint("OPENBLAS_NUM_THREADS=", threads))).measure()
 	if err != nil {
 		return 0, "", err
 	}
@@ -60,15 +60,16 @@ func (p *peakMeter) peakRow(ctx context.Context, name string, spec stepSpec, for
 	if err != nil {
 		return Row{}, err
 	}
-	peak, precision, err := p.measurePeak(ctx, spec)
-	if err != nil {
-		return Row{}, err
+	row := Row{Name: name + ", of the peak", Value: 2e-9 * float64(macs) * forwardPerSecond, Unit: "GFLOP/s"}
+
+	peak, precision, failure := p.measurePeak(ctx, spec)
+	if failure != nil {
+		row.Baseline = describeFailure("matrix multiplication", failure)
+		return row, nil
 	}
-	gflops := 2e-9 * float64(macs) * forwardPerSecond
-	return Row{
-		Name: name + ", of the peak", Value: gflops, Unit: "GFLOP/s",
-		Ratio: gflops / peak, Baseline: fmt.Sprintf("%s matrix multiplication %.5g", precision, peak),
-	}, nil
+	row.Ratio = row.Value / peak
+	row.Baseline = fmt.Sprintf("%s matrix multiplication %.5g", precision, peak)
+	return row, nil
 }
 
 // countMACs returns the multiply-adds of one image's forward pass, by the definition of each layer. Winograd's

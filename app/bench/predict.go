@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"os/exec"
 	"path/filepath"
 	"time"
 
@@ -37,12 +38,12 @@ func Predict(ctx context.Context, h Host, o StepOptions) ([]Row, error) {
 	peak := peakMeter{python: o.Python}
 	for _, name := range o.Models {
 		err := o.specOf(name).withSessionFiles(ctx, func(spec stepSpec) error {
+			onnxruntime := o.Python.standaloneCommand(ctx, onnxPredict)
 			if err := exportONNX(ctx, h, o.Python, spec); err != nil {
-				return err
+				onnxruntime = func(string) *exec.Cmd { return &exec.Cmd{Err: err} } // reported as the peer's failure
 			}
 			for _, spec.Mode = range o.Modes {
-				row, err := comparePredictions(o.Repetitions,
-					variant{"mp", spec, selfCommand(ctx, "predict")}, variant{"onnxruntime", spec, o.Python.standaloneCommand(ctx, onnxPredict)})
+				row, err := comparePredictions(o.Repetitions, newVariant("mp", spec, selfCommand(ctx, "predict")), newPeer("onnxruntime", spec, onnxruntime))
 				if err != nil {
 					return err
 				}
@@ -58,7 +59,7 @@ func Predict(ctx context.Context, h Host, o StepOptions) ([]Row, error) {
 			return nil, err
 		}
 	}
-	return rows, nil
+	return requireComparison(ctx, rows)
 }
 
 // exportONNX writes the model as `mp export` does, to the file that predict.py reads.
@@ -82,15 +83,16 @@ func comparePredictions(repetitions int, ours, theirs variant) (Row, error) {
 	}
 	defer both.stop()
 	spec := ours.spec
-	if err := checkLogits(spec, both[0].logits, both[1].logits); err != nil {
-		return Row{}, fmt.Errorf("compare %s %s with %s: %w", spec.Model, spec.Mode, theirs.name, err)
+	if both[1].startError == nil {
+		if err := checkLogits(spec, both[0].ready.Logits, both[1].ready.Logits); err != nil {
+			return Row{}, fmt.Errorf("compare %s %s with %s: %w", spec.Model, spec.Mode, theirs.name, err)
+		}
 	}
 	all, err := both.compare(repetitions, "")
 	if err != nil {
 		return Row{}, err
 	}
-	rates := func(i int) []float64 { return all[i].throughputs(spec.Batch, measurement.medianStep) }
-	return throughputRow(spec.Model+" "+spec.Mode, rates(0), both[1].name, rates(1)), nil
+	return all[0].compareWith(all[1], spec.Model+" "+spec.Mode, measurement.medianStep), nil
 }
 
 // checkLogits returns an error if any image's logits differ by more than rounding explains, in relative L2 norm.

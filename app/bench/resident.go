@@ -21,6 +21,8 @@ type readiness struct {
 	Name   string    `json:"name,omitempty"`   // the configuration that a baseline found fastest
 	Logits []float32 `json:"logits,omitempty"` // [N K], for `mp bench predict`
 
+	Failures []string `json:"failures,omitempty"` // of a baseline's other configurations, each with its cause
+
 	Parameters int64 `json:"parameters,omitempty"` // elements of the gradient, from a rank of DistributedDataParallel
 }
 
@@ -71,8 +73,9 @@ func (p *residentProcess) stop() error {
 // resident is a variant whose processes are running.
 type resident struct {
 	variant
-	logits []float32
-	ranks  []*residentProcess
+	ready      readiness
+	ranks      []*residentProcess
+	startError error // of a peer
 }
 
 // residents are the variants of one comparison.
@@ -85,9 +88,10 @@ func startResidents(variants ...variant) (residents, error) {
 	for _, v := range variants {
 		r := &resident{variant: v}
 		all = append(all, r)
-		if err := r.start(); err != nil {
+		r.startError = r.start()
+		if r.startError != nil && !r.isPeer {
 			all.stop()
-			return nil, r.wrapError(err)
+			return nil, r.wrapError(r.startError)
 		}
 	}
 	return all, nil
@@ -105,27 +109,29 @@ func (r *resident) start() error {
 			return err
 		}
 		r.ranks = append(r.ranks, p)
-		var ready readiness
-		if err := p.receive(&ready); err != nil {
+		if err := p.receive(&r.ready); err != nil {
 			return err
 		}
-		r.name, r.logits = cmp.Or(ready.Name, r.name), ready.Logits
+		r.name = cmp.Or(r.ready.Name, r.name)
 	}
 	return nil
 }
 
 // measureTask runs a task on all ranks concurrently.
 func (r *resident) measureTask(task string) (measurement, error) {
+	if r.startError != nil {
+		return nil, r.startError
+	}
 	for _, p := range r.ranks {
 		_, _ = fmt.Fprintln(p.tasks, task) // if the process has exited, receive reports why
 	}
 	m := make(measurement, len(r.ranks))
 	for rank, p := range r.ranks {
 		if err := p.receive(&m[rank]); err != nil {
-			return nil, r.wrapError(err)
+			return nil, err
 		}
 		if len(m[rank].Seconds) == 0 {
-			return nil, r.wrapError(errors.New("printed no timings"))
+			return nil, errors.New("printed no timings")
 		}
 	}
 	return m, nil
@@ -133,7 +139,11 @@ func (r *resident) measureTask(task string) (measurement, error) {
 
 // compare measures a task on each variant in turn, the given number of times.
 func (all residents) compare(repetitions int, task string) ([]variantResults, error) {
-	return alternate(repetitions, len(all), func(i int) (measurement, error) { return all[i].measureTask(task) })
+	variants := make([]variant, len(all))
+	for i, r := range all {
+		variants[i] = r.variant
+	}
+	return alternate(repetitions, variants, func(i int) (measurement, error) { return all[i].measureTask(task) })
 }
 
 func (all residents) stop() {

@@ -90,8 +90,8 @@ func TestPredictionsNeedEqualLogits(t *testing.T) {
 		{ModeChannelsLast, "[]", "got 0 and 4 logits"},
 	} {
 		spec := stepSpec{Model: "m", Mode: c.mode, Batch: 2}
-		row, err := comparePredictions(1, variant{"mp", spec, replying(`{"logits": `+c.logits+`}`, `{"seconds": [1]}`)},
-			variant{"peer", spec, replying(`{"logits": [3, 4, 30, 40]}`, `{"seconds": [2]}`)})
+		row, err := comparePredictions(1, newVariant("mp", spec, replying(`{"logits": `+c.logits+`}`, `{"seconds": [1]}`)),
+			newPeer("peer", spec, replying(`{"logits": [3, 4, 30, 40]}`, `{"seconds": [2]}`)))
 		if (err != nil) != (c.want != "") || err != nil && !strings.Contains(err.Error(), c.want) || err == nil && row.Ratio != 2 {
 			t.Errorf("%+v: got %+v, %v", c, row, err)
 		}

@@ -1,11 +1,9 @@
 package bench
 
 import (
-	"bytes"
 	"context"
 	_ "embed"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -183,16 +181,6 @@ func runRingRanks(spec ringSpec, command func(spec string) *exec.Cmd) ([][]float
 		return nil, fmt.Errorf("rank 0 printed no timings: %.100q", printed[0])
 	}
 	return seconds, nil
-}
-
-// wrapExitError adds the program's name and the last line of its standard error to err.
-func wrapExitError(c *exec.Cmd, err error) error {
-	var exit *exec.ExitError
-	if errors.As(err, &exit) {
-		lines := bytes.Split(bytes.TrimSpace(exit.Stderr), []byte("\n"))
-		return fmt.Errorf("%s: %w: %s", filepath.Base(c.Path), err, lines[len(lines)-1])
-	}
-	return err
 }
 
 // ringRows converts times to bus bandwidths and compares them with gloo's.

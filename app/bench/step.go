@@ -1,7 +1,6 @@
 package bench
 
 import (
-	"cmp"
 	"context"
 	_ "embed"
 	"fmt"
@@ -101,18 +100,18 @@ func Step(ctx context.Context, h Host, o StepOptions) ([]Row, error) {
 	if err != nil {
 		return nil, err
 	}
-	return rows, nil
+	return requireComparison(ctx, rows)
 }
 
 // compareProcess compares a single mp process with eager PyTorch and, with --compile,
 // torch.compile.
 func (o StepOptions) compareProcess(spec stepSpec, ours, torch func(string) *exec.Cmd) (rows []Row, err error) {
-	variants := []variant{{"mp", spec, ours}, {"PyTorch", spec, torch}}
+	variants := []variant{newVariant("mp", spec, ours), newPeer("PyTorch", spec, torch)}
 	if spec.Compile = o.Compiled; o.Compiled {
-		variants = append(variants, variant{"torch.compile", spec, torch})
+		variants = append(variants, newPeer("torch.compile", spec, torch))
 	}
 	all, err := compare(o.Repetitions, variants...)
-	return o.baselineRows(variants, all), err
+	return o.baselineRows(all), err
 }
 
 // compareWithFastest is compareProcess with --compile on a CPU. It adds a row for the fastest baseline, which may also be eager PyTorch
@@ -123,8 +122,8 @@ func (o StepOptions) compareWithFastest(spec stepSpec, ours, torch func(string) 
 	if spec.Mode == ModeFP32 {
 		otherName = "PyTorch NHWC"
 	}
-	variants := []variant{{"mp", spec, ours}, {"PyTorch", spec, torch}, {"torch.compile", compiled, torch}, {otherName, other, torch}}
-	running, err := startResidents(variants...)
+	running, err := startResidents(newVariant("mp", spec, ours),
+		newPeer("PyTorch", spec, torch), newPeer("torch.compile", compiled, torch), newPeer(otherName, other, torch))
 	if err != nil {
 		return nil, err
 	}
@@ -133,22 +132,21 @@ func (o StepOptions) compareWithFastest(spec stepSpec, ours, torch func(string) 
 	if err != nil {
 		return nil, err
 	}
-	rows := o.baselineRows(variants, all)
-	fastest := slices.MinFunc(rows, func(a, b Row) int { return cmp.Compare(a.Ratio, b.Ratio) })
+	rows := o.baselineRows(all)
+	fastest := pickFastestPeer(rows)
 	fastest.Name += ", fastest peer"
 	return append(rows[:2], fastest), nil
 }
 
 // baselineRows compares the first variant with each of the others.
-func (o StepOptions) baselineRows(variants []variant, all []variantResults) (rows []Row) {
+func (o StepOptions) baselineRows(all []variantResults) (rows []Row) {
 	seconds := measurement.medianStep
 	if o.ByCPU {
 		seconds = measurement.cpuPerStep
 	}
 	for i := 1; i < len(all); i++ {
-		spec := variants[i].spec
-		ourRates, torchRates := all[0].throughputs(spec.Batch, seconds), all[i].throughputs(spec.Batch, seconds)
-		rows = append(rows, throughputRow(spec.Model+" "+spec.Mode, ourRates, variants[i].name, torchRates))
+		spec := all[i].spec
+		rows = append(rows, all[0].compareWith(all[i], spec.Model+" "+spec.Mode, seconds))
 	}
 	return rows
 }

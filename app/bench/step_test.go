@@ -114,7 +114,7 @@ func TestMeasureStepInMPAndPyTorch(t *testing.T) {
 		t.Errorf("mp's side: got %+v, want one step", got)
 	}
 	python := testenv.Python(t)
-	if _, err := (variant{"PyTorch", spec, (&Python{Interpreter: python}).scriptCommand(t.Context(), torchStep)}).measure(); err != nil {
+	if _, err := newPeer("PyTorch", spec, (&Python{Interpreter: python}).scriptCommand(t.Context(), torchStep)).measure(); err != nil {
 		t.Errorf("PyTorch's side: %v", err)
 	}
 }
@@ -150,7 +150,7 @@ func TestMeasureTwoWorkersInMPAndPyTorch(t *testing.T) {
 	ranks.Wait()
 	python := testenv.Python(t)
 	spec.Dir = ""
-	times, err := variant{"DDP", spec, func(text string) *exec.Cmd {
+	times, err := newPeer("DDP", spec, func(text string) *exec.Cmd {
 		var s stepSpec
 		if err := json.Unmarshal([]byte(text), &s); err != nil {
 			t.Error(err)
@@ -161,7 +161,7 @@ func TestMeasureTwoWorkersInMPAndPyTorch(t *testing.T) {
 			t.Error(err)
 		}
 		return exec.Command(python, "-c", torchNetworks+torchStep, string(own))
-	}}.measure()
+	}).measure()
 	if err != nil {
 		t.Fatalf("PyTorch's side: %v", err)
 	}

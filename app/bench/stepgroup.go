@@ -37,24 +37,30 @@ func (o *StepOptions) PrepareGroup() error {
 func (o StepOptions) compareGroup(spec stepSpec, mp, torch func(string) *exec.Cmd) ([]Row, error) {
 	single := spec
 	single.Workers, single.Shards, single.Threads = 1, 1, spec.Workers*spec.Threads
-	variants := []variant{{"mp", spec, mp}, {"DDP", spec, torch}, {"one process", single, mp}, {"PyTorch", single, torch}}
+	variants := []variant{newVariant("mp", spec, mp), newPeer("DDP", spec, torch), newVariant("one process", single, mp), newPeer("PyTorch", single, torch)}
 	if single.Compile = o.Compiled; o.Compiled {
-		variants = append(variants, variant{"torch.compile", single, torch})
+		variants = append(variants, newPeer("torch.compile", single, torch))
 	}
 	all, err := compare(o.Repetitions, variants...)
 	if err != nil {
 		return nil, err
 	}
-	rates := func(i int) []float64 { return all[i].throughputs(spec.Batch, measurement.medianStep) }
+	rates := func(i int) []float64 { return all[i].throughputs(measurement.medianStep) }
 	ours, ddp, one, eager := rates(0), rates(1), rates(2), rates(3)
 	name := fmt.Sprintf("%s %s, %d workers", spec.Model, spec.Mode, spec.Workers)
 	singleName := fmt.Sprintf("%s %s, 1 process of %d threads", spec.Model, spec.Mode, single.Threads)
-	perCore := throughputRow(name+", by processor time", all[0].throughputs(spec.Batch, measurement.cpuPerStep), "DDP", all[1].throughputs(spec.Batch, measurement.cpuPerStep))
+	withDDP := all[0].compareWith(all[1], name, measurement.medianStep)
+	withEager := all[2].compareWith(all[3], singleName, measurement.medianStep)
+	if all[1].failure != nil || all[3].failure != nil { // the other rows need both
+		return []Row{withDDP, withEager}, nil
+	}
+
+	perCore := all[0].compareWith(all[1], name+", by processor time", measurement.cpuPerStep)
 	perCore.Unit = "images/s/core"
 	// "by processor time" is images per CPU second, "hidden" the overlapped fraction of the
 	// all-reduce, and "beside 1 process" the workers' speedup over the single process.
 	rows := []Row{
-		throughputRow(name, ours, "DDP", ddp), perCore, overlapRow(name+", hidden", all[0], all[1]), throughputRow(singleName, one, "PyTorch", eager),
+		withDDP, perCore, overlapRow(name+", hidden", all[0], all[1]), withEager,
 		{
 			Name: name + ", beside 1 process", Value: medianRatio(ours, one), Unit: "times",
 			Baseline: fmt.Sprintf("DDP over one PyTorch process: %.3g times", medianRatio(ddp, eager)),
@@ -63,14 +69,18 @@ func (o StepOptions) compareGroup(spec stepSpec, mp, torch func(string) *exec.Cm
 	if !o.Compiled {
 		return rows, nil
 	}
+	rows = append(rows, all[2].compareWith(all[4], singleName, measurement.medianStep))
+	if all[4].failure != nil {
+		return rows, nil
+	}
+
 	compiled := rates(4)
 	// "the best of ours" compares the fastest variant of each side, per repetition.
 	best, theirs := rates(0), rates(1)
 	for i := range best {
 		best[i], theirs[i] = max(best[i], one[i]), max(theirs[i], eager[i], compiled[i])
 	}
-	return append(rows, throughputRow(singleName, one, "torch.compile", compiled),
-		throughputRow(fmt.Sprintf("%s %s, the best of ours", spec.Model, spec.Mode), best, "the best of PyTorch's", theirs)), nil
+	return append(rows, throughputRow(fmt.Sprintf("%s %s, the best of ours", spec.Model, spec.Mode), best, "the best of PyTorch's", theirs)), nil
 }
 
 // overlapRow compares the fractions of the all-reduce that overlap computation. Working is the

@@ -48,9 +48,10 @@ func Profile(ctx context.Context, h Host, o StepOptions, emit func(StepProfile) 
 	}
 	return o.forEachSpec(ctx, func(spec stepSpec) error {
 		// Run `mp bench step` as a child process; m[0] holds its timings.
-		m, err := variant{"mp", spec, selfCommand(ctx, "step")}.measure()
+		v := newVariant("mp", spec, selfCommand(ctx, "step"))
+		m, err := v.measure()
 		if err != nil {
-			return err
+			return v.wrapError(err)
 		}
 		return emit(StepProfile{Model: spec.Model, Mode: spec.Mode, Seconds: m.meanStep(), Costs: m[0].Costs})
 	})

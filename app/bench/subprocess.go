@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 
 	"mp/run/job"
 )
@@ -158,4 +159,39 @@ func runRanks(ranks []*exec.Cmd) ([][]byte, error) {
 		out[rank] = stdout[rank].Bytes()
 	}
 	return out, first
+}
+
+// wrapExitError adds the program's name and the cause in its standard error to err.
+func wrapExitError(c *exec.Cmd, err error) error {
+	exit, ok := errors.AsType[*exec.ExitError](err)
+	if !ok {
+		return err
+	}
+	return fmt.Errorf("%s: %w: %s", filepath.Base(c.Path), err, findCause(string(exit.Stderr)))
+}
+
+// findCause returns the exception of the last Python traceback, or else the last line. The exceptions of torch.compile end with
+// paragraphs of general advice, so only the first paragraph is kept.
+func findCause(stderr string) string {
+	const traceback, maxLength = "Traceback (most recent call last):", 500
+	start := strings.LastIndex(stderr, traceback)
+	if start < 0 {
+		lines := strings.Split(strings.TrimSpace(stderr), "\n")
+		return lines[len(lines)-1]
+	}
+
+	// A rank of torch.distributed prefixes each line.
+	prefix := stderr[strings.LastIndex(stderr[:start], "\n")+1 : start]
+	var words []string
+	for _, line := range strings.Split(stderr[start:], "\n")[1:] {
+		line = strings.TrimPrefix(line, prefix)
+		if len(words) == 0 && strings.HasPrefix(line, " ") { // a frame
+			continue
+		}
+		if len(words) > 0 && strings.TrimSpace(line) == "" {
+			break
+		}
+		words = append(words, strings.Fields(line)...)
+	}
+	return fmt.Sprintf("%.*s", maxLength, strings.Join(words, " "))
 }

@@ -1,7 +1,6 @@
 package bench
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -40,7 +39,7 @@ func (o *TrainingOptions) Run(ctx context.Context, h Host, a AttackOptions) ([]R
 		counts := slices.Compact([]int{1, o.Workers})
 		for _, base.Strategy = range append([]string{job.AdversarialNone}, o.Strategies...) {
 			for _, base.Workers = range counts {
-				variants = append(variants, variant{base.Strategy, base, selfCommand(ctx, "step")})
+				variants = append(variants, newVariant(base.Strategy, base, selfCommand(ctx, "step")))
 			}
 		}
 		all, err := compare(a.Repetitions, variants...)
@@ -83,21 +82,19 @@ func (o *TrainingOptions) compareWithPyTorch(ctx context.Context, h Host, python
 			s.Steps = j.AdvSteps
 			plain, torch := s, python.scriptCommand(ctx, torchStep)
 			plain.Mode = ModeFP32
-			all, err := compare(repetitions, variant{"mp", s, selfCommand(ctx, "step")}, variant{"PyTorch", s, torch}, variant{"PyTorch", plain, torch})
+			all, err := compare(repetitions, newVariant("mp", s, selfCommand(ctx, "step")),
+				newPeer("PyTorch "+s.Mode, s, torch), newPeer("PyTorch "+plain.Mode, plain, torch))
 			if err != nil {
 				return nil, err
 			}
 			for i, seconds := range []func(measurement) float64{measurement.medianStep, measurement.cpuPerStep} {
-				name, ours := s.Model+" "+s.Strategy+[]string{"", ", by processor time"}[i], all[0].throughputs(s.Batch, seconds)
-				pairs := []Row{
-					throughputRow(name, ours, "PyTorch "+s.Mode, all[1].throughputs(s.Batch, seconds)),
-					throughputRow(name, ours, "PyTorch "+plain.Mode, all[2].throughputs(s.Batch, seconds)),
-				}
-				rows = appendRows(h, rows, slices.MinFunc(pairs, func(a, b Row) int { return cmp.Compare(a.Ratio, b.Ratio) }))
+				name := s.Model + " " + s.Strategy + []string{"", ", by processor time"}[i]
+				pairs := []Row{all[0].compareWith(all[1], name, seconds), all[0].compareWith(all[2], name, seconds)}
+				rows = appendRows(h, rows, pickFastestPeer(pairs))
 			}
 		}
 	}
-	return rows, nil
+	return requireComparison(ctx, rows)
 }
 
 // baseSpec returns the settings that all measurements share, and resolves the default of o.Workers.

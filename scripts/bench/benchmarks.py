@@ -128,10 +128,13 @@ def measure(bench: Bench, table: Table) -> str:
         # The ratio is a median of pairs, not the quotient of two medians, so the baseline's own figure is omitted.
         has_baseline = not row["peer"].startswith("goal")
         peer = re.sub(r" \d.*", "", row["peer"].split(";")[0]) if has_baseline else ""
+        if failed := re.findall(r"(?:^|; )([^;:]+ failed):", row["peer"]):
+            print(f"warning: {row['name']}: {row['peer']}", file=sys.stderr)
+            peer = "; ".join([peer, *failed] if row["ratio"] else failed)
         ratio = f"{row['ratio']:.2f}" if has_baseline and row["ratio"] else ""
         name = row["name"].removesuffix(FASTEST)
         cells = [name, f"{figure(row['value'])} {row['unit'].split(',')[0]}", peer, ratio]
-        if peak := peaks.get(name):
+        if (peak := peaks.get(name)) and peak["ratio"]:
             cells.append(f"{100 * peak['ratio']:.0f} % of {figure(peak['value'] / peak['ratio'])} GFLOP/s")
         lines.append(f"| {' | '.join(cells)} |")
     return "\n".join(lines)
@@ -191,10 +194,9 @@ def check(bench: Bench, page: str, pattern: str) -> int:
             continue
         got = ratios(measure(bench, select_models(tables(bf16)[table], {name.split()[0] for name in stated})))
         for name, want in stated.items():
-            failures.append(got[name] < 0.9 * want)
-            print(
-                f"{table + ': ' + name:48} {got[name]:.2f}, documented {want:.2f}{': FAILED' if failures[-1] else ''}"
-            )
+            ratio = got.get(name, 0.0)  # a row has none if its peers have failed
+            failures.append(ratio < 0.9 * want)
+            print(f"{table + ': ' + name:48} {ratio:.2f}, documented {want:.2f}{': FAILED' if failures[-1] else ''}")
     if not failures:
         sys.exit(f"{pattern!r} matches none of the tables {', '.join(GUARDED)}, and none of their rows")
     return 1 if any(failures) else 0

@@ -1,7 +1,7 @@
 """Measures one network for ratios.py, which passes its options as JSON. Prints a line of JSON per task.
 
 It runs the measuring processes of `mp bench` and the same peers. PyTorch gets the library's own module, and all its
-variants share this process.
+variants share this process. A task's line has "failures" with the causes, and lacks "ratio" if nothing was compared.
 """
 
 import argparse
@@ -15,6 +15,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import traceback
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
@@ -80,11 +81,6 @@ class Family:
             seconds.append(self.clock() - start)
         return statistics.median(seconds)
 
-    def find_fastest(self, calls: dict[str, Callable[[], object]]) -> str:
-        for call in calls.values():  # compiles and warms up
-            call()
-        return min(calls, key=lambda name: self.time_calls(calls[name]))
-
     @contextlib.contextmanager
     def start_resident(self, command: list[str], task: str = "", **changes: object) -> Iterator[tuple[Timer, Result]]:
         """Runs a process by the protocol of app/bench/resident.go. Yields its timer and its first output."""
@@ -138,16 +134,14 @@ class Family:
         steps = {"eager NHWC": self.create_step(), "eager NCHW": self.create_step(other_format=True)}
         if "training" in self.options.compile:
             steps["torch.compile"] = self.create_step(compile=True)
-        for step in steps.values():  # compiles and warms up
-            step()
+        steps, failures = self.load_peer("attack.py")["warm_up"](steps)
         packs = inputs.cached(self.cache / "packs", partial(inputs.write_packs, mp=self.options.mp))
         with (
             tempfile.TemporaryDirectory() as folder,
             self.start_resident(self.build_command("step"), data=str(packs), dir=folder) as (ours, _),
         ):
-            return self.compare(
-                ours, {name: partial(self.time_calls, step) for name, step in steps.items()}, self.options.batch_size
-            )
+            peers: dict[str, Timer] = {name: partial(self.time_calls, step) for name, step in steps.items()}
+            return self.compare(ours, peers, self.options.batch_size) | {"failures": failures}
 
     def measure_forward(self) -> Result:
         count = self.options.batch_size
@@ -211,9 +205,11 @@ class Family:
             name: partial(peer["run_attack"], "pgd", v.eval(), x.contiguous(memory_format=v.form), labels)
             for name, v in victims.items()
         }
-        fastest = self.find_fastest({name: partial(attack, 1) for name, attack in attacks.items()})
+        probes, failures = peer["warm_up"]({name: partial(attack, 1) for name, attack in attacks.items()})
+        fastest = min(probes, key=lambda name: self.time_calls(probes[name]))
         with self.start_resident(self.build_command("attack"), "pgd", steps=steps) as (ours, _):
-            return self.compare(ours, {fastest: partial(self.time_calls, partial(attacks[fastest], steps))}, count)
+            theirs = partial(self.time_calls, partial(attacks[fastest], steps))
+            return self.compare(ours, {fastest: theirs}, count) | {"failures": failures}
 
 
 def main(options: argparse.Namespace) -> None:
@@ -226,8 +222,14 @@ def main(options: argparse.Namespace) -> None:
         "attack": family.measure_attack,
     }
     for task in options.tasks:
-        is_eager_only = task in ("training", "attack") and task not in options.compile
-        print(json.dumps({"task": task, "eager_only": is_eager_only} | measures[task]()), flush=True)
+        try:
+            result = measures[task]()
+        except (Exception, SystemExit) as error:  # noqa: BLE001 - the other tasks may still work
+            traceback.print_exc()
+            result = {"failures": [f"{type(error).__name__}: {error}".splitlines()[0]]}
+        has_compiled = task in options.compile and not result.get("failures")
+        is_eager_only = task in ("training", "attack") and not has_compiled
+        print(json.dumps({"task": task, "eager_only": is_eager_only} | result), flush=True)
 
 
 if __name__ == "__main__":

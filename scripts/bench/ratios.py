@@ -2,7 +2,7 @@
 """Compares mp with PyTorch, onnxruntime and torchattacks on ten families of networks at 224 px.
 
 It prints a Markdown table per instruction set, and runs on any CPU, which should be idle unless --cpu-time is given.
-Exit status 1: a measurement failed, or with --check a target was missed.
+The causes of failures follow it. Exit status 1: a task has no ratio, or with --check a target was missed.
 """
 
 import argparse
@@ -53,8 +53,8 @@ def build_avx512_filter(cache: pathlib.Path) -> str:
     return library if subprocess.run(["env", f"LD_PRELOAD={library}", "true"], check=False).returncode == 0 else ""
 
 
-def measure(args: argparse.Namespace, instructions: str) -> tuple[Results, bool]:
-    """Returns the results, each of which is stored at once, and whether any measurement failed."""
+def measure(args: argparse.Namespace, instructions: str) -> Results:
+    """Returns the results, each of which is stored at once. That of a failed task has no ratio."""
     path, settings = args.cache / f"results-{instructions}.json", {name: getattr(args, name) for name in SETTINGS}
     stored = json.loads(path.read_text()) if args.resume and path.exists() else {"settings": settings, "results": {}}
     if stored["settings"] != settings:
@@ -73,37 +73,44 @@ def measure(args: argparse.Namespace, instructions: str) -> tuple[Results, bool]
             tasks = [task for task in tasks if task not in ONNX_TASKS]
     results: Results = {network: stored["results"].setdefault(network, {}) for network in args.networks}
 
-    def measure_network(network: str) -> int:
-        done = [
-            task for task, result in results[network].items() if not (result.get("eager_only") and task in args.compile)
-        ]
-        if not (missing := [task for task in tasks if task not in done]):
-            return 0
+    def store(network: str, result: dict[str, Any]) -> None:
+        with storing:
+            results[network][result["task"]] = result
+            path.with_suffix(".tmp").write_text(json.dumps(stored))
+            path.with_suffix(".tmp").replace(path)
+            outcome = f"{result['ratio']:.2f} times {result['peer']}" if "ratio" in result else "failed"
+            print(f"{instructions} {network} {result['task']}: {outcome}", file=sys.stderr)
+
+    def measure_network(network: str) -> None:
+        missing = [task for task in tasks if not is_complete(results[network].get(task, {}), args.compile)]
+        if not missing:
+            return
         options = json.dumps(vars(args) | {"network": network, "tasks": missing, "preload": preload}, default=str)
         with subprocess.Popen([args.python, HERE / "family.py", options], stdout=subprocess.PIPE, env=env) as process:
             for result in map(json.loads, process.stdout or ()):
-                with storing:
-                    results[network][result["task"]] = result
-                    path.with_suffix(".tmp").write_text(json.dumps(stored))
-                    path.with_suffix(".tmp").replace(path)
-                    print(
-                        f"{instructions} {network} {result['task']}: {result['ratio']:.2f} times {result['peer']}",
-                        file=sys.stderr,
-                    )
-        return process.returncode
+                store(network, result)
+                missing.remove(result["task"])
+        for task in missing:
+            store(network, {"task": task, "failures": [f"family.py exited with status {process.returncode}"]})
 
     with ThreadPoolExecutor(args.jobs) as pool:
-        statuses = list(pool.map(measure_network, results))
-    return results, any(statuses)
+        list(pool.map(measure_network, results))
+    return results
+
+
+def is_complete(result: dict[str, Any], compiled_tasks: list[str]) -> bool:
+    return "ratio" in result and not (result.get("eager_only") and result["task"] in compiled_tasks)
 
 
 def format_ratio(result: dict[str, Any]) -> str:
+    if "ratio" not in result:
+        return "failed"
     return f"{result['ratio']:.2f}" + (" (eager)" if result.get("eager_only") else "")
 
 
 def format_column(results: Results, task: str) -> list[str]:
     """Returns a task's title, its ratios, their geometric mean and minimum, and the verdict."""
-    ratios = [tasks[task]["ratio"] for tasks in results.values() if task in tasks]
+    ratios = [tasks[task]["ratio"] for tasks in results.values() if "ratio" in tasks.get(task, {})]
     cells = [format_ratio(tasks[task]) if task in tasks else "" for tasks in results.values()]
     if len(ratios) < len(results):
         return [task, *cells, "", "", "incomplete"]
@@ -119,6 +126,11 @@ def format_table(results: Results, tasks: list[str]) -> str:
     ]
     header, *rows = (f"| {' | '.join(row)} |" for row in zip(*columns, strict=True))
     return "\n".join([header, "|---" * len(columns) + "|", *rows])
+
+
+def select_results(results: Results, tasks: list[str]) -> list[tuple[str, dict[str, Any]]]:
+    """Returns each network with each of its results for these tasks."""
+    return [(network, own[task]) for network, own in results.items() for task in tasks if task in own]
 
 
 def parse_count(text: str) -> int:
@@ -177,13 +189,19 @@ def main() -> int:
     if not args.cpu_time and (load := busy_cores()) > 0.25:
         print(f"warning: other processes use {load:.1f} cores: stop them, or add --cpu-time", file=sys.stderr)
     for instructions in args.instructions:
-        results, has_failed = measure(args, instructions)
+        results = measure(args, instructions)
         table = format_table(results, args.tasks)
         print(
             f"Ratios with {instructions} on {cpu()[0]}, "
             f"by {'CPU time' if args.cpu_time else 'elapsed time'}:\n\n{table}\n",
             flush=True,
         )
+        shown = select_results(results, args.tasks)
+        for network, result in shown:
+            for failure in result.get("failures", []):
+                print(f"- {network} {result['task']}: {failure}", flush=True)
+
+        has_failed = any("ratio" not in result for _, result in shown)
         if has_failed or (args.check and "missed" in table):
             status = 1
     return status

@@ -15,7 +15,12 @@ func TestRatiosAreSummarizedCheckedAndResumed(t *testing.T) {
 	const stub = `#!/bin/sh
 ratio=$(echo "$2" | sed 's/.*"network": "\([^"]*\)".*/\1/')
 case $2 in *'"compile": []'*) eager=true ;; *) eager=false ;; esac
-[ "$ratio" != broken ] && echo '{"task": "training", "eager_only": '$eager', "peer": "stub", "ratio": '"$ratio}"`
+case $ratio in
+broken) exit 3 ;;
+refused) echo '{"task": "training", "failures": ["ValueError: no such operator"]}'; exit ;;
+7) echo '{"task": "training", "eager_only": true, "peer": "stub", "ratio": 7, "failures": ["torch.compile failed: why"]}'; exit ;;
+esac
+echo '{"task": "training", "eager_only": '$eager', "peer": "stub", "ratio": '"$ratio}"`
 	if err := os.WriteFile(python, []byte(stub), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -27,6 +32,9 @@ case $2 in *'"compile": []'*) eager=true ;; *) eager=false ;; esac
 		{"low mean", "1 2", "1.5, missed", false},
 		{"low minimum", "0.9 9 --check", "1.5, missed", true},
 		{"failure", "broken 3", "| 3 | 3.00 |\n| **geometric mean** |  |", true},
+		{"exit status of a failure", "broken 3 --resume", "- broken training: family.py exited with status 3", true},
+		{"cause of a failed task", "refused --resume", "- refused training: ValueError: no such operator", true},
+		{"cause of a failed peer", "7 --resume", "- 7 training: torch.compile failed: why", false},
 		{"resumed", "3 --resume --python false", "| 3 | 3.00 |", false},
 		{"eager only", "5 --resume --compile", "| 5 | 5.00 (eager) |", false},
 		{"compiled later", "5 --resume", "| 5 | 5.00 |", false},

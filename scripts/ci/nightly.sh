@@ -37,7 +37,7 @@ failed=0
 		drills) said=$(sed -n '/^ *drill .* result /,/ passed, .* failed, /p' $logs/drills.log) ;;
 		fuzz) said=$(sed -n '/^package  *target /,$p' $logs/fuzz.log) ;;
 		speed-check) said=$(sed -n '/, documented /p; /^skipped/p' $logs/speed-check.log) ;;
-		ratios) said=$(sed -n '/^Ratios with /p; /^|/p' $logs/ratios.log) ;;
+		ratios) said=$(sed -n '/^Ratios with /p; /^|/p; /^- /p' $logs/ratios.log) ;;
 		soak) said=$(sed -n '/mp drill soak /p; /^soak/,/^samples lost/p' $logs/soak.log) ;;
 		*) continue ;;
 		esac

@@ -33,35 +33,42 @@ func (s *session) checkSpeed(ctx context.Context) (string, error) {
 	s.Processor.ApplyDefaults(&defaults, job.Spec{})
 	mode := cmp.Or(defaults.Precision, bench.ModeChannelsLast)
 	common := []string{"bench", "step", "--device", s.Devices[0], "--mode", mode, "--repetitions", "1", "--python", interpreter}
-	rows, note, err := s.measureSpeed(ctx, slices.Concat(common, s.workload().benchmark))
+	rows, err := s.measureSpeed(ctx, slices.Concat(common, s.workload().benchmark))
 	if err != nil {
 		return "", err
 	}
 
 	eager := rows[0]
+	if eager.Ratio == 0 {
+		return "", errors.New(eager.Baseline)
+	}
 	finding := fmt.Sprintf("%s: %.0f %s", eager.Name, eager.Value, eager.Unit)
 	for _, row := range rows {
+		if row.Ratio == 0 { // as for torch.compile without a C compiler
+			finding += "; " + row.Baseline
+			continue
+		}
 		finding += fmt.Sprintf(", %.2f times as fast as %s", row.Ratio, strings.Fields(row.Baseline)[0])
 	}
-	finding += note
+	if s.Quick {
+		finding += "; --quick omits torch.compile"
+	}
 	if eager.Ratio < minSpeedRatio {
 		return "", errors.New("mp is much slower than eager PyTorch; " + finding)
 	}
 	return finding, nil
 }
 
-// measureSpeed returns the row for eager PyTorch, followed by that for torch.compile. If only the latter fails, as it does
-// without a C compiler, note has the cause.
-func (s *session) measureSpeed(ctx context.Context, args []string) (rows []bench.Row, note string, err error) {
-	var result struct{ Rows []bench.Row }
-	note = "; --quick omits torch.compile"
+// measureSpeed returns the row for eager PyTorch and, unless the report is quick, that for torch.compile.
+func (s *session) measureSpeed(ctx context.Context, args []string) ([]bench.Row, error) {
+	peers := 1
 	if !s.Quick {
-		err := s.runMP(ctx, &result, append(slices.Clone(args), "--compile")...)
-		if err == nil {
-			return result.Rows[:2], "", nil
-		}
-		note = "; the comparison with torch.compile failed: " + err.Error()
+		peers++
+		args = append(args, "--compile")
 	}
-	err = s.runMP(ctx, &result, args...)
-	return result.Rows, note, err
+	var result struct{ Rows []bench.Row }
+	if err := s.runMP(ctx, &result, args...); err != nil {
+		return nil, err
+	}
+	return result.Rows[:peers], nil
 }
