@@ -208,28 +208,40 @@ func (e *Ensemble) combineLogits(
 // normalizedInput converts RGB bytes [N S S 3] to the network input [N C S S], with the same
 // rounding as the validation loader.
 func normalizedInput(s *ops.Scope, rgb []byte, in input.Spec) torch.Tensor {
-	var spec pixel.OutSpec
-	for c := range spec.Mean {
-		spec.Mean[c], spec.Std[c] = float32(in.Mean[c%in.Channels]), float32(in.Std[c%in.Channels])
+	spec := pixel.OutSpec{RecordSize: in.Size, Size: in.Size, DType: pixel.F32, Layout: pixel.NHWC}
+	spec = spec.Normalized(in.Mean[:in.Channels], in.Std[:in.Channels])
+	if s.Device().IsCPU() && in.Channels == 3 {
+		return s.Permute(gatherOnHost(s, rgb, spec), 0, 3, 1, 2)
 	}
+
 	mean, scale := spec.Factors()
 	size, channels := int64(in.Size), int64(in.Channels)
-	// Whole rows, because libtorch does not vectorize a loop over three channels.
-	perRow := func(v [3]float32) torch.Tensor {
-		return ops.From(s, slices.Repeat(v[:channels], in.Size), size*channels)
+	images := int64(len(rgb) / spec.RecordBytes())
+	x := s.To(ops.From(s, measure.SelectChannels(rgb, in.Channels), images, size, size, channels), ops.Float32)
+	s.Call("sub_.Tensor", x, ops.From(s, mean[:channels], channels))
+	s.Call("mul_.Tensor", x, ops.From(s, scale[:channels], channels))
+	return s.Permute(x, 0, 3, 1, 2)
+}
+
+// gatherOnHost returns the normalized images [N S S 3]. The loader's kernel makes one pass over them, where libtorch needs four.
+func gatherOnHost(s *ops.Scope, rgb []byte, spec pixel.OutSpec) torch.Tensor {
+	index := make([]int32, len(rgb)/spec.RecordBytes())
+	for i := range index {
+		index[i] = int32(i)
 	}
-	images := int64(len(rgb)) / (3 * size * size)
-	rows, means, scales := images*size, perRow(mean), perRow(scale)
-	bytes := ops.From(s, measure.SelectChannels(rgb, in.Channels), rows, size*channels)
-	x, band := s.Call("empty_like", bytes, ops.Float32), rows
-	if s.Device().IsCPU() {
-		const cachedElements = 64 << 10 // per thread
-		band = max(cachedElements*int64(s.Device().Threads())/(size*channels), 1)
+	size := int64(spec.Size)
+	x := s.Call("new_empty", s.Zeros(ops.Float32, 0), []int64{int64(len(index)), size, size, 3})
+	if s.Err() != nil {
+		return x
 	}
-	for first := int64(0); first < rows; first += band {
-		count := min(band, rows-first)
-		part := s.Call("copy_", s.Narrow(x, 0, first, count), s.Narrow(bytes, 0, first, count))
-		s.Call("mul_.Tensor", s.Call("sub_.Tensor", part, means), scales)
+
+	values, err := ops.Bytes(x)
+	if err == nil {
+		warps := slices.Repeat([]pixel.Warp{pixel.IdentityOf(spec.Size, spec.Size)}, len(index))
+		err = pixel.Gather(values, rgb, index, warps, spec)
 	}
-	return s.Permute(s.Reshape(x, images, size, size, channels), 0, 3, 1, 2)
+	if err != nil {
+		s.Fail(fmt.Errorf("normalize images: %w", err))
+	}
+	return x
 }

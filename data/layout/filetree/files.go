@@ -36,12 +36,16 @@ func AppendImage(b []byte, path string) ([]byte, error) {
 	tooLarge := func() error {
 		return data.Errorf("%s: larger than the limit of %d bytes for an image", path, maxImageFileBytes)
 	}
-	if info, err := f.Stat(); err == nil && info.Size() > maxImageFileBytes {
-		return b, tooLarge()
+	const readBytes = 8 << 10 // at least, for each read
+	if info, err := f.Stat(); err == nil {
+		if info.Size() > maxImageFileBytes {
+			return b, tooLarge()
+		}
+		b = slices.Grow(b, int(info.Size())+readBytes)
 	}
 	start := len(b)
 	for {
-		b = slices.Grow(b, 8<<10)
+		b = slices.Grow(b, readBytes)
 		n, err := f.Read(b[len(b):cap(b)])
 		b = b[:len(b)+n]
 		switch {
