@@ -6,6 +6,7 @@ A task is pgd or apgd-t. Needs networks.py in front of it.
 import copy
 import json
 import os
+import re
 import sys
 import time
 from collections.abc import Callable
@@ -78,8 +79,9 @@ def warm_up(calls: dict[str, Callable[[], Any]]) -> tuple[dict[str, Callable[[],
             call()
             working[name] = call
         except Exception as error:  # noqa: BLE001 - a compiler may raise anything
-            # torch.compile's later paragraphs are general advice.
-            cause = " ".join(str(error).strip().split("\n\n")[0].split())
+            # Of torch.compile's later paragraphs, only a C++ compiler's first error is not a log or general advice.
+            first, _, rest = str(error).strip().partition("\n\n")
+            cause = ": ".join([" ".join(first.split()), *re.findall(r" error: (.*)", rest)[:1]])
             failures.append(f"{name} failed: {type(error).__name__}: {cause:.500}")
     if not working:
         sys.exit("; ".join(failures))

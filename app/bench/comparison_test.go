@@ -124,6 +124,7 @@ func TestFindCause(t *testing.T) {
 		"no traceback":      {"first\nlast\n", "last"},
 		"traceback":         {compilerTraceback, cause},
 		"chained exception": {"Traceback (most recent call last):\n  File\nKeyError: 1\n\n" + compilerTraceback, cause},
+		"compiler output":   {compilerTraceback + "\nOutput:\na.cpp:1:2: error: no tmp2\na.cpp:3:4: error: no tmp3\n", cause + ": no tmp2"},
 		"distributed rank":  {"[rank1]: " + strings.ReplaceAll(compilerTraceback, "\n", "\n[rank1]: "), cause},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -170,8 +170,8 @@ func wrapExitError(c *exec.Cmd, err error) error {
 	return fmt.Errorf("%s: %w: %s", filepath.Base(c.Path), err, findCause(string(exit.Stderr)))
 }
 
-// findCause returns the exception of the last Python traceback, or else the last line. The exceptions of torch.compile end with
-// paragraphs of general advice, so only the first paragraph is kept.
+// findCause returns the exception of the last Python traceback, or else the last line. The exceptions of torch.compile continue
+// with commands, logs and general advice, of which only a C++ compiler's first error is kept.
 func findCause(stderr string) string {
 	const traceback, maxLength = "Traceback (most recent call last):", 500
 	start := strings.LastIndex(stderr, traceback)
@@ -193,5 +193,10 @@ func findCause(stderr string) string {
 		}
 		words = append(words, strings.Fields(line)...)
 	}
-	return fmt.Sprintf("%.*s", maxLength, strings.Join(words, " "))
+	cause := strings.Join(words, " ")
+	if _, rest, found := strings.Cut(stderr[start:], " error: "); found && !strings.Contains(cause, " error: ") {
+		diagnostic, _, _ := strings.Cut(rest, "\n")
+		cause += ": " + diagnostic
+	}
+	return fmt.Sprintf("%.*s", maxLength, cause)
 }

@@ -34,7 +34,7 @@ func printBench(e *cli.Env, rows []bench.Row) error {
 		}
 		lines = append(lines, []string{r.Name, fmt.Sprintf("%.5g", r.Value), r.Unit, ratio, r.Baseline})
 	}
-	_, err := io.WriteString(e.Stdout, table.Align("  ", lines, true, true, true, true, true))
+	_, err := io.WriteString(e.Stdout, table.Align("  ", lines, true, true, true, true, false))
 	return err
 }
 
