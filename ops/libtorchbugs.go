@@ -102,6 +102,11 @@ var libtorchBugs = []libtorchBug{
 		guard:      (*Scope).guardAmbiguousLayout,
 	},
 	{
+		fault:      "CPU: with a size of 1, a convolution's weight gradient fails or is wrong if only one channels-last operand is inferred as such",
+		operations: []string{"conv2d", "conv2d.padding", "conv_transpose2d.input"},
+		guard:      (*Scope).guardAmbiguousConvOperand,
+	},
+	{
 		fault:      "CPU: layer norm sums the gradients of its weight and bias in 16 bits",
 		operations: []string{"layer_norm"},
 		guard:      (*Scope).guardLayerNormSums,
@@ -134,6 +139,11 @@ func (s *Scope) tryGuards(name string, args ...any) (y torch.Tensor, ok bool) {
 	y = s.Run(replace)
 	s.device.recorder = recorder
 	return s.record(y, name, args...), true
+}
+
+// hasGuard reports whether tryGuards would replace a call.
+func (s *Scope) hasGuard(name string, args ...any) bool {
+	return s.findReplacement(operationCall{name: name, args: args, bugs: libtorchBugs}) != nil
 }
 
 // findReplacement returns the replacement of the first guard that objects to a call, or nil.

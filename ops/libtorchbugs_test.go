@@ -26,6 +26,61 @@ func TestLayerNormSumsManyRowsInBFloat16(t *testing.T) {
 	})
 }
 
+func TestWeightGradientsOfGuardedConvolutions(t *testing.T) {
+	if rerunWithMallocChecks(t) {
+		return
+	}
+	// Channels last, with stride 1 for sizes of 1, as after a reshaping of tokens.
+	reshaped := func(s *Scope, t torch.Tensor) torch.Tensor {
+		shape := t.Shape()
+		strides := []int64{Numel(shape[1:]), 1, shape[1] * shape[3], shape[1]}
+		for i := range shape {
+			if shape[i] == 1 {
+				strides[i] = 1
+			}
+		}
+		return s.WithLayout(s.withLayout(t, true), Layout{Shape: shape, Strides: strides})
+	}
+	channelsLast := func(s *Scope, t torch.Tensor) torch.Tensor { return s.withLayout(t, true) }
+	imageLeaf := func(s *Scope, t torch.Tensor) torch.Tensor { return s.Leaf(t) }
+
+	for _, c := range []struct {
+		name               string
+		x, w               []int64
+		geometry           ConvGeometry
+		dtype              DType
+		arrangeX, arrangeW func(*Scope, torch.Tensor) torch.Tensor
+	}{
+		{"grouped, of one reshaped image", []int64{1, 6, 6, 9}, []int64{8, 3, 1, 1}, ConvGeometry{Groups: 2}, Float32, reshaped, channelsLast},
+		{"one reshaped filter", []int64{1, 6, 6, 9}, []int64{1, 6, 3, 3}, ConvGeometry{Padding: 1}, Float64, channelsLast, reshaped},
+		{"narrow, with the gradient of images", []int64{2, 3, 6, 1}, []int64{16, 3, 7, 7}, ConvGeometry{Stride: 2, Padding: 3}, BFloat16, imageLeaf, imageLeaf},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			withCPUScope(t, func(s *Scope) error {
+				gradient := func(x, w torch.Tensor) []float64 {
+					y := s.Conv2d(x, w, torch.Tensor{}, c.geometry)
+					return Values[float64](s, s.Contiguous(s.To(s.Grad(s.Sum(s.Mul(y, y)), w)[0], Float64)))
+				}
+				x, w := s.To(patternTensor(s, c.x...), c.dtype), s.To(patternTensor(s, c.w...), c.dtype)
+				want := gradient(s.To(x, Float64), s.Leaf(s.To(w, Float64)))
+				got := gradient(c.arrangeX(s, x), s.Leaf(c.arrangeW(s, w)))
+				if s.Err() != nil {
+					return s.Err()
+				}
+
+				tolerance := 0.05 * max(slices.Max(want), -slices.Min(want))
+				for i := range want {
+					if isClose := math.Abs(got[i]-want[i]) <= tolerance; !isClose {
+						t.Errorf("element %d is %g, want %g", i, got[i], want[i])
+						break
+					}
+				}
+				return nil
+			})
+		})
+	}
+}
+
 func TestSplitCallsKeepTheirResults(t *testing.T) {
 	const limit = 50
 	for name, rest := range map[string][]any{

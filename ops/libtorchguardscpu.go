@@ -28,6 +28,50 @@ func (s *Scope) guardAmbiguousLayout(call operationCall) replacement {
 	return func(c *Scope) torch.Tensor { return c.call("mp::with_evident_layout", call.run(c), x) }
 }
 
+// guardAmbiguousConvOperand gives the weight, or the input of a grouped convolution, the usual channels-last strides.
+// libtorch has already chosen that format for the other operand, so the kernel stays the same.
+func (s *Scope) guardAmbiguousConvOperand(call operationCall) replacement {
+	x, w := call.tensor(0), call.tensor(1)
+	if !s.device.IsCPU() || !needsGradient(w) || isChannelsLast(x) == isChannelsLast(w) {
+		return nil
+	}
+	if len(x.Shape()) != 4 || len(w.Shape()) != 4 {
+		return nil
+	}
+	operand := 1
+	if isChannelsLast(w) {
+		isGrouped := call.name != "conv_transpose2d.input" && x.Shape()[1] != w.Shape()[1]
+		if !isGrouped {
+			return nil
+		}
+		operand = 0
+	}
+	if !s.hasHiddenChannelsLast(call.tensor(operand)) {
+		return nil
+	}
+	return func(c *Scope) torch.Tensor {
+		pixels := c.call("permute", call.tensor(operand), []int64{0, 2, 3, 1})
+		restrided := c.call("view", pixels, pixels.Shape())
+		return call.with(operand, c.call("permute", restrided, []int64{0, 3, 1, 2})).run(c)
+	}
+}
+
+// hasHiddenChannelsLast reports whether t [N C H W], which libtorch infers to be contiguous, is dense only in channels-last format.
+func (s *Scope) hasHiddenChannelsLast(t torch.Tensor) bool {
+	shape := t.Shape()
+	isAlsoContiguous := shape[1] == 1 || shape[2]*shape[3] == 1
+	if isAlsoContiguous || !slices.Contains(shape, 1) {
+		return false
+	}
+	dense := []int64{shape[1] * shape[2] * shape[3], 1, shape[1] * shape[3], shape[1]}
+	for i, stride := range s.strides(t) {
+		if shape[i] > 1 && stride != dense[i] {
+			return false
+		}
+	}
+	return s.err == nil
+}
+
 // guardLayerNormSums computes in float32 if a thread sums so many rows that a term can vanish in the rounding of the sum.
 func (s *Scope) guardLayerNormSums(call operationCall) replacement {
 	x := call.tensor(0)

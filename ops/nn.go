@@ -47,7 +47,12 @@ func (s *Scope) Conv2d(x, w, b torch.Tensor, g ConvGeometry) torch.Tensor {
 		return y
 	}
 	if g.Groups <= 1 && s.needsImageGradient(x) {
-		return s.withEmulatedPrecision(x, func(s *Scope, x torch.Tensor) torch.Tensor { return s.ownConv2d(x, w, b, g, ownConvImages) })
+		return s.withEmulatedPrecision(x, func(s *Scope, x torch.Tensor) torch.Tensor {
+			if s.hasGuardedWeightGradient(x, w, g) {
+				return s.LibtorchConv2d(x, w, b, g)
+			}
+			return s.ownConv2d(x, w, b, g, ownConvImages)
+		})
 	}
 	return s.withEmulatedPrecision(x, func(s *Scope, x torch.Tensor) torch.Tensor {
 		if y, ok := s.winogradConv2d(x, w, b, g, fastestTile); ok {
@@ -88,6 +93,13 @@ func (s *Scope) needsImageGradient(x torch.Tensor) bool {
 	}
 	info, err := Describe(x)
 	return err == nil && info.RequiresGrad && info.GPU == CPU
+}
+
+// hasGuardedWeightGradient reports whether the weight gradient of an ungrouped convolution would meet a bug of libtorch.
+// The convolution of images takes that gradient from libtorch without applying the guards.
+func (s *Scope) hasGuardedWeightGradient(x, w torch.Tensor, g ConvGeometry) bool {
+	stride := max(g.Stride, 1)
+	return needsGradient(w) && s.hasGuard("conv2d", x, w, nil, []int64{stride, stride}, []int64{g.Padding, g.Padding})
 }
 
 // Linear returns x times the transpose of w, plus b, for x [... D], w [Dout D], b [Dout] (or

@@ -8,15 +8,24 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 )
 
-// libtorch's gradient of strided 1 x 1 kernels overflows its buffer. The test reruns itself with
-// glibc's debugging malloc, which aborts on such a write.
+// rerunWithMallocChecks runs the test again with glibc's debugging malloc, which aborts on an overflow and fills new
+// memory with huge values. It returns false in that second process.
+func rerunWithMallocChecks(t *testing.T) bool {
+	t.Helper()
+	if os.Getenv("MALLOC_CHECK_") != "" {
+		return false
+	}
+	child := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
+	child.Env = append(os.Environ(), "LD_PRELOAD=libc_malloc_debug.so.0", "MALLOC_CHECK_=3", "MALLOC_PERTURB_=1")
+	if out, err := child.CombinedOutput(); err != nil {
+		t.Fatalf("with malloc checks: %v: %.600s", err, out)
+	}
+	return true
+}
+
+// libtorch's gradient of strided 1 x 1 kernels overflows its buffer.
 func TestStridedPointwiseConvDoesNotOverflow(t *testing.T) {
-	if os.Getenv("MALLOC_CHECK_") == "" {
-		child := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
-		child.Env = append(os.Environ(), "LD_PRELOAD=libc_malloc_debug.so.0", "MALLOC_CHECK_=3")
-		if out, err := child.CombinedOutput(); err != nil {
-			t.Fatalf("with malloc checks: %v: %.300s", err, out)
-		}
+	if rerunWithMallocChecks(t) {
 		return
 	}
 	for _, c := range []struct {
