@@ -3,6 +3,7 @@ package training
 import (
 	"archive/zip"
 	"bytes"
+	"cmp"
 	"errors"
 	"flag"
 	"fmt"
@@ -21,7 +22,7 @@ import (
 	"mp/test/testenv"
 )
 
-var packedImages = flag.Int("packed-images", 500_000, "the size of the datasets of TestPackingMemory, a multiple of 10,000")
+var packedImages = flag.Int("packed-images", 0, "the size of the datasets of TestPackingMemory, a multiple of 10,000; 0: each case's own")
 
 const (
 	imagesPerShard = 10_000
@@ -34,21 +35,23 @@ func TestPackingMemory(t *testing.T) {
 	testenv.Long(t)
 	for name, test := range map[string]struct {
 		prepare  func(t *testing.T, dir string, images int) (args []string)
+		images   int // enough that the timing of garbage collections, about 15 MB, cannot decide the result
 		maxBytes int // per image
 	}{
-		"extra":  {prepare: prepareExtraArray, maxBytes: 32},
-		"pool":   {prepare: prepareExtraPool, maxBytes: 32},
-		"shards": {prepare: prepareShards, maxBytes: 200},
+		"extra":  {prepare: prepareExtraArray, images: 1_500_000, maxBytes: 32},
+		"pool":   {prepare: prepareExtraPool, images: 1_500_000, maxBytes: 32},
+		"shards": {prepare: prepareShards, images: 500_000, maxBytes: 200},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv("XDG_CACHE_HOME", t.TempDir())
 			t.Setenv("GOGC", "100")
 			t.Setenv("GOMAXPROCS", "2") // the small dataset must fill the buffers of all threads
+			images := cmp.Or(*packedImages, test.images)
 			small := measurePeakMemory(t, test.prepare(t, t.TempDir(), baselineImages))
-			large := measurePeakMemory(t, test.prepare(t, t.TempDir(), *packedImages))
+			large := measurePeakMemory(t, test.prepare(t, t.TempDir(), images))
 
-			perImage := (large - small) / (*packedImages - baselineImages)
-			t.Logf("%d MB for %d images, %d MB for %d: %d bytes per image", small/1e6, baselineImages, large/1e6, *packedImages, perImage)
+			perImage := (large - small) / (images - baselineImages)
+			t.Logf("%d MB for %d images, %d MB for %d: %d bytes per image", small/1e6, baselineImages, large/1e6, images, perImage)
 			if perImage >= test.maxBytes {
 				t.Errorf("want less than %d bytes per image", test.maxBytes)
 			}
