@@ -6,6 +6,7 @@ import io
 import json
 import os
 import pathlib
+import signal
 import subprocess
 import sys
 import tempfile
@@ -149,6 +150,8 @@ class Interface(unittest.TestCase):
                     return super().write("1/1000")
                 return super().write(text)
 
+        # A background job of a script inherits an ignored SIGINT.
+        self.addCleanup(signal.signal, signal.SIGINT, signal.signal(signal.SIGINT, signal.default_int_handler))
         with contextlib.redirect_stdout(Interrupting()) as shown, self.assertRaises(KeyboardInterrupt):
             mp_trainer.train("data", "simplenet", name="stopped", **SMALL | {"epochs": 1000})
         [run] = pathlib.Path("runs").glob("*-stopped")
