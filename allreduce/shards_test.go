@@ -250,6 +250,29 @@ func TestSumOverflow(t *testing.T) {
 	}
 }
 
+// The sum of many shards can overflow although each is far below the largest float32.
+func TestSumOverflowIsFoundAtTheSmallestExponent(t *testing.T) {
+	for total, value := range map[int]float32{3: 0x1.fp126, 7: 0x1.fp125, 63: 0x1.fp122} {
+		t.Run(fmt.Sprint(total, " shards"), func(t *testing.T) {
+			vector := make([]float32, 700)
+			vector[699] = -value
+			shards := make([]int, total)
+			for i := range shards {
+				shards[i] = i
+			}
+
+			_, errs := sumOnAll(inproc.New(1), [][]int{shards}, slices.Repeat([][]float32{vector}, total), nil)
+			got, ok := errors.AsType[*allreduce.NotFiniteError](errs[0])
+			if !ok {
+				t.Fatalf("got %v, want a NotFiniteError", errs[0])
+			}
+			if want := (allreduce.NotFiniteError{Rank: -1, Element: 699}); *got != want {
+				t.Errorf("got %+v, want %+v", *got, want)
+			}
+		})
+	}
+}
+
 func TestReadyIsCalledInReverseOrder(t *testing.T) {
 	vectors := randomGradients(rand.New(rand.NewPCG(1, 1)), 2, 5*allreduce.Block+3)
 	var calls []int
