@@ -1,9 +1,14 @@
 package worker
 
 import (
+	"encoding/json"
 	"reflect"
 	"testing"
 
+	"mp/protocol/mppb"
+	"mp/run/job"
+	"mp/run/metrics/score"
+	"mp/test/testjob"
 	"mp/worker/train"
 )
 
@@ -16,6 +21,8 @@ func TestPlanRecovery(t *testing.T) {
 		return memberState{HasState: true, Position: pos(step, epoch, 0), TransferPos: train.NoPosition}
 	}
 	none := memberState{TransferPos: train.NoPosition}
+	replayed := memberState{HasState: true, Position: pos(9, 1, 1), TransferPos: train.NoPosition}
+	invalid := memberState{Position: pos(6, 0, 0), TransferPos: train.NoPosition}
 	keeps := func(s memberState, kept ...train.Position) memberState { s.Snapshots = kept; return s }
 	copying := func(from train.Position, step, epoch int) memberState {
 		return memberState{TransferPos: from, QueuedPos: pos(step, epoch, 0)}
@@ -53,6 +60,22 @@ func TestPlanRecovery(t *testing.T) {
 			target: pos(9, 1, 0), holders: []int{1}, adoptsValidation: []bool{false, false},
 			transferPos: []train.Position{pos(9, 1, 0), train.NoPosition}, restartsTransfer: []bool{true, false},
 		}},
+		{"a transfer whose queue lacks the validation", []memberState{copying(pos(4, 0, 0), 9, 0), keeps(at(9, 1), pos(4, 0, 0))}, 9, -1, recoveryPlan{
+			target: pos(9, 1, 0), holders: []int{1}, adoptsValidation: []bool{false, false},
+			transferPos: []train.Position{pos(9, 1, 0), train.NoPosition}, restartsTransfer: []bool{true, false},
+		}},
+		{"a transfer whose queue lacks a replay", []memberState{copying(pos(4, 0, 0), 9, 1), keeps(replayed, pos(4, 0, 0))}, 9, -1, recoveryPlan{
+			target: pos(9, 1, 1), holders: []int{1}, adoptsValidation: []bool{false, false},
+			transferPos: []train.Position{pos(9, 1, 1), train.NoPosition}, restartsTransfer: []bool{true, false},
+		}},
+		{"one committed a replay before the ring broke", []memberState{at(9, 1), replayed}, 9, -1, recoveryPlan{
+			target: pos(9, 1, 1), holders: []int{1}, adoptsValidation: []bool{false, false},
+			transferPos: []train.Position{pos(9, 1, 1), train.NoPosition}, restartsTransfer: []bool{true, false},
+		}},
+		{"an invalid state before the validation", []memberState{at(6, 1), invalid}, 6, -1, recoveryPlan{
+			target: pos(6, 1, 0), holders: []int{0}, adoptsValidation: []bool{false, false},
+			transferPos: []train.Position{train.NoPosition, pos(6, 1, 0)}, restartsTransfer: []bool{false, true},
+		}},
 		{"a transfer whose sources are gone", []memberState{copying(pos(4, 0, 0), 9, 1), at(9, 1)}, 9, -1, recoveryPlan{
 			target: pos(9, 1, 0), holders: []int{1}, adoptsValidation: []bool{false, false},
 			transferPos: []train.Position{pos(9, 1, 0), train.NoPosition}, restartsTransfer: []bool{true, false},
@@ -63,6 +86,63 @@ func TestPlanRecovery(t *testing.T) {
 				t.Errorf("got %+v, want %+v", got, c.want)
 			}
 		})
+	}
+}
+
+// A member that missed only a validation must record the same results, which select the best checkpoint.
+func TestAdoptedValidationEqualsTheHolders(t *testing.T) {
+	spec := testjob.WithHeldOut(t, job.WatchWarn)
+	packs := testjob.Images(t)
+	view := &mppb.View{Members: []*mppb.Member{{}, {}}}
+	var members []*viewRun
+	for rank := range view.Members {
+		e := newStandaloneWorker(t, spec, t.TempDir(), packs, discardSink{}).engine
+		e.replica.State.Position = pos(e.replica.Job.StepsPerEpoch(), 0, 0)
+		members = append(members, &viewRun{engine: e, assignment: assignment{view: view, rank: rank}})
+	}
+	holder, adopter := members[0], members[1]
+
+	val := score.BatchMetrics{Images: 20, Top1: 11, Top5: 17, Loss: 900, NonFinite: 1}
+	heldOut := train.HeldOutMetrics{
+		Clean:  score.BatchMetrics{Images: 6, Top1: 4, Top5: 5, Loss: 300},
+		Robust: score.BatchMetrics{Images: 6, Top1: 2, Top5: 3, Loss: 700},
+	}
+	const classMetric = 0.25
+	if err := holder.replica.CommitValidation(val, heldOut, classMetric); err != nil {
+		t.Fatal(err)
+	}
+
+	var messages [][]byte
+	for _, v := range members {
+		state, err := v.localState("")
+		if err != nil {
+			t.Fatal(err)
+		}
+		message, err := json.Marshal(state)
+		if err != nil {
+			t.Fatal(err)
+		}
+		messages = append(messages, message)
+	}
+	states, err := decodeMemberStates(messages)
+	if err != nil {
+		t.Fatal(err)
+	}
+	adopter.memberStates = states
+	adopter.plan = planRecovery(states, 0, -1)
+	if err := adopter.applyPlan(); err != nil {
+		t.Fatal(err)
+	}
+
+	got := adopter.replica.State.History
+	if got.LastVal != val {
+		t.Errorf("got the validation %+v, want %+v", got.LastVal, val)
+	}
+	if got.LastHeldOut != heldOut {
+		t.Errorf("got the held-out metrics %+v, want %+v", got.LastHeldOut, heldOut)
+	}
+	if got.LastClassMetric != classMetric {
+		t.Errorf("got the class metric %v, want %v", got.LastClassMetric, classMetric)
 	}
 }
 
