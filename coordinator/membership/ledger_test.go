@@ -217,6 +217,40 @@ func TestLedgerTruncatesOnRollBack(t *testing.T) {
 	}
 }
 
+// Entries from before a rollback would hide samples that the repeated updates lose.
+func TestRollBackDiscardsTheEntriesOfItsEpoch(t *testing.T) {
+	for _, c := range []struct {
+		name    string
+		resumes bool
+		before  []LedgerEntry
+		update  uint64
+		after   LedgerEntry
+		want    EpochLedger
+	}{
+		{
+			name: "within an epoch", before: []LedgerEntry{entry(0, 0, 2, 20)}, update: 1, after: entry(0, 0, 1, 9),
+			want: EpochLedger{Images: 9, ExpectedImages: 10, Missing: 1, Hash: sumFingerprints(9)},
+		},
+		{
+			name: "to before the first epoch of a resumed job", resumes: true, before: []LedgerEntry{entry(2, 6, 8, 20)}, update: 3, after: entry(1, 3, 6, 25),
+			want: EpochLedger{Epoch: 1, Images: 25, ExpectedImages: 25, Hash: sumFingerprints(25), ExpectedHash: sumFingerprints(25), Complete: true},
+		},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			j := smallJob()
+			j.Plan.Resumes = c.resumes
+			j.JobLedger.add(j, c.before)
+			j.JobLedger.truncate(j, c.update)
+			j.JobLedger.add(j, []LedgerEntry{c.after})
+			j.Update = c.after.To
+
+			if got := j.Ledger(); !slices.Equal(got, []EpochLedger{c.want}) {
+				t.Errorf("got %+v, want %+v", got, c.want)
+			}
+		})
+	}
+}
+
 func TestLedgerOfResumedRun(t *testing.T) {
 	j := smallJob()
 	j.Plan.Resumes = true
