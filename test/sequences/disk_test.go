@@ -50,6 +50,8 @@ type disk struct {
 	fault        diskFault
 	syncTime     time.Duration // added to each fsync
 	stalledUntil time.Time     // no fsync ends earlier
+
+	onSync func(path string) // if not nil, is called before each fsync, with mu held
 }
 
 func (d *disk) slowDown(syncTime time.Duration) {
@@ -87,6 +89,10 @@ func (d *disk) isBroken() bool {
 func (d *disk) decide(path string, isSync bool) syscall.Errno {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if isSync && d.onSync != nil {
+		d.onSync(path)
+	}
+
 	f := d.fault
 	if f.kind == "" || isSync != (f.kind == fsyncFails) || !strings.Contains(path, f.scope) {
 		return 0

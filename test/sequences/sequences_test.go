@@ -36,6 +36,12 @@ func TestMain(m *testing.M) {
 			panic(err)
 		}
 	}
+	if dir := os.Getenv(saveCheckpointEnv); dir != "" {
+		if err := saveCheckpoint(dir); err != nil {
+			panic(err)
+		}
+		os.Exit(0)
+	}
 	if os.Getenv(runAsMPEnv) != "" {
 		os.Exit(cmd.Main(os.Args[1:], os.Stdout, os.Stderr))
 	}
