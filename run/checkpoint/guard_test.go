@@ -74,6 +74,39 @@ func TestClaim(t *testing.T) {
 	}
 }
 
+// The best checkpoint is saved separately, so two copies of a run can differ only in it.
+func TestClaimKeepsANewerBestCheckpoint(t *testing.T) {
+	mine := RunInfo{UID: "mine"}
+	for _, c := range []struct {
+		name     string
+		progress Progress
+		want     error
+	}{
+		{name: "same best", progress: Progress{Latest: 20, Best: 10}},
+		{name: "newer best", progress: Progress{Latest: 20, Best: 20}},
+		{name: "older best", progress: Progress{Latest: 20, Best: 5}, want: ErrNewerState},
+		{name: "no best", progress: Progress{Latest: 20}, want: ErrNewerState},
+		{name: "older best of a newer state", progress: Progress{Latest: 30, Best: 5}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			dir := newRunAtUpdate(t, mine, 20)
+			checkpoints := filepath.Join(dir, rundir.CheckpointsFolder)
+			best := sampleState(2)
+			best.Meta.Step = 10
+			mustWrite(t, checkpoints, "best-10", best)
+			if err := SetBest(checkpoints, "best-10"); err != nil {
+				t.Fatal(err)
+			}
+
+			lock, err := Claim(dir, mine, c.progress)
+			if !errors.Is(err, c.want) {
+				t.Errorf("got %v, want %v", err, c.want)
+			}
+			lock.Close()
+		})
+	}
+}
+
 func TestManifestChecksumExcludesJobUID(t *testing.T) {
 	path, _, err := Latest(newRunAtUpdate(t, RunInfo{UID: "mine"}, 20))
 	if err != nil || JobUIDOf(path) != "mine" {
