@@ -41,6 +41,32 @@ func TestWebPortInUse(t *testing.T) {
 	}
 }
 
+// A login session lasts until Visitor.Until, so without it a browser would outlive its token.
+func TestVisitorExpiresWithItsToken(t *testing.T) {
+	t.Parallel()
+	authority, err := trust.NewAuthority("the secret of a cluster of tests", time.Now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	o, err := server.WebConfig{Address: "127.0.0.1:0"}.Prepare(authority, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, role := range []trust.Role{trust.Coordinator, trust.Client, trust.Viewer} {
+		t.Run(string(role), func(t *testing.T) {
+			token := authority.NewToken(role, time.Hour, "")
+			visitor, err := o.Authenticate(token.Text())
+			if err != nil {
+				t.Fatal(err)
+			}
+			if !visitor.Until.Equal(token.Expires) {
+				t.Errorf("got access until %v, want %v", visitor.Until, token.Expires)
+			}
+		})
+	}
+}
+
 // On a non-loopback address the page uses TLS, with a certificate derived from its secret.
 func TestWebPageOverTLS(t *testing.T) {
 	t.Parallel()

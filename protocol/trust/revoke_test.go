@@ -74,6 +74,34 @@ func TestRevokedTokensAreRejected(t *testing.T) {
 	}
 }
 
+// A name can be revoked again after it got a new token, and the copies of the list arrive in any order.
+func TestLatestRevocationOfANameCounts(t *testing.T) {
+	now := newFakeClock().now()
+	first := Revocation{Name: "bob", At: now.Add(-2 * time.Hour)}
+	second := Revocation{Name: "bob", At: now}
+	reissued := Principal{Role: Client, Name: "bob", Token: newTokenID(now.Add(-time.Hour))}
+
+	for _, c := range []struct {
+		name  string
+		order []Revocation
+		want  bool // revoked
+	}{
+		{name: "only the first", order: []Revocation{first}},
+		{name: "in order", order: []Revocation{first, second}, want: true},
+		{name: "reversed", order: []Revocation{second, first}, want: true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			var list RevocationList
+			for _, r := range c.order {
+				list.Add([]Revocation{r})
+			}
+			if got := list.Check(reissued, now) != nil; got != c.want {
+				t.Errorf("got revoked %v, want %v", got, c.want)
+			}
+		})
+	}
+}
+
 // Tokens of earlier versions have no creation time. Revoking all tokens must include them.
 func TestRevokeAllCoversLegacyTokens(t *testing.T) {
 	now := newFakeClock().now()
