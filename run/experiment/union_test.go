@@ -52,6 +52,47 @@ func TestUnionNeedsEqualConditions(t *testing.T) {
 	}
 }
 
+func TestRequestedUnionNeedsAllItsNorms(t *testing.T) {
+	for _, c := range []struct {
+		name  string
+		norms []string
+		want  []float64
+	}{
+		{name: "all", norms: []string{"l2", "l1"}, want: []float64{20}},
+		{name: "two of three", norms: []string{"l2"}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			runs := t.TempDir()
+			r := newTestRun(t, runs, "a", "")
+			r.requestUnion()
+			r.unions[0].Threats = append(r.unions[0].Threats, result.WorstCase{Norm: "l1", Eps: 8. / 255})
+			r.attack("1111100001")
+			for _, norm := range c.norms {
+				r.attack("0001111101", "linf", norm)
+			}
+
+			if got := listUnionMeans(readTable(t, runs, Config{})); !slices.Equal(got, c.want) {
+				t.Errorf("got %v, want %v", got, c.want)
+			}
+		})
+	}
+}
+
+func TestUnionOfReplacedWeightsIsNotRequested(t *testing.T) {
+	runs := t.TempDir()
+	r := newTestRun(t, runs, "a", "")
+	r.requestUnion()
+	r.attack("1111100001")
+	r.save("later")
+	r.unions = nil
+	r.attack("1111100001")
+	r.attack("0001111101", "linf", "l2")
+
+	if got := listUnionMeans(readTable(t, runs, Config{})); got != nil {
+		t.Errorf("got the rows %v, want none", got)
+	}
+}
+
 func TestUnionIsAveragedOverSeedsWithEqualAttacks(t *testing.T) {
 	runs := t.TempDir()
 	for seed, l2 := range []string{"0001111100", "0011111100", "0000111100"} {
