@@ -206,6 +206,33 @@ func TestMistakesGetTheNearestPathRunOrModel(t *testing.T) {
 	}
 }
 
+func TestAHubNameInPlaceOfACheckpointGetsAdvice(t *testing.T) {
+	t.Chdir(t.TempDir())
+	cmdtest.NoiseFolder(t, "photos", 0, 20, png.NoCompression)
+	const useModel, export = "pass it as --model instead", "pass the file that `mp export timm/net model.safetensors` writes"
+	for line, want := range map[string]string{
+		"attack photos --checkpoint timm/net":                          useModel,
+		"evaluate photos --checkpoint timm/net":                        useModel,
+		"predict photos --checkpoint timm/net":                         useModel,
+		"train photos --init timm/net":                                 useModel,
+		"evaluate photos --checkpoint timm/net --checkpoint timm/next": export,
+		"evaluate photos --checkpoint runs/first":                      "",
+		"evaluate photos --checkpoint photos/first":                    "",
+		"evaluate photos --checkpoint models/net.pth":                  "",
+	} {
+		t.Run(line, func(t *testing.T) {
+			code, _, stderr := cmdtest.Run(strings.Fields(line)...)
+			if code != 64 {
+				t.Errorf("exit code %d, want 64", code)
+			}
+			_, got, _ := strings.Cut(strings.TrimSpace(stderr), "; if it is a Hugging Face model, ")
+			if got != want {
+				t.Errorf("advice %q, want %q, in %q", got, want, stderr)
+			}
+		})
+	}
+}
+
 func TestAFolderInPlaceOfAFileIsBadInput(t *testing.T) {
 	t.Chdir(t.TempDir())
 	cmdtest.NoiseFolder(t, "photos", 0, 20, png.NoCompression)

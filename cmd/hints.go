@@ -17,13 +17,16 @@ import (
 	"mp/cmd/cli"
 	"mp/internal/fspath"
 	"mp/internal/plain"
+	"mp/internal/shell"
+	"mp/model/hub"
 	"mp/run"
 	"mp/run/job"
 )
 
 // suggestCorrection returns a suffix for the message of a command's error, or "". It names the
 // existing path or run that is nearest to a missing one in the message, or the timm model that
-// --model probably means, or the flags for NAME=VALUE arguments.
+// --model probably means, or the way to pass a Hugging Face model, or the flags for NAME=VALUE
+// arguments.
 func suggestCorrection(c *cobra.Command, err error) string {
 	message := err.Error()
 	mayBeMistyped := isBadInput(err) || errors.Is(err, fs.ErrNotExist)
@@ -61,6 +64,9 @@ func suggestCorrection(c *cobra.Command, err error) string {
 		if near := nearestRun(c, word); near != "" {
 			return fmt.Sprintf(" (did you mean the run %q?)", near)
 		}
+		if advice := adviseOnHubName(c, word); advice != "" {
+			return advice
+		}
 		if name := job.TimmName(word); name != "" && strings.Contains(c.Use, "MODEL") {
 			return fmt.Sprintf(" (did you mean %s?)", name)
 		} else if name != "" && c.Flags().Lookup("model") != nil && !c.Flags().Changed("model") {
@@ -68,6 +74,27 @@ func suggestCorrection(c *cobra.Command, err error) string {
 		}
 	}
 	return ""
+}
+
+// adviseOnHubName returns a suffix that says how to use a Hugging Face model, if word has the form
+// of its name and is the value of a flag that takes only runs and files. Otherwise it returns "".
+func adviseOnHubName(c *cobra.Command, word string) string {
+	isValueOf := func(name string) bool { return slices.Contains(cli.FlagValues(c.Flags().Lookup(name)), word) }
+	if !slices.ContainsFunc([]string{"checkpoint", "init", "surrogate", "against"}, isValueOf) {
+		return ""
+	}
+	owner := filepath.Dir(word)
+	isLocalFolder := fspath.Exists(owner) || owner == filepath.Clean(cli.RunsDir(c))
+	if isLocalFolder || !hub.IsModel(word) {
+		return ""
+	}
+
+	isOnlyCheckpoint := slices.Equal(cli.FlagValues(c.Flags().Lookup("checkpoint")), []string{word})
+	if c.Flags().Lookup("model") != nil && (isOnlyCheckpoint || isValueOf("init")) {
+		return "; if it is a Hugging Face model, pass it as --model instead"
+	}
+	export := shell.Command("mp export {} model.safetensors", word)
+	return "; if it is a Hugging Face model, pass the file that `" + export + "` writes"
 }
 
 // namesPath reports whether a message contains path, other than as part of a longer file name.
