@@ -167,6 +167,21 @@ func TestSummaryNamesTheCurve(t *testing.T) {
 	}
 }
 
+func TestSummaryNamesEOTAndSmoothing(t *testing.T) {
+	for row, want := range map[string]string{
+		`{"norm":"l2","eps":0.5,"steps":3,"images":2,"settings":{"eot":1}}`:                    "l2 0.5, steps 3, 2 images",
+		`{"norm":"l2","eps":0.5,"steps":3,"images":2,"settings":{"eot":20}}`:                   "l2 0.5, steps 3, eot 20, 2 images",
+		`{"norm":"l2","eps":0.5,"steps":3,"images":2,"settings":{"smoothing":{"sigma":0.25}}}`: "l2 0.5, steps 3, 2 images, smoothing 0.25",
+	} {
+		t.Run(want, func(t *testing.T) {
+			r := Record{Attacks: []RecordedAttack{{Row: []byte(row)}}}
+			if got := r.Summarize()[0].Conditions; got != want {
+				t.Errorf("got %q, want %q", got, want)
+			}
+		})
+	}
+}
+
 func FuzzStoreCanBeListed(f *testing.F) {
 	f.Add([]byte(`{"attacks":[{"row":{"eps":0.1}}],"rows":[{"images":1}]}`))
 	f.Add([]byte(`{"evaluation":{"smoothing":{"curve":[{}]}},"withdraws":[""]}`))

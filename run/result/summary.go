@@ -43,6 +43,8 @@ type summarizedAttack struct {
 		Resolution
 		Split, Goal, Course string
 		Surrogate           string `json:"surrogate_sha256"`
+		EOT                 int
+		Smoothing           *struct{ Sigma float64 }
 		Warnings            []string
 	}
 }
@@ -149,6 +151,9 @@ func (a summarizedAttack) listSharedConditions() []string {
 	if a.Settings.Surrogate != "" {
 		conditions = append(conditions, fmt.Sprintf("surrogate %.8s", a.Settings.Surrogate))
 	}
+	if a.Settings.Smoothing != nil {
+		conditions = append(conditions, fmt.Sprintf("smoothing %g", a.Settings.Smoothing.Sigma))
+	}
 	return conditions
 }
 
@@ -157,7 +162,11 @@ func (a summarizedAttack) summarize() Line {
 	if a.Unit != "" && a.Unit != "pixel" {
 		threat += " (" + a.Unit + ")"
 	}
-	conditions := append([]string{threat, fmt.Sprintf("steps %d", a.Steps)}, a.listSharedConditions()...)
+	conditions := []string{threat, fmt.Sprintf("steps %d", a.Steps)}
+	if a.Settings.EOT > 1 {
+		conditions = append(conditions, fmt.Sprintf("eot %d", a.Settings.EOT))
+	}
+	conditions = append(conditions, a.listSharedConditions()...)
 
 	return Line{
 		Name:       a.Name(),
