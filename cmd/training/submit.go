@@ -119,7 +119,7 @@ func printSubmission(e *cli.Env, r submit.Result, sources job.Sources, coordinat
 	if e.Verbose {
 		fmt.Fprintln(e.Human(), r.Spec.Table(e.Width(e.Stdout), sources))
 	}
-	fmt.Fprint(e.Human(), r.Spec.Summary(""))
+	fmt.Fprint(e.Human(), r.Spec.Summary("", r.Open...))
 	isHidden := func(name string) bool { return name == server.OpenCoarseSum }
 	if open := slices.DeleteFunc(slices.Clone(r.Open), isHidden); len(open) > 0 {
 		fmt.Fprintf(e.Human(), "chosen by the coordinator when the job starts: %s\n", strings.Join(open, ", "))

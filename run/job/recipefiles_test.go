@@ -136,6 +136,13 @@ func TestSummaryOmitsOverriddenOptions(t *testing.T) {
 	}
 }
 
+func TestSummaryOmitsOpenOptions(t *testing.T) {
+	text := resolveRecipe(t, "best", "precision=bf16 seed=7").Summary("", "precision")
+	if !strings.Contains(text, "options     seed 7 (--verbose") {
+		t.Errorf("want only the seed among the options:\n%s", text)
+	}
+}
+
 func TestRecipeWarnings(t *testing.T) {
 	rice, salman, best := resolveRecipe(t, "rice2020", ""), resolveRecipe(t, "salman2020", ""), resolveRecipe(t, "best", "")
 	for i, c := range []struct{ got, want string }{

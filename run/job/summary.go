@@ -3,6 +3,7 @@ package job
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"mp/data/input"
@@ -16,7 +17,8 @@ func SummaryLine(label, text string) string {
 
 // Summary describes a run in a few lines: model, device, schedule, augmentation, attack or training method, and other options that differ from the recipe's
 // defaults. device describes the workers and the options with InDeviceSummary; empty omits that line. Table lists every option.
-func (s Spec) Summary(device string) string {
+// The options that open names are left out, because the coordinator will replace their values.
+func (s Spec) Summary(device string, open ...string) string {
 	model := fmt.Sprintf("%s, recipe %s, image size %s", s.Model, s.Recipe, s.ImageSize)
 	if s.Init != "" {
 		model += ", initialized from " + cmp.Or(s.Pretrained, s.Init)
@@ -52,7 +54,8 @@ func (s Spec) Summary(device string) string {
 	for _, o := range Options() {
 		value := o.Value(s)
 		isDefault := value == o.Value(d) || o.Optional && value == ""
-		if !o.Hidden && !o.Has(shown) && !isDefault {
+		isOmitted := o.Hidden || o.Has(shown) || slices.Contains(open, o.Name)
+		if !isOmitted && !isDefault {
 			changed = append(changed, o.Name+" "+o.displayValue(s))
 		}
 	}
