@@ -255,7 +255,7 @@ func (o *opener) open(ctx context.Context) (*Pack, error) {
 			o.logf("%s is older than its images: %s. The resumed run keeps its original images.", path, stale)
 			return p, nil
 		}
-		o.logf("%s is older than its images: %s. Updating the pack.", path, stale)
+		o.logf("%s differs from the selected images: %s. Updating the pack.", path, stale)
 		old, folders = p, o.Folders[i:]
 		break
 	}
