@@ -186,9 +186,11 @@ func TestBackupHasArchivedRunsAndNamesLostOnes(t *testing.T) {
 		t.Fatalf("backup: code %d, %s", code, stderr)
 	}
 	k.WipeCoordinator(0)
-	if code, _, stderr := cmdtest.Run("coordinator", "restore", file, "--data-dir", k.CoordinatorDir(0), "--runs", runs); code != exitcode.Done {
+	code, restored, stderr := cmdtest.Run("coordinator", "restore", file, "--data-dir", k.CoordinatorDir(0), "--runs", runs)
+	if code != exitcode.Done {
 		t.Fatalf("restore: code %d, %s", code, stderr)
 	}
+	cmdtest.WantAll(t, restored, "Next: start the coordinator")
 	k.StartCoordinator(0)
 	if len(k.Show("job-1").Job.Spec) == 0 {
 		t.Error("the archived job has lost its options")

@@ -61,7 +61,12 @@ func printRestored(e *cli.Env, r backup.Restored, runsDir string) error {
 	for _, dir := range r.Newer {
 		fmt.Fprintf(e.Human(), "kept %s, which is newer than the backup: its job continues from there\n", dir)
 	}
-	_, err := fmt.Fprintf(e.Stdout, "restored %s: %s, with %s in %s\nNext: restore each of %s from this file, then start them as before\n",
-		r.DataDir, quantity.Count(r.Jobs, "unfinished job", "unfinished jobs"), quantity.Count(r.Files, "file", "files"), runsDir, strings.Join(r.Coordinators, ", "))
+
+	next := fmt.Sprintf("restore each of %s from this file, then start them as before", strings.Join(r.Coordinators, ", "))
+	if len(r.Coordinators) == 1 {
+		next = "start the coordinator as before, with this --data-dir and --runs"
+	}
+	_, err := fmt.Fprintf(e.Stdout, "restored %s: %s, with %s in %s\nNext: %s\n",
+		r.DataDir, quantity.Count(r.Jobs, "unfinished job", "unfinished jobs"), quantity.Count(r.Files, "file", "files"), runsDir, next)
 	return err
 }
