@@ -103,6 +103,8 @@ func (o *renderOptions) readInstalledObjects(ctx context.Context) (deploy.Live, 
 	switch {
 	case errors.Is(err, exec.ErrNotFound):
 		return nil, fmt.Errorf("%w: kubectl is not in the PATH: install it, or pass --installation FILE", job.ErrConfig)
+	case err != nil && ctx.Err() == nil && !o.newKubectl().HasContext(ctx):
+		return nil, fmt.Errorf("kubectl has no current context: pass --context NAME, or --installation FILE to render without a cluster: %w", err)
 	case err == nil && !live.HasInstallation():
 		return nil, fmt.Errorf("%w: namespace %s has no installation: check --namespace and kubectl's context, or ask an administrator to apply `mp deploy install`",
 			job.ErrConfig, o.config.Namespace)

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -19,6 +20,20 @@ case "$*" in
 *--namespace=closed*) echo 'Error from server (Forbidden)' >&2; exit 1 ;;
 esac
 `
+
+func TestJobWithoutAContextSuggestsAnInstallationFile(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "kubectl"), []byte("#!/bin/sh\nexit 1\n"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", dir)
+
+	code, _, stderr := cmdtest.Run(strings.Fields("deploy job --gpus 2 --job-key a")...)
+	if code != exitcode.Failed {
+		t.Errorf("got exit code %d, want %d", code, exitcode.Failed)
+	}
+	cmdtest.WantAll(t, stderr, "no current context", "--installation FILE")
+}
 
 func TestCommandsOnAnInstalledCluster(t *testing.T) {
 	dir := t.TempDir()
