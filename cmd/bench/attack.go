@@ -58,7 +58,8 @@ func newBenchAttackCommand(e *cli.Env) *cobra.Command {
 	f.IntVar(&o.Threads, "threads", 0, "CPU threads of both sides; 0: one per core")
 	f.Float64Var(&o.Seconds, "seconds", 5, "seconds per measurement, at least one batch after the warm-up")
 	f.IntVar(&o.Repetitions, "repetitions", 3, "pairs of measurements")
-	f.BoolVar(&o.PerCoreBF16, "crew-bf16", cli.DetectCPU().HasBF16(), "with --mode crew: compute in bf16, for machines with instructions for it")
+	f.BoolVar(&o.PerCoreBF16, "crew-bf16", cli.DetectCPU().HasBF16(), "with --mode crew: compute in bf16; default: true if the CPU has instructions for it")
+	f.Lookup("crew-bf16").DefValue = "" // the reference must not depend on the machine that generates it
 	f.StringVar(&o.Device, "device", job.DeviceAuto, "cpu, auto or a GPU index")
 	addTrainingFlags(&training, c)
 	addPythonFlags(&o.Python, c)
