@@ -72,7 +72,7 @@ def check_logits(what, predicted, logits):
 
 def check_exports(name, model, **options):
     """Trains briefly and compares every format with mp predict."""
-    run = mp_trainer.train("data", model, epochs=1, image_size=56, name=name, quiet=True, **options)
+    run = mp_trainer.train("data", model, epochs=1, image_size=56, precision="fp32", name=name, quiet=True, **options)
     predicted, net = mp_trainer.predict(run, files, quiet=True), mp_trainer.load(run)
     x = torch.stack([net.transform(m) for m in images])
     check_logits(f"{name}, mp_trainer.load", predicted, net(x))

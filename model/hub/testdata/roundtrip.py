@@ -387,7 +387,7 @@ def fine_tune_at_other_size() -> str:
         draw(100 + i, OTHER_SIZE, OTHER_SIZE, 3).save(f"data/class {i % 2}/{i}.png")
     options = (
         "--epochs 1 --linear-probe=false --lr 0.01 --batch-size 4 --threads 1 --workers 1 "
-        "--shards 1 --http none --pictures=false --fail-after 120s"
+        "--shards 1 --http none --precision fp32 --pictures=false --fail-after 120s"
     )
     return mp("train", "data", "--model", "source", "--image-size", OTHER_SIZE, *options.split())[0]["directory"]
 
