@@ -150,3 +150,31 @@ func TestTablesBeyondLimitsAreReported(t *testing.T) {
 	}
 	wantInSummary(t, layouttest.OpenWithAnswers(t, dir), "patients.json is not checked for labels or splits")
 }
+
+func TestSplitAndGroupFieldsMayMarkMasksAndCopies(t *testing.T) {
+	const photos = "{class}/{split}_{i}.png\n"
+	for name, c := range map[string]struct {
+		layout  string
+		choices reading.Choices
+		filter  string
+	}{
+		"masks among splits": {photos + "{class}/mask_{split}_{i}.png=mask", reading.Choices{SplitColumn: "prefix"}, "prefix!=mask"},
+		"masks among groups": {"{class}/p{group}_{i}.png\n{class}/mask_p{group}_{i}.png=mask", reading.Choices{GroupColumn: "prefix"}, "prefix!=mask"},
+		"copies":             {photos + "{class}/thumb_{split}_{i}.png", reading.Choices{SplitColumn: "prefix"}, "prefix!=thumb"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := layouttest.WriteLayout(t, c.layout)
+			_, err := layout.Open(t.Context(), dir, reading.Options{Choices: c.choices})
+			datatest.WantError(t, err, c.filter)
+
+			if _, err := layout.Open(t.Context(), dir, reading.Options{Choices: c.choices, Mode: reading.Recorded}); err != nil {
+				t.Errorf("an earlier run fails: %v", err)
+			}
+			for _, answer := range []reading.Flag{{Name: "filter", Value: c.filter}, {Name: "ignore", Value: "prefix,keyword"}} {
+				if _, err := layout.Open(t.Context(), dir, reading.Options{Choices: c.choices.With(answer)}); err != nil {
+					t.Errorf("after %v: %v", answer, err)
+				}
+			}
+		})
+	}
+}

@@ -22,13 +22,31 @@ func (p *profile) mayHoldVersions() bool {
 	return (p.hasNoRole() || hasClassFolders) && reading.IsPathField(p.Name) && (p.Kind == inventory.FolderKind || !p.equalsLabel())
 }
 
+// listUnassignedValues returns the values of a path field that assigns the splits or groups, if that role does
+// not explain them: mask next to train and test leaves its images in the training split.
+func (c *checker) listUnassignedValues(p *profile) (values []string) {
+	dividesImages := p.Role == reading.SplitRole || p.Role == reading.GroupRole
+	if !dividesImages || !reading.IsPathField(p.Name) || c.IgnoresField(p.Field) || p.equalsLabel() {
+		return nil
+	}
+	return slices.DeleteFunc(p.names(), func(value string) bool {
+		_, isMapped := c.Description.Primary().SplitValues[value]
+		return p.Role == reading.SplitRole && (isMapped || naming.GuessSplit(value) != "")
+	})
+}
+
 // findMasks matches a folder level or a part of the names that sets masks apart from the images.
 func (c *checker) findMasks(p *profile) *dataset.Question {
-	if !p.mayHoldVersions() {
+	mayHoldVersions := p.mayHoldVersions()
+	unassigned := slices.DeleteFunc(c.listUnassignedValues(p), func(value string) bool { return !naming.IsNamedLikeMasks(value) })
+	if !mayHoldVersions && len(unassigned) == 0 {
 		return nil
 	}
 	var masks []string
 	for i, v := range p.values {
+		if !mayHoldVersions && !slices.Contains(unassigned, v.value) {
+			continue
+		}
 		// The word must not merely repeat a class, or be common to all images.
 		isNamed := naming.IsNamedLikeMasks(v.value) && (p.Kind == inventory.FolderKind || len(p.values) > 1)
 		isPart := p.Kind != inventory.FolderKind || len(p.values) > 1 || v.images < c.inTrain
@@ -70,11 +88,17 @@ func (c *checker) isStray(p *profile, v *valueStats) bool {
 // findCopies matches a folder level or a part of the names that distinguishes versions of the same
 // images, which could end up on both sides of the validation split.
 func (c *checker) findCopies(p *profile) *dataset.Question {
-	if !p.mayHoldVersions() {
+	mayHoldVersions := p.mayHoldVersions()
+	if !mayHoldVersions && p.Role != reading.SplitRole { // groups may have names such as old and small
 		return nil
 	}
+	unassigned := c.listUnassignedValues(p)
 	copies := map[string]bool{}
 	for _, v := range p.values[:min(len(p.values), dataset.MaxFewValues)] {
+		isUnassignedCopy := slices.Contains(unassigned, v.value) && naming.HasMatchingWord(v.value, naming.CopyWord)
+		if !mayHoldVersions && !isUnassignedCopy {
+			continue
+		}
 		twins, isClass := c.findTwins(p, v), c.classes[textfile.Fold(v.value)]
 		if twins == nil {
 			// Tools that rename their output leave no twins. It matters if it would be held out.
