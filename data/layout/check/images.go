@@ -126,9 +126,15 @@ func (c *checker) findCopies(p *profile) *dataset.Question {
 		return c.ask(p, finding, nil, reading.FilterRole, reading.LabelRole)
 	}
 	names := slices.Sorted(maps.Keys(copies))
-	alternatives := []reading.Alternative{c.ChooseFilter(reading.Clause{Field: p.Name, Values: names, Excludes: true}, "leave out "+plain.JoinTruncated(names, naming.MaxListedNames))}
-	for i := 0; i < len(names) && len(names) > 1; i++ { // some of them may be the originals
-		alternatives = append(alternatives, c.ChooseFilter(reading.Clause{Field: p.Name, Values: names[i : i+1], Excludes: true}, "leave out "+names[i]))
+	isOriginal := func(name string) bool {
+		return slices.ContainsFunc(names, func(other string) bool { return dataset.IsNamedAsCopy(other, name) })
+	}
+	likely := slices.DeleteFunc(slices.Clone(names), isOriginal)
+	alternatives := []reading.Alternative{c.ChooseFilter(reading.Clause{Field: p.Name, Values: likely, Excludes: true}, "leave out "+plain.JoinTruncated(likely, naming.MaxListedNames))}
+	for i, name := range names { // some of them may be the originals
+		if single := names[i : i+1]; !slices.Equal(single, likely) {
+			alternatives = append(alternatives, c.ChooseFilter(reading.Clause{Field: p.Name, Values: single, Excludes: true}, "leave out "+name))
+		}
 	}
 	if p.Kind == inventory.FolderKind && len(names) > 1 && p.images >= c.inTrain {
 		return c.ask(p, finding, alternatives, reading.FilterRole, reading.LabelRole)

@@ -42,7 +42,7 @@ func (r *Reader) FindSplitFolders(p filetree.Node) (splitDirs map[data.Split]fil
 		}
 		for _, split := range naming.SplitNames() {
 			candidates := found[split]
-			if len(candidates) == 2 && isNamedAsCopy(candidates[1].Name, candidates[0].Name) && r.AppliesRevisedRule() {
+			if len(candidates) == 2 && IsNamedAsCopy(candidates[1].Name, candidates[0].Name) && r.AppliesRevisedRule() {
 				candidates = candidates[:1]
 			}
 			switch {
@@ -62,8 +62,8 @@ func (r *Reader) FindSplitFolders(p filetree.Node) (splitDirs map[data.Split]fil
 	return splitDirs, others, nil
 }
 
-// isNamedAsCopy reports whether name is that of original with a word such as " - Copy".
-func isNamedAsCopy(name, original string) bool {
+// IsNamedAsCopy reports whether name is that of original with a word such as " - Copy".
+func IsNamedAsCopy(name, original string) bool {
 	rest, ok := strings.CutPrefix(name, original)
 	return ok && naming.HasMatchingWord(rest, naming.CopyWord)
 }

@@ -110,7 +110,8 @@ func (r *Reader) SuggestRedundantFolders(e *reading.AmbiguityError) {
 		twin := r.FindTwin(reading.FolderLevelName(f.Depth()), f.First, nil)
 		isNamed := naming.IsNamedLikeMasks(f.Name) || naming.HasMatchingWord(f.Name, naming.CopyWord)
 		isCopy := twin >= 0 && r.ShowSamePicture(f.First, twin) && naming.GuessSplit(f.DisplayName()) == ""
-		if isNamed || isCopy {
+		isOriginal := slices.ContainsFunc(folders, func(other filetree.Node) bool { return IsNamedAsCopy(other.DisplayName(), f.DisplayName()) })
+		if isNamed || isCopy && !isOriginal {
 			q.Offer(r.ChooseToLeaveOut(f))
 		}
 	}

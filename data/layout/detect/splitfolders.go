@@ -118,13 +118,19 @@ func (g *detector) treatSplitFoldersAsClasses() (bool, error) {
 // folders next to train, shares a class with train and so may contain validation images. Otherwise,
 // if train is the only split folder, it is removed from g.splitDirs and becomes a class.
 func (g *detector) checkValidationFolders(train filetree.Node, others []filetree.Node, always bool) error {
-	var options []reading.Alternative
+	var options, unlikely []reading.Alternative
 	for _, p := range others {
-		if g.folderSource(p, train).Labels == reading.ByFolders {
-			options = append(options, reading.Choose("val-data", p.RelPath, fmt.Sprintf("train on %s and validate on %s", train.RelPath, p.RelPath)))
+		if g.folderSource(p, train).Labels != reading.ByFolders {
+			continue
+		}
+		a := reading.Choose("val-data", p.RelPath, fmt.Sprintf("train on %s and validate on %s", train.RelPath, p.RelPath))
+		if dataset.IsNamedAsCopy(p.DisplayName(), train.DisplayName()) {
+			unlikely = append(unlikely, a)
+		} else {
+			options = append(options, a)
 		}
 	}
-	if options == nil && !always {
+	if options == nil && unlikely == nil && !always {
 		if len(g.splitDirs) == 1 {
 			delete(g.splitDirs, data.Train)
 		}
@@ -137,5 +143,5 @@ func (g *detector) checkValidationFolders(train filetree.Node, others []filetree
 		names := dataset.ClassNames(dataset.ClassesIn(g.root))
 		options = append(options, reading.Choose("labels", reading.ByFolders, "the classes are "+plain.JoinTruncated(names, naming.MaxListedNames)))
 	}
-	return g.AmbiguityError(fmt.Sprintf("the purpose of %s next to %s is unclear", others[0].RelPath, train.RelPath), options)
+	return g.AmbiguityError(fmt.Sprintf("the purpose of %s next to %s is unclear", others[0].RelPath, train.RelPath), append(options, unlikely...))
 }
