@@ -60,7 +60,7 @@ func openFolder(ctx context.Context, dir string, o reading.Options) (*Root, erro
 		root, err = r.read(ctx, d)
 	}
 	if question, ok := errors.AsType[*reading.AmbiguityError](err); ok && !o.IsTrial {
-		suggestFalseClasses(ctx, question, o)
+		r.suggestFalseClasses(ctx, question)
 	}
 	if _, unlabeled := errors.AsType[detect.UnlabeledError](err); err != nil && !unlabeled && r.Tree.Top.Total+len(r.FilteredOut.Images) > 0 {
 		return nil, reading.LabelsError{Err: err}
@@ -352,26 +352,52 @@ func (r *opener) readDataset(ctx context.Context, d reading.Description) (*Root,
 	return buildRoot(m, r.validation)
 }
 
+// maxLeftOutSteps bounds the filters that suggestFalseClasses combines. Each opens the dataset again.
+const maxLeftOutSteps = 4
+
 // suggestFalseClasses adds to a question that offers class folders the filters for those that seem to
-// be no class, because the check does not ask about them once they are chosen. o has caused e.
-func suggestFalseClasses(ctx context.Context, e *reading.AmbiguityError, o reading.Options) {
+// be no class, because the check does not ask about them once they are chosen.
+func (r *opener) suggestFalseClasses(ctx context.Context, e *reading.AmbiguityError) {
 	q := dataset.Question{Alternatives: e.Alternatives}
-	for _, labels := range []string{reading.ByFolders, reading.ByParent} {
-		selects := func(a reading.Alternative) bool {
-			return slices.Contains(a.Flags, reading.Flag{Name: "labels", Value: labels})
-		}
-		if !slices.ContainsFunc(e.Alternatives, selects) {
+	chain := r.EnclosingFolders()
+	outerLevel := reading.FolderLevelName(chain[len(chain)-1].Depth() + 1) // means folders if train is one of them
+	for _, labels := range []string{reading.ByFolders, reading.ByParent, outerLevel} {
+		flag := reading.Flag{Name: "labels", Value: labels}
+		if !slices.ContainsFunc(e.Alternatives, func(a reading.Alternative) bool { return slices.Contains(a.Flags, flag) }) {
 			continue
 		}
-		o.Labels, o.IsTrial = labels, true
-		_, err := openFolder(ctx, e.Dir, o)
-		if next, ok := errors.AsType[*reading.AmbiguityError](err); ok && next.DoubtsClass {
-			for _, a := range next.Alternatives {
-				if a.Flags[0].Name == "filter" {
-					q.Offer(a)
-				}
-			}
+		for _, a := range r.listClassFilters(ctx, labels) {
+			q.Offer(a)
 		}
 	}
 	e.Alternatives = q.Alternatives
+}
+
+// listClassFilters returns the filters that answer the first doubt about the class folders that labels
+// selects, and an alternative that selects the labels and settles all such doubts.
+func (r *opener) listClassFilters(ctx context.Context, labels string) (alternatives []reading.Alternative) {
+	o := r.Options
+	o.Labels = labels
+	o.IsTrial = true
+	isOther := func(a reading.Alternative) bool { return len(a.Flags) == 0 || a.Flags[0].Name != "filter" }
+	combined := answer{Alternative: reading.Choose("labels", labels, "")}
+	var settled []reading.Alternative
+	for step := range maxLeftOutSteps {
+		_, err := openFolder(ctx, r.Dir, o)
+		next, ok := errors.AsType[*reading.AmbiguityError](err)
+		if !ok || len(next.Alternatives) == 0 || isOther(next.Alternatives[0]) {
+			break
+		}
+
+		combined = combined.extend(next.Alternatives[0])
+		o.Choices = o.With(combined.Flags...)
+		if !next.DoubtsClass {
+			continue
+		}
+		if step == 0 {
+			alternatives = slices.DeleteFunc(next.Alternatives, isOther)
+		}
+		settled = []reading.Alternative{combined.Alternative}
+	}
+	return append(alternatives, settled...)
 }
