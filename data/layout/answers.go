@@ -107,7 +107,7 @@ func (s *answerSearch) tryAll(ctx context.Context, question *reading.AmbiguityEr
 func (s *answerSearch) try(ctx context.Context, a answer) []answer {
 	t, isTried := s.open(ctx, a)
 	switch {
-	case !isTried:
+	case !isTried, t.question != nil && len(a.followUps) > maxFollowUps:
 		return []answer{a}
 	case t.question != nil && !slices.Contains(a.followUps, t.question.Reason):
 		a.followUps = append(slices.Clip(a.followUps), t.question.Reason)
@@ -123,7 +123,7 @@ func (s *answerSearch) try(ctx context.Context, a answer) []answer {
 // open returns the trial of a, unless the limits are reached.
 func (s *answerSearch) open(ctx context.Context, a answer) (t trial, isTried bool) {
 	t, isTried = s.trials[a.String()]
-	if isTried || len(s.trials) >= maxTrials || len(a.followUps) > maxFollowUps || ctx.Err() != nil {
+	if isTried || len(s.trials) >= maxTrials || ctx.Err() != nil {
 		return t, isTried
 	}
 	o := s.options
