@@ -69,8 +69,14 @@ func TestGeneratedLayoutsAreRecoveredOrAskedAbout(t *testing.T) {
 // These seeds found faults that are too rare for the default number of layouts.
 func TestRareLayouts(t *testing.T) {
 	scratch := scratchDir(t)
-	for _, seed := range []uint64{2026123002771, 2026123017179} {
-		if result, explanation := run(t, generate(seed, nil), scratch); result.isFailure() {
+	for _, seed := range []uint64{
+		2026123002771, 2026123017179,
+		2027010302246, 2027010307877, 2027010308703, 2027010309262, 2027010313852, 2027010317725,
+		20191, 65857, 314454, 346978,
+	} {
+		d := generate(seed, nil)
+		d.isRare = true
+		if result, explanation := run(t, d, scratch); result.isFailure() {
 			t.Errorf("seed %d: %s\n%s", seed, result, explanation)
 		}
 	}

@@ -68,7 +68,7 @@ func (d *dataset) check(ctx context.Context, dir string) (outcome, string) {
 	if result == asked && !d.mayAsk {
 		result = needless
 	}
-	isSampled := len(d.samples)%4 == 0 || *numLayouts != defaultLayouts // each answer opens the dataset again
+	isSampled := d.isRare || len(d.samples)%4 == 0 || *numLayouts != defaultLayouts // each answer opens the dataset again
 	if result.isFailure() || result == asked && !isSampled {
 		return result, err.Error()
 	}

@@ -43,6 +43,7 @@ type dataset struct {
 	keepsGroups  bool             // flags has a group column
 	mustMention  []string         // words that the summary must contain, such as unused fields
 	numericLabel bool             // the class names are not stored
+	isRare       bool             // a regression case, whose completed question is always checked
 }
 
 // generate returns the dataset of a seed.
