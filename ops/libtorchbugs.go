@@ -112,9 +112,20 @@ var libtorchBugs = []libtorchBug{
 		guard:      (*Scope).guardLayerNormSums,
 	},
 	{
-		fault:      "CPU: oneDNN reads uninitialized memory in the bfloat16 weight gradient of a strided, padded convolution of width 1",
+		fault:      "CPU: oneDNN reads uninitialized memory in the bfloat16 weight gradient of a padded convolution that is narrower than its stride",
 		operations: []string{"conv1d", "conv2d", "conv_transpose2d.input"},
 		guard:      (*Scope).guardNarrowConv,
+	},
+	{
+		reports:    "169688",
+		fault:      "CPU: a strided bfloat16 convolution is wrong if its output is one column",
+		operations: []string{"conv2d", "conv2d.padding", "conv_transpose2d.input"},
+		guard:      (*Scope).guardColumnConv,
+	},
+	{
+		fault:      "CPU: some bfloat16 convolutions with wide kernels are wrong, corrupt the heap or never return",
+		operations: []string{"conv1d", "conv2d", "conv2d.padding", "conv_transpose2d.input"},
+		guard:      (*Scope).guardWideKernel,
 	},
 	{
 		fault:      "CPU: oneDNN overflows a buffer in the gradient of a strided 1 x 1 convolution",
@@ -139,11 +150,6 @@ func (s *Scope) tryGuards(name string, args ...any) (y torch.Tensor, ok bool) {
 	y = s.Run(replace)
 	s.device.recorder = recorder
 	return s.record(y, name, args...), true
-}
-
-// hasGuard reports whether tryGuards would replace a call.
-func (s *Scope) hasGuard(name string, args ...any) bool {
-	return s.findReplacement(operationCall{name: name, args: args, bugs: libtorchBugs}) != nil
 }
 
 // findReplacement returns the replacement of the first guard that objects to a call, or nil.
@@ -197,6 +203,15 @@ func argumentOf[T any](call operationCall, i int) (arg T) {
 func (call operationCall) tensor(i int) torch.Tensor { return argumentOf[torch.Tensor](call, i) }
 
 func (call operationCall) ints(i int) []int64 { return argumentOf[[]int64](call, i) }
+
+// lastInt returns the last of the integers of argument i, which belongs to the width, or a default.
+func (call operationCall) lastInt(i int, otherwise int64) int64 {
+	values := call.ints(i)
+	if len(values) == 0 {
+		return otherwise
+	}
+	return values[len(values)-1]
+}
 
 func (call operationCall) hasPadding(i int) bool {
 	return slices.ContainsFunc(call.ints(i), func(width int64) bool { return width != 0 })

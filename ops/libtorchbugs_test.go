@@ -54,6 +54,11 @@ func TestWeightGradientsOfGuardedConvolutions(t *testing.T) {
 		{"grouped, of one reshaped image", []int64{1, 6, 6, 9}, []int64{8, 3, 1, 1}, ConvGeometry{Groups: 2}, Float32, reshaped, channelsLast},
 		{"one reshaped filter", []int64{1, 6, 6, 9}, []int64{1, 6, 3, 3}, ConvGeometry{Padding: 1}, Float64, channelsLast, reshaped},
 		{"narrow, with the gradient of images", []int64{2, 3, 6, 1}, []int64{16, 3, 7, 7}, ConvGeometry{Stride: 2, Padding: 3}, BFloat16, imageLeaf, imageLeaf},
+		{"narrower than the stride", []int64{2, 28, 2, 2}, []int64{24, 28, 3, 3}, ConvGeometry{Stride: 3, Padding: 1}, BFloat16, channelsLast, channelsLast},
+		{"one column", []int64{2, 28, 17, 2}, []int64{64, 28, 3, 3}, ConvGeometry{Stride: 2, Padding: 1}, BFloat16, channelsLast, channelsLast},
+		{"patches of 16 channels", []int64{2, 16, 32, 32}, []int64{96, 16, 4, 4}, ConvGeometry{Stride: 4}, BFloat16, channelsLast, channelsLast},
+		{"wide, with the gradient of images", []int64{1, 4, 17, 17}, []int64{96, 4, 16, 16}, ConvGeometry{Stride: 4, Padding: 8}, BFloat16, imageLeaf, imageLeaf},
+		{"unpadded depthwise", []int64{1, 16, 64, 64}, []int64{16, 1, 15, 15}, ConvGeometry{Groups: 16}, BFloat16, channelsLast, channelsLast},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			withCPUScope(t, func(s *Scope) error {
@@ -76,6 +81,39 @@ func TestWeightGradientsOfGuardedConvolutions(t *testing.T) {
 					}
 				}
 				return nil
+			})
+		})
+	}
+}
+
+// Released runs of these layers must keep their bits, and the others need the guards on processors that a test may lack.
+func TestOnlyUnusualConvolutionsAreGuarded(t *testing.T) {
+	for _, c := range []struct {
+		name            string
+		x, w            []int64
+		stride, padding int64
+		isGuarded       bool
+	}{
+		{"ViT-B/16", []int64{1, 3, 64, 64}, []int64{8, 3, 16, 16}, 16, 0, false},
+		{"ViT-B/32", []int64{1, 3, 64, 64}, []int64{8, 3, 32, 32}, 32, 0, false},
+		{"grey patches", []int64{1, 1, 64, 64}, []int64{8, 1, 16, 16}, 16, 0, false},
+		{"AlexNet", []int64{1, 3, 64, 64}, []int64{8, 3, 11, 11}, 4, 2, false},
+		{"MNIST network", []int64{1, 16, 14, 14}, []int64{32, 16, 4, 4}, 2, 1, false},
+		{"ResNet down to one pixel", []int64{1, 32, 2, 2}, []int64{8, 32, 3, 3}, 2, 1, false},
+		{"RepLKNet", []int64{1, 8, 14, 14}, []int64{8, 1, 31, 31}, 1, 15, false},
+		{"PVT's reduction", []int64{1, 32, 56, 56}, []int64{32, 32, 8, 8}, 8, 0, false},
+		{"Visformer", []int64{1, 16, 32, 32}, []int64{8, 16, 4, 4}, 4, 0, true},
+		{"one column", []int64{1, 32, 17, 2}, []int64{8, 32, 3, 3}, 2, 1, true},
+		{"padded patches", []int64{1, 96, 28, 28}, []int64{8, 96, 14, 14}, 14, 6, true},
+		{"unpadded depthwise", []int64{1, 8, 16, 16}, []int64{8, 1, 15, 15}, 1, 0, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			withCPUScope(t, func(s *Scope) error {
+				x, w := s.Zeros(BFloat16, c.x...), s.Leaf(s.Zeros(BFloat16, c.w...))
+				if got := s.needsConvGuard(x, w, ConvGeometry{Stride: c.stride, Padding: c.padding}); got != c.isGuarded {
+					t.Errorf("guarded: got %t, want %t", got, c.isGuarded)
+				}
+				return s.Err()
 			})
 		})
 	}

@@ -85,16 +85,73 @@ func (s *Scope) guardLayerNormSums(call operationCall) replacement {
 	return call.runInFloat32
 }
 
+// isHostBF16Conv reports whether a convolution has a bfloat16 input on a CPU, and a weight of the same rank.
+func (s *Scope) isHostBF16Conv(call operationCall) bool {
+	x, w := call.tensor(0), call.tensor(1)
+	if !s.device.IsCPU() || !s.hasDType(x, BFloat16) || !Defined(w) {
+		return false
+	}
+	return len(x.Shape()) >= 3 && len(x.Shape()) == len(w.Shape())
+}
+
 // guardNarrowConv computes in float32.
 func (s *Scope) guardNarrowConv(call operationCall) replacement {
-	x, stride := call.tensor(0), call.ints(3)
-	if !s.device.IsCPU() || !s.hasDType(x, BFloat16) || !call.hasPadding(4) || !needsGradient(call.tensor(1)) {
+	if !s.isHostBF16Conv(call) || !call.hasPadding(4) || !needsGradient(call.tensor(1)) {
 		return nil
 	}
-	shape := x.Shape()
-	isNarrow := len(shape) > 0 && shape[len(shape)-1] == 1
-	isStrided := len(stride) > 0 && stride[len(stride)-1] > 1
-	if !isNarrow || !isStrided {
+	shape := call.tensor(0).Shape()
+	if shape[len(shape)-1] >= call.lastInt(3, 1) {
+		return nil
+	}
+	return call.runInFloat32
+}
+
+// guardColumnConv computes in float32. In a transposed convolution, the fault is in the gradient of a column.
+func (s *Scope) guardColumnConv(call operationCall) replacement {
+	stride := call.ints(3)
+	if !s.isHostBF16Conv(call) || call.lastInt(3, 1) < 2 || len(call.tensor(0).Shape()) != 4 {
+		return nil
+	}
+	x, w := call.tensor(0).Shape(), call.tensor(1).Shape()
+	hasOneWindow := func(dim int) bool {
+		if call.name == "conv_transpose2d.input" {
+			return x[2+dim] == 1
+		}
+		along := func(values []int64, otherwise int64) int64 {
+			if len(values) == 0 {
+				return otherwise
+			}
+			return values[min(dim, len(values)-1)]
+		}
+		window := along(call.ints(5), 1)*(w[2+dim]-1) + 1
+		return x[2+dim]+2*along(call.ints(4), 0) < window+along(stride, 1)
+	}
+	if hasOneWindow(0) || !hasOneWindow(1) {
+		return nil
+	}
+	return call.runInFloat32
+}
+
+// guardWideKernel computes in float32. Its conditions enclose the failures of random convolutions with oneDNN 3.10, with and
+// without AMX. They spare the usual patch embeddings of 1 or 3 channels, and depthwise kernels with the usual padding.
+func (s *Scope) guardWideKernel(call operationCall) replacement {
+	const vector, wide, hanging = 32, 8, 15 // values in a vector, and widths of kernels
+	if !s.isHostBF16Conv(call) {
+		return nil
+	}
+	shape := call.tensor(1).Shape()
+	channels, width := shape[1], shape[len(shape)-1]
+	stride, padding := call.lastInt(3, 1), call.lastInt(4, 0)
+
+	// oneDNN merges a row of the kernel with the channels.
+	row := channels * width
+	fillsVectors := channels%2 == 0 && channels < vector && row > vector && row%vector == 0
+	isMerged := fillsVectors && (width >= wide || stride > 2)
+	isPaddedPatch := channels > 4 && min(width, stride) >= wide && padding > 0
+	isDepthwise := channels == 1 && call.tensor(0).Shape()[1] > 1
+	hasSamePadding := argumentOf[Text](call, 4) == "same" || padding >= (width-1)/2
+	hangs := isDepthwise && width >= hanging && !hasSamePadding
+	if !isMerged && !isPaddedPatch && !hangs {
 		return nil
 	}
 	return call.runInFloat32

@@ -48,7 +48,7 @@ func (s *Scope) Conv2d(x, w, b torch.Tensor, g ConvGeometry) torch.Tensor {
 	}
 	if g.Groups <= 1 && s.needsImageGradient(x) {
 		return s.withEmulatedPrecision(x, func(s *Scope, x torch.Tensor) torch.Tensor {
-			if s.hasGuardedWeightGradient(x, w, g) {
+			if s.needsConvGuard(x, w, g) {
 				return s.LibtorchConv2d(x, w, b, g)
 			}
 			return s.ownConv2d(x, w, b, g, ownConvImages)
@@ -95,11 +95,15 @@ func (s *Scope) needsImageGradient(x torch.Tensor) bool {
 	return err == nil && info.RequiresGrad && info.GPU == CPU
 }
 
-// hasGuardedWeightGradient reports whether the weight gradient of an ungrouped convolution would meet a bug of libtorch.
-// The convolution of images takes that gradient from libtorch without applying the guards.
-func (s *Scope) hasGuardedWeightGradient(x, w torch.Tensor, g ConvGeometry) bool {
+// needsConvGuard reports whether the convolution of images would meet one of libtorchBugs. It takes its output and its
+// weight gradient from libtorch without applying the guards.
+func (s *Scope) needsConvGuard(x, w torch.Tensor, g ConvGeometry) bool {
 	stride := max(g.Stride, 1)
-	return needsGradient(w) && s.hasGuard("conv2d", x, w, nil, []int64{stride, stride}, []int64{g.Padding, g.Padding})
+	call := operationCall{name: "conv2d", args: []any{x, w, nil, []int64{stride, stride}, []int64{g.Padding, g.Padding}}, bugs: libtorchBugs}
+	if needsGradient(w) {
+		return s.findReplacement(call) != nil
+	}
+	return s.guardColumnConv(call) != nil || s.guardWideKernel(call) != nil
 }
 
 // Linear returns x times the transpose of w, plus b, for x [... D], w [Dout D], b [Dout] (or
