@@ -75,6 +75,7 @@ func shortRecipeArgs(t *testing.T, r job.RecipeInfo) []string {
 // Two workers train, and one replays the entire run bit for bit.
 func TestEveryPublishedRecipeRunsAndVerifies(t *testing.T) {
 	testenv.Long(t)
+	const minUpdates = 4 // of a recipe that drops the last batch
 	for _, name := range job.RecipeNames() {
 		r := job.FindRecipe(name)
 		if r.Source == "" {
@@ -104,7 +105,7 @@ func TestEveryPublishedRecipeRunsAndVerifies(t *testing.T) {
 				verify := append([]string{"verify", trained.Directory, "--all", "--json"}, on.verify...)
 				code, stdout, stderr = runChild(t, "mp", []string{on.setting}, verify...)
 				err := json.Unmarshal([]byte(stdout), &v)
-				verifiedAll := v.Passed && v.Updates >= 6 && v.Updates == v.Recorded
+				verifiedAll := v.Passed && v.Updates >= minUpdates && v.Updates == v.Recorded
 				if code != exitcode.Done || err != nil || !verifiedAll {
 					t.Errorf("mp verify exited with %d and %s:\n%s", code, stdout, stderr)
 				}
