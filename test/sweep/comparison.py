@@ -35,7 +35,7 @@ _ONE_STEP = f"""
     --recipe best --epochs 1 --batch-size {CLASSES} --optimizer sgd --lr {_LR} --schedule constant --warmup 0
     --momentum 0 --nesterov=false --weight-decay 0 --clip-grad 0 --ema 0 --head-lr-factor 1 --augment none
     --label-smoothing 0 --mixup 0 --cutmix 0
-    --store raw --workers 1 --shards 1 --http none --fail-after 120s --pictures=false
+    --precision fp32 --store raw --workers 1 --shards 1 --http none --fail-after 120s --pictures=false
 """
 
 State = dict[str, Tensor]
