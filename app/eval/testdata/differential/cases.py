@@ -103,7 +103,9 @@ def write_images(case, root: Path):
         for i in range(count):
             label = i % case.classes
             folder = {"folders": f"{split}/class{label}", "lists": "images", "unsplit": f"class{label}"}[case.layout]
-            path = root / folder / f"{split}{i:02}{case.suffix}"
+            # With equal numbers, two similar patterns could rightly be taken for copies of one image.
+            number = i + (50 if split == "val" else 0)
+            path = root / folder / f"{split}{number:02}{case.suffix}"
             path.parent.mkdir(parents=True, exist_ok=True)
             picture(case, label, rng).save(path)
             lines.append(f"{folder}/{path.name},class{label}")
