@@ -37,6 +37,8 @@ type ncclGroup struct {
 	stop   context.CancelFunc // makes run abort the communicator
 	closed chan struct{}      // closed once run has returned
 
+	hasStarted bool // the communicators of all members were ready, not just this one
+
 	ranks     []int                // the members in this worker's communicator
 	hierarchy *allreduce.Hierarchy // nil if those are all members
 	advanced  atomic.Bool          // a ring between machines has finished a bucket since the last vote
@@ -200,6 +202,7 @@ func (n *ncclGroup) pollStartup(ctx context.Context) error {
 	}
 	if !slices.ContainsFunc(all, func(s ncclStatus) bool { return !s.Ready }) {
 		n.phase = ncclUnchecked
+		n.hasStarted = true
 	}
 	return nil
 }

@@ -174,12 +174,7 @@ func (n *ncclGroup) describeState() string {
 	if n.isActive() {
 		return metrics.NCCLActive
 	}
-	if n == nil || n.phase != ncclClosed {
-		return ""
-	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.status.Ready {
+	if n != nil && n.phase == ncclClosed && n.hasStarted {
 		return metrics.NCCLFailed
 	}
 	return ""

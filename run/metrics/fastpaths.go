@@ -11,5 +11,5 @@ const (
 // Values of Message.NCCL.
 const (
 	NCCLActive = "active"
-	NCCLFailed = "failed" // after its communicator had started
+	NCCLFailed = "failed" // after the communicators of all workers had started
 )
