@@ -25,8 +25,8 @@ inline void run_cpu_kernel(const c10::OperatorHandle &operation, std::vector<c10
     const bool mixes_layouts = x.dim() == 4 && dy.suggest_memory_format() == x.suggest_memory_format() && dy.is_contiguous() != x.is_contiguous();
     if (mixes_layouts) arguments[0] = dy.clone(at::MemoryFormat::ChannelsLast);
   }
-  const bool is_narrow_convolution = schema.name() == "aten::convolution_backward" && arguments[1].toTensor().size(-1) == 1;
-  const bool widens = is_narrow_convolution && arguments[1].toTensor().scalar_type() == at::kBFloat16;
+  const bool is_convolution = schema.name() == "aten::convolution" || schema.name() == "aten::convolution_backward";
+  const bool widens = is_convolution && arguments[1].toTensor().scalar_type() == at::kBFloat16;
   if (widens) convert_tensors(arguments, at::kFloat);
 
   operation.redispatchBoxed(c10::DispatchKeySet(c10::DispatchKey::CPU), stack);
