@@ -60,7 +60,7 @@ func openFolder(ctx context.Context, dir string, o reading.Options) (*Root, erro
 		root, err = r.read(ctx, d)
 	}
 	if question, ok := errors.AsType[*reading.AmbiguityError](err); ok && !o.IsTrial {
-		r.suggestFalseClasses(ctx, question)
+		r.suggestFilters(ctx, question)
 	}
 	if _, unlabeled := errors.AsType[detect.UnlabeledError](err); err != nil && !unlabeled && r.Tree.Top.Total+len(r.FilteredOut.Images) > 0 {
 		return nil, reading.LabelsError{Err: err}
@@ -352,12 +352,12 @@ func (r *opener) readDataset(ctx context.Context, d reading.Description) (*Root,
 	return buildRoot(m, r.validation)
 }
 
-// maxLeftOutSteps bounds the filters that suggestFalseClasses combines. Each opens the dataset again.
+// maxLeftOutSteps bounds the filters that suggestFilters combines. Each opens the dataset again.
 const maxLeftOutSteps = 4
 
-// suggestFalseClasses adds to a question that offers class folders the filters for those that seem to
-// be no class, because the check does not ask about them once they are chosen.
-func (r *opener) suggestFalseClasses(ctx context.Context, e *reading.AmbiguityError) {
+// suggestFilters adds filters to a question that offers class folders, splits or groups. They leave out
+// false classes, masks and copies, which the check does not ask about once that choice is made.
+func (r *opener) suggestFilters(ctx context.Context, e *reading.AmbiguityError) {
 	q := dataset.Question{Alternatives: e.Alternatives}
 	chain := r.EnclosingFolders()
 	outerLevel := reading.FolderLevelName(chain[len(chain)-1].Depth() + 1) // means folders if train is one of them
@@ -366,21 +366,31 @@ func (r *opener) suggestFalseClasses(ctx context.Context, e *reading.AmbiguityEr
 		if !slices.ContainsFunc(e.Alternatives, func(a reading.Alternative) bool { return slices.Contains(a.Flags, flag) }) {
 			continue
 		}
-		for _, a := range r.listClassFilters(ctx, labels) {
+		for _, a := range r.listFilters(ctx, reading.Choose("labels", labels, "")) {
 			q.Offer(a)
+		}
+	}
+	for _, choice := range slices.Clone(e.Alternatives) {
+		if !slices.ContainsFunc(choice.Flags, isDivisionFlag) {
+			continue
+		}
+		if filters := r.listFilters(ctx, choice); len(filters) > 0 {
+			q.Offer(filters[len(filters)-1])
 		}
 	}
 	e.Alternatives = q.Alternatives
 }
 
-// listClassFilters returns the filters that answer the first doubt about the class folders that labels
-// selects, and an alternative that selects the labels and settles all such doubts.
-func (r *opener) listClassFilters(ctx context.Context, labels string) (alternatives []reading.Alternative) {
+func isDivisionFlag(f reading.Flag) bool { return f.Name == "split-column" || f.Name == "group-column" }
+
+// listFilters returns the filters that answer the first doubt about a choice, and lastly an alternative that
+// makes the choice and settles all such doubts.
+func (r *opener) listFilters(ctx context.Context, choice reading.Alternative) (alternatives []reading.Alternative) {
 	o := r.Options
-	o.Labels = labels
+	o.Choices = o.With(choice.Flags...)
 	o.IsTrial = true
 	isOther := func(a reading.Alternative) bool { return len(a.Flags) == 0 || a.Flags[0].Name != "filter" }
-	combined := answer{Alternative: reading.Choose("labels", labels, "")}
+	combined := answer{Alternative: choice}
 	var settled []reading.Alternative
 	for step := range maxLeftOutSteps {
 		_, err := openFolder(ctx, r.Dir, o)
@@ -391,7 +401,7 @@ func (r *opener) listClassFilters(ctx context.Context, labels string) (alternati
 
 		combined = combined.extend(next.Alternatives[0])
 		o.Choices = o.With(combined.Flags...)
-		if !next.DoubtsClass {
+		if !next.DoubtsChoice {
 			continue
 		}
 		if step == 0 {

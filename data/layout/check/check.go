@@ -83,7 +83,8 @@ type checker struct {
 // Run returns an AmbiguityError for the first field that the description leaves unexplained. If
 // the description is from dataset.yaml or from a run, it stands, and each finding is a note. So is a
 // doubt about class folders that --labels selects or --ignore confirms, since that answer may have been
-// given about another folder. check also writes the report of the fields.
+// given about another folder, and one about masks or copies in a field that divides the images, since
+// released command lines must keep working. check also writes the report of the fields.
 func Run(m *inventory.Labeler) error {
 	m.RecordRoles()
 	c := &checker{Labeler: m, classes: map[string]bool{}}
@@ -123,8 +124,13 @@ func Run(m *inventory.Labeler) error {
 			}
 			m.Summary.Rules = append(m.Summary.Rules, s.name)
 			doubtsClass := s.name == reading.NestedDatasetRule || s.name == reading.FalseClassRule
-			if m.AsksQuestions() && !areConfirmedClasses && !(doubtsClass && hasExplicitClassFolders(m.Reader)) {
-				return &reading.AmbiguityError{Dir: m.Dir, Reason: doubts[0].Reason, Alternatives: doubts[0].Alternatives, DoubtsClass: doubtsClass}
+			doubtsDivision := (s.name == "masks" || s.name == "copies") && p.dividesImages()
+			areChosenClasses := doubtsClass && hasExplicitClassFolders(m.Reader)
+			isChosenDivision := doubtsDivision && !m.Options.IsTrial
+			if m.AsksQuestions() && !areConfirmedClasses && !areChosenClasses && !isChosenDivision {
+				return &reading.AmbiguityError{
+					Dir: m.Dir, Reason: doubts[0].Reason, Alternatives: doubts[0].Alternatives, DoubtsChoice: doubtsClass || doubtsDivision,
+				}
 			}
 			c.addQuestionsAsNotes(p, doubts)
 			if p.Role == "" && p.ClassFolders == nil {

@@ -164,8 +164,11 @@ func TestSplitAndGroupFieldsMayMarkMasksAndCopies(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := layouttest.WriteLayout(t, c.layout)
-			_, err := layout.Open(t.Context(), dir, reading.Options{Choices: c.choices})
-			datatest.WantError(t, err, c.filter)
+			root, err := layout.Open(t.Context(), dir, reading.Options{Choices: c.choices})
+			if err != nil {
+				t.Fatalf("a command line that worked fails: %v", err)
+			}
+			wantInSummary(t, root, c.filter)
 
 			if _, err := layout.Open(t.Context(), dir, reading.Options{Choices: c.choices, Mode: reading.Recorded}); err != nil {
 				t.Errorf("an earlier run fails: %v", err)

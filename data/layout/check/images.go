@@ -22,11 +22,15 @@ func (p *profile) mayHoldVersions() bool {
 	return (p.hasNoRole() || hasClassFolders) && reading.IsPathField(p.Name) && (p.Kind == inventory.FolderKind || !p.equalsLabel())
 }
 
+// dividesImages reports whether p assigns the splits or the groups.
+func (p *profile) dividesImages() bool {
+	return p.Role == reading.SplitRole || p.Role == reading.GroupRole
+}
+
 // listUnassignedValues returns the values of a path field that assigns the splits or groups, if that role does
 // not explain them: mask next to train and test leaves its images in the training split.
 func (c *checker) listUnassignedValues(p *profile) (values []string) {
-	dividesImages := p.Role == reading.SplitRole || p.Role == reading.GroupRole
-	if !dividesImages || !reading.IsPathField(p.Name) || c.IgnoresField(p.Field) || p.equalsLabel() {
+	if !p.dividesImages() || !reading.IsPathField(p.Name) || c.IgnoresField(p.Field) || p.equalsLabel() {
 		return nil
 	}
 	return slices.DeleteFunc(p.names(), func(value string) bool {

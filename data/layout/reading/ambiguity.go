@@ -21,7 +21,7 @@ type AmbiguityError struct {
 	Reason       string
 	Alternatives []Alternative // the most likely first
 
-	DoubtsClass bool // the question is whether a folder is a class
+	DoubtsChoice bool // the question becomes a note once the user has chosen the classes, splits or groups that it doubts
 
 	FollowUps []string // the reasons of further questions, which the alternatives answer too
 	Failure   error    // of the first alternative that was removed because it fails; may be nil

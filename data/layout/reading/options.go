@@ -53,7 +53,7 @@ type Options struct {
 	SpoolBytes int64 // see container.Options
 
 	Unpacked bool // the folder's content comes from archives
-	IsTrial  bool // Labels is a suggestion that the user has not chosen yet
+	IsTrial  bool // the choices include a suggestion that the user has not chosen yet
 }
 
 // IsForEvaluation reports whether the requirements of training are waived.
