@@ -21,6 +21,11 @@ import (
 // question, because training on the wrong reading would look like a success. Any other field
 // without a role gets a note.
 
+const (
+	masksRule  = "masks"
+	copiesRule = "copies"
+)
+
 // suspicion is a named rule of the check. It returns its doubts about a field.
 type suspicion struct {
 	name  string
@@ -45,8 +50,8 @@ func suspicions() []suspicion {
 	return []suspicion{
 		{reading.NestedDatasetRule, (*checker).findNestedDatasets},
 		{reading.FalseClassRule, (*checker).findFalseClasses},
-		{"masks", collectQuestions((*checker).findMasks)},
-		{"copies", collectQuestions((*checker).findCopies)},
+		{masksRule, collectQuestions((*checker).findMasks)},
+		{copiesRule, collectQuestions((*checker).findCopies)},
 		{"marked-rows", collectQuestions((*checker).findMarkedRows)},
 		{"exclusion-list", collectQuestions((*checker).findExclusionList, (*checker).findDiscardedImages)},
 		{"split-names", collectQuestions((*checker).findSplitNames, (*checker).findUnusedValidation)},
@@ -80,11 +85,13 @@ type checker struct {
 	profiles    []*profile
 }
 
-// Run returns an AmbiguityError for the first field that the description leaves unexplained. If
-// the description is from dataset.yaml or from a run, it stands, and each finding is a note. So is a
-// doubt about class folders that --labels selects or --ignore confirms, since that answer may have been
-// given about another folder, and one about masks or copies in a field that divides the images, since
-// released command lines must keep working. check also writes the report of the fields.
+// Run returns an AmbiguityError for the first field that the description leaves unexplained, and
+// writes the report of the fields. A doubt is only a note if:
+//   - the description is from dataset.yaml or from a run;
+//   - it concerns class folders that --labels selects or --ignore confirms, since that answer may
+//     have been given about another folder;
+//   - it concerns masks or copies in a field that divides the images, since released command lines
+//     must keep working.
 func Run(m *inventory.Labeler) error {
 	m.RecordRoles()
 	c := &checker{Labeler: m, classes: map[string]bool{}}
@@ -124,7 +131,7 @@ func Run(m *inventory.Labeler) error {
 			}
 			m.Summary.Rules = append(m.Summary.Rules, s.name)
 			doubtsClass := s.name == reading.NestedDatasetRule || s.name == reading.FalseClassRule
-			doubtsDivision := (s.name == "masks" || s.name == "copies") && p.dividesImages()
+			doubtsDivision := (s.name == masksRule || s.name == copiesRule) && p.dividesImages()
 			areChosenClasses := doubtsClass && hasExplicitClassFolders(m.Reader)
 			isChosenDivision := doubtsDivision && !m.Options.IsTrial
 			if m.AsksQuestions() && !areConfirmedClasses && !areChosenClasses && !isChosenDivision {
