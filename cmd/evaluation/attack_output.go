@@ -69,26 +69,38 @@ func printAttack(e *cli.Env, result *adversarial.Result, o adversarial.Config) e
 
 // formatHeadline summarizes the rows of one model.
 func formatHeadline(rows []adversarial.Row, all *adversarial.Result, o adversarial.Config) string {
+	conditions := formatTargetAndSurrogate(rows[0], o)
 	if !o.HasSeveralNorms() {
-		return formatRobustAccuracy(findStrongest(rows), all.WorstCases)
+		return formatRobustAccuracy(findStrongest(rows), all.WorstCases, conditions)
 	}
 	for _, union := range all.Unions {
 		if union.Checkpoint == rows[0].Checkpoint {
-			return formatUnion(union, formatModel(rows[0]))
+			return formatUnion(union, formatModel(rows[0]), conditions)
 		}
 	}
 
 	var lines []string // A randomized model has no union.
 	for ofNorm := range slices.Chunk(rows, len(o.Attacks)) {
-		lines = append(lines, formatRobustAccuracy(findStrongest(ofNorm), nil))
+		lines = append(lines, formatRobustAccuracy(findStrongest(ofNorm), nil, conditions))
 	}
 	return strings.Join(lines, "\n")
 }
 
+// formatTargetAndSurrogate names the target and the surrogate, if any. Both make a model appear more robust.
+func formatTargetAndSurrogate(r adversarial.Row, o adversarial.Config) (text string) {
+	if o.Targeted != nil {
+		text += ", target " + r.Settings.Goal
+	}
+	if o.Surrogate != "" {
+		text += ", transferred from " + o.Surrogate
+	}
+	return plain.Escape(text)
+}
+
 // formatUnion returns a line for the union, and one for each of its threat models.
-func formatUnion(u result.Union, ofModel string) string {
-	text := fmt.Sprintf("Robust top-1%s: %.1f %% under %s (union of %d norms), the worst case per image; standard error %.1f. Clean: %.1f %%.",
-		ofModel, u.Top1, strings.Join(u.Threats[0].Attacks, " + "), len(u.Threats), u.StandardError, u.Clean1)
+func formatUnion(u result.Union, ofModel, conditions string) string {
+	text := fmt.Sprintf("Robust top-1%s: %.1f %% under %s (union of %d norms%s), the worst case per image; standard error %.1f. Clean: %.1f %%.",
+		ofModel, u.Top1, strings.Join(u.Threats[0].Attacks, " + "), len(u.Threats), conditions, u.StandardError, u.Clean1)
 	for _, w := range u.Threats {
 		text += fmt.Sprintf("\n  %5.1f %% in %s, eps %s", w.Top1, w.Norm, result.FormatEps(w.Eps)+w.Suffix())
 	}
@@ -96,7 +108,7 @@ func formatUnion(u result.Union, ofModel string) string {
 }
 
 // formatRobustAccuracy summarizes the attacks with the threat model of the strongest.
-func formatRobustAccuracy(strongest adversarial.Row, worstCases []adversarial.WorstCase) string {
+func formatRobustAccuracy(strongest adversarial.Row, worstCases []adversarial.WorstCase, conditions string) string {
 	top1, attacks, method := strongest.Top1, strongest.Attack, "the strongest attack below"
 	for _, w := range worstCases {
 		if w.Includes(strongest) {
@@ -104,8 +116,8 @@ func formatRobustAccuracy(strongest adversarial.Row, worstCases []adversarial.Wo
 			method = fmt.Sprintf("the worst case per image; standard error %.1f", w.StandardError)
 		}
 	}
-	return fmt.Sprintf("Robust top-1%s: %.1f %% under %s (%s, eps %s), %s. Clean: %.1f %%.",
-		formatModel(strongest), top1, attacks, strongest.NormText(), result.FormatEps(strongest.Eps)+strongest.Settings.Suffix(), method, strongest.Clean1)
+	return fmt.Sprintf("Robust top-1%s: %.1f %% under %s (%s, eps %s%s), %s. Clean: %.1f %%.",
+		formatModel(strongest), top1, attacks, strongest.NormText(), result.FormatEps(strongest.Eps)+strongest.Settings.Suffix(), conditions, method, strongest.Clean1)
 }
 
 // findStrongest returns the row of lowest robust accuracy within eps; of equal ones, the last.

@@ -64,6 +64,28 @@ func TestTransferAttacksRunAllSteps(t *testing.T) {
 	}
 }
 
+func TestHeadlineNamesTargetAndSurrogate(t *testing.T) {
+	t.Parallel()
+	dir, weights := newAttackFixture(t)
+	for name, c := range map[string]struct {
+		args []string
+		want string
+	}{
+		"neither":  {[]string{"--eps", "4/255"}, "(linf, eps 4/255)"},
+		"target":   {[]string{"--eps", "4/255", "--targeted", "least-likely"}, "(linf, eps 4/255, target least-likely)"},
+		"transfer": {[]string{"--eps", "4/255", "--surrogate", weights}, "(linf, eps 4/255, transferred from " + weights + ")"},
+		"union":    {[]string{"--norm", "linf,l2", "--eps", "4/255,1", "--targeted", "random"}, "(union of 2 norms, target random)"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			attack := []string{"attack", dir, "--checkpoint", weights, "--attack", "fgsm,pgd", "--steps", "1", "--images", "1", "--threads", "1"}
+			_, stdout, stderr := cmdtest.Run(append(attack, c.args...)...)
+			if headline, _, _ := strings.Cut(stdout, "\n"); !strings.Contains(headline, c.want) {
+				t.Errorf("got %q, want %q in it\n%s", headline, c.want, stderr)
+			}
+		})
+	}
+}
+
 // readLinfDistances returns the Linf norm of each perturbation in a file written by `mp attack
 // --save`.
 func readLinfDistances(t *testing.T, path string) []float64 {
