@@ -131,7 +131,7 @@ func (w *Worker) supervise(ctx context.Context, engineDone, sessionDone <-chan e
 			reportCtx, cancel := context.WithTimeout(ctx, failureReportTimeout)
 			s.reportFailure(reportCtx, err)
 			cancel()
-			return fmt.Errorf("run worker %s: %w", w.Name, err)
+			return fmt.Errorf("run worker %q: %w", w.Name, err)
 		case <-drain:
 			drain = nil
 			since = time.Now()
