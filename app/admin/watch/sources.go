@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"slices"
 	"sync"
 	"time"
 
@@ -121,46 +120,32 @@ func (w *Watcher) send(ctx context.Context, e receivedEvent) bool {
 // the set of coordinators can change.
 const searchInterval = 3 * time.Second
 
-// followNATS subscribes to the NATS server of every coordinator and queues the job's events, until
-// ctx is done. After the first search for servers, it sends the number of subscriptions to found.
-// Each subscription signals w.caughtUp once it has delivered the stored events, those published
-// before it began.
-func (w *Watcher) followNATS(ctx context.Context, found chan<- int) {
+// followNATS subscribes to the NATS server of every coordinator and queues the job's events, until ctx is done.
+func (w *Watcher) followNATS(ctx context.Context) {
 	var followers sync.WaitGroup
 	defer followers.Wait()
 	following := map[string]bool{}
+	endSearch := w.newBacklogEnd(ctx)
 	tick := time.NewTicker(searchInterval)
 	defer tick.Stop()
-	for first := true; ; first = false {
-		started := 0
-		for url, addresses := range w.findNATSServers(ctx) {
+	for {
+		servers, hasLeader := w.findNATSServers(ctx)
+		for url, addresses := range servers {
 			if following[url] {
 				continue
 			}
 			following[url] = true
-			f, node, err := w.newFollower(url, addresses)
-			if err != nil {
-				w.log.Warn("cannot receive training metrics from NATS", "error", err)
-				continue
-			}
-			started++
+			w.send(ctx, receivedEvent{backlogChange: 1})
 			followers.Go(func() {
-				defer node.Close()
-				stored := true
-				err := f.Run(ctx, func(e metrics.Event) { w.send(ctx, receivedEvent{e, stored}) }, func() {
-					stored = false
-					select {
-					case w.caughtUp <- struct{}{}:
-					default: // the history has already been emitted
-					}
-				})
-				if err != nil {
+				if err := w.followServer(ctx, url, addresses); err != nil {
 					w.log.Warn("cannot receive training metrics from NATS", "error", err)
 				}
 			})
 		}
-		if first {
-			found <- started
+		if hasLeader {
+			endSearch()
+		} else {
+			w.nodeTimeout = min(2*w.nodeTimeout, drainTimeout) // the link may be slow
 		}
 		select {
 		case <-tick.C:
@@ -168,6 +153,29 @@ func (w *Watcher) followNATS(ctx context.Context, found chan<- int) {
 			return
 		}
 	}
+}
+
+// followServer queues the job's stored events from one NATS server, then the end of that backlog, and then live events.
+func (w *Watcher) followServer(ctx context.Context, url string, addresses []string) error {
+	endBacklog := w.newBacklogEnd(ctx)
+	defer endBacklog()
+	f, node, err := w.newFollower(url, addresses)
+	if err != nil {
+		return err
+	}
+	defer node.Close()
+
+	stored := true
+	queue := func(e metrics.Event) { w.send(ctx, receivedEvent{Event: e, stored: stored}) }
+	return f.Run(ctx, queue, func() {
+		stored = false
+		endBacklog()
+	})
+}
+
+// newBacklogEnd returns a function that queues the end of one backlog. Only its first call has an effect.
+func (w *Watcher) newBacklogEnd(ctx context.Context) func() {
+	return sync.OnceFunc(func() { w.send(ctx, receivedEvent{backlogChange: -1}) })
 }
 
 // newFollower returns a follower (a subscriber to the job's stored and live events) of the NATS
@@ -194,10 +202,9 @@ func (w *Watcher) newFollower(url string, addresses []string) (*nats.Follower, *
 }
 
 // findNATSServers maps the URL of each responding coordinator's NATS server to that coordinator's addresses.
-func (w *Watcher) findNATSServers(ctx context.Context) map[string][]string {
-	urls := map[string][]string{}
-	ctx, cancel := context.WithTimeout(ctx, searchInterval)
-	defer cancel()
+// hasLeader is false if the leader's server is missing.
+func (w *Watcher) findNATSServers(ctx context.Context) (urls map[string][]string, hasLeader bool) {
+	urls = map[string][]string{}
 	var cluster *mppb.ClusterStatus
 	err := client.CallLeader(ctx, w.client, func(ctx context.Context, c mppb.ClusterClient) error {
 		var err error
@@ -205,7 +212,7 @@ func (w *Watcher) findNATSServers(ctx context.Context) map[string][]string {
 		return err
 	})
 	if err != nil {
-		return nil // the next search retries
+		return nil, false // the next search retries
 	}
 	if len(cluster.Nodes) < 2 {
 		urls[cluster.NatsUrl] = w.clientConfig.Addresses // it may be behind a forwarded port
@@ -223,7 +230,7 @@ func (w *Watcher) findNATSServers(ctx context.Context) map[string][]string {
 		wg.Wait()
 	}
 	delete(urls, "")
-	return urls
+	return urls, cluster.NatsUrl == "" || urls[cluster.NatsUrl] != nil
 }
 
 // queryNATSURL returns the URL of one coordinator's NATS server, or "" if it has none or does not
@@ -246,55 +253,4 @@ func (w *Watcher) queryNATSURL(ctx context.Context, node string) string {
 		return err
 	})
 	return url
-}
-
-// emitHistory emits the last start event, and up to Options.History of the newest steps,
-// validations and log messages each. It first passes all past events to recordEvent, which updates
-// the statistics and rejects duplicates.
-func (w *Watcher) emitHistory(past []metrics.Event) {
-	var shown []metrics.Event
-	for _, e := range past { // in stream order, which differs slightly from timestamp order
-		if w.recordEvent(e) {
-			shown = append(shown, e)
-		}
-	}
-	slices.SortStableFunc(shown, func(a, b metrics.Event) int { return a.Time.Compare(b.Time) })
-	kept := map[string]int{} // by class
-	keep := make([]bool, len(shown))
-	for i, e := range slices.Backward(shown) {
-		class, limit := historyClass(e), w.opts.History
-		if class == "start" {
-			limit = min(limit, 1)
-		}
-		if class != "" && kept[class] < limit {
-			keep[i] = true
-			kept[class]++
-		}
-	}
-	for i, e := range shown {
-		if !keep[i] {
-			continue
-		}
-		if e.View != nil && e.View.Members == nil && e.View.RecoverSeconds == 0 {
-			view := *e.View
-			view.Members, e.View = w.members[view.Number], &view
-		}
-		w.out.Emit(e)
-	}
-}
-
-// historyClass returns the group within which an event counts against Options.History, or "" if it
-// is omitted from the history.
-func historyClass(e metrics.Event) string {
-	switch {
-	case e.Start != nil:
-		return "start"
-	case e.Step != nil:
-		return "step"
-	case e.Validation != nil:
-		return "validation"
-	case e.Message != nil, e.View != nil, e.Fault != nil, e.Leader != nil:
-		return "message"
-	}
-	return ""
 }

@@ -49,9 +49,12 @@ type Watcher struct {
 	stopRenewal func()
 
 	events     chan receivedEvent // from all sources, which are not ordered relative to each other
-	caughtUp   chan struct{}      // a follower (the subscriber to one NATS server) has delivered all stored events
 	jobChanged chan struct{}      // the job's state may have changed
 	out        metrics.Sink
+
+	// A backlog is the stored events that one follower (NATS subscriber) has yet to deliver. The search for the leader's server counts as one too.
+	backlogs int
+	past     []metrics.Event // received for the history, and not emitted yet
 
 	uid        string                          // the job's unique ID
 	seen       map[uint64]bool                 // hashes of the events from NATS so far (Event.Identity)
@@ -63,10 +66,11 @@ type Watcher struct {
 	findings metrics.Findings
 }
 
-// receivedEvent is an event from a coordinator or from NATS.
+// receivedEvent is an event from a coordinator or from NATS, or a change of Watcher.backlogs. They share a queue to keep their order.
 type receivedEvent struct {
 	metrics.Event
-	stored bool // published before the subscription started
+	stored        bool // published before the subscription started
+	backlogChange int  // if not zero, there is no Event
 }
 
 // Open connects to the cluster and finds the job. Close the result.
@@ -95,8 +99,8 @@ func Open(ctx context.Context, o Options) (*Watcher, error) {
 
 func newWatcher(o Options) *Watcher {
 	return &Watcher{
-		opts: o, id: o.Job, log: o.Logger,
-		events: make(chan receivedEvent, 256), caughtUp: make(chan struct{}, 16), jobChanged: make(chan struct{}, 1),
+		opts: o, id: o.Job, log: o.Logger, backlogs: 1,
+		events: make(chan receivedEvent, 256), jobChanged: make(chan struct{}, 1),
 		seen: map[uint64]bool{}, members: map[uint64][]metrics.ViewMember{},
 		throughput: localcluster.ConsoleFilter{Sink: metrics.Tee(nil)},
 	}
@@ -183,12 +187,12 @@ func pickJob(jobs []*mppb.Job) *mppb.Job {
 }
 
 const (
-	historyTimeout = 5 * time.Second // for reading past events from NATS
+	historyTimeout = 5 * time.Second // without a stored event from NATS, after which live events are shown first
 	pollInterval   = time.Second     // between requests for the job's state
 
 	// After the job has finished, its last events may still be in transit. The watcher keeps
 	// reading until only progress events, or none, have arrived for drainIdleTime, and for at most
-	// drainTimeout. This is unrelated to draining a worker.
+	// drainTimeout after the last stored event. It waits that long for a backlog. This is unrelated to draining a worker.
 	drainIdleTime = 2 * time.Second
 	drainTimeout  = 15 * time.Second
 )
@@ -204,43 +208,69 @@ func (w *Watcher) emitUntilFinished(ctx context.Context, initial *mppb.Job) (*mp
 	defer sources.Wait()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	numFollowers := make(chan int, 1)
 	jobs := make(chan *mppb.Job)
-	sources.Go(func() { w.followNATS(ctx, numFollowers) })
+	sources.Go(func() { w.followNATS(ctx) })
 	sources.Go(func() { cancel(w.followEventLog(ctx, next)) })
 	sources.Go(func() { w.pollJob(ctx, jobs, cancel) })
 
-	stored, err := w.collectStoredEvents(ctx, numFollowers)
-	if err != nil {
+	w.past = logged
+	return w.emitReceived(ctx, initial, jobs)
+}
+
+// emitReceived emits the history and then the queued events, until the job has finished. Its state is last, until jobs delivers a newer one.
+func (w *Watcher) emitReceived(ctx context.Context, last *mppb.Job, jobs <-chan *mppb.Job) (*mppb.Job, error) {
+	if err := w.collectHistory(ctx); err != nil {
 		return nil, err
 	}
-	w.emitHistory(append(logged, stored...))
-	last := initial
-	var idleTimer *time.Timer
+	w.flushHistory()
+
+	var idleTimer, drainTimer *time.Timer
 	var idle, deadline <-chan time.Time // nil until the job has finished
 	for {
 		awaitsCopy := w.opts.WaitForCopy && last.Uncopied
 		if deadline == nil && !client.IsActive(last.State) && !awaitsCopy {
-			idleTimer, deadline = time.NewTimer(drainIdleTime), time.After(drainTimeout)
-			idle = idleTimer.C
-			defer idleTimer.Stop()
+			idleTimer, drainTimer = time.NewTimer(drainIdleTime), time.NewTimer(drainTimeout)
+			idle, deadline = idleTimer.C, drainTimer.C
 		}
 		select {
 		case e := <-w.events:
-			if w.recordEvent(e.Event) && !e.stored {
-				w.out.Emit(e.Event)
+			w.handleEvent(e)
+			if idleTimer == nil || e.Kind == metrics.KindProgress {
+				continue
 			}
-			if idleTimer != nil && e.Kind != metrics.KindProgress {
-				idleTimer.Reset(drainIdleTime)
+			idleTimer.Reset(drainIdleTime)
+			if e.stored {
+				drainTimer.Reset(drainTimeout)
 			}
 		case last = <-jobs:
 		case <-idle:
-			return last, nil
+			if w.backlogs == 0 {
+				return last, nil
+			}
 		case <-deadline:
+			w.flushHistory()
+			if w.backlogs > 0 {
+				w.log.Warn("NATS did not deliver all metrics, so the output is incomplete; watch the job again when NATS is reachable")
+			}
 			return last, nil
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
 		}
+	}
+}
+
+// handleEvent emits a live event at once, and stored ones as a history once their backlog has ended.
+func (w *Watcher) handleEvent(e receivedEvent) {
+	switch {
+	case e.backlogChange != 0:
+		w.backlogs += e.backlogChange
+		if e.backlogChange < 0 {
+			w.flushHistory()
+		}
+	case e.stored:
+		w.past = append(w.past, e.Event)
+	case w.recordEvent(e.Event):
+		w.out.Emit(e.Event)
 	}
 }
 
@@ -273,38 +303,6 @@ func (w *Watcher) pollJob(ctx context.Context, states chan<- *mppb.Job, cancel c
 		case states <- d.Job:
 		case <-ctx.Done():
 			return
-		}
-	}
-}
-
-// collectStoredEvents receives events until every follower (the subscriber to one NATS server) has
-// delivered its stored events, or for at most historyTimeout. numFollowers delivers their number
-// once.
-func (w *Watcher) collectStoredEvents(ctx context.Context, numFollowers <-chan int) ([]metrics.Event, error) {
-	timeout := time.NewTimer(historyTimeout)
-	defer timeout.Stop()
-	var past []metrics.Event
-	pending, counted := 0, false
-	for !counted || pending > 0 {
-		select {
-		case n := <-numFollowers:
-			pending, counted = pending+n, true
-		case e := <-w.events:
-			past = append(past, e.Event)
-		case <-w.caughtUp:
-			pending--
-		case <-timeout.C:
-			return past, nil
-		case <-ctx.Done():
-			return nil, context.Cause(ctx)
-		}
-	}
-	for { // drain the events that were queued before the last follower caught up
-		select {
-		case e := <-w.events:
-			past = append(past, e.Event)
-		default:
-			return past, nil
 		}
 	}
 }
