@@ -118,7 +118,8 @@ func TestWatchShowsHistoryAndLiveEvents(t *testing.T) {
 			t.Errorf("%q appears %d times, want once:\n%s", want, strings.Count(text, want), text)
 		}
 	}
-	for _, unwanted := range []string{"old event 3", "another job", "repeated by"} {
+	cmdtest.WantAll(t, w.errs.String(), "the metrics of epochs 1 to 26") // this cluster has no NATS server
+	for _, unwanted := range []string{"old event 3", "another job", "repeated by", "images/s in training"} {
 		if strings.Contains(text, unwanted) {
 			t.Errorf("%q is shown:\n%s", unwanted, text)
 		}

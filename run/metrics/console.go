@@ -256,7 +256,10 @@ func (c *Console) summaryBox(s Summary) string {
 	if s.Resumed {
 		elapsed += " since resuming"
 	}
-	lines = append(lines, fmt.Sprintf("time         %s, %s images/s in training", elapsed, formatRate(s.ImagesPerSecond)))
+	if s.ImagesPerSecond > 0 {
+		elapsed += fmt.Sprintf(", %s images/s in training", formatRate(s.ImagesPerSecond))
+	}
+	lines = append(lines, "time         "+elapsed)
 	if s.Adversarial != "" {
 		title = fmt.Sprintf(" %s, adversarial training with %s, %s ", s.Title, s.Adversarial, formatCount(s.Epochs, "epoch"))
 		lines[0] += ", on clean validation images"

@@ -273,7 +273,7 @@ type Summary struct {
 	Epochs          int      `json:"epochs"`
 	Ended           string   `json:"ended,omitempty"` // reason for early stopping
 	Seconds         float64  `json:"seconds"`
-	ImagesPerSecond float64  `json:"images_per_second"` // in training
+	ImagesPerSecond float64  `json:"images_per_second"` // in training; 0 if unknown
 	Directory       string   `json:"directory"`
 	Checkpoint      string   `json:"checkpoint"`        // of the best epoch
 	SHA256          string   `json:"sha256"`            // of the final weights

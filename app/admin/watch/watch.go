@@ -12,7 +12,6 @@ import (
 
 	"mp/app/localcluster"
 	"mp/coordinator/server"
-	"mp/internal/shell"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/protocol/trust"
@@ -64,6 +63,7 @@ type Watcher struct {
 
 	// collects, for the summary, the validations and any warning of catastrophic overfitting
 	findings metrics.Findings
+	coverage metrics.Coverage // of the workers' events
 }
 
 // receivedEvent is an event from a coordinator or from NATS, or a change of Watcher.backlogs. They share a queue to keep their order.
@@ -127,6 +127,7 @@ func (w *Watcher) Run(ctx context.Context, out metrics.Sink) error {
 	case last.State != mppb.Job_DONE:
 		return fmt.Errorf("%s is %s: %s", w.id, last.State.Name(), last.Reason)
 	}
+	w.warnOfMissingEpochs(last)
 	w.out.Emit(w.summaryEvent(last))
 	// Older coordinators report an incomplete copy only as an event, which says nothing about a later time.
 	isUncopiedByEvent := w.isUncopied && client.IsActive(w.initial.State) && !w.opts.WaitForCopy
@@ -217,7 +218,8 @@ func (w *Watcher) emitUntilFinished(ctx context.Context, initial *mppb.Job) (*mp
 	return w.emitReceived(ctx, initial, jobs)
 }
 
-// emitReceived emits the history and then the queued events, until the job has finished. Its state is last, until jobs delivers a newer one.
+// emitReceived emits the history and then the queued events, and returns the job's final state. last is the job's current state,
+// and jobs delivers the later ones.
 func (w *Watcher) emitReceived(ctx context.Context, last *mppb.Job, jobs <-chan *mppb.Job) (*mppb.Job, error) {
 	if err := w.collectHistory(ctx); err != nil {
 		return nil, err
@@ -325,6 +327,7 @@ func (w *Watcher) recordEvent(e metrics.Event) bool {
 		w.goodput.Add(e)
 		w.throughput.Emit(e)
 		w.findings.Add(e)
+		w.coverage.Add(e)
 		return true
 	}
 	if e.View != nil {
@@ -332,32 +335,4 @@ func (w *Watcher) recordEvent(e metrics.Event) bool {
 		w.goodput.Add(e)
 	}
 	return false
-}
-
-// summaryEvent returns the summary event of a finished job.
-func (w *Watcher) summaryEvent(j *mppb.Job) metrics.Event {
-	// the job's options
-	spec := server.NewJobInfo(j).Parsed
-	address := w.opts.Cluster.Coordinator
-	s := &metrics.Summary{
-		Title: spec.Model, Epochs: spec.Epochs, ImagesPerSecond: w.throughput.Throughput(), Directory: j.Directory + " on the coordinators",
-		Next: []string{
-			shell.Command("mp jobs fetch {} --coordinator {}", j.Id, address),
-			shell.Command("mp jobs show {} --ledger --coordinator {}", j.Id, address),
-		},
-	}
-	if j.Started != 0 && j.Ended != 0 {
-		s.Seconds = time.Duration(j.Ended - j.Started).Seconds()
-	}
-	if o := j.Outcome; o != nil {
-		s.BestTop1, s.BestTop5, s.BestEpoch = o.BestTop1, o.BestTop5, int(o.BestEpoch)
-		s.Epochs, s.Checkpoint, s.SHA256 = int(o.Epochs), o.Checkpoint, o.Sha256
-		s.Ended = spec.EarlyStopMessage(s.Epochs, s.BestEpoch)
-	}
-	s.Adversarial, s.Resumed = spec.TrainingAttack(), spec.Resume != ""
-	w.findings.Fill(s)
-	if g := w.goodput.Report(); g.CommittedSteps > 0 || g.Faults > 0 {
-		s.Goodput = &g
-	}
-	return metrics.Event{Time: time.Now(), Kind: metrics.KindSummary, Summary: s}
 }

@@ -1,0 +1,48 @@
+package watch
+
+import (
+	"fmt"
+	"time"
+
+	"mp/coordinator/server"
+	"mp/internal/shell"
+	"mp/protocol/mppb"
+	"mp/run/metrics"
+)
+
+// warnOfMissingEpochs warns if the validations of a finished job did not all arrive, as when NATS has discarded them.
+func (w *Watcher) warnOfMissingEpochs(j *mppb.Job) {
+	missing := w.coverage.Missing(int(j.GetOutcome().GetEpochs()))
+	if missing == "" {
+		return
+	}
+	w.log.Warn(fmt.Sprintf("NATS did not deliver the metrics of %s, so the summary may omit results; mp jobs fetch downloads the run's logs", missing))
+}
+
+// summaryEvent returns the summary event of a finished job.
+func (w *Watcher) summaryEvent(j *mppb.Job) metrics.Event {
+	// the job's options
+	spec := server.NewJobInfo(j).Parsed
+	address := w.opts.Cluster.Coordinator
+	s := &metrics.Summary{
+		Title: spec.Model, Epochs: spec.Epochs, ImagesPerSecond: w.throughput.Throughput(), Directory: j.Directory + " on the coordinators",
+		Next: []string{
+			shell.Command("mp jobs fetch {} --coordinator {}", j.Id, address),
+			shell.Command("mp jobs show {} --ledger --coordinator {}", j.Id, address),
+		},
+	}
+	if j.Started != 0 && j.Ended != 0 {
+		s.Seconds = time.Duration(j.Ended - j.Started).Seconds()
+	}
+	if o := j.Outcome; o != nil {
+		s.BestTop1, s.BestTop5, s.BestEpoch = o.BestTop1, o.BestTop5, int(o.BestEpoch)
+		s.Epochs, s.Checkpoint, s.SHA256 = int(o.Epochs), o.Checkpoint, o.Sha256
+		s.Ended = spec.EarlyStopMessage(s.Epochs, s.BestEpoch)
+	}
+	s.Adversarial, s.Resumed = spec.TrainingAttack(), spec.Resume != ""
+	w.findings.Fill(s)
+	if g := w.goodput.Report(); g.CommittedSteps > 0 || g.Faults > 0 {
+		s.Goodput = &g
+	}
+	return metrics.Event{Time: time.Now(), Kind: metrics.KindSummary, Summary: s}
+}

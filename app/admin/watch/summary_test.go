@@ -1,0 +1,46 @@
+package watch
+
+import (
+	"log/slog"
+	"strings"
+	"testing"
+
+	"mp/protocol/mppb"
+	"mp/run/metrics"
+)
+
+func TestWarnsOfMissingEpochs(t *testing.T) {
+	tests := map[string]struct {
+		start     *metrics.Start
+		validated []int  // epochs
+		want      string // empty: no warning
+	}{
+		"complete":            {start: &metrics.Start{}, validated: []int{1, 2, 3, 4}},
+		"all discarded":       {want: "metrics of epochs 1 to 4,"},
+		"oldest discarded":    {validated: []int{3, 4}, want: "metrics of epochs 1 to 2,"},
+		"a server is down":    {start: &metrics.Start{}, validated: []int{1, 2, 4}, want: "metrics of epoch 3,"},
+		"every second epoch":  {start: &metrics.Start{Job: []byte(`{"epochs": 4, "validate-every": 2}`)}, validated: []int{2, 4}},
+		"resumes another run": {start: &metrics.Start{Job: []byte(`{"resume": "run"}`), From: &metrics.State{Epoch: 2}}, validated: []int{3, 4}},
+	}
+	for name, test := range tests {
+		t.Run(name, func(t *testing.T) {
+			var log strings.Builder
+			w := newWatcher(Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+			origin := &metrics.Origin{Worker: "1"}
+			if test.start != nil {
+				w.recordEvent(metrics.Event{Kind: metrics.KindStart, Origin: origin, Start: test.start})
+			}
+			for _, epoch := range test.validated {
+				w.recordEvent(metrics.Event{Kind: metrics.KindValidation, Origin: origin, Validation: &metrics.Validation{Epoch: epoch}})
+			}
+
+			w.warnOfMissingEpochs(&mppb.Job{Outcome: &mppb.Outcome{Epochs: 4}})
+			if warned := log.Len() > 0; warned != (test.want != "") {
+				t.Fatalf("got the log %q, want a warning: %t", log.String(), !warned)
+			}
+			if !strings.Contains(log.String(), test.want) {
+				t.Errorf("got the log %q, want %q", log.String(), test.want)
+			}
+		})
+	}
+}
