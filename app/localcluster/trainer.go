@@ -476,7 +476,9 @@ func (t *Trainer) summarize(j *mppb.Job) (Result, error) {
 		s.Next[0] = shell.Command("mp attack {} --attack fast --eps {} {...}", dir, t.Spec.EvaluationEps(), norm)
 	}
 	// Findings are the run's robustness results and warnings.
-	t.filter.Findings(dir).Fill(s)
+	findings := t.filter.Findings(dir)
+	findings.Fill(s)
+	s.SelectionLoss = findings.SelectionLoss(t.Spec, s.BestEpoch)
 	t.filter.Emit(metrics.Event{Time: time.Now(), Kind: metrics.KindSummary, Summary: s})
 	return Result{
 		Adversarial: s.Adversarial, Robust: s.Robust, Warnings: s.Warnings, ClassMetric: s.ClassMetric,

@@ -267,6 +267,9 @@ func (c *Console) summaryBox(s Summary) string {
 	for _, m := range s.ClassMetric.List() {
 		lines = append([]string{fmt.Sprintf("best by      %s, %s", m.Title, formatPercent(m.Value))}, lines...)
 	}
+	if s.SelectionLoss > 0 {
+		lines = append([]string{"best by      validation loss, " + formatLoss(s.SelectionLoss)}, lines...)
+	}
 	title = plain.Escape(title)
 	lines = append(s.robustLines(), lines...)
 	if s.Headline != "" {

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"mp/run/job"
 )
 
 // TopicDiagnostics is the topic of the messages that report a Validation's warnings.
@@ -78,6 +80,15 @@ func (f Findings) Fill(s *Summary) {
 	for _, epoch := range []int{s.BestEpoch, s.Epochs} {
 		add(fmt.Sprintf("epoch %d, ", epoch), f.validations[epoch].Warnings)
 	}
+}
+
+// SelectionLoss returns the validation loss of a run's best epoch if the loss selected it, and otherwise 0.
+func (f Findings) SelectionLoss(spec job.Spec, bestEpoch int) Value {
+	best := f.validations[bestEpoch]
+	if best.Robust != nil || !spec.SelectsByLoss(best.Images) {
+		return 0
+	}
+	return best.Loss
 }
 
 // Threat names the attack of a robust accuracy, with its norm and eps where the event has them.

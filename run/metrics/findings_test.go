@@ -3,6 +3,8 @@ package metrics
 import (
 	"strings"
 	"testing"
+
+	"mp/run/job"
 )
 
 func summaryText(s Summary) string {
@@ -32,5 +34,33 @@ scenenet, adversarial training with pgd (linf, eps 8/255), 3 epochs
 `
 	if got := summaryText(s); !strings.HasPrefix(got, want) {
 		t.Errorf("got%swant%s", got, want)
+	}
+}
+
+func TestSummaryNamesSelectionByLoss(t *testing.T) {
+	finetune := job.Spec{Recipe: job.RecipeFinetune}
+	tests := map[string]struct {
+		spec   job.Spec
+		images int
+		robust *Robust
+		want   bool
+	}{
+		"few images":      {spec: finetune, images: 20, want: true},
+		"many images":     {spec: finetune, images: job.FewValidationImages},
+		"robust accuracy": {spec: finetune, images: 20, robust: &Robust{Images: 10}},
+		"explicit metric": {spec: job.Spec{Recipe: job.RecipeFinetune, BestMetric: job.MetricTop1}, images: 20},
+		"another recipe":  {images: 20},
+	}
+	for name, test := range tests {
+		t.Run(name, func(t *testing.T) {
+			var f Findings
+			f.Add(Event{Validation: &Validation{Epoch: 1, Images: test.images, Top1: 80, Loss: 0.47, Robust: test.robust}})
+			f.Add(Event{Validation: &Validation{Epoch: 2, Images: test.images, Top1: 75, Loss: 0.49, Robust: test.robust}})
+
+			got := summaryText(Summary{BestTop1: 75, BestEpoch: 2, SelectionLoss: f.SelectionLoss(test.spec, 2)})
+			if strings.Contains(got, "best by      validation loss, 0.4900\n") != test.want {
+				t.Errorf("got%swant the loss of epoch 2: %t", got, test.want)
+			}
+		})
 	}
 }

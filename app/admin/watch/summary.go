@@ -41,6 +41,7 @@ func (w *Watcher) summaryEvent(j *mppb.Job) metrics.Event {
 	}
 	s.Adversarial, s.Resumed = spec.TrainingAttack(), spec.Resume != ""
 	w.findings.Fill(s)
+	s.SelectionLoss = w.findings.SelectionLoss(spec, s.BestEpoch)
 	if g := w.goodput.Report(); g.CommittedSteps > 0 || g.Faults > 0 {
 		s.Goodput = &g
 	}
