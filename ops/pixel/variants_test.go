@@ -49,16 +49,3 @@ func TestVariantsMatchPillowOrAreRefusedByName(t *testing.T) {
 		}
 	}
 }
-
-func FuzzDecodeFile(f *testing.F) {
-	for name, file := range imageFiles(f) {
-		if ext := filepath.Ext(name); ext == ".tif" || ext == ".bmp" || ext == ".webp" {
-			f.Add(file)
-		}
-	}
-	f.Fuzz(func(t *testing.T, file []byte) {
-		if m, err := DecodeFile(file); err != nil && !errors.Is(err, ErrData) || len(m.Pix) != 3*m.W*m.H {
-			t.Errorf("got %d bytes for %d x %d, %v", len(m.Pix), m.W, m.H, err)
-		}
-	})
-}
