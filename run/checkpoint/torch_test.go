@@ -105,6 +105,27 @@ func TestReadTorchRejectsZipBombs(t *testing.T) {
 	}
 }
 
+// A user may have recompressed the archive.
+func TestReadTorchCorruptDeflateStream(t *testing.T) {
+	var b bytes.Buffer
+	w := zip.NewWriter(&b)
+	entry, err := w.CreateRaw(&zip.FileHeader{Name: "a/data.pkl", Method: zip.Deflate, CompressedSize64: 1, UncompressedSize64: 10})
+	if err != nil {
+		t.Fatal(err)
+	}
+	const reservedBlockType = 0b111
+	if _, err := entry.Write([]byte{reservedBlockType}); err != nil {
+		t.Fatal(err)
+	}
+	if err := w.Close(); err != nil {
+		t.Fatal(err)
+	}
+
+	if _, err := decodeFile(bytes.NewReader(b.Bytes()), int64(b.Len())); !errors.Is(err, ErrFormat) {
+		t.Errorf("got %v, want ErrFormat", err)
+	}
+}
+
 // Truncation at any offset yields ErrFormat. A flipped bit yields ErrFormat or goes undetected: the
 // legacy format has no checksums.
 func TestReadTorchCorruptFile(t *testing.T) {

@@ -3,6 +3,7 @@ package checkpoint
 import (
 	"archive/zip"
 	"bytes"
+	"compress/flate"
 	"errors"
 	"hash/crc32"
 	"io"
@@ -138,10 +139,12 @@ func mappedZipEntry(m mapping, f *zip.File) ([]byte, error) {
 
 // wrapZipError converts the format errors of archive/zip to errors that match ErrFormat.
 func wrapZipError(err error) error {
+	isTruncated := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+	isCorrupt := errors.Is(err, zip.ErrFormat) || errors.As(err, new(flate.CorruptInputError))
 	switch {
 	case errors.Is(err, zip.ErrChecksum):
 		return malformed("checksum mismatch in the zip archive: the file is corrupt; download or copy it again")
-	case errors.Is(err, zip.ErrFormat), errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
+	case isTruncated, isCorrupt:
 		return malformed("the zip archive is truncated or corrupt; download or copy it again (%v)", err)
 	case errors.Is(err, zip.ErrAlgorithm):
 		return malformed("the zip archive uses a compression method that torch.save does not write")
