@@ -59,12 +59,14 @@ TORCH      := $(LIBTORCH)/lib/libtorch_cpu.so
 endif
 
 # $(call record,FILE,VALUE) defines a file that is rewritten when the value changes, so that targets can depend on a setting.
+# Like that of a download, its recipe compares again: in `make all peers`, the first goal's sub-make has already updated the file.
 define record
 ifneq ($(strip $2),$(shell cat $1 2>/dev/null))
 $1: FORCE
 endif
 $1:
-	@mkdir -p $$(@D) && echo '$(strip $2)' >$$@
+	@mkdir -p $$(@D)
+	@grep -sqxF -e '$(strip $2)' $$@ || echo '$(strip $2)' >$$@
 endef
 $(eval $(call record,$(OBJ)/libtorch-path,$(abspath $(LIBTORCH))))
 $(eval $(call record,$(OBJ)/together-sources,$(abspath $(TOGETHER))))
@@ -93,10 +95,10 @@ $(LIBTORCH)/lib/libtorch_cpu.so:
 # Only a changed version downloads again: all C++ is recompiled afterwards.
 versions    = $(shell sed -n 's/^\([a-z][^ =]*\)=*\([^ ]*\).*/\1=\2/p' $1 2>/dev/null)
 outdated    = $(if $(filter-out $(call versions,$1),$(call versions,scripts/wheels/$(notdir $1))),$1)
+download    = $(if $(call outdated,$@),$(call step,$1,download $*,scripts/libtorch.sh $(@D) $* && cp scripts/wheels/$*.txt $@))
 $(foreach list,$(SITE)/libtorch.txt $(SITE)/gpu.txt $(CUDA) $(NCCL),$(call outdated,$(list))): FORCE
 $(SITE)/libtorch.txt $(SITE)/gpu.txt: $(SITE)/%.txt:
-	$(call step,40,download $*,scripts/libtorch.sh $(SITE) $*)
-	@cp scripts/wheels/$*.txt $@
+	$(call download,40)
 
 # It is empty: see ops/ops.go.
 $(LIB)/libtorch.so:
@@ -164,8 +166,7 @@ cuda: system ## compile the CUDA sources (no GPU needed; CUDA_TOOLKIT=DIR: with 
 	@$(BUILDING) $(MAKE) --no-print-directory -j$(JOBS) $(LIB)/libmpcuda.so
 
 $(CUDA) $(NCCL): $(BUILD)/cuda/%.txt:
-	$(call step,20,download $*,scripts/libtorch.sh $(@D) $*)
-	@cp scripts/wheels/$*.txt $@
+	$(call download,20)
 
 cuda-headers: $(PATCHED) $(NCCL)
 

@@ -1,7 +1,10 @@
 package scripts
 
 import (
+	"fmt"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -28,6 +31,37 @@ func TestMakeRebuildsWhatChanged(t *testing.T) {
 			}
 			if !strings.Contains(string(plan), c.want) {
 				t.Errorf("the plan lacks %q:\n%s", c.want, plan)
+			}
+		})
+	}
+}
+
+// All C++ depends on these files, so updating one again would recompile it.
+func TestMakeKeepsWhatAnEarlierGoalUpdated(t *testing.T) {
+	for file, recipe := range map[string]string{
+		"obj/libtorch-path": "$(MAKE) $(FILE)",
+		"site/libtorch.txt": "cp scripts/wheels/libtorch.txt $(FILE)",
+		"cuda/nccl.txt":     "cp scripts/wheels/nccl.txt $(FILE)",
+	} {
+		t.Run(file, func(t *testing.T) {
+			build := t.TempDir()
+			path := filepath.Join(build, file)
+			const updatedAt = 1_000_000_000
+			rule := fmt.Sprintf("earlier: ; mkdir -p $(dir $(FILE)) && %s && touch -d @%d $(FILE)", recipe, updatedAt)
+			command := exec.CommandContext(t.Context(), "make", "-j1", "--eval", rule,
+				"BUILD="+build, "LIBTORCH="+build+"/site/torch", "FILE="+path, "earlier", path)
+			command.Dir = testenv.Root(t)
+			command.Env = append(os.Environ(), "PIP_NO_INDEX=1")
+			if out, err := command.CombinedOutput(); err != nil {
+				t.Fatalf("make: %v\n%s", err, out)
+			}
+
+			info, err := os.Stat(path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if info.ModTime().Unix() != updatedAt {
+				t.Error("the second goal wrote the file again")
 			}
 		})
 	}
