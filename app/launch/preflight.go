@@ -7,7 +7,9 @@ import (
 	"mp/coordinator/server"
 	"mp/data"
 	"mp/data/layout"
+	"mp/internal/plain"
 	"mp/ops"
+	"mp/run"
 	"mp/run/checkpoint"
 	"mp/run/job"
 	"mp/run/metrics"
@@ -22,6 +24,7 @@ func (b *builder) preflight(ctx context.Context) (err error) {
 	b.warnOfUnusedOptions()
 	b.warnOfScaledBatch()
 	b.noteEnlargedEps()
+	b.noteNewName()
 	if err := b.noteChanges(); err != nil {
 		return err
 	}
@@ -56,6 +59,18 @@ func (b *builder) noteChanges() error {
 	changes, err := b.previous.describeChanges(next, images)
 	b.addNote(changes)
 	return err
+}
+
+// noteNewName reports that resuming renames a run, since its directory does not show that.
+func (b *builder) noteNewName() {
+	if !b.resumesInPlace() || b.Spec.Name == "" {
+		return
+	}
+	oldName := run.Describe(b.previous.dir).Name
+	if b.Spec.Name == oldName {
+		return
+	}
+	b.addNote(plain.Escape(fmt.Sprintf("renamed: %s -> %s; the run stays in its directory", oldName, b.Spec.Name)))
 }
 
 // checkModelLoads builds the model on the CPU and loads its initial state.

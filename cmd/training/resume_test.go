@@ -59,6 +59,27 @@ func TestSummaryMarksTimeOfResumedRun(t *testing.T) {
 	}
 }
 
+func TestResumeReportsNewName(t *testing.T) {
+	t.Parallel()
+	args := append(cmdtest.TinyTrainArgs(t), "--epochs", "1", "--json=false")
+	resume := func(name string, flags ...string) string {
+		t.Helper()
+		code, stdout, stderr := cmdtest.Run(slices.Concat(args, []string{"--resume", name}, flags)...)
+		if code != 0 {
+			t.Fatalf("--resume %s %v exited with %d: %s", name, flags, code, stderr)
+		}
+		return stdout + stderr
+	}
+	resume("auto", "--name", "first")
+
+	if output := resume("first", "--name", "second"); !strings.Contains(output, "renamed: first -> second") {
+		t.Errorf("the new name is not reported:\n%s", output)
+	}
+	if output := resume("second", "--dry-run"); strings.Contains(output, "renamed") {
+		t.Errorf("the run keeps its name, but:\n%s", output)
+	}
+}
+
 // A run without a checkpoint or coordinator state restarts from the beginning.
 func TestResumeWithoutCheckpointRestarts(t *testing.T) {
 	t.Parallel()
