@@ -87,19 +87,24 @@ func simulated(t *testing.T, test func(*testing.T, network)) {
 // network connects the members of a cluster.
 type network struct {
 	listen func() net.Listener
+	reopen func(address string) net.Listener // for a node that restarts; only in memory
 	dial   func(ctx context.Context, address string) (net.Conn, error)
 }
 
 func memoryNetwork(t *testing.T) network {
 	var listeners sync.Map
 	port := 0
+	open := func(address string) net.Listener {
+		l := memoryListener{bufconn.Listen(1 << 18), tcpAddr(address)}
+		listeners.Store(address, l.Listener)
+		return l
+	}
 	return network{
 		listen: func() net.Listener {
 			port++
-			l := memoryListener{bufconn.Listen(1 << 18), tcpAddr(fmt.Sprint("127.0.0.1:", port))}
-			listeners.Store(l.Addr().String(), l.Listener)
-			return l
+			return open(fmt.Sprint("127.0.0.1:", port))
 		},
+		reopen: open,
 		dial: func(ctx context.Context, address string) (net.Conn, error) {
 			l, ok := listeners.Load(address)
 			if !ok {

@@ -299,6 +299,7 @@ func (m *memberService) Remove(ctx context.Context, req *mppb.Coordinator) (*mpp
 		return nil, status.Errorf(codes.NotFound, "unknown coordinator %s; the members are %s", req.Id, formatServerIDs(all))
 	}
 
+	m.conns.Reconnect(ctx)
 	voters := 0
 	reachableVoters := 0
 	reachable := m.reachablePeers(ctx)

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"google.golang.org/grpc"
@@ -57,6 +59,32 @@ func (c *testCluster) callMemberService(f func(context.Context, mppb.Coordinator
 		return err
 	})
 	return list, err
+}
+
+func TestRemovalCountsNodeThatJustRestarted(t *testing.T) {
+	simulated(t, func(t *testing.T, nw network) {
+		c := nw.newCluster(t, 3, nil)
+		leader := c.leader()
+		c.waitForVoters("abc")
+		followers := slices.DeleteFunc(slices.Clone(c.nodes), func(n *testNode) bool { return n == leader })
+		restarted, leaving := followers[0], followers[1]
+
+		c.stopNode(restarted, nil)
+		if leader.reachablePeers(t.Context())[restarted.cfg.ID] { // the failed call starts the backoff
+			t.Fatal("a stopped node is reachable")
+		}
+		time.Sleep(10 * time.Second)
+		restarted.cfg.Listener = nw.reopen(restarted.cfg.Listen)
+		c.startNode(restarted)
+		synctest.Wait()
+
+		_, err := c.callMemberService(func(ctx context.Context, m mppb.CoordinatorsClient) (*mppb.CoordinatorList, error) {
+			return m.Remove(ctx, &mppb.Coordinator{Id: leaving.cfg.ID})
+		})
+		if err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // An entry committed by two of three nodes survives when one of them loses its disk and restarts

@@ -2,9 +2,13 @@ package rpc
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
+	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/metadata"
 
 	"mp/protocol/client"
@@ -55,6 +59,26 @@ func (pool *Pool) Connect(p Peer) (grpc.ClientConnInterface, error) {
 		identity = append(identity, client.TokenKey, pool.Token)
 	}
 	return peerConn{conn: pool.conns[p], identity: identity}, nil
+}
+
+// reconnectTimeout limits the wait for a peer that is still down.
+const reconnectTimeout = 500 * time.Millisecond
+
+// Reconnect retries all failed connections at once, and waits briefly for them. Otherwise calls to a peer that has
+// restarted fail until gRPC's backoff ends.
+func (pool *Pool) Reconnect(ctx context.Context) {
+	pool.mu.Lock()
+	conns := slices.Collect(maps.Values(pool.conns))
+	pool.mu.Unlock()
+
+	for _, conn := range conns {
+		conn.ResetConnectBackoff()
+	}
+	ctx, cancel := context.WithTimeout(ctx, reconnectTimeout)
+	defer cancel()
+	for _, conn := range conns {
+		conn.WaitForStateChange(ctx, connectivity.TransientFailure)
+	}
 }
 
 // Close closes all connections.
