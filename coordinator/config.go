@@ -110,7 +110,8 @@ type Config struct {
 	DeliverResults func(context.Context, *mppb.Job, *membership.ResultFindings)
 	// FlushLogs is called before a job is done, which waits while it returns an error. It may be nil.
 	FlushLogs func() error
-	// RepairRun rewrites a job's damaged job file, and drops the damaged lines of its unrecorded logs. It may be nil.
+	// RepairRun rewrites a job's damaged job file, and drops the damaged lines of its unrecorded logs.
+	// It restores their lost events from the run's copy. It may be nil.
 	RepairRun func(job string) error
 	// OpenCopy opens the copy of a run file, named RUN/PATH, that no coordinator has any more. Its error
 	// matches fs.ErrNotExist if there is none. It may be nil.

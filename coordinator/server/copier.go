@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -84,6 +85,11 @@ func (c *copier) Send(ctx context.Context, a delivery.Attempt) error {
 	hasOldUploads := time.Since(time.Unix(0, j.Started)) > recheckAge
 	if a.IsAwaited && hasOldUploads && !a.IsRetry {
 		c.copies.Forget(j.Directory)
+	}
+
+	// Damaged logs must not replace their copy, but a node that is stopping has no time to read it.
+	if c.config.Replicate && !a.IsStopping && slices.Contains(c.srv.Coordinator.Files.OpenLogs(), a.Job) {
+		_ = c.srv.repairRun(a.Job) // the checkpoints of a failing disk are copied regardless
 	}
 
 	completesRun := a.IsPending && !client.IsActive(j.State)

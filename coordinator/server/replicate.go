@@ -28,6 +28,7 @@ const (
 	publishTimeout      = 2 * time.Second  // a cluster event that is not in its run's log by then was lost with a leader
 	epochMetricsTimeout = 30 * time.Second // for the metrics of an epoch while the job runs
 	finalMetricsTimeout = time.Second      // after the job has ended; workers flush metrics before they report completion
+	repairTimeout       = 2 * time.Second  // for reading a run's copy while a client or a delivery waits
 )
 
 // replicateLogs keeps this node's copy of every growing log complete until ctx is done.
@@ -96,8 +97,9 @@ func (srv *Server) replicateJob(ctx context.Context, job string) {
 		case srv.NATSURL != "" && !warned && time.Now().After(due):
 			srv.Sync() // wait until the events received through NATS are written
 			epochs = min(epochs, int(j.EpochsDone))
-			if srv.copier != nil && log.missingEpochs(epochs) != "" {
-				srv.copier.mergeCopiedLogs(ctx, log)
+			srv.recoverEvents(ctx, log, epochs)
+			if ctx.Err() != nil { // the copy may not have been read
+				return
 			}
 			if missing := log.missingEpochs(epochs); missing != "" {
 				warned = srv.Coordinator.Warn(ctx, job, "the metrics of "+missing+" of "+job+" have not reached the coordinators",
@@ -107,6 +109,41 @@ func (srv *Server) replicateJob(ctx context.Context, job string) {
 			due = time.Now().Add(epochMetricsTimeout)
 		}
 	}
+}
+
+// recoverEvents merges a run's copy into its logs if they may have lost events, or lack the metrics of any of the
+// first epochs.
+func (srv *Server) recoverEvents(ctx context.Context, log *runLog, epochs int) {
+	isIncomplete := log.mayHaveLostEvents.Load() || log.missingEpochs(epochs) != ""
+	if srv.copier == nil || !isIncomplete {
+		return
+	}
+	srv.copier.mergeCopiedLogs(ctx, log)
+	if ctx.Err() == nil {
+		log.mayHaveLostEvents.Store(false)
+	}
+}
+
+// repairRun implements coordinator.Config.RepairRun.
+func (srv *Server) repairRun(job string) error {
+	log, err := srv.Runs.open(job) // it reopens damaged logs
+	if err != nil || log == nil {
+		return err
+	}
+	defer log.Close()
+	j, err := srv.Runs.LookupJob(job)
+	if err != nil {
+		return err
+	}
+
+	dueEpochs := 0 // an active job's metrics may still arrive
+	if srv.NATSURL != "" && !client.IsActive(j.State) {
+		dueEpochs = int(j.EpochsDone)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), repairTimeout)
+	defer cancel()
+	srv.recoverEvents(ctx, log, dueEpochs)
+	return log.writeJobFile(j)
 }
 
 // MergeLogParts merges the log fragments among the fetched files in dir into the run's logs, and

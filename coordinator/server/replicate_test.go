@@ -26,6 +26,7 @@ import (
 	"mp/internal/rundir"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
+	"mp/run/checkpoint"
 	"mp/run/job"
 	"mp/run/metrics"
 	"mp/test/testutil"
@@ -80,7 +81,7 @@ type cluster struct {
 	client *client.Client
 }
 
-func startCluster(t *testing.T, runs string) *cluster {
+func startCluster(t *testing.T, runs string, changes ...func(*server.Config)) *cluster {
 	c := &cluster{t: t}
 	var peers []coordinator.Peer
 	var addresses []string
@@ -92,6 +93,9 @@ func startCluster(t *testing.T, runs string) *cluster {
 		config := servertest.Config(t.TempDir())
 		config.Coordinator.ID, config.Coordinator.Listen, config.Coordinator.Peers, config.Replicate = p.ID, p.Address, peers, true
 		config.Coordinator.RunsDir = cmp.Or(runs, config.Coordinator.RunsDir)
+		for _, change := range changes {
+			change(&config)
+		}
 		c.nodes = append(c.nodes, startNode(t, config))
 	}
 	var err error
@@ -278,10 +282,7 @@ func TestLogsSurviveLossOfLeaderDisk(t *testing.T) {
 	}
 	check("while it runs")
 
-	c.callLeader(func(ctx context.Context, to mppb.ClusterClient) error {
-		_, err := to.Steer(ctx, &mppb.SteerRequest{Id: "job-1", Verb: mppb.SteerRequest_CANCEL})
-		return err
-	})
+	c.cancelJob()
 	testutil.WaitUntil(t, "the logs are recorded", func() bool { return len(c.nodes[c.leader()].Coordinator.Files.OpenLogs()) == 0 })
 	if all := check("after its end"); strings.Count(all, "the metrics of epochs 4 to 5 of job-1 have not reached") != 1 {
 		t.Errorf("got the events\n%swant one warning of epochs 4 and 5", all)
@@ -290,6 +291,98 @@ func TestLogsSurviveLossOfLeaderDisk(t *testing.T) {
 		t.Errorf("recorded %v, want the metrics among them", paths)
 	} else if curves, _ := filepath.Glob(filepath.Join(dir, "tb", "val", "*")); len(curves) != 1 {
 		t.Errorf("TensorBoard files %v, want one", curves)
+	}
+}
+
+// startClusterWithCopies also returns the folder of the run's copy.
+func startClusterWithCopies(t *testing.T) (*cluster, string) {
+	store := t.TempDir()
+	copies, err := server.NewCopyConfig(os.LookupEnv, store)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return startCluster(t, "", func(config *server.Config) { config.Copies = copies }), filepath.Join(store, "here")
+}
+
+func (c *cluster) cancelJob() {
+	c.callLeader(func(ctx context.Context, to mppb.ClusterClient) error {
+		_, err := to.Steer(ctx, &mppb.SteerRequest{Id: "job-1", Verb: mppb.SteerRequest_CANCEL})
+		return err
+	})
+}
+
+func TestDamagedEventIsRestoredFromTheCopy(t *testing.T) {
+	t.Parallel()
+	c, copied := startClusterWithCopies(t)
+	c.publish(1, 2, 3, 4, 5)
+	c.waitForEpochs(1, 2, 3, 4, 5)
+	const text = "only a worker reported this"
+	event := metrics.Event{Time: time.Unix(1e9, 0), Kind: metrics.KindMessage, Message: &metrics.Message{Text: text}}
+	uid := c.jobUID()
+
+	for _, n := range c.nodes {
+		n.stop()
+	}
+	writeCopy(t, copied, uid, event)
+	for i, n := range c.nodes {
+		path := filepath.Join(n.config.Coordinator.RunsDir, "here", rundir.EventsFile)
+		content, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(path, append(content, "{the damaged event\n"...), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		c.nodes[i] = startNode(t, n.config)
+	}
+	c.leader()
+
+	dir, _ := c.fetch()
+	if all := logMessages(readLog(filepath.Join(dir, rundir.EventsFile))); strings.Count(all, text) != 1 {
+		t.Errorf("fetched the events\n%swant %q once", all, text)
+	}
+}
+
+func TestFetchHasMetricsThatOnlyTheCopyHas(t *testing.T) {
+	t.Parallel()
+	c, copied := startClusterWithCopies(t)
+	want := []int{1, 2, 3, 4, 5}
+	var events []metrics.Event
+	for _, epoch := range want {
+		validation := &metrics.Validation{Epoch: epoch, Update: epoch}
+		events = append(events, metrics.Event{Time: time.Unix(1e9+int64(epoch), 0), Kind: metrics.KindValidation, Validation: validation})
+	}
+	writeCopy(t, copied, c.jobUID(), events...)
+
+	c.cancelJob()
+	dir, _ := c.fetch()
+	if got := epochsOf(readLog(filepath.Join(dir, rundir.MetricsFile))); !slices.Equal(got, want) {
+		t.Errorf("fetched the epochs %v, want %v", got, want)
+	}
+}
+
+func (c *cluster) jobUID() string {
+	j, err := c.nodes[c.leader()].Coordinator.Job("job-1")
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return server.UIDOf(j)
+}
+
+// writeCopy writes a copy of a job's run whose logs have these events.
+func writeCopy(t *testing.T, dir, uid string, events ...metrics.Event) {
+	if err := checkpoint.SetOwner(dir, checkpoint.RunInfo{UID: uid}); err != nil {
+		t.Fatal(err)
+	}
+	files, err := metrics.NewJSONL(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, e := range events {
+		files.Emit(e)
+	}
+	if err := files.Close(); err != nil {
+		t.Fatal(err)
 	}
 }
 

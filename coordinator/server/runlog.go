@@ -2,7 +2,9 @@ package server
 
 import (
 	"sync"
+	"sync/atomic"
 
+	"mp/protocol/mppb"
 	"mp/run/metrics"
 )
 
@@ -13,6 +15,9 @@ type runLog struct {
 	run     string // name of the run directory
 	uid     string // the job's unique ID
 	release func() // called when the files are closed
+
+	// mayHaveLostEvents is set for files that were reopened, after a restart or damage, until the run's copy is merged.
+	mayHaveLostEvents atomic.Bool
 
 	mu       sync.Mutex
 	files    metrics.Tee      // the sinks that write the logs and the run's other files
@@ -85,6 +90,13 @@ func (l *runLog) missingEpochs(epochs int) string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.coverage.Missing(epochs)
+}
+
+// writeJobFile brings the run's job file up to date with j.
+func (l *runLog) writeJobFile(j *mppb.Job) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.jobFile.write(j)
 }
 
 // Err returns the first write error.

@@ -167,7 +167,7 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 		}
 	}
 	if c.Replicate {
-		c.Coordinator.RepairRun = srv.Runs.repair
+		c.Coordinator.RepairRun = srv.repairRun
 	}
 	c.Coordinator.ResolveOptions = resolveDeviceOptions
 	c.Coordinator.FlushLogs = srv.flushLogs

@@ -106,6 +106,7 @@ func (r *runSinks) open(job string) (*runLog, error) {
 	}
 	all := metrics.Tee{metrics.NewSampleImageWriter(dir, files), file}
 	l := &runLog{run: run, jobFile: file, uid: UIDOf(j), tail: metrics.Tail{Dir: dir}, seen: map[uint64]bool{}, refs: 1}
+	l.mayHaveLostEvents.Store(j.Update > 0)
 	// Every node writes under one name, so that the copy recorded at the end replaces the others.
 	curves, err := tensorboard.New(tensorboard.Config{
 		Dir: filepath.Join(dir, rundir.TensorBoardFolder), Name: coordinator.DefaultConfig().ID,
@@ -135,22 +136,6 @@ func (r *runSinks) hideOutdatedResults(dir string) {
 	if err := tensorboard.ShowResults(dir); err != nil {
 		r.log.Warn("TensorBoard may show outdated results", "directory", dir, "error", err)
 	}
-}
-
-// repair implements coordinator.Config.RepairRun.
-func (r *runSinks) repair(job string) error {
-	log, err := r.open(job) // it reopens damaged logs
-	if err != nil || log == nil {
-		return err
-	}
-	defer log.Close()
-	j, err := r.LookupJob(job)
-	if err != nil {
-		return err
-	}
-	log.mu.Lock()
-	defer log.mu.Unlock()
-	return log.jobFile.write(j)
 }
 
 // openLogFiles opens the logs in dir. If they are replicated, it drops damaged lines, whose events the other
