@@ -2,6 +2,7 @@ package jobs
 
 import (
 	"fmt"
+	"sync"
 
 	"github.com/spf13/cobra"
 
@@ -27,7 +28,11 @@ func newFetchCommand(e *cli.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		result, err := fetch.Run(c.Context(), fetch.Options{Cluster: f.Target, Job: id, Out: out, Progress: e.ByteProgress})
+		warn := sync.OnceFunc(func() {
+			fmt.Fprintln(e.Stderr, "warning: no leader answered, so these files may be outdated: fetch them again when `mp jobs` works")
+		})
+		options := fetch.Options{Cluster: f.Target, Job: id, Out: out, Progress: e.ByteProgress, OnNoLeader: warn}
+		result, err := fetch.Run(c.Context(), options)
 		if err != nil {
 			return fmt.Errorf("fetch %s: %w", id, err)
 		}

@@ -31,6 +31,9 @@ type Options struct {
 	Job      string
 	Out      string // empty: the run's name below runs/
 	Progress func(title string, bytes int64) *metrics.Progress
+	// OnNoLeader is called when a coordinator without a leader lists the files, which may be outdated.
+	// If it is nil, only the leader may list them.
+	OnNoLeader func()
 }
 
 // Result describes the downloaded run directory.
@@ -94,18 +97,6 @@ func (e *fileError) Unwrap() error { return e.err }
 
 func isListed(list *mppb.FileList, file *mppb.FileState) bool {
 	return slices.ContainsFunc(list.Files, func(f *mppb.FileState) bool { return f.Path == file.Path && f.Sha256 == file.Sha256 })
-}
-
-// listFiles returns the path, size and checksum of each file of the job. The call goes to the
-// leader, and is retried across leader changes.
-func (d download) listFiles(ctx context.Context) (list *mppb.FileList, err error) {
-	ctx, cancel := context.WithTimeout(ctx, d.Cluster.Wait)
-	defer cancel()
-	err = client.CallLeader(ctx, d.leader, func(ctx context.Context, c mppb.ClusterClient) error {
-		list, err = c.ListFiles(ctx, &mppb.JobName{Id: d.Job})
-		return err
-	})
-	return list, err
 }
 
 // removeAbandonedCheckpoints deletes from dir the incomplete downloads of checkpoints that are in
