@@ -93,9 +93,29 @@ func (c *clusterService) Tunnel(stream mppb.Cluster_TunnelServer) error {
 
 // logRejectedCall logs a rejected call, rate-limited per caller.
 func (c *Coordinator) logRejectedCall(ctx context.Context, method string, err error) {
+	if c.cfg.LocalUser && hasCallerHungUp(ctx) {
+		return
+	}
 	who := client.DescribeCaller(ctx)
 	if c.rejectionLimiter.Allow(who) {
 		c.log.Warn("rejected a call", "call", path.Base(method), "by", who, "reason", status.Convert(err).Message())
+	}
+}
+
+// hangUpDelay is how much later than the kernel gRPC may notice a closed connection.
+const hangUpDelay = 200 * time.Millisecond
+
+// hasCallerHungUp reports whether a caller's user is unknown because it has closed its connection, as
+// workers do once another coordinator has answered.
+func hasCallerHungUp(ctx context.Context) bool {
+	if !errors.Is(client.CheckLocalUser(ctx), localuser.ErrUnknown) {
+		return false
+	}
+	select {
+	case <-ctx.Done():
+		return true
+	case <-time.After(hangUpDelay):
+		return false
 	}
 }
 
