@@ -6,7 +6,6 @@ import (
 	"bufio"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -24,10 +23,14 @@ func Write(path string, content []byte, mode os.FileMode) error {
 		_, err := w.Write(content)
 		return err
 	})
-	if err != nil {
-		return fmt.Errorf("write %s: %w", path, err)
+	if err == nil {
+		return nil
 	}
-	return nil
+	// The temporary file's random name would make every repeat of an error look new.
+	if cause, ok := errors.AsType[syscall.Errno](err); ok {
+		err = cause
+	}
+	return &fs.PathError{Op: "write", Path: path, Err: err}
 }
 
 // Replace replaces path with the output of fill. The writer is buffered.

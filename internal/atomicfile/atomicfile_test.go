@@ -1,6 +1,7 @@
 package atomicfile
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"syscall"
@@ -58,5 +59,14 @@ func TestRenameSyncsTheDirectory(t *testing.T) {
 		if err != want || synced != dir {
 			t.Errorf("fsync returns %v: got %v and synced %q after the rename, want %v and %q", result, err, synced, want, dir)
 		}
+	}
+}
+
+// Logs omit an error that repeats the last one.
+func TestWriteErrorOmitsTemporaryName(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "missing", "file")
+	err := Write(path, nil, 0o600)
+	if want := "write " + path + ": no such file or directory"; !errors.Is(err, os.ErrNotExist) || err.Error() != want {
+		t.Errorf("got %v, want %s", err, want)
 	}
 }
