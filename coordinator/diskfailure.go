@@ -29,14 +29,13 @@ func (loop *leaderLoop) yieldAfterDiskError(err error) bool {
 	return true
 }
 
-// ReportLogError makes a leader step down whose disk failed to write a run's log. It must do so while the workers
-// still have the events, which they then send to the next leader.
-func (c *Coordinator) ReportLogError(err error) {
-	loop := c.leading.Load()
-	if loop == nil || !errors.As(err, new(syscall.Errno)) {
-		return
+// ReportWriteError makes a leader step down if its disk failed to write a run's file. For a log it must do so while the
+// workers still have the events, which they then send to the next leader. Other errors and nil are ignored.
+func (c *Coordinator) ReportWriteError(err error) {
+	if !runfiles.IsDiskFailure(err) && errors.As(err, new(syscall.Errno)) {
+		err = c.Files.FileError("a run's file", err)
 	}
-	if err := c.Files.FileError("a run's log", err); runfiles.IsDiskFailure(err) {
+	if loop := c.leading.Load(); loop != nil && runfiles.IsDiskFailure(err) {
 		loop.yieldAfterDiskError(err)
 	}
 }

@@ -95,7 +95,7 @@ func (c *copier) Send(ctx context.Context, a delivery.Attempt) error {
 	completesRun := a.IsPending && !client.IsActive(j.State)
 	var incomplete error
 	if completesRun {
-		incomplete = c.srv.Coordinator.Files.GatherRun(ctx, j.Id, func(k rundir.Kind) bool { return k != rundir.Other })
+		incomplete = c.srv.gatherRun(ctx, j.Id, func(k rundir.Kind) bool { return k != rundir.Other })
 	}
 	if err := errors.Join(c.copyRun(ctx, j, a), incomplete); err != nil || !completesRun {
 		return err
@@ -111,6 +111,14 @@ func (c *copier) Forget(job string) {
 // copyRun copies the checkpoints and logs of a run and, if it is at rest, its other files.
 func (c *copier) copyRun(ctx context.Context, j *mppb.Job, a delivery.Attempt) error {
 	dir := filepath.Join(c.config.Coordinator.RunsDir, j.Directory)
+	hasLostOwner := fspath.Exists(dir) && !fspath.Exists(filepath.Join(dir, rundir.RunFile))
+	if hasLostOwner { // its own copy would count as that of another run
+		if err := c.srv.Coordinator.Files.ClaimRun(j.Directory); err != nil {
+			c.srv.Coordinator.ReportWriteError(err)
+			return err
+		}
+	}
+
 	_, err := c.copies.Sync(ctx, dir, checkpointsToKeep(j))
 	isAtRest := a.IsStopping || a.IsAwaited || j.State != mppb.Job_RUNNING
 	needsAllFiles := isAtRest || a.IsRetry

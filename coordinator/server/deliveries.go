@@ -9,6 +9,8 @@ import (
 
 	"mp/coordinator/delivery"
 	"mp/coordinator/membership"
+	"mp/coordinator/runfiles"
+	"mp/internal/rundir"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/run/metrics"
@@ -172,6 +174,16 @@ func (srv *Server) readStats() metrics.ClusterStats {
 		}
 	}
 	return stats
+}
+
+// gatherRun fetches the files that a delivery needs. A leader that cannot store them steps down, because only the
+// leader delivers.
+func (srv *Server) gatherRun(ctx context.Context, job string, isWanted func(rundir.Kind) bool) error {
+	err := srv.Coordinator.Files.GatherRun(ctx, job, isWanted)
+	if runfiles.IsDiskFailure(err) {
+		srv.Coordinator.ReportWriteError(err)
+	}
+	return err
 }
 
 // findRunOwner returns the newest job that uses the run directory of the given one. It returns nil if that directory

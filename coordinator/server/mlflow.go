@@ -33,7 +33,7 @@ func (m *mlflowSender) Send(ctx context.Context, a delivery.Attempt) error {
 	hasEnded := !client.IsActive(j.State)
 	var incomplete error
 	if hasEnded && a.IsPending {
-		incomplete = m.srv.Coordinator.Files.GatherRun(ctx, j.Id, func(k rundir.Kind) bool { return k == rundir.Log })
+		incomplete = m.srv.gatherRun(ctx, j.Id, func(k rundir.Kind) bool { return k == rundir.Log })
 	}
 	exporter, err := m.openExporter(j)
 	if err != nil {

@@ -56,7 +56,7 @@ func (srv *Server) replicateLogs(ctx context.Context) error {
 func (srv *Server) replicateJob(ctx context.Context, job string) {
 	log, err := srv.Runs.open(job) // the run's log files; merge writes an event unless they have it
 	if err != nil || log == nil {  // other writers of the run directory report a failing disk
-		srv.Coordinator.ReportLogError(err)
+		srv.Coordinator.ReportWriteError(err)
 		ctxtime.Sleep(ctx, publishTimeout)
 		return
 	}
@@ -75,7 +75,7 @@ func (srv *Server) replicateJob(ctx context.Context, job string) {
 	for ; ctx.Err() == nil && slices.Contains(srv.Coordinator.Files.OpenLogs(), job); ctxtime.Sleep(ctx, replicateInterval) {
 		j, err := srv.Coordinator.Job(job)
 		if err != nil || log.Err() != nil {
-			srv.Coordinator.ReportLogError(log.Err())
+			srv.Coordinator.ReportWriteError(log.Err())
 			return
 		}
 		if !srv.Coordinator.IsLeader() {

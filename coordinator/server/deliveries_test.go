@@ -1,0 +1,67 @@
+package server_test
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"mp/internal/fspath"
+	"mp/internal/rundir"
+	"mp/run/checkpoint"
+	"mp/test/testutil"
+)
+
+// writeCheckpoint gives the run a checkpoint on every node, without which nothing is copied.
+func (c *cluster) writeCheckpoint() {
+	state := &checkpoint.State{Model: []checkpoint.Tensor{checkpoint.FromFloat32s("w", []int64{1}, []float32{1})}}
+	for _, n := range c.nodes {
+		dir := filepath.Join(n.config.Coordinator.RunsDir, "here", rundir.CheckpointsFolder)
+		_, err := checkpoint.Write(dir, "update-00000005", state)
+		if err := errors.Join(err, checkpoint.SetLatest(dir, "update-00000005")); err != nil {
+			c.t.Fatal(err)
+		}
+	}
+}
+
+func TestLeaderThatCannotCompleteRunLetsAnotherCopyIt(t *testing.T) {
+	t.Parallel()
+	c, copied := startClusterWithCopies(t)
+	if err := errors.Join(os.RemoveAll(copied), os.WriteFile(copied, nil, 0o644)); err != nil { // delays the copy
+		t.Fatal(err)
+	}
+	c.writeCheckpoint()
+	c.cancelJob()
+	leader := c.nodes[c.leader()]
+	testutil.WaitUntil(t, "the logs are recorded and replicated", func() bool {
+		return len(leader.Coordinator.Files.OpenLogs()) == 0 && leader.Coordinator.Files.CheckReplicas(t.Context(), "job-1") == nil
+	})
+
+	run := filepath.Join(leader.config.Coordinator.RunsDir, "here")
+	downloads := filepath.Join(run, ".arriving")
+	blockDownloads := errors.Join(os.RemoveAll(downloads), os.WriteFile(downloads, nil, 0o644))
+	if err := errors.Join(blockDownloads, os.Remove(filepath.Join(run, rundir.JobFile)), os.Remove(copied)); err != nil {
+		t.Fatal(err)
+	}
+	testutil.WaitUntil(t, "the job file is copied", func() bool { return fspath.Exists(filepath.Join(copied, rundir.JobFile)) })
+}
+
+func TestRunWithDeletedOwnerFileKeepsItsCopy(t *testing.T) {
+	t.Parallel()
+	c, copied := startClusterWithCopies(t)
+	c.publish(1, 2, 3, 4, 5)
+	c.waitForEpochs(1, 2, 3, 4, 5)
+	writeCopy(t, copied, c.jobUID())
+	leader := c.nodes[c.leader()]
+	if err := os.Remove(filepath.Join(leader.config.Coordinator.RunsDir, "here", rundir.RunFile)); err != nil {
+		t.Fatal(err)
+	}
+
+	c.writeCheckpoint()
+	c.cancelJob()
+	testutil.WaitUntil(t, "the job file is copied", func() bool { return fspath.Exists(filepath.Join(copied, rundir.JobFile)) })
+	if all := logMessages(leader.log(rundir.EventsFile)); strings.Contains(all, "another run") {
+		t.Errorf("got the events\n%swant no conflict with another run", all)
+	}
+}
