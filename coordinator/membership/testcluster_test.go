@@ -292,6 +292,9 @@ func (s *testCluster) step() {
 		}
 		s.handleAssignments(a)
 		a.status.DiskFault = a.options["disk"]
+		if a.stuck && a.status.DiskFault != "" { // it retries a checkpoint
+			a.status.Phase = Saving
+		}
 		s.leader.HandleHeartbeat(s.now, a.id, a.status)
 	}
 	s.converge()

@@ -60,15 +60,32 @@ func (c *cluster) findSavedUpdate(j modelJob) (update int) {
 }
 
 // applyRemedy resumes a paused job and the paused jobs that it waits for, and starts a worker if it waits for one and none is running.
+// It repairs the disks if a job's workers cannot save, and a paused job may keep their replacements.
 func (x *execution) applyRemedy(info server.JobInfo, listed map[string]server.JobInfo) error {
 	for _, j := range x.jobs {
 		blocks := j.id == info.ID || slices.Contains(jobIDs.FindAllString(info.Waiting, -1), j.id)
 		if blocks && listed[j.id].State == "paused" {
 			return x.controlJob(j, resumeJob)
 		}
+		keepsWorkers := listed[j.id].State == "paused" && listed[j.id].View != 0 // a drained job has no view
+		if keepsWorkers && x.hasOnlyBrokenWorkers(info) {
+			x.repairSoon()
+		}
 	}
 	if strings.Contains(info.Waiting, "mp worker") && x.workers == [maxWorkers]*worker{} {
 		return x.startWorker(0, "")
 	}
 	return nil
+}
+
+// hasOnlyBrokenWorkers reports whether a job has workers, all of whose disks fail.
+func (c *cluster) hasOnlyBrokenWorkers(info server.JobInfo) bool {
+	broken := 0
+	for _, w := range c.runningWorkers() {
+		isOwnName := func(name string) bool { return strings.HasPrefix(name, w.Name+" ") }
+		if w.isBroken() && slices.ContainsFunc(info.WorkerNames, isOwnName) {
+			broken++
+		}
+	}
+	return broken > 0 && broken == len(info.WorkerNames)
 }
