@@ -18,7 +18,7 @@ func (c *canvas) jitterColors(r *data.Rand, strength float64) {
 	}
 }
 
-// enhance scales the brightness, contrast or saturation, bit for bit as Pillow's ImageEnhance does.
+// enhance scales the brightness, contrast or saturation, bit for bit as Pillow's ImageEnhance does before 13.1.
 func (c *canvas) enhance(op operation, factor float32) {
 	blend := func(base, v byte) byte {
 		return byte(min(max(int(float32(base)+float32(factor*float32(int(v)-int(base)))), 0), 255))
