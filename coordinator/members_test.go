@@ -81,8 +81,12 @@ func TestRemovalCountsNodeThatJustRestarted(t *testing.T) {
 		_, err := c.callMemberService(func(ctx context.Context, m mppb.CoordinatorsClient) (*mppb.CoordinatorList, error) {
 			return m.Remove(ctx, &mppb.Coordinator{Id: leaving.cfg.ID})
 		})
-		if err != nil {
+		// Raft has a backoff of its own, so the removal may cause an election, and the client then repeats it.
+		if wasRepeated := status.Code(err) == codes.NotFound; err != nil && !wasRepeated {
 			t.Error(err)
+		}
+		if got := voters(leader); slices.Contains(got, leaving.cfg.ID) {
+			t.Errorf("got the voters %v, want them without %s", got, leaving.cfg.ID)
 		}
 	})
 }
