@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -60,11 +61,26 @@ func newMembersCommand(e *cli.Env) *cobra.Command {
 		Args:    cli.ExactArgs("ID"),
 	}
 	force := remove.Flags().Bool("force", false, "remove it even if it may have the only intact copy of a run file")
-	configureMembersCommand(e, remove, func(ctx context.Context, stub mppb.CoordinatorsClient, args []string) (*mppb.CoordinatorList, error) {
-		return removeMember(ctx, e, stub, &mppb.Coordinator{Id: args[0], Force: *force})
-	}, trust.Coordinator)
+	configureMembersCommand(e, remove, newRemovalRPC(e, force), trust.Coordinator)
 	c.AddCommand(add, remove, newRecoverCommand(e))
 	return c
+}
+
+// newRemovalRPC returns a call that may be repeated. A removal can cause an election, in which its reply is lost.
+func newRemovalRPC(e *cli.Env, force *bool) membersRPC {
+	wasMember := false
+	return func(ctx context.Context, stub mppb.CoordinatorsClient, args []string) (*mppb.CoordinatorList, error) {
+		list, err := stub.List(ctx, &mppb.ListRequest{})
+		if err != nil {
+			return nil, err
+		}
+		isMember := slices.ContainsFunc(list.Coordinators, func(c *mppb.Coordinator) bool { return c.Id == args[0] })
+		if wasMember && !isMember {
+			return list, nil
+		}
+		wasMember = isMember
+		return removeMember(ctx, e, stub, &mppb.Coordinator{Id: args[0], Force: *force})
+	}
 }
 
 // removeMember repeats a removal while the member's files are being replicated, until ctx is about to expire.
