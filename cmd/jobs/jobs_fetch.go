@@ -29,7 +29,7 @@ func newFetchCommand(e *cli.Env) *cobra.Command {
 			return err
 		}
 		warn := sync.OnceFunc(func() {
-			fmt.Fprintln(e.Stderr, "warning: no leader answered, so these files may be outdated: fetch them again when `mp jobs` works")
+			fmt.Fprintln(e.Stderr, "warning: no leader is reachable, so these files may be outdated: fetch them again when `mp jobs` works")
 		})
 		options := fetch.Options{Cluster: f.Target, Job: id, Out: out, Progress: e.ByteProgress, OnNoLeader: warn}
 		result, err := fetch.Run(c.Context(), options)

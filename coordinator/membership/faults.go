@@ -136,7 +136,7 @@ func (jc *controller) checkRing(now time.Duration) {
 // detectStall logs a member that makes no progress, and returns its removal once it has blocked the others for too long.
 func (jc *controller) detectStall(now time.Duration, p *peer) pendingRemoval {
 	awaitsRepair := p.isSetAside() && p.status.Phase == Saving
-	if awaitsRepair && !jc.isAwaited(p.worker.ID) { // it is not hung, and ending it would lose its state
+	if awaitsRepair && !jc.isAwaited(p.worker.ID) { // it is not hung, and killing it would lose its state
 		p.lastProgress = now
 	}
 

@@ -15,7 +15,7 @@ import (
 const leaderSearchTime = 3 * time.Second
 
 // listFiles returns the path, size and checksum of each file of the job. It prefers the leader, because a
-// coordinator that is cut off from it takes the cluster for leaderless, and lists the files that it last knew.
+// partitioned coordinator cannot distinguish its partition from a lost quorum, and serves its stale state.
 func (d download) listFiles(ctx context.Context) (list *mppb.FileList, err error) {
 	ctx, cancel := context.WithTimeout(ctx, d.Cluster.Wait)
 	defer cancel()
