@@ -121,7 +121,12 @@ func (g fileGuard) checkRestored(dir string) error {
 	if err != nil {
 		return err
 	}
-	if changed := r.frozen.changedIn(now); len(changed) > 0 && savedUpdate(dir) <= r.update {
+	changed := r.frozen.changedIn(now)
+	if _, hasJobFile := now[rundir.JobFile]; hasJobFile && r.update == 0 {
+		// A job without a checkpoint starts again, so the options that its first start chose no longer apply.
+		changed = slices.DeleteFunc(changed, func(name string) bool { return name == rundir.JobFile })
+	}
+	if len(changed) > 0 && savedUpdate(dir) <= r.update {
 		return fmt.Errorf("%s was at update %d, and the restore changed its files: %s", dir, r.update, strings.Join(changed, " "))
 	}
 	return nil
