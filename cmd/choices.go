@@ -72,27 +72,39 @@ func jobChoices(name string) []string {
 	return nil
 }
 
+// isCompletionRequest reports whether args are those of a shell that asks for completions.
+func isCompletionRequest(args []string) bool {
+	return slices.Contains(args, cobra.ShellCompRequestCmd) || slices.Contains(args, cobra.ShellCompNoDescRequestCmd)
+}
+
 // addCompletions completes the values of the flags of c, and the names of runs.
 func addCompletions(c *cobra.Command, choices map[string][]string) {
 	c.Flags().VisitAll(func(f *pflag.Flag) {
-		values := f.Annotations[cli.FlagChoices]
-		if values == nil {
-			values = choices[strings.TrimPrefix(c.CommandPath(), "mp ")+" --"+f.Name]
-		}
-		if values == nil {
-			values = choices[f.Name]
-		}
-		// The only error is for a flag that has its own completion, which is kept.
-		switch {
-		case slices.Contains(cli.RunFlags(), f.Name):
-			_ = c.RegisterFlagCompletionFunc(f.Name, completeRuns)
-		case values != nil:
-			_ = c.RegisterFlagCompletionFunc(f.Name, completeChoices(f, values))
+		if complete := findCompletion(c, f, choices); complete != nil {
+			_ = c.RegisterFlagCompletionFunc(f.Name, complete) // fails only if f has one already
 		}
 	})
 	if strings.Contains(c.Use, "RUN") && cli.TakesRun(c) && c.ValidArgsFunction == nil {
 		c.ValidArgsFunction = completeRuns
 	}
+}
+
+// findCompletion returns the function that completes the values of f, or nil.
+func findCompletion(c *cobra.Command, f *pflag.Flag, choices map[string][]string) cobra.CompletionFunc {
+	if slices.Contains(cli.RunFlags(), f.Name) {
+		return completeRuns
+	}
+	values := f.Annotations[cli.FlagChoices]
+	if values == nil {
+		values = choices[strings.TrimPrefix(c.CommandPath(), "mp ")+" --"+f.Name]
+	}
+	if values == nil {
+		values = choices[f.Name]
+	}
+	if values == nil {
+		return nil
+	}
+	return completeChoices(f, values)
 }
 
 // completeChoices completes the last item of a comma-separated list. If f also takes a path, the

@@ -5,10 +5,12 @@ import (
 	"io"
 	"os"
 	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+	"weak"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -103,8 +105,10 @@ func TestEveryDurationTakesDaysAndEveryDeviceTakesCUDA(t *testing.T) {
 func complete(t *testing.T, words ...string) (offers []string, directive string) {
 	t.Helper()
 	var out strings.Builder
-	root := NewRoot(cli.NewEnv(&out, io.Discard, noEnv))
-	root.SetArgs(append([]string{cobra.ShellCompNoDescRequestCmd}, words...))
+	e := cli.NewEnv(&out, io.Discard, noEnv)
+	e.Args = append([]string{cobra.ShellCompNoDescRequestCmd}, words...)
+	root := NewRoot(e)
+	root.SetArgs(e.Args)
 	if err := root.Execute(); err != nil {
 		t.Fatal(err)
 	}
@@ -112,11 +116,30 @@ func complete(t *testing.T, words ...string) (offers []string, directive string)
 	return lines[:len(lines)-1], lines[len(lines)-1]
 }
 
+// The tests of random sequences run tens of thousands of commands in one process.
+func TestFinishedCommandIsFreed(t *testing.T) {
+	e := cli.NewEnv(io.Discard, io.Discard, noEnv)
+	e.Args = []string{"version"}
+	root := newTree(e)
+	var flags []weak.Pointer[pflag.Flag]
+	for _, c := range allCommands(root) {
+		c.Flags().VisitAll(func(f *pflag.Flag) { flags = append(flags, weak.Make(f)) })
+	}
+	if code := execute(t.Context(), e, root); code != 0 {
+		t.Fatalf("exit code %d", code)
+	}
+	runtime.GC()
+	if kept := slices.DeleteFunc(flags, func(f weak.Pointer[pflag.Flag]) bool { return f.Value() == nil }); len(kept) > 0 {
+		t.Errorf("%d flags are still in memory", len(kept))
+	}
+}
+
 // A flag whose help enumerates values, as in "best or last", completes them.
 func TestEveryFlagWithChoicesCompletesThem(t *testing.T) {
 	const word = `[a-z][a-z0-9_-]*`
 	enumeration := regexp.MustCompile(`(?:^|: )(` + word + `(?:(?:, | or |, or )` + word + `)+)$`)
 	checked := 0
+	choices := flagChoices()
 	forEachFlag(func(c *cobra.Command, f *pflag.Flag, name string) {
 		summary, _, _ := strings.Cut(f.Usage, ";")
 		summary, _, _ = strings.Cut(strings.TrimSuffix(summary, ", comma-separated"), " (")
@@ -125,7 +148,7 @@ func TestEveryFlagWithChoicesCompletesThem(t *testing.T) {
 			want = strings.Fields(strings.NewReplacer(",", "", " or ", " ").Replace(m[1]))
 			checked++
 		}
-		if completion, ok := c.GetFlagCompletionFunc(f.Name); ok {
+		if completion := findCompletion(c, f, choices); completion != nil {
 			offers, _ = completion(c, nil, "")
 		}
 		if strings.HasPrefix(f.Value.Type(), "string") && f.DefValue != "" && (offers != nil || f.Value.Type() == "stringSlice") {

@@ -47,8 +47,9 @@ func suggestCorrection(c *cobra.Command, err error) string {
 		return advice
 	}
 	words := slices.Clone(c.Flags().Args())
+	choices := flagChoices()
 	c.Flags().Visit(func(f *pflag.Flag) {
-		if _, hasChoices := c.GetFlagCompletionFunc(f.Name); !hasChoices || takesPath(f) {
+		if hasChoices := findCompletion(c, f, choices) != nil; !hasChoices || takesPath(f) {
 			for _, value := range cli.FlagValues(f) {
 				words = append(words, job.SplitPaths(value)...)
 			}

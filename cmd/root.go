@@ -132,12 +132,17 @@ func NewRoot(e *cli.Env) *cobra.Command {
 // applyConventions gives every command the behavior that all commands share, so that a new command
 // needs no code for it.
 func applyConventions(e *cli.Env, root *cobra.Command) {
-	choices := flagChoices()
 	for _, c := range allCommands(root) {
 		e.ProtectDatasets(c) // wrapped by AcceptRuns, so it sees a run's dataset
 		e.AcceptRuns(c)
 		e.ApplyFlagRules(c)
-		addCompletions(c, choices)
+	}
+	// Cobra keeps completions in a global map, so a tree that has them is never freed.
+	if isCompletionRequest(e.Args) {
+		choices := flagChoices()
+		for _, c := range allCommands(root) {
+			addCompletions(c, choices)
+		}
 	}
 }
 
