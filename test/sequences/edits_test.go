@@ -1,8 +1,10 @@
 package sequences
 
 import (
+	"crypto/sha256"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -55,6 +57,12 @@ func (f editedFolder) drawImage() string {
 		}
 	}
 	return largest[f.r.IntN(len(largest))]
+}
+
+func (f editedFolder) hashImages() (checksums, error) {
+	files, err := hashFiles(f.dir)
+	maps.DeleteFunc(files, func(name string, _ [sha256.Size]byte) bool { return filepath.Ext(name) != ".ppm" })
+	return files, err
 }
 
 func (f editedFolder) writeImage(path string) error { return f.writeSized(path, 16) }

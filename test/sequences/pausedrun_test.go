@@ -3,6 +3,7 @@ package sequences
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -47,6 +48,7 @@ type pausedRun struct {
 	folders []editedFolder // the dataset, and any extra data
 	job     []string       // arguments of mp train
 	runDir  string
+	earlier []checksums // the dataset's images before each edit
 }
 
 func newPausedRun(o *oracle, dir string, seed uint64) *pausedRun {
@@ -150,7 +152,7 @@ func (p *pausedRun) disturb() error {
 			return p.run(p.trainArgs(p.listJobArgs("others", "--val-split=40%")...)...).expectSuccess()
 		},
 		func() error { return p.run("data", "pack", dataset).expectSuccess() },
-		func() error { return p.run("data", "verify", dataset).expectCode(exitcode.BadInput) }, // it follows an edit
+		p.verifyDataset,
 		func() error {
 			return p.run("evaluate", dataset, "--checkpoint", p.runDir, "--threads=1").expectSuccess()
 		},
@@ -159,6 +161,11 @@ func (p *pausedRun) disturb() error {
 	}
 	order := p.r.Perm(len(commands))
 	for i, edit := range p.r.Perm(len(folderEdits)) {
+		images, err := p.folders[0].hashImages()
+		if err != nil {
+			return err
+		}
+		p.earlier = append(p.earlier, images)
 		for _, f := range p.folders {
 			image := f.drawImage()
 			p.logf("# %s %s", folderEdits[edit].name, image)
@@ -179,6 +186,20 @@ func (p *pausedRun) disturb() error {
 	}
 	replaceOwnPacks := p.run(p.trainArgs(p.listJobArgs("others", "--dry-run", "--store-size=16")...)...)
 	return errors.Join(replaceOwnPacks.expectSuccess(), p.freePacks())
+}
+
+// verifyDataset expects outdated packs, unless the last edit undid others by deleting an added image.
+func (p *pausedRun) verifyDataset() error {
+	images, err := p.folders[0].hashImages()
+	if err != nil {
+		return err
+	}
+	result := p.run("data", "verify", p.folders[0].dir)
+	isUndone := slices.ContainsFunc(p.earlier, func(earlier checksums) bool { return maps.Equal(earlier, images) })
+	if isUndone && result.code == exitcode.Done {
+		return nil
+	}
+	return result.expectCode(exitcode.BadInput)
 }
 
 // moveRun renames the run, or moves it to where mp does not look for it.
