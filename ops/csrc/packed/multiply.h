@@ -12,6 +12,8 @@ constexpr int kTileVectors = kLanes == 16 ? 4 : 2;  // per row of a tile, so tha
 constexpr int64_t kTileColumns = kTileVectors * kLanes;
 constexpr int64_t kWeightBlockBytes = 160 << 10;
 constexpr int64_t kElementsPerCall = 3 << 10;  // inputs and outputs of the strips of a narrow layer that are computed in one call
+// Prefetching the next strip's inputs slows down AMD processors with only AVX2 by up to a sixth.
+constexpr bool kPrefetchesInputs = kLanes == 16;
 
 // The arguments of the tiles of consecutive strips.
 struct Tiles {
@@ -58,12 +60,12 @@ MP_ALWAYS_INLINE inline void multiply_strip(Tiles &t) {
     const bool prefetches = t.upcoming < t.upcoming_end;
     const float *upcoming = prefetches ? t.upcoming : b;
     const float *next_strip = a + std::max(kStrip * lda, kStreamAhead);
-    const bool prefetches_any = prefetches || column == 0;
+    const bool prefetches_any = prefetches || (kPrefetchesInputs && column == 0);
     for (int64_t turn = k / 4; turn > 0; turn--, a += 4, lower += 4, b += 4 * kPanel) {
       if (prefetches_any) {
         MP_UNROLL_ALL
         for (int line = 0; line < kLinesPerTurn; line++, upcoming += kPanel) prefetch(upcoming);
-        prefetch(next_strip), prefetch(next_strip + 2 * kStrip), next_strip += 4 * kStrip;
+        if constexpr (kPrefetchesInputs) prefetch(next_strip), prefetch(next_strip + 2 * kStrip), next_strip += 4 * kStrip;
       }
       accumulate(0), accumulate(1), accumulate(2), accumulate(3);
     }
