@@ -17,36 +17,13 @@ import (
 	"strings"
 	"testing"
 
-	"golang.org/x/sys/unix"
-
 	"mp/app/launch"
 	"mp/data/datatest"
 	"mp/internal/exitcode"
 	"mp/run/job"
 	"mp/test/cmdtest"
+	"mp/test/testutil"
 )
-
-// openTerminal returns a pseudo-terminal, and the file from which its output is read.
-func openTerminal(t *testing.T) (terminal, screen *os.File) {
-	screen, err := os.OpenFile("/dev/ptmx", os.O_RDWR, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { screen.Close() })
-	number, err := unix.IoctlGetInt(int(screen.Fd()), unix.TIOCGPTN)
-	if err == nil {
-		err = unix.IoctlSetPointerInt(int(screen.Fd()), unix.TIOCSPTLCK, 0)
-	}
-	if err == nil {
-		terminal, err = os.OpenFile(fmt.Sprint("/dev/pts/", number), os.O_RDWR|unix.O_NOCTTY, 0)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { terminal.Close() })
-	t.Setenv("TERM", "xterm")
-	return terminal, screen
-}
 
 func TestPredictWritesPathsThatOpen(t *testing.T) {
 	t.Chdir(t.TempDir())
@@ -86,7 +63,7 @@ func TestPredictWritesPathsThatOpen(t *testing.T) {
 		}
 	})
 	t.Run("terminal", func(t *testing.T) {
-		terminal, screen := openTerminal(t)
+		terminal, screen := testutil.OpenTerminal(t)
 		if code := Main(append(predict, first, "--quiet"), terminal, io.Discard); code != 0 {
 			t.Fatalf("exit code %d", code)
 		}

@@ -8,9 +8,9 @@ import (
 	"unicode/utf8"
 
 	"github.com/dustin/go-humanize"
-	"github.com/schollz/progressbar/v3"
 
 	"mp/internal/plain"
+	"mp/internal/progressbar"
 )
 
 // Level is the verbosity of a Console.
@@ -37,11 +37,10 @@ type ConsoleConfig struct {
 // shows a progress bar.
 type Console struct {
 	cfg          ConsoleConfig
-	bar          *progressbar.ProgressBar
-	barTitle     string
-	rows         int  // rows since the last heading
-	epoch        int  // of the last step shown
-	hasLossScale bool // the last step had a loss scale
+	bar          *Progress // nil if none is shown
+	rows         int       // rows since the last heading
+	epoch        int       // of the last step shown
+	hasLossScale bool      // the last step had a loss scale
 	hidesTop5    bool
 	lastHeading  string // empty before the first row
 }
@@ -101,11 +100,11 @@ func (c *Console) Close() error {
 // printLine prints text above the progress bar.
 func (c *Console) printLine(text string) {
 	if c.bar != nil {
-		_ = c.bar.Clear()
+		progressbar.Clear(c.cfg.Out)
 	}
 	fmt.Fprintln(c.cfg.Out, text)
 	if c.bar != nil {
-		_ = c.bar.RenderBlank()
+		c.bar.drawBar(time.Now())
 	}
 }
 
@@ -130,7 +129,7 @@ func (c *Console) updateBar(p TaskProgress) {
 	if !c.cfg.Terminal {
 		return
 	}
-	if c.bar != nil && (c.barTitle != p.Title || c.bar.GetMax64() != p.Total) {
+	if c.bar != nil && (c.bar.title != p.Title || c.bar.total != p.Total || c.bar.done > p.Done) {
 		c.endBar()
 	}
 	if p.Done >= p.Total {
@@ -138,15 +137,14 @@ func (c *Console) updateBar(p TaskProgress) {
 		return
 	}
 	if c.bar == nil {
-		c.bar, c.barTitle = newBar(c.cfg.Out, p.Title, p.Total, false), p.Title
+		c.bar = &Progress{out: c.cfg.Out, title: p.Title, total: p.Total, isTerminal: true, initial: p.Done, start: time.Now()}
 	}
-	_ = c.bar.Set64(p.Done)
+	c.bar.Add(p.Done - c.bar.done)
 }
 
 func (c *Console) endBar() {
 	if c.bar != nil {
-		_ = c.bar.Exit()
-		_ = c.bar.Clear()
+		progressbar.Clear(c.cfg.Out)
 		c.bar = nil
 	}
 }

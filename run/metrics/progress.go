@@ -4,27 +4,29 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/dustin/go-humanize"
-	"github.com/schollz/progressbar/v3"
 	"golang.org/x/term"
 
 	"mp/internal/plain"
+	"mp/internal/progressbar"
 )
 
 // Progress displays the progress of a task: a bar with an ETA on a terminal, and otherwise a line
 // every ten seconds. It is safe for concurrent use.
 type Progress struct {
-	out   io.Writer
-	title string
-	total int64 // 0 when unknown
-	bytes bool
-	bar   *progressbar.ProgressBar // nil unless out is a terminal
+	out        io.Writer
+	title      string
+	total      int64 // 0 when unknown
+	bytes      bool
+	isTerminal bool
 
 	mu          sync.Mutex
 	done        int64
+	initial     int64 // the part of done from before start
 	start       time.Time
 	lastPrinted time.Time
 }
@@ -39,69 +41,73 @@ func NewByteProgress(out io.Writer, title string, total int64) *Progress {
 	return newProgress(out, title, total, true)
 }
 
-// plainInterval is the time between lines if the output is not a terminal.
-const plainInterval = 10 * time.Second
+// The time between two updates.
+const (
+	barInterval   = 100 * time.Millisecond
+	plainInterval = 10 * time.Second // if the output is not a terminal
+)
 
 func newProgress(out io.Writer, title string, total int64, bytes bool) *Progress {
 	now := time.Now()
 	p := &Progress{out: out, title: plain.Escape(title), total: max(total, 0), bytes: bytes, start: now, lastPrinted: now}
 	if f, ok := out.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
-		p.bar = newBar(out, title, p.total, bytes)
+		p.isTerminal = true
+		p.drawBar(now)
 	}
 	return p
 }
 
-// newBar returns a full-width bar that is cleared on completion.
-func newBar(out io.Writer, title string, total int64, bytes bool) *progressbar.ProgressBar {
-	if total == 0 {
-		total = -1
-	}
-	options := []progressbar.Option{
-		progressbar.OptionSetWriter(out),
-		progressbar.OptionSetDescription(plain.Escape(title)),
-		progressbar.OptionFullWidth(),
-		progressbar.OptionShowCount(),
-		progressbar.OptionSetPredictTime(true),
-		progressbar.OptionThrottle(100 * time.Millisecond),
-		progressbar.OptionClearOnFinish(),
-		progressbar.OptionSetRenderBlankState(true),
-		progressbar.OptionSetTheme(progressbar.Theme{Saucer: "=", SaucerHead: ">", SaucerPadding: " ", BarStart: "[", BarEnd: "]"}),
-	}
-	if bytes {
-		options = append(options, progressbar.OptionShowBytes(true), progressbar.OptionUseIECUnits(true))
-	}
-	return progressbar.NewOptions64(total, options...)
-}
-
 // Add records n more completed items.
 func (p *Progress) Add(n int64) {
-	if p.bar != nil {
-		_ = p.bar.Add64(n) // a bar that cannot be drawn must not stop the work
-	}
 	p.mu.Lock()
+	defer p.mu.Unlock()
 	p.done += n
-	line := ""
-	if now := time.Now(); p.bar == nil && now.Sub(p.lastPrinted) >= plainInterval {
+	now := time.Now()
+	isComplete := p.total > 0 && p.done >= p.total
+
+	switch waited := now.Sub(p.lastPrinted); {
+	case p.isTerminal && isComplete: // other output may precede Finish
+		progressbar.Clear(p.out)
+	case p.isTerminal && waited >= barInterval:
+		p.drawBar(now)
+	case !p.isTerminal && waited >= plainInterval:
 		p.lastPrinted = now
-		line = p.statusLine(now)
-	}
-	p.mu.Unlock()
-	if line != "" {
-		fmt.Fprintln(p.out, line)
+		fmt.Fprintln(p.out, p.statusLine(now))
 	}
 }
 
 // Finish removes the bar and prints the amount, duration and throughput.
 func (p *Progress) Finish() {
-	if p.bar != nil {
-		_ = p.bar.Exit()
-		_ = p.bar.Clear()
-	}
 	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.isTerminal {
+		progressbar.Clear(p.out)
+	}
 	d := time.Since(p.start)
-	line := fmt.Sprintf("%s: %s in %s, %s/s", p.title, p.formatAmount(p.done), formatElapsed(d), p.formatSpeed(d))
-	p.mu.Unlock()
-	fmt.Fprintln(p.out, line)
+	fmt.Fprintf(p.out, "%s: %s in %s, %s/s\n", p.title, p.formatAmount(p.done), formatElapsed(d), p.formatSpeed(d))
+}
+
+// drawBar draws the current progress. It must not run concurrently with Add.
+func (p *Progress) drawBar(now time.Time) {
+	p.lastPrinted = now
+	elapsed := now.Sub(p.start)
+	amount := p.formatAmount(p.done)
+	if p.total > 0 {
+		total := p.formatAmount(p.total)
+		if _, unit, hasUnit := strings.Cut(total, " "); hasUnit {
+			amount = strings.TrimSuffix(amount, " "+unit)
+		}
+		amount += "/" + total
+	}
+
+	details := []string{amount}
+	if left, ok := p.formatTimeLeft(elapsed); ok {
+		details = append(details, left)
+	}
+	if p.bytes && p.done > 0 {
+		details = append(details, p.formatSpeed(elapsed)+"/s")
+	}
+	progressbar.Bar{Title: p.title, Done: p.done, Total: p.total, Details: details}.Draw(p.out)
 }
 
 // statusLine formats the current progress. p.mu must be held.
@@ -112,10 +118,19 @@ func (p *Progress) statusLine(now time.Time) string {
 		text += " of " + p.formatAmount(p.total)
 	}
 	text += fmt.Sprintf(", %s/s", p.formatSpeed(d))
-	if p.total > p.done && p.done > 0 {
-		text += fmt.Sprintf(", %s left", formatDuration(time.Duration(float64(d)/float64(p.done)*float64(p.total-p.done))))
+	if left, ok := p.formatTimeLeft(d); ok {
+		text += ", " + left
 	}
 	return text
+}
+
+// formatTimeLeft extrapolates from the progress in elapsed. ok is false if that is not possible.
+func (p *Progress) formatTimeLeft(elapsed time.Duration) (text string, ok bool) {
+	if p.done <= p.initial || p.done >= p.total {
+		return "", false
+	}
+	left := float64(elapsed) / float64(p.done-p.initial) * float64(p.total-p.done)
+	return formatDuration(time.Duration(left)) + " left", true
 }
 
 func (p *Progress) formatAmount(n int64) string {

@@ -19,8 +19,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/schollz/progressbar/v3"
 	"golang.org/x/term"
+
+	"mp/internal/progressbar"
 )
 
 func main() {
@@ -70,7 +71,7 @@ func run(command []string) (int, error) {
 		// handleLine consumes progress markers (ok), and returns the name of a step that starts.
 		if step, ok := tracker.handleLine(line); !ok && !strings.HasSuffix(line, "is up to date.\n") {
 			d.print(line)
-		} else if step != "" && d.bar == nil {
+		} else if step != "" && d.terminal == nil {
 			d.print(step + "\n")
 		}
 		if err != nil {
@@ -118,11 +119,11 @@ func commandOutput(name string, arguments ...string) (string, error) {
 
 // display writes to standard error. On a terminal it keeps a progress bar below the output.
 type display struct {
-	mu   sync.Mutex
-	bar  *progressbar.ProgressBar // nil without a terminal
-	out  io.Writer
-	stop chan struct{}
-	wg   sync.WaitGroup
+	mu       sync.Mutex
+	terminal *os.File // of the progress bar; nil if there is none
+	out      io.Writer
+	stop     chan struct{}
+	wg       sync.WaitGroup
 }
 
 // openTerminal returns the terminal for the progress bar, or nil if there is none.
@@ -131,7 +132,7 @@ func openTerminal() *os.File {
 	if err != nil {
 		f = os.Stderr
 	}
-	if !term.IsTerminal(int(f.Fd())) {
+	if !term.IsTerminal(int(f.Fd())) || os.Getenv("TERM") == "dumb" {
 		return nil
 	}
 	return f
@@ -145,9 +146,7 @@ func newDisplay(tracker *tracker, hasSteps bool) *display {
 	if !hasSteps || terminal == nil {
 		return d
 	}
-	d.bar = progressbar.NewOptions(1000, progressbar.OptionSetWriter(terminal), progressbar.OptionFullWidth(),
-		progressbar.OptionSetPredictTime(false), progressbar.OptionClearOnFinish(),
-		progressbar.OptionSetTheme(progressbar.Theme{Saucer: "=", SaucerHead: ">", SaucerPadding: " ", BarStart: "[", BarEnd: "]"}))
+	d.terminal = terminal
 	d.wg.Go(func() {
 		for tick := time.NewTicker(200 * time.Millisecond); ; {
 			select {
@@ -156,9 +155,9 @@ func newDisplay(tracker *tracker, hasSteps bool) *display {
 			case <-tick.C:
 			}
 			fraction, left, names := tracker.progress()
+			bar := progressbar.Bar{Title: fmt.Sprintf("%7s left", left), Done: min(999, int64(1000*fraction)), Total: 1000, Details: names}
 			d.mu.Lock()
-			d.bar.Describe(fmt.Sprintf("%7s left: %-40.40s", left, names))
-			_ = d.bar.Set(min(999, int(1000*fraction))) // a drawing error must not stop the build
+			bar.Draw(terminal)
 			d.mu.Unlock()
 		}
 	})
@@ -168,8 +167,8 @@ func newDisplay(tracker *tracker, hasSteps bool) *display {
 func (d *display) print(text string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.bar != nil {
-		_ = d.bar.Clear()
+	if d.terminal != nil {
+		progressbar.Clear(d.terminal)
 	}
 	fmt.Fprint(d.out, text)
 }

@@ -113,7 +113,7 @@ func (t *tracker) handleLine(line string) (started string, ok bool) {
 
 // progress returns the completed fraction, the estimated remaining time and the names of the
 // running steps.
-func (t *tracker) progress() (fraction float64, left time.Duration, names string) {
+func (t *tracker) progress() (fraction float64, left time.Duration, names []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := t.now()
@@ -132,5 +132,5 @@ func (t *tracker) progress() (fraction float64, left time.Duration, names string
 	const priorSeconds = 20
 	rate := (done + priorSeconds*t.cores) / (now.Sub(t.startTime).Seconds() + priorSeconds)
 	left = time.Duration((t.total - done) / rate * float64(time.Second)).Round(time.Second)
-	return done / t.total, max(time.Second, left), strings.Join(running, ", ")
+	return done / t.total, max(time.Second, left), running
 }
