@@ -7,6 +7,7 @@ the system's libraries. Otherwise the wheel uses them in place, like any other p
 from __future__ import annotations
 
 import contextlib
+import importlib.metadata
 import os
 import pathlib
 import platform
@@ -31,21 +32,40 @@ MANYLINUX_LIBRARIES = r"lib(c|m|dl|rt|util|pthread|resolv|gcc_s|stdc\+\+)\.so"  
 
 
 def get_requires_for_build_wheel(config_settings: Any = None) -> list[str]:
-    """Requires no further packages, but reports a missing tool before the build starts."""
+    """Requires no further packages, but reports missing tools before the build starts."""
     here = f"{platform.system()} {platform.machine()}"
     if here != "Linux x86_64":
         sys.exit(f"mp supports only Linux on x86-64, not {here}")
-    if not shutil.which("make"):
-        sys.exit("building mp requires make: install it (Debian and Ubuntu: apt-get install make)")
-    missing = subprocess.run(
-        [ROOT / "scripts/setup/system.sh"], check=False, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
-    )
-    if missing.returncode:
-        sys.exit(missing.stdout.strip())
+    check_tools()
     return []
 
 
+def check_tools() -> None:
+    """Root may install the missing tools only if a terminal can show that, because pip hides the build's output."""
+    command = [str(ROOT / "scripts/setup/system.sh")]
+    with contextlib.ExitStack() as stack:
+        try:
+            terminal = stack.enter_context(open("/dev/tty", "w"))
+        except OSError:
+            terminal = None
+            command.append("check")
+        result = subprocess.run(command, check=False, stdout=terminal, stderr=subprocess.PIPE, text=True)
+    if result.returncode:
+        sys.exit(result.stderr.strip())
+
+
+def add_patchelf_to_path() -> None:
+    """The pip of Ubuntu 22.04 installs the programs of build requirements in a folder that it omits from PATH."""
+    if shutil.which("patchelf"):
+        return
+    for file in importlib.metadata.files("patchelf") or []:
+        if file.name == "patchelf":
+            os.environ["PATH"] += os.pathsep + str(pathlib.Path(file.locate()).resolve().parent)
+
+
 def build_wheel(wheel_directory: str, config_settings: Any = None, metadata_directory: str | None = None) -> str:
+    check_tools()  # with --no-build-isolation, pip skips get_requires_for_build_wheel
+    add_patchelf_to_path()
     cuda_failure = compile_program()
     dependencies = find_dependencies()
     # For example a conda environment, whose C++ runtime is newer than the system's.
