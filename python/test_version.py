@@ -61,6 +61,30 @@ class Version(unittest.TestCase):
         (self.root / "PKG-INFO").write_text("Metadata-Version: 2.4\nVersion: 2.1.0+s0\n")
         self.assertEqual(version.find_release(self.root), "2.1.0")
 
+    def test_package_of_a_tag_omits_the_digest_that_the_program_keeps(self) -> None:
+        self.git("tag", "v2.1.0-rc.1")
+        (self.root / "notes.txt").write_text("")
+        self.assertEqual(version.package_version(self.root), "2.1.0rc1")
+        self.assertRegex(self.run_script(self.root).stdout, r"^2\.1\.0rc1\+s[0-9a-f]{12}$")
+
+    def test_package_of_other_source_keeps_the_digest(self) -> None:
+        self.git("tag", "v2.1.0")
+        for name in ("go.mod", "untracked.go"):
+            with self.subTest(name):
+                (self.root / name).write_text("")
+                self.assertEqual(version.package_version(self.root), version.version(self.root))
+                self.git("checkout", ".")
+                self.git("clean", "--force")
+        with self.subTest("a later commit"):
+            self.git("commit", "--allow-empty", "-m", "second")
+            self.assertEqual(version.package_version(self.root), version.version(self.root))
+
+    def test_package_of_an_sdist_has_a_digest_if_the_sdist_has(self) -> None:
+        for recorded in ("2.1.0", "2.1.0+s0"):
+            with self.subTest(recorded):
+                (self.root / "PKG-INFO").write_text(f"Metadata-Version: 2.4\nVersion: {recorded}\n")
+                self.assertEqual("+" in version.package_version(self.root), "+" in recorded)
+
     def test_release_needs_a_tag_that_is_a_version(self) -> None:
         for tag, want in (("v2.1.0", 0), ("v2-experiment", 1)):
             with self.subTest(tag):

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Prints the version of this source, which the program, the wheel, the tarball and the image share: RELEASE+sDIGEST.
+"""Prints the version of this source, which the program reports: RELEASE+sDIGEST.
 
 RELEASE comes from the latest tag such as v1.2.3 or v1.2.3-rc.1. DIGEST identifies the compiled code, because members of
-a cluster compare versions.
+a cluster compare versions. The wheel and the tarball have the same version, but those of a release omit the digest.
 
 version.py TAG    also fails unless RELEASE is that of TAG
 """
@@ -39,21 +39,31 @@ def latest_release(tags: list[str]) -> str | None:
     return ".".join(map(str, numbers)) + ("" if is_final else f"{phase}{serial}")
 
 
-def list_tags(root: pathlib.Path, relation: str) -> list[str]:
+def run_git(root: pathlib.Path, *arguments: str) -> str | None:
+    """Returns git's output, or None if it is missing or fails."""
     if not shutil.which("git"):
-        return []
+        return None
     # Without --git-dir, a copy of the source would get the tags of a repository around it.
-    return subprocess.run(
-        ["git", "--git-dir", root / ".git", "tag", relation, "HEAD"], check=False, capture_output=True, text=True
-    ).stdout.split()
+    command = ["git", "--git-dir", ".git", *arguments]
+    result = subprocess.run(command, cwd=root, check=False, capture_output=True, text=True)
+    return None if result.returncode else result.stdout
+
+
+def list_tags(root: pathlib.Path, relation: str) -> list[str]:
+    return (run_git(root, "tag", relation, "HEAD") or "").split()
+
+
+def read_sdist_version(root: pathlib.Path) -> str | None:
+    metadata = root / "PKG-INFO"
+    if not metadata.exists():
+        return None
+    recorded = re.search(r"^Version: (\S+)", metadata.read_text(encoding="utf-8"), re.MULTILINE)
+    return recorded[1] if recorded else None
 
 
 def find_release(root: pathlib.Path) -> str:
-    sdist_metadata = root / "PKG-INFO"
-    if sdist_metadata.exists() and (
-        recorded := re.search(r"^Version: ([^+\s]+)", sdist_metadata.read_text(encoding="utf-8"), re.MULTILINE)
-    ):
-        return recorded[1]
+    if recorded := read_sdist_version(root):
+        return recorded.partition("+")[0]
     return (
         latest_release(list_tags(root, "--points-at"))
         or latest_release([*list_tags(root, "--merged"), ARCHIVED_TAG])
@@ -85,6 +95,22 @@ def version(root: pathlib.Path = ROOT) -> str:
         digest.update(f"{name} {len(text)}\n".encode() + text)
     # a letter first: a part of digits only would lose its zeros
     return f"{find_release(root)}+s{digest.hexdigest()[:12]}"
+
+
+def is_release(root: pathlib.Path) -> bool:
+    """Reports whether root has exactly the source of a release's tag."""
+    if recorded := read_sdist_version(root):
+        return "+" not in recorded
+    if not latest_release(list_tags(root, "--points-at")):
+        return False
+    is_unmodified = run_git(root, "status", "--porcelain", "--untracked-files=no") == ""
+    tracked = (run_git(root, "ls-files", "-z") or "").split("\0")
+    return is_unmodified and set(sources(root)) <= set(tracked)
+
+
+def package_version(root: pathlib.Path = ROOT) -> str:
+    """PyPI refuses the part after the plus sign, so only other builds than a release have it."""
+    return find_release(root) if is_release(root) else version(root)
 
 
 if __name__ == "__main__":

@@ -31,7 +31,9 @@ unset LIBTORCH LD_LIBRARY_PATH
 wants() { # wants WHAT TEXT IN: it is there
 	case $3 in *"$2"*) ;; *) echo "$1: want \"$2\", got: $3" >&2 && exit 1 ;; esac
 }
-wants "the wheel's version" "$(basename "$wheel" | cut -d- -f2)," "$(mp version)"
+version=$(python "$root/python/version.py")
+wants "the program's version" "mp $version," "$(mp version)"
+wants "the wheel's version" " $(basename "$wheel" | cut -d- -f2) " " $version ${version%+*} "
 wants "the program's libraries" "$dir/venv/" "$(mp doctor | grep libmpops)"
 wants "libjpeg" "$dir/venv/" "$(mp doctor | grep libjpeg)"
 wants "the program's path" "mp " "$(python -c 'import mp_trainer, subprocess; print(subprocess.check_output([mp_trainer.program(), "version"], text=True))')"
