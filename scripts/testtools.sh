@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
 # Installs Debian's packages of the tools that some checks need, unless they are present. Exit status 1: a tool is still missing.
 #
-#   scripts/testtools.sh [chromium] [fonts-dejavu-core] [shellcheck] [clang-tidy-22]
+#   scripts/testtools.sh [chromium] [fonts-dejavu-core] [python3-venv] [shellcheck] [clang-tidy-22]
 set -uo pipefail
 
 present() {
 	case $1 in
 	chromium) command -v chromium || command -v chromium-browser || command -v google-chrome ;;
 	fonts-dejavu-core) find /usr/share/fonts -name DejaVuSans.ttf 2>/dev/null | grep . ;;
+	python3-venv) python3 -c 'import ensurepip' 2>/dev/null ;;
 	*) command -v "$1" ;;
 	esac >/dev/null
 }
@@ -25,6 +26,7 @@ for tool in "$@"; do
 	if [ "$tool" = shellcheck ] && "${apt[@]}" install 'shellcheck=0.9.0*' >/dev/null 2>&1; then continue; fi
 	if ! "${apt[@]}" install "$tool" >/dev/null; then
 		echo "cannot install $tool: on Debian, run sudo apt-get install $tool" >&2
+		if [[ $tool = clang-* ]]; then echo "On Ubuntu, first add the repository of https://apt.llvm.org" >&2; fi
 		status=1
 	fi
 done

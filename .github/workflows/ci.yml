@@ -28,8 +28,14 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           reference-files: ${{ secrets.REFERENCE_FILES_URL }}
+      # Ubuntu has no clang-tidy-22. .ci/run installs it from LLVM's repository.
+      - if: matrix.stage == 'lint'
+        run: |
+          key=/usr/share/keyrings/llvm.asc
+          sudo curl -fsSL --retry 3 -o $key https://apt.llvm.org/llvm-snapshot.gpg.key
+          echo "deb [signed-by=$key] https://apt.llvm.org/noble/ llvm-toolchain-noble-22 main" | sudo tee /etc/apt/sources.list.d/llvm.list
       - id: native
-        uses: actions/cache@v4
+        uses: actions/cache@v5
         with:
           path: |
             build/site

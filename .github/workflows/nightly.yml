@@ -41,7 +41,7 @@ jobs:
         with:
           reference-files: ${{ secrets.REFERENCE_FILES_URL }}
       - if: startsWith(matrix.target, 'install-')
-        uses: mamba-org/setup-micromamba@v2
+        uses: mamba-org/setup-micromamba@v3
       - if: matrix.target == 'slurm-check'
         run: sudo apt-get install -y -qq slurm-wlm munge
       - if: matrix.target == 'kube-check'
@@ -56,7 +56,7 @@ jobs:
       - if: always()
         run: cat build/nightly.md >>"$GITHUB_STEP_SUMMARY"
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v6
         with:
           name: ${{ matrix.target }}
           path: build/nightly/

@@ -28,7 +28,7 @@ jobs:
     needs: version
     runs-on: ubuntu-24.04
     container: ubuntu:22.04 # the wheel needs at least the glibc that it is built with
-    timeout-minutes: 60
+    timeout-minutes: 90
     steps:
       - run: |
           apt-get update -qq
@@ -40,14 +40,19 @@ jobs:
       - uses: actions/setup-go@v6
         with:
           go-version-file: go.mod
+      - run: |
+          python3 -m venv "$RUNNER_TEMP/venv"
+          "$RUNNER_TEMP/venv/bin/pip" install --quiet --upgrade pip twine
+          echo "$RUNNER_TEMP/venv/bin" >>"$GITHUB_PATH"
       - run: make tarball venv && scripts/ci/wheelcheck.sh
-      - uses: actions/upload-artifact@v4
+      - run: scripts/setup/pypicheck.sh mp_trainer-*.whl
+      - uses: actions/upload-artifact@v6
         with:
           name: release
           if-no-files-found: error
           path: |
-            mp_trainer-${{ needs.version.outputs.version }}-*.whl
-            mp-${{ needs.version.outputs.version }}-*.tar.gz
+            mp_trainer-*.whl
+            mp-*.tar.gz
 
   image:
     needs: [version, ci, wheel]
@@ -67,8 +72,9 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false # the build copies .git
+      - uses: ./.github/actions/free-disk
       # Only GitHub's own registry gets GitHub's token.
-      - uses: docker/login-action@v3
+      - uses: docker/login-action@v4
         with:
           registry: ${{ env.REGISTRY }}
           username: ${{ secrets.IMAGE_REGISTRY_USER || github.actor }}
@@ -89,13 +95,11 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/checkout@v5
+      - uses: actions/download-artifact@v7
         with:
           name: release
-      - run: |
-          prerelease=true
-          if [[ $GITHUB_REF_NAME =~ ^v[0-9.]+$ ]]; then prerelease=false; fi
-          gh release create "$GITHUB_REF_NAME" --generate-notes --prerelease="$prerelease" mp_trainer-*.whl mp-*.tar.gz
+      - run: scripts/setup/publish.sh "$GITHUB_REF_NAME" mp_trainer-*.whl mp-*.tar.gz
         env:
           GH_REPO: ${{ github.repository }}
           GH_TOKEN: ${{ github.token }}

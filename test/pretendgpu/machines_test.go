@@ -35,7 +35,8 @@ func onMachine(name string) []string {
 
 func newMachineCluster(t *testing.T, workers int) *machineCluster {
 	probe := append(onMachine("a"), "true")
-	testenv.Require(t, exec.Command(probe[0], probe[1:]...).Run() == nil, "permission to create UTS namespaces with unshare")
+	testenv.Require(t, exec.Command(probe[0], probe[1:]...).Run() == nil,
+		"root or user namespaces: on Ubuntu, run sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0")
 	c := &machineCluster{t: t, dir: t.TempDir(), address: testutil.FreeAddress(t), workers: map[string][]*exec.Cmd{}}
 	t.Cleanup(func() {
 		if t.Failed() {

@@ -1,5 +1,5 @@
 name: Set up
-description: Installs the compilers and headers that make needs, and the reference files of the tests.
+description: Prepares a runner for the tests, and installs the build tools and the reference files.
 inputs:
   reference-files:
     description: The URL of a .tar.gz with the content of MPTEST_SHARED, which cannot be committed.
@@ -7,6 +7,10 @@ inputs:
 runs:
   using: composite
   steps:
+    - uses: ./.github/actions/free-disk
+    # Tests give their processes other host names and small disks in user namespaces, which Ubuntu restricts.
+    - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      shell: bash
     - uses: actions/setup-go@v6
       with:
         go-version-file: go.mod
