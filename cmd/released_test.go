@@ -57,6 +57,7 @@ func TestFilesOfEarlierReleases(t *testing.T) {
 	t.Run("941b02d", testFiles941b02d)
 	t.Run("88f985b", testFiles88f985b)
 	t.Run("b4f0a12", testFilesB4f0a12)
+	t.Run("a38c6559", testFilesA38c6559)
 }
 
 // testQueuedJobs runs two queued jobs on a worker that gets their uploaded dataset from the coordinator. The second has the higher priority.
@@ -120,7 +121,7 @@ func testData07b6f33(t *testing.T) {
 func testRuns07b6f33(t *testing.T) {
 	// Weights are bit-identical only on the CPU model that wrote the files, because libraries choose their kernels by the model.
 	limited := os.Getenv("ONEDNN_MAX_CPU_ISA")+os.Getenv("ATEN_CPU_CAPABILITY") != ""
-	sameBits := cli.DetectCPU() == job.AVX2AMD && cpuid.CPU.Family == 25 && cpuid.CPU.Model == 1 && !limited
+	sameBits := cli.DetectCPU() == job.AVX2 && cpuid.CPU.Family == 25 && cpuid.CPU.Model == 1 && !limited
 	for _, name := range []string{"finished", "jpeg", "adversarial", "extended", "interrupted", "defaults"} {
 		checkEvaluation(t, name, .001, cmdtest.OnlyMatch(t, "runs/*-"+name))
 	}

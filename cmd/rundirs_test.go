@@ -115,6 +115,8 @@ func TestRunsOfAllReleasesAreRemovable(t *testing.T) {
 		t.Run(release, func(t *testing.T) {
 			unpackRelease(t, release)
 			dirs, _ := filepath.Glob("*runs/2*")
+			// The logs of a cluster's attack are not a run.
+			dirs = slices.DeleteFunc(dirs, func(dir string) bool { return strings.HasSuffix(dir, "-attack") })
 			if len(dirs) == 0 {
 				t.Fatal("the release has no runs")
 			}

@@ -121,7 +121,7 @@ func testParentsSurviveRemoval(t *testing.T, images, cluster string) {
 }
 
 func TestTableReadsReleasedRuns(t *testing.T) {
-	for _, release := range []string{"f326a48", "07b6f33", "941b02d", "88f985b"} {
+	for _, release := range []string{"f326a48", "07b6f33", "941b02d", "88f985b", "b4f0a12", "a38c6559"} {
 		t.Run(release, func(t *testing.T) {
 			dir := t.TempDir()
 			if out, err := exec.Command("tar", "-xzf", "../testdata/released/"+release+"/files.tar.gz", "-C", dir).CombinedOutput(); err != nil {
