@@ -123,12 +123,11 @@ type Config struct {
 // Peer is a coordinator node.
 type Peer = rpc.Peer
 
-// DefaultConfig returns the configuration of a single node on local port 7070.
+// DefaultConfig returns the configuration of a single node on local port 7070, except for its DataDir.
 func DefaultConfig() Config {
 	return Config{
 		ID:         "coordinator-1",
 		Listen:     "127.0.0.1:7070",
-		DataDir:    "coordinator",
 		RunsDir:    "runs",
 		FailAfter:  time.Second,
 		MinWorkers: 1,

@@ -6,8 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -66,6 +69,15 @@ func CheckDataDir(dataDir string) error {
 			ErrConfig, dataDir, format.Version, formatVersion)
 	}
 	return checkLevel(dataDir, max(levelOfSnapshots(dataDir), levelOfLog(dataDir)))
+}
+
+// HasRaftLog reports whether dataDir, a Config.DataDir, has any part of a raft log. A directory that cannot be examined
+// counts, so that no new cluster replaces it.
+func HasRaftLog(dataDir string) bool {
+	return slices.ContainsFunc([]string{logFile, formatFile, "snapshots"}, func(name string) bool {
+		_, err := os.Stat(filepath.Join(dataDir, name))
+		return !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR)
+	})
 }
 
 // levelOfSnapshots returns the highest cluster level in any snapshot. It leaves reporting

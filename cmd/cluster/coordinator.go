@@ -3,7 +3,6 @@ package cluster
 import (
 	"fmt"
 	"net"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -13,7 +12,6 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator"
 	"mp/coordinator/server"
-	"mp/internal/rundir"
 	"mp/protocol/client"
 	"mp/protocol/health"
 	"mp/run/job"
@@ -24,7 +22,7 @@ type coordinatorOptions struct {
 	packs   launch.PackOptions // how the images of --serve-data are converted to packs
 	cache   cli.CacheOptions
 	config  coordinator.Config
-	dataDir string
+	dataDir string // --data-dir; see server.FindDataDir
 	peers   string // --peers: all coordinators, as ID=HOST:PORT
 	// NATS server: embedded, none or a URL
 	nats             string
@@ -72,7 +70,7 @@ func (o *coordinatorOptions) addFlags(c *cobra.Command) {
 	f.StringVar(&o.config.Listen, "listen", d.Listen, "HOST:PORT to listen on; used by workers, clients and other coordinators")
 	f.StringVar(&o.config.Advertise, "advertise", "", "HOST:PORT at which others reach this coordinator; default: --listen")
 	f.StringVar(&o.peers, "peers", "", "all coordinators as comma-separated ID=HOST:PORT; includes this one; default: a single coordinator")
-	f.StringVar(&o.dataDir, "data-dir", d.DataDir, "persistent directory for the raft log and NATS data")
+	f.StringVar(&o.dataDir, "data-dir", server.DefaultDataDir, "persistent directory for the raft log, the secret and NATS data; if it holds other files, a separate folder .mp-coordinator is used")
 	f.StringVar(&o.config.RunsDir, "runs", d.RunsDir, "parent directory of run directories")
 	f.StringVar(&o.checkpointCopies, "checkpoints", "", cli.CopiesHelp)
 	f.DurationVar(&o.config.Retention, "checkpoint-retention", 0, "how long finished jobs keep their intermediate checkpoints, such as 168h; the latest and the best always remain; 0 deletes nothing")
@@ -95,9 +93,8 @@ func (o *coordinatorOptions) addFlags(c *cobra.Command) {
 	cli.AddCredentialFlags(&o.trust, f, "cluster secret, the same on every coordinator; workers and clients use it or a join token; default: none for a local cluster, otherwise generated and stored in --data-dir")
 }
 
-// complete fills in o.config from the other flags: Peers from --peers, and DataDir as the raft
-// folder in --data-dir. Without --id, ID is that of the peer with this node's address, or the
-// default if there are no peers.
+// complete fills in o.config from the other flags: Peers from --peers. Without --id, ID is that of the
+// peer with this node's address, or the default if there are no peers.
 func (o *coordinatorOptions) complete() error {
 	if o.awaitRestore && o.trust.ClusterSecret() == "" { // a backup's secret is written after its raft log, too late for this process
 		return fmt.Errorf("%w: --await-restore requires the cluster secret: pass it in MP_TOKEN", job.ErrConfig)
@@ -106,7 +103,7 @@ func (o *coordinatorOptions) complete() error {
 	if err != nil {
 		return err
 	}
-	o.config.Peers, o.config.DataDir = peers, filepath.Join(o.dataDir, rundir.RaftFolder)
+	o.config.Peers = peers
 	if o.config.ID != "" {
 		return nil
 	}

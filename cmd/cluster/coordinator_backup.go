@@ -8,7 +8,6 @@ import (
 
 	"mp/app/admin/backup"
 	"mp/cmd/cli"
-	"mp/coordinator"
 	"mp/internal/plain"
 	"mp/internal/quantity"
 )
@@ -29,7 +28,7 @@ func newBackupCommand(e *cli.Env) *cobra.Command {
 	}
 	cluster.Add(c)
 	f := c.Flags()
-	f.StringVar(&o.DataDir, "data-dir", coordinator.DefaultConfig().DataDir, "local coordinator directory to read the cluster secret from, unless --token is set")
+	addDataDirFlag(c, &o.DataDir, "local coordinator directory to read the cluster secret from, unless --token is set")
 	f.BoolVar(&o.WithSecret, "with-secret", false, "include the cluster secret; anyone with the file can then join the cluster in any role")
 	f.BoolVar(&o.Finished, "finished", true, "include the runs of finished jobs")
 	c.RunE = func(c *cobra.Command, args []string) error {

@@ -46,12 +46,21 @@ func runCoordinator(ctx context.Context, e *cli.Env, o coordinatorOptions) error
 // health to m. The server is a coordinator with its NATS server, web page and checkpoint copying.
 // After ctx is done, it keeps serving for up to --linger, until the workers have left.
 func runServer(ctx context.Context, e *cli.Env, o coordinatorOptions, m *health.Monitor, log *slog.Logger) error {
+	dataDir, err := o.findDataDir()
+	if err != nil {
+		return err
+	}
 	// Validate before requesting the secret from peers or writing to the data directory.
 	if err := o.config.Validate(); err != nil {
 		return err
 	}
-	if o.awaitRestore && !backup.AwaitRestore(ctx, o.dataDir, log) {
-		return nil
+	if o.awaitRestore {
+		if !backup.AwaitRestore(ctx, o.dataDir, log) {
+			return nil
+		}
+		if dataDir, err = o.findDataDir(); err != nil { // the backup may have been copied into --data-dir meanwhile
+			return err
+		}
 	}
 	if err := coordinator.CheckDataDir(o.config.DataDir); err != nil {
 		return err
@@ -73,9 +82,13 @@ func runServer(ctx context.Context, e *cli.Env, o coordinatorOptions, m *health.
 	}
 	defer closePacks()
 	packServer.Dir, o.config.Images = files.DatasetsDir(o.config.RunsDir), packServer
+	if dataDir != o.dataDir {
+		fmt.Fprintf(e.Stderr, "note: the coordinator's state is stored in %s, apart from the other files in %s\n", dataDir, o.dataDir)
+	}
+	_ = server.HideDataDirFromGit(dataDir) // only the state's own folders need to be writable
 	// SetUpCA obtains the certificate authority and sets this coordinator's TLS identity,
 	// o.config.Trust.
-	caConfig := &server.CAConfig{Coordinator: &o.config, DataDir: o.dataDir, NATSListen: o.natsListen, Trust: o.trust}
+	caConfig := &server.CAConfig{Coordinator: &o.config, DataDir: dataDir, NATSListen: o.natsListen, Trust: o.trust}
 	ca, err := server.SetUpCA(ctx, caConfig, log)
 	if err != nil {
 		return err
@@ -90,7 +103,7 @@ func runServer(ctx context.Context, e *cli.Env, o coordinatorOptions, m *health.
 		Coordinator: o.config,
 		NATS:        o.nats,
 		NATSFile:    o.natsCreds,
-		NATSDir:     filepath.Join(o.dataDir, rundir.NATSFolder),
+		NATSDir:     filepath.Join(dataDir, rundir.NATSFolder),
 		NATSListen:  o.natsListen,
 		Log:         log,
 		// Copy the logs of runs from the other coordinators.
@@ -123,6 +136,13 @@ func runServer(ctx context.Context, e *cli.Env, o coordinatorOptions, m *health.
 		}
 		return nil
 	})
+}
+
+// findDataDir returns the directory of the coordinator's state, and sets o.config.DataDir to its raft folder.
+func (o *coordinatorOptions) findDataDir() (string, error) {
+	dir, err := server.FindDataDir(o.dataDir)
+	o.config.DataDir = filepath.Join(dir, rundir.RaftFolder)
+	return dir, err
 }
 
 // openPackServer returns the server from which workers download packs. With --serve-data it also

@@ -13,7 +13,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/cmd/cli"
-	"mp/coordinator"
 	"mp/internal/ctxtime"
 	"mp/internal/shell"
 	"mp/protocol/client"
@@ -122,7 +121,7 @@ func configureMembersCommand(e *cli.Env, c *cobra.Command, call membersRPC, role
 	var cluster cli.ClusterFlags
 	var dir string
 	cluster.Add(c)
-	c.Flags().StringVar(&dir, "data-dir", coordinator.DefaultConfig().DataDir, secretDirHelp+"; used unless --token is set")
+	addDataDirFlag(c, &dir, secretDirHelp+"; used unless --token is set")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if err := loadClusterSecret(&cluster, dir); err != nil {
 			return err

@@ -30,7 +30,7 @@ func newRestoreCommand(e *cli.Env) *cobra.Command {
 	}
 	f := c.Flags()
 	f.SortFlags = false
-	f.StringVar(&o.DataDir, "data-dir", d.DataDir, "the coordinator's --data-dir; it must not contain a raft log")
+	addDataDirFlag(c, &o.DataDir, "the coordinator's --data-dir; it must not contain a raft log")
 	f.StringVar(&o.RunsDir, "runs", d.RunsDir, "the coordinator's --runs; runs that are newer than the backup are kept")
 	f.StringVar(&peers, "peers", "", "new --peers of the coordinators; comma-separated ID=HOST:PORT; default: unchanged")
 	c.RunE = func(c *cobra.Command, args []string) error {

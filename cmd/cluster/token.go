@@ -8,7 +8,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
-	"mp/coordinator"
 	"mp/coordinator/server"
 	"mp/protocol/trust"
 	"mp/run/job"
@@ -43,7 +42,7 @@ func NewTokenCommand(e *cli.Env) *cobra.Command {
 	f.StringVar(&role, "role", string(trust.Worker), "worker, client, viewer or coordinator; clients submit and control jobs, viewers only watch them, coordinators receive the cluster secret")
 	f.DurationVar(&lifetime, "valid", server.PrintedTokenTTL, "lifetime of the token; certificates issued with it keep renewing after it expires")
 	f.StringVar(&name, "name", "", "name of the token's holder, for events and mp token revoke; default: unnamed")
-	f.StringVar(&dir, "data-dir", coordinator.DefaultConfig().DataDir, secretDirHelp)
+	addDataDirFlag(c, &dir, secretDirHelp)
 	cli.AddTokenFlags(&secret, f, "cluster secret; default: read from --data-dir")
 	f.BoolVar(&ca, "ca", false, "print the CA certificate (PEM) instead of a token; it is public, and lets browsers and curl --cacert trust the cluster's web pages")
 	f.StringSliceVar(&hosts, "hosts", nil, "with --ca, the comma-separated host names and addresses that it is valid for; default: this machine's")

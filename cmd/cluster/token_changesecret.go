@@ -6,7 +6,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
-	"mp/coordinator"
 	"mp/coordinator/server"
 )
 
@@ -22,7 +21,7 @@ func newChangeSecretCommand(e *cli.Env) *cobra.Command {
 		Example: "  mp token change-secret --data-dir /var/lib/mp",
 		Args:    cobra.NoArgs,
 	}
-	c.Flags().StringVar(&dir, "data-dir", coordinator.DefaultConfig().DataDir, secretDirHelp)
+	addDataDirFlag(c, &dir, secretDirHelp)
 	cli.AddTokenFlags(&secret, c.Flags(), "new secret, at least 16 characters; default: generate one")
 	c.RunE = func(*cobra.Command, []string) error {
 		if err := server.RotateSecret(dir, secret); err != nil {

@@ -8,7 +8,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
-	"mp/coordinator"
 	"mp/coordinator/server"
 	"mp/protocol/mppb"
 	"mp/protocol/trust"
@@ -37,7 +36,7 @@ func newRevokeCommand(e *cli.Env) *cobra.Command {
 		Args:    cli.AtMostOneArg("NAME"),
 	}
 	cluster.Add(c)
-	c.Flags().StringVar(&dir, "data-dir", coordinator.DefaultConfig().DataDir, secretDirHelp+"; used unless --token is set")
+	addDataDirFlag(c, &dir, secretDirHelp+"; used unless --token is set")
 	c.Flags().BoolVar(&all, "all", false, "revoke all tokens created so far")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if all == (len(args) == 1) {

@@ -50,6 +50,7 @@ func Restore(o RestoreOptions) (Restored, error) {
 	if err != nil {
 		return Restored{}, fmt.Errorf("restore %s: %w", o.File, err)
 	}
+	_ = server.HideDataDirFromGit(o.DataDir) // the restored log is valid without it
 	secretFile := filepath.Join(o.DataDir, server.SecretFile)
 	if _, err := os.Stat(secretFile); err != nil && out.Secret != "" {
 		if err := server.WriteSecret(secretFile, out.Secret); err != nil {
@@ -88,10 +89,15 @@ func (o RestoreOptions) openBackup() (*os.File, error) {
 	return f, nil
 }
 
-// AwaitRestore blocks until dataDir has a raft log, which Restore creates atomically. It returns false if ctx is done first.
+// AwaitRestore blocks until the --data-dir dataDir has a raft log, which Restore creates atomically. It returns false if
+// ctx is done first.
 func AwaitRestore(ctx context.Context, dataDir string, log *slog.Logger) bool {
 	for isFirst := true; ; isFirst = false {
-		if entries, _ := os.ReadDir(filepath.Join(dataDir, rundir.RaftFolder)); len(entries) > 0 {
+		dir, err := server.FindDataDir(dataDir)
+		if err != nil {
+			return true // there are several, which the caller reports
+		}
+		if entries, _ := os.ReadDir(filepath.Join(dir, rundir.RaftFolder)); len(entries) > 0 {
 			return true
 		}
 		if isFirst {
