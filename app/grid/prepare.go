@@ -171,7 +171,7 @@ func (c *cell) computeID() string {
 	ignored := c.listIgnoredOptions()
 	for _, o := range job.Options() {
 		// A fingerprint omits zero values, but an explicit zero differs from the machine's choice.
-		if o.Has(job.DefaultFromMachine) && !slices.Contains(ignored, o.Name) {
+		if o.Has(job.DefaultFromMachine|job.FormerlyFromMachine) && !slices.Contains(ignored, o.Name) {
 			inputs = append(inputs, o.Name)
 		}
 	}
@@ -183,7 +183,7 @@ func (c *cell) listIgnoredOptions() []string {
 	names := []string{"name", hyperparametersKey} // the method's hash covers the latter, with their defaults
 	for _, o := range job.Options() {
 		isSet := slices.Contains(c.plan.ExplicitNames, o.Name) && !c.resumesParent() // A checkpoint sets all options.
-		isAutomatic := o.Has(job.DefaultFromMachine) && !isSet
+		isAutomatic := o.Has(job.DefaultFromMachine|job.FormerlyFromMachine) && !isSet
 		isIncidental := isAutomatic || o.OnlyReports() || o.Name == "device"
 		if isIncidental && !c.hasAxis(o) {
 			names = append(names, o.Name)

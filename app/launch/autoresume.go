@@ -132,7 +132,7 @@ func mayDiffer(o job.Option, stored, explicit job.Spec) bool {
 		return unset && !explicit.IsExplicit(o.Name) && !stored.IsExplicit(o.Name)
 	case o.Has(job.AddedToRecipe):
 		return unset && o.IsZero(stored) && !stored.IsExplicit(o.Name)
-	case o.Has(job.DefaultFromMachine):
+	case o.Has(job.DefaultFromMachine | job.FormerlyFromMachine):
 		return unset
 	case o.Has(job.DefaultFromInput):
 		automatic := unset && !explicit.IsExplicit(o.Name) || o.Value(explicit) == job.Auto

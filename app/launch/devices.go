@@ -21,7 +21,7 @@ import (
 // Machine describes the devices of this machine.
 type Machine struct {
 	Cores int
-	CPU   job.Processor // a class of devices with the same fastest precision and memory format
+	CPU   job.Processor // a class of devices with the same fastest precision
 
 	GPUs  []GPU // by index
 	NoGPU error // why no GPU is usable
@@ -104,7 +104,7 @@ type deviceRequest struct {
 	resumedStep   int
 }
 
-// choose places the workers, and sets in s the shards, threads, precision and memory format, unless
+// choose places the workers, and sets in s the shards, threads and precision, unless
 // they are explicit. These options affect the weights; the placement does not.
 func (r deviceRequest) choose(s *job.Spec) (Devices, error) {
 	d, err := r.placeWorkers(s)
@@ -133,8 +133,7 @@ func (r deviceRequest) choose(s *job.Spec) (Devices, error) {
 // newOffer returns an offer without devices, which leaves open what the user has not set.
 func (r deviceRequest) newOffer() job.DeviceOffer {
 	return job.DeviceOffer{
-		OpenShards: r.explicit.Shards == 0, OpenPrecision: r.explicit.Precision == "", OpenChannelsLast: !r.explicit.ChannelsLast,
-		OpenGPULayers: r.openGPULayers,
+		OpenShards: r.explicit.Shards == 0, OpenPrecision: r.explicit.Precision == "", OpenGPULayers: r.openGPULayers,
 	}
 }
 

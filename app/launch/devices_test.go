@@ -209,10 +209,10 @@ func TestInvalidPlacementsAreRejected(t *testing.T) {
 }
 
 // An explicit precision, and that of the course, are never replaced.
-func TestPrecisionAndLayoutAreChosen(t *testing.T) {
+func TestPrecisionIsChosen(t *testing.T) {
 	on := func(p job.Processor) deviceRequest { return deviceRequest{Machine: Machine{Cores: 2, CPU: p}} }
-	withExplicit := func(r deviceRequest, precision string, last bool) deviceRequest {
-		r.explicit.Precision, r.explicit.ChannelsLast = precision, last
+	withExplicit := func(r deviceRequest, precision string) deviceRequest {
+		r.explicit.Precision = precision
 		return r
 	}
 	for _, c := range []struct {
@@ -220,24 +220,21 @@ func TestPrecisionAndLayoutAreChosen(t *testing.T) {
 		request       deviceRequest
 		recipe, model string
 		want          string
-		last          bool
 	}{
-		{"fast bf16", on(job.AVX512BF16), job.RecipeBest, job.ModelSceneNet, job.BF16, true},
-		{"slow bf16", on(job.AVX512), job.RecipeBest, job.ModelSimpleNet, job.FP32, true},
-		{"bf16 is fast for this model", on(job.AVX2AMD), job.RecipeBest, job.ModelSimpleNet, job.BF16, true},
-		{"bf16 is slow for this model", on(job.AVX2AMD), job.RecipeBest, job.ModelSceneNet, job.FP32, true},
-		{"slow channels-last", on(job.AVX2AMD), job.RecipeBest, job.ModelSimpleViT, job.FP32, false},
-		{"explicit channels-last", withExplicit(on(job.AVX2AMD), "", true), job.RecipeBest, job.ModelSimpleViT, job.FP32, true},
-		{"a GPU", deviceRequest{Machine: Machine{Cores: 2, GPUs: equalGPUs(1), CPU: job.AVX2}}, job.RecipeBest, job.ModelSimpleViT, job.BF16, true},
-		{"explicit precision", withExplicit(on(job.AVX512BF16), job.FP32, false), job.RecipeBest, job.ModelSceneNet, job.FP32, true},
-		{"recipe course", on(job.AVX2AMD), job.RecipeCourse, job.ModelSimpleNet, job.FP32, true},
+		{"fast bf16", on(job.AVX512BF16), job.RecipeBest, job.ModelSceneNet, job.BF16},
+		{"slow bf16", on(job.AVX512), job.RecipeBest, job.ModelSimpleNet, job.FP32},
+		{"SimpleNet with AVX2", on(job.AVX2), job.RecipeBest, job.ModelSimpleNet, job.FP32},
+		{"SimpleViT with AVX2", on(job.AVX2), job.RecipeBest, job.ModelSimpleViT, job.FP32},
+		{"a GPU", deviceRequest{Machine: Machine{Cores: 2, GPUs: equalGPUs(1), CPU: job.AVX2}}, job.RecipeBest, job.ModelSimpleViT, job.BF16},
+		{"explicit precision", withExplicit(on(job.AVX512BF16), job.FP32), job.RecipeBest, job.ModelSceneNet, job.FP32},
+		{"recipe course", on(job.AVX512BF16), job.RecipeCourse, job.ModelSimpleNet, job.FP32},
 	} {
 		s := job.Spec{Recipe: c.recipe, Model: c.model, Device: job.DeviceAuto, Shards: 1, BatchSize: 64, Precision: job.FP32, ChannelsLast: true}
 		l, err := c.request.choose(&s)
-		explained, wantExplained := strings.Contains(l.Reason, "faster here"), c.want == job.BF16 || !c.last
-		matches := s.Precision == c.want && s.ChannelsLast == c.last
+		explained, wantExplained := strings.Contains(l.Reason, "faster here"), c.want == job.BF16
+		matches := s.Precision == c.want && s.ChannelsLast
 		if err != nil || !matches || explained != wantExplained {
-			t.Errorf("%s: got %s, channels last %t (%s), %v; want %s, %t", c.name, s.Precision, s.ChannelsLast, l.Reason, err, c.want, c.last)
+			t.Errorf("%s: got %s, channels last %t (%s), %v; want %s, true", c.name, s.Precision, s.ChannelsLast, l.Reason, err, c.want)
 		}
 	}
 }

@@ -12,9 +12,8 @@ import (
 )
 
 // DetectCPU classifies this machine's CPU by instruction set, taking ONEDNN_MAX_CPU_ISA into
-// account. A job.Processor is a class of devices with the same fastest precision and memory format.
-// DetectCPU runs no benchmark, so that the defaults of these options are always the same on one
-// machine.
+// account. A job.Processor is a class of devices with the same fastest precision.
+// DetectCPU runs no benchmark, so that the default precision is always the same on one machine.
 func DetectCPU() job.Processor {
 	c := &cpuid.CPU
 	amd := c.IsVendor(cpuid.AMD)
@@ -28,8 +27,6 @@ func DetectCPU() job.Processor {
 		return job.AVX512BF16
 	case c.Supports(cpuid.AVX512F, cpuid.AVX512BW, cpuid.AVX512DQ, cpuid.AVX512VL) && !noAVX512:
 		return job.AVX512
-	case c.Supports(cpuid.AVX2, cpuid.FMA3) && amd:
-		return job.AVX2AMD
 	case c.Supports(cpuid.AVX2, cpuid.FMA3):
 		return job.AVX2
 	}
@@ -60,7 +57,7 @@ func InstructionLimits(arithmetic string) []string {
 	switch p := DetectCPU(); {
 	// A CPU whose best instruction set is AVX2 stays unrestricted: some have bfloat16 extensions,
 	// which a limit would disable.
-	case arithmetic == avx2Arithmetic && p != job.AVX2 && p != job.AVX2AMD:
+	case arithmetic == avx2Arithmetic && p != job.AVX2:
 		return []string{"ATEN_CPU_CAPABILITY=avx2", "ONEDNN_MAX_CPU_ISA=AVX2", "MKL_ENABLE_INSTRUCTIONS=AVX2"}
 	case arithmetic == PlainArithmetic:
 		return []string{"ATEN_CPU_CAPABILITY=default", "ONEDNN_MAX_CPU_ISA=SSE41", "MKL_ENABLE_INSTRUCTIONS=SSE4_2"}

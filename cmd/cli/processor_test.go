@@ -9,7 +9,7 @@ import (
 
 func TestDetectCPURespectsISALimit(t *testing.T) {
 	t.Setenv("ONEDNN_MAX_CPU_ISA", "AVX2")
-	if p := DetectCPU(); p != job.AVX2 && p != job.AVX2AMD && p != job.PlainCPU {
+	if p := DetectCPU(); p != job.AVX2 && p != job.PlainCPU {
 		t.Errorf("got %q, want at most AVX2", p)
 	}
 }

@@ -14,7 +14,7 @@ import (
 // Options that a job may leave open, by their names in job.Options.
 const (
 	openPrecision    = "precision"
-	openChannelsLast = "channels-last"
+	openChannelsLast = "channels-last" // only clients up to a38c6559 leave it open; it gets the recipe's default
 	openThreads      = "threads"
 
 	// OpenGPULayers is not among OpenOptions, because whether it is open depends on the job's source.
@@ -27,14 +27,8 @@ const (
 // coordinator to choose. explicit holds the options set by the user.
 func OpenOptions(s, explicit job.Spec) []string {
 	var open []string
-	if s.Recipe != job.RecipeCourse { // the course recipe always uses fp32
-		if explicit.Precision == "" {
-			open = append(open, openPrecision)
-		}
-		// explicit cannot distinguish false from unset
-		if d, err := job.Default(s); err == nil && !explicit.ChannelsLast && s.ChannelsLast == d.ChannelsLast {
-			open = append(open, openChannelsLast)
-		}
+	if s.Recipe != job.RecipeCourse && explicit.Precision == "" { // the course recipe always uses fp32
+		open = append(open, openPrecision)
 	}
 	if explicit.Threads == 0 {
 		open = append(open, openThreads)
@@ -43,7 +37,7 @@ func OpenOptions(s, explicit job.Spec) []string {
 }
 
 // resolveDeviceOptions chooses a job's open options for the workers that it starts with
-// (o.Workers): shards, precision, memory format and GPU layers by device type, and threads by the cores available to
+// (o.Workers): shards, precision and GPU layers by device type, and threads by the cores available to
 // each worker. It returns their JSON values and an explanation for the user.
 func resolveDeviceOptions(o membership.UnresolvedJob) (options map[string]json.RawMessage, reason string) {
 	var s job.Spec
@@ -56,13 +50,13 @@ func resolveDeviceOptions(o membership.UnresolvedJob) (options map[string]json.R
 		options["shards"] = fmt.Append(nil, s.Shards)
 	}
 	var reasons []string
-	if slices.Contains(o.AutoOptions, openPrecision) || slices.Contains(o.AutoOptions, openChannelsLast) {
-		if slices.Contains(o.AutoOptions, openPrecision) {
-			options[openPrecision] = fmt.Appendf(nil, "%q", s.Precision)
-		}
-		if slices.Contains(o.AutoOptions, openChannelsLast) {
-			options[openChannelsLast] = fmt.Append(nil, s.ChannelsLast)
-		}
+	if slices.Contains(o.AutoOptions, openPrecision) {
+		options[openPrecision] = fmt.Appendf(nil, "%q", s.Precision)
+	}
+	if slices.Contains(o.AutoOptions, openChannelsLast) {
+		options[openChannelsLast] = fmt.Append(nil, s.ChannelsLast)
+	}
+	if s.Recipe != job.RecipeCourse { // which always uses fp32
 		reasons = append(reasons, plan.Format)
 	}
 	if slices.Contains(o.AutoOptions, OpenGPULayers) && s.GPULayers != "" {
@@ -92,7 +86,7 @@ func resolveDeviceOptions(o membership.UnresolvedJob) (options map[string]json.R
 func planDevices(s *job.Spec, o membership.UnresolvedJob) job.DevicePlan {
 	offer := job.DeviceOffer{
 		Workers: o.Planned, OpenShards: o.AutoShards, OpenPrecision: slices.Contains(o.AutoOptions, openPrecision),
-		OpenChannelsLast: slices.Contains(o.AutoOptions, openChannelsLast), OpenGPULayers: slices.Contains(o.AutoOptions, OpenGPULayers),
+		OpenGPULayers: slices.Contains(o.AutoOptions, OpenGPULayers),
 	}
 	for _, w := range o.Workers {
 		offer.Devices = append(offer.Devices, job.Device{Processor: job.Processor(w.Processor)})
@@ -101,7 +95,7 @@ func planDevices(s *job.Spec, o membership.UnresolvedJob) job.DevicePlan {
 		if offer.OpenPrecision {
 			s.Precision = d.Precision
 		}
-		if offer.OpenChannelsLast {
+		if slices.Contains(o.AutoOptions, openChannelsLast) {
 			s.ChannelsLast = d.ChannelsLast
 		}
 	}

@@ -57,8 +57,8 @@ func TestOpenOptionsDependOnWorkers(t *testing.T) {
 			"fp32 true 1", "1 thread",
 		},
 		{
-			"a transformer on AMD CPUs", job.Spec{Model: job.ModelSimpleViT}, 4,
-			[]membership.Hello{worker("a", job.AVX2AMD, 1, 1)}, "fp32 false 1", "",
+			"a transformer on an earlier release's AMD worker", job.Spec{Model: job.ModelSimpleViT}, 4,
+			[]membership.Hello{worker("a", "AVX2, AMD", 1, 1)}, "fp32 true 1", "",
 		},
 		{"an explicit precision", job.Spec{Precision: job.FP32}, 4, []membership.Hello{gpu}, "fp32 true 1", "fp32, as set in the job"},
 		{"explicit options", job.Spec{Precision: job.TF32, Threads: 3, ChannelsLast: true}, 4, []membership.Hello{gpu}, "tf32 true 3", ""},
@@ -79,7 +79,7 @@ func TestOpenOptionsDependOnWorkers(t *testing.T) {
 		s.Shards = c.shards
 		open := OpenOptions(s, c.job)
 		if slices.Contains(open, openPrecision) { // as a client with other devices may have chosen
-			s.Precision, s.ChannelsLast = job.TF32, !s.ChannelsLast
+			s.Precision = job.TF32
 		}
 		text, err := json.Marshal(s)
 		if err != nil {
@@ -127,14 +127,14 @@ func TestOnlyGPUsGetFusedLayers(t *testing.T) {
 	}
 }
 
-func TestExplicitMemoryFormatIsNotOpen(t *testing.T) {
-	s, err := job.Default(job.Spec{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.ChannelsLast = false
-	if open := OpenOptions(s, job.Spec{}); slices.Contains(open, openChannelsLast) {
-		t.Errorf("got open options %q, want none for the explicit --channels-last=false", open)
+func TestMemoryFormatThatAnEarlierClientLeftOpenGetsTheDefault(t *testing.T) {
+	options, _ := resolveDeviceOptions(membership.UnresolvedJob{
+		Spec:        []byte(`{"model":"simplevit","recipe":"best","channels-last":false}`),
+		AutoOptions: []string{openChannelsLast},
+		Workers:     []membership.Hello{{Processor: string(job.AVX2)}},
+	})
+	if got := string(options[openChannelsLast]); got != "true" {
+		t.Errorf("channels-last is %q, want true", got)
 	}
 }
 

@@ -25,7 +25,7 @@ type DeviceOffer struct {
 	Prefer   string   // the type to use if it is offered
 
 	// The options to choose. The job must have its recipe's defaults for them.
-	OpenShards, OpenPrecision, OpenChannelsLast, OpenGPULayers bool
+	OpenShards, OpenPrecision, OpenGPULayers bool
 }
 
 // DevicePlan is the result of Spec.PlanDevices.
@@ -36,8 +36,8 @@ type DevicePlan struct {
 	Faster     string // the clause of Processor.ApplyDefaults
 }
 
-// PlanDevices chooses the devices of a job, and sets the open options that follow from them: shards, precision, memory
-// format and GPU layers. `mp train` and the coordinator both call it, so the same devices give the same weights.
+// PlanDevices chooses the devices of a job, and sets the open options that follow from them: shards, precision
+// and GPU layers. `mp train` and the coordinator both call it, so the same devices give the same weights.
 func (s *Spec) PlanDevices(o DeviceOffer) DevicePlan {
 	var p DevicePlan
 	chosen := o.chooseType()
@@ -95,13 +95,13 @@ func (s Spec) countUsefulGPUs(openShards bool) int {
 	return byShards
 }
 
-// chooseFormat sets the open precision and memory format to those that are fastest on all processors. If these
-// disagree, the defaults stay. It returns DevicePlan's Format and Faster.
+// chooseFormat sets the open precision to the one that is fastest on all processors. If these
+// disagree, the default stays. It returns DevicePlan's Format and Faster.
 func (s *Spec) chooseFormat(o DeviceOffer, processors []Processor) (format, faster string) {
 	if len(processors) == 0 {
 		return s.Precision, ""
 	}
-	explicit := Spec{ChannelsLast: !o.OpenChannelsLast}
+	var explicit Spec
 	if !o.OpenPrecision {
 		explicit.Precision = s.Precision
 	}

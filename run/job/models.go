@@ -27,10 +27,6 @@ type Model struct {
 	ImageSize   int    // required image size in pixels; 0: any
 	Tensor      string // a parameter unique to this model; identifies checkpoints without metadata
 
-	// On AMD processors with AVX2 but no AVX-512: whether bfloat16 is faster, and whether
-	// channels-last is slower.
-	FastBF16, SlowChannelsLast bool
-
 	course                hyperparameters // of the recipe course
 	ownConvEpochs         int             // epochs of the recipe course with --conv own; 0: same as with --conv library
 	best                  hyperparameters // of the recipe best
@@ -59,7 +55,7 @@ type hyperparameters struct {
 func Models() []Model {
 	return []Model{
 		{
-			Name: ModelSimpleNet, Origin: OriginCourse, Tensor: "features.14.weight", FastBF16: true,
+			Name: ModelSimpleNet, Origin: OriginCourse, Tensor: "features.14.weight",
 			//               epochs  optimizer  lr  momentum  decay  clip  ema
 			course:        hyperparameters{60, SGD, 0.1, 0.9, 1e-4, 0, 0},
 			ownConvEpochs: 10,
@@ -67,7 +63,7 @@ func Models() []Model {
 		},
 		{
 			Name: ModelSimpleViT, Origin: OriginCourse, Tensor: "pos_embed",
-			Transformer: true, ImageSize: input.MiniPlacesSize, SlowChannelsLast: true,
+			Transformer: true, ImageSize: input.MiniPlacesSize,
 			course: hyperparameters{90, AdamW, 0.01, 0, 0.05, 1, 0},
 			best:   hyperparameters{90, AdamW, 0.001, 0, 0.05, 1, 0.998},
 		},

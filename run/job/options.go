@@ -94,6 +94,9 @@ const (
 	DefaultFromMachine
 	DefaultFromInput
 	DefaultFromData
+	// FormerlyFromMachine marks a default that depended on the devices in earlier versions. Their runs are recognized
+	// as for DefaultFromMachine.
+	FormerlyFromMachine
 	// AddedToRecipe marks an option that a published recipe sets, but that its runs of earlier versions lack.
 	AddedToRecipe
 

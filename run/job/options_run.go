@@ -139,7 +139,7 @@ func machineOptions() []Option {
 		{
 			Name: "channels-last", Field: func(s *Spec) any { return &s.ChannelsLast },
 			Help:   "use the channels-last (NHWC) memory format",
-			traits: DefaultFromMachine,
+			traits: FormerlyFromMachine,
 		},
 		{
 			Name: "layers", Field: func(s *Spec) any { return &s.Layers },

@@ -1,6 +1,6 @@
 package job
 
-// Processor is a class of devices with the same fastest precision and memory format.
+// Processor is a class of devices with the same fastest precision.
 // scripts/bench/RESULTS.md has figures for some.
 type Processor string
 
@@ -10,7 +10,6 @@ const (
 	OldGPU     Processor = "GPU without bfloat16"
 	PlainCPU   Processor = "without AVX2" // this and the following are CPUs, by instruction set and vendor
 	AVX2       Processor = "AVX2"
-	AVX2AMD    Processor = "AVX2, AMD"
 	AVX512     Processor = "AVX-512"
 	AVX512BF16 Processor = "AVX-512 and bfloat16, AMD"
 	AMX        Processor = "AMX"
@@ -26,29 +25,20 @@ func (p Processor) IsGPU() bool { return p == GPU || p == OldGPU }
 // HasBF16 reports whether all models train faster in bfloat16 on p.
 func (p Processor) HasBF16() bool { return p == GPU || p == AMX || p == AVX512BF16 }
 
-// ApplyDefaults sets the precision and memory format of s to those that are fastest on p, unless they are set in
-// explicit or the recipe is course. Both affect rounding. It returns a clause that explains the choice, or "".
+// ApplyDefaults sets the precision of s to the one that is fastest on p, unless it is set in explicit or the recipe
+// is course. It returns a clause that explains the choice, or "".
 func (p Processor) ApplyDefaults(s *Spec, explicit Spec) (reason string) {
-	if s.Recipe == RecipeCourse {
+	switch {
+	case s.Recipe == RecipeCourse, explicit.Precision != "":
 		return ""
-	}
-	if explicit.Precision == "" {
-		switch {
-		// Model.FastBF16 and Model.SlowChannelsLast say how a model performs on AVX2AMD.
-		case p.HasBF16(), p == AVX2AMD && FindModel(s.Model).FastBF16:
-			s.Precision = BF16
-			return "; using bf16, which is faster here than --precision fp32"
-		case p == OldGPU && s.AdvAhead:
-			return "; using " + s.Precision + ", because --adv-ahead cannot use fp16, which is faster here"
-		case p == OldGPU:
-			s.Precision = FP16
-			return "; using fp16 with loss scaling, which is faster here than --precision fp32"
-		}
-	}
-	channelsLastIsSlow := p == AVX2AMD && FindModel(s.Model).SlowChannelsLast && s.Precision == FP32
-	if channelsLastIsSlow && !explicit.ChannelsLast {
-		s.ChannelsLast = false
-		return "; using --channels-last=false, which is faster here"
+	case p.HasBF16():
+		s.Precision = BF16
+		return "; using bf16, which is faster here than --precision fp32"
+	case p == OldGPU && s.AdvAhead:
+		return "; using " + s.Precision + ", because --adv-ahead cannot use fp16, which is faster here"
+	case p == OldGPU:
+		s.Precision = FP16
+		return "; using fp16 with loss scaling, which is faster here than --precision fp32"
 	}
 	return ""
 }
