@@ -11,6 +11,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/internal/glob"
+	"mp/internal/perm"
 	"mp/internal/quantity"
 	"mp/internal/shell"
 )
@@ -25,7 +26,7 @@ func newManCommand(e *cli.Env) *cobra.Command {
 		Args:        cli.ExactArgs("DIR"),
 		Annotations: map[string]string{cli.OutputArgument: "DIR"},
 		RunE: func(c *cobra.Command, args []string) error {
-			if err := os.MkdirAll(args[0], 0o755); err != nil {
+			if err := os.MkdirAll(args[0], perm.Dir); err != nil {
 				return fmt.Errorf("create the man page directory: %w", err)
 			}
 			root := NewRoot(e)

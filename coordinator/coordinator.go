@@ -28,6 +28,7 @@ import (
 	"mp/coordinator/membership"
 	"mp/coordinator/rpc"
 	"mp/coordinator/runfiles"
+	"mp/internal/perm"
 	"mp/protocol/client"
 	"mp/protocol/trust"
 )
@@ -102,10 +103,10 @@ func New(cfg Config) (_ *Coordinator, err error) {
 	if err := CheckDataDir(cfg.DataDir); err != nil {
 		return nil, err
 	}
-	if err := makeWritableDir(cfg.DataDir, "data directory", "--data-dir", 0o700); err != nil {
+	if err := makeWritableDir(cfg.DataDir, "data directory", "--data-dir", perm.PrivateDir); err != nil {
 		return nil, err
 	}
-	if err := makeWritableDir(cfg.RunsDir, "runs directory", "--runs", 0o755); err != nil {
+	if err := makeWritableDir(cfg.RunsDir, "runs directory", "--runs", perm.Dir); err != nil {
 		return nil, err
 	}
 

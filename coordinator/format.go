@@ -22,6 +22,7 @@ import (
 	"mp/internal/atomicfile"
 	"mp/internal/bounded"
 	"mp/internal/glob"
+	"mp/internal/perm"
 )
 
 // formatFile, in Config.DataDir, holds the directory's format version. Version 1 has no such file.
@@ -41,7 +42,7 @@ func writeFormat(dataDir string) error {
 	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, text) { // skip the write, so that a node can start on a full disk
 		return nil
 	}
-	return atomicfile.Write(path, text, 0o600)
+	return atomicfile.Write(path, text, perm.PrivateFile)
 }
 
 // checkLevel returns an ErrConfig if a state's cluster level is that of a later version, because

@@ -21,6 +21,7 @@ import (
 
 	"mp/coordinator/files"
 	"mp/internal/badinput"
+	"mp/internal/perm"
 )
 
 // raftStore is raft's persistent storage, except for snapshots.
@@ -90,7 +91,7 @@ func readAllPages(path string) error {
 	if info, err := os.Stat(path); err != nil || info.Size() == 0 {
 		return nil // opening the log creates it or reports the error
 	}
-	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Second, ReadOnly: true})
+	db, err := bbolt.Open(path, perm.PrivateFile, &bbolt.Options{Timeout: time.Second, ReadOnly: true})
 	if err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ import (
 	"mp/coordinator/files"
 	"mp/coordinator/runfiles"
 	"mp/internal/atomicfile"
+	"mp/internal/perm"
 )
 
 // RestoreConfig configures Restore. Every coordinator of the new cluster must be restored from the
@@ -73,7 +74,7 @@ func Restore(c RestoreConfig, from io.ReadSeeker) (Restored, error) {
 	if err := b.CheckOwners(c.RunsDir); err != nil {
 		return Restored{}, err
 	}
-	if err := makeWritableDir(c.RunsDir, "runs directory", "--runs", 0o755); err != nil {
+	if err := makeWritableDir(c.RunsDir, "runs directory", "--runs", perm.Dir); err != nil {
 		return Restored{}, err
 	}
 	runs, err := b.ClaimRuns(c.RunsDir)
@@ -105,7 +106,7 @@ func Restore(c RestoreConfig, from io.ReadSeeker) (Restored, error) {
 // createDataDir atomically creates a data directory whose raft log starts with a snapshot of state.
 func createDataDir(c RestoreConfig, state []byte, index, term uint64) (err error) {
 	parent := filepath.Dir(c.DataDir)
-	if err := os.MkdirAll(parent, 0o755); err != nil {
+	if err := os.MkdirAll(parent, perm.Dir); err != nil {
 		return err
 	}
 	dir, err := os.MkdirTemp(parent, ".restoring-")

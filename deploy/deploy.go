@@ -19,6 +19,7 @@ import (
 	"sigs.k8s.io/kustomize/kyaml/filesys"
 
 	"mp/internal/badinput"
+	"mp/internal/perm"
 )
 
 // ErrConfig is wrapped by errors for an invalid Config.
@@ -78,10 +79,10 @@ func Write(c Config, dir string) (string, error) {
 			return err
 		}
 		target := filepath.Join(dir, filepath.FromSlash(name))
-		if err := os.MkdirAll(filepath.Dir(target), 0o755); err != nil {
+		if err := os.MkdirAll(filepath.Dir(target), perm.Dir); err != nil {
 			return err
 		}
-		return os.WriteFile(target, content, 0o644)
+		return os.WriteFile(target, content, perm.File)
 	})
 	if err != nil {
 		return "", fmt.Errorf("write kustomizations under %s: %w", dir, err)

@@ -11,6 +11,7 @@ import (
 
 	"mp/internal/atomicfile"
 	"mp/internal/fspath"
+	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/run/checkpoint"
 	"mp/run/job"
@@ -120,10 +121,10 @@ func copyFile(from, to string) error {
 			return nil
 		}
 	}
-	if err := os.MkdirAll(filepath.Dir(to), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Dir(to), perm.Dir); err != nil {
 		return err
 	}
-	out, err := atomicfile.New(to, 0o644)
+	out, err := atomicfile.New(to, perm.File)
 	if err != nil {
 		return err
 	}

@@ -14,6 +14,7 @@ import (
 	"mp/internal/atomicfile"
 	"mp/internal/ctxtime"
 	"mp/internal/fspath"
+	"mp/internal/perm"
 	"mp/protocol/mppb"
 )
 
@@ -86,13 +87,13 @@ func (e *engine) watchDisk(ctx context.Context) {
 // probeDisk writes, syncs and deletes a file of more than size bytes. Free space alone would not
 // reveal a quota or a broken disk.
 func probeDisk(ctx context.Context, dir string, size uint64) error {
-	if err := os.MkdirAll(dir, 0o755); err != nil {
+	if err := os.MkdirAll(dir, perm.Dir); err != nil {
 		return err
 	}
 	if free, total, err := fspath.Space(dir); err == nil && total > 0 && free < size {
 		return syscall.ENOSPC
 	}
-	f, err := atomicfile.New(filepath.Join(dir, "probe"), 0o600)
+	f, err := atomicfile.New(filepath.Join(dir, "probe"), perm.PrivateFile)
 	if err != nil {
 		return err
 	}

@@ -24,6 +24,7 @@ import (
 	"mp/allreduce"
 	"mp/allreduce/rpc"
 	"mp/internal/localuser"
+	"mp/internal/perm"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/protocol/trust"
@@ -65,7 +66,7 @@ func newPeerServer(c ClusterConfig) (*peerServer, error) {
 			return nil, fmt.Errorf("clear the scratch folder: %w", err)
 		}
 	}
-	if err := os.MkdirAll(c.Scratch, 0o700); err != nil {
+	if err := os.MkdirAll(c.Scratch, perm.PrivateDir); err != nil {
 		return nil, fmt.Errorf("create the scratch folder: %w; choose another with --scratch", err)
 	}
 	l, err := client.Listen(c.Listen, clientIdleTimeout)

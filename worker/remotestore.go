@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
@@ -80,7 +81,7 @@ func (s remoteStore) publish(ctx context.Context, c writtenCheckpoint) error {
 		pointer = checkpoint.BestFile
 	}
 	local := c.path + "." + pointer
-	if err := os.WriteFile(local, []byte(name+"\n"), 0o644); err != nil {
+	if err := os.WriteFile(local, []byte(name+"\n"), perm.File); err != nil {
 		return fmt.Errorf("write pointer: %w", err)
 	}
 	defer os.Remove(local)
@@ -195,7 +196,7 @@ func (s remoteStore) newDownloadDir(job, folder string) (string, error) {
 	s.downloads.verifyPending()
 	all := s.downloads.dir
 	to := filepath.Join(all, job, filepath.FromSlash(folder))
-	if err := errors.Join(os.RemoveAll(all), os.MkdirAll(to, 0o755)); err != nil {
+	if err := errors.Join(os.RemoveAll(all), os.MkdirAll(to, perm.Dir)); err != nil {
 		return "", fmt.Errorf("create the download directory for %s of %s: %w", folder, job, asDiskError(err, all, 0))
 	}
 	return to, nil

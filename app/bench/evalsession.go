@@ -13,6 +13,7 @@ import (
 
 	"mp/app/eval"
 	"mp/data/input"
+	"mp/internal/perm"
 	"mp/model"
 	"mp/ops"
 	"mp/run/checkpoint"
@@ -56,7 +57,7 @@ func (s stepSpec) writeSessionFiles(ctx context.Context) error {
 	}
 	var encoded bytes.Buffer
 	err := png.Encode(&encoded, image.NewGray(image.Rect(0, 0, s.Size, s.Size)))
-	err = errors.Join(err, os.WriteFile(filepath.Join(s.Data, imageFile), encoded.Bytes(), 0o644), os.WriteFile(filepath.Join(s.Data, pixelsFile), pixels, 0o644))
+	err = errors.Join(err, os.WriteFile(filepath.Join(s.Data, imageFile), encoded.Bytes(), perm.File), os.WriteFile(filepath.Join(s.Data, pixelsFile), pixels, perm.File))
 	if err != nil {
 		return fmt.Errorf("write the images: %w", err)
 	}

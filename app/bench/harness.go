@@ -13,6 +13,7 @@ import (
 	"mp/data/pack"
 	"mp/data/synth"
 	"mp/internal/median"
+	"mp/internal/perm"
 	"mp/run/job"
 )
 
@@ -166,5 +167,5 @@ func (s *stepSpec) generateData(ctx context.Context, classes int) (err error) {
 		return err
 	}
 	defer p.Close()
-	return os.WriteFile(filepath.Join(s.Data, recordsFile), p.Records(), 0o644)
+	return os.WriteFile(filepath.Join(s.Data, recordsFile), p.Records(), perm.File)
 }

@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"mp/attack/method"
+	"mp/internal/perm"
 	"mp/python"
 	"mp/run/job"
 	"mp/worker/train"
@@ -49,7 +50,7 @@ func Method(ctx context.Context, h Host, o StepOptions) ([]Row, error) {
 	}
 	defer os.RemoveAll(dir)
 	script := filepath.Join(dir, "trades.py") // tracing needs the source in a file
-	err = errors.Join(os.CopyFS(dir, python.Modules), os.WriteFile(script, tradesScript, 0o600), os.WriteFile(filepath.Join(dir, "networks.py"), []byte(torchNetworks), 0o600))
+	err = errors.Join(os.CopyFS(dir, python.Modules), os.WriteFile(script, tradesScript, perm.PrivateFile), os.WriteFile(filepath.Join(dir, "networks.py"), []byte(torchNetworks), perm.PrivateFile))
 	if err != nil {
 		return nil, fmt.Errorf("write the Python modules: %w", err)
 	}

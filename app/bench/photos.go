@@ -16,6 +16,7 @@ import (
 	"mp/data/loader"
 	"mp/data/pack"
 	"mp/internal/median"
+	"mp/internal/perm"
 	"mp/ops/pixel"
 )
 
@@ -154,13 +155,13 @@ func (f photoFiles) write(dir string) (string, error) {
 	var paths []string
 	for i, file := range f {
 		paths = append(paths, filepath.Join(dir, fmt.Sprint(i)))
-		if err := os.WriteFile(paths[i], file, 0o600); err != nil {
+		if err := os.WriteFile(paths[i], file, perm.PrivateFile); err != nil {
 			return "", err
 		}
 	}
 	text, _ := json.Marshal(paths) // cannot fail for strings
 	list := filepath.Join(dir, "list.json")
-	return list, os.WriteFile(list, text, 0o600)
+	return list, os.WriteFile(list, text, perm.PrivateFile)
 }
 
 // timePasses runs the passes in turns, and returns the median time of each.

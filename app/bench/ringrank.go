@@ -13,6 +13,7 @@ import (
 	"mp/allreduce"
 	"mp/allreduce/rpc"
 	"mp/internal/atomicfile"
+	"mp/internal/perm"
 	"mp/ops"
 	"mp/protocol/trust"
 	"mp/run/job"
@@ -96,7 +97,7 @@ func joinRing(ctx context.Context, spec ringSpec) (group allreduce.Group, leave 
 		server.Stop()
 		<-served
 	}
-	if err = atomicfile.Write(addressFile(spec.Dir, spec.Rank), []byte(listener.Addr().String()), 0o600); err != nil {
+	if err = atomicfile.Write(addressFile(spec.Dir, spec.Rank), []byte(listener.Addr().String()), perm.PrivateFile); err != nil {
 		leave()
 		return nil, nil, err
 	}

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 
 	"mp/data"
+	"mp/internal/perm"
 	"mp/ops/pixel"
 )
 
@@ -24,7 +25,7 @@ const (
 type syntheticShards struct{ images, size int }
 
 func (s syntheticShards) write(ctx context.Context, dir string) error {
-	if err := os.Mkdir(dir, 0o755); err != nil {
+	if err := os.Mkdir(dir, perm.Dir); err != nil {
 		return err
 	}
 	for split, count := range map[data.Split]int{data.Train: s.images, data.Val: s.images / 25} {
@@ -59,7 +60,7 @@ func writeShard(path string, files []bytes.Buffer, keys [2]int) error {
 	buffered := bufio.NewWriterSize(f, 64<<10)
 	w := tar.NewWriter(buffered)
 	add := func(name string, content []byte) error {
-		if err := w.WriteHeader(&tar.Header{Name: name, Size: int64(len(content)), Mode: 0o644}); err != nil {
+		if err := w.WriteHeader(&tar.Header{Name: name, Size: int64(len(content)), Mode: int64(perm.File)}); err != nil {
 			return err
 		}
 		_, err := w.Write(content)

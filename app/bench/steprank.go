@@ -16,6 +16,7 @@ import (
 	"mp/data/input"
 	"mp/data/pack"
 	"mp/internal/atomicfile"
+	"mp/internal/perm"
 	"mp/model"
 	"mp/ops"
 	"mp/run/job"
@@ -237,7 +238,7 @@ func joinGroup(ctx context.Context, h Host, spec stepSpec) (stepper *worker.Work
 	closers = append(closers, func() error { stepper.Close(); return nil })
 	addresses := []string{stepper.Address()}
 	if spec.Workers > 1 {
-		if err = atomicfile.Write(addressFile(spec.Dir, spec.Rank), []byte(stepper.Address()), 0o600); err != nil {
+		if err = atomicfile.Write(addressFile(spec.Dir, spec.Rank), []byte(stepper.Address()), perm.PrivateFile); err != nil {
 			return nil, nil, fmt.Errorf("publish the address of rank %d: %w", spec.Rank, err)
 		}
 		if addresses, err = waitForAddresses(ctx, spec.Dir, spec.Workers); err != nil {

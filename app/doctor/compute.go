@@ -16,6 +16,7 @@ import (
 	"mp/data/pack"
 	"mp/data/synth"
 	"mp/internal/host"
+	"mp/internal/perm"
 	"mp/ops"
 	"mp/run/checkpoint"
 	"mp/run/job"
@@ -124,7 +125,7 @@ func trainWeightHashes(ctx context.Context, openDevice func() (*ops.Device, erro
 		}
 		defer device.Close()
 		scratch := filepath.Join(dir, strconv.Itoa(i))
-		if err := os.MkdirAll(scratch, 0o700); err != nil {
+		if err := os.MkdirAll(scratch, perm.PrivateDir); err != nil {
 			return nil, err
 		}
 		config := worker.Config{Spec: spec, Data: pack.Dataset{Train: packs[0], Val: packs[1]}, Device: device, Directory: scratch, Rank: i, Size: size}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"mp/internal/ctxtime"
+	"mp/internal/perm"
 	"mp/internal/quantity"
 )
 
@@ -34,7 +35,7 @@ func newClock(ctx context.Context, dir, name string) (wallClock, []string, error
 	}
 	source, library := filepath.Join(dir, "clock.c"), filepath.Join(dir, "clock.so")
 	if _, statErr := os.Stat(library); statErr != nil {
-		if err := os.WriteFile(source, clockSource, 0o644); err != nil {
+		if err := os.WriteFile(source, clockSource, perm.File); err != nil {
 			return wallClock{}, nil, err
 		}
 		cc := exec.CommandContext(ctx, "cc", "-O2", "-shared", "-fPIC", "-fno-stack-protector", "-o", library, source)
@@ -43,7 +44,7 @@ func newClock(ctx context.Context, dir, name string) (wallClock, []string, error
 		}
 	}
 	c := wallClock{filepath.Join(dir, name+".clock")}
-	if err := os.WriteFile(c.path, make([]byte, 16), 0o644); err != nil {
+	if err := os.WriteFile(c.path, make([]byte, 16), perm.File); err != nil {
 		return wallClock{}, nil, err
 	}
 	return c, []string{"LD_PRELOAD=" + library, "DRILL_CLOCK=" + c.path}, nil

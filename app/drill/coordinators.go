@@ -14,6 +14,7 @@ import (
 	"mp/coordinator/membership"
 	"mp/coordinator/server"
 	"mp/internal/ctxtime"
+	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
@@ -218,7 +219,7 @@ type natsProcess struct {
 func startNATSProcess(ctx context.Context, c faultcluster.Config) (*natsProcess, error) {
 	c.Dir, c.IDPrefix, c.Coordinators = filepath.Join(c.Dir, "nats"), "nats", 1
 	c.NATS, c.Secret, c.SmallDiskDir = server.NATSEmbedded, "", ""
-	if err := os.MkdirAll(c.Dir, 0o755); err != nil {
+	if err := os.MkdirAll(c.Dir, perm.Dir); err != nil {
 		return nil, err
 	}
 	f, err := faultcluster.Start(ctx, c)

@@ -19,6 +19,7 @@ import (
 	"mp/data/pack"
 	"mp/internal/ctxtime"
 	"mp/internal/glob"
+	"mp/internal/perm"
 	"mp/internal/process"
 	"mp/internal/rundir"
 	"mp/protocol/client"
@@ -226,7 +227,7 @@ func drillCorruptPack(ctx context.Context, r *drillRun) error {
 
 // copyPacks copies a dataset's training and validation packs to another directory.
 func copyPacks(from, to string) error {
-	if err := os.MkdirAll(to, 0o755); err != nil {
+	if err := os.MkdirAll(to, perm.Dir); err != nil {
 		return err
 	}
 	for _, split := range []data.Split{data.Train, data.Val} {

@@ -15,6 +15,7 @@ import (
 	"mp/data/pack"
 	"mp/data/synth"
 	"mp/internal/host"
+	"mp/internal/perm"
 	"mp/internal/quantity"
 	"mp/internal/sharding"
 	"mp/protocol/client"
@@ -74,7 +75,7 @@ func newHarness(ctx context.Context, o Options) (t *harness, cleanup func(keep b
 			}
 			_ = os.RemoveAll(t.dir)
 		}
-	} else if err := os.MkdirAll(t.dir, 0o755); err != nil {
+	} else if err := os.MkdirAll(t.dir, perm.Dir); err != nil {
 		return nil, nil, fmt.Errorf("create the drill directory: %w", err)
 	}
 	if t.Data == "" {
@@ -143,7 +144,7 @@ func (t *harness) referenceRun(ctx context.Context, s job.Spec) (reference, erro
 		return o, nil
 	}
 	fmt.Fprintf(t.Host.Log, "reference run without faults: %d epochs of %s on one worker\n", s.Epochs, s.Model)
-	dir, err := os.MkdirTemp(t.dir, "undisturbed-")
+	dir, err := perm.MkdirTemp(t.dir, "undisturbed-")
 	if err != nil {
 		return reference{}, err
 	}
@@ -263,7 +264,7 @@ func (d Drill) checkPrerequisites(dir string) error {
 // execute starts a cluster, runs the drill on it and compares the finished job with the reference
 // run.
 func (t *harness) execute(ctx context.Context, d Drill) (*drillRun, error) {
-	dir, err := os.MkdirTemp(t.dir, d.Name+"-")
+	dir, err := perm.MkdirTemp(t.dir, d.Name+"-")
 	if err != nil {
 		return nil, err
 	}

@@ -14,6 +14,7 @@ import (
 	"mp/coordinator/server"
 	"mp/internal/ctxtime"
 	"mp/internal/exitcode"
+	"mp/internal/perm"
 	"mp/internal/process"
 	"mp/internal/quantity"
 	"mp/protocol/client"
@@ -107,7 +108,7 @@ func (t *harness) executeSoak(ctx context.Context, o SoakOptions) (SoakResult, e
 		return SoakResult{}, err
 	}
 	s.CheckpointEvery = 0
-	dir, err := os.MkdirTemp(t.dir, "soak-")
+	dir, err := perm.MkdirTemp(t.dir, "soak-")
 	if err != nil {
 		return SoakResult{}, err
 	}

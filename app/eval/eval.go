@@ -25,6 +25,7 @@ import (
 	"mp/internal/atomicfile"
 	"mp/internal/badinput"
 	"mp/internal/chart"
+	"mp/internal/perm"
 	"mp/ops"
 	"mp/run/job"
 	"mp/run/metrics"
@@ -75,10 +76,10 @@ func PrepareOutFile(flag, path string) error {
 	if info, err := os.Stat(path); err == nil && info.IsDir() || strings.HasSuffix(path, "/") {
 		return Invalid("--%s %s is a directory: expected a file name", flag, path)
 	}
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Dir(path), perm.Dir); err != nil {
 		return Invalid("--%s %s: %v", flag, path, err)
 	}
-	f, err := atomicfile.New(path, 0o644)
+	f, err := atomicfile.New(path, perm.File)
 	if err != nil {
 		return Invalid("--%s %s: cannot write to %s: %v", flag, path, filepath.Dir(path), errors.Unwrap(err))
 	}
@@ -100,10 +101,10 @@ func Stem(path string) string { return strings.TrimSuffix(filepath.Base(path), f
 
 // WriteFile writes a result atomically, creating its folder.
 func WriteFile(path string, content []byte) error {
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Dir(path), perm.Dir); err != nil {
 		return fmt.Errorf("create the output directory: %w", err)
 	}
-	return atomicfile.Write(path, content, 0o644)
+	return atomicfile.Write(path, content, perm.File)
 }
 
 // WriteJSON writes v as indented JSON with WriteFile.

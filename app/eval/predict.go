@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"mp/internal/atomicfile"
+	"mp/internal/perm"
 	"mp/internal/table"
 	"mp/ops"
 	"mp/run/checkpoint"
@@ -213,7 +214,7 @@ func writeNPY(path string, values []float32, rows int) error {
 	const length = 118 // of the header, so that the data starts at byte 128
 	header := fmt.Sprintf("{'descr': '<f4', 'fortran_order': False, 'shape': (%d, %d)}", rows, len(values)/rows)
 	file := fmt.Appendf(nil, "\x93NUMPY\x01\x00%c\x00%-*s\n", length, length-1, header)
-	return atomicfile.Write(path, append(file, ops.BytesOf(values)...), 0o644)
+	return atomicfile.Write(path, append(file, ops.BytesOf(values)...), perm.File)
 }
 
 // TopK returns the classes of the k largest logits in descending order, and their probabilities.

@@ -8,6 +8,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"mp/internal/perm"
 )
 
 // ErrCannotMount is wrapped when this process is not permitted to mount file systems.
@@ -18,7 +20,7 @@ const smallDiskBytes = 64 << 20
 
 // mountSmallDisk mounts a tmpfs of smallDiskBytes on dir.
 func (f *Cluster) mountSmallDisk(dir string) error {
-	if err := os.MkdirAll(dir, 0o755); err != nil {
+	if err := os.MkdirAll(dir, perm.Dir); err != nil {
 		return err
 	}
 	if err := unix.Mount("mp-drill", dir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, fmt.Sprintf("size=%d", smallDiskBytes)); err != nil {

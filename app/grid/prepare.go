@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"mp/app/launch"
+	"mp/internal/perm"
 	"mp/run/checkpoint"
 	"mp/run/job"
 	"mp/run/metrics"
@@ -218,7 +219,7 @@ func (g *Grid) closeDatasets() {
 // lockFolder creates the grid's scratch folder under runs, and locks it until the returned file is closed.
 func (g *Grid) lockFolder(runs string) (*os.File, error) {
 	dir := filepath.Join(runs, ".grids", g.name)
-	if err := os.MkdirAll(dir, 0o755); err != nil {
+	if err := os.MkdirAll(dir, perm.Dir); err != nil {
 		return nil, fmt.Errorf("create the runs directory: %w; choose another location with --runs", err)
 	}
 	lock, err := checkpoint.Lock(dir)

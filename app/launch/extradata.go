@@ -19,6 +19,7 @@ import (
 	"mp/data/container"
 	"mp/data/layout/reading"
 	"mp/data/pack"
+	"mp/internal/perm"
 	"mp/run/job"
 )
 
@@ -186,7 +187,7 @@ func (b *builder) packExtraData(ctx context.Context, path string, keep func(*pac
 
 // writeStamp makes a stamp file name p. If that fails, the next run packs again.
 func writeStamp(stamp string, p *pack.Pack) {
-	_ = os.WriteFile(stamp, fmt.Appendf(nil, "%x %s", p.Hash(), filepath.Base(p.Path())), 0o644)
+	_ = os.WriteFile(stamp, fmt.Appendf(nil, "%x %s", p.Hash(), filepath.Base(p.Path())), perm.File)
 }
 
 // npzStampPath returns the path of the stamp file for an .npz. The name is a hash of the options

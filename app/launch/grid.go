@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 
+	"mp/internal/perm"
 	"mp/run/checkpoint"
 	"mp/run/job"
 	"mp/worker"
@@ -47,7 +48,7 @@ func (h Host) WithSharedTraces() Host {
 		delete(request, "output")
 		key := fmt.Sprintf("%#v", request)
 		if trace := traces[key]; trace != nil {
-			return os.WriteFile(output, trace, 0o600)
+			return os.WriteFile(output, trace, perm.PrivateFile)
 		}
 		err := runPython(ctx, packages, module, args...)
 		if err == nil {

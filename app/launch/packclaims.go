@@ -11,6 +11,7 @@ import (
 	"mp/data/pack"
 	"mp/internal/bounded"
 	"mp/internal/glob"
+	"mp/internal/perm"
 	"mp/run"
 )
 
@@ -37,7 +38,7 @@ func (p Plan) claimPacks(dir string) {
 	for _, needed := range p.Data.Packs() {
 		claim := locateClaim(needed, dir)
 		if pack.MakeSubfolder(filepath.Dir(claim)) == nil {
-			_ = os.WriteFile(claim, []byte(absolute), 0o644)
+			_ = os.WriteFile(claim, []byte(absolute), perm.File)
 		}
 	}
 }

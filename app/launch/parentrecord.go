@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 
 	"mp/internal/atomicfile"
+	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/run/experiment"
 )
@@ -17,8 +18,8 @@ func (p Plan) writeParentRecord(dir string) error {
 	}
 
 	path := filepath.Join(dir, rundir.ParentRecordPath(content))
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Dir(path), perm.Dir); err != nil {
 		return err
 	}
-	return atomicfile.Write(path, content, 0o644)
+	return atomicfile.Write(path, content, perm.File)
 }

@@ -11,6 +11,7 @@ import (
 	"mp/internal/atomicfile"
 	"mp/internal/fspath"
 	"mp/internal/host"
+	"mp/internal/perm"
 	"mp/internal/rundir"
 )
 
@@ -57,8 +58,8 @@ func (p Plan) writeSplitRecord(ctx context.Context, path string) error {
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Dir(path), perm.Dir); err != nil {
 		return err
 	}
-	return atomicfile.Write(path, record.Encode(), 0o644)
+	return atomicfile.Write(path, record.Encode(), perm.File)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"mp/coordinator/server"
+	"mp/internal/perm"
 	"mp/run/job"
 )
 
@@ -20,10 +21,10 @@ func NewRunDirectory(runs string, s job.Spec) (string, error) {
 		if i > 1 {
 			dir = fmt.Sprintf("%s-%d", base, i)
 		}
-		if err := os.MkdirAll(runs, 0o755); err != nil {
+		if err := os.MkdirAll(runs, perm.Dir); err != nil {
 			return "", fmt.Errorf("create the runs directory: %w; choose another location with --runs", err)
 		}
-		err := os.Mkdir(dir, 0o755)
+		err := os.Mkdir(dir, perm.Dir)
 		if errors.Is(err, os.ErrExist) {
 			continue
 		}

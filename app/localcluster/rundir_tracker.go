@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"mp/coordinator/server"
+	"mp/internal/perm"
 	"mp/run/checkpoint"
 	"mp/run/job"
 )
@@ -90,7 +91,7 @@ func (p *runDirTracker) reconcile() (warning string, err error) {
 				p.renamed, p.dir), nil
 		}
 	}
-	if err := os.MkdirAll(filepath.Dir(p.dir), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Dir(p.dir), perm.Dir); err != nil {
 		return "", err
 	}
 	if err := os.Rename(newPath, p.dir); err != nil {
@@ -103,7 +104,7 @@ func (p *runDirTracker) reconcile() (warning string, err error) {
 // recreate creates and locks the directory again after it was deleted, and rewrites its owner and
 // job file. It returns a warning for the user.
 func (p *runDirTracker) recreate() (warning string, err error) {
-	if err := os.MkdirAll(p.dir, 0o755); err != nil {
+	if err := os.MkdirAll(p.dir, perm.Dir); err != nil {
 		return "", fmt.Errorf("recreate the run directory: %w", err)
 	}
 	f, err := checkpoint.Lock(p.dir)

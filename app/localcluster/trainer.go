@@ -18,6 +18,7 @@ import (
 	"mp/coordinator/server"
 	"mp/internal/exitcode"
 	"mp/internal/fspath"
+	"mp/internal/perm"
 	"mp/internal/process"
 	"mp/internal/rundir"
 	"mp/internal/shell"
@@ -158,7 +159,7 @@ func (t *Trainer) Train(ctx context.Context) (Result, error) {
 // The NATS data moves too, because it is keyed by the old job IDs.
 func (t *Trainer) moveCorruptState() error {
 	aside := filepath.Join(t.Directory, rundir.DamagedFolder)
-	err := os.MkdirAll(aside, 0o755)
+	err := os.MkdirAll(aside, perm.Dir)
 	for _, name := range []string{rundir.RaftFolder, rundir.NATSFolder} {
 		if err == nil {
 			err = os.RemoveAll(filepath.Join(aside, name)) // from an earlier failure
@@ -492,7 +493,7 @@ func (t *Trainer) summarize(j *mppb.Job) (Result, error) {
 // openCoordinatorLog returns the embedded coordinator's logger and a function that closes its file.
 func (t *Trainer) openCoordinatorLog() (*slog.Logger, func(), error) {
 	folder := filepath.Join(t.Directory, rundir.ClusterFolder)
-	if err := os.MkdirAll(folder, 0o755); err != nil {
+	if err := os.MkdirAll(folder, perm.Dir); err != nil {
 		return nil, nil, fmt.Errorf("create the cluster directory: %w", err)
 	}
 	f, err := process.OpenLog(filepath.Join(folder, "coordinator.log"))

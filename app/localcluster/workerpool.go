@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"mp/internal/exitcode"
+	"mp/internal/perm"
 	"mp/internal/process"
 	"mp/internal/rundir"
 	"mp/run/job"
@@ -48,7 +49,7 @@ func (t *Trainer) startWorkers(address string) (*workerPool, error) {
 		return nil, fmt.Errorf("locate the mp executable: %w", err)
 	}
 	folder := filepath.Join(t.Directory, rundir.WorkersFolder)
-	if err := os.MkdirAll(folder, 0o755); err != nil {
+	if err := os.MkdirAll(folder, perm.Dir); err != nil {
 		return nil, fmt.Errorf("create the workers' directory: %w", err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"mp/internal/atomicfile"
+	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/run/report"
 )
@@ -33,7 +34,7 @@ func (o Options) outputDir(created time.Time) string {
 func writeTables(run *report.Run, out string, perRunFolder bool) ([]string, error) {
 	if perRunFolder {
 		out = filepath.Join(out, filepath.Base(run.Directory))
-		if err := os.MkdirAll(out, 0o755); err != nil {
+		if err := os.MkdirAll(out, perm.Dir); err != nil {
 			return nil, fmt.Errorf("create the directory for tables: %w", err)
 		}
 	}
@@ -53,7 +54,7 @@ func writeTables(run *report.Run, out string, perRunFolder bool) ([]string, erro
 		if paths = append(paths, path); path == predictions {
 			continue
 		}
-		if err := atomicfile.Write(path, tables[name], 0o644); err != nil {
+		if err := atomicfile.Write(path, tables[name], perm.File); err != nil {
 			return nil, err
 		}
 	}
@@ -66,7 +67,7 @@ func writeRendered(path string, render func(io.Writer) error) error {
 	if err := render(&b); err != nil {
 		return err
 	}
-	return atomicfile.Write(path, b.Bytes(), 0o644)
+	return atomicfile.Write(path, b.Bytes(), perm.File)
 }
 
 // writeBundle writes the zip archive. The report in it contains no local paths.

@@ -17,6 +17,7 @@ import (
 	"mp/app/eval/analysis"
 	"mp/data"
 	"mp/internal/fspath"
+	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/run"
 	"mp/run/checkpoint"
@@ -82,7 +83,7 @@ func Write(ctx context.Context, o Options) (Result, error) {
 		return Result{}, unreadable
 	}
 	out := o.outputDir(request.Created)
-	if err := os.MkdirAll(out, 0o755); err != nil {
+	if err := os.MkdirAll(out, perm.Dir); err != nil {
 		return Result{}, fmt.Errorf("create the report directory: %w", err)
 	}
 	result := Result{

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"mp/internal/fspath"
+	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/run/checkpoint"
 	"mp/run/job"
@@ -37,7 +38,7 @@ func (r *recording) rerun(ctx context.Context, x *span, o Options, dir string, p
 		return nil, err
 	}
 	if start := x.startEvent; start.TrainSHA256 != "" { // another run may have repacked the dataset with its own split
-		if err := os.WriteFile(filepath.Join(dir, rundir.ReplayedPacksFile), fmt.Appendln(nil, start.TrainSHA256, start.ValSHA256, start.ExtraSHA256), 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, rundir.ReplayedPacksFile), fmt.Appendln(nil, start.TrainSHA256, start.ValSHA256, start.ExtraSHA256), perm.File); err != nil {
 			return nil, fmt.Errorf("create a scratch directory: %w", err)
 		}
 	}
@@ -162,7 +163,7 @@ func (r *recording) stageRun(dir string, spec job.Spec, source string) error {
 	checkpoints := filepath.Join(dir, rundir.CheckpointsFolder)
 	text, err1 := spec.YAML()
 	inputs, err2 := filepath.Abs(filepath.Join(r.dir, rundir.InputsFolder))
-	err := errors.Join(err1, err2, os.MkdirAll(checkpoints, 0o755), os.WriteFile(filepath.Join(dir, rundir.JobFile), text, 0o644))
+	err := errors.Join(err1, err2, os.MkdirAll(checkpoints, perm.Dir), os.WriteFile(filepath.Join(dir, rundir.JobFile), text, perm.File))
 	if err == nil && fspath.Exists(inputs) {
 		err = os.Symlink(inputs, filepath.Join(dir, rundir.InputsFolder))
 	}
@@ -181,7 +182,7 @@ func (r *recording) stageRun(dir string, spec job.Spec, source string) error {
 func copyDir(from, to string) error {
 	files, err := os.ReadDir(from)
 	if err == nil {
-		err = os.Mkdir(to, 0o755)
+		err = os.Mkdir(to, perm.Dir)
 	}
 	if err != nil {
 		return fmt.Errorf("copy a checkpoint: %w", err)

@@ -17,6 +17,7 @@ import (
 
 	"mp/internal/cudalibs"
 	"mp/internal/fspath"
+	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/run/job"
 	"mp/run/metrics"
@@ -228,7 +229,7 @@ func cannotVerify(r *recording, why []string) error {
 func WriteResult(v result.VerifyResult, dir string) error {
 	text, err := json.MarshalIndent(v, "", "  ")
 	if err == nil {
-		err = os.WriteFile(filepath.Join(dir, rundir.VerifyFile), append(text, '\n'), 0o644)
+		err = os.WriteFile(filepath.Join(dir, rundir.VerifyFile), append(text, '\n'), perm.File)
 	}
 	if err != nil {
 		return fmt.Errorf("write the result: %w", err)

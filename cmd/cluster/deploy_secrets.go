@@ -11,6 +11,7 @@ import (
 	"mp/coordinator/server"
 	"mp/deploy"
 	"mp/internal/atomicfile"
+	"mp/internal/perm"
 	"mp/protocol/trust"
 	"mp/run/job"
 )
@@ -73,7 +74,7 @@ func newSecretsCommand(e *cli.Env) *cobra.Command {
 // writeToken replaces the token file atomically, so a starting worker reads either the old or the
 // new token.
 func writeToken(file, token string) error {
-	f, err := atomicfile.New(file, 0o600)
+	f, err := atomicfile.New(file, perm.PrivateFile)
 	if err != nil {
 		return fmt.Errorf("%w: write the worker token: %w", job.ErrConfig, err)
 	}

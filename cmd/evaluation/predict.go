@@ -15,6 +15,7 @@ import (
 	"mp/data/layout/naming"
 	"mp/internal/atomicfile"
 	"mp/internal/fspath"
+	"mp/internal/perm"
 	"mp/internal/plain"
 )
 
@@ -79,7 +80,7 @@ func NewPredictCommand(e *cli.Env) *cobra.Command {
 			return err
 		}
 		if out != "" {
-			if err := atomicfile.Replace(out, 0o644, write); err != nil {
+			if err := atomicfile.Replace(out, perm.File, write); err != nil {
 				return fmt.Errorf("write predictions: %w", err)
 			}
 		}

@@ -15,6 +15,7 @@ import (
 	"sync"
 
 	"mp/internal/atomicfile"
+	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/internal/transfer"
 	"mp/run"
@@ -152,7 +153,7 @@ func (s *Store) openRoot(directory string, create bool) (*os.Root, error) {
 	}
 	defer runs.Close()
 	if create {
-		if err := runs.Mkdir(directory, 0o755); err == nil {
+		if err := runs.Mkdir(directory, perm.Dir); err == nil {
 			if err := s.durableDir(runs).SyncDir("."); err != nil {
 				return nil, err
 			}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path"
 
+	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/internal/transfer"
 )
@@ -69,7 +70,7 @@ func (s *Store) start(directory string, m Descriptor, offset int64, isRepair boo
 	if u.isCheckpointComplete() && !isRepair {
 		return nil, ErrCheckpointExists
 	}
-	if err = u.root.MkdirAll(partialDir, 0o755); err != nil {
+	if err = u.root.MkdirAll(partialDir, perm.Dir); err != nil {
 		return nil, err
 	}
 	old, received := s.Partial(directory, m.Path)
@@ -85,12 +86,12 @@ func (s *Store) start(directory string, m Descriptor, offset int64, isRepair boo
 		// Remove the data before replacing its description, so that data of another version is
 		// never attributed to this one.
 		u.root.Remove(partialPath(m.Path))
-		if err := u.root.WriteFile(partialPath(m.Path)+".json", text, 0o644); err != nil {
+		if err := u.root.WriteFile(partialPath(m.Path)+".json", text, perm.File); err != nil {
 			u.removePartial()
 			return nil, err
 		}
 	}
-	f, err := u.root.OpenFile(partialPath(m.Path), os.O_RDWR|os.O_CREATE, 0o644)
+	f, err := u.root.OpenFile(partialPath(m.Path), os.O_RDWR|os.O_CREATE, perm.File)
 	if err != nil {
 		return nil, err
 	}
@@ -190,7 +191,7 @@ func (u *Upload) Commit() (err error) {
 	if inPlace {
 		to = p
 	}
-	if err := u.root.MkdirAll(path.Dir(to), 0o755); err != nil {
+	if err := u.root.MkdirAll(path.Dir(to), perm.Dir); err != nil {
 		return err
 	}
 	dir := u.store.durableDir(u.root)

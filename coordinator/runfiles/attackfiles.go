@@ -12,6 +12,7 @@ import (
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
 	"mp/coordinator/rpc"
+	"mp/internal/perm"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/protocol/trust"
@@ -68,7 +69,7 @@ func (svc *Service) PutAttackFile(stream mppb.Control_PutFileServer, f mppb.Atta
 	if first.File.Size > mppb.MaxAttackFileBytes {
 		return status.Errorf(codes.InvalidArgument, "the models, a batch or its result exceed %d GiB", mppb.MaxAttackFileBytes>>30)
 	}
-	if err := os.MkdirAll(svc.attackDir(), 0o700); err != nil {
+	if err := os.MkdirAll(svc.attackDir(), perm.PrivateDir); err != nil {
 		return svc.FileError(m.Path, err)
 	}
 	upload, err := svc.receiveFile(stream, svc.transient, fileLookup{directory: job}, m, first)

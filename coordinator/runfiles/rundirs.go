@@ -13,6 +13,7 @@ import (
 	"mp/coordinator/membership"
 	"mp/internal/bounded"
 	"mp/internal/fspath"
+	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/run/checkpoint"
 )
@@ -77,7 +78,7 @@ func (svc *Service) ClaimRun(directory string) error { return svc.guardRun(direc
 // has. It returns that name.
 func (svc *Service) ReserveRun(spec []byte) (directory string) {
 	taken := func(name string) bool { // other errors are reported when a file is stored
-		return errors.Is(os.Mkdir(filepath.Join(svc.cfg.RunsDir, name), 0o755), os.ErrExist)
+		return errors.Is(os.Mkdir(filepath.Join(svc.cfg.RunsDir, name), perm.Dir), os.ErrExist)
 	}
 	var names *membership.State // a copy, so that the state is not locked while the disk is used
 	svc.node.ReadState(func(s *membership.State) { names = s.Directories() })

@@ -13,6 +13,7 @@ import (
 	"mp/internal/atomicfile"
 	"mp/internal/bounded"
 	"mp/internal/fspath"
+	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/run/job"
 )
@@ -98,12 +99,12 @@ func HideDataDirFromGit(dir string) error {
 	if fspath.Exists(path) {
 		return nil
 	}
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+	if err := os.MkdirAll(filepath.Dir(path), perm.PrivateDir); err != nil {
 		return err
 	}
 	text := ignoreHeading
 	for _, pattern := range append(statePatterns(), ignoreFile) {
 		text += "/" + pattern + "\n"
 	}
-	return atomicfile.Write(path, []byte(text), 0o644)
+	return atomicfile.Write(path, []byte(text), perm.File)
 }

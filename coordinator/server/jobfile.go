@@ -13,6 +13,7 @@ import (
 
 	"mp/coordinator/membership"
 	"mp/internal/atomicfile"
+	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/protocol/mppb"
 	"mp/run"
@@ -26,7 +27,7 @@ func WriteJob(dir string, s job.Spec) error {
 	if err != nil {
 		return err
 	}
-	return atomicfile.Write(filepath.Join(dir, rundir.JobFile), text, 0o644)
+	return atomicfile.Write(filepath.Join(dir, rundir.JobFile), text, perm.File)
 }
 
 // jobFile is a metrics.Sink that maintains the job file (job.yaml) of a cluster job. The file holds
@@ -77,7 +78,7 @@ func (f *jobFile) updateShardChanges() {
 	if text, err := os.ReadFile(path); err == nil {
 		line := regexp.MustCompile(`(?m)^` + membership.ShardChangesOption + `:.*\n`)
 		text = fmt.Appendf(line.ReplaceAll(text, nil), "%s: %q\n", membership.ShardChangesOption, s.ShardChanges)
-		_ = atomicfile.Write(path, text, 0o644)
+		_ = atomicfile.Write(path, text, perm.File)
 	}
 }
 
@@ -117,5 +118,5 @@ func (f *jobFile) write(j *mppb.Job) error {
 	if asSubmitted || bytes.Equal(old, text) {
 		return nil
 	}
-	return atomicfile.Write(path, text, 0o644)
+	return atomicfile.Write(path, text, perm.File)
 }

@@ -14,6 +14,7 @@ import (
 
 	"mp/internal/ctxtime"
 	"mp/internal/owned"
+	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/protocol/client"
 	"mp/run/metrics"
@@ -190,7 +191,7 @@ func MergeLogParts(dir string, fetched []string) error {
 		for _, l := range lines {
 			merged = append(append(merged, l.text...), '\n')
 		}
-		if err := os.WriteFile(filepath.Join(dir, name), merged, 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, name), merged, perm.File); err != nil {
 			return err
 		}
 	}

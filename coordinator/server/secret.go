@@ -11,6 +11,7 @@ import (
 
 	"mp/internal/atomicfile"
 	"mp/internal/bounded"
+	"mp/internal/perm"
 	"mp/internal/shell"
 	"mp/protocol/trust"
 	"mp/run/job"
@@ -31,7 +32,7 @@ func ReadSecret(path string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("read the cluster secret: %w", err)
 	}
-	if info.Mode().Perm()&0o007 != 0 {
+	if perm.IsPublic(info.Mode()) {
 		return "", fmt.Errorf("%w: the cluster secret is readable by other users; run: chmod 600 %s", job.ErrConfig, shell.Quote(path))
 	}
 	return string(text), nil
@@ -39,10 +40,10 @@ func ReadSecret(path string) (string, error) {
 
 // WriteSecret atomically writes a secret file.
 func WriteSecret(path, secret string) error {
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+	if err := os.MkdirAll(filepath.Dir(path), perm.PrivateDir); err != nil {
 		return fmt.Errorf("store the cluster secret: %w", err)
 	}
-	if err := atomicfile.Write(path, []byte(secret), 0o600); err != nil {
+	if err := atomicfile.Write(path, []byte(secret), perm.PrivateFile); err != nil {
 		return fmt.Errorf("store the cluster secret: %w", err)
 	}
 	return nil

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"mp/coordinator"
+	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
@@ -93,7 +94,7 @@ func (r *runSinks) open(job string) (*runLog, error) {
 		return nil, err
 	}
 	dir := filepath.Join(r.runs, run)
-	if err := os.MkdirAll(dir, 0o755); err != nil {
+	if err := os.MkdirAll(dir, perm.Dir); err != nil {
 		return nil, fmt.Errorf("create the run directory: %w", err)
 	}
 	file := &jobFile{dir: dir, isDerived: r.replicate, lookupJob: func() (*mppb.Job, error) { return r.LookupJob(job) }, final: r.fixedRun != "" || j.Started != 0}

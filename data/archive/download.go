@@ -16,6 +16,7 @@ import (
 
 	"mp/data"
 	"mp/internal/atomicfile"
+	"mp/internal/perm"
 	"mp/internal/transfer"
 )
 
@@ -231,7 +232,7 @@ func (d *download) restart(o remoteFile, reason string) error {
 	if err != nil {
 		return err
 	}
-	if err := atomicfile.Write(d.metadataPath(), metadata, 0o644); err != nil {
+	if err := atomicfile.Write(d.metadataPath(), metadata, perm.File); err != nil {
 		return fmt.Errorf("%w: %w", errWriting, err)
 	}
 	return nil

@@ -18,6 +18,7 @@ import (
 	"mp/internal/atomicfile"
 	"mp/internal/badinput"
 	"mp/internal/fspath"
+	"mp/internal/perm"
 	"mp/internal/plain"
 )
 
@@ -109,7 +110,7 @@ func unpackInto(ctx context.Context, archive, dir, stamp string, c Config) error
 	}
 	if len(result.skipped) > 0 {
 		note := plain.Escape(plain.JoinTruncated(result.skipped, 3))
-		if err := atomicfile.Write(filepath.Join(tempDir, skippedName), []byte(note), 0o644); err != nil {
+		if err := atomicfile.Write(filepath.Join(tempDir, skippedName), []byte(note), perm.File); err != nil {
 			return err
 		}
 	}
@@ -124,11 +125,11 @@ func unpackInto(ctx context.Context, archive, dir, stamp string, c Config) error
 		result.notes = append(result.notes, plain.Escape("the folder of the archive's earlier version may have your own files, and was moved to "+keptDir))
 	}
 	if len(result.notes) > 0 {
-		if err := atomicfile.Write(filepath.Join(tempDir, notesName), []byte(strings.Join(result.notes, "\n")), 0o644); err != nil {
+		if err := atomicfile.Write(filepath.Join(tempDir, notesName), []byte(strings.Join(result.notes, "\n")), perm.File); err != nil {
 			return err
 		}
 	}
-	if err := atomicfile.Write(filepath.Join(tempDir, stampName), []byte(stamp), 0o644); err != nil {
+	if err := atomicfile.Write(filepath.Join(tempDir, stampName), []byte(stamp), perm.File); err != nil {
 		return err
 	}
 	if err := atomicfile.Rename(tempDir, dir); err != nil {

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"mp/internal/atomicfile"
+	"mp/internal/perm"
 )
 
 // listingName is the file in an unpacked folder that has the result of hashListing after unpacking.
@@ -41,7 +42,7 @@ func recordListing(dir string) error {
 	if err != nil {
 		return err
 	}
-	return atomicfile.Write(filepath.Join(dir, listingName), []byte(digest), 0o644)
+	return atomicfile.Write(filepath.Join(dir, listingName), []byte(digest), perm.File)
 }
 
 // clearOutdated deletes the folder of an archive's earlier version if it is provably as it was unpacked. Otherwise
@@ -54,10 +55,10 @@ func clearOutdated(dir string) (keptDir string, err error) {
 	if current, err := hashListing(dir); err == nil && current == string(recorded) {
 		return "", os.RemoveAll(dir)
 	}
-	parent, err := os.MkdirTemp(filepath.Dir(dir), ".mp-kept-")
+	parent, err := perm.MkdirTemp(filepath.Dir(dir), ".mp-kept-")
 	if err != nil {
 		return "", err
 	}
 	keptDir = filepath.Join(parent, filepath.Base(dir))
-	return keptDir, errors.Join(os.Chmod(parent, 0o755), atomicfile.Rename(dir, keptDir))
+	return keptDir, atomicfile.Rename(dir, keptDir)
 }

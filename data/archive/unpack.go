@@ -16,6 +16,7 @@ import (
 
 	"mp/data"
 	"mp/internal/atomicfile"
+	"mp/internal/perm"
 )
 
 // Config configures Unpack. The limits protect against decompression bombs; for comparison,
@@ -68,7 +69,7 @@ func Unpack(ctx context.Context, c Config) (done Result, err error) {
 		total += info.Size()
 	}
 	_, statErr := os.Stat(c.Dir)
-	if err := os.MkdirAll(c.Dir, 0o755); err != nil {
+	if err := os.MkdirAll(c.Dir, perm.Dir); err != nil {
 		return Result{}, data.Errorf("unpack into %s: %w", c.Dir, err)
 	}
 	defer func() {
@@ -86,7 +87,7 @@ func Unpack(ctx context.Context, c Config) (done Result, err error) {
 	if err := os.RemoveAll(staging); err != nil {
 		return Result{}, fmt.Errorf("clear %s: %w", staging, err)
 	}
-	if err := os.Mkdir(staging, 0o755); err != nil {
+	if err := os.Mkdir(staging, perm.Dir); err != nil {
 		return Result{}, fmt.Errorf("unpack into %s: %w", c.Dir, err)
 	}
 	defer os.RemoveAll(staging)
@@ -313,7 +314,7 @@ func (u *unpacker) mkdirAll(name string) error {
 	if u.numDirs++; u.numDirs+u.result.Files > u.c.MaxFiles {
 		return u.tooManyFilesError()
 	}
-	if err := u.root.Mkdir(name, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := u.root.Mkdir(name, perm.Dir); err != nil && !errors.Is(err, fs.ErrExist) {
 		return u.pathError(name, err)
 	}
 	u.createdDirs[name] = true
@@ -325,10 +326,10 @@ func (u *unpacker) writeFile(ctx context.Context, content io.Reader, name string
 	if u.result.Files++; u.numDirs+u.result.Files > u.c.MaxFiles {
 		return u.tooManyFilesError()
 	}
-	f, err := u.root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+	f, err := u.root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, perm.File)
 	if errors.Is(err, fs.ErrExist) { // the last member wins, as in tar and unzip
 		u.names.repeated = append(u.names.repeated, name)
-		f, err = u.root.OpenFile(name, os.O_WRONLY|os.O_TRUNC, 0o644)
+		f, err = u.root.OpenFile(name, os.O_WRONLY|os.O_TRUNC, perm.File)
 	}
 	if err != nil {
 		return u.pathError(name, err)

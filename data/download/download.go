@@ -13,6 +13,7 @@ import (
 
 	"mp/data"
 	"mp/data/archive"
+	"mp/internal/perm"
 )
 
 // MiniPlaces is the name of the default dataset.
@@ -66,7 +67,7 @@ func (o Options) fetchMiniPlaces(ctx context.Context) (Result, error) {
 	if err != nil {
 		return Result{}, fmt.Errorf("%w: --url: %w", data.ErrData, err)
 	}
-	if err := os.MkdirAll(o.Dir, 0o755); err != nil {
+	if err := os.MkdirAll(o.Dir, perm.Dir); err != nil {
 		return Result{}, fmt.Errorf("%w: %w", data.ErrData, err)
 	}
 	result := Result{Dir: o.Dir, Lists: []string{}}
@@ -102,7 +103,7 @@ func (o Options) fetchPublished(ctx context.Context) (Result, error) {
 	if len(dataset.Files) > 1 && (o.SHA256 != "" || strings.HasSuffix(o.URL, ".gz")) {
 		return Result{}, data.Errorf("%s has %d files: --url must be their folder, and --sha256 does not apply", dataset.Name, len(dataset.Files))
 	}
-	if err := os.MkdirAll(o.Dir, 0o755); err != nil {
+	if err := os.MkdirAll(o.Dir, perm.Dir); err != nil {
 		return Result{}, data.Errorf("%w", err)
 	}
 	if o.URL != "" {

@@ -15,6 +15,7 @@ import (
 	"mp/data"
 	"mp/data/container"
 	"mp/internal/atomicfile"
+	"mp/internal/perm"
 )
 
 // The files of an index are zip archives of gob values, so each value has a checksum and can be read alone.
@@ -92,10 +93,10 @@ func (f *indexFile) readShard(name string) *container.ShardContents {
 
 // writeMembers atomically writes an archive of values by name.
 func writeMembers(path string, members map[string]any) error {
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Dir(path), perm.Dir); err != nil {
 		return err
 	}
-	return atomicfile.Replace(path, 0o644, func(w io.Writer) error {
+	return atomicfile.Replace(path, perm.File, func(w io.Writer) error {
 		z := zip.NewWriter(w)
 		z.RegisterCompressor(zip.Deflate, func(w io.Writer) (io.WriteCloser, error) { return flate.NewWriter(w, flate.BestSpeed) })
 		for name, value := range members {

@@ -16,6 +16,7 @@ import (
 	"mp/data"
 	"mp/data/layout"
 	"mp/internal/atomicfile"
+	"mp/internal/perm"
 	"mp/ops/pixel"
 )
 
@@ -126,7 +127,7 @@ func (x *inspection) readCache() (isCached bool) {
 func (x *inspection) writeCache() {
 	text, _ := json.Marshal(cachedContent{Key: x.key, splitContent: x.found})
 	for _, folder := range x.packs.Folders {
-		if os.MkdirAll(folder, 0o755) == nil && atomicfile.Write(x.locateCache(folder), text, 0o644) == nil {
+		if os.MkdirAll(folder, perm.Dir) == nil && atomicfile.Write(x.locateCache(folder), text, perm.File) == nil {
 			return
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"mp/internal/atomicfile"
+	"mp/internal/perm"
 )
 
 // A pack's bytes depend only on the pixels, names and labels of its images. A separate manifest,
@@ -131,7 +132,7 @@ func parseManifest(b []byte) (m manifest, err error) {
 
 // writeManifest atomically writes m next to the pack. forEachStamp must visit m.count stamps.
 func writeManifest(pack string, m manifest, forEachStamp func(visit func(fileStamp)) error) error {
-	err := atomicfile.Replace(manifestPath(pack), 0o644, func(f io.Writer) error {
+	err := atomicfile.Replace(manifestPath(pack), perm.File, func(f io.Writer) error {
 		if _, err := f.Write(m.encode()); err != nil {
 			return err
 		}

@@ -22,6 +22,7 @@ import (
 	"mp/data/layout/reading"
 	"mp/internal/atomicfile"
 	"mp/internal/fraction"
+	"mp/internal/perm"
 	"mp/internal/shell"
 	"mp/ops/pixel"
 )
@@ -304,7 +305,7 @@ func (o *opener) openAndCheckStale(ctx context.Context, path string) (p *Pack, s
 // buildPack builds the pack in folder, reusing unchanged records of old, which may be nil. If
 // another process is building it, buildPack waits and uses that result if it is up to date.
 func (o *opener) buildPack(ctx context.Context, folder string, old *Pack) (*Pack, error) {
-	if err := os.MkdirAll(folder, 0o755); err != nil {
+	if err := os.MkdirAll(folder, perm.Dir); err != nil {
 		return nil, data.Errorf("create the pack folder: %w; pack elsewhere with `mp data pack --out DIR`, "+
 			"and pass DIR instead of the image folder", err)
 	}

@@ -11,6 +11,7 @@ import (
 	"mp/data"
 	"mp/internal/atomicfile"
 	"mp/internal/glob"
+	"mp/internal/perm"
 )
 
 // ReplacedFolder is the subfolder for the packs that others have replaced. Each keeps its file name, in a
@@ -101,7 +102,7 @@ func MakeSubfolder(dir string) error {
 	if err := MakeSubfolder(filepath.Dir(dir)); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(dir, 0o755); err != nil {
+	if err := os.MkdirAll(dir, perm.Dir); err != nil {
 		return err
 	}
 	if parent, err := os.Stat(filepath.Dir(dir)); err == nil {

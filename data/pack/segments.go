@@ -12,6 +12,7 @@ import (
 	"runtime"
 
 	"mp/data"
+	"mp/internal/perm"
 )
 
 // While a pack is written, a journal lists its finished segments, so that the next writer can resume.
@@ -83,7 +84,7 @@ func (j *journal) add(records []recordInfo) (err error) {
 	}
 
 	if j.file == nil {
-		if j.file, err = os.OpenFile(j.path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644); err != nil {
+		if j.file, err = os.OpenFile(j.path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, perm.File); err != nil {
 			return err
 		}
 		if _, err := j.file.Write(j.header); err != nil {

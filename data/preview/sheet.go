@@ -18,6 +18,7 @@ import (
 	"mp/data"
 	"mp/internal/atomicfile"
 	"mp/internal/fonts"
+	"mp/internal/perm"
 )
 
 // Tile is one image of a Sheet, with two lines of caption.
@@ -55,7 +56,7 @@ func (s Sheet) WriteFile(path string) error {
 	if err != nil {
 		return err
 	}
-	if err := atomicfile.Write(path, encoded, 0o644); err != nil {
+	if err := atomicfile.Write(path, encoded, perm.File); err != nil {
 		return fmt.Errorf("write sheet: %w", err)
 	}
 	return nil

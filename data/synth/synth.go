@@ -18,6 +18,7 @@ import (
 
 	"mp/data"
 	"mp/internal/atomicfile"
+	"mp/internal/perm"
 )
 
 // Config configures Generate.
@@ -45,7 +46,7 @@ func Generate(ctx context.Context, c Config) error {
 		return err
 	}
 	_, statErr := os.Stat(c.Dir)
-	if err := os.MkdirAll(c.Dir, 0o755); err != nil {
+	if err := os.MkdirAll(c.Dir, perm.Dir); err != nil {
 		return data.Errorf("generate dataset: %w", err)
 	}
 	unlock, err := atomicfile.LockDir(c.Dir)
@@ -97,11 +98,11 @@ func (c Config) writeDataset(ctx context.Context, dir string) error {
 	if err := os.RemoveAll(dir); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(filepath.Join(dir, "images", "val"), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Join(dir, "images", "val"), perm.Dir); err != nil {
 		return err
 	}
 	for class := range c.Classes {
-		if err := os.MkdirAll(filepath.Join(dir, "images", "train", filepath.FromSlash(c.categoryName(class))), 0o755); err != nil {
+		if err := os.MkdirAll(filepath.Join(dir, "images", "train", filepath.FromSlash(c.categoryName(class))), perm.Dir); err != nil {
 			return err
 		}
 	}
@@ -194,7 +195,7 @@ func (c Config) writeImage(p *painter, b *bytes.Buffer, dir string, i int) error
 	if err := jpeg.Encode(b, p.paint(int(e.Label), key, uint64(i)), &jpeg.Options{Quality: jpegQuality}); err != nil {
 		return fmt.Errorf("encode %s: %w", e.Name, err)
 	}
-	return os.WriteFile(filepath.Join(dir, filepath.FromSlash(e.Name)), b.Bytes(), 0o644)
+	return os.WriteFile(filepath.Join(dir, filepath.FromSlash(e.Name)), b.Bytes(), perm.File)
 }
 
 // writeLines writes line(0) to line(n-1) to a file.

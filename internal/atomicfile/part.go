@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mp/internal/badinput"
+	"mp/internal/perm"
 )
 
 // ErrBusy is returned by OpenPart and LockDir while another process has the lock.
@@ -22,7 +23,7 @@ var ErrUnwritable = badinput.New("cannot write")
 func OpenPart(path string) (*os.File, error) {
 	part := path + ".part"
 	for {
-		f, err := os.OpenFile(part, os.O_RDWR|os.O_CREATE, 0o644)
+		f, err := os.OpenFile(part, os.O_RDWR|os.O_CREATE, perm.File)
 		if err != nil {
 			if isUnwritable(err) {
 				return nil, fmt.Errorf("%w %s: %w", ErrUnwritable, path, err)

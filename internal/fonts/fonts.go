@@ -24,6 +24,8 @@ import (
 	"golang.org/x/image/font/gofont/goregular"
 	"golang.org/x/image/math/fixed"
 	"golang.org/x/text/unicode/norm"
+
+	"mp/internal/perm"
 )
 
 // Style selects the font size and weight.
@@ -130,7 +132,7 @@ func (t *typesetter) loadSystemFonts() {
 	dir, err := os.UserCacheDir()
 	if err == nil {
 		dir = filepath.Join(dir, "mp", "fonts")
-		err = os.MkdirAll(dir, 0o755)
+		err = os.MkdirAll(dir, perm.Dir)
 	}
 	if err == nil { // the library loads no fonts if it cannot write its index
 		var f *os.File

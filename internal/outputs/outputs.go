@@ -14,6 +14,7 @@ import (
 
 	"mp/internal/atomicfile"
 	"mp/internal/bounded"
+	"mp/internal/perm"
 )
 
 // ListFile maps the names of mp's outputs in its folder to their stamps, as JSON.
@@ -57,7 +58,7 @@ func Record(dir string, names []string) error {
 	if err != nil {
 		return fmt.Errorf("encode %s: %w", ListFile, err)
 	}
-	return atomicfile.Write(filepath.Join(dir, ListFile), append(text, '\n'), 0o644)
+	return atomicfile.Write(filepath.Join(dir, ListFile), append(text, '\n'), perm.File)
 }
 
 // IsInternal reports whether name is that of a pack, a cache or a list that mp keeps next to images.

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"mp/internal/perm"
 )
 
 // Config describes a child process.
@@ -154,7 +156,7 @@ func OpenLog(path string) (*os.File, error) {
 			return nil, err
 		}
 	}
-	return os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	return os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, perm.File)
 }
 
 // LastLine returns the last line of a child's output, without the command prefix.

@@ -12,6 +12,8 @@ import (
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"mp/internal/perm"
 )
 
 // ChunkSize is the size in bytes of a chunk, called a piece in error messages.
@@ -49,7 +51,7 @@ func OpenChunked(path string, size int64, id [sha256.Size]byte) (*ChunkedFile, e
 	}
 	f := &ChunkedFile{path: path, size: size, partial: partial, received: make([]bool, (size+ChunkSize-1)/ChunkSize)}
 	f.remaining = len(f.received)
-	if f.index, err = os.OpenFile(path+IndexSuffix, os.O_RDWR|os.O_CREATE, 0o644); err != nil {
+	if f.index, err = os.OpenFile(path+IndexSuffix, os.O_RDWR|os.O_CREATE, perm.File); err != nil {
 		partial.Close()
 		return nil, fmt.Errorf("write %s: %w", path, err)
 	}

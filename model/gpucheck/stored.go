@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 
 	"mp/internal/atomicfile"
+	"mp/internal/perm"
 	"mp/ops"
 )
 
@@ -73,8 +74,8 @@ func (r storedResult) read() (warnings []string, ok bool) {
 // write ignores errors, whose only effect is that the next job repeats the check.
 func (r storedResult) write(warnings []string) {
 	text, err := json.Marshal(append([]string{}, warnings...))
-	if r == "" || err != nil || os.MkdirAll(filepath.Dir(string(r)), 0o755) != nil {
+	if r == "" || err != nil || os.MkdirAll(filepath.Dir(string(r)), perm.Dir) != nil {
 		return
 	}
-	_ = atomicfile.Write(string(r), text, 0o644)
+	_ = atomicfile.Write(string(r), text, perm.File)
 }

@@ -15,6 +15,7 @@ import (
 	"mp/internal/atomicfile"
 	"mp/internal/ctxtime"
 	"mp/internal/fspath"
+	"mp/internal/perm"
 	"mp/internal/transfer"
 )
 
@@ -59,7 +60,7 @@ func (r *repo) pin(commit string) {
 
 // prepareCache creates the directory of blobs, and marks the cache for backup programs to skip.
 func (r *repo) prepareCache() error {
-	if err := os.MkdirAll(r.blobPath(""), 0o777); err != nil {
+	if err := os.MkdirAll(r.blobPath(""), perm.Dir); err != nil {
 		return fmt.Errorf("%w: %w: set HF_HOME to a writable folder", ErrModel, err)
 	}
 	if tag := filepath.Join(r.Cache, "CACHEDIR.TAG"); !fspath.Exists(tag) {
@@ -72,8 +73,8 @@ func (r *repo) prepareCache() error {
 // usable lock file it continues, because a download is also locked against other mp processes.
 func (r *repo) lockBlob(ctx context.Context, etag string) (unlock func(), err error) {
 	path := filepath.Join(r.Cache, ".locks", filepath.Base(r.dir), etag+".lock")
-	_ = os.MkdirAll(filepath.Dir(path), 0o777) // OpenFile fails if this does
-	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o664)
+	_ = os.MkdirAll(filepath.Dir(path), perm.Dir) // OpenFile fails if this does
+	f, err := perm.OpenLock(path)
 	if err != nil {
 		return func() {}, nil
 	}
@@ -92,7 +93,7 @@ func (r *repo) lockBlob(ctx context.Context, etag string) (unlock func(), err er
 // linkBlob makes a blob available at path. Without symbolic links it moves a new blob there, and
 // copies one that other snapshots may use.
 func (r *repo) linkBlob(blob, path string, isNew bool) error {
-	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
+	if err := os.MkdirAll(filepath.Dir(path), perm.Dir); err != nil {
 		return fmt.Errorf("%w: %w: set HF_HOME to a writable folder", ErrModel, err)
 	}
 	if fspath.Exists(path) {
@@ -142,8 +143,8 @@ func (r *repo) checkCached(path string) bool {
 }
 
 func writeFile(path, content string) error {
-	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
+	if err := os.MkdirAll(filepath.Dir(path), perm.Dir); err != nil {
 		return err
 	}
-	return atomicfile.Write(path, []byte(content), 0o666)
+	return atomicfile.Write(path, []byte(content), perm.File)
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"mp/data/input"
+	"mp/internal/perm"
 	"mp/model"
 	"mp/run/checkpoint"
 	"mp/run/job"
@@ -78,7 +79,7 @@ func WriteFolder(dir string, s *checkpoint.State) (Folder, error) {
 		f.Warnings = append(f.Warnings, fmt.Sprintf("%s cannot express --background %s: composite transparent images on it first", f.Library, background))
 	}
 
-	if err := os.Mkdir(dir, 0o777); err != nil {
+	if err := os.Mkdir(dir, perm.Dir); err != nil {
 		return f, fmt.Errorf("%w: %w", job.ErrConfig, err)
 	}
 	err = checkpoint.Export(filepath.Join(dir, weightsFile), &checkpoint.State{Model: m.weights})

@@ -21,6 +21,7 @@ import (
 
 	"mp/data/input"
 	"mp/internal/badinput"
+	"mp/internal/perm"
 	"mp/internal/plain"
 	"mp/internal/transfer"
 	"mp/model"
@@ -174,7 +175,7 @@ func (c Client) ensureConverted(ctx context.Context, s source, path, sourceHash 
 
 // writeConversion stores the converted model state at path, with its warnings and checksums.
 func (s source) writeConversion(ctx context.Context, state *checkpoint.State, path, sourceHash string) error {
-	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
+	if err := os.MkdirAll(filepath.Dir(path), perm.Dir); err != nil {
 		return fmt.Errorf("%w: set XDG_CACHE_HOME to a writable folder", err)
 	}
 	if err := checkpoint.Export(path, state); err != nil {

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/internal/atomicfile"
+	"mp/internal/perm"
 	"mp/internal/transfer"
 	"mp/protocol/mppb"
 )
@@ -100,7 +101,7 @@ func UploadOnce(ctx context.Context, control mppb.ControlClient, want *mppb.File
 // Download writes a file of a run to dst, atomically and durably. Retries within the call resume
 // where the transfer stopped.
 func (c *Client) Download(ctx context.Context, name *mppb.FileName, dst string) (*mppb.FileState, error) {
-	f, err := atomicfile.New(dst, 0o644)
+	f, err := atomicfile.New(dst, perm.File)
 	if err != nil {
 		return nil, err
 	}

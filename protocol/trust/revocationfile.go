@@ -11,6 +11,7 @@ import (
 
 	"mp/internal/atomicfile"
 	"mp/internal/bounded"
+	"mp/internal/perm"
 )
 
 const maxRevocationFileBytes = 16 << 20
@@ -54,5 +55,5 @@ func (f RevocationFile) Write(list []Revocation) error {
 	if err != nil {
 		return err
 	}
-	return atomicfile.Write(string(f), text, 0o644)
+	return atomicfile.Write(string(f), text, perm.File)
 }

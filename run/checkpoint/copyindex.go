@@ -15,6 +15,7 @@ import (
 	"slices"
 
 	"mp/internal/badinput"
+	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/internal/transfer"
 )
@@ -166,7 +167,7 @@ func (c *Copies) downloadPrefix(ctx context.Context, key, to string, size int64)
 		return fileChecksum{}, err
 	}
 	defer r.Close()
-	if err := os.MkdirAll(filepath.Dir(to), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Dir(to), perm.Dir); err != nil {
 		return fileChecksum{}, err
 	}
 	return writeFile(createFile, to, func(w io.Writer) error {

@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"mp/internal/atomicfile"
+	"mp/internal/perm"
 	"mp/internal/pickle"
 )
 
@@ -58,7 +59,7 @@ func Export(path string, s *State) error {
 	default:
 		return fmt.Errorf("export %s: %w: the name must end in .safetensors, .pth, .pt or .pth.tar", path, ErrFormat)
 	}
-	if err := atomicfile.Replace(path, 0o644, fill); err != nil {
+	if err := atomicfile.Replace(path, perm.File, fill); err != nil {
 		return fmt.Errorf("export %s: %w", path, addDiskFullHint(err))
 	}
 	return nil

@@ -12,6 +12,7 @@ import (
 	"mp/internal/atomicfile"
 	"mp/internal/badinput"
 	"mp/internal/fspath"
+	"mp/internal/perm"
 	"mp/internal/rundir"
 )
 
@@ -50,10 +51,10 @@ func SetOwner(dir string, job RunInfo) error {
 	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, text) {
 		return nil
 	}
-	if err := os.MkdirAll(dir, 0o755); err != nil {
+	if err := os.MkdirAll(dir, perm.Dir); err != nil {
 		return fmt.Errorf("create the run directory: %w", err)
 	}
-	return errors.Join(atomicfile.Write(path, text, 0o644), atomicfile.SyncDir(filepath.Dir(dir)))
+	return errors.Join(atomicfile.Write(path, text, perm.File), atomicfile.SyncDir(filepath.Dir(dir)))
 }
 
 // Progress holds the update numbers of a run's latest and best checkpoints. Zero means that there
@@ -98,7 +99,7 @@ func ReadProgress(dir string) Progress {
 // writing. Errors match ErrRunVersion, ErrOtherRun, ErrInUse or ErrNewerState if the directory must
 // not be written.
 func Claim(dir string, job RunInfo, progress Progress) (_ *os.File, err error) {
-	if err := os.MkdirAll(dir, 0o755); err != nil {
+	if err := os.MkdirAll(dir, perm.Dir); err != nil {
 		return nil, err
 	}
 	lock, err := Lock(dir)

@@ -12,6 +12,7 @@ import (
 
 	"mp/internal/atomicfile"
 	"mp/internal/fspath"
+	"mp/internal/perm"
 	"mp/internal/rundir"
 )
 
@@ -32,10 +33,10 @@ func (c *Copies) Restore(ctx context.Context, run, runDir string) (name string, 
 	if err != nil {
 		return "", nil, err
 	}
-	if err := os.MkdirAll(filepath.Dir(runDir), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Dir(runDir), perm.Dir); err != nil {
 		return "", nil, err
 	}
-	temporary, err := os.MkdirTemp(filepath.Dir(runDir), temporaryPrefix)
+	temporary, err := perm.MkdirTemp(filepath.Dir(runDir), temporaryPrefix)
 	if err != nil {
 		return "", nil, err
 	}
@@ -78,7 +79,7 @@ func (c *Copies) Restore(ctx context.Context, run, runDir string) (name string, 
 	if err := c.restoreIdentity(ctx, run, temporary); err != nil {
 		return "", skipped, err
 	}
-	if err := errors.Join(os.Chmod(temporary, 0o755), atomicfile.SyncDir(temporary), atomicfile.Rename(temporary, runDir)); err != nil {
+	if err := errors.Join(atomicfile.SyncDir(temporary), atomicfile.Rename(temporary, runDir)); err != nil {
 		return "", skipped, err
 	}
 	return name, skipped, nil
@@ -101,7 +102,7 @@ func (c *Copies) restoreIdentity(ctx context.Context, run, dir string) error {
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(jobFile, text, 0o644)
+	return os.WriteFile(jobFile, text, perm.File)
 }
 
 // downloadCheckpoint downloads and verifies a checkpoint into dir. It leaves nothing behind on
@@ -117,7 +118,7 @@ func (c *Copies) downloadCheckpoint(ctx context.Context, run string, o remoteChe
 	if o.err != nil {
 		return o.err
 	}
-	if err := os.MkdirAll(to, 0o755); err != nil {
+	if err := os.MkdirAll(to, perm.Dir); err != nil {
 		return err
 	}
 	sizes := map[string]int64{ManifestFile: maxManifest}

@@ -15,6 +15,7 @@ import (
 
 	"mp/internal/atomicfile"
 	"mp/internal/bounded"
+	"mp/internal/perm"
 	"mp/internal/rundir"
 )
 
@@ -36,7 +37,7 @@ func setPointer(dir, pointer, name string) error {
 	if !isValidName(name) {
 		return fmt.Errorf("point %s at %q: not the name of a checkpoint", filepath.Join(dir, pointer), name)
 	}
-	err := atomicfile.Replace(filepath.Join(dir, pointer), 0o644, func(w io.Writer) error {
+	err := atomicfile.Replace(filepath.Join(dir, pointer), perm.File, func(w io.Writer) error {
 		_, err := io.WriteString(w, name+"\n")
 		return err
 	})

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"mp/internal/atomicfile"
+	"mp/internal/perm"
 )
 
 // Store is an object store with slash-separated keys, for off-machine copies of checkpoints.
@@ -52,10 +53,10 @@ func (f folderStore) Put(ctx context.Context, key string, from io.Reader, size i
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Dir(path), perm.Dir); err != nil {
 		return err
 	}
-	err = atomicfile.Replace(path, 0o644, func(w io.Writer) error {
+	err = atomicfile.Replace(path, perm.File, func(w io.Writer) error {
 		n, err := io.Copy(w, contextReader{ctx, from})
 		if err == nil && n != size {
 			err = fmt.Errorf("received %d bytes, expected %d", n, size)

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strings"
 
+	"mp/internal/perm"
 	"mp/internal/rundir"
 )
 
@@ -36,7 +37,7 @@ func RescueUserFiles(root *os.Root, dir string) error {
 		if !e.IsDir() && ownFile.MatchString(e.Name()) || strings.HasPrefix(e.Name(), temporaryPrefix) {
 			continue
 		}
-		if err := root.MkdirAll(kept, 0o755); err != nil {
+		if err := root.MkdirAll(kept, perm.Dir); err != nil {
 			return err
 		}
 		name := filepath.Base(unusedPath(filepath.Join(root.Name(), kept), e.Name()))

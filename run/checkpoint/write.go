@@ -13,6 +13,7 @@ import (
 	"syscall"
 
 	"mp/internal/atomicfile"
+	"mp/internal/perm"
 )
 
 // Name prefixes of entries that are being written or removed. Prune deletes those that a killed
@@ -41,7 +42,7 @@ type writableFile interface {
 type createFunc func(path string) (writableFile, error)
 
 func createFile(path string) (writableFile, error) {
-	return os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+	return os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, perm.File)
 }
 
 // writeWith is Write with the function that creates the files.
@@ -54,10 +55,10 @@ func writeWith(create createFunc, dir, name string, s *State) (path string, err 
 	if !isValidName(name) {
 		return "", malformed("invalid checkpoint name %q", name)
 	}
-	if err := os.MkdirAll(dir, 0o755); err != nil {
+	if err := os.MkdirAll(dir, perm.Dir); err != nil {
 		return "", err
 	}
-	temporary, err := os.MkdirTemp(dir, temporaryPrefix)
+	temporary, err := perm.MkdirTemp(dir, temporaryPrefix)
 	if err != nil {
 		return "", err
 	}
@@ -66,10 +67,6 @@ func writeWith(create createFunc, dir, name string, s *State) (path string, err 
 			os.RemoveAll(temporary)
 		}
 	}()
-	// MkdirTemp uses mode 0700, but a checkpoint should be as readable as any other output.
-	if err := os.Chmod(temporary, 0o755); err != nil {
-		return "", err
-	}
 	m := manifest{
 		Version: manifestVersion,
 		Serial:  max(nextSerial(dir), s.Meta.Step),

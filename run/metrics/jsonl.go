@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"mp/internal/perm"
 	"mp/internal/rundir"
 )
 
@@ -42,7 +43,7 @@ func NewJSONL(dir string) (*JSONL, error) {
 // openToAppend opens or creates a log, truncates it after its last complete line, and returns the origin of its
 // newest event.
 func openToAppend(path string) (*os.File, Origin, error) {
-	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o644)
+	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_APPEND, perm.File)
 	if err != nil {
 		return nil, Origin{}, fmt.Errorf("open the run log: %w", err)
 	}

@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"mp/internal/atomicfile"
+	"mp/internal/perm"
 	"mp/internal/rundir"
 )
 
@@ -56,7 +57,7 @@ func DropCorruptLines(dir string) (dropped int, err error) {
 		path := filepath.Join(dir, name)
 		n, err := copyValidLines(io.Discard, path)
 		if n > 0 {
-			err = atomicfile.Replace(path, 0o644, func(w io.Writer) error {
+			err = atomicfile.Replace(path, perm.File, func(w io.Writer) error {
 				_, err := copyValidLines(w, path)
 				return err
 			})

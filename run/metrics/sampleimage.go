@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"mp/internal/atomicfile"
+	"mp/internal/perm"
 	"mp/internal/rundir"
 )
 
@@ -83,10 +84,10 @@ func (p *SampleImageWriter) write(img SampleImage) error {
 		return fmt.Errorf("%q is not a path inside %s", img.File, rundir.SampleImagesFolder)
 	}
 	path := filepath.Join(p.dir, name)
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Dir(path), perm.Dir); err != nil {
 		return err
 	}
-	return atomicfile.Write(path, img.PNG, 0o644)
+	return atomicfile.Write(path, img.PNG, perm.File)
 }
 
 // Err returns the first write error, joined with the next sink's error.

@@ -13,6 +13,7 @@ import (
 
 	"mp/internal/atomicfile"
 	"mp/internal/bounded"
+	"mp/internal/perm"
 	"mp/internal/rundir"
 )
 
@@ -96,7 +97,7 @@ func (r Record) Write(dir string) error {
 		r.Time = time.Now().UTC()
 	}
 	// Unlike MkdirAll, this does not recreate a run that was removed during the measurement.
-	if err := os.Mkdir(filepath.Join(dir, rundir.ResultsFolder), 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := os.Mkdir(filepath.Join(dir, rundir.ResultsFolder), perm.Dir); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
 
@@ -119,7 +120,7 @@ func writeBounded(path string, content []byte) error {
 	if len(content) > rundir.MaxResultBytes {
 		return fmt.Errorf("%w: the result is larger than %d bytes", bounded.ErrLimit, rundir.MaxResultBytes)
 	}
-	return atomicfile.Write(path, content, 0o644)
+	return atomicfile.Write(path, content, perm.File)
 }
 
 func readRecord(run fs.FS, name string) (Record, error) {

@@ -82,6 +82,7 @@ func findViolations(files []sourceFile) []string {
 		handwritten = append(handwritten, f)
 		checkRestrictedNames(f, report)
 		checkRunFiles(f, report)
+		checkModes(f, report)
 		for _, d := range f.tree.Decls {
 			if fn, ok := d.(*ast.FuncDecl); ok && fn.Recv == nil && fn.Name.Name == "init" {
 				report(f, "has an init function: %s", whyInit)

@@ -20,6 +20,7 @@ import (
 	"mp/internal/atomicfile"
 	"mp/internal/badinput"
 	"mp/internal/owned"
+	"mp/internal/perm"
 	"mp/internal/transfer"
 )
 
@@ -88,7 +89,7 @@ func (c *Cache) isInUse(name string) bool {
 
 // lock takes an entry's lock without blocking. mode is LOCK_SH or LOCK_EX.
 func (c *Cache) lock(name string, mode int) (unlock func(), err error) {
-	f, err := os.OpenFile(filepath.Join(c.Dir, name, lockName), os.O_RDWR|os.O_CREATE, 0o644)
+	f, err := os.OpenFile(filepath.Join(c.Dir, name, lockName), os.O_RDWR|os.O_CREATE, perm.File)
 	if err != nil {
 		return nil, fmt.Errorf("lock packs: %w", err)
 	}
@@ -150,7 +151,7 @@ func entryName(h Hashes) string {
 // is called.
 func (c *Cache) reserve(name string, size int64) (folder string, release func(), err error) {
 	folder = filepath.Join(c.Dir, name)
-	if err := os.MkdirAll(c.Dir, 0o755); err != nil {
+	if err := os.MkdirAll(c.Dir, perm.Dir); err != nil {
 		return "", nil, fmt.Errorf("create the dataset cache: %w; choose another folder with --cache", err)
 	}
 	// Serialize reservations across the workers of a machine, if the file system can lock
@@ -164,7 +165,7 @@ func (c *Cache) reserve(name string, size int64) (folder string, release func(),
 		return "", nil, err
 	}
 	lockPath := filepath.Join(folder, lockName)
-	if err := errors.Join(os.MkdirAll(folder, 0o755), os.WriteFile(lockPath, fmt.Append(nil, size), 0o644)); err != nil {
+	if err := errors.Join(os.MkdirAll(folder, perm.Dir), os.WriteFile(lockPath, fmt.Append(nil, size), perm.File)); err != nil {
 		return "", nil, fmt.Errorf("write to the dataset cache: %w; choose another folder with --cache", err)
 	}
 	release, err = c.pin(name)

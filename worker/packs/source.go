@@ -15,6 +15,7 @@ import (
 	"mp/data/pack"
 	"mp/internal/atomicfile"
 	"mp/internal/glob"
+	"mp/internal/perm"
 	"mp/protocol/mppb"
 )
 
@@ -170,7 +171,7 @@ func linkOrCopy(p *pack.Pack, folder string) error {
 			return nil
 		}
 	}
-	return atomicfile.Replace(to, 0o644, func(w io.Writer) error {
+	return atomicfile.Replace(to, perm.File, func(w io.Writer) error {
 		_, err := io.Copy(w, io.NewSectionReader(p.File(), 0, p.Size()))
 		return err
 	})

@@ -15,6 +15,7 @@ import (
 	"mp/data/pack"
 	"mp/internal/atomicfile"
 	"mp/internal/fspath"
+	"mp/internal/perm"
 	"mp/internal/transfer"
 )
 
@@ -39,10 +40,10 @@ func (c *Cache) locateReceipt(p *pack.Pack) (receipt, packPath string) {
 // It waits for one that is doing so.
 func (c *Cache) verifyOnce(ctx context.Context, p *pack.Pack, verify func(context.Context) error) error {
 	path, packPath := c.locateReceipt(p)
-	if p.Size() <= transfer.ChunkSize || p.Damage() != nil || os.MkdirAll(filepath.Dir(path), 0o755) != nil {
+	if p.Size() <= transfer.ChunkSize || p.Damage() != nil || os.MkdirAll(filepath.Dir(path), perm.Dir) != nil {
 		return verify(ctx)
 	}
-	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o644)
+	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, perm.File)
 	if err != nil {
 		return verify(ctx)
 	}

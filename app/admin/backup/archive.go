@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/runfiles"
+	"mp/internal/perm"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 )
@@ -62,7 +63,7 @@ type archiveWriter struct {
 }
 
 func (w *archiveWriter) writeHeader(name string, size int64) error {
-	return w.tar.WriteHeader(&tar.Header{Name: name, Size: size, Mode: 0o600, ModTime: time.Now()})
+	return w.tar.WriteHeader(&tar.Header{Name: name, Size: size, Mode: int64(perm.PrivateFile), ModTime: time.Now()})
 }
 
 func (w *archiveWriter) writeEntry(name, content string) error {

@@ -12,6 +12,7 @@ import (
 	"mp/coordinator/runfiles"
 	"mp/coordinator/server"
 	"mp/internal/atomicfile"
+	"mp/internal/perm"
 	"mp/internal/transfer"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
@@ -50,7 +51,7 @@ func Create(ctx context.Context, o Options) (Result, error) {
 		return Result{}, err
 	}
 	defer leader.Close()
-	f, err := atomicfile.New(o.File, 0o600)
+	f, err := atomicfile.New(o.File, perm.PrivateFile)
 	if err != nil {
 		return Result{}, fmt.Errorf("write the backup: %w", err)
 	}

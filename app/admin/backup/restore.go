@@ -12,6 +12,7 @@ import (
 
 	"mp/coordinator"
 	"mp/coordinator/server"
+	"mp/internal/perm"
 	"mp/internal/rundir"
 )
 
@@ -69,7 +70,7 @@ func (o RestoreOptions) openBackup() (*os.File, error) {
 	if o.File != "-" {
 		return os.Open(o.File)
 	}
-	if err := os.MkdirAll(o.DataDir, 0o700); err != nil {
+	if err := os.MkdirAll(o.DataDir, perm.PrivateDir); err != nil {
 		return nil, err
 	}
 	f, err := os.CreateTemp(o.DataDir, ".backup-")

@@ -16,6 +16,7 @@ import (
 	"mp/coordinator/server"
 	"mp/internal/badinput"
 	"mp/internal/owned"
+	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/internal/shell"
 	"mp/internal/transfer"
@@ -179,7 +180,7 @@ func (d download) fetchFile(ctx context.Context, want *mppb.FileState, path stri
 		bar.Add(int64(want.Size))
 		return nil
 	}
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Dir(path), perm.Dir); err != nil {
 		return err
 	}
 	partial, err := transfer.Open(path)

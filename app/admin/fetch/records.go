@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/server"
+	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/internal/transfer"
 	"mp/protocol/client"
@@ -57,7 +58,7 @@ func (d download) fetchRecords(ctx context.Context) error {
 // fetchTemporary downloads a small file without making it durable.
 func (d download) fetchTemporary(ctx context.Context, name string) error {
 	to := filepath.Join(d.Out, filepath.FromSlash(name))
-	if err := os.MkdirAll(filepath.Dir(to), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Dir(to), perm.Dir); err != nil {
 		return err
 	}
 	ctx, cancel := transfer.WithIdleTimeout(client.WithOutline(ctx), d.Cluster.Wait)

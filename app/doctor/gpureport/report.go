@@ -10,6 +10,7 @@ import (
 
 	"mp/internal/atomicfile"
 	"mp/internal/badinput"
+	"mp/internal/perm"
 	"mp/internal/quantity"
 )
 
@@ -41,7 +42,7 @@ func (r report) write() error {
 	for _, result := range r.results {
 		fmt.Fprintf(&b, "\n== %s\n%s", result.Name, result.log)
 	}
-	if err := atomicfile.Write(r.options.Out, []byte(b.String()), 0o644); err != nil {
+	if err := atomicfile.Write(r.options.Out, []byte(b.String()), perm.File); err != nil {
 		return badinput.New(fmt.Sprintf("write the report: %v; choose another --out", err))
 	}
 	return nil

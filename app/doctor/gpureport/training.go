@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"mp/app/localcluster"
+	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/run"
 	"mp/run/job"
@@ -103,7 +104,7 @@ func (t training) checkSameResult(reference training, what string) error {
 // runTrain runs mp train with one worker on the first device.
 func (s *session) runTrain(ctx context.Context, data string, args ...string) (localcluster.Result, error) {
 	var result localcluster.Result
-	runs, err := os.MkdirTemp(s.dir, "runs-")
+	runs, err := perm.MkdirTemp(s.dir, "runs-")
 	if err != nil {
 		return result, err
 	}

@@ -11,6 +11,7 @@ import (
 
 	"mp/app/faultcluster"
 	"mp/coordinator/server"
+	"mp/internal/perm"
 	"mp/run/job"
 	"mp/run/metrics"
 	"mp/worker"
@@ -107,7 +108,7 @@ func (s *session) checkNCCL(ctx context.Context) (string, error) {
 
 // trainOnCluster trains a job on two workers with the given --allreduce. It calls disturb, if not nil, once the job is submitted.
 func (s *session) trainOnCluster(ctx context.Context, spec job.Spec, allReduce string, disturb func(context.Context, *faultcluster.Cluster) error) (training, error) {
-	dir, err := os.MkdirTemp(s.dir, "cluster-")
+	dir, err := perm.MkdirTemp(s.dir, "cluster-")
 	if err != nil {
 		return training{}, err
 	}

@@ -16,6 +16,7 @@ import (
 	"mp/attack/measure"
 	"mp/data"
 	"mp/internal/atomicfile"
+	"mp/internal/perm"
 )
 
 // saveTensors writes the adversarial images without quantisation. They are those of the first attack.
@@ -61,10 +62,10 @@ func (ev *evaluation) savePNGs() (err error) {
 		}
 	}()
 	path := filepath.Clean(ev.Save)
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Dir(path), perm.Dir); err != nil {
 		return err
 	}
-	tmp, err := os.MkdirTemp(filepath.Dir(path), "."+filepath.Base(path)+"-")
+	tmp, err := perm.MkdirTemp(filepath.Dir(path), "."+filepath.Base(path)+"-")
 	if err != nil {
 		return err
 	}
@@ -77,16 +78,13 @@ func (ev *evaluation) savePNGs() (err error) {
 			return err
 		}
 		folder := filepath.Join(tmp, string(data.Val), strings.ReplaceAll(strings.Trim(classes[o.labels[i]], "/."), "/", "-"))
-		if err := os.MkdirAll(folder, 0o755); err != nil {
+		if err := os.MkdirAll(folder, perm.Dir); err != nil {
 			return err
 		}
 		name := fmt.Sprintf("%06d-%s.png", m.ID, eval.Stem(m.Name)) // images in different folders may have the same name
-		if err := os.WriteFile(filepath.Join(folder, name), file, 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(folder, name), file, perm.File); err != nil {
 			return err
 		}
-	}
-	if err := os.Chmod(tmp, 0o755); err != nil {
-		return err
 	}
 	_ = os.Remove(path) // it may exist, but is empty
 	return atomicfile.Rename(tmp, path)

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 
 	"mp/app/eval"
+	"mp/internal/perm"
 	"mp/run/checkpoint"
 	"mp/run/job"
 )
@@ -48,7 +49,7 @@ func (w *writer) writeReference(ctx context.Context) error {
 	side := in.ShortSide()
 	for i, size := range []image.Point{{side*3/2 + 3, side + 9}, {side + 2, side + 5}, {side - 1, side * 3 / 4}} {
 		path := filepath.Join(w.scratch, fmt.Sprintf("%d.png", i))
-		if err := os.WriteFile(path, encodeTestImage(size, in.Channels, i), 0o666); err != nil {
+		if err := os.WriteFile(path, encodeTestImage(size, in.Channels, i), perm.File); err != nil {
 			return err
 		}
 		c.Data = append(c.Data, path)

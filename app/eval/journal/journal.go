@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 
+	"mp/internal/perm"
 	"mp/run/job"
 )
 
@@ -107,10 +108,10 @@ func (j *Journal[T]) Append(entry T) (err error) {
 
 // create opens the file for writing after its last accepted line, and discards the rest. A new file gets the settings.
 func (j *Journal[T]) create() (err error) {
-	if err := os.MkdirAll(filepath.Dir(j.Path), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Dir(j.Path), perm.Dir); err != nil {
 		return err
 	}
-	if j.file, err = os.OpenFile(j.Path, os.O_CREATE|os.O_WRONLY, 0o644); err != nil {
+	if j.file, err = os.OpenFile(j.Path, os.O_CREATE|os.O_WRONLY, perm.File); err != nil {
 		return err
 	}
 	if err := j.file.Truncate(j.size); err != nil {

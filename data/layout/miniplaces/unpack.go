@@ -11,6 +11,7 @@ import (
 	"mp/data/archive"
 	"mp/data/layout/filetree"
 	"mp/internal/atomicfile"
+	"mp/internal/perm"
 	"mp/internal/shell"
 )
 
@@ -46,7 +47,7 @@ func CopyLists(from, to string) ([]string, error) {
 		if _, statErr := os.Stat(filepath.Join(to, name)); err != nil || statErr == nil {
 			continue
 		}
-		if err := atomicfile.Write(filepath.Join(to, name), content, 0o644); err != nil {
+		if err := atomicfile.Write(filepath.Join(to, name), content, perm.File); err != nil {
 			return copied, err
 		}
 		copied = append(copied, name)

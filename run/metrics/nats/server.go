@@ -18,6 +18,8 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"mp/internal/perm"
 )
 
 // Default retention limits of the stream.
@@ -217,7 +219,7 @@ func (s *Server) monitorHealth(ctx context.Context, running *server.Server) erro
 func (s *Server) probeDiskSpace() error {
 	path := filepath.Join(s.c.StoreDir, "room") // a temporary file
 	defer os.Remove(path)
-	if err := os.WriteFile(path, make([]byte, 1<<20), 0o600); err != nil {
+	if err := os.WriteFile(path, make([]byte, 1<<20), perm.PrivateFile); err != nil {
 		return fmt.Errorf("probe the metrics store: %w", err)
 	}
 	return nil
@@ -359,17 +361,17 @@ func (s *Server) previousPort(host string) int {
 }
 
 func (s *Server) savePort(port int) {
-	if err := os.WriteFile(filepath.Join(s.c.StoreDir, PortFile), []byte(strconv.Itoa(port)+"\n"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(s.c.StoreDir, PortFile), []byte(strconv.Itoa(port)+"\n"), perm.PrivateFile); err != nil {
 		s.log.Warn("cannot save the NATS port; it will change after a restart", keyError, err.Error())
 	}
 }
 
 // lockStore creates dir and locks it against other servers until unlockStore.
 func lockStore(dir string) (*os.File, error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := os.MkdirAll(dir, perm.PrivateDir); err != nil {
 		return nil, fmt.Errorf("create the metrics directory: %w", err)
 	}
-	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
+	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, perm.PrivateFile)
 	if err != nil {
 		return nil, fmt.Errorf("lock the metrics store: %w", err)
 	}

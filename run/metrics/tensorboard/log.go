@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"mp/internal/glob"
+	"mp/internal/perm"
 	"mp/run/metrics"
 )
 
@@ -151,11 +152,11 @@ func (l *eventLog) append(m tfEvent) error {
 // create starts a new file that is named after the Unix time of its first event, or the next unused
 // second.
 func (l *eventLog) create(at time.Time) error {
-	if err := os.MkdirAll(l.dir, 0o755); err != nil {
+	if err := os.MkdirAll(l.dir, perm.Dir); err != nil {
 		return err
 	}
 	for second := at.Unix(); ; second++ {
-		f, err := os.OpenFile(l.fileName(second), os.O_WRONLY|os.O_APPEND|os.O_CREATE|os.O_EXCL, 0o644)
+		f, err := os.OpenFile(l.fileName(second), os.O_WRONLY|os.O_APPEND|os.O_CREATE|os.O_EXCL, perm.File)
 		if errors.Is(err, os.ErrExist) {
 			continue
 		}

@@ -13,6 +13,7 @@ import (
 	"mp/internal/atomicfile"
 	"mp/internal/fspath"
 	"mp/internal/owned"
+	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/run/metrics"
 	"mp/run/result"
@@ -78,9 +79,9 @@ func writeEventFile(path string, event tfEvent) error {
 	if len(event.values) == 0 {
 		return nil
 	}
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Dir(path), perm.Dir); err != nil {
 		return err
 	}
 	header := tfEvent{time: event.time}
-	return atomicfile.Write(path, append(encodeRecord(header.encode()), encodeRecord(event.encode())...), 0o644)
+	return atomicfile.Write(path, append(encodeRecord(header.encode()), encodeRecord(event.encode())...), perm.File)
 }
