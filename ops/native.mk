@@ -41,7 +41,7 @@ PACKED_OBJ := $(addprefix $(OBJ)/ops/packed/,convolution.o bands.o kernels-avx2.
 NORM_OBJ   := $(addprefix $(OBJ)/ops/norm/kernels-,sse2.o avx2.o avx512f.o)
 OPS_OBJ    := $(OBJ)/ops/together.o $(PACKED_OBJ) $(NORM_OBJ) $(ALONE:ops/csrc/%.cc=$(OBJ)/ops/%.o)
 PIXEL_OBJ  := $(PIXEL_SRC:ops/pixel/csrc/%.cc=$(OBJ)/pixel/%.o)
-LIBS       := $(LIB)/libtorch.so $(LIB)/libcgotorch.so $(LIB)/libmpops.so $(LIB)/libmppixel.so
+LIBS       := $(LIB)/libtorch.so $(LIB)/libmpops.so $(LIB)/libcgotorch.so $(LIB)/libmppixel.so
 
 # With a GPU on this machine its libraries are fetched and its sources compiled. GPU=1 does so for another machine, GPU= leaves it.
 # The driver is asked once: what make starts inherits the answer.
@@ -116,14 +116,13 @@ $(LIB)/libcgotorch.so: $(OBJ)/gotorch-$(GOTORCH_AT).o
 	@mkdir -p $(LIB)
 	$(Q)$(CXX) -shared $^ -o $@ $(TORCHLINK)
 
-$(OBJ)/ops/together.cc: $(OBJ)/together-sources
-	@mkdir -p $(@D)
-	@printf '#include "%s"\n' $(abspath $(TOGETHER)) >$@
-
 # at::parallel_for is a plain loop where OpenMP is off. The runtime is libtorch's own: nothing links another.
 $(OBJ)/ops/%.o: CXXFLAGS += -fopenmp
-$(OBJ)/ops/together.o: $(OBJ)/ops/together.cc $(TORCH)
-	$(call step,90,compile ops,$(CXX) $(CXXFLAGS) $(OURS) $(TORCHFLAGS) -Iops/csrc -c $< -o $@)
+# The longest job. With a rule of its own for together.cc, make would reach it one pass later, after all other objects.
+$(OBJ)/ops/together.o: $(OBJ)/together-sources $(TORCH)
+	@mkdir -p $(@D)
+	@printf '#include "%s"\n' $(abspath $(TOGETHER)) >$(@:.o=.cc)
+	$(call step,90,compile ops,$(CXX) $(CXXFLAGS) $(OURS) $(TORCHFLAGS) -Iops/csrc -c $(@:.o=.cc) -o $@)
 $(OBJ)/ops/%.o: ops/csrc/%.cc $(TORCH)
 	@mkdir -p $(@D)
 	$(call step,10,compile $(notdir $<),$(CXX) $(CXXFLAGS) $(OURS) $(TORCHFLAGS) -c $< -o $@)

@@ -36,6 +36,44 @@ func TestMakeRebuildsWhatChanged(t *testing.T) {
 	}
 }
 
+func TestMakeStartsTheLongestCompilationFirst(t *testing.T) {
+	build := t.TempDir()
+	torch := filepath.Dir(filepath.Dir(testenv.Built(t, "build/libtorch/lib/libtorch_cpu.so", "libs")))
+	// A compiler that does nothing keeps the order of a parallel build, which make -n does not show.
+	out, err := exec.CommandContext(t.Context(), "make", "-C", testenv.Root(t), "--trace", "V=1", "CXX=true", "GPU=",
+		"BUILD="+build, "LIBTORCH="+torch, "libs").CombinedOutput()
+	if err != nil {
+		t.Fatalf("make: %v\n%s", err, out)
+	}
+
+	first := regexp.MustCompile(`'\S*/(\S+\.o)'`).FindSubmatch(out)
+	if first == nil {
+		t.Fatalf("nothing is compiled:\n%s", out)
+	}
+	if got := string(first[1]); got != "together.o" {
+		t.Errorf("make starts with %s, want together.o", got)
+	}
+}
+
+func TestOnlyOwnPackagesLoseDebugInformation(t *testing.T) {
+	compiler := filepath.Join(t.TempDir(), "compile")
+	if err := os.WriteFile(compiler, []byte("#!/bin/sh\necho \"$@\"\n"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	// Go asks for the compiler's version without a package, and keys its cache with the answer.
+	for pkg, want := range map[string]string{"mp": "-dwarf=false x", "mp/ops": "-dwarf=false x", "mpeg/ops": "x", "runtime": "x", "": "x"} {
+		wrapper := exec.CommandContext(t.Context(), "./nodwarf.sh", compiler, "x")
+		wrapper.Env = append(os.Environ(), "TOOLEXEC_IMPORTPATH="+pkg)
+		out, err := wrapper.Output()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.TrimSpace(string(out)); got != want {
+			t.Errorf("%q is compiled with %q, want %q", pkg, got, want)
+		}
+	}
+}
+
 // All C++ depends on these files, so updating one again would recompile it.
 func TestMakeKeepsWhatAnEarlierGoalUpdated(t *testing.T) {
 	for file, recipe := range map[string]string{
