@@ -19,11 +19,14 @@ JOBS  := $(shell expr $$(nproc) + 1)
 
 # $(call step,SECONDS,NAME,COMMAND) announces a command and its time on one slow core to scripts/progress, which BUILDING starts.
 step     = $(Q)$(if $(PROGRESS),printf '\036+$1 $2\n' && $3 && printf '\036-$2\n',$3)
-BUILDING = $(if $(V),,$(if $(wildcard $(OBJ)/progress),,echo "building the progress bar (about 30 s)" && )go build -o $(OBJ)/progress ./scripts/progress && PROGRESS=1 $(OBJ)/progress)
+BUILDING = $(if $(V),,$(if $(wildcard $(OBJ)/progress),,echo "building the progress bar (about 30 s)" && )GOGC=400 go build -o $(OBJ)/progress ./scripts/progress && PROGRESS=1 $(OBJ)/progress)
 
 include ops/native.mk test/tools.mk test/checks.mk test/install.mk
 
 ## Everyday
+
+# Written before the parallel build, in which the longest job would wait for them while others pass it.
+all libs: $(OBJ)/libtorch-path $(OBJ)/together-sources
 
 all: system ## the default: download libtorch and build ./mp, with CUDA if there is a GPU (GPU=1: always, GPU=: never; V=1: print commands; DWARF=1: keep debug information; WERROR=1: fail on warnings)
 	@$(BUILDING) $(MAKE) --no-print-directory -j$(JOBS) mp
@@ -32,8 +35,9 @@ all: system ## the default: download libtorch and build ./mp, with CUDA if there
 libs: system ## only the native libraries, which go build and go test link against
 	@$(BUILDING) $(MAKE) --no-print-directory -j$(JOBS) $(LIBS)
 
-demo: all ## train for a few minutes and write a report (DATA=DIR: your own MiniPlaces)
-	@scripts/demo.sh $(DATA)
+demo: all ## train a robust model on a cluster, kill a worker and attack the result, in three minutes (DATA=DIR: your own images; EPOCHS=N)
+	@$(GOBUILD) -buildvcs=false -ldflags=-w -o $(OBJ)/demo ./scripts/demo
+	@exec $(OBJ)/demo -data "$${DATA:-$$MP_DATA}" -epochs "$${EPOCHS:-0}"
 
 test: system ## build, then run the unit tests and the main job end to end; .ci/run adds the other stages
 	@scripts/ci/stages.sh unit
@@ -63,7 +67,8 @@ help: ## list all targets
 	@awk -F ':.* ## ' '/^## / { print "\n" substr($$0, 4) } /^[a-z0-9-]+:.* ## / { printf "  make %-18s %s\n", $$1, $$2 }' $(filter-out %.d,$(MAKEFILE_LIST))
 
 # No compiler flags, so that make, go and editors share one build cache. A lazier collector only makes the compiler faster.
-GOBUILD := GOGC=400 go build $(if $(PROGRESS),-v)
+# DWARF=1 needs cache keys of its own, because the usual entries have no debug information.
+GOBUILD := GOGC=400 go build $(if $(PROGRESS),-v) $(if $(DWARF),-gcflags=mp/...=-dwarf=true,-toolexec=$(CURDIR)/scripts/nodwarf.sh)
 # The rpath is the libraries' place in the container image. Without --no-export-dynamic, every start reads a table of all symbols.
 GOLINK   = $(if $(DWARF),,-w) -X mp/cmd/cli.version=$(or $(shell python3 python/version.py),$(error python/version.py printed no version)) -extldflags=-Wl,--no-export-dynamic,-rpath,$$ORIGIN/../lib/mp/lib
 

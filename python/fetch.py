@@ -2,6 +2,7 @@
 
 fetch.py pip ARGUMENT...    run pip of this Python
 fetch.py unpack LIST DIR    download the wheels of LIST and extract libtorch and CUDA into DIR
+fetch.py download LIST DIR  download the wheels of LIST into DIR
 fetch.py check LIST         report which wheels the index has; exit status 1 if some are missing, 75 if all are
 """
 
@@ -64,6 +65,9 @@ def main(command: str = "", *arguments: str) -> int | str:
             return subprocess.run([*PIP, *arguments], check=False, env=wheels.pip_environment()).returncode
         if command == "check":
             return check(*arguments)
+        if command == "download":
+            wheels.download([arguments[0]], arguments[1], quiet=True)
+            return 0
         if command == "unpack":
             unpack(*arguments)
             return 0

@@ -13,7 +13,7 @@ classify() {
 	test/pretendgpu) echo simulator ;;
 	test/e2e | test/reference) echo unit ;;
 	test/archtest | test/testenv) echo early ;;
-	cmd | cmd/* | test/* | scripts | scripts/bench | docs | python | worker | worker/train | run/web | app/bench | app/drill | app/faultcluster) echo integration ;;
+	cmd | cmd/* | test/* | scripts | scripts/bench | scripts/demo | docs | python | worker | worker/train | run/web | app/bench | app/drill | app/faultcluster) echo integration ;;
 	*) if [[ " $2" = *" mp/ops"* ]] || grep -qE 'testenv\.(Python|PeersPython|Built)' "$1"/*_test.go; then echo unit; else echo early; fi ;;
 	esac
 }

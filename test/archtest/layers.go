@@ -7,9 +7,9 @@ const module = "mp"
 // those before it. The first has the leaves, and the last main.go.
 func layers() []string {
 	return []string{
-		"internal", "docs", "python", "deploy", "scripts",
+		"internal", "docs", "python", "deploy",
 		"allreduce", "ops", "data", "run", "model", "protocol", "attack", "coordinator", "worker", "app",
-		"cmd", "test", "",
+		"scripts", "cmd", "test", "",
 	}
 }
 
