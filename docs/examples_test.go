@@ -48,7 +48,7 @@ func TestExamplesRun(t *testing.T) {
 		page, launcher string
 		check          func(t *testing.T, output string)
 	}{
-		{"README.md", filepath.Join(repository, "test/pretendgpu/run.sh"), checkEqualWeights},
+		{"README.md", filepath.Join(repository, "test/pretendgpu/run.sh"), checkClusterAttack},
 		{"docs/quickstart.md", "", checkONNXPrediction},
 	} {
 		t.Run(filepath.Base(c.page), func(t *testing.T) {
@@ -68,10 +68,9 @@ func TestExamplesRun(t *testing.T) {
 	}
 }
 
-func checkEqualWeights(t *testing.T, output string) {
-	hashes := regexp.MustCompile(`(?m)^([0-9a-f]{64})  `).FindAllStringSubmatch(output, -1)
-	if len(hashes) != 2 || hashes[0][1] != hashes[1][1] {
-		t.Errorf("want two equal hashes of weights in\n%s", output)
+func checkClusterAttack(t *testing.T, output string) {
+	if !regexp.MustCompile(`(?m)^fast +linf +0\.1 `).MatchString(output) {
+		t.Errorf("want the result of the last attack in\n%s", output)
 	}
 }
 
@@ -87,13 +86,14 @@ func checkONNXPrediction(t *testing.T, output string) {
 func extractCommands(page string) string {
 	var script strings.Builder
 	inDocument := false
+	page = strings.ReplaceAll(page, "\\\n", "")
 	for line := range strings.Lines(page) {
 		command, hasPrompt := strings.CutPrefix(line, "    $ ")
 		switch {
 		case inDocument:
 			script.WriteString(strings.TrimPrefix(line, "    "))
 			inDocument = strings.TrimSpace(line) != "EOF"
-		case hasPrompt && !strings.HasPrefix(command, "pip install"):
+		case hasPrompt && !strings.Contains(command, "pip install"):
 			script.WriteString(command)
 			inDocument = strings.Contains(command, "<<'EOF'")
 		}
@@ -163,8 +163,9 @@ func writeInputs(t *testing.T, dir string) {
 	write("photo.jpg", draw(1))
 	for channel, class := range []string{"red", "green", "blue"} {
 		for i := range 24 {
-			write(fmt.Sprintf("cifar10/%s/%d.jpg", class, i), draw(channel))
+			write(fmt.Sprintf("build/demo/mnist/train/%s/%d.jpg", class, i), draw(channel))
 			if i < 8 {
+				write(fmt.Sprintf("build/demo/mnist/val/%s/%d.jpg", class, i), draw(channel))
 				write(fmt.Sprintf("photos/%s/%d.jpg", class, i), draw(channel))
 			}
 		}
