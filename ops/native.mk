@@ -37,11 +37,13 @@ TOGETHER   := ops/csrc/packed/layers.cc ops/csrc/packed/fusion.cc $(filter-out $
 PIXEL_SRC  := $(wildcard ops/pixel/csrc/*.cc)
 CUDA_SRC   := $(wildcard ops/csrc/*.cu ops/pixel/csrc/*.cu)
 CUDA_OBJ   := $(patsubst ops/csrc/%.cu,$(GPUOBJ)/ops/%.o,$(patsubst ops/pixel/csrc/%.cu,$(GPUOBJ)/pixel/%.o,$(CUDA_SRC))) $(addprefix $(GPUOBJ)/ops/,graph.o collectives.o)
-PACKED_OBJ := $(addprefix $(OBJ)/ops/packed/,convolution.o bands.o kernels-avx2.o kernels-avx512f.o)
-NORM_OBJ   := $(addprefix $(OBJ)/ops/norm/kernels-,sse2.o avx2.o avx512f.o)
-OPS_OBJ    := $(OBJ)/ops/together.o $(PACKED_OBJ) $(NORM_OBJ) $(ALONE:ops/csrc/%.cc=$(OBJ)/ops/%.o)
+PACKED_OBJ := $(addprefix $(OBJ)/ops/packed/,convolution.o bands.o)
+KERNEL_OBJ := $(addprefix $(OBJ)/ops/,packed/kernels-avx2.o packed/kernels-avx512f.o norm/kernels-sse2.o norm/kernels-avx2.o norm/kernels-avx512f.o)
+OPS_OBJ    := $(OBJ)/ops/together.o $(PACKED_OBJ) $(ALONE:ops/csrc/%.cc=$(OBJ)/ops/%.o) $(KERNEL_OBJ)
+GOTORCH_OBJ := $(OBJ)/gotorch-$(GOTORCH_AT).o
 PIXEL_OBJ  := $(PIXEL_SRC:ops/pixel/csrc/%.cc=$(OBJ)/pixel/%.o)
-LIBS       := $(LIB)/libtorch.so $(LIB)/libmpops.so $(LIB)/libcgotorch.so $(LIB)/libmppixel.so
+# make takes these in order, in passes. What waits for the download precedes all else, so that a pass starts the longest jobs first.
+LIBS       := $(OBJ)/ops/together.o $(GOTORCH_OBJ) $(LIB)/libtorch.so $(LIB)/libmpops.so $(LIB)/libcgotorch.so $(LIB)/libmppixel.so
 
 # With a GPU on this machine its libraries are fetched and its sources compiled. GPU=1 does so for another machine, GPU= leaves it.
 # The driver is asked once: what make starts inherits the answer.
@@ -83,7 +85,7 @@ $(BUILD)/libtorch:
 	@mkdir -p $(@D) && ln -sfnT $(abspath $(LIBTORCH)) $@
 
 # An object depends on the flags in this file, and on the headers that its compiler recorded.
-OBJECTS    := $(OBJ)/gotorch-$(GOTORCH_AT).o $(OPS_OBJ) $(PIXEL_OBJ) $(CUDA_OBJ)
+OBJECTS    := $(GOTORCH_OBJ) $(OPS_OBJ) $(PIXEL_OBJ) $(CUDA_OBJ)
 $(OBJECTS): ops/native.mk
 # Without this rule, make would try to link kernels-avx2.d from kernels-avx2.d.o.
 $(OBJECTS:.o=.d): ;
@@ -107,12 +109,12 @@ $(LIB)/libtorch.so:
 
 # One translation unit for all of gotorch, and one for those of our files that share their flags: each file includes all of torch, and
 # reading that takes longer than compiling the rest.
-$(OBJ)/gotorch-$(GOTORCH_AT).o: ops/csrc/gotorch/gotorch.cc $(TORCH)
+$(GOTORCH_OBJ): ops/csrc/gotorch/gotorch.cc $(TORCH)
 	@mkdir -p $(@D)
 	$(call step,40,compile gotorch,go mod download $(GOTORCH) && \
 		$(CXX) $(CXXFLAGS) -O1 -w -I$(<D) $(TORCHFLAGS) -I"$$(go list -m -f '{{.Dir}}' $(GOTORCH))" -c $< -o $@)
 
-$(LIB)/libcgotorch.so: $(OBJ)/gotorch-$(GOTORCH_AT).o
+$(LIB)/libcgotorch.so: $(GOTORCH_OBJ)
 	@mkdir -p $(LIB)
 	$(Q)$(CXX) -shared $^ -o $@ $(TORCHLINK)
 
