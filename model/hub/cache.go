@@ -1,7 +1,9 @@
 package hub
 
 import (
+	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -21,12 +23,37 @@ import (
 
 // The cache is shared with huggingface_hub. A repository's directory holds:
 //
-//	blobs/ETAG             a file's content
+//	blobs/ETAG             a file's content, or a link into the store of all repositories, which is named by Xet hash
 //	snapshots/COMMIT/NAME  a link to a blob
 //	refs/REVISION          a commit hash
 //	.no_exist/COMMIT/NAME  an empty marker: the hub confirmed that there is no such file
+//
+// Nothing shows which program wrote an entry, so mp only adds to that cache. Whatever would change it goes to a cache
+// of mp's own, with the same layout.
+
+// ownCacheFolder is mp's own cache, in Client.Converted.
+const ownCacheFolder = "downloads"
+
+// errDamaged is returned for a file of the shared cache that only a change could repair.
+var errDamaged = errors.New("seems damaged")
 
 const lockPollInterval = 200 * time.Millisecond
+
+// withOwnCache returns the same commit of r in mp's own cache.
+func (r *repo) withOwnCache() *repo {
+	own := &repo{Client: r.Client, name: r.name, revision: r.revision, commit: r.commit, isOwn: true}
+	own.Cache = filepath.Join(r.Converted, ownCacheFolder)
+	own.dir = filepath.Join(own.Cache, filepath.Base(r.dir))
+	return own
+}
+
+func (r *repo) refPath() string { return filepath.Join(r.dir, "refs", r.revision) }
+
+// newerRefPath returns the file in mp's own cache for the commit that has superseded the one in refPath.
+func (r *repo) newerRefPath() string {
+	key := sha256.Sum256([]byte(r.revision + " " + readCommit(r.refPath())))
+	return filepath.Join(r.withOwnCache().dir, "newer-refs", fmt.Sprintf("%.8x", key))
+}
 
 func (r *repo) blobPath(etag string) string { return filepath.Join(r.dir, "blobs", etag) }
 
@@ -43,17 +70,26 @@ func (r *repo) cachedCommit() string {
 	if r.commit != "" {
 		return r.commit
 	}
-	text, _ := os.ReadFile(filepath.Join(r.dir, "refs", r.revision))
+	return cmp.Or(readCommit(r.newerRefPath()), readCommit(r.refPath()))
+}
+
+func readCommit(path string) string {
+	text, _ := os.ReadFile(path)
 	if commit := strings.TrimSpace(string(text)); isHex(commit, 40) {
 		return commit
 	}
 	return ""
 }
 
-// pin makes later requests use commit, and records it as the revision's.
+// pin makes later requests use commit, and records it as the revision's. Moving an existing ref would make other
+// programs look offline for files that only the earlier commit has in the cache.
 func (r *repo) pin(commit string) {
 	if r.cachedCommit() != commit {
-		_ = writeFile(filepath.Join(r.dir, "refs", r.revision), commit) // best effort: the cache may be read-only
+		path := r.refPath()
+		if fspath.Exists(path) {
+			path = r.newerRefPath()
+		}
+		_ = writeFile(path, commit) // best effort: the cache may be read-only
 	}
 	r.commit = commit
 }
@@ -100,7 +136,11 @@ func (r *repo) linkBlob(blob, path string, isNew bool) error {
 		return nil
 	}
 
-	_ = os.Remove(path) // a dangling link
+	if isDangling(path) {
+		if err := r.discard(path); err != nil {
+			return err
+		}
+	}
 	target, _ := filepath.Rel(filepath.Dir(path), blob)
 	if !r.NoSymlinks {
 		if err := os.Symlink(target, path); err == nil || fspath.Exists(path) {
@@ -127,19 +167,43 @@ func (r *repo) linkBlob(blob, path string, isNew bool) error {
 	return atomicfile.CommitPart(to, path)
 }
 
-// checkCached reports whether a file is in the cache. It deletes weights whose SHA-256 differs
-// from their blob's name. Small files are not checked, because users edit them.
-func (r *repo) checkCached(path string) bool {
-	blob, err := filepath.EvalSymlinks(path)
-	if err != nil || !isHex(filepath.Base(blob), 64) {
-		return err == nil
+// checkCached reports whether a snapshot's file or a blob is in the cache. It discards weights whose SHA-256 differs
+// from their ETag. Small files are not checked, because users edit them.
+func (r *repo) checkCached(path string) (bool, error) {
+	blob := path
+	if target, err := os.Readlink(path); err == nil && filepath.Dir(path) != r.blobPath("") {
+		blob = filepath.Join(filepath.Dir(path), target)
 	}
-	if _, sum, err := transfer.SumFile(context.Background(), blob); err != nil || sum == filepath.Base(blob) {
-		return true // a read error is reported when the file is loaded
+	if filepath.Dir(blob) != r.blobPath("") {
+		return fspath.Exists(path), nil
 	}
-	r.Note("discarding a damaged file in the model cache: " + blob)
-	_ = os.Remove(blob) // if this fails, the download replaces it
-	return false
+	if isDangling(blob) {
+		return false, r.discard(blob)
+	}
+
+	etag := filepath.Base(blob)
+	if !fspath.Exists(path) || !isHex(etag, 64) {
+		return fspath.Exists(path), nil
+	}
+	if _, sum, err := transfer.SumFile(context.Background(), path); err != nil || sum == etag {
+		return true, nil // a read error is reported when the file is loaded
+	}
+	return false, r.discard(blob)
+}
+
+// discard deletes a damaged file from mp's own cache. For the shared one it returns errDamaged.
+func (r *repo) discard(path string) error {
+	if !r.isOwn {
+		return fmt.Errorf("%s %w", path, errDamaged)
+	}
+	r.Note("discarding a damaged file in the model cache: " + path)
+	_ = os.Remove(path) // another process may have done so
+	return nil
+}
+
+func isDangling(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil && !fspath.Exists(path)
 }
 
 func writeFile(path, content string) error {

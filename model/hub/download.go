@@ -32,13 +32,16 @@ func (r *repo) download(ctx context.Context, name string, file metadata) error {
 	if fspath.Exists(path) { // another process has finished the download
 		return nil
 	}
-	isNew := !r.checkCached(blob)
-	if isNew {
+	isCached, err := r.checkCached(blob)
+	if err != nil {
+		return err
+	}
+	if !isCached {
 		if err := r.downloadBlob(ctx, name, file); err != nil {
 			return err
 		}
 	}
-	return r.linkBlob(blob, path, isNew)
+	return r.linkBlob(blob, path, !isCached)
 }
 
 // downloadBlob downloads a file's content. An interrupted download resumes, in this call or a later one.

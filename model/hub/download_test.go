@@ -170,16 +170,6 @@ func TestCorruptDownloadIsDiscarded(t *testing.T) {
 	h.wantFile(t, c, "owner/model", weightsFile, commitA)
 }
 
-func TestCorruptCachedWeightsAreDownloadedAgain(t *testing.T) {
-	h, c := newMockHub(t)
-	for _, name := range []string{"owner/model", "owner/model@" + commitA, "owner/model"} {
-		h.wantFile(t, c, name, weightsFile, commitA)
-		if err := os.Truncate(filepath.Join(c.Cache, "models--owner--model", "snapshots", commitA, weightsFile), 10); err != nil {
-			t.Fatal(err)
-		}
-	}
-}
-
 func TestRevisionsAndTheCache(t *testing.T) {
 	h, c := newMockHub(t)
 	offline := c

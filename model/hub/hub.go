@@ -46,7 +46,7 @@ const conversionVersion = 4
 // Client downloads and converts models. All exported fields are required.
 type Client struct {
 	Settings
-	Converted string // directory for converted models
+	Converted string // directory for converted models, and for copies of damaged downloads
 
 	// Python runs a module of mp_trainer that requires the given packages, and blocks until it
 	// exits.
@@ -119,6 +119,14 @@ func (c Client) get(ctx context.Context, name string, size int) (m Model, err er
 		return "", fmt.Errorf("%w: the hub has no %s for it: check the name and revision", ErrModel, names[0])
 	}
 	s, err := readSource(find)
+	if errors.Is(err, errDamaged) {
+		// All files are fetched again, because transformers loads a model from one folder.
+		remote = remote.withOwnCache()
+		file = remote.fetchFile
+		c.Cache = remote.Cache
+		c.Note(fmt.Sprintf("%v; leaving it unchanged, and using a copy in %s", err, remote.Cache))
+		s, err = readSource(find)
+	}
 	if err != nil {
 		return m, err
 	}

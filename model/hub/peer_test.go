@@ -259,7 +259,8 @@ func TestDownloadsBehaveLikeHuggingFaceHub(t *testing.T) {
 			t.Errorf("%s: sent the tokens %v, huggingface_hub: %v", name, got, want)
 		}
 		gotCache, wantCache := ours[i].listCache(t), theirs[i].listCache(t)
-		if want.Outcome == "error" { // mp moves a ref only after the download
+		// mp writes a ref only after the download, and does not move an existing one.
+		if want.Outcome == "error" || cachedCommits[i%len(cachedCommits)] != "" {
 			isRef := func(entry string) bool { return strings.Contains(entry, "/refs/") }
 			gotCache, wantCache = slices.DeleteFunc(gotCache, isRef), slices.DeleteFunc(wantCache, isRef)
 		}
@@ -270,14 +271,14 @@ func TestDownloadsBehaveLikeHuggingFaceHub(t *testing.T) {
 }
 
 // Released versions recorded a proxy's 404 as the absence of a file.
-func TestWrongMarkerIsCorrected(t *testing.T) {
+func TestWrongMarkerIsIgnored(t *testing.T) {
 	h, c := newMockHub(t)
 	marker := filepath.Join(c.Cache, "models--owner--model", ".no_exist", commitA, weightsFile)
 	if err := writeFile(marker, ""); err != nil {
 		t.Fatal(err)
 	}
-	if h.wantFile(t, c, "owner/model@"+commitA, weightsFile, commitA); fspath.Exists(marker) {
-		t.Error("the marker is still there")
+	if h.wantFile(t, c, "owner/model@"+commitA, weightsFile, commitA); !fspath.Exists(marker) {
+		t.Error("the marker, which another program may have written, was deleted")
 	}
 }
 

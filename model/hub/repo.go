@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"net/http"
 	"net/url"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -29,6 +28,7 @@ type repo struct {
 	name, revision string
 	dir            string
 	commit         string // empty until a file or the cache resolves the revision
+	isOwn          bool   // the cache is mp's own
 
 	failure     error    // the last request that failed without ending the download
 	unconfirmed []string // files that were treated as absent although the hub did not confirm it
@@ -83,7 +83,7 @@ func (r *repo) fileURL(revision, name string) string {
 }
 
 // fetchFile returns the path of a file in the cache, downloading it if necessary. The error matches
-// fs.ErrNotExist if the file is treated as absent. The first call pins r to a commit.
+// fs.ErrNotExist if the file is treated as absent, and errDamaged if r.withOwnCache must take over. The first call pins r to a commit.
 func (r *repo) fetchFile(ctx context.Context, name string) (string, error) {
 	if !filepath.IsLocal(name) {
 		return "", fmt.Errorf("%w: it names the file %q, which is outside its repository", ErrModel, name)
@@ -92,10 +92,13 @@ func (r *repo) fetchFile(ctx context.Context, name string) (string, error) {
 	if r.Offline {
 		r.commit = r.cachedCommit()
 	}
-	if path := r.snapshotPath(r.commit, name); r.commit != "" && r.checkCached(path) {
-		return path, nil
+	if r.commit != "" {
+		path := r.snapshotPath(r.commit, name)
+		if isCached, err := r.checkCached(path); isCached || err != nil {
+			return path, err
+		}
 	}
-	// While the hub responds it is asked again, which corrects a marker that was written by mistake.
+	// While the hub responds it is asked again, in case a marker was written by mistake.
 	isHubUnavailable := r.Offline || r.failure != nil
 	if isHubUnavailable && r.commit != "" && fspath.Exists(r.markerPath(r.commit, name)) {
 		return "", fs.ErrNotExist
@@ -142,7 +145,8 @@ func (r *repo) isKnownToCache(name string) bool {
 	if commit == "" {
 		return false
 	}
-	return r.checkCached(r.snapshotPath(commit, name)) || fspath.Exists(r.markerPath(commit, name))
+	isCached, err := r.checkCached(r.snapshotPath(commit, name))
+	return isCached || errors.Is(err, errDamaged) || fspath.Exists(r.markerPath(commit, name))
 }
 
 // continueOffline treats a file as absent if the cache already stands in for the hub, because the
@@ -164,22 +168,30 @@ func (r *repo) assumeAbsent(name string) error {
 
 // markAbsent records the hub's answer that a commit has no such file.
 func (r *repo) markAbsent(commit, name string) {
-	if isHex(commit, 40) {
-		_ = writeFile(r.markerPath(commit, name), "") // best effort: it only serves offline use
-		r.pin(commit)
+	if !isHex(commit, 40) {
+		return
 	}
+	if marker := r.markerPath(commit, name); !fspath.Exists(marker) {
+		_ = writeFile(marker, "") // best effort: it only serves offline use
+	}
+	r.pin(commit)
 }
 
 // store makes sure that the cache has a file, and returns its path.
 func (r *repo) store(ctx context.Context, name string, file metadata) (string, error) {
 	file.commit = cmp.Or(r.commit, file.commit)
 	path := r.snapshotPath(file.commit, name)
-	if !r.checkCached(path) {
-		if err := r.download(ctx, name, file); err != nil {
-			return "", fmt.Errorf("download %s: %w", name, err)
-		}
+	isCached, err := r.checkCached(path)
+	if !isCached && err == nil {
+		err = r.download(ctx, name, file)
 	}
-	_ = os.Remove(r.markerPath(file.commit, name))
+	if errors.Is(err, errDamaged) {
+		r.pin(file.commit)
+		return "", err
+	}
+	if err != nil {
+		return "", fmt.Errorf("download %s: %w", name, err)
+	}
 	// Only now, so that a failed download leaves the previous commit usable offline.
 	r.pin(file.commit)
 	return path, nil
