@@ -1,9 +1,11 @@
 package cmd
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/cobra/doc"
@@ -11,6 +13,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/internal/glob"
+	"mp/internal/outputs"
 	"mp/internal/perm"
 	"mp/internal/quantity"
 	"mp/internal/shell"
@@ -32,11 +35,7 @@ func newManCommand(e *cli.Env) *cobra.Command {
 			root := NewRoot(e)
 			root.DisableAutoGenTag = true
 			addEnvVarsToUsage(root)
-			header := &doc.GenManHeader{Title: "MP", Section: "1", Source: "mp " + cli.Version(), Manual: "mp"}
-			if err := doc.GenManTree(root, header, args[0]); err != nil {
-				return fmt.Errorf("write man pages: %w", err)
-			}
-			pages, err := glob.In(args[0], "mp*.1")
+			pages, err := writeManPages(c.Context(), root, args[0])
 			if err != nil {
 				return err
 			}
@@ -48,6 +47,34 @@ func newManCommand(e *cli.Env) *cobra.Command {
 			return err
 		},
 	}
+}
+
+// writeManPages replaces the pages in dir by those of root and its commands, and returns them.
+func writeManPages(ctx context.Context, root *cobra.Command, dir string) (outputs.Parts, error) {
+	kind := outputs.Text("a man page of mp", `(\.nh\n)?\.TH "MP[^"]*" "1" "[^"]*" "mp `)
+	pages := outputs.Parts{}
+	for _, c := range allCommands(root) {
+		if c.IsAvailableCommand() {
+			pages[strings.ReplaceAll(c.CommandPath(), " ", "-")+".1"] = kind
+		}
+	}
+	if err := pages.Check(ctx, "directory", dir); err != nil {
+		return nil, err
+	}
+
+	existing, err := glob.In(dir, "mp-*.1")
+	if err != nil {
+		return nil, err
+	}
+	earlier := outputs.Parts{}
+	for _, path := range existing {
+		earlier[filepath.Base(path)] = kind
+	}
+	header := &doc.GenManHeader{Title: "MP", Section: "1", Source: "mp " + cli.Version(), Manual: "mp"}
+	if err := doc.GenManTree(root, header, dir); err != nil {
+		return nil, fmt.Errorf("write man pages: %w", err)
+	}
+	return pages, pages.RemoveStale(ctx, dir, earlier)
 }
 
 // addEnvVarsToUsage appends each flag's environment variable to its usage text, for c and all its

@@ -133,7 +133,7 @@ func NewRoot(e *cli.Env) *cobra.Command {
 // needs no code for it.
 func applyConventions(e *cli.Env, root *cobra.Command) {
 	for _, c := range allCommands(root) {
-		e.ProtectDatasets(c) // wrapped by AcceptRuns, so it sees a run's dataset
+		e.ProtectFiles(c) // wrapped by AcceptRuns, so it sees a run's dataset
 		e.AcceptRuns(c)
 		e.ApplyFlagRules(c)
 	}

@@ -63,7 +63,7 @@ func TestNoOutputChangesADataset(t *testing.T) {
 					writeResults(t, path)
 					return nil
 				}
-				e.ProtectDatasets(c)
+				e.ProtectFiles(c)
 				root.SetArgs(args)
 				if err := root.Execute(); err != nil || describe(t, "photos") != want {
 					t.Fatalf("after mp %v (%v), the dataset is\n%s\nwant\n%s", args, err, describe(t, "photos"), want)

@@ -6,7 +6,9 @@
 package deploy
 
 import (
+	"bytes"
 	"cmp"
+	"context"
 	"embed"
 	"fmt"
 	"io/fs"
@@ -19,6 +21,8 @@ import (
 	"sigs.k8s.io/kustomize/kyaml/filesys"
 
 	"mp/internal/badinput"
+	"mp/internal/fspath"
+	"mp/internal/outputs"
 	"mp/internal/perm"
 )
 
@@ -62,32 +66,53 @@ func Render(c Config) (resmap.ResMap, error) {
 	return all, checkSizes(all)
 }
 
-// Write writes the embedded tree and the cluster's kustomization under dir, replacing existing
-// files. It returns the directory to pass to `kubectl apply -k`.
-func Write(c Config, dir string) (string, error) {
+// Write writes the embedded tree and the cluster's kustomization under dir, replacing those of an earlier
+// call but no other file. It returns the directory to pass to `kubectl apply -k`.
+func Write(ctx context.Context, c Config, dir string) (string, error) {
 	c.patchedEndpoints = c.findPatchedEndpoints()
 	files, err := newClusterFS(c)
 	if err != nil {
 		return "", err
 	}
+
+	isRendered := hasRenderedTree(dir)
+	kind := outputs.Kind{Name: "a manifest that mp rendered", Matches: func(outputs.Content) bool { return isRendered }}
+	contents := map[string][]byte{}
+	changed := outputs.Parts{}
 	err = files.Walk("/", func(name string, info os.FileInfo, err error) error {
 		if err != nil || info.IsDir() {
 			return err
 		}
 		content, err := files.ReadFile(name)
-		if err != nil {
-			return err
+		contents[name] = content
+		same := outputs.Kind{Matches: func(c outputs.Content) bool { return bytes.Equal(c.Head, content) }}
+		if !same.Describes(filepath.Join(dir, name)) {
+			changed[name] = kind
 		}
-		target := filepath.Join(dir, filepath.FromSlash(name))
-		if err := os.MkdirAll(filepath.Dir(target), perm.Dir); err != nil {
-			return err
-		}
-		return os.WriteFile(target, content, perm.File)
+		return err
 	})
-	if err != nil {
-		return "", fmt.Errorf("write kustomizations under %s: %w", dir, err)
+	if err := cmp.Or(err, changed.Check(ctx, "--out", dir)); err != nil {
+		return "", err
+	}
+
+	for name := range changed {
+		target := filepath.Join(dir, name)
+		err := os.MkdirAll(filepath.Dir(target), perm.Dir)
+		if err == nil {
+			err = outputs.Write(target, contents[name], perm.File)
+		}
+		if err != nil {
+			return "", fmt.Errorf("write kustomizations under %s: %w", dir, err)
+		}
 	}
 	return filepath.Join(dir, clusterDir), nil
+}
+
+// hasRenderedTree reports whether Write of any release has written to dir. The manifests have no common mark.
+func hasRenderedTree(dir string) bool {
+	coordinator := outputs.Text("", `(?s).*name: mp-coordinator\n`)
+	hasSettings := fspath.Exists(filepath.Join(dir, clusterDir, settingsDir, kustomizationFile))
+	return hasSettings && coordinator.Describes(filepath.Join(dir, "base", "coordinator.yaml"))
 }
 
 // kustomizeBuild is the equivalent of `kustomize build`.

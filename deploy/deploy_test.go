@@ -99,7 +99,7 @@ func TestRenderMatchesKustomizeBuild(t *testing.T) {
 func TestWriteMatchesRender(t *testing.T) {
 	c := DefaultConfig(Kueue)
 	c.Workers, c.Namespace, c.Job = 5, "team-b", []byte("model: simplenet\n")
-	dir, err := Write(c, t.TempDir())
+	dir, err := Write(t.Context(), c, t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 
 	"mp/app/doctor/devicecheck"
@@ -16,6 +17,7 @@ import (
 	"mp/data/pack"
 	"mp/data/synth"
 	"mp/internal/host"
+	"mp/internal/outputs"
 	"mp/internal/perm"
 	"mp/ops"
 	"mp/run/checkpoint"
@@ -31,9 +33,20 @@ type ComputeOptions struct {
 	OnRow      func(devicecheck.Row)       // receives each comparison with the CPU, and that of the ranks if it fails
 }
 
+// resultsKind is the kind of ComputeOptions.Save. The names of a model's tensors have dots instead of slashes.
+func resultsKind() outputs.Kind {
+	isResult := func(name string) bool {
+		return strings.HasSuffix(name, "/logits") || strings.HasPrefix(name, "attacks/")
+	}
+	return outputs.Tensors("a file of results from mp doctor", func(names []string) bool { return slices.ContainsFunc(names, isResult) })
+}
+
 // CheckCompute compares a device with the CPU, and two ranks on the device with one. If a check
 // fails, it returns the rows together with devicecheck.ErrDiffers.
 func CheckCompute(ctx context.Context, o ComputeOptions) ([]devicecheck.Row, error) {
+	if err := outputs.Check(ctx, "--save", o.Save, resultsKind()); err != nil {
+		return nil, err
+	}
 	cpu, err := ops.OpenDevice(ops.DeviceConfig{GPU: ops.CPU, Threads: host.Local.Cores()})
 	if err != nil {
 		return nil, err

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"mp/data/pack"
+	"mp/internal/outputs"
 	"mp/internal/quantity"
 	"mp/protocol/client"
 	"mp/run/job"
@@ -113,6 +114,9 @@ func (d Drill) EstimatedDuration() time.Duration {
 // Run runs the drills in sequence, and writes the report to o.Out after each. A failed drill is
 // counted in the report, not returned as an error.
 func Run(ctx context.Context, o Options, chosen []Drill) (*Report, error) {
+	if err := outputs.Check(ctx, "--out", o.Out, outputs.JSON("a report of drills", "held", "drills")); err != nil {
+		return nil, err
+	}
 	t, cleanup, err := newHarness(ctx, o)
 	if err != nil {
 		return nil, err
@@ -129,6 +133,9 @@ func Run(ctx context.Context, o Options, chosen []Drill) (*Report, error) {
 		result.add(v)
 		if o.OnResult != nil {
 			o.OnResult(v)
+		}
+		if i < len(chosen)-1 && outputs.IsStream(o.Out) { // it receives only the last report
+			continue
 		}
 		if err := result.Write(o.Out); err != nil { // after each drill, so that an interruption keeps earlier results
 			cleanup(true)

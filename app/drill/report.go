@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"mp/internal/outputs"
 	"mp/internal/perm"
 	"mp/protocol/client"
 )
@@ -101,7 +102,7 @@ func (r *Report) Write(path string) error {
 	}
 	text, err := json.MarshalIndent(r, "", "  ")
 	if err == nil {
-		err = os.WriteFile(path, append(text, '\n'), perm.File)
+		err = outputs.Write(path, append(text, '\n'), perm.File)
 	}
 	if err != nil {
 		return fmt.Errorf("write the results to %s: %w", path, err)

@@ -193,5 +193,5 @@ func writeCorruptionSheet(ctx context.Context, s *Session, c Config) error {
 			})
 		}
 	}
-	return WriteSheet(filepath.Join(c.Out, "pictures.png"), sheet)
+	return WriteSheet(filepath.Join(c.Out, corruptionsSheetFile), sheet)
 }

@@ -17,14 +17,16 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 
 	"mp/data/layout"
 	"mp/data/layout/reading"
 	"mp/data/preview"
-	"mp/internal/atomicfile"
 	"mp/internal/badinput"
+	"mp/internal/bounded"
 	"mp/internal/chart"
+	"mp/internal/outputs"
 	"mp/internal/perm"
 	"mp/ops"
 	"mp/run/job"
@@ -67,9 +69,9 @@ func CheckOut(path string) error {
 	return nil
 }
 
-// PrepareOutFile creates the folder of the file that a flag names, if any, and checks that the file
-// can be written. Commands call it before their work, which a bad path would otherwise waste.
-func PrepareOutFile(flag, path string) error {
+// PrepareOutFile creates the folder of the file that a flag names, if any, and checks that a file of this kind
+// can be written there; see outputs.Check. Commands call it before their work, which a bad path would otherwise waste.
+func PrepareOutFile(ctx context.Context, flag, path string, kind outputs.Kind) error {
 	if path == "" {
 		return nil
 	}
@@ -79,12 +81,10 @@ func PrepareOutFile(flag, path string) error {
 	if err := os.MkdirAll(filepath.Dir(path), perm.Dir); err != nil {
 		return Invalid("--%s %s: %v", flag, path, err)
 	}
-	f, err := atomicfile.New(path, perm.File)
-	if err != nil {
+	if err := outputs.Probe(path); err != nil {
 		return Invalid("--%s %s: cannot write to %s: %v", flag, path, filepath.Dir(path), errors.Unwrap(err))
 	}
-	f.Cleanup()
-	return nil
+	return outputs.Check(ctx, "--"+flag, path, kind)
 }
 
 // OutFolder returns the output folder for checkpoint i: out itself, or a numbered subfolder if
@@ -96,15 +96,54 @@ func OutFolder(out string, checkpoints []string, i int) string {
 	return filepath.Join(out, fmt.Sprintf("%d-%s", i+1, Stem(checkpoints[i])))
 }
 
+// FindEarlierParts returns the parts of an earlier output in out, and in its folders from OutFolder. index is the JSON
+// file whose rows name the checkpoint. list returns the parts of one folder.
+func FindEarlierParts(out, index string, list func(dir string) outputs.Parts) outputs.Parts {
+	if out == "" {
+		return nil
+	}
+	parts := list(out)
+	entries, _ := os.ReadDir(out) // it may not exist yet
+	for _, entry := range entries {
+		match := numberedFolder.FindStringSubmatch(entry.Name())
+		if match == nil || !entry.IsDir() {
+			continue
+		}
+		dir := filepath.Join(out, entry.Name())
+		rows := ReadRows[struct{ Checkpoint string }](filepath.Join(dir, index))
+		if len(rows) > 0 && Stem(rows[0].Checkpoint) == match[1] {
+			parts.Add(entry.Name(), list(dir))
+		}
+	}
+	return parts
+}
+
+// numberedFolder matches a subfolder from OutFolder, and captures the checkpoint's stem.
+var numberedFolder = regexp.MustCompile(`^[1-9]\d*-(.+)$`)
+
+// ReadRows returns the rows of an earlier result's JSON file, or none if it has another format.
+func ReadRows[T any](path string) []T {
+	const maxBytes = 1 << 30
+	if outputs.IsStream(path) {
+		return nil
+	}
+	var file struct{ Rows []T }
+	text, err := bounded.ReadFile(path, maxBytes)
+	if err != nil || json.Unmarshal(text, &file) != nil {
+		return nil
+	}
+	return file.Rows
+}
+
 // Stem returns the name of a file without its folder and extension.
 func Stem(path string) string { return strings.TrimSuffix(filepath.Base(path), filepath.Ext(path)) }
 
-// WriteFile writes a result atomically, creating its folder.
+// WriteFile writes a result with outputs.Write, creating its folder.
 func WriteFile(path string, content []byte) error {
 	if err := os.MkdirAll(filepath.Dir(path), perm.Dir); err != nil {
 		return fmt.Errorf("create the output directory: %w", err)
 	}
-	return atomicfile.Write(path, content, perm.File)
+	return outputs.Write(path, content, perm.File)
 }
 
 // WriteJSON writes v as indented JSON with WriteFile.

@@ -107,6 +107,9 @@ func Evaluate(ctx context.Context, host Host, c Config) (*Result, error) {
 	if err := c.validate(); err != nil {
 		return nil, err
 	}
+	if err := c.listPlannedParts().Check(ctx, "--out", c.Out); err != nil {
+		return nil, err
+	}
 	if c.AdversarialFile != "" {
 		return evaluateAdversarialSet(ctx, host, c)
 	}
@@ -191,6 +194,9 @@ func (r *Result) record(to Recorder, s *Session, c Config) {
 
 // write saves the result with its charts and images.
 func (r *Result) write(ctx context.Context, s *Session, c Config) error {
+	if err := c.listPlannedParts().RemoveStale(ctx, c.Out, listParts(true, true)); err != nil {
+		return err
+	}
 	if err := WriteJSON(filepath.Join(c.Out, result.MeasuredFile), r); err != nil {
 		return err
 	}
@@ -203,11 +209,11 @@ func (r *Result) write(ctx context.Context, s *Session, c Config) error {
 		figure.Title = "Certified accuracy"
 		figure.Subtitle = fmt.Sprintf("certified top-1 of %d images, %d noise samples, alpha %g",
 			r.Images, r.Smoothing.EstimationSamples, r.Smoothing.Alpha)
-		return WriteChart(filepath.Join(c.Out, "certified.png"), figure)
+		return WriteChart(filepath.Join(c.Out, certifiedChartFile), figure)
 	case r.Corruptions != nil:
 		figure := r.Corruptions.Chart(r.Top1)
 		figure.Title, figure.Subtitle = "Accuracy on corrupted images", fmt.Sprintf("top-1 of %d images; severity 0 is clean", r.Images)
-		if err := WriteChart(filepath.Join(c.Out, "corruptions.png"), figure); err != nil {
+		if err := WriteChart(filepath.Join(c.Out, corruptionsChartFile), figure); err != nil {
 			return err
 		}
 		return writeCorruptionSheet(ctx, s, c)

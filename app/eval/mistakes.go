@@ -59,7 +59,7 @@ func FindMistakes(ctx context.Context, host Host, c MistakesConfig) (*Mistakes, 
 	if c.Out != "" && !IsCSV(c.Out) {
 		return nil, Invalid("--out %s: the name must end in .csv", c.Out)
 	}
-	if err := PrepareOutFile("out", c.Out); err != nil {
+	if err := PrepareOutFile(ctx, "out", c.Out, mistakesKind()); err != nil {
 		return nil, err
 	}
 	if c.Labels = RequireLabels; c.Split == "" {

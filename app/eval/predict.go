@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"mp/internal/atomicfile"
+	"mp/internal/outputs"
 	"mp/internal/perm"
 	"mp/internal/table"
 	"mp/ops"
@@ -72,7 +72,7 @@ func Predict(ctx context.Context, host Host, c PredictConfig) (*Predictions, err
 		if filepath.Ext(c.Embeddings) != ".npy" {
 			return nil, Invalid("--embeddings %s: expected a name that ends in .npy", c.Embeddings)
 		}
-		if err := PrepareOutFile("embeddings", c.Embeddings); err != nil {
+		if err := PrepareOutFile(ctx, "embeddings", c.Embeddings, embeddingsKind()); err != nil {
 			return nil, err
 		}
 	}
@@ -214,7 +214,7 @@ func writeNPY(path string, values []float32, rows int) error {
 	const length = 118 // of the header, so that the data starts at byte 128
 	header := fmt.Sprintf("{'descr': '<f4', 'fortran_order': False, 'shape': (%d, %d)}", rows, len(values)/rows)
 	file := fmt.Appendf(nil, "\x93NUMPY\x01\x00%c\x00%-*s\n", length, length-1, header)
-	return atomicfile.Write(path, append(file, ops.BytesOf(values)...), perm.File)
+	return outputs.Write(path, append(file, ops.BytesOf(values)...), perm.File)
 }
 
 // TopK returns the classes of the k largest logits in descending order, and their probabilities.

@@ -2,9 +2,9 @@ package reporting
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"mp/internal/atomicfile"
+	"mp/internal/outputs"
 	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/run/report"
@@ -29,18 +30,61 @@ func (o Options) outputDir(created time.Time) string {
 	return "report-" + created.Format("20060102-150405")
 }
 
-// writeTables writes a run's CSV files into out, and returns their paths. With perRunFolder, it
-// uses a subfolder named after the run.
-func writeTables(run *report.Run, out string, perRunFolder bool) ([]string, error) {
-	if perRunFolder {
-		out = filepath.Join(out, filepath.Base(run.Directory))
-		if err := os.MkdirAll(out, perm.Dir); err != nil {
-			return nil, fmt.Errorf("create the directory for tables: %w", err)
+// writeFiles writes the report and each run's tables to out, in place of an earlier report. It returns the tables' paths.
+func (o Options) writeFiles(ctx context.Context, out string, document *report.Document, runs []*report.Run) (tables []string, err error) {
+	var html, pdf bytes.Buffer
+	if err := errors.Join(document.HTML(&html), document.PDF(&pdf)); err != nil {
+		return nil, err
+	}
+	contents := map[string][]byte{htmlFile: html.Bytes(), pdfFile: pdf.Bytes()}
+	for _, run := range runs {
+		byName, err := listTables(run)
+		if err != nil {
+			return nil, err
+		}
+		for _, name := range slices.Sorted(maps.Keys(byName)) {
+			path := filepath.Join(locateTables(run.Directory, len(runs)), name)
+			contents[path] = byName[name]
+			tables = append(tables, filepath.Join(out, path))
 		}
 	}
+
+	parts := listParts(slices.Collect(maps.Keys(contents))...)
+	if err := parts.Check(ctx, "--out", out); err != nil {
+		return nil, err
+	}
+	if err := parts.RemoveStale(ctx, out, listEarlierParts(out)); err != nil {
+		return nil, err
+	}
+
+	write := outputs.Write
+	if o.Out == "" { // a run may come from someone else, so its links are not followed
+		write = atomicfile.Write
+	}
+	for _, name := range slices.Sorted(maps.Keys(contents)) {
+		path := filepath.Join(out, name)
+		if err := os.MkdirAll(filepath.Dir(path), perm.Dir); err != nil {
+			return nil, fmt.Errorf("create the directory for tables: %w", err)
+		}
+		if err := write(path, contents[name], perm.File); err != nil {
+			return nil, err
+		}
+	}
+	return tables, nil
+}
+
+// locateTables returns the subfolder for the tables of a run, in a report on this many runs.
+func locateTables(runDir string, runs int) string {
+	if runs == 1 {
+		return "."
+	}
+	return filepath.Base(runDir)
+}
+
+// listTables returns a run's CSV files by name.
+func listTables(run *report.Run) (map[string][]byte, error) {
 	tables := run.Tables()
-	predictions := filepath.Join(run.Directory, rundir.ReportFolder, rundir.PredictionsFile)
-	text, err := os.ReadFile(predictions)
+	text, err := os.ReadFile(filepath.Join(run.Directory, rundir.ReportFolder, rundir.PredictionsFile))
 	switch {
 	case tables[rundir.ConfusionFile] == nil: // the predictions belong to an evaluation that is not current
 	case err == nil:
@@ -48,26 +92,7 @@ func writeTables(run *report.Run, out string, perRunFolder bool) ([]string, erro
 	case !errors.Is(err, fs.ErrNotExist):
 		return nil, fmt.Errorf("read the model's predictions: %w", err)
 	}
-	var paths []string
-	for _, name := range slices.Sorted(maps.Keys(tables)) {
-		path := filepath.Join(out, name)
-		if paths = append(paths, path); path == predictions {
-			continue
-		}
-		if err := atomicfile.Write(path, tables[name], perm.File); err != nil {
-			return nil, err
-		}
-	}
-	return paths, nil
-}
-
-// writeRendered writes the output of render to a file, atomically.
-func writeRendered(path string, render func(io.Writer) error) error {
-	var b bytes.Buffer
-	if err := render(&b); err != nil {
-		return err
-	}
-	return atomicfile.Write(path, b.Bytes(), perm.File)
+	return tables, nil
 }
 
 // writeBundle writes the zip archive. The report in it contains no local paths.
@@ -78,5 +103,9 @@ func (o Options) writeBundle(r report.Request) error {
 	if o.Code != "" {
 		b.Code = os.DirFS(o.Code)
 	}
-	return writeRendered(o.Bundle, b.Write)
+	var archive bytes.Buffer // a temporary file could be in the source directory
+	if err := b.Write(&archive); err != nil {
+		return err
+	}
+	return outputs.Write(o.Bundle, archive.Bytes(), perm.File)
 }

@@ -17,6 +17,7 @@ import (
 	"mp/app/eval/analysis"
 	"mp/data"
 	"mp/internal/fspath"
+	"mp/internal/outputs"
 	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/run"
@@ -71,7 +72,10 @@ func Write(ctx context.Context, o Options) (Result, error) {
 	if err := o.validate(); err != nil {
 		return Result{}, err
 	}
-	if err := eval.PrepareOutFile("bundle", o.Bundle); err != nil {
+	if err := eval.PrepareOutFile(ctx, "bundle", o.Bundle, outputs.Kind{Name: "a report's bundle", Matches: isBundle}); err != nil {
+		return Result{}, err
+	}
+	if err := o.listPlannedParts().Check(ctx, "--out", o.outputDir(time.Now())); err != nil {
 		return Result{}, err
 	}
 	request, err := o.buildRequest(ctx)
@@ -87,7 +91,7 @@ func Write(ctx context.Context, o Options) (Result, error) {
 		return Result{}, fmt.Errorf("create the report directory: %w", err)
 	}
 	result := Result{
-		HTML: filepath.Join(out, "report.html"), PDF: filepath.Join(out, "report.pdf"), Bundle: o.Bundle,
+		HTML: filepath.Join(out, htmlFile), PDF: filepath.Join(out, pdfFile), Bundle: o.Bundle,
 		Runs: []Run{}, Missing: append([]string{}, document.Missing...), Remarks: []string{}, Unreadable: unreadable,
 	}
 	for _, run := range runs {
@@ -100,15 +104,8 @@ func Write(ctx context.Context, o Options) (Result, error) {
 		result.Remarks = append(result.Remarks, "The bundle has no code/: add your source with `--code DIR`.")
 	}
 
-	if err := errors.Join(writeRendered(result.HTML, document.HTML), writeRendered(result.PDF, document.PDF)); err != nil {
+	if result.Tables, err = o.writeFiles(ctx, out, document, runs); err != nil {
 		return Result{}, err
-	}
-	for _, run := range runs {
-		tables, err := writeTables(run, out, len(runs) > 1)
-		if err != nil {
-			return Result{}, err
-		}
-		result.Tables = append(result.Tables, tables...)
 	}
 	if o.Bundle != "" {
 		err = o.writeBundle(request)

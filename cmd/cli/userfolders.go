@@ -23,7 +23,7 @@ import (
 	"mp/internal/rundir"
 )
 
-// This file keeps commands from changing what training finds in a user's folder of images. Results
+// This file keeps commands from destroying their inputs, or changing what training finds in a user's folder of images. Results
 // that are written there are recorded, so that the dataset is read without them. A new dataset is
 // not written over one.
 
@@ -44,16 +44,21 @@ const (
 // OUT. Its value is the argument's name in Use.
 const OutputArgument = "mp_output_argument"
 
-// ProtectDatasets makes c record what it writes into a dataset: the values of OutputFlags, and its
-// output argument. It makes a command with the annotation NewDataset refuse a folder that has a dataset.
-func (e *Env) ProtectDatasets(c *cobra.Command) {
+// FindOutputArgument returns the index of the argument that c writes to, or -1. It ignores NewDataset.
+func FindOutputArgument(c *cobra.Command) int {
+	return slices.Index(strings.Fields(c.Use)[1:], cmp.Or(c.Annotations[OutputArgument], "OUT"))
+}
+
+// ProtectFiles tells outputs.Check what c reads, and makes c record what it writes into a dataset: the values of
+// OutputFlags, and its output argument. It makes a command with the annotation NewDataset refuse a folder that has a dataset.
+func (e *Env) ProtectFiles(c *cobra.Command) {
 	run := c.RunE
 	if run == nil {
 		return
 	}
 	c.RunE = func(c *cobra.Command, args []string) error {
 		var argument []string // the output among args
-		if i := slices.Index(strings.Fields(c.Use)[1:], cmp.Or(c.Annotations[OutputArgument], "OUT")); i >= 0 && i < len(args) {
+		if i := FindOutputArgument(c); i >= 0 && i < len(args) {
 			argument = args[i : i+1]
 		}
 		if kind := c.Annotations[NewDataset]; kind != "" && len(args) > 0 {
@@ -66,6 +71,12 @@ func (e *Env) ProtectDatasets(c *cobra.Command) {
 		}
 		paths := append(outputFlagValues(c), argument...)
 		inputs := slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return slices.Contains(argument, arg) || rundir.Is(arg) })
+		c.SetContext(outputs.WithInputs(c.Context(), listInputs(c, args)))
+		isStdout := func(path string) bool { return outputs.Descriptor(path) == syscall.Stdout }
+		if !e.JSON && slices.ContainsFunc(paths, isStdout) {
+			e.Stdout = e.Stderr // a summary would corrupt the output
+		}
+
 		watches := make([]*outputWatch, len(paths))
 		for i, path := range paths {
 			watches[i] = watchOutput(path, inputs)
@@ -80,6 +91,33 @@ func (e *Env) ProtectDatasets(c *cobra.Command) {
 		}
 		return err
 	}
+}
+
+// inputFlags returns the names of the flags that may name a file to read, in a command that has an output.
+func inputFlags() []string {
+	return append(RunFlags(), "model", "on", "shared", "attack", "loss", "labels", "val-data", "image-list", "text", "job", "patch",
+		"token-file", "tls-cert", "tls-key", "tls-ca")
+}
+
+// pathArgument matches the Use of a command whose arguments are paths.
+var pathArgument = regexp.MustCompile(`DATA|IMAGES|DIR|RUN`)
+
+// listInputs returns the datasets and files that c reads. Runs and the folders of models are not listed: none of their
+// files is of a kind that an output may replace, except the user's own results.
+func listInputs(c *cobra.Command, args []string) (inputs []string) {
+	for i, arg := range args {
+		if i != FindOutputArgument(c) && pathArgument.MatchString(c.Use) && !rundir.Is(arg) {
+			inputs = append(inputs, arg)
+		}
+	}
+	for _, name := range inputFlags() {
+		for _, value := range FlagValues(c.Flags().Lookup(name)) {
+			if name == "val-data" || !isDir(value) {
+				inputs = append(inputs, value)
+			}
+		}
+	}
+	return inputs
 }
 
 // outputFlagValues returns the value of each output flag of c, even if it is empty.
@@ -101,10 +139,7 @@ type outputWatch struct {
 // watchOutput returns a watch on the existing directory that receives path, or nil if that is not
 // part of a dataset. An empty path stands for a default in the working directory.
 func watchOutput(path string, inputs []string) *outputWatch {
-	dir, err := filepath.Abs(path)
-	if err != nil {
-		return nil
-	}
+	dir := filepath.Clean(outputs.Follow(path))
 	for !isDir(dir) && dir != filepath.Dir(dir) {
 		dir = filepath.Dir(dir)
 	}
@@ -126,11 +161,10 @@ func watchOutput(path string, inputs []string) *outputWatch {
 // record lists the entry of the directory that leads to path or, if path is the directory, all new
 // entries.
 func (w *outputWatch) record(path string, hasFailed bool) error {
-	absolute, err := filepath.Abs(path)
-	if path == "" || err != nil {
-		return err
+	if path == "" {
+		return nil
 	}
-	relative, err := filepath.Rel(w.dir, absolute)
+	relative, err := filepath.Rel(w.dir, outputs.Follow(path))
 	if err != nil || !filepath.IsLocal(relative) {
 		return nil // a default outside the working directory
 	}
@@ -158,16 +192,13 @@ func (w *outputWatch) record(path string, hasFailed bool) error {
 	return outputs.Record(w.dir, names)
 }
 
-// maxDatasetDepth is how far below a dataset's top a class folder may be, as in train/CLASS.
-const maxDatasetDepth = 2
-
 // isInDataset reports whether dir is, or is just below, a folder that the command reads, that has
 // packs, or that has class folders.
 func isInDataset(dir string, inputs []string) bool {
 	if hasClassFolders(dir) || hasImage(dir) && hasClassFolders(filepath.Dir(dir)) {
 		return true
 	}
-	for range maxDatasetDepth + 1 {
+	for range outputs.MaxDatasetDepth + 1 {
 		isInput := slices.ContainsFunc(inputs, func(input string) bool { return isSameFile(input, dir) })
 		if isInput || slices.ContainsFunc(sampleNames(dir), func(name string) bool { return strings.HasSuffix(name, ".pack.made") }) {
 			return true

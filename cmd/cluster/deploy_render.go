@@ -83,7 +83,7 @@ func renderManifests(ctx context.Context, e *cli.Env, o *renderOptions) error {
 		fmt.Fprintln(e.Stderr, oneGPUPerPodWarning)
 	}
 	if o.out != "" {
-		folder, err := deploy.Write(o.config, o.out)
+		folder, err := deploy.Write(ctx, o.config, o.out)
 		if err != nil {
 			return err
 		}

@@ -1,8 +1,10 @@
 package cluster
 
 import (
+	"context"
 	"crypto/rand"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"sigs.k8s.io/yaml"
@@ -10,7 +12,7 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator/server"
 	"mp/deploy"
-	"mp/internal/atomicfile"
+	"mp/internal/outputs"
 	"mp/internal/perm"
 	"mp/protocol/trust"
 	"mp/run/job"
@@ -33,7 +35,7 @@ func newSecretsCommand(e *cli.Env) *cobra.Command {
 	f.StringVar(&namespace, "namespace", deploy.DefaultConfig(deploy.GPU).Namespace, "namespace of the cluster")
 	cli.AddTokenFlags(&secret, f, "existing cluster secret; default: generate one")
 	f.StringVar(&file, "worker-token", "", "write the worker token to this file; default: print Secrets")
-	c.RunE = func(*cobra.Command, []string) error {
+	c.RunE = func(c *cobra.Command, _ []string) error {
 		if file != "" && secret == "" {
 			return fmt.Errorf("%w: --worker-token requires the cluster secret: pass it in MP_TOKEN", job.ErrConfig)
 		}
@@ -55,7 +57,7 @@ func newSecretsCommand(e *cli.Env) *cobra.Command {
 		creds.Worker = a.NewToken(trust.Worker, maxTokenLifetime, "").Text()
 		creds.Client = a.NewToken(trust.Client, maxTokenLifetime, "").Text()
 		if file != "" {
-			return writeToken(file, creds.Worker)
+			return writeToken(c.Context(), file, creds.Worker)
 		}
 		list := manifestList{APIVersion: "v1", Kind: "List", Items: creds.Secrets(namespace)}
 		if e.JSON {
@@ -73,8 +75,16 @@ func newSecretsCommand(e *cli.Env) *cobra.Command {
 
 // writeToken replaces the token file atomically, so a starting worker reads either the old or the
 // new token.
-func writeToken(file, token string) error {
-	f, err := atomicfile.New(file, perm.PrivateFile)
+func writeToken(ctx context.Context, file, token string) error {
+	kind := outputs.Kind{Name: "a worker token", Matches: func(c outputs.Content) bool {
+		earlier, err := trust.ParseToken(strings.TrimSpace(string(c.Head)))
+		return err == nil && earlier.Role == trust.Worker
+	}}
+	if err := outputs.Check(ctx, "--worker-token", file, kind); err != nil {
+		return err
+	}
+
+	f, err := outputs.Create(file, perm.PrivateFile)
 	if err != nil {
 		return fmt.Errorf("%w: write the worker token: %w", job.ErrConfig, err)
 	}

@@ -13,6 +13,7 @@ import (
 	"mp/data/augment"
 	"mp/data/layout/reading"
 	"mp/data/preview"
+	"mp/internal/outputs"
 )
 
 // showOptions are the flags of `mp data show`.
@@ -69,6 +70,9 @@ func newShowCommand(e *cli.Env) *cobra.Command {
 func showData(ctx context.Context, e *cli.Env, dir string, o showOptions) error {
 	err := o.Validate()
 	if err != nil {
+		return err
+	}
+	if err := outputs.Check(ctx, "--out", o.Out, outputs.Picture()); err != nil {
 		return err
 	}
 	if o.Recipe, err = augment.NewRecipe(o.recipe); err != nil {

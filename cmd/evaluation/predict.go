@@ -13,8 +13,8 @@ import (
 	"mp/app/eval"
 	"mp/cmd/cli"
 	"mp/data/layout/naming"
-	"mp/internal/atomicfile"
 	"mp/internal/fspath"
+	"mp/internal/outputs"
 	"mp/internal/perm"
 	"mp/internal/plain"
 )
@@ -63,8 +63,12 @@ func NewPredictCommand(e *cli.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err := eval.PrepareOutFile("out", out); err != nil {
+		if err := eval.PrepareOutFile(c.Context(), "out", out, eval.PredictionsKind(embeddings != "")); err != nil {
 			return err
+		}
+		isSameFile := out != "" && outputs.Follow(out) == outputs.Follow(embeddings)
+		if isSameFile && !outputs.IsStream(out) {
+			return eval.Invalid("--out %s would overwrite --embeddings: choose two files", out)
 		}
 		result, err := eval.Predict(c.Context(), host, eval.PredictConfig{
 			Options: o.Options, Inference: o.Inference, Checkpoints: o.checkpoints, Classes: classes, Top: top, Embeddings: embeddings,
@@ -80,7 +84,7 @@ func NewPredictCommand(e *cli.Env) *cobra.Command {
 			return err
 		}
 		if out != "" {
-			if err := atomicfile.Replace(out, perm.File, write); err != nil {
+			if err := outputs.Replace(out, perm.File, write); err != nil {
 				return fmt.Errorf("write predictions: %w", err)
 			}
 		}

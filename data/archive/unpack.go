@@ -17,6 +17,7 @@ import (
 	"mp/data"
 	"mp/internal/atomicfile"
 	"mp/internal/perm"
+	"mp/internal/transfer"
 )
 
 // Config configures Unpack. The limits protect against decompression bombs; for comparison,
@@ -30,6 +31,9 @@ type Config struct {
 	Skip     func(name string) bool               // archive members (files and folders) to skip; may be nil
 	Check    func(c Config, staging string) error // validates the unpacked files before they move to Dir; may be nil
 	Progress func(done, total int64)              // bytes of the archives read; may be nil
+
+	IsInDataset bool   // for UnpackOnce: the archive is in the folder of a dataset
+	onCreated   func() // called once Dir exists; may be nil
 }
 
 // Result counts the files that Unpack wrote.
@@ -82,6 +86,9 @@ func Unpack(ctx context.Context, c Config) (done Result, err error) {
 		return Result{}, err
 	}
 	defer unlock()
+	if c.onCreated != nil {
+		c.onCreated()
+	}
 
 	staging := filepath.Join(c.Dir, stagingName)
 	if err := os.RemoveAll(staging); err != nil {
@@ -114,7 +121,7 @@ func Unpack(ctx context.Context, c Config) (done Result, err error) {
 	if err := atomicfile.SyncFS(staging); err != nil {
 		return Result{}, fmt.Errorf("unpack into %s: %w", c.Dir, err)
 	}
-	for _, move := range []func(from, to string) error{dryRunMove, os.Rename} {
+	for _, move := range []func(from, to string) error{checkMove, os.Rename} {
 		if err := mergeDirs(staging, c.Dir, move); err != nil {
 			return Result{}, fmt.Errorf("unpack into %s: %w", c.Dir, err)
 		}
@@ -393,5 +400,32 @@ func mergeDirs(from, to string, move func(from, to string) error) error {
 	return nil
 }
 
-// dryRunMove lets mergeDirs detect conflicts before anything is moved.
-func dryRunMove(string, string) error { return nil }
+// checkMove lets mergeDirs detect conflicts before anything is moved. A file may replace only a copy of itself,
+// which may be incomplete.
+func checkMove(from, to string) error {
+	existing, err := os.Lstat(to)
+	if err != nil {
+		return nil // the move reports any other error than a missing file
+	}
+	if existing.Mode().IsRegular() {
+		if isCopy, err := hasPrefix(from, to); isCopy || err != nil {
+			return err
+		}
+	}
+	return data.Errorf("%s already exists, and differs from the archive's file; move or delete it", to)
+}
+
+// hasPrefix reports whether the file at path starts with the content of the file prefix.
+func hasPrefix(path, prefix string) (bool, error) {
+	size, want, err := transfer.SumFile(context.Background(), prefix)
+	if err != nil {
+		return false, err
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return false, err
+	}
+	defer f.Close()
+	_, got, err := transfer.Sum(context.Background(), io.LimitReader(f, int64(size)))
+	return got == want, err
+}

@@ -24,7 +24,13 @@ func TestUnpackSeveralArchives(t *testing.T) {
 		datatest.Member{Name: "./images/train/a/2.jpg", Content: "two"}, datatest.Member{Name: "objects/x.xml", Content: "x"})))
 	datatest.WriteFile(t, from, "2.tar", datatest.Tar(t, datatest.Member{Name: "images/val/3.jpg", Content: "three"}))
 	datatest.WriteFile(t, to, "images/train/a/0.jpg", []byte("older"))
-	datatest.WriteFile(t, to, "images/train/a/1.jpg", []byte("replaced"))
+	datatest.WriteFile(t, to, "images/train/a/1.jpg", []byte("edited"))
+	_, err := Unpack(t.Context(), Config{Archives: List(from), Dir: to})
+	datatest.WantError(t, err, "1.jpg already exists, and differs")
+	datatest.WantFile(t, to, "images/train/a/1.jpg", "edited")
+	datatest.WantDirEntries(t, to, "images")
+
+	datatest.WriteFile(t, to, "images/train/a/1.jpg", []byte("on")) // an incomplete copy
 	var last, total int64
 	got, err := Unpack(context.Background(), Config{Archives: List(from), Dir: to, Progress: func(d, n int64) { last, total = d, n }})
 	if err != nil || got.Files != 4 || got.Bytes != int64(len("one"+"two"+"x"+"three")) {

@@ -16,8 +16,8 @@ import (
 	"golang.org/x/image/math/fixed"
 
 	"mp/data"
-	"mp/internal/atomicfile"
 	"mp/internal/fonts"
+	"mp/internal/outputs"
 	"mp/internal/perm"
 )
 
@@ -46,17 +46,17 @@ const (
 
 // sheetColors returns the colours of the background, the titles and the secondary text.
 func sheetColors() (page, ink, faint image.Image) {
-	return image.NewUniform(color.RGBA{0xFA, 0xFA, 0xF8, 0xFF}), image.NewUniform(color.RGBA{0x20, 0x22, 0x26, 0xFF}),
+	return image.NewUniform(outputs.PageColor()), image.NewUniform(color.RGBA{0x20, 0x22, 0x26, 0xFF}),
 		image.NewUniform(color.RGBA{0x7A, 0x7E, 0x86, 0xFF})
 }
 
-// WriteFile atomically writes the sheet as a PNG file.
+// WriteFile writes the sheet as a PNG file, with outputs.Write.
 func (s Sheet) WriteFile(path string) error {
 	encoded, err := s.PNG()
 	if err != nil {
 		return err
 	}
-	if err := atomicfile.Write(path, encoded, perm.File); err != nil {
+	if err := outputs.Write(path, encoded, perm.File); err != nil {
 		return fmt.Errorf("write sheet: %w", err)
 	}
 	return nil

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/image/vector"
 
 	"mp/internal/fonts"
+	"mp/internal/outputs"
 )
 
 // pngMargin is the empty border of a PNG, in figure units.
@@ -28,7 +29,7 @@ func PNG(f Figure, scale float64) ([]byte, error) {
 		return nil, err
 	}
 	m := image.NewRGBA(image.Rect(0, 0, int(math.Ceil((w+2*pngMargin)*scale)), int(math.Ceil((h+2*pngMargin)*scale))))
-	draw.Draw(m, m.Bounds(), image.NewUniform(color.RGBA{0xFA, 0xFA, 0xF8, 255}), image.Point{}, draw.Src)
+	draw.Draw(m, m.Bounds(), image.NewUniform(outputs.PageColor()), image.Point{}, draw.Src)
 	p := &pngPen{m: m, scale: scale, faces: faces}
 	if err := f.Draw(p); err != nil {
 		return nil, fmt.Errorf("draw figure: %w", err)

@@ -1,6 +1,8 @@
-// Package outputs records which files in a user's folder mp wrote, so that reading the folder as a
-// dataset skips them. Otherwise a folder of plots would become a class, and a table of predictions
-// the labels.
+// Package outputs owns the rules for the paths that users tell mp to write to. Check refuses to destroy an input or a
+// file of another Kind, Create treats links and streams as Unix tools do, and Parts removes what is stale.
+//
+// It also records which files in a user's folder mp wrote, so that reading the folder as a dataset skips them.
+// Otherwise a folder of plots would become a class, and a table of predictions the labels.
 package outputs
 
 import (
@@ -36,6 +38,12 @@ func In(dir string) map[string]bool {
 		}
 	}
 	return names
+}
+
+// isRecorded reports whether In lists path for its folder.
+func isRecorded(path string) bool {
+	recorded := readList(filepath.Dir(path))[filepath.Base(path)]
+	return recorded != "" && stamp(path) == recorded
 }
 
 // Record adds entries of dir to its list.

@@ -14,7 +14,7 @@ import (
 	"slices"
 	"strings"
 
-	"mp/internal/atomicfile"
+	"mp/internal/outputs"
 	"mp/internal/perm"
 	"mp/internal/pickle"
 )
@@ -29,7 +29,7 @@ const (
 // mp_trainer.export.
 const networkKey = "mp.network"
 
-// Export atomically writes the model of s, without the optimizer state, to a single file. The
+// Export writes the model of s, without the optimizer state, to a single file; see outputs.Create. The
 // extension selects the format:
 //   - .safetensors: the metadata also contains Meta (epoch, accuracy, job and so on) and the digest of
 //
@@ -59,8 +59,8 @@ func Export(path string, s *State) error {
 	default:
 		return fmt.Errorf("export %s: %w: the name must end in .safetensors, .pth, .pt or .pth.tar", path, ErrFormat)
 	}
-	if err := atomicfile.Replace(path, perm.File, fill); err != nil {
-		return fmt.Errorf("export %s: %w", path, addDiskFullHint(err))
+	if err := outputs.Replace(path, perm.File, fill); err != nil {
+		return fmt.Errorf("export %s: %w", path, err)
 	}
 	return nil
 }

@@ -2,6 +2,7 @@
 package backup
 
 import (
+	"archive/tar"
 	"context"
 	"fmt"
 	"io"
@@ -11,7 +12,7 @@ import (
 
 	"mp/coordinator/runfiles"
 	"mp/coordinator/server"
-	"mp/internal/atomicfile"
+	"mp/internal/outputs"
 	"mp/internal/perm"
 	"mp/internal/transfer"
 	"mp/protocol/client"
@@ -42,6 +43,9 @@ type Result struct {
 
 // Create writes a snapshot of a running cluster to a file, atomically and with mode 0600.
 func Create(ctx context.Context, o Options) (Result, error) {
+	if err := outputs.Check(ctx, "file name", o.File, outputs.Kind{Name: "a backup", Matches: isBackup}); err != nil {
+		return Result{}, err
+	}
 	secret, err := o.resolveSecret()
 	if err != nil {
 		return Result{}, err
@@ -51,7 +55,7 @@ func Create(ctx context.Context, o Options) (Result, error) {
 		return Result{}, err
 	}
 	defer leader.Close()
-	f, err := atomicfile.New(o.File, perm.PrivateFile)
+	f, err := outputs.Create(o.File, perm.PrivateFile)
 	if err != nil {
 		return Result{}, fmt.Errorf("write the backup: %w", err)
 	}
@@ -59,20 +63,21 @@ func Create(ctx context.Context, o Options) (Result, error) {
 	ctx, cancel := transfer.WithIdleTimeout(ctx, o.Cluster.Wait)
 	defer cancel()
 	r := Result{File: o.File, Secret: secret != ""}
+	out := &countingWriter{to: f}
 	// Do calls the function again after a lost connection or a leader change.
 	err = leader.Do(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) error {
-		if _, err := f.Seek(0, io.SeekStart); err != nil { // every attempt starts over
-			return err
-		}
-		if err := f.Truncate(0); err != nil {
-			return err
+		if out.bytes > 0 { // every attempt starts over
+			if err := rewind(f, o.File); err != nil {
+				return err
+			}
+			out.bytes = 0
 		}
 		stream, err := mppb.NewClusterClient(conn).Backup(ctx, &mppb.BackupRequest{Finished: o.Finished})
 		if err != nil {
 			return err
 		}
 		r.Omitted = nil
-		r.Files, err = writeArchive(f, secret, func() (*mppb.FilePart, error) {
+		r.Files, err = writeArchive(out, secret, func() (*mppb.FilePart, error) {
 			defer transfer.ReportProgress(ctx)
 			chunk, err := stream.Recv()
 			if chunk.GetFile().GetPath() == runfiles.BackupMetadataFile { // this file fits in one chunk
@@ -88,13 +93,47 @@ func Create(ctx context.Context, o Options) (Result, error) {
 	if err != nil {
 		return Result{}, fmt.Errorf("back up: %w", client.TranslateError(err))
 	}
-	if r.Bytes, err = f.Seek(0, io.SeekCurrent); err != nil {
-		return Result{}, err
-	}
+	r.Bytes = out.bytes
 	if err := f.Commit(); err != nil {
 		return Result{}, fmt.Errorf("write the backup: %w", err)
 	}
 	return r, nil
+}
+
+// isBackup reports whether c is a tar file with the metadata of a backup.
+func isBackup(c outputs.Content) bool {
+	archive := tar.NewReader(c.SectionReader)
+	for {
+		header, err := archive.Next()
+		if err != nil {
+			return false
+		}
+		if header.Name == runfiles.BackupMetadataFile {
+			return true
+		}
+	}
+}
+
+// rewind empties the output f, which was created for path.
+func rewind(f *outputs.File, path string) error {
+	if outputs.IsStream(path) {
+		return fmt.Errorf("the connection was lost, and %s has received an incomplete backup: run the command again", path)
+	}
+	if _, err := f.Seek(0, io.SeekStart); err != nil {
+		return err
+	}
+	return f.Truncate(0)
+}
+
+type countingWriter struct {
+	to    io.Writer
+	bytes int64
+}
+
+func (w *countingWriter) Write(p []byte) (int, error) {
+	n, err := w.to.Write(p)
+	w.bytes += int64(n)
+	return n, err
 }
 
 // resolveSecret completes the cluster's credentials from DataDir. It returns the secret to store, which is empty without WithSecret.

@@ -17,6 +17,7 @@ import (
 
 	"mp/data/synth"
 	"mp/internal/badinput"
+	"mp/internal/outputs"
 	"mp/internal/quantity"
 	"mp/run/job"
 )
@@ -107,6 +108,9 @@ func Run(ctx context.Context, o Options) ([]Result, error) {
 		}
 	}
 	checks := slices.DeleteFunc(listChecks(), func(c check) bool { return len(o.Only) > 0 && !slices.Contains(o.Only, c.name) })
+	if err := outputs.Check(ctx, "--out", o.Out, outputs.Text("a GPU report", reportStart)); err != nil {
+		return nil, err
+	}
 
 	dir, err := os.MkdirTemp("", "mp-doctor-")
 	if err != nil {
@@ -119,7 +123,7 @@ func Run(ctx context.Context, o Options) ([]Result, error) {
 	s := &session{Options: o, dir: dir}
 
 	r := report{options: o, planned: len(checks), started: time.Now()}
-	if err := r.write(); err != nil { // before the checks, so that a bad path wastes no time
+	if err := r.write(false); err != nil { // before the checks, so that a bad path wastes no time
 		return nil, err
 	}
 	r.machine = s.describeMachine(ctx)
@@ -130,7 +134,8 @@ func Run(ctx context.Context, o Options) ([]Result, error) {
 		o.OnStart(c.name)
 		result := s.runCheck(ctx, c)
 		r.results = append(r.results, result)
-		if err := r.write(); err != nil {
+		isLast := len(r.results) == len(checks) || ctx.Err() != nil
+		if err := r.write(isLast); err != nil {
 			return r.results, err
 		}
 		o.OnResult(result)

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"mp/internal/atomicfile"
 	"mp/internal/badinput"
+	"mp/internal/outputs"
 	"mp/internal/perm"
 	"mp/internal/quantity"
 )
@@ -29,9 +29,16 @@ func (r Result) String() string {
 	return fmt.Sprintf("%-7s  %-8s  %6s  %s", r.Verdict, r.Name, duration, r.Finding)
 }
 
-func (r report) write() error {
+// reportStart identifies a report's file.
+const reportStart = "GPU report of mp "
+
+// write replaces the report. A stream receives only the last one.
+func (r report) write(isLast bool) error {
+	if !isLast && outputs.IsStream(r.options.Out) {
+		return nil
+	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "GPU report of mp %s, %s\n", r.options.Version, r.started.UTC().Format("2006-01-02 15:04 MST"))
+	fmt.Fprintf(&b, reportStart+"%s, %s\n", r.options.Version, r.started.UTC().Format("2006-01-02 15:04 MST"))
 	fmt.Fprintf(&b, "%d of %d checks have run, with --device %s --quick=%t\n\n",
 		len(r.results), r.planned, strings.Join(r.options.Devices, ","), r.options.Quick)
 	for _, result := range r.results {
@@ -42,7 +49,7 @@ func (r report) write() error {
 	for _, result := range r.results {
 		fmt.Fprintf(&b, "\n== %s\n%s", result.Name, result.log)
 	}
-	if err := atomicfile.Write(r.options.Out, []byte(b.String()), perm.File); err != nil {
+	if err := outputs.Write(r.options.Out, []byte(b.String()), perm.File); err != nil {
 		return badinput.New(fmt.Sprintf("write the report: %v; choose another --out", err))
 	}
 	return nil

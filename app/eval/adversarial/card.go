@@ -39,15 +39,18 @@ type ModelCard struct {
 }
 
 // nameCardFile returns CardFile, or a name such as model-card-l2.json if there are several norms.
-func (c *Config) nameCardFile(card ModelCard) string {
+func (c *Config) nameCardFile(norm string) string {
 	if !c.HasSeveralNorms() {
 		return CardFile
 	}
-	return strings.TrimSuffix(CardFile, ".json") + "-" + strings.ToLower(card.Threat) + ".json"
+	return strings.TrimSuffix(CardFile, ".json") + "-" + strings.ToLower(norm) + ".json"
 }
 
 // hasModelCard reports whether p is the attack that RobustBench ranks by.
 func (p plan) hasModelCard() bool { return p.name == "autoattack" }
+
+// writesModelCard reports whether p's card is written. That of a transfer attack would mislead.
+func (c *Config) writesModelCard(p plan) bool { return p.hasModelCard() && c.Surrogate == "" }
 
 // modelCard returns the card of the network that ev attacks, the first of its session. row is the
 // summarised result of AutoAttack, in which Clean1 and Top1 are the top-1 accuracies before and after

@@ -127,10 +127,6 @@ func (c *Config) validate() error {
 		if err := checkImageFolder(c.Save); err != nil {
 			return err
 		}
-	default:
-		if err := eval.PrepareOutFile("save", c.Save); err != nil {
-			return err
-		}
 	}
 	return eval.CheckOut(c.Out)
 }

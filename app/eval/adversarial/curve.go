@@ -13,6 +13,15 @@ import (
 // curveCharts draws accuracy over eps or steps, one line per attack, and returns the charts by the suffix of their file names. Each
 // norm and unit of eps gets its own chart.
 func curveCharts(points []Row, curve string) map[string]chart.Lines {
+	charts := map[string]chart.Lines{}
+	for name, group := range groupByChart(points, curve) {
+		charts[name] = curveChart(group, curve)
+	}
+	return charts
+}
+
+// groupByChart returns the points of each chart, by its name.
+func groupByChart(points []Row, curve string) map[string][]Row {
 	groups := map[string][]Row{}
 	var order []string
 	for _, p := range points {
@@ -26,13 +35,13 @@ func curveCharts(points []Row, curve string) map[string]chart.Lines {
 		}
 		groups[key] = append(groups[key], p)
 	}
-	charts := map[string]chart.Lines{}
+	charts := map[string][]Row{}
 	for i, key := range order {
 		name := curve
 		if i != max(slices.Index(order, attack.Linf.String()), 0) {
 			name += "-" + key
 		}
-		charts[name] = curveChart(groups[key], curve)
+		charts[name] = groups[key]
 	}
 	return charts
 }

@@ -30,13 +30,13 @@ func (ev *evaluation) writeOutputs(r *Result) error {
 		return err
 	}
 	for i, row := range r.Rows {
-		if err := eval.WriteSheet(filepath.Join(ev.Out, row.Name()+".png"), ev.contactSheet(row, ev.plans[i], ev.outcomes[i])); err != nil {
+		if err := eval.WriteSheet(filepath.Join(ev.Out, row.Name()+sheetSuffix), ev.contactSheet(row, ev.plans[i], ev.outcomes[i])); err != nil {
 			return err
 		}
 	}
 	for prefix, charts := range map[string]map[string]chart.Lines{
-		"smallest-": minimalEpsCharts(r.Rows, ev.outcomes),
-		"curve-":    curveCharts(r.Curve, ev.Curve),
+		smallestPrefix: minimalEpsCharts(r.Rows, ev.outcomes),
+		curvePrefix:    curveCharts(r.Curve, ev.Curve),
 	} {
 		for name, c := range charts {
 			if err := eval.WriteChart(filepath.Join(ev.Out, prefix+name+".png"), c); err != nil {
@@ -53,7 +53,7 @@ func (ev *evaluation) writeOutputs(r *Result) error {
 		}
 	}
 	for _, c := range r.Cards {
-		if err := eval.WriteJSON(filepath.Join(ev.Out, ev.nameCardFile(c)), c); err != nil {
+		if err := eval.WriteJSON(filepath.Join(ev.Out, ev.nameCardFile(c.Threat)), c); err != nil {
 			return err
 		}
 	}
@@ -170,15 +170,15 @@ func (ev *evaluation) writeDetails(rows []Row) error {
 		})
 		all = append(all, d)
 		confusion := table.CSV(result.ConfusionTable(classes, cells))
-		if err := eval.WriteFile(filepath.Join(ev.Out, row.Name()+"-classes.csv"), confusion); err != nil {
+		if err := eval.WriteFile(filepath.Join(ev.Out, row.Name()+confusionTableSuffix), confusion); err != nil {
 			return err
 		}
-		if err := eval.WriteChart(filepath.Join(ev.Out, row.Name()+"-classes.png"), result.ConfusionChart(classes, cells)); err != nil {
+		if err := eval.WriteChart(filepath.Join(ev.Out, row.Name()+confusionChartSuffix), result.ConfusionChart(classes, cells)); err != nil {
 			return err
 		}
 	}
-	if err := eval.WriteJSON(filepath.Join(ev.Out, "images.json"), map[string][]Details{"attacks": all}); err != nil {
+	if err := eval.WriteJSON(filepath.Join(ev.Out, detailsJSONFile), map[string][]Details{"attacks": all}); err != nil {
 		return err
 	}
-	return eval.WriteFile(filepath.Join(ev.Out, "images.csv"), table.CSV(lines))
+	return eval.WriteFile(filepath.Join(ev.Out, detailsCSVFile), table.CSV(lines))
 }

@@ -116,9 +116,7 @@ func (ev *evaluation) buildRow(p plan, o *outcome) Row {
 	if len(ev.Checkpoints) > 1 {
 		row.Checkpoint = ev.session.Networks[0].Path
 	}
-	if ev.HasSeveralNorms() {
-		row.Label = row.Attack + "-" + row.Norm
-	}
+	row.Label = ev.nameRow(row.AttackRow)
 	ev.addDiagnostics(&row, p, o.Diagnostics)
 	if p.name == attack.Custom {
 		row.warnIfFarWithinEps(p.options.Norm, o)
@@ -129,22 +127,32 @@ func (ev *evaluation) buildRow(p plan, o *outcome) Row {
 	return row
 }
 
-// summary returns a row with the outcome's metrics.
-func (o *outcome) summary(p plan) Row {
-	n := len(o.labels)
-	row := Row{
-		AttackRow: result.AttackRow{
-			Attack: p.label(), Norm: p.options.Norm.String(), Unit: unitPixel, Eps: p.options.Eps, Steps: p.options.Steps, Images: n,
-			Seconds: o.Seconds,
-		},
-		Queries: float64(o.Queries) / float64(n), Median: medianEps(o.MinimalEps),
-	}
+// describe returns the fields of a plan's row that do not depend on its outcome.
+func (p plan) describe() result.AttackRow {
+	row := result.AttackRow{Attack: p.label(), Norm: p.options.Norm.String(), Unit: unitPixel, Eps: p.options.Eps, Steps: p.options.Steps}
 	switch {
 	case attack.HasNormalizedEps(p.name):
 		row.Unit = unitNormalized
 	case p.name == attack.Patch:
 		row.Norm, row.Unit = "l0", unitArea
 	}
+	return row
+}
+
+// nameRow returns a row's Label, which is empty unless there are several norms.
+func (c *Config) nameRow(row result.AttackRow) string {
+	if !c.HasSeveralNorms() {
+		return ""
+	}
+	return row.Attack + "-" + row.Norm
+}
+
+// summary returns a row with the outcome's metrics.
+func (o *outcome) summary(p plan) Row {
+	n := len(o.labels)
+	row := Row{AttackRow: p.describe(), Queries: float64(o.Queries) / float64(n), Median: medianEps(o.MinimalEps)}
+	row.Images = n
+	row.Seconds = o.Seconds
 	count := func(matches func(i, label int) bool) (images int) {
 		for i, label := range o.labels {
 			if matches(i, int(label)) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 
 	"mp/app/eval"
 	"mp/attack"
@@ -30,6 +31,11 @@ type Result struct {
 func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
 	if err := c.validate(); err != nil {
 		return nil, err
+	}
+	if strings.HasSuffix(c.Save, safetensors) {
+		if err := eval.PrepareOutFile(ctx, "save", c.Save, eval.AdversarialSetKind()); err != nil {
+			return nil, err
+		}
 	}
 	files := c.Files(c.Checkpoints)
 	if c.Surrogate != "" {
@@ -71,12 +77,16 @@ func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
 	if c.OnlySizes {
 		return listTracingSizes(ctx, runs)
 	}
+	removeStale, err := c.prepareOut(ctx, runs)
+	if err != nil {
+		return nil, err
+	}
 	for _, note := range notes {
 		host.Note(note)
 	}
 	all := &Result{}
 	for _, ev := range runs {
-		result, err := ev.execute(ctx)
+		result, err := ev.execute(ctx, removeStale)
 		if err != nil {
 			return nil, err
 		}
@@ -120,8 +130,8 @@ type outcome struct {
 // shownImages is the number of images on a contact sheet.
 const shownImages = 12
 
-// execute runs the parts that are not in the journal yet, and writes the outputs.
-func (ev *evaluation) execute(ctx context.Context) (*Result, error) {
+// execute runs the parts that are not in the journal yet, calls removeStale, and writes the outputs.
+func (ev *evaluation) execute(ctx context.Context, removeStale func() error) (*Result, error) {
 	s := ev.session
 	if err := ev.scan(ctx); err != nil {
 		return nil, err
@@ -178,7 +188,7 @@ func (ev *evaluation) execute(ctx context.Context) (*Result, error) {
 		return nil, err
 	}
 	result := ev.buildResult()
-	return result, cmp.Or(ev.writeOutputs(result), ev.recordInRun(ctx, result))
+	return result, cmp.Or(removeStale(), ev.writeOutputs(result), ev.recordInRun(ctx, result))
 }
 
 // scan reads the images once before the attack, to drop unreadable ones and to compute their hash.
@@ -316,7 +326,7 @@ func (ev *evaluation) buildResult() *Result {
 			continue
 		}
 		result.Rows = append(result.Rows, row)
-		if p.hasModelCard() && ev.Surrogate == "" {
+		if ev.writesModelCard(p) {
 			result.Cards = append(result.Cards, ev.modelCard(row))
 		}
 	}

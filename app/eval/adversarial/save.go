@@ -11,11 +11,13 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"mp/app/eval"
 	"mp/attack/measure"
 	"mp/data"
 	"mp/internal/atomicfile"
+	"mp/internal/outputs"
 	"mp/internal/perm"
 )
 
@@ -61,7 +63,7 @@ func (ev *evaluation) savePNGs() (err error) {
 			err = fmt.Errorf("save the adversarial images: %w", err)
 		}
 	}()
-	path := filepath.Clean(ev.Save)
+	path := outputs.Follow(ev.Save)
 	if err := os.MkdirAll(filepath.Dir(path), perm.Dir); err != nil {
 		return err
 	}
@@ -86,7 +88,7 @@ func (ev *evaluation) savePNGs() (err error) {
 			return err
 		}
 	}
-	_ = os.Remove(path) // it may exist, but is empty
+	_ = syscall.Rmdir(path) // it may exist, but is empty
 	return atomicfile.Rename(tmp, path)
 }
 

@@ -180,7 +180,7 @@ func writeUniversal(folder string, c attack.UniversalPerturbation) error {
 	if err != nil {
 		return fmt.Errorf("draw the %s: %w", c.Name(), err)
 	}
-	return eval.WriteFile(filepath.Join(folder, c.Name()+"-change.png"), file)
+	return eval.WriteFile(filepath.Join(folder, c.Name()+changeSuffix), file)
 }
 
 // readUniversal reads a perturbation that writeUniversal saved.

@@ -16,6 +16,7 @@ import (
 
 	"mp/app/eval"
 	"mp/attack/measure"
+	"mp/internal/outputs"
 	"mp/model/explain"
 	"mp/model/network"
 	"mp/run/checkpoint"
@@ -60,10 +61,7 @@ func (c Config) validate() error {
 	if err := eval.CheckOut(c.Out); err != nil {
 		return err
 	}
-	if err := c.Method.Validate(); err != nil {
-		return err
-	}
-	return eval.PrepareOutFile("maps", c.Maps)
+	return c.Method.Validate()
 }
 
 // Result is the result of Run.
@@ -105,6 +103,9 @@ func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
 	if err := c.validate(); err != nil {
 		return nil, err
 	}
+	if err := eval.PrepareOutFile(ctx, "maps", c.Maps, mapsKind()); err != nil {
+		return nil, err
+	}
 	files := c.Files(c.Checkpoints)
 	if c.Against != "" {
 		files = append(files, network.File{Path: c.Against})
@@ -115,6 +116,8 @@ func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
 	}
 	defer s.Close()
 	s.Limit(c.Images)
+	earlier := eval.FindEarlierParts(c.Out, result.ExplainFile, listEarlierParts)
+	written := outputs.Parts{}
 	var all *Result
 	for i := range c.Checkpoints {
 		indices := []int{i}
@@ -129,13 +132,17 @@ func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
 		if err != nil {
 			return nil, err
 		}
+		written.Add(eval.OutFolder(".", c.Checkpoints, i), listParts(len(r.Sheets)))
 		if all == nil {
 			all = r
 			continue
 		}
 		all.Sheets, all.Rows, all.Maps = append(all.Sheets, r.Sheets...), append(all.Rows, r.Rows...), append(all.Maps, r.Maps...)
 	}
-	return all, nil
+	if all.Images == 0 { // nothing was written
+		return all, nil
+	}
+	return all, written.RemoveStale(ctx, c.Out, earlier)
 }
 
 // runOne explains one checkpoint, together with Config.Against if it is set, and writes its results
@@ -151,6 +158,9 @@ func runOne(ctx context.Context, s *eval.Session, c Config, out string) (*Result
 		return nil, err
 	}
 	defer x.Close()
+	if err := listParts(x.countSheets(len(s.Images))).Check(ctx, "--out", out); err != nil {
+		return nil, err
+	}
 	r := &Result{Predictions: []Prediction{}, Maps: []MapStats{}}
 	sheets := &sheetWriter{session: s, dir: out, files: []string{}}
 	err = x.ForEachBatch(ctx, "explain", func(b eval.Batch, explanations []Explanation) error {

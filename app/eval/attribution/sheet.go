@@ -17,6 +17,19 @@ const (
 	sheetTiles = 9
 )
 
+// layOutRow returns the tiles of each image, and the images in a row of a sheet.
+func layOutRow(networks, methods int) (tilesPerImage, images int) {
+	tilesPerImage = 1 + 2*networks*methods
+	return tilesPerImage, max(1, sheetTiles/tilesPerImage)
+}
+
+// countSheets returns the number of sheets for this many images.
+func (x *Explainer) countSheets(images int) int {
+	_, imagesPerRow := layOutRow(len(x.networks), len(x.networks[0].methods))
+	perSheet := imagesPerRow * sheetRows
+	return (images + perSheet - 1) / perSheet
+}
+
 // sheetWriter collects tiles and writes each full contact sheet as sheet-001.png and so on.
 type sheetWriter struct {
 	session *eval.Session
@@ -35,8 +48,10 @@ type sheetWriter struct {
 // add appends the tiles of a batch: each image, then a heatmap and an overlay per network and
 // method. It writes the sheet whenever it is full.
 func (w *sheetWriter) add(b eval.Batch, explanations []Explanation) error {
-	s, perImage := w.session, 1+2*len(explanations)*len(explanations[0].Maps)
-	if w.columns = perImage * max(1, sheetTiles/perImage); len(explanations) > 1 {
+	s := w.session
+	perImage, imagesPerRow := layOutRow(len(explanations), len(explanations[0].Maps))
+	w.columns = perImage * imagesPerRow
+	if len(explanations) > 1 {
 		w.legend = "   ·   1: " + explanations[0].network + "   2: " + explanations[1].network
 	}
 	w.tilesPerImage = perImage
@@ -97,7 +112,7 @@ func (w *sheetWriter) flush() error {
 	if len(w.tiles) == 0 || w.dir == "" {
 		return nil
 	}
-	file := filepath.Join(w.dir, fmt.Sprintf("sheet-%03d.png", len(w.files)+1))
+	file := filepath.Join(w.dir, nameSheet(len(w.files)))
 	sheet := w.buildSheet()
 	w.files = append(w.files, file)
 	w.tiles = nil
