@@ -218,7 +218,8 @@ func (g *Grid) closeDatasets() {
 
 // lockFolder creates the grid's scratch folder under runs, and locks it until the returned file is closed.
 func (g *Grid) lockFolder(runs string) (*os.File, error) {
-	dir := filepath.Join(runs, ".grids", g.name)
+	parent := perm.AvoidForeign(filepath.Join(runs, ".grids"))
+	dir := perm.AvoidForeign(filepath.Join(parent, g.name))
 	if err := os.MkdirAll(dir, perm.Dir); err != nil {
 		return nil, fmt.Errorf("create the runs directory: %w; choose another location with --runs", err)
 	}

@@ -56,10 +56,12 @@ func (t *Trainer) startWorkers(address string) (*workerPool, error) {
 	c := &workerPool{cancel: cancel, alive: len(t.Devices), dropped: map[*process.Supervisor]bool{}}
 	for i, device := range t.Devices {
 		number := strconv.Itoa(i + 1)
+		scratch := filepath.Join(folder, number)
+		_ = os.Mkdir(scratch, perm.Dir) // the worker would make it private, so that no colleague could resume the run
 		args := []string{
 			"worker", "--restart=false", "--local-paths", "--coordinator", address, "--data", t.Spec.Data,
 			"--listen", "127.0.0.1:0", "--name", "worker " + number,
-			"--threads", strconv.Itoa(t.Spec.Threads), "--scratch", filepath.Join(folder, number),
+			"--threads", strconv.Itoa(t.Spec.Threads), "--scratch", scratch,
 		}
 		if device == job.DeviceCPU {
 			args = append(args, "--cpu", "--slot", strconv.Itoa(i))

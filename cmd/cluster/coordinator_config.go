@@ -157,7 +157,10 @@ func (o coordinatorOptions) openPackServer(ctx context.Context, e *cli.Env) (pac
 		return nil, nil, err
 	}
 	packServer = packs.NewServer(local.Train, local.Val)
-	derived := filepath.Join(filepath.Dir(files.DatasetsDir(o.config.RunsDir)), "derived")
+	if err := files.MakeSharedDir(o.config.RunsDir); err != nil {
+		return nil, nil, fmt.Errorf("create the runs directory: %w; choose another location with --runs", err)
+	}
+	derived := filepath.Join(files.SharedDir(o.config.RunsDir), "derived")
 	packServer.Supplier = packs.NewSupplier(source, &packs.Cache{Dir: derived, Limit: o.config.DatasetBytes})
 	return packServer, func() {
 		if local.Train != nil {

@@ -56,6 +56,9 @@ func (o workerOptions) openStores(e *cli.Env, c *worker.Config) (err error) {
 	if c.Cache, err = o.cache.Open(); err != nil && explicitCache {
 		return err
 	}
+	if c.Cache != nil {
+		c.Cache.Protect()
+	}
 	if o.dataStore == "" {
 		return nil
 	}
@@ -72,6 +75,7 @@ func (o workerOptions) downloadDataset(ctx context.Context, e *cli.Env, c *worke
 	if err != nil {
 		return nil, nil, nil, err
 	}
+	cache.Protect()
 	store, err := cli.OpenDatasetStore(e, o.data)
 	if err != nil {
 		return nil, nil, nil, err

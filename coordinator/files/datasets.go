@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"mp/internal/glob"
+	"mp/internal/perm"
 	"mp/internal/transfer"
 )
 
@@ -31,6 +32,17 @@ func DatasetPath(sha256 string) string { return datasetsFolder + "/" + sha256 + 
 
 // IsDataset reports whether p is the path of a pack.
 func IsDataset(p string) bool { return strings.HasPrefix(p, datasetsFolder+"/") }
+
+// SharedDir returns the private directory for what belongs to no single run.
+func SharedDir(runs string) string { return filepath.Join(runs, sharedDir) }
+
+// MakeSharedDir creates SharedDir.
+func MakeSharedDir(runs string) error {
+	if err := os.MkdirAll(runs, perm.Dir); err != nil {
+		return err
+	}
+	return os.MkdirAll(SharedDir(runs), perm.PrivateDir)
+}
 
 // DatasetsDir returns the directory in which a node stores packs.
 func DatasetsDir(runs string) string { return filepath.Join(runs, sharedDir, datasetsFolder) }

@@ -66,8 +66,9 @@ type Store struct {
 	uploading map[string]bool // uploads in progress, by Key, a file's identifier on this node
 }
 
-// New returns a Store for the run directories in dir.
+// New returns a Store for the run directories in dir. It protects the datasets that an earlier release stored there.
 func New(dir string) *Store {
+	perm.Protect(SharedDir(dir))
 	return &Store{dir: dir, Sync: (*os.File).Sync, Guard: func(string, bool) error { return nil }, uploading: map[string]bool{}}
 }
 
@@ -153,7 +154,11 @@ func (s *Store) openRoot(directory string, create bool) (*os.Root, error) {
 	}
 	defer runs.Close()
 	if create {
-		if err := runs.Mkdir(directory, perm.Dir); err == nil {
+		mode := perm.Dir
+		if directory == sharedDir {
+			mode = perm.PrivateDir
+		}
+		if err := runs.Mkdir(directory, mode); err == nil {
 			if err := s.durableDir(runs).SyncDir("."); err != nil {
 				return nil, err
 			}

@@ -24,6 +24,14 @@ func OpenPart(path string) (*os.File, error) {
 	part := path + ".part"
 	for {
 		f, err := os.OpenFile(part, os.O_RDWR|os.O_CREATE, perm.File)
+		if errors.Is(err, fs.ErrPermission) {
+			switch removal := removeAbandoned(part); {
+			case removal == nil:
+				continue
+			case errors.Is(removal, ErrBusy):
+				return nil, fmt.Errorf("write %s: %w", path, ErrBusy)
+			}
+		}
 		if err != nil {
 			if isUnwritable(err) {
 				return nil, fmt.Errorf("%w %s: %w", ErrUnwritable, path, err)
@@ -38,13 +46,34 @@ func OpenPart(path string) (*os.File, error) {
 			return nil, fmt.Errorf("write %s: lock it: %w", path, err)
 		}
 		// The previous lock holder may have renamed the file to its final name between our open and our lock.
-		opened, err1 := f.Stat()
-		current, err2 := os.Stat(part)
-		if err1 == nil && err2 == nil && os.SameFile(opened, current) {
+		if isAtPath(f, part) {
 			return f, nil
 		}
 		CloseLocked(f)
 	}
+}
+
+// removeAbandoned removes a partial file that another user's process has left. It returns ErrBusy while that is running.
+func removeAbandoned(part string) error {
+	f, err := os.Open(part)
+	if err != nil {
+		return err
+	}
+	defer CloseLocked(f)
+	err = unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB) // NFS locks a read-only file only in this mode
+	if errors.Is(err, unix.EWOULDBLOCK) || err == nil && !isAtPath(f, part) {
+		return ErrBusy
+	}
+	if err != nil {
+		return err
+	}
+	return os.Remove(part)
+}
+
+func isAtPath(f *os.File, path string) bool {
+	opened, err1 := f.Stat()
+	current, err2 := os.Stat(path)
+	return err1 == nil && err2 == nil && os.SameFile(opened, current)
 }
 
 // isUnwritable reports whether err means that a file can never be created at its path.

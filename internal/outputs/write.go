@@ -107,7 +107,7 @@ func Create(path string, mode os.FileMode) (*File, error) {
 		return nil, err
 	}
 	keepsMode := err == nil && mode != perm.PrivateFile
-	if keepsMode && isOwnedByUser(existing) {
+	if keepsMode && perm.IsOwnFile(existing) {
 		mode = existing.Mode().Perm()
 	}
 	temporary, err := atomicfile.New(Follow(path), mode)
@@ -117,14 +117,10 @@ func Create(path string, mode os.FileMode) (*File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if keepsMode && isOwnedByUser(existing) {
-		_ = temporary.Chmod(mode) // undoes the umask; some file systems have no permissions
+	if keepsMode && perm.IsOwnFile(existing) {
+		perm.Restore(temporary.File, mode)
 	}
 	return &File{File: temporary.File, temporary: temporary}, nil
-}
-
-func isOwnedByUser(info fs.FileInfo) bool {
-	return int(info.Sys().(*syscall.Stat_t).Uid) == os.Geteuid()
 }
 
 func openInPlace(path string) (*File, error) {

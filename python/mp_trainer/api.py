@@ -164,7 +164,7 @@ def train(
         teacher if teacher is None or isinstance(teacher, (str, os.PathLike)) else _exported(teacher, options)
     )
     arguments = [] if data is None else [data]
-    with tempfile.TemporaryDirectory() as folder:
+    with _make_scratch() as folder:
         if isinstance(class_weights, Mapping):
             class_weights = write_class_weights(class_weights, pathlib.Path(folder, "class_weights.json"))
         given = {
@@ -202,7 +202,7 @@ def predict(
     Unreadable images are left out with a warning, unless none is readable. A Pillow image is named after its file, or
     else "<image N>" by its position.
     """
-    with tempfile.TemporaryDirectory() as folder:
+    with _make_scratch() as folder:
         arguments = ImageArguments(
             images if isinstance(images, Iterable) and not isinstance(images, str) else [images], pathlib.Path(folder)
         )
@@ -257,7 +257,7 @@ def attack(
     )
     arguments = [] if data is None else [data]
     given = {**_naming(model), "attack": attack, "loss": loss, "hyperparameters": hyperparameters, **options}
-    with tempfile.TemporaryDirectory() as folder:
+    with _make_scratch() as folder:
         result = _run("attack", arguments, attack_flags(given, folder, lambda flags: _run("attack", arguments, flags)))
     rows = Attacks(result["rows"])
     rows.worst_cases = result.get("worst_cases", [])
@@ -271,7 +271,7 @@ def load(model: Model, **options: Option) -> Exported:
     """
     from . import heads
 
-    with tempfile.TemporaryDirectory() as folder:
+    with _make_scratch() as folder:
         _run("export", [_path(model), f"{folder}/model.safetensors"], options)
         return heads.load(f"{folder}/model.safetensors").eval()
 
@@ -297,16 +297,28 @@ def _naming(model: Model | Sequence[Model]) -> dict[str, Option]:
     return {"model" if from_hub else "checkpoint": _path(model)}
 
 
+def _make_scratch() -> tempfile.TemporaryDirectory[str]:
+    """A temporary folder, named so that `mp doctor` finds it if this process is killed."""
+    return tempfile.TemporaryDirectory(prefix=f"mp-python-pid{os.getpid()}-")
+
+
+def _avoid_foreign(folder: pathlib.Path) -> pathlib.Path:
+    """folder, or a name with this user's number if it is a colleague's that this user cannot write."""
+    if not folder.exists() or os.access(folder, os.R_OK | os.W_OK):
+        return folder
+    return folder.with_name(f"{folder.name}-{os.geteuid():012x}")
+
+
 def _exported(net: nn.Module, options: Mapping[str, Any]) -> Path:
     """Exports a module next to the runs, where it stays as their initial weights."""
     from .export import export
 
-    folder = pathlib.Path(options.get("runs") or os.environ.get("MP_RUNS") or "runs", ".modules")
+    folder = _avoid_foreign(pathlib.Path(options.get("runs") or os.environ.get("MP_RUNS") or "runs", ".modules"))
     folder.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=folder) as scratch:
         written, size = pathlib.Path(scratch, type(net).__name__ + ".safetensors"), options.get("image_size")
         export(net, written, size if isinstance(size, int) else None)
-        folder /= hashlib.sha256(written.read_bytes()).hexdigest()[:16]
+        folder = _avoid_foreign(folder / hashlib.sha256(written.read_bytes()).hexdigest()[:16])
         folder.mkdir(exist_ok=True)
         return written.replace(folder / written.name)
 

@@ -184,7 +184,8 @@ def fetch() -> str:
 
 @contextlib.contextmanager
 def locked(path: str) -> Iterator[None]:
-    with open(path, "w") as f:
+    is_read_only = os.path.exists(path) and not os.access(path, os.W_OK)  # a colleague's, which can still be locked
+    with open(path, "r" if is_read_only else "w") as f:
         try:
             fcntl.flock(f, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:

@@ -146,6 +146,24 @@ func entryName(h Hashes) string {
 	return strings.Join(parts, "-")
 }
 
+// chooseEntry is entryName, with a suffix if another user of the cache has that entry.
+func (c *Cache) chooseEntry(h Hashes) string {
+	name := entryName(h)
+	if name == "" {
+		return ""
+	}
+	return filepath.Base(perm.AvoidForeign(filepath.Join(c.Dir, name)))
+}
+
+// Protect makes the entries private that an earlier release has written. c.Dir may have other uses, so it is left alone.
+func (c *Cache) Protect() {
+	entries, _ := c.List() // a later use reports the error
+	for _, e := range entries {
+		perm.Protect(filepath.Join(c.Dir, e.Name))
+	}
+	perm.Protect(filepath.Join(c.Dir, verifiedFolder))
+}
+
 // reserve creates an entry of the given size, evicting the least recently used entries if
 // necessary, and returns its directory. The entry is pinned (protected from eviction) until release
 // is called.
@@ -165,7 +183,7 @@ func (c *Cache) reserve(name string, size int64) (folder string, release func(),
 		return "", nil, err
 	}
 	lockPath := filepath.Join(folder, lockName)
-	if err := errors.Join(os.MkdirAll(folder, perm.Dir), os.WriteFile(lockPath, fmt.Append(nil, size), perm.File)); err != nil {
+	if err := errors.Join(os.MkdirAll(folder, perm.PrivateDir), os.WriteFile(lockPath, fmt.Append(nil, size), perm.File)); err != nil {
 		return "", nil, fmt.Errorf("write to the dataset cache: %w; choose another folder with --cache", err)
 	}
 	release, err = c.pin(name)

@@ -114,7 +114,7 @@ func (c Config) openDataset(ctx context.Context, local pack.Dataset, need *mppb.
 func (c Config) openWanted(ctx context.Context, d *openedDataset, need *mppb.Need) (map[data.Split]*pack.Pack, error) {
 	// name is that of the cache entry. Pinning an entry protects it from eviction.
 	want := c.WantedHashes
-	name := entryName(c.WantedHashes)
+	name := c.Cache.chooseEntry(c.WantedHashes)
 	folder := filepath.Join(c.Cache.Dir, name)
 	if name == "" {
 		c.WantedHashes = nil

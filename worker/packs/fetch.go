@@ -90,8 +90,9 @@ func (c Config) fetchFromAllSources(ctx context.Context) (folder string, release
 	for _, f := range dataset.files {
 		d.total += int64(f.Size)
 	}
-	c.Cache.removeInterruptedPacking(entryName(dataset.hashes()))
-	if folder, release, err = c.Cache.reserve(entryName(dataset.hashes()), d.total); err != nil {
+	name := c.Cache.chooseEntry(dataset.hashes())
+	c.Cache.removeInterruptedPacking(name)
+	if folder, release, err = c.Cache.reserve(name, d.total); err != nil {
 		return "", nil, err
 	}
 	for _, split := range slices.Sorted(maps.Keys(dataset.files)) {

@@ -36,11 +36,18 @@ func (c *Cache) locateReceipt(p *pack.Pack) (receipt, packPath string) {
 	return filepath.Join(c.Dir, verifiedFolder, fmt.Sprintf("%.16x", sha256.Sum256([]byte(packPath)))), packPath
 }
 
+func (c *Cache) makeVerifiedFolder() error {
+	if err := os.MkdirAll(c.Dir, perm.Dir); err != nil {
+		return err
+	}
+	return os.MkdirAll(filepath.Join(c.Dir, verifiedFolder), perm.PrivateDir)
+}
+
 // verifyOnce calls verify, unless a worker with this cache has verified the same version of p's file.
 // It waits for one that is doing so.
 func (c *Cache) verifyOnce(ctx context.Context, p *pack.Pack, verify func(context.Context) error) error {
 	path, packPath := c.locateReceipt(p)
-	if p.Size() <= transfer.ChunkSize || p.Damage() != nil || os.MkdirAll(filepath.Dir(path), perm.Dir) != nil {
+	if p.Size() <= transfer.ChunkSize || p.Damage() != nil || c.makeVerifiedFolder() != nil {
 		return verify(ctx)
 	}
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, perm.File)

@@ -1,0 +1,86 @@
+package cluster
+
+import (
+	"image/png"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"syscall"
+	"testing"
+
+	"mp/internal/exitcode"
+	"mp/internal/process"
+	"mp/internal/rundir"
+	"mp/test/cmdtest"
+)
+
+const labGroupID = 4700
+
+// runInLab runs mp as a member of a group, and fails the test unless it exits with want.
+func (s otherUser) runInLab(user uint32, umask string, want int, args ...string) string {
+	s.t.Helper()
+	c := exec.Command("sh", append([]string{"-c", "umask " + umask + ` && exec "$@"`, "sh", s.program}, args...)...)
+	c.Dir = s.home
+	c.Env = append(process.ChildEnv(os.Environ()), "HOME="+s.home, "XDG_CACHE_HOME="+filepath.Join(s.home, "cache"))
+	c.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: user, Gid: user, Groups: []uint32{labGroupID}}}
+	out, _ := c.CombinedOutput()
+	if code := c.ProcessState.ExitCode(); code != want {
+		s.t.Fatalf("user %d: %v exited with %d, want %d: %s", user, args, code, want, out)
+	}
+	return string(out)
+}
+
+func TestColleaguesShareRuns(t *testing.T) {
+	t.Parallel()
+	const ann, bob = 4712, 4713
+	s := newOtherUser(t)
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	images := filepath.Join(s.home, "images")
+	for i, folder := range []string{"train", "val"} {
+		cmdtest.NoiseFolder(t, filepath.Join(images, folder), uint64(8*i), uint64(8*i+8), png.DefaultCompression)
+	}
+	runs := filepath.Join(s.home, "runs")
+	check(os.Mkdir(runs, 0o755))
+	check(exec.Command("chmod", "-R", "a+rX", images).Run())
+	for _, dir := range []string{s.home, images, runs} {
+		check(os.Chown(dir, 0, labGroupID))
+		check(os.Chmod(dir, 0o775|fs.ModeSetgid))
+	}
+	machine := []string{"--cpu", "--workers=1", "--threads=1", "--http=none", "--fail-after=60s"}
+	train := append([]string{"train", "images", "--model=resnet8", "--image-size=16", "--batch-size=4", "--shards=1", "--epochs=1", "--pictures=false"}, machine...)
+
+	s.runInLab(ann, "002", exitcode.Done, append(train, "--name=shared")...)
+	shared := cmdtest.OnlyMatch(t, filepath.Join(runs, "*-shared"))
+	check(filepath.WalkDir(shared, func(path string, entry fs.DirEntry, err error) error {
+		check(err)
+		info, err := entry.Info()
+		check(err)
+		want := fs.FileMode(0o664)
+		if entry.IsDir() {
+			want = 0o775 | fs.ModeDir | fs.ModeSetgid
+		}
+		if info.Mode() != want {
+			t.Errorf("%s has the mode %v, want %v", path, info.Mode(), want)
+		}
+		if group := info.Sys().(*syscall.Stat_t).Gid; group != labGroupID {
+			t.Errorf("%s has the group %d, want %d", path, group, labGroupID)
+		}
+		return nil
+	}))
+
+	check(os.Chmod(filepath.Join(shared, rundir.ClusterFolder, rundir.RaftFolder), 0o700)) // as after a kill
+	s.runInLab(bob, "002", exitcode.Done, append([]string{"train", "--resume", shared, "--epochs=2"}, machine...)...)
+
+	s.runInLab(ann, "077", exitcode.Done, append(train, "--name=private")...)
+	cmdtest.WantAll(t, s.runInLab(bob, "002", exitcode.Done, "runs", "--slim=finished", "--yes"), "nothing to slim", "permission denied")
+	cmdtest.WantAll(t, s.runInLab(bob, "002", exitcode.Done, "runs", "--slim=shared", "--yes"), "removed")
+
+	check(os.Chmod(shared, 0o755))
+	s.runInLab(bob, "002", exitcode.BadInput, "runs", "--remove=shared", "--yes")
+}

@@ -1,0 +1,99 @@
+package perm
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// Bits of a mode.
+const (
+	groupBits   fs.FileMode = 0o070
+	groupWrite  fs.FileMode = 0o020
+	executeBits fs.FileMode = 0o111
+)
+
+// IsOwn reports whether path belongs to this user. It does not follow a link.
+func IsOwn(path string) bool {
+	info, err := os.Lstat(path)
+	return err == nil && IsOwnFile(info)
+}
+
+// IsOwnFile is IsOwn for the result of a stat call.
+func IsOwnFile(info fs.FileInfo) bool {
+	stat, ok := info.Sys().(*syscall.Stat_t)
+	return ok && int(stat.Uid) == os.Geteuid()
+}
+
+// CanWrite reports whether this user may read and change a file, or the entries of a folder.
+func CanWrite(path string) bool { return unix.Access(path, unix.R_OK|unix.W_OK) == nil }
+
+// Protect makes a folder private that an earlier release left readable. Its group keeps access if it may write: no release
+// allowed that, so an administrator or Kubernetes' fsGroup has shared the folder. Protect skips links and others' folders.
+func Protect(dir string) {
+	info, err := os.Lstat(dir)
+	if err != nil || !info.IsDir() || !IsOwnFile(info) {
+		return
+	}
+	mode := info.Mode() &^ othersBits
+	if mode&groupWrite == 0 {
+		mode &^= groupBits
+	}
+	if mode != info.Mode() {
+		_ = os.Chmod(dir, mode) // some file systems have no permissions
+	}
+}
+
+// Inherit gives this user's files below dir the permissions of dir. It is for ordinary files of libraries that choose
+// their own modes.
+func Inherit(dir string) {
+	parent, err := os.Stat(dir)
+	if err != nil {
+		return
+	}
+	_ = filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
+		if err != nil {
+			return nil // the other entries may be accessible
+		}
+		info, err := entry.Info()
+		switch {
+		case err != nil || !IsOwnFile(info):
+		case info.IsDir():
+			_ = os.Chmod(path, parent.Mode()&(fs.ModePerm|fs.ModeSetgid))
+		case info.Mode().IsRegular():
+			_ = os.Chmod(path, parent.Mode().Perm()&^executeBits)
+		}
+		return nil
+	})
+}
+
+// CanWriteAll is CanWrite for dir and everything in it. It is true if dir does not exist.
+func CanWriteAll(dir string) bool {
+	return filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.Type()&fs.ModeSymlink == 0 {
+			err = unix.Access(path, unix.R_OK|unix.W_OK)
+		}
+		if os.IsPermission(err) {
+			return err
+		}
+		return nil
+	}) == nil
+}
+
+// AvoidForeign returns the path for a working folder: dir, or dir with this user's number if dir is closed to this user.
+// The suffix is a hyphen and 12 hexadecimal digits.
+func AvoidForeign(dir string) string {
+	if _, err := os.Lstat(dir); err != nil || IsOwn(dir) || CanWrite(dir) {
+		return dir
+	}
+	return fmt.Sprintf("%s-%012x", dir, os.Geteuid())
+}
+
+// Restore gives a file that replaces one of this user's the mode that the user chose for that, whatever the umask.
+func Restore(f *os.File, mode fs.FileMode) {
+	_ = f.Chmod(mode) // some file systems have no permissions
+}
