@@ -7,6 +7,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/internal/badinput"
+	"mp/internal/diskfull"
 	"mp/internal/exitcode"
 	"mp/ops"
 	"mp/worker/service"
@@ -41,6 +42,9 @@ func errorMessage(ctx context.Context, err error) string {
 		return "interrupted"
 	}
 	text := err.Error()
+	if diskfull.Is(err) && !strings.Contains(text, "--resume") { // the command that resumes a run must stay
+		return diskfull.Describe(err)
+	}
 	if errors.Is(err, ops.ErrOutOfMemory) && !strings.Contains(text, "--batch-size") {
 		text += "; lower --batch-size"
 	}

@@ -21,6 +21,7 @@ import (
 
 	"mp/coordinator/files"
 	"mp/internal/badinput"
+	"mp/internal/diskfull"
 	"mp/internal/perm"
 )
 
@@ -267,7 +268,7 @@ func (s *retryingLog) takeOutage() outage {
 }
 
 func diskAdvice(err error, dir string) string {
-	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+	if diskfull.Is(err) {
 		return "free up space in " + dir
 	}
 	return "check the disk that contains " + dir

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"mp/internal/diskfull"
 	"mp/internal/transfer"
 	"mp/protocol/mppb"
 	"mp/run/checkpoint"
@@ -79,7 +80,7 @@ func (v *viewRun) checkSaveFailure() error {
 			return nil
 		}
 		v.emitMessage(metrics.Message{
-			Topic: "checkpoint", Warning: true, Text: "a checkpoint could not be saved: " + failure.err.Error(),
+			Topic: "checkpoint", Warning: true, Text: "a checkpoint could not be saved: " + describeSaveError(failure.err),
 			Advice: "training continues, and the next checkpoint is written as scheduled",
 		})
 	default:
@@ -134,8 +135,8 @@ func (v *viewRun) saveDurably(ctx context.Context) error {
 		if err == nil || v.standalone || ctx.Err() != nil {
 			return err
 		}
-		if err.Error() != lastError {
-			lastError = err.Error()
+		if text := describeSaveError(err); text != lastError {
+			lastError = text
 			v.emitMessage(metrics.Message{
 				Topic: "checkpoint", Warning: true, Text: "the last checkpoint could not be saved: " + lastError,
 				Advice: "retrying until it is saved",
@@ -162,4 +163,16 @@ func (v *viewRun) saveAndStop(ctx context.Context, reason error) error {
 		return err
 	}
 	return reason
+}
+
+// describeSaveError shortens the error of a full disk, which would otherwise name another file at each attempt.
+func describeSaveError(err error) string {
+	cause := diskfull.FindCause(err.Error())
+	switch {
+	case cause == nil:
+		return err.Error()
+	case diskfull.Is(err):
+		return cause.Error() + "; free up space in the worker's --scratch"
+	}
+	return cause.Error() + "; free up space in the coordinator's --runs"
 }

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
+	"mp/internal/diskfull"
 	"mp/internal/rundir"
 	"mp/internal/transfer"
 	"mp/protocol/mppb"
@@ -203,7 +203,7 @@ func (s *saver) lastError() error {
 
 // isDiskFull reports whether the last checkpoint failed for lack of space.
 func (s *saver) isDiskFull() bool {
-	return errors.Is(s.lastError(), syscall.ENOSPC) || errors.Is(s.lastError(), syscall.EDQUOT)
+	return diskfull.Is(s.lastError())
 }
 
 // isIdle reports whether no checkpoint is being saved.

@@ -25,6 +25,14 @@ type ConsoleFilter struct {
 	checkpointWarning string           // the last checkpoint warning
 	findings          metrics.Findings // robustness results and warnings, for the summary
 	jobDone           bool
+	isMuted           bool
+}
+
+// mute drops all later events.
+func (a *ConsoleFilter) mute() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.isMuted = true
 }
 
 // takeCheckpointWarning returns and clears the last checkpoint warning, if any.
@@ -54,7 +62,11 @@ func (a *ConsoleFilter) Emit(e metrics.Event) {
 		a.jobDone = true
 	}
 	jobDone := a.jobDone
+	isMuted := a.isMuted
 	a.mu.Unlock()
+	if isMuted {
+		return
+	}
 	if e.View != nil && e.View.Waiting == string(membership.WaitIdle) && jobDone {
 		return // the summary reports the end of the job
 	}

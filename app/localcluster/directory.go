@@ -31,6 +31,9 @@ func NewRunDirectory(runs string, s job.Spec) (string, error) {
 		if err != nil {
 			return "", fmt.Errorf("create the run directory: %w; choose another location with --runs", err)
 		}
-		return dir, server.WriteJob(dir, s)
+		if err = server.WriteJob(dir, s); err != nil {
+			os.Remove(dir) // it is empty
+		}
+		return dir, err
 	}
 }

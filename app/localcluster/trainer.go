@@ -95,6 +95,10 @@ func (t *Trainer) Train(ctx context.Context) (Result, error) {
 		return Result{}, err
 	}
 	defer t.runDir.release()
+	if err := t.replaceForeignState(); err != nil {
+		return Result{}, err
+	}
+	defer t.shareState()
 	raftDir := filepath.Join(t.Directory, rundir.ClusterFolder, rundir.RaftFolder)
 	// Check before the log is opened.
 	if err := coordinator.CheckDataDir(raftDir); err != nil && !errors.Is(err, coordinator.ErrCorrupt) {
@@ -105,6 +109,10 @@ func (t *Trainer) Train(ctx context.Context) (Result, error) {
 	if len(t.Devices) == 1 && !t.Verbose {
 		t.filter.Sink = singleWorkerFilter{next: console, isStopping: func() bool { return ctx.Err() != nil }}
 	}
+	fullDisk := &fullDiskFilter{next: t.filter.Sink, dir: t.Directory}
+	t.filter.Sink = fullDisk
+	stopWatching := fullDisk.startWatching(ctx)
+	defer stopWatching()
 	c := coordinator.DefaultConfig()
 	// Embedded lets a resumed job accept other devices, and LocalUser admits this user without the
 	// token.
@@ -152,6 +160,7 @@ func (t *Trainer) Train(ctx context.Context) (Result, error) {
 	if err != nil && t.jobID == "" { // no job was submitted
 		err = fmt.Errorf("%w: %w", ErrNotStarted, err)
 	}
+	stopWatching()
 	return result, errors.Join(err, console.Close())
 }
 
@@ -401,6 +410,7 @@ func (t *Trainer) drain(srv *server.Server, processes *workerPool) error {
 	if saveFailure = cmp.Or(t.saveProblem(), saveFailure); saveFailure != "" {
 		err = errors.New(saveFailure)
 	}
+	t.filter.mute() // the workers are about to be killed, which is no fault of theirs
 	return t.unsavedError(last, err)
 }
 

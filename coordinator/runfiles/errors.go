@@ -4,12 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"syscall"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/files"
+	"mp/internal/diskfull"
 	"mp/internal/transfer"
 	"mp/protocol/mppb"
 	"mp/run/checkpoint"
@@ -38,7 +38,7 @@ func (svc *Service) FileError(p string, err error) error {
 	case errors.Is(err, fs.ErrNotExist):
 		code = codes.NotFound
 		text = "no such file"
-	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
+	case diskfull.Is(err):
 		code = codes.ResourceExhausted
 		text = fmt.Sprintf("%s; free up space in %s there", files.ErrorText(err), svc.cfg.RunsDir)
 		if _, attack := mppb.ParseAttackFile(p); !attack {

@@ -42,7 +42,7 @@ func setPointer(dir, pointer, name string) error {
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("point %s at %s: %w", filepath.Join(dir, pointer), name, addDiskFullHint(err))
+		return fmt.Errorf("point %s at %s: %w", filepath.Join(dir, pointer), name, err)
 	}
 	return nil
 }

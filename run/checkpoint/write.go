@@ -4,13 +4,11 @@ import (
 	"bufio"
 	"crypto/sha256"
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 
 	"mp/internal/atomicfile"
 	"mp/internal/perm"
@@ -49,7 +47,7 @@ func createFile(path string) (writableFile, error) {
 func writeWith(create createFunc, dir, name string, s *State) (path string, err error) {
 	defer func() {
 		if err != nil {
-			path, err = "", fmt.Errorf("write checkpoint %s: %w", filepath.Join(dir, name), addDiskFullHint(err))
+			path, err = "", fmt.Errorf("write checkpoint %s: %w", filepath.Join(dir, name), err)
 		}
 	}()
 	if !isValidName(name) {
@@ -144,15 +142,6 @@ func writeFile(create createFunc, path string, fill func(io.Writer) error) (chec
 		return fileChecksum{}, err
 	}
 	return fileChecksum{out.n, hex.EncodeToString(sum.Sum(nil))}, nil
-}
-
-// addDiskFullHint adds a remedy to a disk-full or quota error. Callers must have removed their
-// partial files.
-func addDiskFullHint(err error) error {
-	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
-		return fmt.Errorf("%w; no partial files were left: free up space and run the same command again", err)
-	}
-	return err
 }
 
 type countingWriter struct {

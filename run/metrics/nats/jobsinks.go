@@ -2,15 +2,14 @@ package nats
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"log/slog"
-	"syscall"
 	"time"
 
 	client "github.com/nats-io/nats.go"
 
+	"mp/internal/diskfull"
 	"mp/internal/plain"
 	"mp/run/metrics"
 )
@@ -116,7 +115,7 @@ func (s *jobSinks) handleSinkError(job string, j *jobSink, err error, now time.T
 	if j.failingSince.IsZero() {
 		j.failingSince = now
 	}
-	full := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+	full := diskfull.Is(err)
 	if full || now.Sub(j.failingSince) < sinkFailureTimeout {
 		return err
 	}
