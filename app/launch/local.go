@@ -86,6 +86,9 @@ func (p Plan) storeInputs(c *localcluster.Config) (err error) {
 // hashInitialCheckpoint returns the SHA-256 of each file of the job's initial checkpoint. It ignores
 // errors, because workers replace a corrupt checkpoint by an earlier one.
 func hashInitialCheckpoint(s job.Spec) (hashes []string) {
+	if hashes := checkpoint.ListHashesBeforeSlimming(cmp.Or(s.Resume, s.Init)); hashes != nil {
+		return hashes // or a grid that starts from it would train again
+	}
 	paths, _ := checkpoint.Files(cmp.Or(s.Resume, s.Init))
 	for _, path := range paths {
 		_, sum, _ := transfer.SumFile(context.Background(), path)

@@ -58,6 +58,9 @@ func (b *builder) locateResumed(ctx context.Context, r resolver) (path string, e
 	case server.IsStoreURL(path):
 		return "", newRemoteCheckpointError("resume", path)
 	}
+	if err := checkNotSlimmed(path); err != nil {
+		return "", err
+	}
 	if !fspath.Exists(path) {
 		return "", fmt.Errorf("%w: --resume %s: no such run or checkpoint; `mp runs` lists runs", job.ErrConfig, path)
 	}
@@ -76,7 +79,14 @@ func (r resolver) readResumed() (*previousRun, error) {
 	if err != nil || explicit.Resume == "" || isRepetition {
 		return nil, err
 	}
-	return readResumedCheckpoint(explicit.Resume), nil
+	return readResumedCheckpoint(explicit.Resume), checkNotSlimmed(explicit.Resume)
+}
+
+func checkNotSlimmed(path string) error {
+	if err := checkpoint.CheckNotSlimmed(path); err != nil {
+		return fmt.Errorf("cannot resume %s: %w; --init starts a new run from its weights", path, err)
+	}
+	return nil
 }
 
 func isRunFile(path string) bool {

@@ -113,7 +113,7 @@ func (c *savedCheckpoint) read() error {
 	c.Epoch, c.Update, c.SHA256 = o.Meta.Epoch, o.Meta.Step, o.Digest()
 	kind, numbers, _ := strings.Cut(c.name, "-")
 	if kind != "best" {
-		c.OptimizerSHA256 = checkpoint.Digest(o.Optimizer)
+		c.OptimizerSHA256 = cmp.Or(o.SlimmedDigest, checkpoint.Digest(o.Optimizer))
 	}
 	named := -1
 	_, _ = fmt.Sscanf(numbers, "%d-%d", &named, &c.Replay) // most names have one number

@@ -1,6 +1,8 @@
 package checkpoints
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -40,31 +42,31 @@ func NewRunsCommand(e *cli.Env) *cobra.Command {
 	}
 	c := &cobra.Command{
 		Use:     "runs",
-		Short:   "List or remove runs, or print a table of their results",
-		Long:    "List the runs in --runs with their clean and robust accuracy, their size and the options that differ, or remove them with --remove or --older-than. Nothing is deleted without --yes, and active runs are never deleted.",
-		Example: "  mp runs\n  mp runs --older-than 30d\n  mp runs --remove 20260102-030405-first --yes",
+		Short:   "List, slim or remove runs, or print a table of their results",
+		Long:    "List the runs in --runs with their clean and robust accuracy, their size and the options that differ, or remove them with --remove or --older-than. --slim removes what only resuming needs from finished runs. Nothing is deleted without --yes, and active runs are never deleted.",
+		Example: "  mp runs\n  mp runs --older-than 30d\n  mp runs --slim first\n  mp runs --remove 20260102-030405-first --yes",
 		Args: func(c *cobra.Command, args []string) error {
 			if len(o.Names) > 0 && len(args) > 0 && rundir.Is(args[0]) {
 				return fmt.Errorf("%d runs match after --remove: to remove all of them, separate them with commas", len(args)+1)
 			}
+			if len(o.Slim) > 0 && len(args) > 0 && rundir.Is(args[0]) {
+				return fmt.Errorf("%d runs match after --slim: to slim all of them, separate them with commas", len(args)+1)
+			}
 			return cobra.NoArgs(c, args)
 		},
 		RunE: func(_ *cobra.Command, _ []string) error {
-			for i, name := range o.Names {
-				// Unlike elsewhere, a name does not select the newest of several: removal is final.
-				switch named := run.Find(o.Dir, name); {
-				case len(named) > 1:
-					return fmt.Errorf("%w: --remove %s: %d runs have this name; list those to remove: %s",
-						job.ErrConfig, name, len(named), plain.JoinTruncated(named, 4))
-				case len(named) == 1:
-					o.Names[i] = named[0]
-				}
-			}
-			list, err := prune.Runs(o)
-			if err != nil {
+			if err := cmp.Or(resolveRunNames(o.Dir, "remove", o.Names), resolveRunNames(o.Dir, "slim", o.Slim)); err != nil {
 				return err
 			}
-			return printRuns(e, list, o.Delete)
+			list, err := prune.Runs(o)
+			if err != nil && len(list.Slimmed) == 0 {
+				return err
+			}
+			if len(o.Slim) > 0 && len(list.Removed) == 0 && !e.JSON {
+				printSlimming(e, list.Slimmed, o.Delete)
+				return err
+			}
+			return errors.Join(err, printRuns(e, list, o.Delete))
 		},
 	}
 	f := c.Flags()
@@ -72,9 +74,41 @@ func NewRunsCommand(e *cli.Env) *cobra.Command {
 	f.StringVar(&o.Dir, "runs", "runs", "parent directory of run directories")
 	f.StringSliceVar(&o.Names, "remove", nil, "comma-separated runs to remove; default: none")
 	f.DurationVar(&o.OlderThan, "older-than", 0, "remove runs not modified for this long, such as 30d; 0 removes none")
+	f.StringSliceVar(&o.Slim, "slim", nil, "comma-separated runs whose optimizer state and earlier checkpoints to remove, or finished for all of yours that have finished; default: none")
 	cli.AddYesFlag(f, &o.Delete)
 	c.AddCommand(newTableCommand(e), newResultsCommand(e), newWithdrawCommand(e))
 	return c
+}
+
+// resolveRunNames replaces each value of a flag that is the name of a run in dir by its path.
+func resolveRunNames(dir, flag string, names []string) error {
+	for i, name := range names {
+		// Unlike elsewhere, a name does not select the newest of several: removal is final.
+		switch named := run.Find(dir, name); {
+		case len(named) > 1:
+			return fmt.Errorf("%w: --%s %s: %d runs have this name; list those to %s: %s",
+				job.ErrConfig, flag, name, len(named), flag, plain.JoinTruncated(named, 4))
+		case len(named) == 1:
+			names[i] = named[0]
+		}
+	}
+	return nil
+}
+
+// printSlimming lists the runs that were slimmed or, unless deleted is set, would be, and what that loses.
+func printSlimming(e *cli.Env, all []prune.Slimming, deleted bool) {
+	if len(all) == 0 {
+		fmt.Fprintln(e.Human(), "nothing to slim")
+		return
+	}
+	rows := [][]string{{"run", "frees", "removes", ""}}
+	for _, s := range all {
+		removed := plain.JoinTruncated(append([]string{"optimizer state"}, s.Checkpoints...), 6)
+		rows = append(rows, []string{s.Name, cli.FormatSize(s.Bytes), removed, cli.RemovalNote(deleted)})
+	}
+	fmt.Fprint(e.Human(), table.Align("", rows, false, true))
+	fmt.Fprintln(e.Human(), "\nLost: --resume, also by a grid's later stages; the weights of earlier checkpoints; and mp verify of later epochs without --all.")
+	fmt.Fprintln(e.Human(), "Kept: the best and last weights with their EMA, the run's inputs, its logs and its results.")
 }
 
 // printRuns lists the runs, followed by those that were removed or, unless deleted is set, would
@@ -91,13 +125,17 @@ func printRuns(e *cli.Env, result prune.RunList, deleted bool) error {
 	var legend robustLegend
 	rows := [][]string{{"run", "best top-1", "robust", "model", "epochs", "size", "last modified", "", "options that differ"}}
 	for _, r := range result.Runs {
-		rows = append(rows, formatRunRow(r, legend.format(r.Robust), cli.InUseNote(r.InUse)))
+		rows = append(rows, formatRunRow(r, legend.format(r.Robust), describeRunState(r)))
 	}
 	for _, r := range result.Removed {
 		rows = append(rows, formatRunRow(r, legend.format(r.Robust), cli.RemovalNote(deleted)))
 	}
 	fmt.Fprint(e.Human(), table.Align("", rows, false, true, true, false, true, true))
 
+	if len(result.Slimmed) > 0 {
+		fmt.Fprintln(e.Human())
+		printSlimming(e, result.Slimmed, deleted)
+	}
 	if len(legend) > 0 {
 		fmt.Fprintln(e.Human(), "\nRobust accuracy is the worst case of these attacks; `mp runs table` has all results.")
 	}
@@ -106,6 +144,13 @@ func printRuns(e *cli.Env, result prune.RunList, deleted bool) error {
 		fmt.Fprintln(e.Human(), plain.Escape(strings.TrimSuffix(text, "; ")))
 	}
 	return nil
+}
+
+func describeRunState(r prune.Run) string {
+	if r.IsSlimmed && !r.InUse {
+		return "slimmed"
+	}
+	return cli.InUseNote(r.InUse)
 }
 
 // robustLegend lists the conditions of the printed robust accuracies.

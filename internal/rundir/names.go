@@ -44,7 +44,7 @@ func LogFiles() []string { return []string{EventsFile, MetricsFile} }
 // Patterns for owned.Match, of files that are also deleted while their run remains.
 const (
 	CheckpointPattern     = `(update|best)-\d+(-\d+|-unvalidated|-series\d+)*` // a directory in CheckpointsFolder
-	CheckpointFilePattern = `(manifest\.json|(model|optimizer)\.safetensors)` + PartPattern
+	CheckpointFilePattern = `(manifest\.json|(model|optimizer|ema)\.safetensors)` + PartPattern
 	LogPartPattern        = `.+/(events|metrics)\.jsonl` + PartPattern // in LogParts
 	ReportImagePattern    = `(pair|look)-\d+(-.+)?\.jpg`
 

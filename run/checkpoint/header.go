@@ -15,7 +15,7 @@ import (
 type Header struct {
 	Name string // of the checkpoint's directory
 	Meta Meta
-	ID   string // changes with any tensor, including the EMA in the optimizer state
+	ID   string // changes with any tensor, including the EMA in the optimizer state, but not by Slim
 }
 
 // ReadHeader returns the Header of a run's WeightsBest or WeightsLast.
@@ -40,6 +40,10 @@ func ReadHeader(run fs.FS, weights string) (Header, error) {
 	if err != nil {
 		return Header{}, err
 	}
-	id := sha256.Sum256([]byte(m.Digest + m.Files[optimizerName].SHA256))
+	optimizer := m.Files[optimizerName].SHA256
+	if m.Slimmed != nil {
+		optimizer = m.Slimmed.OptimizerSHA256
+	}
+	id := sha256.Sum256([]byte(m.Digest + optimizer))
 	return Header{Name: name, Meta: m.Meta, ID: fmt.Sprintf("%x", id)}, nil
 }

@@ -10,7 +10,7 @@ import (
 type InputMeta struct {
 	Meta
 	Digest      string // of the model's tensors
-	IsResumable bool   // false for a run's best checkpoint
+	IsResumable bool   // when it was written; false for a run's best checkpoint
 }
 
 // ReadInputMeta reads the manifest with the given path. It does not need the tensors.
@@ -23,5 +23,5 @@ func ReadInputMeta(files fs.FS, name string) (InputMeta, error) {
 	if err != nil {
 		return InputMeta{}, err
 	}
-	return InputMeta{Meta: m.Meta, Digest: m.Digest, IsResumable: m.isResumable()}, nil
+	return InputMeta{Meta: m.Meta, Digest: m.Digest, IsResumable: m.isTrainingState()}, nil
 }

@@ -17,6 +17,7 @@ const (
 	ManifestFile  = rundir.ManifestFile // written last
 	modelName     = "model.safetensors"
 	optimizerName = "optimizer.safetensors"
+	emaName       = "ema.safetensors" // only after Slim
 )
 
 // manifestVersion is the version of the format that this package writes and reads.
@@ -35,7 +36,9 @@ type manifest struct {
 	// JobUID is Meta.JobUID, the unique ID of the job that wrote the checkpoint. The checksum excludes
 	// it, so that all version 1 readers accept the manifest.
 	JobUID string `json:"job_uid,omitempty"`
-	// Checksum is the SHA-256 of this manifest's compact JSON, with JobUID and Checksum empty.
+	// Slimmed is set by Slim. The checksum excludes it too.
+	Slimmed *slimRecord `json:"slimmed,omitempty"`
+	// Checksum is the SHA-256 of this manifest's compact JSON, with JobUID, Slimmed and Checksum empty.
 	Checksum string `json:"check"`
 }
 
@@ -46,6 +49,7 @@ type fileChecksum struct {
 
 func (m manifest) computeChecksum() (string, error) {
 	m.Checksum, m.JobUID = "", ""
+	m.Slimmed = nil
 	b, err := json.Marshal(m)
 	if err != nil {
 		return "", err
@@ -99,7 +103,7 @@ func parseManifest(path string, text []byte) (manifest, error) {
 		return m, malformed("%s lists no %s", path, modelName)
 	}
 	for name := range m.Files {
-		if name != modelName && name != optimizerName {
+		if name != modelName && name != optimizerName && name != emaName {
 			return m, malformed("%s lists the unknown file %q", path, name)
 		}
 	}
@@ -124,6 +128,15 @@ func JobUIDOf(dir string) string {
 func (m manifest) isResumable() bool {
 	_, ok := m.Files[optimizerName]
 	return ok
+}
+
+// isTrainingState reports whether the checkpoint is resumable, or was until it was slimmed.
+func (m manifest) isTrainingState() bool { return m.isResumable() || m.Slimmed != nil }
+
+// hasEMA reports whether the checkpoint's job keeps an EMA of its weights.
+func (m manifest) hasEMA() bool {
+	var job struct{ EMA float64 }
+	return json.Unmarshal(m.Meta.Job, &job) == nil && job.EMA > 0
 }
 
 // verifyFile returns an error if got differs from the size and checksum that the manifest lists for

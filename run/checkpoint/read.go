@@ -128,7 +128,7 @@ func isPointer(path string, info fs.FileInfo) bool {
 
 // isCheckpointFile reports whether the named file is part of a checkpoint in dir.
 func isCheckpointFile(dir, name string) bool {
-	knownName := name == ManifestFile || name == modelName || name == optimizerName
+	knownName := name == ManifestFile || name == modelName || name == optimizerName || name == emaName
 	return knownName && fspath.Exists(filepath.Join(dir, ManifestFile))
 }
 
@@ -225,7 +225,13 @@ func (r reader) readDir(dir string) (*State, error) {
 		return nil, err
 	}
 	s.Meta.Network = metadata[networkKey]
-	if s.Optimizer, _, err = load(optimizerName); err != nil {
+	optimizerFile := optimizerName
+	if m.Slimmed != nil {
+		optimizerFile = emaName
+		s.OptimizerNote = slimmedNote
+		s.SlimmedDigest = m.Slimmed.OptimizerDigest
+	}
+	if s.Optimizer, _, err = load(optimizerFile); err != nil {
 		return nil, err
 	}
 	return s, nil

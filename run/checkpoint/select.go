@@ -2,7 +2,6 @@ package checkpoint
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"path/filepath"
 
@@ -96,9 +95,8 @@ func selectionForDir(dir string) Selection {
 	} else if last, _ := readPointer(filepath.Dir(dir), LatestFile); last == dir {
 		s.Weights = WeightsLast
 	}
-	var job struct{ EMA float64 }
-	if m, err := readManifest(dir); err == nil && json.Unmarshal(m.Meta.Job, &job) == nil {
-		s.UsesEMA = job.EMA > 0 && (m.isResumable() || s.Weights == WeightsBest)
+	if m, err := readManifest(dir); err == nil {
+		s.UsesEMA = m.hasEMA() && (m.isTrainingState() || s.Weights == WeightsBest)
 	}
 	return s
 }

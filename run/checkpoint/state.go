@@ -36,9 +36,11 @@ type State struct {
 	// PyTorch's SGD does not have; and `ema.<param>` for the EMA of the weights. It is empty in a
 	// weights-only checkpoint.
 	Optimizer []Tensor
-	// OptimizerNote is the reason why the optimizer state of a PyTorch file was dropped, or empty
+	// OptimizerNote is the reason why the optimizer state of a PyTorch file or a slimmed checkpoint was dropped, or empty
 	// if it was not.
 	OptimizerNote string
+	// SlimmedDigest is the Digest that Optimizer had before Slim reduced it to the EMA. It is empty in other checkpoints.
+	SlimmedDigest string
 	// Best holds the weights that a PyTorch file marks as best, if it has them in addition to
 	// Model. Optimizer always belongs to Model.
 	Best []Tensor

@@ -86,6 +86,13 @@ func ReadRun(s Source) *Run {
 	return r
 }
 
+// HasFinished is IsDone for the run in dir. It reads only the logs.
+func HasFinished(dir string) bool {
+	var r Run
+	r.readLogs(os.DirFS(dir))
+	return r.IsDone()
+}
+
 // readLogs sets the run's metrics and logged state, and returns its starts.
 func (r *Run) readLogs(files fs.FS) (starts []*metrics.Start) {
 	var history metrics.History

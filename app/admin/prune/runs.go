@@ -14,6 +14,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"mp/internal/perm"
+	"mp/internal/rundir"
 	"mp/run"
 	"mp/run/checkpoint"
 	"mp/run/experiment"
@@ -25,6 +27,7 @@ type RunOptions struct {
 	Dir       string
 	Names     []string      // runs to remove; only the last element of a path counts
 	OlderThan time.Duration // also remove the runs that were not modified for this long; 0: none
+	Slim      []string      // runs to slim, or Finished
 	Delete    bool          // false: a dry run
 
 	OnNotARun      func(path string)                 // reports an entry of Dir that is not a run
@@ -41,7 +44,8 @@ type Run struct {
 	BestTop1  float64   `json:"best_top1"`
 	Bytes     int64     `json:"bytes"`
 	Modified  time.Time `json:"changed"`
-	InUse     bool      `json:"in_use"`               // training, or stopped very recently
+	InUse     bool      `json:"in_use"` // training, or stopped very recently
+	IsSlimmed bool      `json:"slimmed,omitempty"`
 	UserFiles []string  `json:"user_files,omitempty"` // of a removed run: the entries that are kept
 
 	experiment.Summary
@@ -52,16 +56,19 @@ type RunList struct {
 	Dir     string `json:"dir"`
 	Runs    []Run  `json:"runs"`    // kept
 	Removed []Run  `json:"removed"` // in a dry run, those that would be
+
+	Slimmed []Slimming `json:"slimmed,omitempty"` // of Runs; in a dry run, those that would be
 }
 
-// Runs lists the runs of a directory and, if o.Delete is set, removes the selected ones. It fails
+// Runs lists the runs of a directory and, if o.Delete is set, removes or slims the selected ones. It fails
 // if a named run is unknown, active or not provably mp's.
 func Runs(o RunOptions) (RunList, error) {
 	all, err := o.listRuns()
 	if err != nil {
 		return RunList{}, err
 	}
-	for _, name := range o.Names {
+	slimmedNames := slices.DeleteFunc(slices.Clone(o.Slim), func(name string) bool { return name == Finished })
+	for _, name := range slices.Concat(o.Names, slimmedNames) {
 		if !slices.ContainsFunc(all, func(r Run) bool { return r.Name == filepath.Base(name) }) {
 			return RunList{}, fmt.Errorf("%w: run %s not found in %s", job.ErrConfig, name, o.Dir)
 		}
@@ -75,7 +82,14 @@ func Runs(o RunOptions) (RunList, error) {
 			result.Runs = append(result.Runs, r)
 			continue
 		}
-		switch err := run.CheckOrigin(path); {
+		err := run.CheckOrigin(path)
+		mayRemove := run.IsLink(path) || perm.CanWriteAll(path)
+		switch {
+		case named && !mayRemove:
+			return RunList{}, fmt.Errorf("%w: run %s was not removed: you may not change all its files", job.ErrConfig, r.Name)
+		case !mayRemove:
+			o.OnIncompatible(path, fs.ErrPermission)
+			result.Runs = append(result.Runs, r)
 		case named && r.InUse:
 			return RunList{}, fmt.Errorf("%w: run %s is still active; stop it first", job.ErrConfig, r.Name)
 		case named && err != nil:
@@ -91,6 +105,9 @@ func Runs(o RunOptions) (RunList, error) {
 			result.Removed = append(result.Removed, r)
 		}
 	}
+	if result.Slimmed, err = o.planSlimming(result.Runs); err != nil {
+		return RunList{}, err
+	}
 	if !o.Delete {
 		return result, nil
 	}
@@ -103,7 +120,8 @@ func Runs(o RunOptions) (RunList, error) {
 			return RunList{}, fmt.Errorf("remove run %s: %w", r.Name, err)
 		}
 	}
-	return result, nil
+	err = o.slimRuns(&result)
+	return result, err
 }
 
 // listRuns returns the readable runs in o.Dir, newest first.
@@ -118,8 +136,13 @@ func (o RunOptions) listRuns() ([]Run, error) {
 	var all []Run
 	for _, entry := range entries {
 		path := filepath.Join(o.Dir, entry.Name())
+		isHidden := strings.HasPrefix(entry.Name(), ".") // a coordinator keeps datasets in a hidden folder
+		if _, err := os.Stat(filepath.Join(path, rundir.JobFile)); errors.Is(err, fs.ErrPermission) && !isHidden {
+			o.OnIncompatible(path, fs.ErrPermission)
+			continue
+		}
 		if !run.Exists(path) {
-			if !strings.HasPrefix(entry.Name(), ".") { // a coordinator keeps datasets in a hidden folder
+			if !isHidden {
 				o.OnNotARun(path)
 			}
 			continue
@@ -163,8 +186,12 @@ func measureRun(dir string) (Run, error) {
 	if m, err := checkpoint.LatestMeta(dir); err == nil {
 		r.Model, r.Epochs, r.BestTop1 = m.Arch, m.Epoch, m.BestTop1
 	}
+	r.IsSlimmed = checkpoint.IsSlimmed(dir)
 	err := filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if errors.Is(err, fs.ErrNotExist) { // an active run has replaced it
+			return nil
+		}
+		if errors.Is(err, fs.ErrPermission) { // a colleague's
 			return nil
 		}
 		if err != nil {
