@@ -17,6 +17,7 @@ import (
 	"mp/app/faultcluster"
 	"mp/coordinator/server"
 	"mp/internal/process"
+	"mp/internal/tempdir"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/run/job"
@@ -38,7 +39,7 @@ func ControlLive(ctx context.Context, h Host, o LiveOptions) ([]Row, error) {
 	if !workersInRange || o.Rounds < 1 || !durationsValid {
 		return nil, fmt.Errorf("%w: --live: 2 to 10000; --rounds: at least 1; --rest: at least 1s; --fail-after: at least 100ms", job.ErrConfig)
 	}
-	dir, err := os.MkdirTemp("", "mp-bench-control-")
+	dir, err := tempdir.New("bench-control")
 	if err != nil {
 		return nil, err
 	}

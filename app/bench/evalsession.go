@@ -14,6 +14,7 @@ import (
 	"mp/app/eval"
 	"mp/data/input"
 	"mp/internal/perm"
+	"mp/internal/tempdir"
 	"mp/model"
 	"mp/ops"
 	"mp/run/checkpoint"
@@ -81,7 +82,7 @@ func (s stepSpec) writeSessionFiles(ctx context.Context) error {
 
 // withSessionFiles calls f with a copy of s whose Data is a temporary folder with the files of a session.
 func (s stepSpec) withSessionFiles(ctx context.Context, f func(stepSpec) error) (err error) {
-	if s.Data, err = os.MkdirTemp("", "mp-bench-session-"); err != nil {
+	if s.Data, err = tempdir.New("bench-session"); err != nil {
 		return fmt.Errorf("create a folder for images: %w", err)
 	}
 	defer os.RemoveAll(s.Data)

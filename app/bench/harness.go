@@ -14,6 +14,7 @@ import (
 	"mp/data/synth"
 	"mp/internal/median"
 	"mp/internal/perm"
+	"mp/internal/tempdir"
 	"mp/run/job"
 )
 
@@ -141,7 +142,7 @@ const recordsFile = "records"
 // generateData packs a whole number of batches of synthetic images into a temporary directory and
 // sets s.Data to it. The caller removes it.
 func (s *stepSpec) generateData(ctx context.Context, classes int) (err error) {
-	if s.Data, err = os.MkdirTemp("", "mp-bench-step-"); err != nil {
+	if s.Data, err = tempdir.New("bench-step"); err != nil {
 		return fmt.Errorf("create a folder for images: %w", err)
 	}
 	defer func() {

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mp/internal/host"
+	"mp/internal/tempdir"
 )
 
 // pinnedMachines are simulated machines with one CPU each.
@@ -57,7 +58,7 @@ func (m pinnedMachines) startGroup(ctx context.Context, v variant) (g *linkedGro
 	if err := m.throttle(ctx, unthrottledSpeed); err != nil {
 		return nil, err
 	}
-	if v.spec.Dir, err = os.MkdirTemp("", "mp-bench-"); err != nil {
+	if v.spec.Dir, err = tempdir.New("bench"); err != nil {
 		return nil, err
 	}
 	ctx, kill := context.WithCancelCause(ctx)

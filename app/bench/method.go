@@ -12,6 +12,7 @@ import (
 
 	"mp/attack/method"
 	"mp/internal/perm"
+	"mp/internal/tempdir"
 	"mp/python"
 	"mp/run/job"
 	"mp/worker/train"
@@ -44,7 +45,7 @@ func Method(ctx context.Context, h Host, o StepOptions) ([]Row, error) {
 	if err := o.Python.locate(ctx, h); err != nil {
 		return nil, err
 	}
-	dir, err := os.MkdirTemp("", "mp-bench-method-")
+	dir, err := tempdir.New("bench-method")
 	if err != nil {
 		return nil, err
 	}

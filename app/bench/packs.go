@@ -23,6 +23,7 @@ import (
 	"mp/data/augment"
 	"mp/data/loader"
 	"mp/data/pack"
+	"mp/internal/tempdir"
 )
 
 // The sizes of `mp bench pack`.
@@ -57,7 +58,7 @@ func Packs(ctx context.Context, h Host, o PackOptions) (rows []Row, err error) {
 	if b.program, err = os.Executable(); err != nil {
 		return nil, fmt.Errorf("find the mp executable: %w", err)
 	}
-	if b.dir, err = os.MkdirTemp("", "mp-bench-"); err != nil {
+	if b.dir, err = tempdir.New("bench"); err != nil {
 		return nil, err
 	}
 	defer os.RemoveAll(b.dir)

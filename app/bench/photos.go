@@ -17,6 +17,7 @@ import (
 	"mp/data/pack"
 	"mp/internal/median"
 	"mp/internal/perm"
+	"mp/internal/tempdir"
 	"mp/ops/pixel"
 )
 
@@ -78,7 +79,7 @@ func Photos(ctx context.Context, h Host, o PhotoOptions) ([]Row, error) {
 	if err := o.Python.locatePeers("torchvision and timm"); err != nil {
 		return nil, err
 	}
-	dir, err := os.MkdirTemp("", "mp-bench-")
+	dir, err := tempdir.New("bench")
 	if err != nil {
 		return nil, err
 	}

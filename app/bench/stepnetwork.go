@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 
+	"mp/internal/tempdir"
 	"mp/model"
 	"mp/model/network"
 	"mp/python"
@@ -61,7 +62,7 @@ func (o *StepOptions) prepareNetworks(ctx context.Context, h Host) (err error) {
 		if o.shapes[name] = s; o.Package != "" {
 			continue
 		}
-		if o.Package, err = os.MkdirTemp("", "mp-bench-python-"); err == nil {
+		if o.Package, err = tempdir.New("bench-python"); err == nil {
 			err = os.CopyFS(o.Package, python.Modules)
 		}
 		if err != nil {

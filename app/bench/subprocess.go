@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"mp/internal/tempdir"
 	"mp/run/job"
 )
 
@@ -98,7 +99,7 @@ func printMeasurement(h Host, measured any) error {
 // measureRanks runs one process per rank, with a shared temporary directory, and returns their
 // standard output. spec returns a rank's settings, which command receives as JSON.
 func measureRanks(ranks int, command func(spec string) *exec.Cmd, spec func(rank int, dir string) any) ([][]byte, error) {
-	dir, err := os.MkdirTemp("", "mp-bench-")
+	dir, err := tempdir.New("bench")
 	if err != nil {
 		return nil, err
 	}

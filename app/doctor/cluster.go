@@ -66,7 +66,7 @@ func ExamineCluster(ctx context.Context, target client.Target) ([]Finding, error
 // bandwidth and estimates the batch size above which they are faster than one.
 func (c clusterCheck) examine() []Finding {
 	if len(c.workers) == 0 {
-		return []Finding{{"Reachability", "workers", MarkMissing, "none has joined", "start one with `mp worker`"}}
+		return []Finding{{Group: "Reachability", Name: "workers", Mark: MarkMissing, Found: "none has joined", Advice: "start one with `mp worker`"}}
 	}
 	for _, w := range c.workers {
 		if !slices.ContainsFunc(c.machines, func(m *mppb.WorkerInfo) bool { return m.Machine == w.Machine }) {
@@ -75,8 +75,8 @@ func (c clusterCheck) examine() []Finding {
 	}
 	all := c.checkReachability()
 	if len(c.machines) == 1 {
-		return append(all, Finding{"Scaling", "machines", MarkNote,
-			"all workers are on one machine", "start a worker on a second machine to measure the network"})
+		return append(all, Finding{Group: "Scaling", Name: "machines", Mark: MarkNote,
+			Found: "all workers are on one machine", Advice: "start a worker on a second machine to measure the network"})
 	}
 	links, slowest := c.measureBandwidth()
 	if all = append(all, links...); slowest > 0 {
@@ -93,7 +93,7 @@ func (c clusterCheck) checkReachability() []Finding {
 	group.SetLimit(32)
 	for i, to := range c.workers {
 		group.Go(func() error {
-			all[i] = Finding{"Reachability", to.Name, MarkOK, "reachable at " + to.Address, ""}
+			all[i] = Finding{Group: "Reachability", Name: to.Name, Mark: MarkOK, Found: "reachable at " + to.Address}
 			for _, from := range c.machines {
 				if from == to && len(c.machines) > 1 { // its advertised address need not be reachable from its own machine
 					continue
@@ -119,7 +119,7 @@ func (c clusterCheck) measureBandwidth() (all []Finding, slowest float64) {
 		to := c.machines[(i+1)%len(c.machines)]
 		r, err := c.probe(&mppb.ProbeRequest{Worker: to.Worker, Peer: from.Worker, Milliseconds: 2000})
 		summary := fmt.Sprintf("%s Mbit/s, round trip %s", formatMbits(r.GetBytesPerSecond()), quantity.Milliseconds(r.GetRoundTripSeconds()))
-		f := Finding{"Bandwidth", from.Host + " to " + to.Host, MarkOK, summary, ""}
+		f := Finding{Group: "Bandwidth", Name: from.Host + " to " + to.Host, Mark: MarkOK, Found: summary}
 		if err != nil {
 			f.Mark, f.Found, slowest = MarkMissing, "not measured: "+err.Error(), 0
 		} else if from.View != 0 && to.View != 0 { // both are members of a view
@@ -144,7 +144,8 @@ func (c clusterCheck) estimateBreakEven(bytesPerSecond float64) Finding {
 	w := c.workers[max(0, slices.IndexFunc(c.workers, func(w *mppb.WorkerInfo) bool { return len(w.Shards) > 0 }))]
 	r, err := c.probe(&mppb.ProbeRequest{Worker: w.Worker})
 	if err != nil {
-		return Finding{"Scaling", "batch size", MarkNote, fmt.Sprintf("the speed of %s is unknown: %v", w.Name, err), "run the command again"}
+		return Finding{Group: "Scaling", Name: "batch size", Mark: MarkNote,
+			Found: fmt.Sprintf("the speed of %s is unknown: %v", w.Name, err), Advice: "run the command again"}
 	}
 	rate := 0.0 // images per second of one machine
 	for _, other := range c.workers {
@@ -156,5 +157,5 @@ func (c clusterCheck) estimateBreakEven(bytesPerSecond float64) Finding {
 	summary := fmt.Sprintf(
 		"more machines pay off from a batch size of about %s for %s: %.1f MB of gradients at %s Mbit/s, %.0f images/s on one machine",
 		quantity.Thousands(batch), r.Workload, float64(r.GradientBytes)/1e6, formatMbits(bytesPerSecond), rate)
-	return Finding{"Scaling", "batch size", MarkOK, summary, ""}
+	return Finding{Group: "Scaling", Name: "batch size", Mark: MarkOK, Found: summary}
 }

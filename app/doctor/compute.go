@@ -19,6 +19,7 @@ import (
 	"mp/internal/host"
 	"mp/internal/outputs"
 	"mp/internal/perm"
+	"mp/internal/tempdir"
 	"mp/ops"
 	"mp/run/checkpoint"
 	"mp/run/job"
@@ -83,7 +84,7 @@ func CheckCompute(ctx context.Context, o ComputeOptions) ([]devicecheck.Row, err
 // not as an error.
 func compareRankCounts(ctx context.Context, openDevice func() (*ops.Device, error)) (devicecheck.Row, error) {
 	row := devicecheck.Row{Group: "bit-identical on 1 and 2 ranks", Name: "scenenet, 3 steps"}
-	dir, err := os.MkdirTemp("", "mp-doctor-")
+	dir, err := tempdir.New("doctor")
 	if err != nil {
 		return row, fmt.Errorf("create a directory for images: %w", err)
 	}

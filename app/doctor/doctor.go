@@ -21,6 +21,11 @@ type Finding struct {
 	Mark   string `json:"mark"` // ok, note or missing
 	Found  string `json:"found"`
 	Advice string `json:"advice,omitempty"` // how to fix it
+
+	// Only for stored data.
+	Path    string `json:"path,omitempty"`
+	Bytes   int64  `json:"bytes,omitempty"`
+	Command string `json:"command,omitempty"` // frees the space
 }
 
 // Machine is the environment that the checks examine. Tests replace its fields.

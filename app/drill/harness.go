@@ -18,6 +18,7 @@ import (
 	"mp/internal/perm"
 	"mp/internal/quantity"
 	"mp/internal/sharding"
+	"mp/internal/tempdir"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/protocol/trust"
@@ -65,7 +66,7 @@ func newHarness(ctx context.Context, o Options) (t *harness, cleanup func(keep b
 	}
 	cleanup = func(bool) {}
 	if t.dir = o.Keep; t.dir == "" {
-		if t.dir, err = os.MkdirTemp("", "mp-drill-"); err != nil {
+		if t.dir, err = tempdir.New("drill"); err != nil {
 			return nil, nil, fmt.Errorf("create the drill directory: %w", err)
 		}
 		cleanup = func(keep bool) {

@@ -14,6 +14,7 @@ import (
 	"mp/coordinator/membership"
 	"mp/coordinator/server"
 	"mp/internal/shell"
+	"mp/internal/tempdir"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/run/metrics"
@@ -103,7 +104,7 @@ func (s submission) noteSupersededJobs() {
 }
 
 func (s submission) readRecords(ctx context.Context, r *storedRun) error {
-	dir, err := os.MkdirTemp("", "mp-grid-")
+	dir, err := tempdir.New("grid")
 	if err != nil {
 		return err
 	}
@@ -124,7 +125,7 @@ func (s submission) addRecord(ctx context.Context, r *storedRun, record result.R
 func (s submission) downloadOnDemand(ctx context.Context, r *storedRun) (locate func() (string, error), remove func()) {
 	folder := ""
 	locate = sync.OnceValues(func() (dir string, err error) {
-		if folder, err = os.MkdirTemp("", "mp-grid-"); err != nil {
+		if folder, err = tempdir.New("grid"); err != nil {
 			return "", err
 		}
 		dir = filepath.Join(folder, filepath.Base(filepath.Join("/", r.job.Directory)))

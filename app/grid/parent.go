@@ -13,6 +13,7 @@ import (
 	"mp/app/launch"
 	"mp/internal/fspath"
 	"mp/internal/rundir"
+	"mp/internal/tempdir"
 	"mp/run/checkpoint"
 	"mp/run/job"
 )
@@ -32,7 +33,7 @@ func (g *Grid) previewChild(ctx context.Context, host launch.Host, c *cell) erro
 	if err := c.locateStart(); err != nil {
 		return err
 	}
-	dir, err := os.MkdirTemp("", "mp-stage-")
+	dir, err := tempdir.New("stage")
 	if err != nil {
 		return err
 	}

@@ -15,10 +15,13 @@ import (
 	"strings"
 	"time"
 
+	"mp/internal/atomicfile"
 	"mp/internal/cudalibs"
 	"mp/internal/fspath"
 	"mp/internal/perm"
 	"mp/internal/rundir"
+	"mp/internal/tempdir"
+	"mp/run/checkpoint"
 	"mp/run/job"
 	"mp/run/metrics"
 	"mp/run/result"
@@ -66,7 +69,7 @@ func Run(ctx context.Context, dir string, o Options) (result.VerifyResult, error
 			return result.VerifyResult{}, fmt.Errorf("%w: the run's extra data was not found at %q; pass its path with --extra-data", job.ErrConfig, extra)
 		}
 	}
-	scratch, err := os.MkdirTemp("", "mp-verify-")
+	scratch, err := tempdir.New("verify")
 	if err != nil {
 		return result.VerifyResult{}, fmt.Errorf("create a scratch directory: %w", err)
 	}
@@ -82,6 +85,9 @@ func Run(ctx context.Context, dir string, o Options) (result.VerifyResult, error
 			}
 			v.Segments = append(v.Segments, fmt.Sprintf("segment %d resumes after update %d with %s", i+1, s.from.update, changes))
 		}
+	}
+	if checkpoint.IsSlimmed(dir) {
+		v.Unchecked = append(v.Unchecked, describeSlimming(o.All))
 	}
 	if epochs := r.history.Coverage.Incomplete(); epochs != "" {
 		v.Unchecked = append(v.Unchecked, "some steps of "+epochs+": their metrics are missing")
@@ -126,6 +132,15 @@ func Run(ctx context.Context, dir string, o Options) (result.VerifyResult, error
 		return result.VerifyResult{}, cannotVerify(r, v.Unchecked)
 	}
 	return v, nil
+}
+
+// describeSlimming returns what cannot be checked in a slimmed run.
+func describeSlimming(rerunsAll bool) string {
+	const text = "the saved optimizer state and earlier checkpoints: `mp runs --slim` removed them"
+	if rerunsAll {
+		return text
+	}
+	return text + "; --all replays the later epochs without them"
 }
 
 // checkSpan calls rerun and adds its comparison with span x to v. A span whose starting state,
@@ -229,7 +244,7 @@ func cannotVerify(r *recording, why []string) error {
 func WriteResult(v result.VerifyResult, dir string) error {
 	text, err := json.MarshalIndent(v, "", "  ")
 	if err == nil {
-		err = os.WriteFile(filepath.Join(dir, rundir.VerifyFile), append(text, '\n'), perm.File)
+		err = atomicfile.Write(filepath.Join(dir, rundir.VerifyFile), append(text, '\n'), perm.File)
 	}
 	if err != nil {
 		return fmt.Errorf("write the result: %w", err)

@@ -13,6 +13,7 @@ import (
 
 	"mp/internal/bounded"
 	"mp/internal/fspath"
+	"mp/internal/tempdir"
 )
 
 // RunPython runs a module of mp_trainer in an interpreter that has the given packages.
@@ -34,7 +35,7 @@ type Source struct {
 func (src Source) Load(ctx context.Context, python RunPython) (*Method, error) {
 	path := src.Path
 	if src.Function != "" {
-		dir, err := os.MkdirTemp("", "mp-method-")
+		dir, err := tempdir.New("method")
 		if err != nil {
 			return nil, err
 		}

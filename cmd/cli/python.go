@@ -13,6 +13,7 @@ import (
 
 	"mp/internal/exitcode"
 	"mp/internal/fspath"
+	"mp/internal/tempdir"
 	"mp/model/hub"
 	"mp/python"
 	"mp/run/job"
@@ -45,7 +46,7 @@ func (e *Env) RunPython(ctx context.Context, interpreter string, packages []stri
 	if err != nil {
 		return err
 	}
-	dir, err := os.MkdirTemp("", "mp-python-")
+	dir, err := tempdir.New("python")
 	if err != nil {
 		return err
 	}

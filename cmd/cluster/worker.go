@@ -11,6 +11,7 @@ import (
 
 	"mp/app/launch"
 	"mp/cmd/cli"
+	"mp/internal/tempdir"
 	"mp/ops"
 	"mp/protocol/client"
 	"mp/protocol/health"
@@ -137,7 +138,7 @@ func (o *workerOptions) addFlags(c *cobra.Command) {
 // watchdog stops it. Without --scratch, it creates and finally removes a temporary directory.
 func (o workerOptions) run(ctx context.Context, e *cli.Env) (err error) {
 	if o.scratch == "" { // created here so that the supervisor removes it after a crash
-		if o.scratch, err = os.MkdirTemp("", "mp-worker-"); err != nil {
+		if o.scratch, err = tempdir.New("worker"); err != nil {
 			return fmt.Errorf("create a temporary directory: %w; set one with --scratch", err)
 		}
 		defer os.RemoveAll(o.scratch)

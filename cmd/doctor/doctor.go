@@ -25,7 +25,7 @@ func NewDoctorCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "doctor",
 		Short: "Check this machine's hardware, libraries and data",
-		Long: "Check this machine's processor, memory, disk, GPUs, libraries and data, and report what is missing and how to fix it.\nNothing is modified, and " +
+		Long: "Check this machine's processor, memory, disk, GPUs, libraries and data, and report what is missing and how to fix it.\nList where mp keeps data, with its size and the command that frees it. Nothing is modified, and " +
 			"the exit code is 0 whatever is found.\n\n--compute compares a device's results with a float64 CPU reference: operations, gradients, networks, " +
 			"attacks, explanations,\nupdates, images, and one rank against two that share the device. It takes a minute or two. Differences beyond " +
 			"rounding error\nare listed, and the exit code is then 1.\n\n--cluster checks that the workers of a cluster reach each other, measures the bandwidth " +
@@ -56,7 +56,7 @@ func NewDoctorCommand(e *cli.Env) *cobra.Command {
 			if program, err := os.Executable(); err == nil {
 				m.ProgramDir = filepath.Dir(program)
 			}
-			return printFindings(e, m.Examine(c.Context()))
+			return printFindings(e, append(m.Examine(c.Context()), listStoredData(e, dataDir)...))
 		},
 	}
 	c.Flags().DurationVar(&failAfter, "fail-after", failAfter, "show the cluster timeouts derived from this heartbeat timeout")
@@ -99,6 +99,9 @@ func printFindings(e *cli.Env, all []doctor.Finding) error {
 			fmt.Fprintln(&b, group)
 		}
 		fmt.Fprintf(&b, "  %s  %-*s  %s\n", formatMark(f.Mark, e.UseColor(e.Stdout)), width, f.Name, plain.EscapeLines(f.Found))
+		if f.Command != "" {
+			fmt.Fprintf(&b, "  %7s  %*s    %s\n", "", width, "", plain.EscapeLines(f.Command))
+		}
 	}
 	b.WriteByte('\n')
 	if missing == 0 {

@@ -26,6 +26,7 @@ import (
 	"golang.org/x/text/unicode/norm"
 
 	"mp/internal/perm"
+	"mp/internal/tempdir"
 )
 
 // Style selects the font size and weight.
@@ -142,7 +143,7 @@ func (t *typesetter) loadSystemFonts() {
 		}
 	}
 	if err != nil {
-		if dir, err = os.MkdirTemp("", "mp-fonts-"); err != nil {
+		if dir, err = tempdir.New("fonts"); err != nil {
 			t.noSystemFonts = true
 			return
 		}

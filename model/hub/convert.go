@@ -16,6 +16,7 @@ import (
 
 	"mp/data/imagenet"
 	"mp/data/input"
+	"mp/internal/tempdir"
 	"mp/model"
 	"mp/model/network"
 	"mp/run/checkpoint"
@@ -99,7 +100,7 @@ func (c Client) convert(ctx context.Context, s *source) (*checkpoint.State, erro
 
 // convertWithPython builds the model with its library and exports it; see mp_trainer/hub.py.
 func (c Client) convertWithPython(ctx context.Context, s *source) (*checkpoint.State, error) {
-	dir, err := os.MkdirTemp("", "mp-hub-")
+	dir, err := tempdir.New("hub")
 	if err != nil {
 		return nil, err
 	}

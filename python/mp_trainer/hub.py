@@ -290,7 +290,7 @@ def _saved_names(net: Any) -> dict[str, str]:
     This saves their indices to find out how; empty if it also merges or splits them.
     """
     names = list(net.state_dict())
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory(prefix=f"mp-hub-pid{os.getpid()}-") as folder:
         net.save_pretrained(
             folder,
             state_dict={

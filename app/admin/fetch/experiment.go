@@ -13,6 +13,7 @@ import (
 	"mp/coordinator/server"
 	"mp/internal/badinput"
 	"mp/internal/rundir"
+	"mp/internal/tempdir"
 	"mp/internal/transfer"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
@@ -80,7 +81,7 @@ func selectJobs(jobs []*mppb.Job, selectors []string) ([]*mppb.Job, error) {
 
 // readRun fails if the cluster is unreachable. If only the job's files are, the run is unreadable.
 func (d download) readRun(ctx context.Context, j *mppb.Job) (_ *experiment.Run, err error) {
-	if d.Out, err = os.MkdirTemp("", "mp-table-"); err != nil {
+	if d.Out, err = tempdir.New("table"); err != nil {
 		return nil, err
 	}
 	defer os.RemoveAll(d.Out)
@@ -112,7 +113,7 @@ func (d download) isReachable(ctx context.Context) bool {
 
 // AddRecord adds a record to the run of o.Job, without downloading that.
 func AddRecord(ctx context.Context, o Options, record result.Record) error {
-	dir, err := os.MkdirTemp("", "mp-record-")
+	dir, err := tempdir.New("record")
 	if err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 
 	"mp/internal/badinput"
 	"mp/internal/plain"
+	"mp/internal/tempdir"
 	"mp/protocol/client"
 )
 
@@ -39,7 +40,7 @@ func FindRecords(ctx context.Context, cluster client.Target, selector string) (R
 		return RunRecords{}, badinput.New(fmt.Sprintf("%q matches %d jobs; pass one of %s", selector, len(ids), plain.JoinTruncated(ids, 5)))
 	}
 
-	dir, err := os.MkdirTemp("", "mp-results-")
+	dir, err := tempdir.New("results")
 	if err != nil {
 		return RunRecords{}, err
 	}

@@ -19,6 +19,7 @@ import (
 	"mp/internal/badinput"
 	"mp/internal/outputs"
 	"mp/internal/quantity"
+	"mp/internal/tempdir"
 	"mp/run/job"
 )
 
@@ -112,7 +113,7 @@ func Run(ctx context.Context, o Options) ([]Result, error) {
 		return nil, err
 	}
 
-	dir, err := os.MkdirTemp("", "mp-doctor-")
+	dir, err := tempdir.New("doctor")
 	if err != nil {
 		return nil, fmt.Errorf("create a temporary directory: %w", err)
 	}

@@ -14,6 +14,7 @@ import (
 	"mp/app/eval"
 	"mp/data/input"
 	"mp/internal/fspath"
+	"mp/internal/tempdir"
 	"mp/model"
 	"mp/model/hub"
 	"mp/model/network"
@@ -108,7 +109,7 @@ func Model(ctx context.Context, o Options) (Result, error) {
 		r.Load = fmt.Sprintf("mp_trainer.load(%q)", o.Out)
 		return r, checkpoint.Export(o.Out, state)
 	}
-	scratch, err := os.MkdirTemp("", "mp-export-")
+	scratch, err := tempdir.New("export")
 	if err != nil {
 		return r, err
 	}
