@@ -107,8 +107,11 @@ func testRunA38c6559(t *testing.T) {
 	dir := cmdtest.OnlyMatch(t, "runs/*-ahead")
 	// With other --runs, only the release's claims protect the packs.
 	cmdtest.RunJSON(t, new(any), "data", "packs", "edited", "--remove", "unused", "--yes", "--runs", t.TempDir())
-	cmdtest.RunJSON(t, new(any), "data", "verify", cmdtest.OnlyMatch(t, "edited/.mp-packs/*/train-32.pack"))
-	originalVal := cmdtest.OnlyMatch(t, "edited/.mp-packs/*/val-32.pack")
+	cmdtest.RunJSON(t, new(any), "data", "verify", cmdtest.OnlyMatch(t, "edited/.mp-replaced.*.train-32.pack"))
+	if _, err := os.Stat("edited/.mp-packs"); err == nil {
+		t.Error("edited/.mp-packs still exists")
+	}
+	originalVal := cmdtest.OnlyMatch(t, "edited/.mp-replaced.*.val-32.pack")
 	checkEvaluation(t, "ahead", .001, originalVal, "--checkpoint", dir, "--weights", "last")
 
 	limitWorkersToBaseline(t)

@@ -73,8 +73,12 @@ func (b *builder) openPacks(ctx context.Context) (*layout.Root, error) {
 	if err == nil && b.mayLackRevisions(found.Root) {
 		found, err = b.inferRevisions(ctx, found)
 	}
-	if b.keepsImages() && b.openRecordedPacks(ctx, found, requested) {
-		return nil, cmp.Or(ctx.Err(), b.Spec.Validate())
+	if b.keepsImages() {
+		if isOpen, err := b.openRecordedPacks(ctx, found, requested); err != nil {
+			return nil, err
+		} else if isOpen {
+			return nil, cmp.Or(ctx.Err(), b.Spec.Validate())
+		}
 	}
 	if err != nil {
 		return nil, err

@@ -1,7 +1,7 @@
 package launch
 
 import (
-	"fmt"
+	"context"
 	"os"
 	"path/filepath"
 	"slices"
@@ -44,8 +44,9 @@ type DatasetPacks struct {
 // ListDatasetPacks returns the current and replaced packs of the dataset at path. It looks for their runs in
 // the directory runs, and next to every run that has claimed one.
 func ListDatasetPacks(path, runs string) (DatasetPacks, error) {
+	pack.Migrate(path)
 	folders := listAllPackFolders(path)
-	paths := pack.ListAll(pack.AddReplacedFolders(folders))
+	paths := pack.ListVersions(folders)
 	if len(paths) == 0 && !fspath.Exists(path) {
 		return DatasetPacks{}, data.Errorf("%s does not exist: specify a dataset, or omit it for the workers' cache", path)
 	}
@@ -54,12 +55,11 @@ func ListDatasetPacks(path, runs string) (DatasetPacks, error) {
 	users := findPackUsers(claims, runs)
 	list := DatasetPacks{Dir: path, Packs: []DatasetPack{}, Removed: []DatasetPack{}}
 	for _, file := range paths {
-		p, err := pack.Open(file)
+		p, err := pack.ReadInfo(file)
 		if err != nil {
 			continue // `mp data verify` reports it
 		}
-		row := DatasetPack{Name: p.ShortHash(), Path: file, Bytes: p.Size(), Images: p.Len(), IsReplaced: pack.IsReplaced(file)}
-		p.Close()
+		row := DatasetPack{Name: p.ShortHash(), Path: file, Bytes: p.Bytes, Images: p.Images, IsReplaced: pack.IsReplaced(file)}
 		row.addRuns(users, claims)
 		list.Packs = append(list.Packs, row)
 	}
@@ -121,11 +121,14 @@ func (p *DatasetPack) addRuns(users []packUser, claims []packClaim) {
 	}
 }
 
+// allPacks is the name that selects every pack of a dataset.
+const allPacks = "all"
+
 // SelectForRemoval moves the named packs to l.Removed. It rejects one that an existing unfinished run needs.
 func (l *DatasetPacks) SelectForRemoval(names []string) error {
 	for _, name := range names {
 		isNamed := func(p DatasetPack) bool { return p.Name == name }
-		if name != packs.Unused && !slices.ContainsFunc(l.Packs, isNamed) {
+		if name != packs.Unused && name != allPacks && !slices.ContainsFunc(l.Packs, isNamed) {
 			return data.Errorf("--remove %s: no such pack; `%s` lists them", name, shell.Command("mp data packs {}", l.Dir))
 		}
 	}
@@ -133,8 +136,9 @@ func (l *DatasetPacks) SelectForRemoval(names []string) error {
 	kept := []DatasetPack{}
 	for _, p := range l.Packs {
 		isUnused := p.CanBeFreed() && slices.Contains(names, packs.Unused)
+		isNamed := slices.Contains(names, p.Name) || slices.Contains(names, allPacks)
 		switch {
-		case !isUnused && !slices.Contains(names, p.Name):
+		case !isUnused && !isNamed:
 			kept = append(kept, p)
 		case len(p.Unfinished) > 0:
 			return data.Errorf("--remove %s: the unfinished run %s needs it; finish or remove that run first", p.Name, p.Unfinished[0])
@@ -147,13 +151,23 @@ func (l *DatasetPacks) SelectForRemoval(names []string) error {
 }
 
 // Remove deletes the packs in l.Removed.
-func (l DatasetPacks) Remove() error {
+func (l DatasetPacks) Remove(ctx context.Context) error {
+	var paths []string
 	for _, p := range l.Removed {
-		if err := pack.Remove(p.Path); err != nil {
-			return fmt.Errorf("remove pack %s: %w", p.Name, err)
-		}
+		paths = append(paths, p.Path)
+	}
+	if err := pack.Remove(ctx, paths); err != nil {
+		return err
+	}
+
+	for _, p := range l.Removed {
 		for _, claim := range p.claims {
 			os.Remove(claim)
+		}
+	}
+	if len(l.Packs) == 0 && len(l.Removed) > 0 {
+		for _, folder := range PackFolders(l.Dir) {
+			clearCacheFolder(folder)
 		}
 	}
 	return nil

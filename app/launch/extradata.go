@@ -23,10 +23,6 @@ import (
 	"mp/run/job"
 )
 
-// extraFolder is the subfolder for the packs of extra data. These packs have no validation split,
-// so they must not replace those that the same images have as a main dataset.
-const extraFolder = ".mp-extra"
-
 // openExtraData opens the pack of --extra-data, if any, as b.Data.Extra, checks it against the
 // training pack and prints a summary line. A resumed run (b.previous) needs the same images as
 // before, unless the user specifies another path.
@@ -38,7 +34,9 @@ func (b *builder) openExtraData(ctx context.Context) (err error) {
 	var usedBefore func(*pack.Pack) bool
 	if b.previous != nil && b.previous.canIdentifyPacks() && isSamePath(b.previous.spec.ExtraData, s.ExtraData) {
 		usedBefore = b.previous.usedPack
-		b.Data.Extra = b.openRecordedExtraData()
+		if b.Data.Extra, err = b.openRecordedExtraData(); err != nil {
+			return err
+		}
 	}
 	paths := job.SplitPaths(s.ExtraData)
 	largest, err := b.statExtraData(paths)
@@ -72,13 +70,14 @@ func (b *builder) openExtraData(ctx context.Context) (err error) {
 }
 
 // openRecordedExtraData opens the resumed run's pack of extra data, or returns nil.
-func (b *builder) openRecordedExtraData() *pack.Pack {
-	p := pack.OpenByHash(listJobPackFolders(b.Spec), data.Train, readPackHashes(b.previous.dir).extra)
-	if p != nil && b.previous.spec.Conversion() != b.Spec.Conversion() {
-		p.Close()
-		return nil
+func (b *builder) openRecordedExtraData() (*pack.Pack, error) {
+	if b.previous.spec.Conversion() != b.Spec.Conversion() {
+		return nil, nil
 	}
-	return p
+	for _, path := range job.SplitPaths(b.Spec.ExtraData) {
+		pack.Migrate(path)
+	}
+	return pack.FindByHash(listJobPackFolders(b.Spec), data.Train, readPackHashes(b.previous.dir).extra)
 }
 
 // reportExtraData validates the options against the number of extra images, and prints a summary line.
@@ -144,11 +143,7 @@ func (b *builder) findExtraSource(ctx context.Context, path string, o PackOption
 	}
 	if packs.KeepStale = keep; packs.Root != nil {
 		b.Spec.RevisedReading = b.Spec.RevisedReading || packs.Root.DiffersFromLegacy()
-		var folders []string
-		for _, folder := range packs.Folders {
-			folders = append(folders, filepath.Join(folder, extraFolder))
-		}
-		packs.Folders = folders
+		packs = packs.AsExtraData()
 		if _, err := packs.Root.Count(data.Train); err == nil {
 			return packs, nil, nil
 		}
@@ -215,7 +210,7 @@ func npzStampPath(path string, o PackOptions) string {
 			fmt.Fprintln(h, f.Name(), info.Size(), info.ModTime().UnixNano())
 		}
 	}
-	return filepath.Join(folders[1], extraFolder, fmt.Sprintf("%.8x.stamp", h.Sum(nil)))
+	return filepath.Join(folders[1], pack.ExtraFolder, fmt.Sprintf("%.8x.stamp", h.Sum(nil)))
 }
 
 // openStampedPack opens the pack that a stamp file names. It returns nil if that is missing or was

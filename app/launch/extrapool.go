@@ -17,7 +17,7 @@ import (
 // pack for each. usedBefore selects the pack of a resumed run, and may be nil.
 func (b *builder) poolExtraData(ctx context.Context, paths []string, usedBefore func(*pack.Pack) bool) (*pack.Pack, error) {
 	train, folders := b.Data.Train, PackFolders(b.Spec.Data)
-	parent := filepath.Join(folders[len(folders)-1], extraFolder)
+	parent := filepath.Join(folders[len(folders)-1], pack.ExtraFolder)
 	if p := openConcatenated(parent, usedBefore); p != nil {
 		return p, nil
 	}
@@ -63,6 +63,7 @@ func (b *builder) poolExtraData(ctx context.Context, paths []string, usedBefore 
 	}
 	pool.Root, pool.Folders, pool.SkipBad, pool.Rebuild = layout.Pool(train.Classes(), parts), []string{folder}, allowed, stamp != ""
 	pool.Name = b.Spec.Data
+	pool.OnBuilt = func(path string) { RecordCachedDataset(b.Spec.Data, path) }
 	p, err := pool.Open(ctx, data.Train)
 	if err != nil {
 		return nil, err

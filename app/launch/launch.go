@@ -64,6 +64,7 @@ type Cluster struct {
 	Priority               int32
 	MixedDevices           bool // allow GPUs of different types in one job
 	NoUpload               bool // the workers get the packs from elsewhere
+	DryRun                 bool
 }
 
 // Host is the machine and the terminal on which a job is prepared.
@@ -128,7 +129,7 @@ func Prepare(ctx context.Context, host Host, r Request) (Plan, error) {
 		source string // of the options that it changes; empty if it records that itself, or changes only hidden ones
 	}{
 		{b.resolveOptions, ""}, {b.chooseDevices, sourceDevices}, {b.openDataset, sourceDataset}, {b.revisitDevices, sourceDevices},
-		{b.chooseSumFormat, ""}, {b.inspectInit, ""}, {b.resolveMethod, sourceMethod}, {b.preflight, ""},
+		{b.chooseSumFormat, ""}, {b.inspectInit, ""}, {b.resolveMethod, sourceMethod}, {b.preflight, ""}, {b.markPacksUsed, ""},
 	} {
 		before := b.Spec
 		if err := stage.run(ctx); err != nil {

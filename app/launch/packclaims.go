@@ -1,7 +1,9 @@
 package launch
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -15,7 +17,7 @@ import (
 	"mp/run"
 )
 
-// A claim is a file .mp-packs/HASH.INODE.run with the path of an unfinished run that needs the pack
+// A claim is a file .mp-claim.HASH.INODE.run with the path of an unfinished run that needs the pack
 // HASH. The inode of the run's directory identifies it after a rename.
 const claimSuffix = ".run"
 
@@ -36,19 +38,16 @@ func (p Plan) claimPacks(dir string) {
 		return
 	}
 	for _, needed := range p.Data.Packs() {
-		claim := locateClaim(needed, dir)
-		if pack.MakeSubfolder(filepath.Dir(claim)) == nil {
-			_ = os.WriteFile(claim, []byte(absolute), perm.File)
-		}
+		_ = os.WriteFile(locateClaim(needed, dir), []byte(absolute), perm.File)
 	}
 }
 
 func locateClaim(p *pack.Pack, dir string) string {
-	folder := filepath.Join(filepath.Dir(p.Path()), pack.ReplacedFolder)
-	if pack.IsReplaced(p.Path()) {
-		folder = filepath.Dir(filepath.Dir(p.Path()))
+	folder := filepath.Dir(p.Path())
+	if parent := filepath.Dir(folder); filepath.Base(parent) == pack.ReleasedFolder {
+		folder = filepath.Dir(parent)
 	}
-	return filepath.Join(folder, p.ShortHash()+"."+identifyRun(dir)+claimSuffix)
+	return filepath.Join(folder, pack.ClaimPrefix+p.ShortHash()+"."+identifyRun(dir)+claimSuffix)
 }
 
 // releasePacks reverses claimPacks.
@@ -73,13 +72,18 @@ func ReleasePacks(dir string) {
 
 type packClaim struct{ path, shortHash, runID, runDir string }
 
-// readClaims returns the readable claims on the packs in folders.
+// readClaims returns the claims on the packs in folders.
 func readClaims(folders []string) (claims []packClaim) {
 	for _, folder := range folders {
-		paths, _ := glob.In(filepath.Join(folder, pack.ReplacedFolder), "*"+claimSuffix) // most folders have none
-		for _, path := range paths {
+		released, _ := glob.In(filepath.Join(folder, pack.ReleasedFolder), "*"+claimSuffix) // most folders have none
+		paths, _ := glob.In(folder, pack.ClaimPrefix+"*"+claimSuffix)
+		for _, path := range append(released, paths...) {
 			dir, err := bounded.ReadFile(path, unix.PathMax)
-			hash, id, isValid := strings.Cut(strings.TrimSuffix(filepath.Base(path), claimSuffix), ".")
+			if errors.Is(err, fs.ErrPermission) {
+				dir, err = []byte("a run of another user"), nil
+			}
+			name := strings.TrimPrefix(filepath.Base(path), pack.ClaimPrefix)
+			hash, id, isValid := strings.Cut(strings.TrimSuffix(name, claimSuffix), ".")
 			if err == nil && isValid {
 				claims = append(claims, packClaim{path: path, shortHash: hash, runID: id, runDir: string(dir)})
 			}

@@ -42,7 +42,7 @@ func listAllPackFolders(path string) (all []string) {
 		return []string{filepath.Dir(path)}
 	}
 	for _, folder := range PackFolders(path) {
-		extra := filepath.Join(folder, extraFolder)
+		extra := filepath.Join(folder, pack.ExtraFolder)
 		pools, _ := glob.In(extra, "pool-*") // most folders have none
 		all = append(append(all, folder, extra), pools...)
 	}
@@ -71,38 +71,41 @@ func (b *builder) preferRecorded(found *pack.Packs) {
 
 // openRecordedPacks sets b.Data to the resumed run's packs if the job can use them, but the dataset
 // would not give them again. found is the dataset as it is now, and requested is the job before it was
-// adapted to that.
-func (b *builder) openRecordedPacks(ctx context.Context, found pack.Packs, requested job.Spec) (isOpen bool) {
+// adapted to that. It fails if a pack exists but cannot be restored, rather than let the run change its images.
+func (b *builder) openRecordedPacks(ctx context.Context, found pack.Packs, requested job.Spec) (isOpen bool, err error) {
 	hashes := readPackHashes(b.previous.dir)
-	own := pack.Dataset{
-		Train: pack.OpenByHash(PackFolders(requested.Data), data.Train, hashes.train),
-		Val:   pack.OpenByHash(PackFolders(requested.Data), data.Val, hashes.val),
-	}
+	var own pack.Dataset
 	defer func() {
 		if !isOpen {
 			own.Close()
 		}
 	}()
+	if own.Train, err = pack.FindByHash(PackFolders(requested.Data), data.Train, hashes.train); err != nil {
+		return false, err
+	}
+	if own.Val, err = pack.FindByHash(PackFolders(requested.Data), data.Val, hashes.val); err != nil {
+		return false, err
+	}
 	if own.Train == nil || own.Val == nil {
-		return false
+		return false, nil
 	}
 	changes := describeDatasetChanges(ctx, found, own)
 	if changes == "" {
-		return false
+		return false, nil
 	}
 
 	spec := requested.ForData(own.Train.DatasetInfo())
 	if !needsSamePacks(b.previous.spec, spec) {
 		b.host.warn(fmt.Sprintf("%s has changed since the run started (%s). Any pack that the new options need gets its current images, "+
 			"so the run may validate on images that it has trained on", spec.Data, changes))
-		return false
+		return false, nil
 	}
 	b.Spec = spec
 	b.Spec.ValFrom = b.previous.spec.ValFrom
 	b.Data = own
 	fmt.Fprintf(b.host.Warnings, "note: %s has changed (%s). The resumed run keeps its original images; "+
 		"--init starts a new run from its weights.\n", spec.Data, changes)
-	return true
+	return true, nil
 }
 
 // describeDatasetChanges returns how the dataset differs from a run's packs, or "".

@@ -39,13 +39,20 @@ func OpenPackOrSplit(ctx context.Context, e *Env, path string, split data.Split,
 	return OpenPack(ctx, e, path, split, o)
 }
 
-// OpenTrainValPacks opens the packs of training and validation images as OpenPack does.
+// OpenTrainValPacks opens the packs of training and validation images as OpenPack does, and keeps them for runs.
 func OpenTrainValPacks(ctx context.Context, e *Env, dir string, o launch.PackOptions) (train, val *pack.Pack, err error) {
 	packs, err := FindPacks(ctx, e, dir, o)
 	if err != nil {
 		return nil, nil, err
 	}
-	return packs.OpenTrainVal(ctx)
+	if train, val, err = packs.OpenTrainVal(ctx); err != nil {
+		return nil, nil, err
+	}
+	if err := launch.MarkPacksUsed(dir, train, val); err != nil {
+		pack.Dataset{Train: train, Val: val}.Close()
+		return nil, nil, err
+	}
+	return train, val, nil
 }
 
 // FindPacks validates o and locates the images and packs of dir, without opening any pack. The
@@ -65,9 +72,17 @@ func FindPacks(ctx context.Context, e *Env, dir string, o launch.PackOptions) (p
 		Log: func(text string) { fmt.Fprintln(e.progressWriter(), plain.EscapeLines(text)) },
 	}
 	p.Name = cmp.Or(o.Out, dir)
+	pack.Migrate(p.Name)
+	p.TracksUse = true
+	p.OnBuilt = func(path string) {
+		if launch.RecordCachedDataset(dir, path) {
+			p.Log(fmt.Sprintf("note: the pack is in the cache, as %s", path))
+		}
+	}
 	if o.Out != "" {
 		p.Folders = []string{o.Out}
 	}
+	defer launch.RecordCachedDataset(dir, "") // for an index, or the packs of an earlier release
 	var err error
 	if p.SkipBad, err = pack.ParseSkipBad(cmp.Or(o.SkipBad, job.DefaultSkipBad)); err != nil {
 		return p, fmt.Errorf("--skip-bad %w", err)

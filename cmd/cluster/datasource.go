@@ -57,6 +57,9 @@ func (d dataSource) open(ctx context.Context, e *cli.Env) (local pack.Dataset, s
 		}
 	}
 	local.Train, local.Val, err = found.OpenTrainVal(ctx)
+	if err == nil {
+		err = launch.MarkPacksUsed(d.dir, local.Packs()...)
+	}
 	// Root lists the dataset's images.
 	hasImages := found.Root != nil || layout.NeedsChoices(found.RootErr)
 	if errors.Is(err, data.ErrData) && hasImages {

@@ -130,6 +130,7 @@ func TestLegacyJobsKeepTheirConversion(t *testing.T) {
 }
 
 func TestFetchVerifiesChecksums(t *testing.T) {
+	t.Setenv("XDG_CACHE_HOME", t.TempDir())
 	served := datatest.Gzip(t, datatest.Tar(t, datatest.Member{Name: "cifar/data_batch_1.bin", Content: "\x01" + string(make([]byte, 2*3073-1))}))
 	var requestedPath string
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { requestedPath = r.URL.Path; w.Write(served) }))

@@ -1,14 +1,15 @@
 package datasets
 
 import (
+	"context"
 	"fmt"
-	"path/filepath"
 
 	"github.com/spf13/cobra"
 
 	"mp/app/admin/prune"
 	"mp/app/launch"
 	"mp/cmd/cli"
+	"mp/data/pack"
 	"mp/internal/plain"
 	"mp/internal/shell"
 	"mp/internal/table"
@@ -28,9 +29,9 @@ func newPacksCommand(e *cli.Env) *cobra.Command {
 			"--remove frees their space. Nothing is deleted without --yes.",
 		Example: "  mp data packs photos\n  mp data packs photos --remove unused --yes\n  mp data packs --remove unused --yes",
 		Args:    cobra.MaximumNArgs(1),
-		RunE: func(_ *cobra.Command, args []string) (err error) {
+		RunE: func(c *cobra.Command, args []string) (err error) {
 			if len(args) > 0 {
-				return pruneDatasetPacks(e, args[0], runs, o)
+				return pruneDatasetPacks(c.Context(), e, args[0], runs, o)
 			}
 			if o.Cache, err = cache.Open(); err != nil {
 				return err
@@ -43,7 +44,7 @@ func newPacksCommand(e *cli.Env) *cobra.Command {
 		},
 	}
 	c.Flags().StringVar(&cache.Dir, "cache", "", cli.CacheHelp)
-	c.Flags().StringSliceVar(&o.Names, "remove", nil, "comma-separated names to remove, or unused for all that are not in use; default: none")
+	c.Flags().StringSliceVar(&o.Names, "remove", nil, "comma-separated names to remove, unused for those that are not in use, or with DIR, all; default: none")
 	c.Flags().StringVar(&runs, "runs", cli.DefaultRuns, "directory with further runs that may need the packs of DIR")
 	cli.AddYesFlag(c.Flags(), &o.Delete)
 	return c
@@ -75,7 +76,7 @@ func formatPackRow(p packs.Entry, note string) []string {
 }
 
 // pruneDatasetPacks lists the packs of the dataset dir, and removes those that o selects.
-func pruneDatasetPacks(e *cli.Env, dir, runs string, o prune.PackOptions) error {
+func pruneDatasetPacks(ctx context.Context, e *cli.Env, dir, runs string, o prune.PackOptions) error {
 	list, err := launch.ListDatasetPacks(dir, runs)
 	if err != nil {
 		return err
@@ -84,7 +85,7 @@ func pruneDatasetPacks(e *cli.Env, dir, runs string, o prune.PackOptions) error 
 		return err
 	}
 	if o.Delete {
-		if err := list.Remove(); err != nil {
+		if err := list.Remove(ctx); err != nil {
 			return err
 		}
 	}
@@ -115,7 +116,7 @@ func pruneDatasetPacks(e *cli.Env, dir, runs string, o prune.PackOptions) error 
 }
 
 func formatDatasetPackRow(p launch.DatasetPack, note string) []string {
-	return []string{p.Name, cli.FormatSize(p.Bytes), fmt.Sprint(p.Images), filepath.Base(p.Path), plain.Escape(note)}
+	return []string{p.Name, cli.FormatSize(p.Bytes), fmt.Sprint(p.Images), pack.OriginalName(p.Path), plain.Escape(note)}
 }
 
 func describePackUse(p launch.DatasetPack) string {

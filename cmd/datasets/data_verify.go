@@ -45,8 +45,9 @@ func verifyData(ctx context.Context, e *cli.Env, path string, o reading.Options,
 		return cli.IntProgress(report), end
 	}}
 	if !strings.HasSuffix(path, ".pack") {
+		pack.Migrate(path)
 		c.Root, err = cli.OpenDatasetAsPacked(ctx, e, path, o)
-		c.Packs = pack.ListAll(pack.AddReplacedFolders(launch.PackFolders(path)))
+		c.Packs = pack.ListVersions(launch.PackFolders(path))
 		nothingToVerify := err != nil && len(c.Packs) == 0 // neither a dataset nor a directory of packs
 		if nothingToVerify || errors.Is(err, reading.ErrLabels) {
 			return err

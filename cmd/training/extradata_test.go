@@ -115,7 +115,7 @@ func TestExtraDataAddsUp(t *testing.T) {
 	if hash := metrics.LastStart(got.Directory).ExtraSHA256; hash != released {
 		t.Errorf("the pool has the hash %s, want %s", hash, released)
 	}
-	for _, pattern := range []string{"a, b/.mp-extra/*.pack", "mp/c.npz*/.mp-extra/*.pack"} {
+	for _, pattern := range []string{"a, b/.mp-extra.*.pack", "mp/c.npz*/.mp-extra/*.pack"} {
 		if own, _ := filepath.Glob(path(pattern)); own != nil {
 			t.Errorf("a source was also packed alone: %s", own)
 		}
@@ -130,7 +130,7 @@ func TestExtraDataAddsUp(t *testing.T) {
 	}
 	writeGenerated(t, path("c.npz"), 2, 205, 206, 207)
 	cmdtest.Run(append(args, path("a, b"), "--extra-data", path("c.npz"), "--dry-run")...)
-	replaced := cmdtest.OnlyMatch(t, path("mp/real*/.mp-extra/pool-*/.mp-packs/*/*.pack"))
+	replaced := cmdtest.OnlyMatch(t, path("mp/real*/.mp-extra/pool-*/.mp-replaced."+metrics.LastStart(got.Directory).ExtraSHA256[:16]+".*.pack"))
 	if code, _, stderr := cmdtest.Run("train", "--resume", got.Directory, "--epochs", "2", "--dry-run"); code != exitcode.Done {
 		t.Errorf("resuming on the replaced pool exited with %d: %s", code, stderr)
 	}
@@ -159,13 +159,13 @@ func TestDryRunOfExtraData(t *testing.T) {
 	}
 	check("10001 images", "large")
 	check("10005 images", "large", "small")
-	for _, pattern := range []string{"*/.mp-extra", "mp/*/.mp-extra"} {
+	for _, pattern := range []string{"*/.mp-extra*", "mp/*/.mp-extra"} {
 		if packed, _ := filepath.Glob(path(pattern)); packed != nil {
 			t.Errorf("a dry run wrote %s", packed)
 		}
 	}
 	check(": 4 images", "small")
-	check("have the same images", "small", "small/.mp-extra/train-32.pack")
+	check("have the same images", "small", "small/.mp-extra.train-32.pack")
 	check("the training images themselves", "small", "real/train-32.pack")
 }
 

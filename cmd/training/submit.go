@@ -62,6 +62,7 @@ func NewSubmitCommand(e *cli.Env) *cobra.Command {
 			request.Cluster = &scheduling
 			config.Host, config.Progress, config.Cluster = e.LaunchHost(), e.ByteProgress, cluster.Target
 			scheduling.NoUpload = !config.UploadData
+			scheduling.DryRun = dryRun
 			g, err := grid.Read(request)
 			if err != nil {
 				return "", err

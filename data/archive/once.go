@@ -2,8 +2,6 @@ package archive
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -30,7 +28,7 @@ const UnpackedSuffix = ".unpacked"
 const stampName = ".mp-unpacked"
 
 // UnpackOnce returns a folder with the archive's contents: next to the archive or, if that location
-// is not writable, in the user's cache. It reuses an up-to-date folder, and waits for another
+// is a dataset or is not writable, in the user's cache. It reuses an up-to-date folder, and waits for another
 // process that is unpacking the archive. If readOnly is set, it returns ErrNotUnpacked instead of
 // unpacking. c.Archives, c.Dir and c.MaxBytes are ignored.
 func UnpackOnce(ctx context.Context, archive string, c Config, readOnly bool) (string, error) {
@@ -39,12 +37,13 @@ func UnpackOnce(ctx context.Context, archive string, c Config, readOnly bool) (s
 		return "", data.Errorf("unpack: %w", err)
 	}
 	stamp := fmt.Sprintf("%s, %d bytes of %s\n", filepath.Base(archive), info.Size(), info.ModTime().UTC().Format(time.RFC3339Nano))
-	dirs, err := unpackDirs(archive)
+	dirs, err := unpackDirs(archive, c.IsInDataset)
 	if err != nil {
 		return "", err
 	}
 	for _, dir := range dirs {
 		if existing, err := os.ReadFile(filepath.Join(dir, stampName)); err == nil && string(existing) == stamp {
+			restrictFolder(dir, archive)
 			return dir, nil
 		}
 	}
@@ -54,40 +53,36 @@ func UnpackOnce(ctx context.Context, archive string, c Config, readOnly bool) (s
 	c.MaxBytes = max(16<<30, 4*info.Size()) // images barely compress, so anything larger is a decompression bomb
 	for _, dir := range dirs {
 		if err = unpackInto(ctx, archive, dir, stamp, c); err == nil {
+			linkArchive(dir, archive)
 			return dir, nil
 		}
-		if !errors.Is(err, fs.ErrPermission) && !errors.Is(err, unix.EROFS) {
+		if !errors.Is(err, fs.ErrPermission) && !errors.Is(err, unix.EROFS) && !errors.Is(err, unix.ENOTDIR) {
 			break
 		}
 	}
 	return "", err
 }
 
-// unpackDirs returns the candidate folders for an unpacked archive, in order of preference.
-func unpackDirs(archive string) ([]string, error) {
-	absolute, err := filepath.Abs(archive)
-	if err != nil {
-		return nil, fmt.Errorf("unpack %s: %w", archive, err)
-	}
-	name := filepath.Base(archive) + UnpackedSuffix
-	dirs := []string{filepath.Join(filepath.Dir(archive), name)}
-	if cache, err := os.UserCacheDir(); err == nil {
-		sum := sha256.Sum256([]byte(filepath.Dir(absolute)))
-		dirs = append(dirs, filepath.Join(cache, "mp", "unpacked-"+hex.EncodeToString(sum[:4]), name))
-	}
-	return dirs, nil
+// restrictFolder hides an unpacked folder from those who cannot read its archive.
+func restrictFolder(dir, archive string) {
+	readers := perm.NewReaders(filepath.Dir(dir))
+	readers.Add(archive)
+	_ = readers.Restrict(dir) // it may be another user's, and some file systems have no permissions
 }
 
 // unpackInto unpacks an archive into a temporary folder, writes stamp to the file stampName in it
 // and renames it to dir. It waits for another process that is doing the same. An outdated dir is
 // replaced, but one without a stamp is an error.
 func unpackInto(ctx context.Context, archive, dir, stamp string, c Config) error {
-	if fspath.Exists(dir) && !fspath.Exists(filepath.Join(dir, stampName)) {
+	if _, err := os.ReadFile(filepath.Join(dir, stampName)); errors.Is(err, fs.ErrPermission) { // another user's
+		return fmt.Errorf("unpack %s: %w", archive, err)
+	} else if err != nil && fspath.Exists(dir) {
 		return data.Errorf("unpack %s: %s already exists; move or delete it", archive, dir)
 	}
 	var result Result
 	tempDir := dir + ".part"
 	c.Archives, c.Dir = []string{archive}, tempDir
+	c.onCreated = func() { restrictFolder(tempDir, archive) }
 	for {
 		if existing, err := os.ReadFile(filepath.Join(dir, stampName)); err == nil && string(existing) == stamp {
 			return nil // another process unpacked it

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"mp/data"
 	"mp/data/archive"
 	"mp/data/layout/dataset"
 	"mp/data/layout/filetree"
@@ -30,12 +29,12 @@ func archivesToUnpack(f *filetree.Folder) []string {
 	return f.Archives
 }
 
-// openArchive unpacks an archive if necessary and opens it as a dataset.
-func openArchive(ctx context.Context, file string, o reading.Options) (*Root, error) {
+// openArchive unpacks an archive if necessary and opens it as a dataset. folder is the one that the user named instead, or "".
+func openArchive(ctx context.Context, file, folder string, o reading.Options) (*Root, error) {
 	if err := checkIsNotDevkit(file); err != nil {
 		return nil, err
 	}
-	dir, err := dataset.UnpackOnce(ctx, file, o)
+	dir, err := dataset.UnpackOnce(ctx, file, folder, o)
 	if err != nil {
 		return nil, err
 	}
@@ -53,24 +52,23 @@ func openArchives(ctx context.Context, p filetree.Node, archives []string, o rea
 	labelsAreInside := reading.IsTable(o.Labels) && filepath.IsLocal(o.Labels) && !filetree.IsFile(filepath.Join(dir, o.Labels)) &&
 		!strings.Contains(o.Labels, archive.UnpackedSuffix) && o.Mode != reading.Legacy
 	if len(archives) == 1 && !hasTable && (labelsAreInside || !reading.IsTable(o.Labels)) {
-		root, err := openArchive(ctx, filepath.Join(dir, archives[0]), o)
+		root, err := openArchive(ctx, filepath.Join(dir, archives[0]), dir, o)
 		if err == nil && labelsAreInside {
 			root.differsFromLegacy = true
 		}
 		return root, err
 	}
-	parent := ""
 	var unpackedDirs []string
 	for _, name := range archives {
-		unpacked, err := dataset.UnpackOnce(ctx, filepath.Join(dir, name), o)
+		unpacked, err := dataset.UnpackOnce(ctx, filepath.Join(dir, name), dir, o)
 		if err != nil {
 			return nil, err
 		}
-		if parent != "" && parent != filepath.Dir(unpacked) {
-			return nil, data.Errorf("open dataset %s: its %d archives are unpacked in different places, %s and %s; unpack them yourself",
-				dir, len(archives), parent, filepath.Dir(unpacked))
-		}
-		parent, unpackedDirs = filepath.Dir(unpacked), append(unpackedDirs, unpacked)
+		unpackedDirs = append(unpackedDirs, unpacked)
+	}
+	parent, err := archive.JoinUnpacked(dir, unpackedDirs)
+	if err != nil {
+		return nil, err
 	}
 	return openUnpacked(ctx, parent, fmt.Sprintf("%s unpacked in %s", naming.Pluralize(len(archives), "archive"), parent), o, unpackedDirs...)
 }
@@ -104,5 +102,5 @@ func IsArchive(path string) bool {
 
 // UnpackArchive returns the folder with the contents of an archive. It is the folder that Open uses.
 func UnpackArchive(ctx context.Context, file string) (string, error) {
-	return dataset.UnpackOnce(ctx, file, reading.Options{})
+	return dataset.UnpackOnce(ctx, file, "", reading.Options{})
 }

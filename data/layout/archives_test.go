@@ -121,6 +121,7 @@ func TestSeveralArchives(t *testing.T) {
 	layouttest.WantStrings(t, "training images", layouttest.LabeledNames(t, r, data.Train),
 		"cat: train.zip.unpacked/cat/1.jpg", "dog: train.zip.unpacked/dog/1.jpg")
 	layouttest.WantStrings(t, "validation images", layouttest.LabeledNames(t, r, data.Val), "cat: val.zip.unpacked/cat/2.jpg")
+	datatest.WantDirEntries(t, dir, "train.zip", "val.zip") // other loaders would take a folder for a split
 	dir = t.TempDir()
 	for _, pet := range []string{"cat", "dog"} {
 		datatest.WriteFile(t, dir, pet+".zip", layouttest.ZipBytes(t, datatest.Member{Name: pet + "/1.jpg", Content: pet}))

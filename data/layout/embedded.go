@@ -26,7 +26,7 @@ func (r *opener) isEmbeddedSource(ctx context.Context, name string) bool {
 	if naming.KindOfExtension(file) != naming.ArchiveFile || !filetree.IsFile(file) {
 		return false
 	}
-	dir, err := dataset.UnpackOnce(ctx, file, r.Options) // LocateImages reports the error
+	dir, err := dataset.UnpackOnce(ctx, file, r.Dir, r.Options) // LocateImages reports the error
 	return err == nil && container.Exists(dir)
 }
 

@@ -58,7 +58,7 @@ func Remember[T any](r *Root, key string, compute func() (T, error)) (value T, e
 	members := map[string]any{c.id: maps.Clone(c.values)}
 	c.mu.Unlock()
 	for _, path := range c.paths { // if none is writable, the next command computes it again
-		if !c.mayWrite() || writeMembers(path+factsSuffix, members) == nil {
+		if !c.mayWrite() || writeMembers(path+factsSuffix, members, c.paths) == nil {
 			break
 		}
 	}

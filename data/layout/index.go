@@ -25,7 +25,7 @@ import (
 // An index saves the result of opening a dataset of shards, so that the next Open only compares the sizes
 // and times of its files. Each way of reading the dataset has its own.
 const (
-	indexFolder = ".mp-index"
+	indexPrefix = ".mp-index."
 	// indexVersion must change with the format, and whenever shards give another Root or other facts.
 	indexVersion     = 2
 	minIndexedImages = 1000
@@ -69,6 +69,9 @@ type index struct {
 func locateIndex(dir string, o reading.Options) *index {
 	if len(o.IndexFolders) == 0 || o.Unpacked {
 		return nil
+	}
+	if !o.ReadOnly {
+		migrateIndices(o.IndexFolders)
 	}
 	listing := container.List(dir)
 	if listing == nil {
@@ -123,7 +126,7 @@ func (x *index) listPaths(mode reading.Mode) (paths []string) {
 	fraction, _ := o.ValFraction() // Open has checked it
 	key := sha256.Sum256(fmt.Appendf(nil, "%d %q %q %v %d", indexVersion, relativeTo(o.IndexFolders[0], x.dir), o.Choices, fraction, mode))
 	for _, folder := range o.IndexFolders {
-		paths = append(paths, filepath.Join(folder, indexFolder, fmt.Sprintf("%.8x", key)))
+		paths = append(paths, filepath.Join(folder, fmt.Sprintf("%s%.8x", indexPrefix, key)))
 	}
 	return paths
 }
@@ -226,7 +229,7 @@ func (x *index) save(root *Root, r *opener) {
 	}
 	members := listIndexMembers(s, l.bySplit, r.Containers)
 	paths := x.listPaths(x.options.Mode)
-	if slices.ContainsFunc(paths, func(path string) bool { return writeMembers(path, members) == nil }) {
+	if slices.ContainsFunc(paths, func(path string) bool { return writeMembers(path, members, r.Containers.Paths()) == nil }) {
 		root.facts = newFactCache(s.ID, paths, func() bool { return true })
 		root.Summary() // every later command needs these facts, and they are cheap while the shards are indexed
 		_, _ = root.CountTrainingClasses()

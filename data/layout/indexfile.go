@@ -91,25 +91,39 @@ func (f *indexFile) readShard(name string) *container.ShardContents {
 	return &contents
 }
 
-// writeMembers atomically writes an archive of values by name.
-func writeMembers(path string, members map[string]any) error {
+// writeMembers atomically writes an archive of values by name, which only those can read who can read the files sources.
+func writeMembers(path string, members map[string]any, sources []string) error {
 	if err := os.MkdirAll(filepath.Dir(path), perm.Dir); err != nil {
 		return err
 	}
-	return atomicfile.Replace(path, perm.File, func(w io.Writer) error {
-		z := zip.NewWriter(w)
-		z.RegisterCompressor(zip.Deflate, func(w io.Writer) (io.WriteCloser, error) { return flate.NewWriter(w, flate.BestSpeed) })
-		for name, value := range members {
-			member, err := z.Create(name)
-			if err != nil {
-				return err
-			}
-			if err := gob.NewEncoder(member).Encode(value); err != nil {
-				return err
-			}
+	f, err := atomicfile.New(path, perm.File)
+	if err != nil {
+		return err
+	}
+	defer f.Cleanup()
+	readers := perm.NewReaders(filepath.Dir(path))
+	for _, source := range sources {
+		readers.Add(source)
+	}
+	if err := readers.Restrict(f.Name()); err != nil {
+		return err
+	}
+
+	z := zip.NewWriter(f)
+	z.RegisterCompressor(zip.Deflate, func(w io.Writer) (io.WriteCloser, error) { return flate.NewWriter(w, flate.BestSpeed) })
+	for name, value := range members {
+		member, err := z.Create(name)
+		if err != nil {
+			return err
 		}
-		return z.Close()
-	})
+		if err := gob.NewEncoder(member).Encode(value); err != nil {
+			return err
+		}
+	}
+	if err := z.Close(); err != nil {
+		return err
+	}
+	return f.Commit()
 }
 
 // readMember decodes a value, after verifying its checksum.

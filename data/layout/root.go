@@ -52,7 +52,7 @@ func openByRules(ctx context.Context, dir string, o reading.Options) (*Root, err
 		return r, err
 	}
 	if IsArchive(dir) {
-		return openArchive(ctx, filepath.Clean(dir), o)
+		return openArchive(ctx, filepath.Clean(dir), "", o)
 	}
 	if err := checkIsFolder(dir); err != nil {
 		return nil, err

@@ -10,7 +10,9 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"mp/data/archive"
 	"mp/data/layout"
+	"mp/internal/perm"
 )
 
 // stampChunk is the number of records that a goroutine compares at a time.
@@ -27,6 +29,7 @@ type fileComparison struct {
 
 	replaced atomic.Int64 // images whose content changed; may be read during run
 
+	readers   *perm.Readers // of the files
 	createdAt int64
 	stamps    *stampReader  // nil without a manifest
 	updated   [][]fileStamp // by chunk; nil if the manifest has its stamps
@@ -37,6 +40,7 @@ type fileComparison struct {
 func (c *fileComparison) run(ctx context.Context) error {
 	c.createdAt = c.pack.CreatedAt().UnixNano()
 	c.updated = make([][]fileStamp, (c.pack.Len()+stampChunk-1)/stampChunk)
+	c.readers = perm.NewReaders(filepath.Dir(c.pack.path))
 	c.stamps = c.pack.openStamps()
 	if c.stamps != nil {
 		defer c.stamps.Close()
@@ -63,6 +67,7 @@ func (c *fileComparison) run(ctx context.Context) error {
 		skipped[i].file = c.compareWithStamp(source, statFile(source.File()), skipped[i].file)
 	}
 	if ctx.Err() == nil && !c.readsAll {
+		restrictPacks(filepath.Dir(c.pack.path), c.pack.Split(), c.readers)
 		c.save(skipped)
 	}
 	return ctx.Err()
@@ -84,6 +89,7 @@ func (c *fileComparison) readChunk(chunk int) []fileStamp {
 func (c *fileComparison) compareChunk(ctx context.Context, chunk int) {
 	stamps := c.readChunk(chunk)
 	var stats statCache
+	folder := ""
 	for i, recorded := range stamps {
 		if ctx.Err() != nil {
 			return
@@ -92,6 +98,10 @@ func (c *fileComparison) compareChunk(ctx context.Context, chunk int) {
 		skippedBefore := sort.Search(len(c.skippedIndices), func(n int) bool { return c.skippedIndices[n]-n > record })
 		source := c.images.Source(record + skippedBefore)
 		status := stats.stat(source.File())
+		if dir, _ := filepath.Split(stats.path); dir != folder || !perm.IsReadableByAll(status.mode) { // saves a system call for most files
+			c.readers.Add(archive.LocateOrigin(stats.path))
+			folder = dir
+		}
 
 		if recorded.sum == 0 && status.size >= 0 {
 			if !c.matchesWithoutChecksum(record, source, status, recorded) {
@@ -123,7 +133,7 @@ func (c *fileComparison) compareWithStamp(source layout.Source, status fileStatu
 // matchesWithoutChecksum compares a file whose checksum is unknown, as in a pack that was copied without its manifest.
 func (c *fileComparison) matchesWithoutChecksum(record int, source layout.Source, status fileStatus, recorded fileStamp) bool {
 	p := c.pack
-	hasUnknownResize := evaluationPackName.MatchString(filepath.Base(p.path))
+	hasUnknownResize := evaluationPackName.MatchString(OriginalName(p.path))
 	if !c.readsAll || hasUnknownResize {
 		if c.stamps == nil {
 			return status.modTime <= c.createdAt

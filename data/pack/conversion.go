@@ -127,7 +127,7 @@ func (o *opener) openConverted(ctx context.Context, open openFunc) (p *Pack, err
 // willReadAllImages reports whether no existing pack can be used, whatever the conversion.
 func (o *opener) willReadAllImages() bool {
 	hasPack := slices.ContainsFunc(o.Folders, func(folder string) bool {
-		paths, _ := glob.In(folder, string(o.split)+"*.pack")
+		paths, _ := glob.In(folder, o.prefixIn(folder)+string(o.split)+"*.pack")
 		return len(paths) > 0
 	})
 	return len(o.Recorded) == 0 && (o.Rebuild || !hasPack)

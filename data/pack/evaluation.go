@@ -117,12 +117,16 @@ func ListEvaluation(folder string) (paths []string) {
 // packPath returns the pack's path in folder: val-224.pack, val-512.whole.pack, or val-256-bicubic-224.pack for an
 // evaluation transform.
 func (o *opener) packPath(folder string) string {
+	return filepath.Join(folder, o.prefixIn(folder)+o.packName())
+}
+
+func (o *opener) packName() string {
 	w := o.window
 	if o.Store == StoreWhole {
-		return addConversionSuffix(filepath.Join(folder, fmt.Sprintf("%s-%d.whole.pack", o.split, w.Size)), o.Conversion)
+		return addConversionSuffix(fmt.Sprintf("%s-%d.whole.pack", o.split, w.Size), o.Conversion)
 	}
 	if w == pixel.Square(w.Size) && !o.forceEvaluationPath {
-		return addConversionSuffix(PathForSize(folder, o.split, w.Size), o.Conversion)
+		return addConversionSuffix(PathForSize("", o.split, w.Size), o.Conversion)
 	}
 	interpolation := map[pixel.Interpolation]string{
 		pixel.Nearest: input.Nearest, pixel.Bilinear: input.Bilinear, pixel.Bicubic: input.Bicubic,
@@ -130,5 +134,5 @@ func (o *opener) packPath(folder string) string {
 	if w.Aspect == pixel.CropFloor {
 		interpolation += "floor"
 	}
-	return addConversionSuffix(filepath.Join(folder, fmt.Sprintf("%s-%d-%s-%d.pack", o.split, w.Resize, interpolation, w.Crop)), o.Conversion)
+	return addConversionSuffix(fmt.Sprintf("%s-%d-%s-%d.pack", o.split, w.Resize, interpolation, w.Crop), o.Conversion)
 }

@@ -156,6 +156,14 @@ func (h *packHeader) encode() []byte {
 
 // parse decodes and validates the header. raw is the entire file.
 func (h *packHeader) parse(raw []byte) error {
+	if err := h.parsePage(raw); err != nil {
+		return err
+	}
+	return h.validate(raw)
+}
+
+// parsePage decodes the header without comparing it with the rest of the file.
+func (h *packHeader) parsePage(raw []byte) error {
 	le := binary.LittleEndian
 	if len(raw) < packPage || string(raw[:len(packMagic)]) != packMagic {
 		return fmt.Errorf("this is not a pack; create one with `mp data pack DIR`")
@@ -199,7 +207,7 @@ func (h *packHeader) parse(raw []byte) error {
 		return fmt.Errorf("it has format version %d, which does not support images of %dx%d in encoding %d; rebuild it with `mp data pack DIR`",
 			version, h.imageSize, h.imageSize, h.encoding)
 	}
-	return h.validate(raw)
+	return nil
 }
 
 // validate rejects an inconsistent header and a truncated file.

@@ -81,7 +81,7 @@ func (x *inspection) isComplete() bool { return x.isPending == nil }
 func (x *inspection) nameFact() string { return "content " + string(x.split) }
 
 func (x *inspection) locateCache(folder string) string {
-	return filepath.Join(folder, ".mp-content-"+string(x.split))
+	return filepath.Join(folder, x.packs.prefixIn(folder)+".mp-content-"+string(x.split))
 }
 
 // listPending selects the images that are not named like JPEG files, and computes their key.
@@ -126,8 +126,12 @@ func (x *inspection) readCache() (isCached bool) {
 // writeCache writes to the first writable folder.
 func (x *inspection) writeCache() {
 	text, _ := json.Marshal(cachedContent{Key: x.key, splitContent: x.found})
+	mode := perm.File
+	if x.found.Example != "" { // the name of an image that may be private
+		mode = perm.PrivateFile
+	}
 	for _, folder := range x.packs.Folders {
-		if os.MkdirAll(folder, perm.Dir) == nil && atomicfile.Write(x.locateCache(folder), text, perm.File) == nil {
+		if os.MkdirAll(folder, perm.Dir) == nil && atomicfile.Write(x.locateCache(folder), text, mode) == nil {
 			return
 		}
 	}

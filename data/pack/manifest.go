@@ -10,9 +10,6 @@ import (
 	"io"
 	"os"
 	"time"
-
-	"mp/internal/atomicfile"
-	"mp/internal/perm"
 )
 
 // A pack's bytes depend only on the pixels, names and labels of its images. A separate manifest,
@@ -132,7 +129,10 @@ func parseManifest(b []byte) (m manifest, err error) {
 
 // writeManifest atomically writes m next to the pack. forEachStamp must visit m.count stamps.
 func writeManifest(pack string, m manifest, forEachStamp func(visit func(fileStamp)) error) error {
-	err := atomicfile.Replace(manifestPath(pack), perm.File, func(f io.Writer) error {
+	if err := checkOwn(manifestPath(pack), manifestMagic); err != nil {
+		return err
+	}
+	err := replaceCompanion(pack, manifestPath(pack), func(f io.Writer) error {
 		if _, err := f.Write(m.encode()); err != nil {
 			return err
 		}

@@ -50,6 +50,7 @@ type Packs struct {
 	Rebuild      bool               // rebuild existing packs
 	KeepStale    func(*Pack) bool   // selects stale packs to use anyway; nil: none
 	Recorded     []string           // hexadecimal hashes of packs to prefer, even if they are stale or replaced
+	TracksUse    bool               // the caller calls MarkUsed before a run, so a new pack without that call is deleted when it is replaced
 	Memory       uint64             // RAM in bytes, for StoreAuto; 0: query the system
 
 	Workers int // goroutines that read and decode; 0 means one per CPU
@@ -57,7 +58,9 @@ type Packs struct {
 	// It may be nil.
 	StartProgress func(title string) (report func(done, total int), end func())
 	Log           func(text string) // receives messages for the user; may be nil
+	OnBuilt       func(path string) // called with each new pack; may be nil
 
+	extraDataset      string        // see AsExtraData
 	staleCheckTimeout time.Duration // 0: defaultStaleCheckTimeout
 	laterSplits       []data.Split  // those that the caller will read next
 }
@@ -139,10 +142,10 @@ func (s Packs) openWithoutSources(split data.Split, sourceErr error) (*Pack, err
 		wanted = s.sizeCap()
 	}
 	for _, folder := range s.Folders {
-		paths := List(folder, split)
+		paths := listPrefixed(folder, s.prefixIn(folder), split)
 		if len(s.Recorded) > 0 && s.ImageSize == 0 {
-			if p := openFirst(paths, s.isRecorded); p != nil {
-				return p, nil
+			if p, err := openFirst(paths, s.isRecorded); p != nil || err != nil {
+				return p, err
 			}
 		}
 		if sameKind := slices.DeleteFunc(slices.Clone(paths), func(p string) bool { return isWholePack(p) != wantsWhole }); len(sameKind) > 0 {
@@ -188,7 +191,9 @@ func (s Packs) hasConversionConflict(path string) bool {
 }
 
 // List returns the paths of a split's packs in folder, sorted by image size.
-func List(folder string, split data.Split) []string {
+func List(folder string, split data.Split) []string { return listPrefixed(folder, "", split) }
+
+func listPrefixed(folder, prefix string, split data.Split) []string {
 	names, err := os.ReadDir(folder)
 	if err != nil {
 		return nil
@@ -196,7 +201,7 @@ func List(folder string, split data.Split) []string {
 	sizes := map[string]int{}
 	var paths []string
 	for _, n := range names {
-		infix, ok := strings.CutPrefix(n.Name(), string(split))
+		infix, ok := strings.CutPrefix(n.Name(), prefix+string(split))
 		infix, isPack := strings.CutSuffix(infix, ".pack")
 		if !ok || !isPack {
 			continue
@@ -232,8 +237,8 @@ type opener struct {
 // open returns the first existing pack if it is up to date, and otherwise builds one. A stale pack
 // is returned as it is if KeepStale selects it.
 func (o *opener) open(ctx context.Context) (*Pack, error) {
-	if p := o.openRecorded(); p != nil {
-		return p, nil
+	if p, err := o.openRecorded(); p != nil || err != nil {
+		return p, err
 	}
 
 	var old *Pack
@@ -245,7 +250,7 @@ func (o *opener) open(ctx context.Context) (*Pack, error) {
 	folders := o.Folders
 	for i, folder := range o.Folders {
 		path := o.packPath(folder)
-		if _, err := os.Stat(path); err != nil || o.Rebuild {
+		if _, err := os.Stat(path); err != nil || o.Rebuild || checkOwn(path, packMagic, deltaMagic) != nil {
 			continue
 		}
 		p, stale, err := o.openAndCheckStale(ctx, path)
@@ -256,6 +261,10 @@ func (o *opener) open(ctx context.Context) (*Pack, error) {
 			o.logf("%s is older than its images: %s. The resumed run keeps its original images.", path, stale)
 			return p, nil
 		}
+		if current := o.openCurrentIn(ctx, o.Folders[i+1:]); current != nil { // this user could not replace the stale one
+			p.Close()
+			return current, nil
+		}
 		o.logf("%s differs from the selected images: %s. Updating the pack.", path, stale)
 		old, folders = p, o.Folders[i:]
 		break
@@ -263,12 +272,27 @@ func (o *opener) open(ctx context.Context) (*Pack, error) {
 	var lastErr error
 	for _, folder := range folders {
 		p, err := o.buildPack(ctx, folder, old)
-		if err == nil || !isUnwritable(err) {
+		if errors.Is(err, errForeign) && folder != folders[len(folders)-1] {
+			o.logf("note: %v", errors.Unwrap(err))
+		} else if err == nil || !isUnwritable(err) {
 			return p, err
 		}
 		lastErr = err
 	}
 	return nil, lastErr
+}
+
+// openCurrentIn returns the first pack in folders that is up to date, or nil.
+func (o *opener) openCurrentIn(ctx context.Context, folders []string) *Pack {
+	for _, folder := range folders {
+		p, stale, err := o.openAndCheckStale(ctx, o.packPath(folder))
+		if err == nil && stale == "" {
+			return p
+		} else if err == nil {
+			p.Close()
+		}
+	}
+	return nil
 }
 
 // isUnwritable reports whether err means that a folder cannot be written to.
@@ -314,6 +338,9 @@ func (o *opener) buildPack(ctx context.Context, folder string, old *Pack) (*Pack
 		return nil, err
 	}
 	path := o.packPath(folder)
+	if err := checkReplaceable(path); err != nil {
+		return nil, fmt.Errorf("%w; move it, or pack elsewhere with `mp data pack --out DIR`", err)
+	}
 	f, waited, err := o.lockTempFile(ctx, path)
 	if err != nil {
 		return nil, err
@@ -338,7 +365,7 @@ func (o *opener) buildPack(ctx context.Context, folder string, old *Pack) (*Pack
 		Root: o.Root, Split: o.split, Path: path, ImageSize: o.window.Size,
 		Decoder: defaultDecoder{augment.WithConversion(o.window, o.Conversion)},
 		SkipBad: o.SkipBad, Workers: o.Workers, Progress: report,
-		conversion: o.Conversion, inspect: o.inspect, old: old, log: o.logf, onKept: func() { isOldKept = true },
+		tracksUse: o.TracksUse, conversion: o.Conversion, inspect: o.inspect, old: old, log: o.logf, onKept: func() { isOldKept = true },
 	}
 	if c.Encoding, err = o.selectEncoding(folder); err != nil {
 		discardPart(f, path)
@@ -349,6 +376,9 @@ func (o *opener) buildPack(ctx context.Context, folder string, old *Pack) (*Pack
 		return nil, err
 	}
 	end()
+	if o.OnBuilt != nil {
+		o.OnBuilt(path)
+	}
 	if isOldKept && o.Name != "" {
 		o.logf("The previous pack is kept for the runs that used it; `%s` shows what can be freed.", shell.Command("mp data packs {}", o.Name))
 	}

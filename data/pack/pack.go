@@ -83,22 +83,35 @@ type Pack struct {
 	labels           func() []byte         // copied on first use, so that later damage cannot change them
 	exceedsPageCache func() bool           // the file is larger than half of the memory
 	headerHash       [sha256.Size]byte
-	manifest         manifest // zero if there is none
-	stopBackground   func()   // stops the background staleness check and waits for it; may be nil
+	manifest         manifest    // zero if there is none
+	restoredStamps   []fileStamp // those of a delta, which has no manifest file
+	stopBackground   func()      // stops the background staleness check and waits for it; may be nil
 
 	folderNames func() miniplaces.FolderNames // computed on first use
 }
 
-// Open maps the pack at path. Errors about the file match ErrData and suggest a fix.
+// Open maps the pack at path, which it first restores if it is a delta. Errors about the file match ErrData and suggest a fix.
 func Open(path string) (*Pack, error) {
-	f, err := os.Open(path)
+	f, err := openForReading(path)
+	if err != nil {
+		return nil, err
+	}
+	if _, isDelta, _ := readDeltaHead(f); isDelta { // openDelta reports the error
+		f.Close()
+		return openDelta(path)
+	}
+	return OpenFile(f)
+}
+
+func openForReading(path string) (*os.File, error) {
+	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) // a pipe would block
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, data.Errorf("open pack %s: no such file; create it with `%s`", path, shell.Command("mp data pack {}", filepath.Dir(path)))
 	}
 	if err != nil {
 		return nil, data.Errorf("open pack: %w", err)
 	}
-	return OpenFile(f)
+	return f, nil
 }
 
 // OpenFile is like Open for an open file, and takes ownership of it. The file may already be
@@ -132,19 +145,22 @@ func openPack(path string, f *os.File) (*Pack, error) {
 	}
 	p.file = f
 	p.manifest = readManifest(path, p.h.hash)
+	if p.manifest.createdAt == 0 && IsReplaced(path) {
+		p.manifest = readDeltaManifest(path, p.h.hash)
+	}
 	return p, nil
 }
 
-// IsPack reports whether a file starts with the pack magic number.
+// IsPack reports whether a file starts with the magic number of a pack or a delta.
 func IsPack(path string) bool {
-	f, err := os.Open(path)
+	f, err := openForReading(path)
 	if err != nil {
 		return false
 	}
 	defer f.Close()
 	magic := make([]byte, len(packMagic))
 	_, err = io.ReadFull(f, magic)
-	return err == nil && string(magic) == packMagic
+	return err == nil && (string(magic) == packMagic || string(magic) == deltaMagic)
 }
 
 // Path returns the path of a split's pack in a folder.

@@ -101,7 +101,7 @@ func TestPacksFromAnIndexEvenIfItIsDamaged(t *testing.T) {
 	dir, out := writeShards(t, 3, 400), t.TempDir()
 	want := openForTraining(t, dir, out, reading.Options{})
 	for _, member := range []string{"none", "root", "train-0"} {
-		index := must(filepath.Glob(filepath.Join(out, ".mp-index", "*")))[0]
+		index := must(filepath.Glob(filepath.Join(out, ".mp-index.*")))[0]
 		content := datatest.ReadFile(t, index)
 		if at := bytes.Index(content, []byte(member)); at >= 0 {
 			content[at+200]++

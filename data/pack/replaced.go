@@ -1,162 +1,193 @@
 package pack
 
 import (
-	"errors"
+	"bytes"
+	"crypto/sha256"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 
 	"mp/data"
-	"mp/internal/atomicfile"
-	"mp/internal/glob"
-	"mp/internal/perm"
 )
 
-// ReplacedFolder is the subfolder for the packs that others have replaced. Each keeps its file name, in a
-// folder that is named by its content: .mp-packs/HASH/train.pack.
-const ReplacedFolder = ".mp-packs"
+// This file names and finds the packs that others have replaced. They are hidden files beside the current packs,
+// because other loaders take any folder for a class.
+
+const replacedPrefix = ".mp-replaced."
+
+// replacedName matches .mp-replaced.HASH.NAME, where NAME is the name that the pack had.
+var replacedName = regexp.MustCompile(`^\.mp-replaced\.[0-9a-f]{16}\.(.+\.pack)$`)
+
+var replacedManifestName = regexp.MustCompile(`^\.mp-replaced\.[0-9a-f]{16}\..+\.pack\.made$`)
 
 // ShortHash returns the start of the pack's hash in hexadecimal, by which users name it.
-func (p *Pack) ShortHash() string { return fmt.Sprintf("%.8x", p.h.hash) }
+func (p *Pack) ShortHash() string { return shortenHash(p.h.hash) }
+
+func shortenHash(hash [sha256.Size]byte) string { return fmt.Sprintf("%.8x", hash) }
 
 // locateReplaced returns where the pack at path with a hash is stored once it is replaced.
-func locateReplaced(path string, hash [32]byte) string {
-	return filepath.Join(filepath.Dir(path), ReplacedFolder, fmt.Sprintf("%.8x", hash), filepath.Base(path))
+func locateReplaced(path string, hash [sha256.Size]byte) string {
+	return filepath.Join(filepath.Dir(path), replacedPrefix+shortenHash(hash)+"."+filepath.Base(path))
+}
+
+// locateCurrent returns the path that the pack at path had before it was replaced.
+func locateCurrent(path string) string {
+	return filepath.Join(filepath.Dir(path), OriginalName(path))
+}
+
+// OriginalName returns the file name that the pack at path had before it was replaced.
+func OriginalName(path string) string {
+	return replacedName.ReplaceAllString(filepath.Base(path), "$1")
 }
 
 // IsReplaced reports whether path is that of a replaced pack.
 func IsReplaced(path string) bool {
-	return filepath.Base(filepath.Dir(filepath.Dir(path))) == ReplacedFolder
-}
-
-// AddReplacedFolders returns folders, followed by those of the packs that were replaced there.
-func AddReplacedFolders(folders []string) []string {
-	all := slices.Clone(folders)
-	for _, folder := range folders {
-		replaced, _ := glob.In(filepath.Join(folder, ReplacedFolder), "????????????????") // most folders have none
-		all = append(all, replaced...)
-	}
-	return all
+	return replacedName.MatchString(filepath.Base(path)) || isInReleasedFolder(path)
 }
 
 // IsAtPath reports whether the pack's path still names its file.
-func (p *Pack) IsAtPath() bool {
-	opened, openedErr := p.file.Stat()
-	current, currentErr := os.Stat(p.path)
+func (p *Pack) IsAtPath() bool { return isAtPath(p.file, p.path) }
+
+func isAtPath(f *os.File, path string) bool {
+	opened, openedErr := f.Stat()
+	current, currentErr := os.Stat(path)
 	return openedErr == nil && currentErr == nil && os.SameFile(opened, current)
 }
 
-// keepReplaced preserves the pack at path, which one with the hash next is about to replace. It reports
-// whether there was anything to keep. The caller must hold the lock of the temporary file.
-func keepReplaced(path string, next [32]byte) (isKept bool, err error) {
-	old, err := Open(path)
-	if errors.Is(err, data.ErrData) { // missing or unusable
-		return false, nil
-	} else if err != nil {
-		return false, err
-	}
-	defer old.Close()
-	if old.Hash() == next {
-		return false, nil
-	}
-
-	kept := locateReplaced(path, old.Hash())
-	if err := MakeSubfolder(filepath.Dir(kept)); err != nil {
-		return false, err
-	}
-	if err := preserveFile(manifestPath(path), manifestPath(kept)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return false, err
-	}
-	if err := preserveFile(path, kept); err != nil {
-		return false, err
-	}
-	return true, errors.Join(atomicfile.SyncDir(filepath.Dir(kept)), atomicfile.SyncDir(filepath.Dir(filepath.Dir(kept))))
+func isSameFile(a, b string) bool {
+	first, firstErr := os.Stat(a)
+	second, secondErr := os.Stat(b)
+	return firstErr == nil && secondErr == nil && os.SameFile(first, second)
 }
 
-// preserveFile gives a file a second name. It moves the file only if it cannot link it, because other
-// processes may be about to open it.
-func preserveFile(from, to string) error {
-	if _, err := os.Readlink(from); err == nil { // a relative link would break in another folder
-		absolute, absErr := filepath.Abs(from)
-		target, linkErr := filepath.EvalSymlinks(absolute)
-		if err := errors.Join(absErr, linkErr); err != nil {
-			return err
+// listMatching returns the paths of the entries of folder whose names match.
+func listMatching(folder string, name *regexp.Regexp) (paths []string) {
+	entries, _ := os.ReadDir(folder) // an archive or a missing folder has none
+	for _, e := range entries {
+		if name.MatchString(e.Name()) {
+			paths = append(paths, filepath.Join(folder, e.Name()))
 		}
-		os.Remove(to)
-		return os.Symlink(target, to)
 	}
-	if os.Link(from, to) == nil {
-		return nil
-	}
-	return atomicfile.Rename(from, to)
+	return paths
 }
 
-// MakeSubfolder is os.MkdirAll with the permissions of the parent, so that all who may replace the
-// packs of a shared dataset can also keep them.
-func MakeSubfolder(dir string) error {
-	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
-		return err
+// ListVersions returns the paths of all packs in folders: the current ones, also of extra data, and then the replaced ones.
+func ListVersions(folders []string) []string {
+	paths := ListAll(folders)
+	for _, folder := range folders {
+		paths = append(paths, listMatching(folder, extraName)...)
 	}
-	if err := MakeSubfolder(filepath.Dir(dir)); err != nil {
-		return err
+	for _, folder := range folders {
+		paths = append(paths, listReleased(folder)...) // first, in case another process is migrating them
+		for _, path := range listMatching(folder, replacedName) {
+			if !isSameFile(path, locateCurrent(path)) {
+				paths = append(paths, path)
+			}
+		}
 	}
-	if err := os.MkdirAll(dir, perm.Dir); err != nil {
-		return err
-	}
-	if parent, err := os.Stat(filepath.Dir(dir)); err == nil {
-		_ = os.Chmod(dir, parent.Mode()) // some file systems have no permissions
-	}
-	return nil
+	return paths
 }
 
-// Remove deletes a pack with its manifest, and the folders of a replaced one if they are then empty.
-func Remove(path string) error {
-	if err := os.Remove(path); err != nil {
-		return err
-	}
-	os.Remove(manifestPath(path))
-	if IsReplaced(path) && os.Remove(filepath.Dir(path)) == nil {
-		os.Remove(filepath.Dir(filepath.Dir(path)))
-	}
-	return nil
+// Info describes a current or replaced pack.
+type Info struct {
+	Path   string
+	Hash   [sha256.Size]byte
+	Split  data.Split
+	Images int
+	Bytes  int64 // of its own file
+
+	isDelta bool
+	base    [sha256.Size]byte // of a delta
 }
 
-// openFirst opens the first of paths that isWanted selects, or returns nil.
-func openFirst(paths []string, isWanted func(*Pack) bool) *Pack {
-	for _, path := range paths {
-		p, err := Open(path)
+// ShortHash is like that of Pack.
+func (i Info) ShortHash() string { return shortenHash(i.Hash) }
+
+// ReadInfo describes the pack at path in constant time, whereas Open may have to restore a replaced one.
+func ReadInfo(path string) (Info, error) {
+	f, err := openForReading(path)
+	if err != nil {
+		return Info{}, err
+	}
+	head, isDelta, err := readDeltaHead(f)
+	if !isDelta {
+		p, err := OpenFile(f)
 		if err != nil {
+			return Info{}, err
+		}
+		defer p.Close()
+		return Info{Path: path, Hash: p.Hash(), Split: p.Split(), Images: p.Len(), Bytes: p.Size()}, nil
+	}
+
+	f.Close()
+	if err != nil {
+		return Info{}, fmt.Errorf("open pack %s: %w", path, err)
+	}
+	return Info{
+		Path: path, Hash: head.Hash, Split: data.Split(bytes.TrimRight(head.Split[:], "\x00")), Images: int(head.Images),
+		Bytes: statFile(path).size, isDelta: true, base: head.Base,
+	}, nil
+}
+
+// openFirst opens the first usable pack of paths that isWanted selects. If there is none, it returns nil, with an error
+// if a selected one is unusable.
+func openFirst(paths []string, isWanted func(Info) bool) (_ *Pack, failure error) {
+	for _, path := range paths {
+		info, err := ReadInfo(path)
+		if err != nil || !isWanted(info) {
 			continue
 		}
-		if isWanted(p) {
-			return p
+		p, err := Open(path)
+		if err == nil && p.Hash() == info.Hash {
+			return p, nil
 		}
-		p.Close()
+
+		if err == nil { // it was replaced meanwhile
+			p.Close()
+			p, err = Open(locateReplaced(path, info.Hash))
+		}
+		if err == nil {
+			return p, nil
+		}
+		failure = err
 	}
-	return nil
+	return nil, failure
 }
 
-// OpenByHash opens the current or replaced pack of a split in folders that has a hexadecimal hash, or returns nil.
+// FindByHash opens the current or replaced pack of a split in folders that has a hexadecimal hash. It returns nil if
+// there is none, and an error if it cannot be restored.
+func FindByHash(folders []string, split data.Split, hash string) (*Pack, error) {
+	isWanted := func(i Info) bool { return i.Split == split && fmt.Sprintf("%x", i.Hash) == hash }
+	paths := ListVersions(folders)
+	p, err := openFirst(paths, isWanted)
+	if again := ListVersions(folders); p == nil && !slices.Equal(paths, again) { // another process has replaced a pack
+		return openFirst(again, isWanted)
+	}
+	return p, err
+}
+
+// OpenByHash is FindByHash for callers that can do without the pack.
 func OpenByHash(folders []string, split data.Split, hash string) *Pack {
-	return openFirst(ListAll(AddReplacedFolders(folders)), func(p *Pack) bool {
-		return p.Split() == split && fmt.Sprintf("%x", p.Hash()) == hash
-	})
+	p, _ := FindByHash(folders, split, hash)
+	return p
 }
 
 // openRecorded opens the pack with the wanted format whose hash is in o.Recorded, or returns nil.
-func (o *opener) openRecorded() *Pack {
+func (o *opener) openRecorded() (*Pack, error) {
 	if len(o.Recorded) == 0 {
-		return nil
+		return nil, nil
 	}
 	var paths []string
-	for _, folder := range AddReplacedFolders(o.Folders) {
-		paths = append(paths, o.packPath(folder))
+	for _, folder := range o.Folders {
+		name := filepath.Base(o.packPath(folder))
+		hasOtherName := func(path string) bool { return OriginalName(path) != name }
+		paths = append(paths, slices.DeleteFunc(ListVersions([]string{folder}), hasOtherName)...)
 	}
 	return openFirst(paths, o.isRecorded)
 }
 
-func (s Packs) isRecorded(p *Pack) bool {
-	return slices.Contains(s.Recorded, fmt.Sprintf("%x", p.Hash()))
+func (s Packs) isRecorded(i Info) bool {
+	return slices.Contains(s.Recorded, fmt.Sprintf("%x", i.Hash))
 }

@@ -62,7 +62,7 @@ func TestEditWithKeptTimeReplacesPack(t *testing.T) {
 
 	writeGray(t, dir, "a/1.pgm", 1)
 	openTraining(t, s)
-	if all := ListAll(AddReplacedFolders(s.Folders)); len(all) != 2 {
+	if all := ListVersions(s.Folders); len(all) != 2 {
 		t.Errorf("after undoing the edit there are the packs %v, want one for each version", all)
 	}
 }

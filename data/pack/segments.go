@@ -8,11 +8,11 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"runtime"
 
 	"mp/data"
-	"mp/internal/perm"
 )
 
 // While a pack is written, a journal lists its finished segments, so that the next writer can resume.
@@ -55,9 +55,10 @@ func (s *segment) countJournalBytes() int64 {
 type journal struct {
 	path    string
 	header  []byte
-	file    *os.File // nil until a segment is finished
-	size    int64    // bytes after the header
-	pending segment  // the unfinished one
+	mode    fs.FileMode // of a new file
+	file    *os.File    // nil until a segment is finished
+	size    int64       // bytes after the header
+	pending segment     // the unfinished one
 }
 
 func (w *packWriter) journalHeader() []byte {
@@ -84,7 +85,7 @@ func (j *journal) add(records []recordInfo) (err error) {
 	}
 
 	if j.file == nil {
-		if j.file, err = os.OpenFile(j.path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, perm.File); err != nil {
+		if j.file, err = os.OpenFile(j.path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, j.mode); err != nil {
 			return err
 		}
 		if _, err := j.file.Write(j.header); err != nil {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"hash/crc32"
 	"io"
+	"io/fs"
 	"os"
 
 	"golang.org/x/sys/unix"
@@ -39,6 +40,7 @@ func contentChecksum(file []byte) uint64 { return uint64(crc32c(file))<<1 | 1 }
 type fileStatus struct {
 	size                int64 // bytes, or -1 if stat fails
 	modTime, changeTime int64 // Unix time in ns
+	mode                fs.FileMode
 }
 
 func statFile(path string) fileStatus {
@@ -50,7 +52,7 @@ func statFile(path string) fileStatus {
 	if err != nil {
 		return fileStatus{size: -1}
 	}
-	return fileStatus{size: s.Size, modTime: s.Mtim.Nano(), changeTime: s.Ctim.Nano()}
+	return fileStatus{size: s.Size, modTime: s.Mtim.Nano(), changeTime: s.Ctim.Nano(), mode: fs.FileMode(s.Mode).Perm()}
 }
 
 // stamp folds both times into one number, because an editor can restore only the modification time.
@@ -82,12 +84,20 @@ func (c *statCache) stat(path string) fileStatus {
 
 // stampReader reads the stamps of a pack's records from its manifest.
 type stampReader struct {
-	*os.File
+	io.ReaderAt
+	io.Closer
 	offset int64 // of the first stamp
 }
 
 // openStamps returns nil unless the pack has a valid manifest.
 func (p *Pack) openStamps() *stampReader {
+	if p.restoredStamps != nil {
+		var b []byte
+		for _, stamp := range p.restoredStamps {
+			b = stamp.appendTo(b)
+		}
+		return &stampReader{ReaderAt: bytes.NewReader(b), Closer: io.NopCloser(nil)}
+	}
 	if p.manifest.createdAt == 0 || p.manifest.count != p.h.count {
 		return nil
 	}
@@ -109,7 +119,7 @@ func (p *Pack) openStamps() *stampReader {
 		f.Close()
 		return nil
 	}
-	return &stampReader{File: f, offset: end - size}
+	return &stampReader{ReaderAt: f, Closer: f, offset: end - size}
 }
 
 // read returns count stamps. They are zero, and so match no file, if r is nil or reading fails.

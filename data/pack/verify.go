@@ -141,6 +141,9 @@ func (f *Findings) findEmptyClasses(classes []string, entries []data.Entry) {
 // An invalid file is reported as a problem, not as an error.
 func VerifyFile(ctx context.Context, path string, root *layout.Root, progress func(done, total int)) (Findings, error) {
 	f := Findings{Subject: path}
+	if info, err := ReadInfo(path); err == nil && info.isDelta {
+		return verifyDelta(ctx, info)
+	}
 	p, err := Open(path)
 	if errors.Is(err, data.ErrData) {
 		f.addProblem("%v", err)
@@ -157,11 +160,27 @@ func VerifyFile(ctx context.Context, path string, root *layout.Root, progress fu
 	if f.Problems == 0 {
 		f.Hash = fmt.Sprintf("%x", p.h.hash)
 	}
-	if root != nil && !IsReplaced(path) && slices.Contains(root.Splits(), p.Split()) {
+	if root != nil && !IsReplaced(path) && !isExtra(path) && slices.Contains(root.Splits(), p.Split()) {
 		if err := p.compareWithDataset(ctx, &f, root); err != nil {
 			f.addProblem("%v", err)
 		}
 	}
+	return f, nil
+}
+
+// verifyDelta is VerifyFile without the space that restoring the pack would take.
+func verifyDelta(ctx context.Context, info Info) (Findings, error) {
+	f := Findings{Subject: info.Path, Images: info.Images}
+	v, err := loadVerified(ctx, info.Path)
+	if errors.Is(err, data.ErrData) {
+		f.addProblem("%v", err)
+		return f, nil
+	} else if err != nil {
+		return f, err
+	}
+	defer v.close()
+	f.Classes = len(v.classes)
+	f.Hash = fmt.Sprintf("%x", v.h.hash)
 	return f, nil
 }
 

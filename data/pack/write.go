@@ -1,6 +1,7 @@
 package pack
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -9,6 +10,7 @@ import (
 	"hash"
 	"io"
 	"os"
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -21,6 +23,7 @@ import (
 	"mp/internal/atomicfile"
 	"mp/internal/fraction"
 	"mp/internal/fspath"
+	"mp/internal/perm"
 	"mp/ops/pixel"
 )
 
@@ -41,11 +44,12 @@ type Config struct {
 	inspect    func(i int, file []byte) error   // see decodeTask
 	old        *Pack                            // earlier pack whose unchanged records are reused; may be nil
 	log        func(format string, args ...any) // may be nil
+	tracksUse  bool                             // see Packs.TracksUse
 	onKept     func()                           // called if the pack replaces another; may be nil
 }
 
 // Write decodes every image of a split into a pack. The write is atomic and durable. After an
-// interruption, the next Write keeps the finished segments. A different pack at c.Path moves to ReplacedFolder.
+// interruption, the next Write keeps the finished segments. A different pack at c.Path is kept as a replaced one.
 //
 // Unusable files are skipped up to the limit c.SkipBad. Beyond it, Write still tries all files,
 // then returns an ErrData that counts the bad ones and names the first 20. Space for raw pixels is
@@ -53,6 +57,9 @@ type Config struct {
 func Write(ctx context.Context, c Config) error {
 	images, err := c.Root.List(c.Split)
 	if err != nil {
+		return err
+	}
+	if err := checkReplaceable(c.Path); err != nil {
 		return err
 	}
 	f, err := atomicfile.OpenPart(c.Path)
@@ -82,29 +89,62 @@ func writePack(ctx context.Context, c Config, images layout.List, f *os.File) er
 		}
 		return fmt.Errorf("write pack %s: %w", c.Path, err)
 	}
-	return w.commit()
+	return w.commit(ctx)
 }
 
-// commit gives the finished file its name, and writes its manifest.
-func (w *packWriter) commit() error {
-	isKept, err := keepReplaced(w.c.Path, w.h.hash)
+// commit gives the finished file its name, writes its manifest, and shrinks the pack that it replaces.
+func (w *packWriter) commit(ctx context.Context) error {
+	path := w.c.Path
+	unlock, err := lockFolder(filepath.Dir(path))
 	if err != nil {
-		atomicfile.CloseLocked(w.f)
-		return fmt.Errorf("keep the previous version of %s: %w", w.c.Path, err)
+		discardPart(w.f, path)
+		return fmt.Errorf("write pack %s: %w", path, err)
+	}
+	defer unlock()
+
+	isOldUnused := isKnownUnused(path)
+	isFirst := isFirstOfItsKind(path, w.f, w.h.hash)
+	replaced, err := keepReplaced(path, w.f.Name(), w.h.hash)
+	if err != nil {
+		discardPart(w.f, path)
+		return fmt.Errorf("keep the previous version of %s: %w", path, err)
 	}
 	os.Remove(w.journal.path) // under the lock, so that the next writer cannot change the open journal
-	if err := atomicfile.CommitPart(w.f, w.c.Path); err != nil {
+	if err := atomicfile.CommitPart(w.f, path); err != nil {
 		return err
 	}
-	_ = Remove(locateReplaced(w.c.Path, w.h.hash)) // a second copy, if an edit was undone
-	if isKept && w.c.onKept != nil {
-		w.c.onKept()
+	if w.c.tracksUse {
+		recordBuild(path, w.h.hash, isFirst)
 	}
 
 	m := manifest{decoder: decoderVersion, hash: w.h.hash, createdAt: w.startTime.UnixNano(), skipped: w.skipped, count: w.h.count}
-	return writeManifest(w.c.Path, m, func(visit func(fileStamp)) error {
+	err = writeManifest(path, m, func(visit func(fileStamp)) error {
 		return w.journal.forEachPacked(func(r recordInfo) { visit(r.file) })
 	})
+	shrinkReplaced(ctx, path, replaced, isOldUnused)
+	if fspath.Exists(replaced) && w.c.onKept != nil {
+		w.c.onKept()
+	}
+	return err
+}
+
+// restrictAccess hides the unfinished file, and the earlier packs, from those who cannot read the images.
+func (w *packWriter) restrictAccess(ctx context.Context) error {
+	folder := filepath.Dir(w.c.Path)
+	readers, err := findReaders(ctx, w.images, folder)
+	if err != nil {
+		return err
+	}
+	restrictPacks(folder, w.c.Split, readers)
+	if err := readers.Restrict(w.f.Name()); err != nil && w.c.log != nil { // some file systems have no permissions
+		w.c.log("warning: %s may be readable by users who cannot read its images: %v", w.c.Path, err)
+	}
+
+	w.journal.mode = perm.File
+	if readers.IsLimited() {
+		w.journal.mode = perm.PrivateFile
+	}
+	return nil
 }
 
 // discardPart removes f, the temporary file of the pack at path, and its journal.
@@ -173,7 +213,7 @@ func (w *packWriter) start() error {
 
 // write decodes all entries and writes the complete pack to w.f.
 func (w *packWriter) write(ctx context.Context) error {
-	if err := w.start(); err != nil {
+	if err := cmp.Or(w.start(), w.restrictAccess(ctx)); err != nil {
 		return err
 	}
 	d := decodeTask{
@@ -367,7 +407,7 @@ func preallocate(f *os.File, size int64) error {
 		return f.Truncate(size)
 	}
 	if err != nil {
-		return fmt.Errorf("reserve %.2f GB: %w; free space or choose another place with --out", float64(size)/1e9, err)
+		return fmt.Errorf("reserve %.1f MB: %w", float64(size)/1e6, err)
 	}
 	return nil
 }

@@ -145,7 +145,7 @@ func (s *Server) openByHash(r *mppb.PackRequest) *pack.Pack {
 
 // openMatching opens the requested pack in dir or a direct subdirectory, or returns nil.
 func openMatching(dir string, r *mppb.PackRequest) *pack.Pack {
-	for _, pattern := range []string{"*.pack", "*/*.pack"} {
+	for _, pattern := range []string{"[^.]*.pack", "*/[^.]*.pack"} {
 		names, _ := glob.In(dir, pattern) // an unreadable pack is fetched from another source
 		for _, name := range names {
 			if p, err := pack.Open(name); err == nil && matchesRequest(p, r) {

@@ -67,14 +67,19 @@ func closeAll(all []*pack.Pack) {
 	}
 }
 
-// openExisting opens all readable packs in s.Folders, including replaced ones. The caller must close them.
-func (s *Source) openExisting() (all []*pack.Pack) {
-	for _, folder := range pack.AddReplacedFolders(s.Folders) {
-		paths, _ := glob.In(folder, "*.pack") // an archive or a missing folder has none
-		for _, path := range paths {
-			if p, err := pack.Open(path); err == nil {
-				all = append(all, p)
-			}
+// openExisting opens the readable packs in s.Folders that want has, including replaced ones. The caller must close them.
+func (s *Source) openExisting(want Hashes) (all []*pack.Pack) {
+	paths := pack.ListVersions(s.Folders)
+	for _, folder := range s.Folders {
+		withAnyName, _ := glob.In(folder, "[^.]*.pack") // an archive or a missing folder has none
+		paths = append(paths, withAnyName...)
+	}
+	for _, path := range paths {
+		if info, err := pack.ReadInfo(path); err != nil || !bytes.Equal(want[info.Split], info.Hash[:]) {
+			continue
+		}
+		if p, err := pack.Open(path); err == nil {
+			all = append(all, p)
 		}
 	}
 	return all
@@ -82,12 +87,12 @@ func (s *Source) openExisting() (all []*pack.Pack) {
 
 // findExisting returns the folder's valid packs that d wants. Call done to close them.
 func (s *Source) findExisting(ctx context.Context, d deriveRequest) (found map[data.Split]*pack.Pack, done func()) {
-	all := s.openExisting()
+	all := s.openExisting(d.want)
 	found = map[data.Split]*pack.Pack{}
 	for _, p := range all {
 		hash := p.Hash()
 		isWanted := found[p.Split()] == nil && bytes.Equal(d.want[p.Split()], hash[:])
-		if isWanted && d.cache.verifyOnce(ctx, p, p.CheckAll) == nil {
+		if isWanted && d.cache.verifyOnce(ctx, p, p.CheckAll) == nil && p.MarkUsed(s.Folders[len(s.Folders)-1]) == nil {
 			found[p.Split()] = p
 		}
 	}
@@ -99,7 +104,7 @@ func (s *Source) findExisting(ctx context.Context, d deriveRequest) (found map[d
 // errNotCached if any is missing. After a failure, it returns the same error until the backoff has
 // passed.
 func (s *Source) derive(ctx context.Context, d deriveRequest, mayPack bool) (folder string, release func(), err error) {
-	name := entryName(d.want)
+	name := d.cache.chooseEntry(d.want)
 	maps.DeleteFunc(s.failures, func(_ string, f packingFailure) bool { return time.Since(f.at) > 2*maxPackingBackoff })
 	last := s.failures[name]
 	if time.Since(last.at) < last.backoff {
@@ -218,6 +223,7 @@ func (d deriveRequest) packFrom(ctx context.Context, packs pack.Packs, split dat
 	packs.Folders = []string{scratch}
 	packs.Rebuild = true
 	packs.Log = nil
+	packs.OnBuilt = nil
 	packs.StartProgress = nil
 	if d.progress != nil {
 		packs.StartProgress = func(string) (func(done, total int), func()) { return d.progress, func() {} }

@@ -14,6 +14,7 @@ import (
 	"mp/data/layout/miniplaces"
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
+	"mp/internal/fspath"
 )
 
 // Match returns the folders and files that a glob pattern matches. It falls back to a
@@ -54,7 +55,7 @@ func (r *Reader) LocateImages(ctx context.Context, name string) ([]filetree.Node
 		}
 	}
 	if naming.KindOfExtension(dir) == naming.ArchiveFile && filetree.IsFile(dir) {
-		if dir, err = UnpackOnce(ctx, dir, r.Options); err != nil {
+		if dir, err = UnpackOnce(ctx, dir, r.Dir, r.Options); err != nil {
 			return nil, err
 		}
 	}
@@ -91,9 +92,12 @@ func (r *Reader) LocateImages(ctx context.Context, name string) ([]filetree.Node
 	return []filetree.Node{p}, nil
 }
 
-// UnpackOnce returns the folder with the contents of an archive, which is unpacked on first use.
-func UnpackOnce(ctx context.Context, file string, o reading.Options) (string, error) {
+// UnpackOnce returns the folder with the contents of an archive, which is unpacked on first use. datasetDir is the
+// folder that is being opened as a dataset, or "".
+func UnpackOnce(ctx context.Context, file, datasetDir string, o reading.Options) (string, error) {
 	c := archive.Config{Links: true, Skip: naming.IsSystemPath, Check: (&miniplaces.ListCheck{AnyLayout: true}).Check, Progress: o.Progress}
+	relative, err := filepath.Rel(fspath.Resolve(datasetDir), fspath.Resolve(filepath.Dir(file)))
+	c.IsInDataset = datasetDir != "" && err == nil && filepath.IsLocal(relative)
 	return archive.UnpackOnce(ctx, file, c, o.ReadOnly)
 }
 

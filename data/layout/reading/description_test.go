@@ -17,6 +17,7 @@ import (
 )
 
 func TestDescriptionFiles(t *testing.T) {
+	t.Setenv("XDG_CACHE_HOME", t.TempDir())
 	m, dir := layouttest.BuildFixture(t, func(m *layouttest.Fixture, s layouttest.Sample) {
 		m.AddImage(s.TwoWay, s.Class, "007/%d.jpg", s.I)
 		m.AddRow("sheet.dat", "photo;fold;kind;sex", "%d;%d;%d;f", s.I, s.I%4, s.C)

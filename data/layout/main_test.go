@@ -1,0 +1,9 @@
+package layout_test
+
+import (
+	"testing"
+
+	"mp/data/datatest"
+)
+
+func TestMain(m *testing.M) { datatest.RunWithOwnCache(m) }

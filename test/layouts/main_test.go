@@ -1,0 +1,9 @@
+package layouts
+
+import (
+	"testing"
+
+	"mp/data/datatest"
+)
+
+func TestMain(m *testing.M) { datatest.RunWithOwnCache(m) }
