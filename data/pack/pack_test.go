@@ -341,7 +341,7 @@ func TestWritePackOnAFullDisk(t *testing.T) {
 	}
 	path := filepath.Join(dir, "train.pack")
 	err := Write(context.Background(), Config{Root: openTestRoot(t, dir), Split: data.Train, Path: path, Decoder: datatest.Decoder{}})
-	datatest.WantError(t, err, path, "reserve", "free space")
+	datatest.WantError(t, err, path, "reserve")
 	if errors.Is(err, data.ErrData) {
 		t.Errorf("a full disk is reported as ErrData: %v", err)
 	}

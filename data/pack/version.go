@@ -257,11 +257,7 @@ func openDelta(path string) (*Pack, error) {
 			failures = err
 		}
 	}
-	if cause, ok := errors.AsType[unix.Errno](failures); ok {
-		failures = cause // without the advice for a new pack
-	}
-	return nil, fmt.Errorf("open pack %s: its earlier images need %.2f GB while they are in use; free that much, or set TMPDIR: %w",
-		path, float64(v.h.fileSize)/1e9, failures)
+	return nil, fmt.Errorf("open pack %s: restore its images beside it, in the cache or in TMPDIR: %w", path, failures)
 }
 
 // restoreIn writes the pack to a file in folder, and opens it under the name path.
