@@ -86,7 +86,6 @@ func checkONNXPrediction(t *testing.T, output string) {
 func extractCommands(page string) string {
 	var script strings.Builder
 	inDocument := false
-	page = strings.ReplaceAll(page, "\\\n", "")
 	for line := range strings.Lines(page) {
 		command, hasPrompt := strings.CutPrefix(line, "    $ ")
 		switch {
