@@ -121,7 +121,7 @@ func (p *DatasetPack) addRuns(users []packUser, claims []packClaim) {
 	}
 }
 
-// allPacks is the name that selects every pack of a dataset.
+// allPacks is the name that selects every pack that no unfinished run needs.
 const allPacks = "all"
 
 // SelectForRemoval moves the named packs to l.Removed. It rejects one that an existing unfinished run needs.
@@ -136,7 +136,8 @@ func (l *DatasetPacks) SelectForRemoval(names []string) error {
 	kept := []DatasetPack{}
 	for _, p := range l.Packs {
 		isUnused := p.CanBeFreed() && slices.Contains(names, packs.Unused)
-		isNamed := slices.Contains(names, p.Name) || slices.Contains(names, allPacks)
+		isAmongAll := slices.Contains(names, allPacks) && len(p.Unfinished)+len(p.Missing) == 0
+		isNamed := slices.Contains(names, p.Name) || isAmongAll
 		switch {
 		case !isUnused && !isNamed:
 			kept = append(kept, p)

@@ -88,7 +88,7 @@ func Write(ctx context.Context, o Options) (Result, error) {
 	}
 	out := o.outputDir(request.Created)
 	if err := os.MkdirAll(out, perm.Dir); err != nil {
-		return Result{}, fmt.Errorf("create the report directory: %w", err)
+		return Result{}, fmt.Errorf("create the report directory: %w; choose another with --out", err)
 	}
 	result := Result{
 		HTML: filepath.Join(out, htmlFile), PDF: filepath.Join(out, pdfFile), Bundle: o.Bundle,

@@ -107,7 +107,8 @@ func printSlimming(e *cli.Env, all []prune.Slimming, deleted bool) {
 		rows = append(rows, []string{s.Name, cli.FormatSize(s.Bytes), removed, cli.RemovalNote(deleted)})
 	}
 	fmt.Fprint(e.Human(), table.Align("", rows, false, true))
-	fmt.Fprintln(e.Human(), "\nLost: --resume, also by a grid's later stages; the weights of earlier checkpoints; and mp verify of later epochs without --all.")
+	fmt.Fprintln(e.Human(), "\nLost: --resume, the weights of earlier checkpoints, and mp verify of later epochs without --all.")
+	fmt.Fprintln(e.Human(), "      A grid's stage that has not started cannot resume such a run; with from-epoch, the grid trains the run again.")
 	fmt.Fprintln(e.Human(), "Kept: the best and last weights with their EMA, the run's inputs, its logs and its results.")
 }
 

@@ -42,7 +42,12 @@ func NewVerifyCommand(e *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return errors.Join(verify.WriteResult(v, dir), printResult(v, e))
+			err = verify.WriteResult(v, dir)
+			if errors.Is(err, os.ErrPermission) { // a colleague's run
+				fmt.Fprintf(e.Stderr, "warning: reports of the run will lack this result: %v\n", err)
+				err = nil
+			}
+			return errors.Join(err, printResult(v, e))
 		},
 	}
 	f := c.Flags()

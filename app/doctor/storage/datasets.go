@@ -19,7 +19,7 @@ import (
 const packLoss = "those of unfinished runs stay; finished runs can then be verified or extended only if their images are unchanged"
 
 // packName matches the packs in a dataset's folder, and what accompanies them.
-var packName = regexp.MustCompile(`^(train|val|test)(-\d+)?\.pack|^\.mp-(replaced|packs|extra|index|content)`)
+var packName = regexp.MustCompile(`^(train|val|test)(-\d+)?\.pack|^\.mp-(replaced|packs|extra)`)
 
 // listDatasets returns what mp keeps next to the datasets that the runs name.
 func (c Config) listDatasets() (all []Place) {
@@ -64,6 +64,10 @@ func (c Config) listDatasetPaths() []string {
 
 func (c Config) describePacks(dataset string) Place {
 	found := measure(listEntries(dataset, packName.MatchString)...)
+	isSource := func(name string) bool { return !packName.MatchString(name) && !strings.HasPrefix(name, ".") }
+	if len(listEntries(dataset, isSource)) == 0 {
+		return Place{Kind: "packs", Path: dataset, Bytes: found.bytes, Note: "the folder has no images, so they may be the only copy"}
+	}
 	return newPlace("packs", dataset, found, packLoss, shell.Command("mp data packs {} --runs {} --remove all --yes", dataset, c.Runs))
 }
 
