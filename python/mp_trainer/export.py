@@ -38,6 +38,7 @@ from ._export.random import draw_sites
 from ._export.seeds import SEEDS, check_same_graph, check_seeds, seed_generators, select_changed_tensors
 from ._export.sizes import generalize
 from ._export.structure import Structure, describe_counters, describe_data_flow, find_statistics, rename_structure
+from ._outputs import check_output, is_network, write_output
 from .adapt import Classifier
 from .dataflow import find_dependents
 from .exported import Exported
@@ -81,11 +82,13 @@ def export(
     With seeds, net is a class or a function that builds the network. It is called after torch.manual_seed(seed) for
     each one, and a run starts from the weights of its --seed.
 
-    It raises ExportError, with the line of your source where torch knows it, for what mp cannot train.
+    It raises ExportError, with the line of your source where torch knows it, for what mp cannot train. It replaces
+    only a file that it wrote.
     """
     path = os.fspath(path)
     if not path.endswith(".safetensors"):
         raise ExportError(f"{path}: the file's name must end in .safetensors")
+    check_output(path, "a network from mp_trainer.export", is_network)
     given = checked(size=size, channels=channels, mean=mean, std=std, resize=resize, interpolation=interpolation)
     if seeds is None:
         write(path, *_describe_with_input(cast(nn.Module, net), given))  # copy_module rejects other types
@@ -151,10 +154,7 @@ def write(
     if seeds:
         metadata[SEEDS] = json.dumps(seeds)
 
-    unfinished = path + ".part"
-    with open(unfinished, "wb") as file:
-        file.writelines(_sort_header(save(tensors, metadata)))
-    os.replace(unfinished, path)
+    write_output(path, _sort_header(save(tensors, metadata)))
 
 
 def _sort_header(content: bytes) -> tuple[bytes, bytes, memoryview]:

@@ -5,11 +5,9 @@ OUT.pt2).
 from __future__ import annotations
 
 import argparse
-import contextlib
 import io
 import json
 import math
-import os
 from collections.abc import Callable, Sequence
 from typing import Any
 
@@ -17,6 +15,7 @@ import torch
 from torch import nn
 from torch.overrides import TorchFunctionMode
 
+from ._outputs import replacing
 from .exported import Exported
 from .heads import load, read_output
 from .tool import explain
@@ -227,8 +226,7 @@ def convert(source: str, out: str, *, opset: int = 0, end_to_end: bool = False, 
     if output_name == "logits" and output:
         metadata["activation"] = json.dumps(output)
     example = (torch.zeros(2, spec["channels"], spec["size"], spec["size"]),)
-    unfinished = "{}.part{}".format(*os.path.splitext(out))
-    try:
+    with replacing(out) as unfinished:
         if out.endswith(".pt2"):
             torch.export.save(_to_program(net, example), unfinished, extra_files=metadata)
         else:
@@ -239,10 +237,6 @@ def convert(source: str, out: str, *, opset: int = 0, end_to_end: bool = False, 
                 written.write(model.SerializeToString())
         if reference:
             check_file(unfinished, reference, loaded.transform, end_to_end=end_to_end)
-        os.replace(unfinished, out)
-    finally:
-        with contextlib.suppress(FileNotFoundError):
-            os.remove(unfinished)
 
 
 if __name__ == "__main__":

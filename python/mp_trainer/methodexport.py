@@ -25,6 +25,7 @@ from ._method.code import hash_code
 from ._method.mistakes import SHARD_SIZE_ADVICE, explain, may_depend_on_dataset
 from ._method.trace import Kind, Method, MethodGraph, Sizes, trace
 from ._method.warnings import list_likely_mistakes, read_variables
+from ._outputs import check_output, is_method, write_output
 from .method import Shard
 
 FORMAT = 2  # A training method without features keeps version 1, which earlier releases read.
@@ -67,6 +68,7 @@ def export_method(
         raise ExportError(f"{path}: the file's name must end in .json")
     if kind not in ("training", "attack", "loss") or norm not in (None, "linf", "l2", "l1"):
         raise ExportError(f'kind {kind!r}, norm {norm!r}: use "training", "attack" or "loss", and "linf", "l2" or "l1"')
+    check_output(path, "a function from mp_trainer.export_method", is_method)
     sizes = dict(zip(Sizes._fields, (classes, channels, image_size, features, teacher_features, norm), strict=True))
     described = describe(method, hyperparameters or {}, sizes, kind)
     warn_of(described)
@@ -79,9 +81,7 @@ def warn_of(described: Mapping[str, Any]) -> None:
 
 
 def _write(path: str, described: Mapping[str, Any]) -> None:
-    with open(path + ".part", "w", encoding="utf-8") as file:
-        json.dump(described, file, separators=(",", ":"))
-    os.replace(path + ".part", path)
+    write_output(path, [json.dumps(described, separators=(",", ":")).encode()])
 
 
 def describe(
