@@ -118,9 +118,17 @@ func (p Parts) RemoveStale(ctx context.Context, dir string, earlier Parts) error
 			return fmt.Errorf("remove a part of the earlier output: %w", err)
 		}
 		folder := filepath.Dir(name)
-		for folder != "." && syscall.Rmdir(filepath.Join(dir, folder)) == nil {
+		for folder != "." && removeIfEmpty(filepath.Join(dir, folder)) {
 			folder = filepath.Dir(folder)
 		}
 	}
 	return nil
+}
+
+// removeIfEmpty removes a folder that has nothing but its ListFile, and reports whether it did.
+func removeIfEmpty(dir string) bool {
+	if entries, _ := os.ReadDir(dir); len(entries) == 1 {
+		_ = os.Remove(filepath.Join(dir, ListFile)) // the entry may be another file
+	}
+	return syscall.Rmdir(dir) == nil
 }
