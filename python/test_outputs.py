@@ -9,11 +9,10 @@ import unittest
 from collections.abc import Callable
 
 import torch
-from safetensors.torch import save_file
-from torch import Tensor, nn
-
 from mp_trainer import Shard, ce, export, export_method
 from mp_trainer.export import ExportError
+from safetensors.torch import save_file
+from torch import Tensor, nn
 
 
 def plain(s: Shard) -> Tensor:
