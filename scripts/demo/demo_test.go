@@ -216,7 +216,7 @@ func TestDemoOnSimulatedGPUs(t *testing.T) {
 func TestSignalLeavesNoProcess(t *testing.T) {
 	for _, signal := range []syscall.Signal{syscall.SIGINT, syscall.SIGKILL} {
 		t.Run(signal.String(), func(t *testing.T) {
-			demo, out := newDemo(t, os.Environ(), "-data", writeColors(t), "-epochs", "10")
+			demo, out := newDemo(t, os.Environ(), "-data", writeColors(t), "-epochs", "20")
 			stdout, err := demo.StdoutPipe()
 			if err != nil {
 				t.Fatal(err)
@@ -239,6 +239,17 @@ func TestSignalLeavesNoProcess(t *testing.T) {
 			}
 			testutil.WaitUntil(t, "all processes have ended", func() bool { return len(listProcessesIn(out)) == 0 })
 		})
+	}
+}
+
+func TestTooFewEpochsAreRefusedBeforeTraining(t *testing.T) {
+	demo, _ := newDemo(t, os.Environ(), "-data", writeColors(t), "-epochs", "1")
+	printed, err := demo.CombinedOutput()
+	if err == nil {
+		t.Error("the demo exited with 0")
+	}
+	if !strings.HasSuffix(string(printed), "at least 20\n") || strings.Contains(string(printed), "$ mp") {
+		t.Errorf("got:\n%s", printed)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -34,17 +35,19 @@ type options struct {
 func main() {
 	var o options
 	flag.StringVar(&o.data, "data", "", "dataset to take the images from; default: MNIST")
-	flag.IntVar(&o.epochs, "epochs", 0, "number of epochs; 0: as many as fit the time")
+	epochs := flag.String("epochs", "0", "number of epochs; 0: as many as fit the time")
 	flag.StringVar(&o.out, "out", "build/demo", "parent of the demo's folder")
 	flag.Parse()
-	if o.epochs < 0 {
-		fmt.Fprintln(os.Stderr, "demo: EPOCHS must be positive")
+	count, err := strconv.ParseUint(*epochs, 10, 16)
+	if err != nil {
+		fmt.Fprintf(os.Stderr, "demo: EPOCHS must be a number such as 5, not %q\n", *epochs)
 		os.Exit(exitcode.BadInput)
 	}
+	o.epochs = int(count)
 
 	// With SIGPIPE handled, `make demo | head` also stops in order.
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
-	err := run(ctx, o)
+	err = run(ctx, o)
 	if ctx.Err() != nil {
 		err = errors.New("interrupted")
 	}

@@ -3,14 +3,15 @@ package main
 import (
 	"bytes"
 	"context"
+	"encoding/csv"
 	"errors"
 	"fmt"
 	"image"
 	"image/png"
+	"maps"
 	"os"
 	"path/filepath"
-	"strings"
-	"unicode"
+	"slices"
 
 	"mp/data"
 	"mp/data/input"
@@ -29,19 +30,28 @@ const (
 	maxSplitBytes  = 1 << 30 // of the original files, which take time to decode
 )
 
-// sampleDescription replaces the detection, which could take a class called "test" for a split.
-const sampleDescription = "train: train\nval: val\n"
+// sampleDescription names a table of labels for each split. Unlike folders, a table takes any class name, and lets the
+// classes alternate, so that the report's first pictures are of all classes.
+const sampleDescription = `image-column: image
+label-column: label
+delimiter: ","
+train: {images: train, labels: train.csv}
+val: {images: val, labels: val.csv}
+`
 
 // sample describes the part of a dataset that the demo trains on.
 type sample struct {
-	classes, train, val int
+	classes, allClasses int
+	train, val          int
+	largestValClass     int // in images
 	unreadable          int // images that were left out
 	size                int // in pixels
 	isBlackAndWhite     bool
 }
 
 func (s sample) String() string {
-	text := fmt.Sprintf("%s training and %d validation images of %d classes, at %d px,", quantity.Thousands(s.train), s.val, s.classes, s.size)
+	text := fmt.Sprintf("%s training and %d validation images of %d of the %s classes, at %d px,",
+		quantity.Thousands(s.train), s.val, s.classes, quantity.Thousands(s.allClasses), s.size)
 	if s.unreadable > 0 {
 		text += fmt.Sprintf(" without %d that cannot be read,", s.unreadable)
 	}
@@ -57,14 +67,14 @@ type sampleConfig struct {
 // sampler writes a sample.
 type sampler struct {
 	sampleConfig
-	root    *layout.Root
-	folders map[int32]string // of the chosen classes, by label
-	sample  sample
+	root   *layout.Root
+	labels []int32 // of the chosen classes
+	sample sample
 
 	values, extremeValues int // of the pixels written so far; the second are nearly black or white
 }
 
-// writeSample writes small copies of some of the source's images as class folders.
+// writeSample writes small copies of some of the source's images as a dataset.
 func writeSample(ctx context.Context, c sampleConfig) (sample, error) {
 	root, release, err := openSource(ctx, c)
 	if err != nil {
@@ -81,8 +91,9 @@ func writeSample(ctx context.Context, c sampleConfig) (sample, error) {
 		return sample{}, err
 	}
 
-	s := sampler{sampleConfig: c, root: root, folders: chooseClasses(root.ClassNames(), train, val)}
-	s.sample.classes = len(s.folders)
+	s := sampler{sampleConfig: c, root: root, labels: chooseClasses(train, val)}
+	s.sample.classes = len(s.labels)
+	s.sample.allClasses = len(root.Classes())
 	if s.sample.classes < 2 {
 		return sample{}, fmt.Errorf("%s needs two classes with both training and validation images", c.source)
 	}
@@ -98,37 +109,12 @@ func writeSample(ctx context.Context, c sampleConfig) (sample, error) {
 	return s.sample, os.WriteFile(filepath.Join(c.dir, "dataset.yaml"), []byte(sampleDescription), perm.File)
 }
 
-// chooseClasses returns a folder name for each of some evenly spaced classes that both splits have.
-func chooseClasses(names []string, train, val []data.Entry) map[int32]string {
+// chooseClasses returns the labels of some evenly spaced classes that both splits have.
+func chooseClasses(train, val []data.Entry) []int32 {
 	trainByLabel := groupByLabel(train)
-	valByLabel := groupByLabel(val)
-	var labels []int32
-	for label := range int32(len(names)) {
-		if len(trainByLabel[label]) > 0 && len(valByLabel[label]) > 0 {
-			labels = append(labels, label)
-		}
-	}
-
-	folders := map[int32]string{}
-	isTaken := map[string]bool{}
-	for _, label := range pickEvenly(labels, maxClasses) {
-		folder := nameFolder(names[label])
-		for isTaken[folder] {
-			folder += "_"
-		}
-		isTaken[folder] = true
-		folders[label] = folder
-	}
-	return folders
-}
-
-// nameFolder turns a class name, which may be any text, into a plain file name.
-func nameFolder(class string) string {
-	words := strings.FieldsFunc(class, func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
-	if len(words) == 0 {
-		return "class"
-	}
-	return fmt.Sprintf("%.40s", strings.Join(words, "_"))
+	labels := slices.Sorted(maps.Keys(groupByLabel(val)))
+	labels = slices.DeleteFunc(labels, func(label int32) bool { return len(trainByLabel[label]) == 0 })
+	return pickEvenly(labels, maxClasses)
 }
 
 func groupByLabel(entries []data.Entry) map[int32][]data.Entry {
@@ -151,11 +137,11 @@ func pickEvenly[T any](all []T, n int) (picked []T) {
 // chooseImages returns at most limit images of the chosen classes, in their order, since containers are read sequentially.
 func (s *sampler) chooseImages(entries []data.Entry, limit int) (chosen []data.Entry) {
 	limit = min(limit, maxSplitBytes/s.estimateFileSize(entries))
-	perClass := max(1, limit/len(s.folders))
+	perClass := max(1, limit/len(s.labels))
 
 	byLabel := groupByLabel(entries)
 	isChosen := map[data.Entry]bool{}
-	for label := range s.folders {
+	for _, label := range s.labels {
 		for _, e := range pickEvenly(byLabel[label], perClass) {
 			isChosen[e] = true
 		}
@@ -182,11 +168,14 @@ func (s *sampler) estimateFileSize(entries []data.Entry) int {
 	return max(1, total/len(probes))
 }
 
-// writeSplit writes the images that can be read, and returns their number.
+// writeSplit writes the images that can be read and their table, and returns their number.
 func (s *sampler) writeSplit(ctx context.Context, split data.Split, entries []data.Entry) (written int, err error) {
 	images := s.root.NewList(entries)
 	images.PlanPass(0)
 
+	names := s.root.ClassNames()
+	rows := [][]string{{"image", "label"}}
+	counts := map[int32]int{}
 	var lastFailure error
 	for i, e := range entries {
 		if err := ctx.Err(); err != nil {
@@ -201,16 +190,30 @@ func (s *sampler) writeSplit(ctx context.Context, split data.Split, entries []da
 			continue
 		}
 		s.countExtremeValues(small.Pix)
-		if err := writePNG(filepath.Join(s.dir, string(split), s.folders[e.Label], fmt.Sprintf("%04d.png", i)), small); err != nil {
+		file := fmt.Sprintf("%05d.png", counts[e.Label]*maxClasses+slices.Index(s.labels, e.Label))
+		if err := writePNG(filepath.Join(s.dir, string(split), file), small); err != nil {
 			return 0, err
 		}
+		rows = append(rows, []string{file, names[e.Label]})
+		counts[e.Label]++
 		written++
 	}
 
 	if 2*written < len(entries) {
 		return 0, fmt.Errorf("most images of %s cannot be read, such as %w", s.source, lastFailure)
 	}
-	return written, nil
+	if split == data.Val {
+		s.sample.largestValClass = slices.Max(slices.Collect(maps.Values(counts)))
+	}
+	return written, writeTable(filepath.Join(s.dir, string(split)+".csv"), rows)
+}
+
+func writeTable(path string, rows [][]string) error {
+	var text bytes.Buffer
+	if err := csv.NewWriter(&text).WriteAll(rows); err != nil {
+		return err
+	}
+	return os.WriteFile(path, text.Bytes(), perm.File)
 }
 
 func (s *sampler) countExtremeValues(values []byte) {

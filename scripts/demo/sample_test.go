@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"image"
 	"image/png"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -80,7 +81,7 @@ func TestSampleHasTenClassesWithTheirLabels(t *testing.T) {
 	}
 
 	got, values := takeSample(t, source)
-	if want := (sample{classes: 10, train: 90, val: 10, size: maxImageSize}); got != want {
+	if want := (sample{classes: 10, allClasses: 20, train: 90, val: 10, largestValClass: 1, size: maxImageSize}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	for class, value := range values {
@@ -90,18 +91,25 @@ func TestSampleHasTenClassesWithTheirLabels(t *testing.T) {
 	}
 }
 
-func TestSampleKeepsClassesOfAnyNameApart(t *testing.T) {
-	source := t.TempDir()
-	names := []string{"../up", "a/b", "a b", "test", "+"}
-	table := "image,label\n"
-	for i := range 50 {
-		writeGray(t, filepath.Join(source, fmt.Sprintf("%d.png", i)), 100+i%5)
-		table += fmt.Sprintf("%d.png,%s\n", i, names[i%5])
-	}
-	writeText(t, filepath.Join(source, "labels.csv"), table)
+func TestSampleKeepsClassNames(t *testing.T) {
+	for _, names := range [][]string{{"../up", "a/b", "C#", "test", "कुत्ता"}, {"-1", "1"}, {"3", "20", "7"}} {
+		t.Run(fmt.Sprint(names), func(t *testing.T) {
+			source := t.TempDir()
+			table := "image,label\n"
+			want := map[string]int{}
+			for i := range 50 {
+				class := i % len(names)
+				want[names[class]] = 100 + class
+				writeGray(t, filepath.Join(source, fmt.Sprintf("%d.png", i)), 100+class)
+				table += fmt.Sprintf("%d.png,%s\n", i, names[class])
+			}
+			writeText(t, filepath.Join(source, "labels.csv"), table)
+			writeText(t, filepath.Join(source, "dataset.yaml"), "label-column: label\n")
 
-	if _, values := takeSample(t, source); len(values) != len(names) {
-		t.Errorf("got the classes %v, want %d", values, len(names))
+			if _, got := takeSample(t, source); !maps.Equal(got, want) {
+				t.Errorf("got the classes %v, want %v", got, want)
+			}
+		})
 	}
 }
 
@@ -123,7 +131,7 @@ func TestSampleOfArchivedMiniPlaces(t *testing.T) {
 	}
 
 	got, values := takeSample(t, source)
-	if want := (sample{classes: 2, train: 6, val: 6, size: maxImageSize, isBlackAndWhite: true}); got != want {
+	if want := (sample{classes: 2, allClasses: 2, train: 6, val: 6, largestValClass: 3, size: maxImageSize, isBlackAndWhite: true}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	if values["bar"] != 255 {

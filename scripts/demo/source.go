@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 
@@ -20,7 +21,7 @@ const maxUnpackedBytes = 16 << 30
 // next to the sample until release is called.
 func openSource(ctx context.Context, c sampleConfig) (root *layout.Root, release func(), err error) {
 	root, err = layout.Open(ctx, c.source, reading.Options{})
-	if layout.NeedsChoices(err) {
+	if _, isAmbiguous := errors.AsType[*reading.AmbiguityError](err); isAmbiguous {
 		return nil, nil, fmt.Errorf("%w\nThe demo takes no dataset flags: put them in the dataset's dataset.yaml (./mp help datasets)", err)
 	}
 	if err != nil {

@@ -14,6 +14,9 @@ const (
 	trainedPixels = 5 * maxTrainImages * digitSize * digitSize
 	// maxEpochs limits the validations and checkpoints of a small dataset.
 	maxEpochs = 40
+	// minBatches of batchSize images leave the time to kill a worker.
+	minBatches = 20
+	batchSize  = 64
 	// gpuEpochFactor lengthens a job on GPUs, which would otherwise end before a worker can be killed.
 	gpuEpochFactor = 4
 )
@@ -31,6 +34,11 @@ func (s *story) tell(ctx context.Context) (err error) {
 	if s.devices, err = findDevices(ctx, s.session); err != nil {
 		return err
 	}
+	batches := (s.images.train + batchSize - 1) / batchSize
+	if least := (minBatches + batches - 1) / batches; s.epochs > 0 && s.epochs < least {
+		return fmt.Errorf("the job would end before a worker can be killed: with these images, EPOCHS must be at least %d", least)
+	}
+
 	// Single threads and a long timeout tolerate a busy machine.
 	s.export("MP_THREADS=1", "MP_FAIL_AFTER=10s", "MP_HTTP=none", "MP_CACHE=cache")
 	if s.epochs == 0 {
@@ -162,6 +170,10 @@ func (s *story) attackOnCluster(ctx context.Context) error {
 		return err
 	}
 	s.screen.printComment(fmt.Sprintf("Top-1 accuracy in %% on %d validation images, before and under the attack.", s.images.val))
+	if isImbalanced := s.images.largestValClass*s.images.classes > s.images.val*3/2; isImbalanced {
+		s.screen.printComment(fmt.Sprintf("The classes are imbalanced: always predicting the largest would give %.2f in both columns.",
+			100*float64(s.images.largestValClass)/float64(s.images.val)))
+	}
 	s.screen.printLine("Report: " + filepath.Join(s.dir, "report", "report.html"))
 	return nil
 }
