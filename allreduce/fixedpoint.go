@@ -8,20 +8,25 @@ import "math"
 // exponents has one byte per Block elements of the float32 vector; the last block may be shorter.
 // The byte is the block's maximum biased exponent, or 255 if it contains NaN or Inf. An element x
 // in a block with exponent e is quantized to x * 2^(bits + 126 - max(e, minExponent)), rounded to
-// nearest even. The magnitude of that integer is at most 2^bits.
+// nearest even, or down after adding a Quantizer.Offset. The magnitude of that integer is at most 2^bits.
 type Kernels struct {
 	// Exponents raises each entry of exponents to the maximum exponent of its block in x.
 	Exponents func(exponents []byte, x []float32)
 	// Quantize stores the quantized x in q, or adds it to q if add is set. No exponent may be 255.
-	Quantize func(q []int32, x []float32, exponents []byte, bits int, add bool)
+	Quantize func(q []int32, x []float32, exponents []byte, bits, offset int, add bool)
 	// Dequantize converts q to float32, rounding to nearest even, and stores it in x.
 	Dequantize func(x []float32, q []int32, exponents []byte, bits int)
 	// Add adds src to dst. The lengths must be equal.
 	Add func(dst, src []int32)
 
-	// Encode and Decode convert between whole blocks of integers and the Encoding Int16 or Int8, whichever has the length of encoded.
-	Encode func(encoded []byte, q []int32)
-	Decode func(q []int32, encoded []byte)
+	// Encode and Decode convert between whole blocks of integers and any Encoding but Int32.
+	Encode func(encoded []byte, q []int32, e Encoding)
+	Decode func(q []int32, encoded []byte, e Encoding)
+
+	// Pack packs encoded into a buffer of PackBufferSize, and returns the length of the result.
+	Pack func(packed, encoded []byte, e Encoding) int
+	// Unpack fills encoded, and reports whether packed has exactly its integers. packed needs PackSlack more bytes of capacity.
+	Unpack func(encoded, packed []byte, e Encoding) bool
 }
 
 // WithDefaults returns k with nil functions replaced by the reference implementations.
@@ -44,6 +49,12 @@ func (k Kernels) WithDefaults() Kernels {
 	if k.Decode == nil {
 		k.Decode = refDecode
 	}
+	if k.Pack == nil {
+		k.Pack = refPack
+	}
+	if k.Unpack == nil {
+		k.Unpack = refUnpack
+	}
 	return k
 }
 
@@ -64,13 +75,16 @@ func refExponents(exponents []byte, x []float32) {
 	}
 }
 
-func refQuantize(q []int32, x []float32, exponents []byte, bits int, add bool) {
+func refQuantize(q []int32, x []float32, exponents []byte, bits, offset int, add bool) {
 	for b, e := range exponents {
 		lo, hi := b*Block, min((b+1)*Block, len(x))
 		factor := pow2(bits + 126 - max(int(e), minExponent))
 		q := q[lo:hi]
 		for i, v := range x[lo:hi] {
 			r := int32(math.RoundToEven(float64(v * factor)))
+			if offset != 0 {
+				r = (int32(math.Floor(float64(v*factor)*(1<<offsetBits))) + int32(offset)) >> offsetBits
+			}
 			if add {
 				r += q[i]
 			}

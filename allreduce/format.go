@@ -2,19 +2,27 @@ package allreduce
 
 import "math/bits"
 
-// Format is the fixed-point format of a sum. It determines the rounding.
-type Format struct {
+// Quantizer is the rule by which each shard becomes integers.
+type Quantizer struct {
 	Bits int // magnitude bits of a quantized value
 	Step int // distance between the exponents that a block may have
 
-	// The sums of the first NarrowLen elements, a multiple of Block, fit in 16 bits. They have their own Bits and Step.
-	NarrowLen, NarrowBits, NarrowStep int
-	// ByteResult rounds their complete sums to 8 bits.
-	ByteResult bool
+	// OffsetShards is the number of shards if each is rounded down after adding its own Offset; 0: all round to nearest.
+	OffsetShards int
+	// An accumulator of such terms has Digits digits, of which the j-th takes the bits from DigitStarts[j] to DigitStarts[j+1].
+	Digits      int
+	DigitStarts [MaxDigits + 1]uint8
 }
 
-// MaxNarrowShards is the largest number of shards that leaves each 8 magnitude bits in a 16-bit sum.
-const MaxNarrowShards = 127
+// Format is the fixed-point format of a sum. It determines the rounding.
+type Format struct {
+	Quantizer
+
+	// The first NarrowLen elements, a multiple of Block, have a quantizer and an encoding of their own.
+	NarrowLen       int
+	NarrowQuantizer Quantizer
+	NarrowEncoding  Encoding
+}
 
 // MaxFineShards is the largest number of shards whose format is never coarse.
 const MaxFineShards = 4
@@ -24,14 +32,14 @@ const MaxFineShards = 4
 func NewFormat(total int, coarse bool) Format {
 	carryBits := bits.Len(uint(total))
 	if !coarse || total <= MaxFineShards {
-		return Format{Bits: 31 - carryBits, Step: 1}
+		return Format{Quantizer: Quantizer{Bits: 31 - carryBits, Step: 1}}
 	}
 	// With as many bits as a float32 has, no value rounds up to 2^Bits, so one more shard fits.
 	const significandBits = 24
 	if tight := bits.Len(uint(total - 1)); 31-tight >= significandBits {
 		carryBits = tight
 	}
-	return Format{Bits: 31 - carryBits, Step: computeCoarseStep(31-carryBits, carryBits)}
+	return Format{Quantizer: Quantizer{Bits: 31 - carryBits, Step: computeCoarseStep(31-carryBits, carryBits)}}
 }
 
 // computeCoarseStep returns the smallest step at which an accumulator word has room for a sign, the magnitude
@@ -41,34 +49,12 @@ func computeCoarseStep(magnitudeBits, carryBits int) int {
 	return magnitudeBits/digits + 1
 }
 
-// Narrowing requests fewer bits for the start of a vector. The zero value requests none.
-type Narrowing struct {
-	Len      int // elements; those of an incomplete last block keep 32 bits
-	Encoding Encoding
-}
-
-// Narrow applies n to the format of a sum over total shards, at most MaxNarrowShards.
-func (f Format) Narrow(total int, n Narrowing) Format {
-	if n.Encoding == Int32 {
-		return f
-	}
-	carryBits := bits.Len(uint(total))
-	f.NarrowLen = n.Len / Block * Block
-	f.NarrowBits = 15 - carryBits
-	f.NarrowStep = 1
-	if f.CanAccumulate() {
-		f.NarrowStep = computeCoarseStep(f.NarrowBits, carryBits)
-	}
-	f.ByteResult = n.Encoding == Int8
-	return f
-}
-
-// At returns the Bits and Step of an element, as the format of a vector without a narrow part.
-func (f Format) At(element int) Format {
+// At returns the quantizer of an element.
+func (f Format) At(element int) Quantizer {
 	if element < f.NarrowLen {
-		return Format{Bits: f.NarrowBits, Step: f.NarrowStep}
+		return f.NarrowQuantizer
 	}
-	return Format{Bits: f.Bits, Step: f.Step}
+	return f.Quantizer
 }
 
 // span is a range of elements with one format.
@@ -79,10 +65,7 @@ type span struct {
 
 // split divides the elements [lo, hi) where the format changes, and returns the last span first.
 func (f Format) split(lo, hi int) []span {
-	narrow := span{lo: lo, hi: min(hi, f.NarrowLen), encoding: Int16}
-	if f.ByteResult {
-		narrow.encoding = Int8
-	}
+	narrow := span{lo: lo, hi: min(hi, f.NarrowLen), encoding: f.NarrowEncoding}
 	switch {
 	case lo >= f.NarrowLen:
 		return []span{{lo: lo, hi: hi}}
@@ -95,14 +78,14 @@ func (f Format) split(lo, hi int) []span {
 // CanAccumulate reports whether shards can be added before the exponents are known.
 func (f Format) CanAccumulate() bool { return f.Step > 1 }
 
-// RoundUp raises each exponent to the next one that f allows. Those count down from the largest finite exponent.
-func (f Format) RoundUp(exponents []byte) {
-	if f.Step == 1 {
+// RoundUp raises each exponent to the next one that q allows. Those count down from the largest finite exponent.
+func (q Quantizer) RoundUp(exponents []byte) {
+	if q.Step == 1 {
 		return
 	}
 	for i, e := range exponents {
 		if e = max(e, minExponent); e != nonFiniteExponent {
-			exponents[i] = e + (nonFiniteExponent-1-e)%byte(f.Step)
+			exponents[i] = e + (nonFiniteExponent-1-e)%byte(q.Step)
 		}
 	}
 }

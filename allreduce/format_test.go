@@ -22,7 +22,7 @@ func TestFormatsAreStable(t *testing.T) {
 func TestCoarseFormatsNeverOverflow(t *testing.T) {
 	for total := MaxFineShards + 1; total <= MaxShards; total++ {
 		f, largest := NewFormat(total, true), make([]int32, 1)
-		refQuantize(largest, []float32{math.MaxFloat32}, []byte{254}, f.Bits, false)
+		refQuantize(largest, []float32{math.MaxFloat32}, []byte{254}, f.Bits, 0, false)
 		if int(largest[0])*total > math.MaxInt32 {
 			t.Fatalf("%d shards of %d overflow an int32", total, largest[0])
 		}
@@ -35,29 +35,6 @@ func TestCoarseFormatsNeverOverflow(t *testing.T) {
 		}
 		if exactBits := f.Bits - f.Step + 1; exactBits < 8 {
 			t.Fatalf("%d shards do not sum bytes exactly, as metrics require", total)
-		}
-	}
-}
-
-func TestNarrowFormatsAreStable(t *testing.T) {
-	for total, want := range map[int][2]int{1: {14, 1}, 2: {13, 1}, 8: {11, 1}, 16: {10, 2}, 64: {8, 2}, MaxNarrowShards: {8, 2}} {
-		f := NewFormat(total, true).Narrow(total, Narrowing{Len: 2*Block - 1, Encoding: Int16})
-		if got := f.At(Block - 1); [2]int{got.Bits, got.Step} != want {
-			t.Errorf("%d shards have the format %v, want %v", total, got, want)
-		}
-		if got := f.At(Block); got != NewFormat(total, true) {
-			t.Errorf("an incomplete block of %d shards has the format %v, want 32 bits", total, got)
-		}
-	}
-}
-
-func TestNarrowSumsCannotOverflow(t *testing.T) {
-	for total := 1; total <= MaxNarrowShards; total++ {
-		f := NewFormat(total, true).Narrow(total, Narrowing{Len: Block, Encoding: Int16})
-		largest := make([]int32, 1)
-		refQuantize(largest, []float32{math.MaxFloat32}, []byte{254}, f.NarrowBits, false)
-		if sum := total * int(largest[0]); sum > math.MaxInt16 {
-			t.Errorf("%d shards can sum to %d", total, sum)
 		}
 	}
 }

@@ -50,7 +50,7 @@ type Terms struct {
 
 	// Narrowing must also be the same on every member.
 	Narrowing Narrowing
-	// Shards lists the indices of this member's shards, for error messages. It may be empty.
+	// Shards lists the indices of this member's shards, which select their offsets. It may be empty.
 	Shards []int
 	// Vectors holds one vector per shard, each as long as the output. They are not modified.
 	Vectors [][]float32
@@ -84,7 +84,7 @@ const defaultBucket = 1 << 18
 // assignment, their order or the number of members. Each block shares the exponent of its largest
 // magnitude in any shard, and each shard is quantized separately to signed integers of
 // the Format, whose sum is exact. The error is at most half a quantization unit per shard,
-// plus the final rounding to float32.
+// or one with offsets, plus the final rounding to float32.
 //
 // The vector is processed from its end to its start, and the Max of one bucket overlaps the Sum of
 // earlier ones. out must not overlap any input, except that in a group of one it may be one of t.Vectors.
@@ -100,7 +100,7 @@ func SumShards(ctx context.Context, g Group, t Terms, out []float32) error {
 		exponents: make([]byte, numBlocks(len(out))), readyFrom: len(out)}
 	s.Kernels = t.Kernels.WithDefaults()
 	if s.Source == nil {
-		s.Source = hostSource{&s.Terms}
+		s.Source = hostSource{Terms: &s.Terms, format: s.format}
 	}
 	bucketScale := max(1, g.Size()/8) // A bucket's Max takes one sequential message per member, so larger groups use larger buckets.
 	s.firstBucket = s.Bucket
@@ -147,8 +147,8 @@ func (t Terms) validate(length int) error {
 	switch {
 	case t.Total < 1 || t.Total > MaxShards:
 		return fmt.Errorf("sum %d shards: want 1 to %d", t.Total, MaxShards)
-	case t.Narrowing.Encoding != Int32 && t.Total > MaxNarrowShards:
-		return fmt.Errorf("sum %d shards in 16 bits: want at most %d", t.Total, MaxNarrowShards)
+	case t.Narrowing.Nearest && t.Total > MaxShortShards:
+		return fmt.Errorf("sum %d shards in 16 bits: want at most %d", t.Total, MaxShortShards)
 	case t.Source != nil && !suitsSource:
 		return fmt.Errorf("sum %d shards from a source with %d vectors in a step of %d shards: want no vectors and no extra shards",
 			len(t.Shards), len(t.Vectors), t.Total)

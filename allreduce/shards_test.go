@@ -370,7 +370,7 @@ func FuzzFixedPoint(f *testing.F) {
 		e := make([]byte, (len(x)+allreduce.Block-1)/allreduce.Block)
 		k.Exponents(e, x)
 		q, got := make([]int32, len(x)), make([]float32, len(x))
-		k.Quantize(q, x, e, digits, false)
+		k.Quantize(q, x, e, digits, 0, false)
 		k.Dequantize(got, q, e, digits)
 		for i := range x {
 			unit := math.Ldexp(1, max(int(e[i/allreduce.Block]), 32)-126-digits)

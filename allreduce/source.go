@@ -33,7 +33,10 @@ type Accumulator interface {
 }
 
 // hostSource is the Source for Terms.Vectors.
-type hostSource struct{ *Terms }
+type hostSource struct {
+	*Terms
+	format Format
+}
 
 func (h hostSource) Exponents(exponents []byte, lo, hi int) error {
 	for _, v := range h.Vectors {
@@ -56,7 +59,7 @@ func (h hostSource) Quantize(q []int32, exponents []byte, lo, bits int) error {
 		part := q[offset:min(offset+quantizeStride, len(q))]
 		e := exponents[offset/Block:][:numBlocks(len(part))]
 		for i, v := range h.Vectors {
-			h.Kernels.Quantize(part, v[lo+offset:][:len(part)], e, bits, i > 0)
+			h.Kernels.Quantize(part, v[lo+offset:][:len(part)], e, bits, h.format.At(lo).Offset(h.Shards[i]), i > 0)
 		}
 		if h.Accumulator != nil {
 			h.Accumulator.AddQuantized(part, e, lo+offset)

@@ -37,7 +37,7 @@ func (d *fakeDevice) SetExponents([]byte, int, int, int) error { return d.inject
 func (d *fakeDevice) Quantize(q []int32, exponents []byte, lo, bits int) error {
 	clear(q)
 	for _, v := range d.vectors {
-		allreduce.Kernels{}.WithDefaults().Quantize(q, v[lo:lo+len(q)], exponents, bits, true)
+		allreduce.Kernels{}.WithDefaults().Quantize(q, v[lo:lo+len(q)], exponents, bits, 0, true)
 	}
 	return d.injectedError("quantise")
 }

@@ -59,12 +59,14 @@ func (s scalingStep) overlap(wire, unscaled float64) float64 {
 // estimateDDP returns the seconds of a step with the least traffic between machines, and without latency.
 func (s scalingStep) estimateDDP(bits int) float64 {
 	s.spec.SumBits = bits
+	s.network.nccl = true // It sends whole words.
 	return s.overlap(s.wireSeconds(s.gpus/gpusPerMachine, s.network.speed)+s.wireSeconds(gpusPerMachine, nvlinkSpeed), 0)
 }
 
 // estimateMP returns the seconds of a step, including its vote.
 func (s scalingStep) estimateMP(bits int, ahead bool) float64 {
 	s.spec.SumBits = bits
+	s.spec.Shards = s.gpus
 	s.spec.AdvAhead = ahead
 	vote := float64(len(allreduce.VotePartners(0, s.gpus))) * hopSeconds
 	machines := s.gpus / gpusPerMachine
@@ -104,8 +106,8 @@ func countElements(t *testing.T, name string, classes int) (elements int) {
 }
 
 func TestEfficiencyTableIsComputed(t *testing.T) {
-	table := "| recipe and gradient | network of a machine | DDP | DDP, fp16 hook | `mp` | ahead, 16 bits | ahead, 8 bits | and 4 times the batch |\n" +
-		"|---|---|---|---|---|---|---|---|\n"
+	table := "| recipe and gradient | network of a machine | DDP | DDP, fp16 hook | `mp` | ahead, 16 bits | ahead, 8 bits | ahead, 6 bits | and 4 times the batch |\n" +
+		"|---|---|---|---|---|---|---|---|---|\n"
 	for _, r := range []struct {
 		name            string
 		classes, images int // images per epoch
@@ -123,15 +125,15 @@ func TestEfficiencyTableIsComputed(t *testing.T) {
 		compute := petaflop * 1e15 / float64(spec.Epochs*r.images) * float64(spec.BatchSize) / r.flops
 		repeated := gradientPasses * 4 * float64(elements) / memorySpeed
 		for _, n := range []scalingNetwork{{"25 Gb/s", 25e9 / 8, false}, {"100 Gb/s", 100e9 / 8, false}, {"8 x 200 Gb/s, NCCL", 200e9, true}} {
-			var cells [6][]string
+			var cells [7][]string
 			for _, gpus := range []int{16, 64} {
 				s := scalingStep{spec: spec, network: n, gpus: gpus, elements: elements, compute: compute / float64(gpus)}
 				scaled := s
 				scaled.compute *= 4
-				for i, step := range []float64{s.estimateDDP(32), s.estimateDDP(16), s.estimateMP(32, false), s.estimateMP(16, true), s.estimateMP(8, true)} {
+				for i, step := range []float64{s.estimateDDP(32), s.estimateDDP(16), s.estimateMP(32, false), s.estimateMP(16, true), s.estimateMP(8, true), s.estimateMP(6, true)} {
 					cells[i] = append(cells[i], fmt.Sprintf("%.0f", 100*(compute+repeated)/float64(gpus)/(step+repeated)))
 				}
-				cells[5] = append(cells[5], fmt.Sprintf("%.0f", 100*(4*compute+repeated)/float64(gpus)/(scaled.estimateMP(8, true)+repeated)))
+				cells[6] = append(cells[6], fmt.Sprintf("%.0f", 100*(4*compute+repeated)/float64(gpus)/(scaled.estimateMP(6, true)+repeated)))
 			}
 			table += fmt.Sprintf("| `%s`, %.0f MB | %s |", r.name, 4*float64(elements)/1e6, n.name)
 			for _, cell := range cells {

@@ -7,6 +7,8 @@ import (
 	"runtime"
 	"unsafe"
 
+	"mp/allreduce"
+
 	torch "github.com/wangkuiyi/gotorch"
 )
 
@@ -15,7 +17,7 @@ import (
 type Accumulator struct {
 	Tensor torch.Tensor // int64 [blocks, accumulatorRow]
 
-	format FixedFormat
+	format allreduce.Format
 	host   []int64 // aliases Tensor; nil on a GPU
 }
 
@@ -23,7 +25,7 @@ const accumulatorRow = C.MP_ACCUMULATOR_ROW
 
 // NewAccumulator returns an accumulator for vectors of the given length, whose tensor belongs to s.
 // format must come from allreduce.NewFormat and allow accumulation.
-func NewAccumulator(s *Scope, length int, format FixedFormat) *Accumulator {
+func NewAccumulator(s *Scope, length int, format allreduce.Format) *Accumulator {
 	a := &Accumulator{Tensor: s.Zeros(Int64, int64((length+FixedBlock-1)/FixedBlock), accumulatorRow), format: format}
 	if s.err == nil && s.device.IsCPU() {
 		bytes, err := Bytes(a.Tensor)
@@ -33,14 +35,14 @@ func NewAccumulator(s *Scope, length int, format FixedFormat) *Accumulator {
 	return a
 }
 
-// Add enqueues the addition of the index-th vector. Index 0 discards the earlier ones. There is room
-// for all shards of a sum but one.
-func (a *Accumulator) Add(s *Scope, vector torch.Tensor, index int) {
+// Add enqueues the addition of the index-th vector, which is that of shard. Index 0 discards the earlier ones. There is
+// room for all shards of a sum but one.
+func (a *Accumulator) Add(s *Scope, vector torch.Tensor, index, shard int) {
 	if s.err != nil {
 		return
 	}
 	message := s.errorBuffer()
-	status := C.mp_accumulate(handle(a.Tensor), handle(vector), C.int(index), a.format.toC(), &message[0])
+	status := C.mp_accumulate(handle(a.Tensor), handle(vector), C.int(index), C.int(shard), formatToC(a.format), &message[0])
 	runtime.KeepAlive(vector)
 	s.Fail(statusError(status, "accumulate", message))
 }
@@ -54,7 +56,7 @@ func (a *Accumulator) Exponents(exponents []byte, lo int) {
 // an accumulator on the CPU.
 func (a *Accumulator) AddQuantized(q []int32, exponents []byte, lo int) {
 	checkFixedLengths(len(exponents), len(q), len(q))
-	format := C.mp_fixed_format_at(a.format.toC(), C.int64_t(lo))
+	format := quantizerToC(a.format.At(lo))
 	C.mp_accumulator_quantize(cPointer[C.int32_t](q), a.rows(lo, len(exponents)), cPointer[C.uint8_t](exponents), C.int64_t(len(q)), format, 1)
 }
 

@@ -44,31 +44,38 @@ func TestAccumulatorEqualsSeparateVectors(t *testing.T) {
 	for _, total := range []int{5, 7, 8, 9, 15, 16, 32, 64, 127, 128, 255, 511, 1023, 4095} {
 		wide := allreduce.NewFormat(total, true)
 		sums = append(sums, sum{total, wide})
-		if total <= allreduce.MaxNarrowShards {
-			sums = append(sums, sum{total, wide.Narrow(total, allreduce.Narrowing{Len: FixedBlock, Encoding: allreduce.Int16}).At(0)})
+		narrowings := []allreduce.Narrowing{{Bits: 16}, {Bits: 6}}
+		if total <= allreduce.MaxShortShards {
+			narrowings = append(narrowings, allreduce.Narrowing{Bits: 16, Nearest: true})
+		}
+		for _, n := range narrowings {
+			n.Len = FixedBlock
+			sums = append(sums, sum{total, allreduce.Format{Quantizer: wide.Narrow(total, n).At(0)}})
 		}
 	}
 	for _, c := range sums {
 		total, format := c.total, c.format
-		t.Run(fmt.Sprintf("%d shards of %d bits", total, format.Bits), func(t *testing.T) {
+		t.Run(fmt.Sprintf("%d shards of %d bits with %d offsets", total, format.Bits, format.OffsetShards), func(t *testing.T) {
+			// An accumulator may lack any one shard.
+			shards := slices.Delete(rand.New(rand.NewPCG(2, uint64(format.Bits))).Perm(total), 0, 1)
 			vectors := accumulatorTerms(rand.New(rand.NewPCG(1, uint64(total))), total-1)
 			length := len(vectors[0])
 			withCPUScope(t, func(s *Scope) error {
-				a := NewAccumulator(s, length, FixedFormat(format))
-				a.Add(s, From(s, slices.Repeat([]float32{float32(math.Inf(1))}, length), int64(length)), 0) // of an earlier step
+				a := NewAccumulator(s, length, format)
+				a.Add(s, From(s, slices.Repeat([]float32{float32(math.Inf(1))}, length), int64(length)), 0, 0) // of an earlier step
 				exponents, found := make([]byte, 4), make([]byte, 4)
 				for i, v := range vectors {
-					a.Add(s, From(s, v, int64(length)), i)
+					a.Add(s, From(s, v, int64(length)), i, shards[i])
 					reference.Exponents(exponents, v)
 				}
 				format.RoundUp(exponents)
 				if a.Exponents(found, 0); !slices.Equal(found, exponents) {
 					t.Errorf("got the exponents %v, want %v", found, exponents)
 				}
-				for range format.Bits/format.Step + 3 {
+				for range max(format.Digits, format.Bits/format.Step) + 3 {
 					got, want := make([]int32, length), make([]int32, length)
-					for _, v := range vectors {
-						reference.Quantize(want, v, exponents, format.Bits, true)
+					for i, v := range vectors {
+						reference.Quantize(want, v, exponents, format.Bits, format.Offset(shards[i]), true)
 					}
 					if a.AddQuantized(got, exponents, 0); !slices.Equal(got, want) {
 						t.Errorf("the integers differ for the exponents %v", exponents)
@@ -85,7 +92,7 @@ func TestAccumulatorEqualsSeparateVectors(t *testing.T) {
 
 func TestAccumulatorKeepsTheFirstNonFiniteValue(t *testing.T) {
 	const length = 3 * FixedBlock
-	format := FixedFormat(allreduce.NewFormat(8, true))
+	format := allreduce.NewFormat(8, true)
 	withCPUScope(t, func(s *Scope) error {
 		a := NewAccumulator(s, length, format)
 		for index, c := range []struct{ nan, wantElement, wantIndex int }{{-1, -1, -1}, {300, 300, 1}, {290, 290, 2}, {290, 290, 2}, {-1, 290, 2}} {
@@ -93,13 +100,13 @@ func TestAccumulatorKeepsTheFirstNonFiniteValue(t *testing.T) {
 			if c.nan >= 0 {
 				x[c.nan] = float32(math.NaN())
 			}
-			a.Add(s, From(s, x, length), index)
+			a.Add(s, From(s, x, length), index, index)
 			if element, first := a.FindNonFinite(s); [2]int{element, first} != [2]int{c.wantElement, c.wantIndex} {
 				t.Errorf("after vector %d: got element %d of vector %d, want %d of %d", index, element, first, c.wantElement, c.wantIndex)
 			}
 		}
 		report := s.Zeros(Float64, 1)
-		s.FixedSum(s.Zeros(Float32, length), []torch.Tensor{a.Tensor}, length, format, report)
+		s.FixedSum(s.Zeros(Float32, length), FixedTerms{Tensors: []torch.Tensor{a.Tensor}}, length, format, report)
 		if !slices.Equal(Values[float64](s, report), []float64{1}) {
 			t.Error("the stop flag is not set")
 		}
@@ -112,11 +119,11 @@ func BenchmarkAccumulate(b *testing.B) {
 	for _, total := range []int{8, 64} {
 		b.Run(fmt.Sprint(total, " shards"), func(b *testing.B) {
 			withCPUScope(b, func(s *Scope) error {
-				a := NewAccumulator(s, length, FixedFormat(allreduce.NewFormat(total, true)))
+				a := NewAccumulator(s, length, allreduce.NewFormat(total, true))
 				x := From(s, slices.Repeat([]float32{0.3}, length), length)
 				b.SetBytes(4 * length)
 				for i := range b.N {
-					a.Add(s, x, i%(total-1))
+					a.Add(s, x, i%(total-1), 0)
 				}
 				return s.Err()
 			})

@@ -9,28 +9,57 @@ import (
 	"unsafe"
 
 	torch "github.com/wangkuiyi/gotorch"
+
+	"mp/allreduce"
 )
 
 // bits is the width of the fixed-point integers, and L the length of a flat gradient.
-// A list of vectors may include the tensor of an Accumulator.
 
 // FixedBlock is the number of elements that share an exponent in the fixed-point functions. It
 // equals allreduce.Block.
 const FixedBlock = C.MP_FIXED_BLOCK
 
-// FixedFormat is allreduce.Format.
-type FixedFormat struct {
-	Bits, Step                        int
-	NarrowLen, NarrowBits, NarrowStep int
-	ByteResult                        bool
+func formatToC(f allreduce.Format) C.mp_fixed_format {
+	return C.mp_fixed_format{
+		wide: quantizerToC(f.Quantizer), narrow: quantizerToC(f.NarrowQuantizer),
+		narrow_length: C.int64_t(f.NarrowLen), narrow_encoding: C.int(f.NarrowEncoding),
+	}
 }
 
-func (f FixedFormat) toC() C.mp_fixed_format {
-	return C.mp_fixed_format{
-		bits: C.int(f.Bits), step: C.int(f.Step),
-		narrow_length: C.int64_t(f.NarrowLen), narrow_bits: C.int(f.NarrowBits), narrow_step: C.int(f.NarrowStep),
-		byte_result: C.int(boolToInt(f.ByteResult)),
+func quantizerToC(q allreduce.Quantizer) C.mp_quantizer {
+	c := C.mp_quantizer{bits: C.int(q.Bits), step: C.int(q.Step), offset_shards: C.int(q.OffsetShards), digits: C.int(q.Digits)}
+	for i, start := range q.DigitStarts {
+		c.digit_starts[i] = C.uint8_t(start)
 	}
+	return c
+}
+
+// FixedTerms are a worker's terms of a fixed-point sum.
+type FixedTerms struct {
+	Tensors []torch.Tensor // vectors [L], and then any Accumulator's tensor
+	Shards  []int          // of the vectors; needed only in a format with offsets
+}
+
+// shardsToC returns an element for each tensor.
+func (t FixedTerms) shardsToC() *C.int {
+	shards := make([]C.int, len(t.Tensors))
+	for i, shard := range t.Shards {
+		shards[i] = C.int(shard)
+	}
+	return unsafe.SliceData(shards)
+}
+
+// FixedKernels returns the Fixed functions of this file.
+func FixedKernels() allreduce.Kernels {
+	k := allreduce.Kernels{
+		Exponents: FixedExponents, Quantize: FixedQuantize, Dequantize: FixedDequantize,
+		Add: FixedAdd, Encode: FixedEncode, Decode: FixedDecode,
+	}
+	if CanPack() {
+		k.Pack = fixedPack
+		k.Unpack = fixedUnpack
+	}
+	return k
 }
 
 // FixedExponents raises exponents, one per FixedBlock elements of x, to the largest biased exponent
@@ -45,10 +74,10 @@ func FixedExponents(exponents []byte, x []float32) {
 
 // FixedQuantize converts x to fixed point and stores the integers in q, or adds them to q if add is
 // set.
-func FixedQuantize(q []int32, x []float32, exponents []byte, bits int, add bool) {
+func FixedQuantize(q []int32, x []float32, exponents []byte, bits, offset int, add bool) {
 	checkFixedLengths(len(exponents), len(x), len(q))
 	C.mp_fixed_quantize(cPointer[C.int32_t](q), cPointer[C.float](x), cPointer[C.uint8_t](exponents), C.int64_t(len(x)),
-		C.int(bits), C.int(boolToInt(add)))
+		C.int(bits), C.int(offset), C.int(boolToInt(add)))
 }
 
 // FixedDequantize converts the fixed-point integers q to floats and stores them in x.
@@ -63,25 +92,51 @@ func FixedAdd(dst, src []int32) {
 	C.mp_fixed_add(cPointer[C.int32_t](dst), cPointer[C.int32_t](src), C.int64_t(len(src)))
 }
 
-// FixedEncode stores whole blocks of integers in 16 or 8 bits, whichever has the length of encoded; see allreduce.Encoding.
-func FixedEncode(encoded []byte, q []int32) {
-	C.mp_fixed_encode(cPointer[C.uint8_t](encoded), cPointer[C.int32_t](q), C.int64_t(len(q)), findEncodedBits(encoded, q))
+// FixedEncode stores whole blocks of integers in an encoding other than Int32.
+func FixedEncode(encoded []byte, q []int32, e allreduce.Encoding) {
+	checkEncodedLength(encoded, q, e)
+	C.mp_fixed_encode(cPointer[C.uint8_t](encoded), cPointer[C.int32_t](q), C.int64_t(len(q)), C.int(e))
 }
 
 // FixedDecode is the inverse of FixedEncode.
-func FixedDecode(q []int32, encoded []byte) {
-	C.mp_fixed_decode(cPointer[C.int32_t](q), cPointer[C.uint8_t](encoded), C.int64_t(len(q)), findEncodedBits(encoded, q))
+func FixedDecode(q []int32, encoded []byte, e allreduce.Encoding) {
+	checkEncodedLength(encoded, q, e)
+	C.mp_fixed_decode(cPointer[C.int32_t](q), cPointer[C.uint8_t](encoded), C.int64_t(len(q)), C.int(e))
 }
 
-// findEncodedBits returns 16 or 8. It panics if the lengths would make the C code read or write out of bounds.
-func findEncodedBits(encoded []byte, q []int32) C.int {
-	switch {
-	case len(encoded) == 2*len(q):
-		return 16
-	case len(q)%FixedBlock == 0 && len(encoded) == len(q)/FixedBlock*C.MP_FIXED_BYTE_BLOCK:
-		return 8
+// checkEncodedLength panics if the lengths would make the C code read or write out of bounds.
+func checkEncodedLength(encoded []byte, q []int32, e allreduce.Encoding) {
+	hasValidCount := len(q)%FixedBlock == 0 || e == allreduce.Int16
+	if !hasValidCount || len(encoded) != e.Bytes(len(q)) {
+		panic(fmt.Sprintf("fixed point: mismatched lengths: %d bytes, %d integers", len(encoded), len(q)))
 	}
-	panic(fmt.Sprintf("fixed point: mismatched lengths: %d bytes, %d integers", len(encoded), len(q)))
+}
+
+// CanPack reports whether FixedKernels can pack with vector instructions.
+func CanPack() bool { return C.mp_fixed_can_pack() != 0 }
+
+func fixedPack(packed, encoded []byte, e allreduce.Encoding) int {
+	if len(packed) < allreduce.PackBufferSize(len(encoded)) {
+		panic(fmt.Sprintf("fixed point: %d bytes to pack %d", len(packed), len(encoded)))
+	}
+	return int(C.mp_fixed_pack(cPointer[C.uint8_t](packed), cPointer[C.uint8_t](encoded), C.int64_t(len(encoded)), layoutToC(encoded, e)))
+}
+
+func fixedUnpack(encoded, packed []byte, e allreduce.Encoding) bool {
+	if cap(packed) < len(packed)+allreduce.PackSlack {
+		panic("fixed point: packed data without slack")
+	}
+	return C.mp_fixed_unpack(cPointer[C.uint8_t](encoded), C.int64_t(len(encoded)), cPointer[C.uint8_t](packed), C.int64_t(len(packed)),
+		layoutToC(encoded, e)) != 0
+}
+
+// layoutToC panics if e has divisors, but encoded ends within a block.
+func layoutToC(encoded []byte, e allreduce.Encoding) C.mp_encoding_layout {
+	integerBytes, divisorBytes := e.Layout()
+	if divisorBytes > 0 && len(encoded)%e.Bytes(FixedBlock) != 0 {
+		panic(fmt.Sprintf("fixed point: %d bytes are not whole blocks", len(encoded)))
+	}
+	return C.mp_encoding_layout{integer_bytes: C.int(integerBytes), divisor_bytes: C.int(divisorBytes)}
 }
 
 // StartExponents starts to compute the largest exponent of each block in the elements [lo, hi) of
@@ -105,18 +160,18 @@ func (s *Scope) StartExponents(vectors []torch.Tensor, lo, hi int, events *Ready
 	return r
 }
 
-// StartQuantize starts to quantize the elements [lo, lo+len(into)) of vectors and to store their
+// StartQuantize starts to quantize the elements [lo, lo+len(into)) of terms and to store their
 // sum in into. Call it after StartExponents for the same elements. On a GPU, into must come from
 // AllocPinned and stay valid until the read completes.
-func (s *Scope) StartQuantize(vectors []torch.Tensor, lo int, exponents []byte, format FixedFormat, into []int32) *AsyncRead {
+func (s *Scope) StartQuantize(terms FixedTerms, lo int, exponents []byte, format allreduce.Format, into []int32) *AsyncRead {
 	if s.err != nil {
 		return nil
 	}
 	checkFixedLengths(len(exponents), len(into), len(into))
-	r, all, message := &AsyncRead{}, handles(vectors), s.errorBuffer()
-	status := C.mp_fixed_begin_integers(unsafe.SliceData(all), C.int(len(all)), C.int64_t(lo), C.int64_t(lo+len(into)),
-		cPointer[C.uint8_t](exponents), format.toC(), cPointer[C.int32_t](into), &r.handle, &message[0])
-	runtime.KeepAlive(vectors)
+	r, all, message := &AsyncRead{}, handles(terms.Tensors), s.errorBuffer()
+	status := C.mp_fixed_begin_integers(unsafe.SliceData(all), terms.shardsToC(), C.int(len(all)), C.int64_t(lo), C.int64_t(lo+len(into)),
+		cPointer[C.uint8_t](exponents), formatToC(format), cPointer[C.int32_t](into), &r.handle, &message[0])
+	runtime.KeepAlive(terms)
 	if err := statusError(status, "quantize", message); err != nil {
 		s.Fail(err)
 		return nil

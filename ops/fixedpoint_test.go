@@ -35,7 +35,7 @@ func TestFixedKernelsMatchReferenceBitForBit(t *testing.T) {
 		t.Fatalf("FixedBlock is %d, want allreduce.Block = %d", FixedBlock, allreduce.Block)
 	}
 	for _, n := range []int{0, 1, 7, 255, 256, 257, 1000, 100003} {
-		for _, bits := range []int{30, 28, 18, 14} {
+		for _, bits := range []int{30, 28, 18, 15, 14, 6} {
 			x, y := fixedVector(r, n), fixedVector(r, n)
 			ours, theirs := make([]byte, (n+255)/256), make([]byte, (n+255)/256)
 			for _, v := range [][]float32{x, y} {
@@ -47,8 +47,12 @@ func TestFixedKernelsMatchReferenceBitForBit(t *testing.T) {
 			}
 			a, b := make([]int32, n), make([]int32, n)
 			for i, v := range [][]float32{x, y} {
-				FixedQuantize(a, v, ours, bits, i > 0)
-				plain.Quantize(b, v, theirs, bits, i > 0)
+				offset := 0
+				if bits <= 14 {
+					offset = 1 + r.IntN(65535)
+				}
+				FixedQuantize(a, v, ours, bits, offset, i > 0)
+				plain.Quantize(b, v, theirs, bits, offset, i > 0)
 			}
 			if !slices.Equal(a, b) {
 				t.Fatalf("%d elements, %d bits: integers differ", n, bits)
@@ -98,9 +102,9 @@ func TestFixedVectorsMatchHostKernels(t *testing.T) {
 					s.Fail(read.Exponents(e))
 				}
 				for i, v := range values {
-					FixedQuantize(sum, v[lo:hi], want, bits, i > 0)
+					FixedQuantize(sum, v[lo:hi], want, bits, 0, i > 0)
 				}
-				if read := s.StartQuantize(vectors, lo, e, FixedFormat{Bits: bits, Step: 1}, q); s.Err() == nil {
+				if read := s.StartQuantize(FixedTerms{Tensors: vectors}, lo, e, allreduce.Format{Quantizer: allreduce.Quantizer{Bits: bits, Step: 1}}, q); s.Err() == nil {
 					s.Fail(read.Wait())
 				}
 				if s.Err() == nil && (!slices.Equal(e, want) || !slices.Equal(q, sum)) {
@@ -142,11 +146,11 @@ func BenchmarkFixed(b *testing.B) {
 	const n = 1 << 18
 	x, q, e := fixedVector(rand.New(rand.NewPCG(1, 2)), n), make([]int32, n), make([]byte, n/256)
 	plain := allreduce.Kernels{}.WithDefaults()
-	custom := allreduce.Kernels{Exponents: FixedExponents, Quantize: FixedQuantize, Dequantize: FixedDequantize, Add: FixedAdd}
+	custom := FixedKernels()
 	for name, k := range map[string]allreduce.Kernels{"plain": plain, "ours": custom} {
 		for loop, f := range map[string]func(){
 			"exponents":  func() { k.Exponents(e, x) },
-			"quantize":   func() { k.Quantize(q, x, e, 28, true) },
+			"quantize":   func() { k.Quantize(q, x, e, 28, 0, true) },
 			"dequantize": func() { k.Dequantize(x, q, e, 28) },
 			"add":        func() { k.Add(q, q) },
 		} {
@@ -164,21 +168,25 @@ func TestFixedEncodingsMatchReference(t *testing.T) {
 	reference := allreduce.Kernels{}.WithDefaults()
 	r := rand.New(rand.NewPCG(1, 2))
 	var q []int32
-	for _, largest := range []int32{0, 1, 127, 128, 254, 255, 762, 5000, 32766, 32767} {
+	for _, largest := range []int32{0, 1, 127, 128, 254, 255, 762, 5000, 32766, 32767, 1 << 25, 1<<30 - 1} {
 		q = append(q, largest, -largest)
 		for range FixedBlock - 2 {
 			q = append(q, r.Int32N(2*largest+1)-largest)
 		}
 	}
-	for _, e := range []allreduce.Encoding{allreduce.Int16, allreduce.Int8} {
+	for _, e := range []allreduce.Encoding{allreduce.Int16, allreduce.Int8, allreduce.Dithered8, allreduce.Dithered6 | allreduce.Int16} {
+		q := q
+		if e.Partial() == allreduce.Int16 {
+			q = q[:10*FixedBlock]
+		}
 		got, want := make([]byte, e.Bytes(len(q))), make([]byte, e.Bytes(len(q)))
-		FixedEncode(got, q)
-		reference.Encode(want, q)
+		FixedEncode(got, q, e)
+		reference.Encode(want, q, e)
 		if !slices.Equal(got, want) {
 			t.Errorf("the bytes of encoding %d differ", e)
 		}
 		decoded, rounded := make([]int32, len(q)), slices.Clone(q)
-		FixedDecode(decoded, got)
+		FixedDecode(decoded, got, e)
 		reference.Round(rounded, e)
 		if !slices.Equal(decoded, rounded) {
 			t.Errorf("the integers of encoding %d differ", e)

@@ -24,9 +24,9 @@ func (c *Communicator) NewMachineSum(s CollectiveSum, bucketBlocks, partBlocks i
 		rank: C.int64_t(c.rank), size: C.int64_t(c.size), bucket_blocks: C.int64_t(bucketBlocks), part_blocks: C.int64_t(partBlocks),
 	}
 	var sum *C.mp_machine_sum
-	all := handles(s.Vectors)
+	all := handles(s.Terms.Tensors)
 	err := c.call("start a sum", func(message *C.char) C.int {
-		return C.mp_machine_sum_new(c.comm, unsafe.SliceData(all), C.int(len(all)), s.Format.toC(), s.Events.handle(), handle(s.Sum), layout, &sum, message)
+		return C.mp_machine_sum_new(c.comm, unsafe.SliceData(all), s.Terms.shardsToC(), C.int(len(all)), formatToC(s.Format), s.Events.handle(), handle(s.Sum), layout, &sum, message)
 	})
 	if err != nil {
 		return nil, err

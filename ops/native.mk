@@ -31,7 +31,7 @@ TORCHFLAGS := -isystem $(LIBTORCH)/include -isystem $(LIBTORCH)/include/torch/cs
 TORCHLINK  := -L$(LIBTORCH)/lib -ltorch_cpu -lc10 -Wl,-rpath,$(LIBTORCH)/lib -Wl,-rpath,'$$ORIGIN/../site/torch/lib'
 
 OPS_SRC    := $(wildcard ops/csrc/*.cc)
-ALONE      := $(addprefix ops/csrc/,winograd_cpu.cc ownconv_cpu.cc fixed.cc product.cc tokenrows.cc)
+ALONE      := $(addprefix ops/csrc/,winograd_cpu.cc ownconv_cpu.cc fixed.cc bitpack.cc product.cc tokenrows.cc)
 # packed/ comes first, because ownconv.cc makes another Geometry global.
 TOGETHER   := ops/csrc/packed/layers.cc ops/csrc/packed/fusion.cc $(filter-out $(ALONE),$(OPS_SRC))
 PIXEL_SRC  := $(wildcard ops/pixel/csrc/*.cc)

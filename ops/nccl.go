@@ -16,6 +16,7 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
+	"mp/allreduce"
 	"mp/internal/fastpath"
 )
 
@@ -112,11 +113,11 @@ func (c *Communicator) Ready() (bool, error) {
 
 // CollectiveSum describes one rank's inputs and outputs in a sum over shards.
 type CollectiveSum struct {
-	Vectors []torch.Tensor // this rank's shards, each [L] or an accumulator, possibly none; read-only
-	Events  *ReadyEvents   // signal when ranges of the last vector are completely written; nil: after all enqueued work
-	Format  FixedFormat    // of the integers
-	Sum     torch.Tensor   // [L], the result
-	Tail    []float32      // receives the last elements of Sum
+	Terms  FixedTerms       // this rank's, possibly none; read-only
+	Events *ReadyEvents     // signal when ranges of the last vector are completely written; nil: after all enqueued work
+	Format allreduce.Format // of the integers
+	Sum    torch.Tensor     // [L], the result
+	Tail   []float32        // receives the last elements of Sum
 }
 
 // Sum adds the shards' vectors of all ranks in fixed point, with the same result as allreduce.SumShards, the
@@ -128,9 +129,9 @@ type CollectiveSum struct {
 // s.Sum.
 func (c *Communicator) Sum(s CollectiveSum) (finite bool, busy time.Duration, err error) {
 	var result C.mp_nccl_result
-	all := handles(s.Vectors)
+	all := handles(s.Terms.Tensors)
 	err = c.call("sum", func(message *C.char) C.int {
-		return C.mp_nccl_sum(c.comm, unsafe.SliceData(all), C.int(len(all)), s.Format.toC(), s.Events.handle(), handle(s.Sum),
+		return C.mp_nccl_sum(c.comm, unsafe.SliceData(all), s.Terms.shardsToC(), C.int(len(all)), formatToC(s.Format), s.Events.handle(), handle(s.Sum),
 			cPointer[C.float](s.Tail), C.int64_t(len(s.Tail)), &result, message)
 	})
 	runtime.KeepAlive(s)

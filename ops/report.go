@@ -8,6 +8,8 @@ import (
 	"time"
 	"unsafe"
 
+	"mp/allreduce"
+
 	torch "github.com/wangkuiyi/gotorch"
 )
 
@@ -48,16 +50,16 @@ func (s *Scope) WriteMetrics(logits, labels, loss, hash, report torch.Tensor, of
 	})
 }
 
-// FixedSum sums the first n elements of vectors into sum [at least n], using fixed-point integers of the given
+// FixedSum sums the first n elements of terms into sum [at least n], using fixed-point integers of the given
 // format. The result equals that of the all-reduce (allreduce.SumShards) for a single worker. A non-finite value
 // sets the report's stop flag. sum may be the first vector.
-func (s *Scope) FixedSum(sum torch.Tensor, vectors []torch.Tensor, n int, format FixedFormat, report torch.Tensor) {
+func (s *Scope) FixedSum(sum torch.Tensor, terms FixedTerms, n int, format allreduce.Format, report torch.Tensor) {
 	if s.err != nil {
 		return
 	}
-	all, message := handles(vectors), s.errorBuffer()
-	status := C.mp_fixed_sum(unsafe.SliceData(all), C.int(len(all)), C.int64_t(n), format.toC(), handle(sum), handle(report), &message[0])
-	runtime.KeepAlive(vectors)
+	all, message := handles(terms.Tensors), s.errorBuffer()
+	status := C.mp_fixed_sum(unsafe.SliceData(all), terms.shardsToC(), C.int(len(all)), C.int64_t(n), formatToC(format), handle(sum), handle(report), &message[0])
+	runtime.KeepAlive(terms)
 	if status != C.MP_OK {
 		s.Fail(statusError(status, "sum", message))
 	}

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 
+	"mp/allreduce"
+
 	torch "github.com/wangkuiyi/gotorch"
 )
 
@@ -23,20 +25,20 @@ func TestFixedSumMatchesSingleWorkerSum(t *testing.T) {
 			vectors = append(vectors, From(s, all[i], length))
 		}
 		for i, v := range all {
-			FixedQuantize(integers, v, exponents, bits, i > 0)
+			FixedQuantize(integers, v, exponents, bits, 0, i > 0)
 		}
 		want := make([]float32, length)
 		FixedDequantize(want, integers, exponents, bits)
 
 		sum, report := s.Zeros(Float32, length+10), s.Zeros(Float64, 4)
-		s.FixedSum(sum, vectors, length, FixedFormat{Bits: bits, Step: 1}, report)
+		s.FixedSum(sum, FixedTerms{Tensors: vectors}, length, allreduce.Format{Quantizer: allreduce.Quantizer{Bits: bits, Step: 1}}, report)
 		if got := Values[float32](s, sum); !slices.Equal(got[:length], want) || Values[float64](s, report)[0] != 0 {
 			t.Errorf("the sum differs, or the stop flag is set")
 		}
 		for _, bad := range []float32{float32(math.NaN()), float32(math.Inf(-1)), math.MaxFloat32} {
 			all[1][length-1], all[2][length-1] = bad, bad
 			s.CopyInto(report, s.Zeros(Float64, 4))
-			s.FixedSum(sum, []torch.Tensor{vectors[0], From(s, all[1], length), From(s, all[2], length)}, length, FixedFormat{Bits: bits, Step: 1}, report)
+			s.FixedSum(sum, FixedTerms{Tensors: []torch.Tensor{vectors[0], From(s, all[1], length), From(s, all[2], length)}}, length, allreduce.Format{Quantizer: allreduce.Quantizer{Bits: bits, Step: 1}}, report)
 			if Values[float64](s, report)[0] != 1 {
 				t.Errorf("%g twice in a sum: the stop flag is not set", bad)
 			}

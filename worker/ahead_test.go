@@ -17,6 +17,7 @@ func aheadJob(t *testing.T, s job.Spec, strategy string) job.Spec {
 	s.AdvAhead = true
 	s.AdvSteps = 2
 	s.SumBits = 8
+	s.UnbiasedSum = strategy != job.AdversarialTRADES
 	return s
 }
 

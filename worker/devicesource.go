@@ -4,8 +4,7 @@ import (
 	"context"
 	"sync"
 
-	torch "github.com/wangkuiyi/gotorch"
-
+	"mp/allreduce"
 	"mp/ops"
 )
 
@@ -13,10 +12,9 @@ import (
 // implements allreduce.Source. It copies each bucket's exponents and fixed-point values to the host
 // asynchronously, while the backward pass continues.
 type deviceSource struct {
-	device *ops.Device
-	format ops.FixedFormat
-	// the vectors of allreduce.Terms.Shards, and then any accumulator
-	tensors     []torch.Tensor
+	device      *ops.Device
+	format      allreduce.Format
+	terms       ops.FixedTerms   // the vectors of allreduce.Terms.Shards, and then any accumulator
 	readyEvents *ops.ReadyEvents // signal when ranges of the last vector are final; if nil, copies wait for all enqueued work
 	addActive   func(delta int)  // starts (1) or stops (-1) counting time as all-reduce time
 	fixedPoint  []int32          // pinned memory for all elements
@@ -36,12 +34,12 @@ type bucketCopy struct {
 // Exponents writes the exponent of each block in elements [lo, hi) to exponents. It blocks until
 // those gradients are computed.
 func (d *deviceSource) Exponents(exponents []byte, lo, hi int) error {
-	if len(d.tensors) == 0 {
+	if len(d.terms.Tensors) == 0 {
 		return nil
 	}
 	var reading *ops.AsyncRead
 	err := d.device.Do(context.Background(), func(s *ops.Scope) error {
-		reading = s.StartExponents(d.tensors, lo, hi, d.readyEvents)
+		reading = s.StartExponents(d.terms.Tensors, lo, hi, d.readyEvents)
 		return s.Err()
 	})
 	if err != nil {
@@ -53,14 +51,14 @@ func (d *deviceSource) Exponents(exponents []byte, lo, hi int) error {
 // SetExponents starts to convert elements [lo, hi) to fixed point with the group's exponents, and
 // to copy them to the host.
 func (d *deviceSource) SetExponents(exponents []byte, lo, hi, _ int) error {
-	if len(d.tensors) == 0 {
+	if len(d.terms.Tensors) == 0 {
 		return nil
 	}
 	d.addActive(1)
 	defer d.addActive(-1)
 	b := &bucketCopy{lo: lo, hi: hi}
 	err := d.device.Do(context.Background(), func(s *ops.Scope) error {
-		b.reading = s.StartQuantize(d.tensors, lo, exponents, d.format, d.fixedPoint[lo:hi])
+		b.reading = s.StartQuantize(d.terms, lo, exponents, d.format, d.fixedPoint[lo:hi])
 		return s.Err()
 	})
 	if err != nil {
@@ -74,7 +72,7 @@ func (d *deviceSource) SetExponents(exponents []byte, lo, hi, _ int) error {
 
 // Quantize fills q with the fixed-point values from element lo on, once their copy has completed.
 func (d *deviceSource) Quantize(q []int32, _ []byte, lo, _ int) error {
-	if len(d.tensors) == 0 {
+	if len(d.terms.Tensors) == 0 {
 		clear(q)
 		return nil
 	}
@@ -118,7 +116,7 @@ func (d *deviceSource) close() {
 // Vector copies the i-th shard's vector to the host.
 func (d *deviceSource) Vector(i int) (values []float32, err error) {
 	err = d.device.Do(context.Background(), func(s *ops.Scope) error {
-		values = ops.Values[float32](s, d.tensors[i])
+		values = ops.Values[float32](s, d.terms.Tensors[i])
 		return s.Err()
 	})
 	return values, err

@@ -40,7 +40,7 @@ func (n *ncclGroup) sumHierarchically(ctx context.Context, s ops.CollectiveSum) 
 		return false, err
 	}
 	defer machine.Free()
-	if err := n.hierarchy.Sum(ctx, machine, allreduce.Format(s.Format)); err != nil {
+	if err := n.hierarchy.Sum(ctx, machine, s.Format); err != nil {
 		return false, err
 	}
 	return machine.Finish()

@@ -135,9 +135,9 @@ func (g *meteredGroup) meterKernels(k allreduce.Kernels) allreduce.Kernels {
 		plain.Exponents(exponents, x)
 		g.addActive(-1)
 	}
-	k.Quantize = func(q []int32, x []float32, exponents []byte, bits int, add bool) {
+	k.Quantize = func(q []int32, x []float32, exponents []byte, bits, offset int, add bool) {
 		g.addActive(1)
-		plain.Quantize(q, x, exponents, bits, add)
+		plain.Quantize(q, x, exponents, bits, offset, add)
 		g.addActive(-1)
 	}
 	k.Dequantize = func(x []float32, q []int32, exponents []byte, bits int) {

@@ -25,6 +25,7 @@ import (
 	"mp/allreduce/rpc"
 	"mp/internal/localuser"
 	"mp/internal/perm"
+	"mp/ops"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/protocol/trust"
@@ -206,6 +207,7 @@ func (r ringFactory) formGroup(ctx context.Context, a assignment) (allreduce.Gro
 	}
 	return r.rings.Form(ctx, rpc.Config{
 		Job: jobKey(a.view), View: a.view.Number, Rank: a.rank, Members: members,
-		Dial: r.connect, Interceptor: r.attachCredentials, FailAfter: r.peerTimeout(), Kernels: fixedPointKernels(), Logger: r.log,
+		Dial: r.connect, Interceptor: r.attachCredentials, FailAfter: r.peerTimeout(), Kernels: ops.FixedKernels(), Logger: r.log,
+		Packs: ops.CanPack(),
 	})
 }

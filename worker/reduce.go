@@ -238,7 +238,7 @@ func (v *viewRun) sumFromDevice(ctx context.Context, readyEvents *ops.ReadyEvent
 		return err
 	}
 	source := &deviceSource{
-		device: v.device, format: ops.FixedFormat(buffers.Format()), tensors: buffers.Tensors(shards),
+		device: v.device, format: buffers.Format(), terms: buffers.DeviceTerms(shards),
 		readyEvents: readyEvents, addActive: v.group.addActive, fixedPoint: fixedPoint,
 	}
 	defer source.close()

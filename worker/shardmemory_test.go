@@ -41,6 +41,33 @@ func TestAccumulatedShardsGiveTheSameWeights(t *testing.T) {
 	})
 }
 
+// The dataset is smaller than a batch, so some shards are empty.
+func TestOffsetsOfManyShardsGiveTheSameWeights(t *testing.T) {
+	t.Parallel()
+	p := testjob.Images(t)
+	s := testjob.Cheap(t)
+	s.Shards = 256
+	s.BatchSize = 256
+	s.Epochs = 3
+	s.CoarseSum = true
+	s.SumBits = 6
+	want := standaloneResult(t, s, p)
+	for _, onGPU := range []bool{false, true} {
+		t.Run(fmt.Sprint("device buffers ", onGPU), func(t *testing.T) {
+			c := newTestCluster(t, s, p)
+			c.onGPU = onGPU
+			c.add(nil)
+			c.add(nil)
+			c.add(onceAt(3, moment{"during", 1}, c.kill))
+			c.join()
+			c.checkResult(want)
+			if len(c.views) < 2 {
+				t.Errorf("got the views %v, want a death", c.views)
+			}
+		})
+	}
+}
+
 // A new view interrupts a sum, which has partly overwritten the first of four shards, and must not disturb an accumulator.
 func TestInterruptedSumOfALoneWorker(t *testing.T) {
 	t.Parallel()

@@ -128,7 +128,7 @@ func (c *testCluster) add(at func(*testWorker, moment)) *testWorker {
 	h.engine = newEngine(ctx, engineConfig{
 		spool:  spool,
 		device: device, deviceBuffers: c.onGPU, data: pack.Dataset{Train: c.packs[0], Val: c.packs[1]}, control: h, groups: h, peers: h, checkpoints: h, bucketSize: 1 << 16,
-		newSink: func(string, metrics.Sink) metrics.Sink { return c.sink }, kernels: fixedPointKernels(), log: slog.New(slog.NewTextHandler(testWriter{c.t}, nil)),
+		newSink: func(string, metrics.Sink) metrics.Sink { return c.sink }, kernels: ops.FixedKernels(), log: slog.New(slog.NewTextHandler(testWriter{c.t}, nil)),
 	})
 	if c.useGRPC {
 		h.peers.serve(h.engine.snapshots)

@@ -19,7 +19,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"mp/allreduce"
 	"mp/attack/remote"
 	"mp/ops"
 	"mp/protocol/client"
@@ -83,7 +82,7 @@ func (w *Worker) startEngine(c engineConfig) {
 	c.data = w.Data
 	c.allReduce = w.AllReduce
 	c.version = w.Version
-	c.kernels = fixedPointKernels()
+	c.kernels = ops.FixedKernels()
 	c.log = w.Logger
 	c.injectedFault = w.Fault
 	if !c.standalone && !w.LocalPaths { // mp train would wait forever for another worker.
@@ -175,11 +174,3 @@ func (w *Worker) closeSink(s metrics.Sink) {
 type discardSink struct{}
 
 func (discardSink) Emit(metrics.Event) {}
-
-// fixedPointKernels returns the optimized element-wise loops of the all-reduce.
-func fixedPointKernels() allreduce.Kernels {
-	return allreduce.Kernels{
-		Exponents: ops.FixedExponents, Quantize: ops.FixedQuantize, Dequantize: ops.FixedDequantize,
-		Add: ops.FixedAdd, Encode: ops.FixedEncode, Decode: ops.FixedDecode,
-	}
-}

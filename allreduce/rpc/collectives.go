@@ -107,7 +107,7 @@ func (o *operation) recvOn(ds *dataStream, want header) (*inFrame, error) {
 	return frame.inFrame, nil
 }
 
-// checkHeader returns an error unless got is the expected header.
+// checkHeader returns an error unless got is the expected header. want.packed only allows a packed body.
 func (o *operation) checkHeader(ds *dataStream, got *header, want header) error {
 	want.op = o.op
 	want.seq = o.seq
@@ -123,6 +123,7 @@ func (o *operation) checkHeader(ds *dataStream, got *header, want header) error 
 	want.crc = got.crc
 	want.lead = got.lead
 	want.shared = got.shared
+	want.packed = want.packed && ds.receivesPacked && got.packed
 	want.slot = got.slot
 	want.sent = got.sent
 

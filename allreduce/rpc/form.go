@@ -34,6 +34,7 @@ type hello struct {
 	Connections int        // always connectionsPerPeer
 	Piece       int        // maximum payload of a frame, Config.chunkBytes; not a piece of a pack
 	Outbox      *shmHandle // the sender's shared memory; nil if payloads are sent inline, in the frames
+	Packs       bool       `json:",omitempty"` // the sender offers to pack the chunks of sums
 }
 
 // connectionsPerPeer is the number of connections to a neighbour.
@@ -42,6 +43,7 @@ const connectionsPerPeer = 1
 // welcome is the response to hello.
 type welcome struct {
 	Shared bool // the receiver has mapped the sender's shared memory
+	Packs  bool `json:",omitempty"` // the receiver accepts packed chunks
 }
 
 // Names of the streams.
@@ -178,6 +180,7 @@ func (g *group) openDataStream(client *grpc.ClientConn, ds *dataStream, name str
 	var shm *slotPool
 	machine := g.Members[g.Rank()].Machine
 	sameMachine := machine != "" && machine == g.Members[ds.to.rank].Machine
+	h.Packs = g.Packs && !sameMachine && ds == g.sum
 	if sameMachine && ds != g.max && g.name == "" { // A subring within a machine carries only votes.
 		var err error
 		if shm, err = newSlotPool(g, 2*min(2*(g.Size()-1), allreduce.MaxInFlight)); err == nil {
@@ -198,6 +201,7 @@ func (g *group) openDataStream(client *grpc.ClientConn, ds *dataStream, name str
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	ds.shm = shm // tearDown frees it
+	ds.sendsPacked = h.Packs && resp.Packs
 	if g.err == nil {
 		ds.out = s
 		g.wg.Go(func() { ds.readCredits(s) })

@@ -32,6 +32,12 @@ const (
 	opExchange = 'x'
 )
 
+// The third byte of a header, unless the body is inline as it is.
+const (
+	bodyShared = 1
+	bodyPacked = 2
+)
+
 // headerSize keeps payloads aligned after gRPC's five-byte message prefix.
 const headerSize = 63
 
@@ -40,6 +46,7 @@ type header struct {
 	kind   byte
 	op     byte
 	shared bool   // the body is in the sender's shared memory, at slot
+	packed bool   // the body is packed, and slot repeats crc; length and crc are those of the unpacked body
 	crc    uint32 // CRC-32C of the body; on the wire, XORed with the header's
 	step   uint32 // number of hops that the chunk has made on the ring
 	seq    uint64 // sequence number of the collective on its stream
@@ -55,7 +62,10 @@ func (h *header) encode(b *[headerSize]byte) {
 	b[0] = h.kind
 	b[1] = h.op
 	if h.shared {
-		b[2] = 1
+		b[2] = bodyShared
+	}
+	if h.packed {
+		b[2] = bodyPacked
 	}
 	le := binary.LittleEndian
 	le.PutUint32(b[7:], h.step)
@@ -81,7 +91,8 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 func (h *header) decode(b *[headerSize]byte) {
 	le := binary.LittleEndian
 	*h = header{
-		kind: b[0], op: b[1], shared: b[2] == 1, crc: le.Uint32(b[3:]) ^ headerChecksum(b), step: le.Uint32(b[7:]), seq: le.Uint64(b[11:]),
+		kind: b[0], op: b[1], shared: b[2] == bodyShared, packed: b[2] == bodyPacked,
+		crc: le.Uint32(b[3:]) ^ headerChecksum(b), step: le.Uint32(b[7:]), seq: le.Uint64(b[11:]),
 		total: le.Uint64(b[19:]), offset: le.Uint64(b[27:]), length: le.Uint32(b[35:]), lead: int64(le.Uint64(b[39:])),
 		slot: le.Uint64(b[47:]), sent: int64(le.Uint64(b[55:])),
 	}
@@ -119,7 +130,11 @@ func (f *inFrame) forEachBuffer(fn func([]byte)) {
 }
 
 // hasValidChecksum verifies the checksum of a frame whose body is inline, not in shared memory.
+// Of a packed frame it verifies only the header.
 func (f *inFrame) hasValidChecksum() bool {
+	if f.packed {
+		return uint64(f.crc) == f.slot
+	}
 	crc := uint32(0)
 	f.forEachBuffer(func(b []byte) { crc = crc32.Update(crc, castagnoli, b) })
 	return crc == f.crc
@@ -168,7 +183,8 @@ func (codec) Unmarshal(data mem.BufferSlice, v any) error {
 	if !f.shared {
 		inline = int(f.length)
 	}
-	if data.Len() != headerSize+inline {
+	isPackedShorter := f.packed && data.Len() < headerSize+inline
+	if data.Len() != headerSize+inline && !isPackedShorter {
 		return fmt.Errorf("frame of %d bytes declares %d: %w", data.Len(), headerSize+inline, errFrame)
 	}
 	data.Ref()

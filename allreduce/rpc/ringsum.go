@@ -103,7 +103,7 @@ func (r *ringSum) startRound(tick int) error {
 		lo += strideLen
 		h.crc = p.checksum(r.stream.group, h.crc, b)
 	}
-	return r.send(h, p)
+	return r.sendChunk(h, p, e)
 }
 
 // runStep receives a step's segment, if any. It adds the local values during the reduce-scatter,
@@ -116,7 +116,7 @@ func (r *ringSum) runStep(round, step int) error {
 	lo, hi := r.Bounds(round, segment)
 	g := r.stream.group
 	from := r.stream
-	want := header{step: uint32(step), offset: uint64(4 * lo), length: uint32(r.encodingIn(step).Bytes(hi - lo))}
+	want := header{step: uint32(step), offset: uint64(4 * lo), length: uint32(r.encodingIn(step).Bytes(hi - lo)), packed: true}
 	if r.RecvsFromLast(step) {
 		from = g.shortcut
 		want.step = uint32(r.Size - 1)
@@ -152,7 +152,7 @@ func (r *ringSum) runStep(round, step int) error {
 	if err != nil || !forward {
 		return err
 	}
-	return r.send(h, p)
+	return r.sendChunk(h, p, r.encodingIn(step+1))
 }
 
 // hop is a received chunk, and the buffer in which it is forwarded.
@@ -169,7 +169,7 @@ func (r *ringSum) gatherChunk(h hop) (crc uint32, err error) {
 	if keepsTransport {
 		crc = h.frame.crc
 	}
-	err = h.from.consumeFrame(h.frame, r.Encoding.Bytes(strideLen), func(b []byte, at int) error {
+	err = h.from.consumeFrame(h.frame, r.Encoding, func(b []byte, at int) error {
 		r.Store(r.decode(b, r.Encoding), h.lo+r.Encoding.Len(at))
 		if len(h.out.data) == 0 {
 			return nil
@@ -188,7 +188,7 @@ func (r *ringSum) gatherChunk(h hop) (crc uint32, err error) {
 func (r *ringSum) reduceChunk(h hop, step int) (crc uint32, err error) {
 	in := r.encodingIn(step)
 	out := r.encodingIn(step + 1)
-	err = h.from.consumeFrame(h.frame, in.Bytes(strideLen), func(b []byte, at int) error {
+	err = h.from.consumeFrame(h.frame, in, func(b []byte, at int) error {
 		offset := in.Len(at)
 		received := r.decode(b, in)
 		sum := h.out.data[out.Bytes(offset):][:out.Bytes(len(received))]
@@ -226,7 +226,7 @@ func (r *ringSum) encodeSum(encoded []byte, e allreduce.Encoding, lo int, receiv
 		kernels.Add(sum, received)
 	}
 	if e != allreduce.Int32 {
-		kernels.Encode(encoded, sum)
+		kernels.Encode(encoded, sum, e)
 	}
 	return nil
 }
@@ -237,7 +237,7 @@ func (r *ringSum) decode(encoded []byte, e allreduce.Encoding) []int32 {
 		return asInt32s(encoded)
 	}
 	q := r.decoded[:e.Len(len(encoded))]
-	r.stream.group.Kernels.Decode(q, encoded)
+	r.stream.group.Kernels.Decode(q, encoded, e)
 	return q
 }
 

@@ -37,8 +37,10 @@ type Config struct {
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// Interceptor, if not nil, intercepts every outgoing stream, for example to add a token.
 	Interceptor grpc.StreamClientInterceptor
-	Kernels     allreduce.Kernels // inner loops of the fixed-point sum; only Add, Encode and Decode are used
-	Logger      *slog.Logger      // may be nil
+	Kernels     allreduce.Kernels // inner loops of the fixed-point sum, of which the ring uses those on integers
+	// Packs packs the sums on links to other machines, where the peer sets it too. The reference kernels are too slow for that.
+	Packs  bool
+	Logger *slog.Logger // may be nil
 
 	// chunkBytes is the maximum payload of a message. It must be a multiple of 4*allreduce.Block
 	// and the same on all members. Only tests set it, to split short vectors into many messages.

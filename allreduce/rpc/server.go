@@ -217,6 +217,10 @@ func (g *group) attachStream(h hello, ds *dataStream, stream grpc.ServerStream) 
 		ds.peerShm = shm
 		resp.Shared = err == nil
 	}
+	if h.Packs && g.Packs && ds != nil {
+		ds.receivesPacked = true
+		resp.Packs = true
+	}
 	if err := stream.SendMsg(newJSONFrame(frameWelcome, resp)); err != nil {
 		g.fail(from.streamError(err))
 		return err

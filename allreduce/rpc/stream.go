@@ -33,6 +33,10 @@ type dataStream struct {
 	peerShm        []byte     // the sender's shared memory; nil if chunks arrive inline
 	pendingCredits int        // slots of peerShm consumed since the last credit
 
+	sendsPacked, receivesPacked bool // as agreed with the receiver and the sender
+	packedScratch               []byte
+	unpackedScratch             []int32
+
 	seq uint64 // number of collectives started
 }
 
@@ -108,7 +112,7 @@ func (p bufferPool) Get(length int) *[]byte {
 	default:
 	}
 	if cap(b) < length {
-		b = make([]byte, max(length, slotSize))
+		b = make([]byte, max(length, allreduce.PackBufferSize(slotSize)))
 	}
 	b = b[:length]
 	return &b
@@ -160,6 +164,9 @@ func (ds *dataStream) send(h header, p sendBuffer) error {
 	h.length = uint32(len(p.data))
 	h.shared = len(p.data) > 0 && p.body == nil
 	h.slot = p.slot
+	if h.packed {
+		h.slot = uint64(h.crc)
+	}
 	h.sent = int64(time.Since(ds.group.created))
 	if err := ds.out.SendMsg(&outFrame{header: h, body: p.body}); err != nil {
 		return ds.group.failOnStreamError(ds.to, err)
@@ -181,10 +188,20 @@ func (ds *dataStream) checksumError() error {
 
 // consumeFrame passes the frame's body to fn in strides, with the byte offset of each in the
 // chunk. It then verifies the checksum and frees the frame.
-func (ds *dataStream) consumeFrame(f *inFrame, strideBytes int, fn func(b []byte, at int) error) error {
+func (ds *dataStream) consumeFrame(f *inFrame, e allreduce.Encoding, fn func(b []byte, at int) error) error {
+	strideBytes := e.Bytes(strideLen)
 	crc := uint32(0)
 	err := error(nil)
-	if f.shared {
+	switch {
+	case f.packed:
+		var body []byte
+		body, err = ds.unpack(f, e)
+		for lo := 0; lo < len(body) && err == nil; lo += strideBytes {
+			b := body[lo:min(lo+strideBytes, len(body))]
+			crc = ds.group.checksum(crc, b)
+			err = fn(b, lo)
+		}
+	case f.shared:
 		body := ds.peerShm[f.slot:][:f.length]
 		for lo := 0; lo < len(body) && err == nil; lo += strideBytes {
 			b := body[lo:min(lo+strideBytes, len(body))]
@@ -192,7 +209,7 @@ func (ds *dataStream) consumeFrame(f *inFrame, strideBytes int, fn func(b []byte
 			err = fn(b, lo)
 		}
 		ds.pendingCredits++
-	} else {
+	default:
 		stride := make([]int32, min(strideBytes, (int(f.length)+3)&^3)/4)
 		scratch := asBytes(stride)
 		n := 0

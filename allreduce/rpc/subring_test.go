@@ -114,6 +114,7 @@ type hostMachine struct {
 	in, out   []float32
 	exponents map[int][]byte // by bucket, as is integers; the parts of all members
 	integers  map[int][]int32
+	shard     int
 }
 
 var referenceKernels = allreduce.Kernels{}.WithDefaults()
@@ -125,7 +126,7 @@ func (m *hostMachine) bucketOf(x []float32, bucket int) ([]float32, []byte) {
 	return x, m.exponents[bucket][:(len(x)+allreduce.Block-1)/allreduce.Block]
 }
 
-func (m *hostMachine) formatOf(bucket, block int) allreduce.Format {
+func (m *hostMachine) formatOf(bucket, block int) allreduce.Quantizer {
 	return m.format.At((bucket*m.plan.BucketBlocks + block) * allreduce.Block)
 }
 
@@ -153,7 +154,8 @@ func (m *hostMachine) ScatterIntegers(bucket int) ([]int32, error) {
 	q := make([]int32, len(m.exponents[bucket])*allreduce.Block)
 	x, e := m.bucketOf(m.in, bucket)
 	for b := range e {
-		referenceKernels.Quantize(q[b*allreduce.Block:], x[b*allreduce.Block:], e[b:][:1], m.formatOf(bucket, b).Bits, false)
+		f := m.formatOf(bucket, b)
+		referenceKernels.Quantize(q[b*allreduce.Block:], x[b*allreduce.Block:], e[b:][:1], f.Bits, f.Offset(m.shard), false)
 	}
 	m.integers[bucket], err = q, errors.Join(err, m.local.Sum(m.ctx, q))
 	return keepOwnPart(m.local, q), err

@@ -56,11 +56,6 @@ func MeasureRing(ctx context.Context, h Host, text string) error {
 	return printMeasurement(h, result)
 }
 
-// ringKernels returns the native fixed-point kernels.
-func ringKernels() allreduce.Kernels {
-	return allreduce.Kernels{Exponents: ops.FixedExponents, Quantize: ops.FixedQuantize, Dequantize: ops.FixedDequantize, Add: ops.FixedAdd}
-}
-
 // newAllReduceCall allocates vectors of the given length and returns a function that all-reduces
 // them once: as int32 if spec.What is RingSum, or else as float32 gradients with one shard per
 // rank.
@@ -73,7 +68,7 @@ func newAllReduceCall(spec ringSpec, group allreduce.Group, length int) func(con
 	for i := range shard {
 		shard[i] = float32(i%1000-500) / 1000
 	}
-	terms := allreduce.Terms{Total: spec.Size, Shards: []int{spec.Rank}, Vectors: [][]float32{shard}, Kernels: ringKernels()}
+	terms := allreduce.Terms{Total: spec.Size, Shards: []int{spec.Rank}, Vectors: [][]float32{shard}, Kernels: ops.FixedKernels()}
 	if spec.LinkSpeed > 0 {
 		terms.Bucket = worker.GPUBucketSize(length)
 	}
@@ -83,7 +78,7 @@ func newAllReduceCall(spec ringSpec, group allreduce.Group, length int) func(con
 // joinRing starts a server, publishes its address in spec.Dir and forms the group. leave stops the
 // server.
 func joinRing(ctx context.Context, spec ringSpec) (group allreduce.Group, leave func(), err error) {
-	c := rpc.Config{Job: "bench", View: 1, Rank: spec.Rank, FailAfter: 30 * time.Second, Kernels: ringKernels()}
+	c := rpc.Config{Job: "bench", View: 1, Rank: spec.Rank, FailAfter: 30 * time.Second, Kernels: ops.FixedKernels(), Packs: ops.CanPack()}
 	listener, err := listenForRing(spec, &c)
 	if err != nil {
 		return nil, nil, err

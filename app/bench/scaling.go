@@ -56,13 +56,16 @@ func scalingSystems() []scalingSystem {
 		{name: "mp", sumBits: 32},
 		{name: "mp, 16 bits, ahead", sumBits: 16, advAhead: true},
 		{name: "mp, 8 bits, ahead", sumBits: 8, advAhead: true},
+		{name: "mp, 6 bits, ahead", sumBits: 6, advAhead: true},
 	}
 }
 
 // calculateEfficiency returns the efficiency at a wireRatio, if the link is busy from the start of the backward pass.
 func (s scalingSystem) calculateEfficiency(ratio float64) float64 {
 	spec := job.Spec{Adversarial: job.AdversarialPGD, AdvSteps: scalingAttackSteps, AdvAhead: s.advAhead, SumBits: s.sumBits}
-	return 1 / spec.EstimateStep(job.StepCost{Compute: 1, Wire: ratio, Shards: 1})
+	spec.Shards = scalingWorkers
+	spec.UnbiasedSum = true
+	return 1 / spec.EstimateStep(job.StepCost{Compute: 1, Wire: ratio, Shards: 1, NCCL: s.isTorch})
 }
 
 // Scaling compares the efficiency of adversarial training on throttled links with DistributedDataParallel's. Each system's

@@ -90,6 +90,7 @@ func (s stepSpec) jobSpec() (job.Spec, error) {
 		j.AdvSteps = s.Steps
 		j.AdvAhead = s.AdvAhead
 		j.SumBits = s.SumBits
+		j.UnbiasedSum = j.HasNarrowSum()
 	}
 	return j, j.Validate()
 }

@@ -45,6 +45,7 @@ func (b *builder) openDataset(ctx context.Context) error {
 	if err := b.warnOfDuplicates(ctx, root); err != nil {
 		return err
 	}
+	b.host.warn(b.Spec.BiasedSumWarning(len(b.trainImages().Classes())))
 	b.host.warn(b.Spec.DataWarning(b.trainImages().DatasetInfo(), len(b.trainImages().Classes())))
 	if err := checkWeightsAfterHoldOut(b.Spec, b.trainImages()); err != nil {
 		return err

@@ -139,6 +139,9 @@ func (r resolver) resolveLayers(ctx context.Context, layers []job.Layer) (job.Sp
 	if s, err = resolveNetwork(s, layers); err != nil {
 		return job.Spec{}, err
 	}
+	if err := s.ChooseNarrowRounding(layers...); err != nil {
+		return job.Spec{}, err
+	}
 	// Store their paths relative to the dataset.
 	s.DatasetOverrides = job.DatasetOverrides(reading.Choices(s.DatasetOverrides).RelativeTo(s.Data))
 	if err := inlineClassWeights(&s); err != nil {

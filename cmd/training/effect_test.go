@@ -21,7 +21,7 @@ func sampleValues() map[string]string {
 	return map[string]string{
 		"name": "one two", "model": "smallnet resnet8", "epochs": "9 30", "batch-size": "6 10", "image-size": "24 48",
 		"reshard-after": "2m", "checkpoint-interval": "90s", "milestones": "1,2", "betas": "0.8,0.9", "freeze": "backbone",
-		"min-lr": "1e-06", "warmup-lr": "1e-06", "class-weights": "balanced", "device": "cpu 0", "scale-batch": "2 1.5", "sum-bits": "16 8",
+		"min-lr": "1e-06", "warmup-lr": "1e-06", "class-weights": "balanced", "device": "cpu 0", "scale-batch": "2 1.5", "sum-bits": "16 8 6",
 		"mean": "0.5", "std": "0.5", "background": "black", "pixel-range": "0,4095", "store-size": "24", "skip-bad": "3",
 		"adv-eps": "5/255 6/255", "adv-step-size": "3/255", "val-size": "24 48", "scale": "40 none",
 		"extra-data": "DIR/other", "init": "DIR/simplenet.safetensors", "resume": "DIR/simplenet.safetensors", "pretrained": "true",

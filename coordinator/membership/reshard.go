@@ -37,13 +37,14 @@ type shardOptions struct {
 // parseShardOptions reads a job.Spec. It ignores invalid values, with which the workers fail the job.
 func parseShardOptions(spec json.RawMessage) shardOptions {
 	var f struct {
-		Shards  int    `json:"shards"`
-		SumBits int    `json:"sum-bits"`
-		Changes string `json:"shard-changes"`
-		Delay   string `json:"reshard-after"`
+		Shards   int    `json:"shards"`
+		SumBits  int    `json:"sum-bits"`
+		Unbiased bool   `json:"unbiased-sum"`
+		Changes  string `json:"shard-changes"`
+		Delay    string `json:"reshard-after"`
 	}
 	_ = json.Unmarshal(spec, &f)
-	o := shardOptions{initial: f.Shards, limit: sharding.Limit(f.SumBits)}
+	o := shardOptions{initial: f.Shards, limit: sharding.Limit(f.SumBits, f.Unbiased)}
 	o.changes, _ = sharding.ParseChanges(f.Changes)
 	o.delay, _ = time.ParseDuration(f.Delay)
 	return o

@@ -6,18 +6,18 @@ package sharding
 const (
 	// Max is the largest number of shards.
 	Max = 1 << 16
-	// maxNarrow is allreduce.MaxNarrowShards, which schedulers cannot import.
-	maxNarrow = 127
+	// maxBiased is allreduce.MaxShortShards, which schedulers cannot import.
+	maxBiased = 127
 	// CPUDefault is the number of shards for up to that many CPU workers, so that all these cluster sizes give the same weights.
 	CPUDefault = 4
 	// MinGPUImages is the size below which a shard leaves much of a GPU idle, and gives batch norm noisy statistics.
 	MinGPUImages = 32
 )
 
-// Limit returns the largest number of shards for a value of --sum-bits.
-func Limit(sumBits int) int {
-	if sumBits == 16 || sumBits == 8 {
-		return maxNarrow
+// Limit returns the largest number of shards for a job's sum-bits and unbiased-sum.
+func Limit(sumBits int, isUnbiased bool) int {
+	if !isUnbiased && (sumBits == 16 || sumBits == 8) {
+		return maxBiased
 	}
 	return Max
 }

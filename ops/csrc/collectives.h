@@ -32,7 +32,7 @@ typedef struct {
 // Sets sum to what allreduce.SumShards makes of all ranks' vectors, n of them here, and copies its last tail_length elements to the host. It runs on a
 // stream of its own, bucket by bucket as marks report them final, and blocks until that is complete or fails. After an error, abort and synchronize
 // the device. Success is local: the result is garbage if another rank aborted.
-int mp_nccl_sum(mp_nccl *comm, const mp_tensor *vectors, int n, mp_fixed_format format, const mp_marks *marks, mp_tensor sum, float *tail, int64_t tail_length,
+int mp_nccl_sum(mp_nccl *comm, const mp_tensor *vectors, const int *shards, int n, mp_fixed_format format, const mp_marks *marks, mp_tensor sum, float *tail, int64_t tail_length,
                 mp_nccl_result *result, char *err);
 
 // The functions of cuda/collectives.cc, found by dlsym. A collective returns once it is on the stream.

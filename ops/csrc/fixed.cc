@@ -54,6 +54,16 @@ MP_INLINE void quantize_add_loop(int32_t *q, const float *x, const uint8_t *expo
 }
 constexpr mp::Clones<quantize_add_loop> quantize_add;
 
+MP_INLINE void quantize_offset_loop(int32_t *q, const float *x, const uint8_t *exponents, int64_t n, int bits, int offset, int into) {
+  const int32_t kept = into ? -1 : 0;
+  blocks(n, [&](int64_t lo, int length) {
+    const float factor = power(scale_of(exponents[lo / MP_FIXED_BLOCK], bits));
+#pragma GCC ivdep
+    for (int i = 0; i < length; i++) q[lo + i] = (q[lo + i] & kept) + mp::fixed::offset_integer(x[lo + i] * factor, offset);
+  });
+}
+constexpr mp::Clones<quantize_offset_loop> quantize_offset;
+
 MP_INLINE void dequantize_loop(float *x, const int32_t *q, const uint8_t *exponents, int64_t n, int bits) {
   blocks(n, [&](int64_t lo, int length) {
     const float factor = power(-scale_of(exponents[lo / MP_FIXED_BLOCK], bits));
@@ -88,29 +98,41 @@ constexpr mp::Clones<add_loop> add;
 
 typedef int16_t __attribute__((may_alias, aligned(1))) half_word;
 
-MP_INLINE void encode_loop(uint8_t *__restrict encoded, const int32_t *__restrict q, int64_t n, int bits) {
-  if (bits == 16) {
+typedef int32_t __attribute__((may_alias, aligned(1))) whole_word;
+
+MP_INLINE int divisor_bytes(int encoding) { return encoding == MP_INT8 ? 2 : 4; }
+
+MP_INLINE void encode_loop(uint8_t *__restrict encoded, const int32_t *__restrict q, int64_t n, int encoding) {
+  if (encoding == MP_INT16) {
     for (int64_t i = 0; i < n; i++) reinterpret_cast<half_word *>(encoded)[i] = static_cast<int16_t>(q[i]);
     return;
   }
-  for (; n > 0; n -= MP_FIXED_BLOCK, q += MP_FIXED_BLOCK, encoded += MP_FIXED_BYTE_BLOCK) {
+  for (; n > 0; n -= MP_FIXED_BLOCK, q += MP_FIXED_BLOCK, encoded += divisor_bytes(encoding) + MP_FIXED_BLOCK) {
     uint32_t largest = 0;
     for (int i = 0; i < MP_FIXED_BLOCK; i++) largest = std::max(largest, mp::fixed::magnitude(q[i]));
-    const int32_t divisor = mp::fixed::byte_divisor(largest);
-    *reinterpret_cast<half_word *>(encoded) = static_cast<int16_t>(divisor);
-    for (int i = 0; i < MP_FIXED_BLOCK; i++) encoded[2 + i] = static_cast<uint8_t>(mp::fixed::byte_quotient(q[i], divisor));
+    const int32_t divisor = mp::fixed::byte_divisor(largest, encoding);
+    if (encoding == MP_INT8) {
+      *reinterpret_cast<half_word *>(encoded) = static_cast<int16_t>(divisor);
+      for (int i = 0; i < MP_FIXED_BLOCK; i++) encoded[2 + i] = static_cast<uint8_t>(mp::fixed::byte_quotient(q[i], divisor));
+      continue;
+    }
+    uint32_t seed = 0;
+    for (int i = 0; i < MP_FIXED_BLOCK; i++) seed += mp::fixed::seed_term(q[i], i);
+    *reinterpret_cast<whole_word *>(encoded) = divisor;
+    for (int i = 0; i < MP_FIXED_BLOCK; i++) encoded[4 + i] = static_cast<uint8_t>(mp::fixed::dithered_quotient(q[i], divisor, seed, i));
   }
 }
 constexpr mp::Clones<encode_loop> encode;
 
-MP_INLINE void decode_loop(int32_t *__restrict q, const uint8_t *__restrict encoded, int64_t n, int bits) {
-  if (bits == 16) {
+MP_INLINE void decode_loop(int32_t *__restrict q, const uint8_t *__restrict encoded, int64_t n, int encoding) {
+  if (encoding == MP_INT16) {
     for (int64_t i = 0; i < n; i++) q[i] = reinterpret_cast<const half_word *>(encoded)[i];
     return;
   }
-  for (; n > 0; n -= MP_FIXED_BLOCK, q += MP_FIXED_BLOCK, encoded += MP_FIXED_BYTE_BLOCK) {
-    const int32_t divisor = *reinterpret_cast<const half_word *>(encoded);
-    for (int i = 0; i < MP_FIXED_BLOCK; i++) q[i] = static_cast<int8_t>(encoded[2 + i]) * divisor;
+  for (; n > 0; n -= MP_FIXED_BLOCK, q += MP_FIXED_BLOCK, encoded += MP_FIXED_BLOCK) {
+    const uint32_t divisor = encoding == MP_INT8 ? *reinterpret_cast<const half_word *>(encoded) : *reinterpret_cast<const whole_word *>(encoded);
+    encoded += divisor_bytes(encoding);
+    for (int i = 0; i < MP_FIXED_BLOCK; i++) q[i] = static_cast<int32_t>(static_cast<int8_t>(encoded[i]) * divisor);
   }
 }
 constexpr mp::Clones<decode_loop> decode;
@@ -145,7 +167,7 @@ __attribute__((target("avx2"))) void encode_block(int64_t *row, const float *x, 
 }
 
 // The loops over digits are the outer ones, so that those over elements vectorise.
-MP_INLINE void accumulate_block(int64_t *row, const float *x, int length, int index, mp_fixed_format format) {
+MP_INLINE void accumulate_block(int64_t *row, const float *x, int length, int index, int offset, mp_quantizer format) {
   const mp::fixed::Digits digits(format);
   if (index == 0) std::fill_n(row, MP_ACCUMULATOR_ROW, 0);
   const int before = static_cast<int>(row[MP_FIXED_BLOCK]);
@@ -160,6 +182,12 @@ MP_INLINE void accumulate_block(int64_t *row, const float *x, int length, int in
     for (int i = 0; i < length; i++) row[i] = digits.drop(row[i], level);
   }
   const float factor = power(scale_of(exponent, format.bits));
+  if (offset != 0) {
+    for (int j = 0; j < digits.count; j++) {
+      for (int i = 0; i < length; i++) row[i] += digits.encode(x[i] * factor, j, offset);
+    }
+    return;
+  }
   if (length == MP_FIXED_BLOCK && mp::may_use_avx2()) return encode_block(row, x, factor, digits);
   for (int j = 0; j < digits.count; j++) {
     for (int i = 0; i < length; i++) row[i] += digits.encode(x[i] * factor, j);
@@ -167,7 +195,7 @@ MP_INLINE void accumulate_block(int64_t *row, const float *x, int length, int in
 }
 constexpr mp::Clones<accumulate_block> accumulate;
 
-MP_INLINE void add_digits_block(int32_t *q, const int64_t *row, int length, int exponent, mp_fixed_format format) {
+MP_INLINE void add_digits_block(int32_t *q, const int64_t *row, int length, int exponent, mp_quantizer format) {
   const mp::fixed::Digits digits(format);
   const int level = digits.level(static_cast<int>(row[MP_FIXED_BLOCK]), exponent);
   for (int j = level; j < digits.count; j++) {
@@ -180,7 +208,8 @@ constexpr mp::Clones<add_digits_block> add_digits;
 
 void mp_fixed_exponents(uint8_t *exponents, const float *x, int64_t n) { exponents_of(exponents, reinterpret_cast<const word *>(x), n); }
 
-void mp_fixed_quantize(int32_t *q, const float *x, const uint8_t *exponents, int64_t n, int bits, int into) {
+void mp_fixed_quantize(int32_t *q, const float *x, const uint8_t *exponents, int64_t n, int bits, int offset, int into) {
+  if (offset != 0) return quantize_offset(q, x, exponents, n, bits, offset, into);
   into ? quantize_add(q, x, exponents, n, bits) : quantize(q, x, exponents, n, bits);
 }
 
@@ -190,27 +219,19 @@ void mp_fixed_dequantize(float *x, const int32_t *q, const uint8_t *exponents, i
 
 void mp_fixed_add(int32_t *dst, const int32_t *src, int64_t n) { add(dst, src, n); }
 
-void mp_fixed_encode(uint8_t *encoded, const int32_t *q, int64_t n, int bits) { encode(encoded, q, n, bits); }
+void mp_fixed_encode(uint8_t *encoded, const int32_t *q, int64_t n, int encoding) { encode(encoded, q, n, encoding); }
 
-void mp_fixed_decode(int32_t *q, const uint8_t *encoded, int64_t n, int bits) { decode(q, encoded, n, bits); }
+void mp_fixed_decode(int32_t *q, const uint8_t *encoded, int64_t n, int encoding) { decode(q, encoded, n, encoding); }
 
-mp_fixed_format mp_fixed_format_at(mp_fixed_format format, int64_t element) {
-  const bool is_narrow = element < format.narrow_length;
-  mp_fixed_format local{};
-  local.bits = is_narrow ? format.narrow_bits : format.bits;
-  local.step = is_narrow ? format.narrow_step : format.step;
-  return local;
-}
-
-void mp_accumulator_add(int64_t *rows, const float *x, int64_t n, int index, mp_fixed_format format) {
-  blocks(n, [&](int64_t lo, int length) { accumulate(rows + lo / MP_FIXED_BLOCK * MP_ACCUMULATOR_ROW, x + lo, length, index, format); });
+void mp_accumulator_add(int64_t *rows, const float *x, int64_t n, int index, int offset, mp_quantizer format) {
+  blocks(n, [&](int64_t lo, int length) { accumulate(rows + lo / MP_FIXED_BLOCK * MP_ACCUMULATOR_ROW, x + lo, length, index, offset, format); });
 }
 
 void mp_accumulator_exponents(uint8_t *exponents, const int64_t *rows, int64_t n) {
   for (int64_t b = 0; b * MP_FIXED_BLOCK < n; b++) exponents[b] = std::max<int64_t>(exponents[b], rows[b * MP_ACCUMULATOR_ROW + MP_FIXED_BLOCK]);
 }
 
-void mp_accumulator_quantize(int32_t *q, const int64_t *rows, const uint8_t *exponents, int64_t n, mp_fixed_format format, int into) {
+void mp_accumulator_quantize(int32_t *q, const int64_t *rows, const uint8_t *exponents, int64_t n, mp_quantizer format, int into) {
   if (!into) std::fill_n(q, n, 0);
   blocks(n, [&](int64_t lo, int length) {
     add_digits(q + lo, rows + lo / MP_FIXED_BLOCK * MP_ACCUMULATOR_ROW, length, exponents[lo / MP_FIXED_BLOCK], format);

@@ -22,6 +22,17 @@ __device__ uint32_t block_max(uint32_t mine) {
   return mine;
 }
 
+// The same for the sum, modulo 2^32.
+__device__ uint32_t block_sum(uint32_t mine) {
+  __shared__ uint32_t sums[MP_FIXED_BLOCK / kWarp];
+  for (int half = kWarp / 2; half > 0; half /= 2) mine += __shfl_down_sync(0xffffffffu, mine, half);
+  if (threadIdx.x % kWarp == 0) sums[threadIdx.x / kWarp] = mine;
+  __syncthreads();
+  uint32_t sum = 0;
+  for (const uint32_t v : sums) sum += v;
+  return sum;
+}
+
 __device__ int block_exponent(const float *x, int64_t n) {
   const int64_t at = static_cast<int64_t>(blockIdx.x) * MP_FIXED_BLOCK + threadIdx.x;
   return static_cast<int>(block_max(at < n ? __float_as_uint(x[at]) & 0x7fffffffu : 0) >> 23);
@@ -40,10 +51,12 @@ __global__ void fold(int32_t *q, int64_t half, bool unfold) {
   }
 }
 
-__global__ void round_to_bytes(int32_t *q) {
+__global__ void round_to_bytes(int32_t *q, int encoding) {
   const int64_t at = static_cast<int64_t>(blockIdx.x) * MP_FIXED_BLOCK + threadIdx.x;
-  const int32_t divisor = mp::fixed::byte_divisor(block_max(mp::fixed::magnitude(q[at])));
-  q[at] = static_cast<int32_t>(static_cast<uint32_t>(mp::fixed::byte_quotient(q[at], divisor)) * divisor);
+  const int32_t divisor = mp::fixed::byte_divisor(block_max(mp::fixed::magnitude(q[at])), encoding);
+  const uint32_t seed = block_sum(mp::fixed::seed_term(q[at], threadIdx.x));
+  const int32_t quotient = encoding == MP_INT8 ? mp::fixed::byte_quotient(q[at], divisor) : mp::fixed::dithered_quotient(q[at], divisor, seed, threadIdx.x);
+  q[at] = static_cast<int32_t>(static_cast<uint32_t>(quotient) * divisor);
 }
 
 __global__ void exponents_of(uint8_t *exponents, const float *x, int64_t n, int step) {
@@ -51,10 +64,11 @@ __global__ void exponents_of(uint8_t *exponents, const float *x, int64_t n, int 
   if (threadIdx.x == 0) exponents[blockIdx.x] = max(exponents[blockIdx.x], mp::fixed::round_up(exponent, step));
 }
 
-__global__ void quantize(int32_t *q, const float *x, const uint8_t *exponents, int64_t n, int bits, bool add) {
+__global__ void quantize(int32_t *q, const float *x, const uint8_t *exponents, int64_t n, int bits, int offset, bool add) {
   const int64_t at = static_cast<int64_t>(blockIdx.x) * MP_FIXED_BLOCK + threadIdx.x;
   if (at >= n) return;
-  const int32_t mine = mp::fixed::integer(x[at], mp::fixed::power(mp::fixed::scale_of(exponents[blockIdx.x], bits)));
+  const float factor = mp::fixed::power(mp::fixed::scale_of(exponents[blockIdx.x], bits));
+  const int32_t mine = offset != 0 ? mp::fixed::offset_integer(x[at] * factor, offset) : mp::fixed::integer(x[at], factor);
   q[at] = add ? q[at] + mine : mine;
 }
 
@@ -67,7 +81,7 @@ __global__ void dequantize(float *x, const int32_t *q, const uint8_t *exponents,
   if (exponent == kNotFinite || isinf(value)) *stopped = 1;  // whoever writes it writes the same
 }
 
-__global__ void accumulate(int64_t *rows, const float *x, int64_t n, int index, mp_fixed_format format) {
+__global__ void accumulate(int64_t *rows, const float *x, int64_t n, int index, int offset, mp_quantizer format) {
   const mp::fixed::Digits digits(format);
   const int64_t at = static_cast<int64_t>(blockIdx.x) * MP_FIXED_BLOCK + threadIdx.x;
   int64_t *row = rows + static_cast<int64_t>(blockIdx.x) * MP_ACCUMULATOR_ROW;
@@ -82,7 +96,7 @@ __global__ void accumulate(int64_t *rows, const float *x, int64_t n, int index, 
   }
   const float scaled = value * mp::fixed::power(mp::fixed::scale_of(exponent, format.bits));
   uint64_t sum = digits.drop(word, digits.level(before, exponent));
-  for (int j = 0; j < digits.count; j++) sum += digits.encode(scaled, j);
+  for (int j = 0; j < digits.count; j++) sum += offset != 0 ? digits.encode(scaled, j, offset) : digits.encode(scaled, j);
   row[threadIdx.x] = static_cast<int64_t>(sum);
 }
 
@@ -92,7 +106,7 @@ __global__ void accumulated_exponents(uint8_t *exponents, const int64_t *rows, i
   if (row < count) exponents[row] = max(exponents[row], static_cast<uint8_t>(rows[row * MP_ACCUMULATOR_ROW + MP_FIXED_BLOCK]));
 }
 
-__global__ void accumulated_integers(int32_t *q, const int64_t *rows, const uint8_t *exponents, int64_t n, mp_fixed_format format, bool add) {
+__global__ void accumulated_integers(int32_t *q, const int64_t *rows, const uint8_t *exponents, int64_t n, mp_quantizer format, bool add) {
   const mp::fixed::Digits digits(format);
   const int64_t at = static_cast<int64_t>(blockIdx.x) * MP_FIXED_BLOCK + threadIdx.x;
   if (at >= n) return;
@@ -114,10 +128,10 @@ int mp_cuda_fixed_exponents(uint8_t *exponents, const float *x, int64_t n, int s
   return cudaGetLastError();
 }
 
-int mp_cuda_fixed_quantize(int32_t *q, const float *x, const uint8_t *exponents, int64_t n, int bits, int add, int gpu, void *stream) {
+int mp_cuda_fixed_quantize(int32_t *q, const float *x, const uint8_t *exponents, int64_t n, int bits, int offset, int add, int gpu, void *stream) {
   if (n == 0) return 0;
   if (const cudaError_t failed = cudaSetDevice(gpu); failed != cudaSuccess) return failed;
-  quantize<<<blocks(n), MP_FIXED_BLOCK, 0, static_cast<cudaStream_t>(stream)>>>(q, x, exponents, n, bits, add != 0);
+  quantize<<<blocks(n), MP_FIXED_BLOCK, 0, static_cast<cudaStream_t>(stream)>>>(q, x, exponents, n, bits, offset, add != 0);
   return cudaGetLastError();
 }
 
@@ -128,10 +142,10 @@ int mp_cuda_fixed_fold(int32_t *q, int64_t n, int unfold, int gpu, void *stream)
   return cudaGetLastError();
 }
 
-int mp_cuda_fixed_round(int32_t *q, int64_t n, int gpu, void *stream) {
+int mp_cuda_fixed_round(int32_t *q, int64_t n, int encoding, int gpu, void *stream) {
   if (n == 0) return 0;
   if (const cudaError_t failed = cudaSetDevice(gpu); failed != cudaSuccess) return failed;
-  round_to_bytes<<<blocks(n), MP_FIXED_BLOCK, 0, static_cast<cudaStream_t>(stream)>>>(q);
+  round_to_bytes<<<blocks(n), MP_FIXED_BLOCK, 0, static_cast<cudaStream_t>(stream)>>>(q, encoding);
   return cudaGetLastError();
 }
 
@@ -142,10 +156,10 @@ int mp_cuda_fixed_dequantize(float *x, const int32_t *q, const uint8_t *exponent
   return cudaGetLastError();
 }
 
-int mp_cuda_accumulator_add(int64_t *rows, const float *x, int64_t n, int index, mp_fixed_format format, int gpu, void *stream) {
+int mp_cuda_accumulator_add(int64_t *rows, const float *x, int64_t n, int index, int offset, mp_quantizer format, int gpu, void *stream) {
   if (n == 0) return 0;
   if (const cudaError_t failed = cudaSetDevice(gpu); failed != cudaSuccess) return failed;
-  accumulate<<<blocks(n), MP_FIXED_BLOCK, 0, static_cast<cudaStream_t>(stream)>>>(rows, x, n, index, format);
+  accumulate<<<blocks(n), MP_FIXED_BLOCK, 0, static_cast<cudaStream_t>(stream)>>>(rows, x, n, index, offset, format);
   return cudaGetLastError();
 }
 
@@ -156,7 +170,7 @@ int mp_cuda_accumulator_exponents(uint8_t *exponents, const int64_t *rows, int64
   return cudaGetLastError();
 }
 
-int mp_cuda_accumulator_quantize(int32_t *q, const int64_t *rows, const uint8_t *exponents, int64_t n, mp_fixed_format format, int add, int gpu,
+int mp_cuda_accumulator_quantize(int32_t *q, const int64_t *rows, const uint8_t *exponents, int64_t n, mp_quantizer format, int add, int gpu,
                                  void *stream) {
   if (n == 0) return 0;
   if (const cudaError_t failed = cudaSetDevice(gpu); failed != cudaSuccess) return failed;

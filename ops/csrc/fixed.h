@@ -33,12 +33,38 @@ MP_HOST_DEVICE inline int scale_of(uint8_t exponent, int bits) { return bits + 1
 // The integer that x is where the block's factor is power(scale_of(its exponent, bits)).
 MP_HOST_DEVICE inline int32_t integer(float x, float factor) { return static_cast<int32_t>(rintf(x * factor)); }
 
-// The bits of a sum that are left for adding shards. Only a 16-bit sum has fewer than 15 magnitude bits.
-MP_HOST_DEVICE inline int carry_bits(mp_fixed_format f) { return (f.bits < 15 ? 15 : 31) - f.bits; }
+constexpr int kOffsetBits = 16;  // allreduce: offsetBits
 
-// allreduce.Int8: the divisor of a block with the given largest magnitude, and the quotient of a sum.
-MP_HOST_DEVICE inline int32_t byte_divisor(uint32_t largest) { return largest == 0 ? 1 : static_cast<int32_t>((largest - 1) / 127 + 1); }
+// As allreduce.Quantizer.Offset.
+inline int offset_of(const mp_quantizer &q, int shard) {
+  return q.offset_shards == 0 ? 0 : static_cast<int>((((2 * int64_t{shard} + 1) << (kOffsetBits - 1)) + q.offset_shards / 2) / q.offset_shards);
+}
+
+// floor(scaled / 2^shift + offset / 2^16), exactly.
+MP_HOST_DEVICE inline int32_t offset_integer(float scaled, int offset, int shift = 0) {
+  return ((static_cast<int32_t>(floorf(scaled * power(kOffsetBits))) >> shift) + offset) >> kOffsetBits;
+}
+
+// The bits of a sum that are left for adding shards that are rounded to nearest. Only a 16-bit sum has fewer than 15 magnitude bits.
+MP_HOST_DEVICE inline int carry_bits(const mp_quantizer &f) { return (f.bits < 15 ? 15 : 31) - f.bits; }
+
+MP_HOST_DEVICE inline bool rounds_result(int encoding) { return (encoding & ~MP_INT16) != 0; }
+
+// An allreduce.Encoding that rounds: the divisor of a block with the given largest magnitude, and the quotient of a sum.
+MP_HOST_DEVICE inline int32_t byte_divisor(uint32_t largest, int encoding) {
+  return largest == 0 ? 1 : static_cast<int32_t>((largest - 1) / (encoding & MP_DITHERED6 ? 31 : 127) + 1);
+}
 MP_HOST_DEVICE inline int32_t byte_quotient(int32_t q, int32_t divisor) { return static_cast<int32_t>(rintf(static_cast<float>(q) / static_cast<float>(divisor))); }
+// What element i adds to its block's seed.
+MP_HOST_DEVICE inline uint32_t seed_term(int32_t q, uint32_t i) { return static_cast<uint32_t>(q) * (2 * i + 1); }
+MP_HOST_DEVICE inline int32_t dithered_quotient(int32_t q, int32_t divisor, uint32_t seed, uint32_t i) {
+  uint32_t h = seed * 0x9e3779b1u + i;
+  h = (h ^ (h >> 16)) * 0x85ebca6bu;
+  h = (h ^ (h >> 13)) * 0xc2b2ae35u;
+  const auto dither = static_cast<int32_t>((static_cast<uint64_t>(h ^ (h >> 16)) * static_cast<uint32_t>(divisor)) >> 32);
+  // The half keeps the product far from an integer, so that this equals an integer division, which does not vectorize.
+  return static_cast<int32_t>(floor((static_cast<double>(q) + dither + 0.5) * (1.0 / divisor)));
+}
 MP_HOST_DEVICE inline uint32_t magnitude(int32_t q) { return q < 0 ? -static_cast<uint32_t>(q) : q; }
 
 }  // namespace mp::fixed
@@ -47,11 +73,11 @@ MP_HOST_DEVICE inline uint32_t magnitude(int32_t q) { return q < 0 ? -static_cas
 // cudaError_t.
 extern "C" {
 int mp_cuda_fixed_exponents(uint8_t *exponents, const float *x, int64_t n, int step, int gpu, void *stream);
-int mp_cuda_fixed_quantize(int32_t *q, const float *x, const uint8_t *exponents, int64_t n, int bits, int add, int gpu, void *stream);
+int mp_cuda_fixed_quantize(int32_t *q, const float *x, const uint8_t *exponents, int64_t n, int bits, int offset, int add, int gpu, void *stream);
 // Folds the second half of n 16-bit sums into the upper bits of the first half, or with unfold set separates them again.
 int mp_cuda_fixed_fold(int32_t *q, int64_t n, int unfold, int gpu, void *stream);
 // allreduce.Kernels.Round, for whole blocks.
-int mp_cuda_fixed_round(int32_t *q, int64_t n, int gpu, void *stream);
+int mp_cuda_fixed_round(int32_t *q, int64_t n, int encoding, int gpu, void *stream);
 // Sets *stopped to 1 if a result is not finite. x may be the memory of q.
 int mp_cuda_fixed_dequantize(float *x, const int32_t *q, const uint8_t *exponents, int64_t n, int bits, double *stopped, int gpu, void *stream);
 }

@@ -11,6 +11,7 @@ namespace mp::fixed {
 // One worker's terms of a sum: float32 vectors and accumulators, on one device.
 struct Terms {
   const mp_tensor *tensors;
+  const int *shards;  // of each tensor; ignored for an accumulator
   int count;
   mp_fixed_format format;
 

@@ -43,15 +43,15 @@ const float *elements(const at::Tensor &v, int64_t lo, int64_t hi) {
 struct FixedPart {
   int64_t lo, hi;
   int64_t offset;  // of lo in the range that was split
-  mp_fixed_format format;
+  mp_quantizer format;
   int64_t length() const { return hi - lo; }
 };
 
 std::vector<FixedPart> split_by_format(mp_fixed_format format, int64_t lo, int64_t hi) {
   const int64_t middle = std::clamp(format.narrow_length, lo, hi);
   std::vector<FixedPart> parts;
-  if (lo < middle) parts.push_back({lo, middle, 0, mp_fixed_format_at(format, lo)});
-  if (middle < hi) parts.push_back({middle, hi, middle - lo, mp_fixed_format_at(format, middle)});
+  if (lo < middle) parts.push_back({lo, middle, 0, format.narrow});
+  if (middle < hi) parts.push_back({middle, hi, middle - lo, format.wide});
   return parts;
 }
 
@@ -119,30 +119,34 @@ void enqueue_sum(const mp::fixed::Terms &terms, int64_t lo, int64_t hi, const at
   if (all_reduce) all_reduce(MP_NCCL_MAX_UINT8, e, blocks(hi - lo));
   terms.enqueue_integers(q, e, lo, hi);
   const int64_t narrow = std::clamp(terms.format.narrow_length, lo, hi) - lo;
-  if (all_reduce && narrow < hi - lo) all_reduce(MP_NCCL_SUM_INT32, q + narrow, hi - lo - narrow);
-  if (all_reduce && narrow > 0) {  // NCCL has no int16
-    mp::launched(MP_CUDA(mp_cuda_fixed_fold)(q, narrow, /*unfold=*/0, gpu, stream), kWhat);
-    all_reduce(MP_NCCL_SUM_INT32, q, narrow / 2);
-    mp::launched(MP_CUDA(mp_cuda_fixed_fold)(q, narrow, /*unfold=*/1, gpu, stream), kWhat);
+  const int encoding = terms.format.narrow_encoding;
+  const int64_t folded = encoding & MP_INT16 ? narrow : 0;
+  if (all_reduce && folded < hi - lo) all_reduce(MP_NCCL_SUM_INT32, q + folded, hi - lo - folded);
+  if (all_reduce && folded > 0) {  // NCCL has no int16
+    mp::launched(MP_CUDA(mp_cuda_fixed_fold)(q, folded, /*unfold=*/0, gpu, stream), kWhat);
+    all_reduce(MP_NCCL_SUM_INT32, q, folded / 2);
+    mp::launched(MP_CUDA(mp_cuda_fixed_fold)(q, folded, /*unfold=*/1, gpu, stream), kWhat);
   }
-  if (terms.format.byte_result) mp::launched(MP_CUDA(mp_cuda_fixed_round)(q, narrow, gpu, stream), kWhat);
+  if (mp::fixed::rounds_result(encoding)) mp::launched(MP_CUDA(mp_cuda_fixed_round)(q, narrow, encoding, gpu, stream), kWhat);
   terms.enqueue_floats(sum, q, e, lo, hi, stopped);
 }
 
-void accumulate_part(const at::Tensor &to, const at::Tensor &from, int index, mp_fixed_format format) {
+void accumulate_part(const at::Tensor &to, const at::Tensor &from, int index, int shard, mp_quantizer format) {
   const int64_t n = from.numel();
+  const int offset = mp::fixed::offset_of(format, shard);
   const int carry_bits = mp::fixed::carry_bits(format), word_bits = format.bits + 1 + (format.bits / format.step + 1) * carry_bits;
-  TORCH_CHECK(word_bits <= 64 && index + 1 < (1 << carry_bits), "vector ", index, " does not fit in an accumulator of this format");
+  const bool fits = offset != 0 ? format.digits > 0 && index + 1 < format.offset_shards : word_bits <= 64 && index + 1 < (1 << carry_bits);
+  TORCH_CHECK(fits, "vector ", index, " does not fit in an accumulator of this format");
   TORCH_CHECK(to.device() == from.device(), "the accumulator is on another device");
   if (auto *launch = MP_CUDA(mp_cuda_accumulator_add); launch && !to.is_cpu()) {
-    return mp::launched(launch(to.mutable_data_ptr<int64_t>(), from.const_data_ptr<float>(), n, index, format, to.get_device(), mp::stream_of(to)), kWhat);
+    return mp::launched(launch(to.mutable_data_ptr<int64_t>(), from.const_data_ptr<float>(), n, index, offset, format, to.get_device(), mp::stream_of(to)), kWhat);
   }
   const at::Tensor host_to = to.cpu(), host_from = from.cpu();
   auto *rows = host_to.mutable_data_ptr<int64_t>();
   const auto *x = host_from.const_data_ptr<float>();
   at::parallel_for(0, blocks(n), /*grain_size=*/128, [&](int64_t first, int64_t end) {
     const int64_t lo = first * MP_FIXED_BLOCK;
-    mp_accumulator_add(rows + first * MP_ACCUMULATOR_ROW, x + lo, std::min<int64_t>(n, end * MP_FIXED_BLOCK) - lo, index, format);
+    mp_accumulator_add(rows + first * MP_ACCUMULATOR_ROW, x + lo, std::min<int64_t>(n, end * MP_FIXED_BLOCK) - lo, index, offset, format);
   });
   if (!to.is_cpu()) to.copy_(host_to);
 }
@@ -172,7 +176,7 @@ void mp::fixed::Terms::enqueue_integers(int32_t *q, const uint8_t *exponents, in
       const at::Tensor t = range_of(tensors[i], p.lo, p.hi);
       const int gpu = t.get_device();
       launched(is_accumulator(t) ? MP_CUDA(mp_cuda_accumulator_quantize)(q + p.offset, t.const_data_ptr<int64_t>(), e, p.length(), p.format, i > 0, gpu, stream_of(t))
-                                 : MP_CUDA(mp_cuda_fixed_quantize)(q + p.offset, t.const_data_ptr<float>(), e, p.length(), p.format.bits, i > 0, gpu, stream_of(t)),
+                                 : MP_CUDA(mp_cuda_fixed_quantize)(q + p.offset, t.const_data_ptr<float>(), e, p.length(), p.format.bits, offset_of(p.format, shards[i]), i > 0, gpu, stream_of(t)),
                kWhat);
     }
   }
@@ -195,7 +199,7 @@ void mp::fixed::Terms::compute_integers(int32_t *q, const uint8_t *exponents, in
     for (int i = 0; i < count; i++) {
       const at::Tensor t = range_of(tensors[i], p.lo, p.hi).cpu();
       is_accumulator(t) ? mp_accumulator_quantize(q + p.offset, t.const_data_ptr<int64_t>(), e, p.length(), p.format, i > 0)
-                        : mp_fixed_quantize(q + p.offset, t.const_data_ptr<float>(), e, p.length(), p.format.bits, i > 0);
+                        : mp_fixed_quantize(q + p.offset, t.const_data_ptr<float>(), e, p.length(), p.format.bits, offset_of(p.format, shards[i]), i > 0);
     }
   }
 }
@@ -225,10 +229,10 @@ void mp::fixed::await_collectives(mp_nccl *comm, c10::Stream stream) {
   done.synchronize();  // returns at once, and makes the wait visible to profilers
 }
 
-int mp_accumulate(mp_tensor accumulator, mp_tensor vector, int index, mp_fixed_format format, char *err) {
+int mp_accumulate(mp_tensor accumulator, mp_tensor vector, int index, int shard, mp_fixed_format format, char *err) {
   return mp::guard(err, [&] {
     for (const FixedPart &p : split_by_format(format, 0, mp::tensor(vector).numel())) {
-      accumulate_part(range_of(accumulator, p.lo, p.hi), range_of(vector, p.lo, p.hi), index, p.format);
+      accumulate_part(range_of(accumulator, p.lo, p.hi), range_of(vector, p.lo, p.hi), index, shard, p.format);
     }
   });
 }
@@ -237,7 +241,8 @@ int mp_fixed_begin_exponents(const mp_tensor *vectors, int n, int64_t lo, int64_
   return mp::guard(err, [&] {
     const c10::Device device = mp::tensor(vectors[0]).device();
     auto made = std::make_unique<mp_reading>();
-    const mp::fixed::Terms terms{vectors, n, {0, 1, 0, 0, 0, 0}};  // the host rounds the exponents up
+    mp::fixed::Terms terms{vectors, nullptr, n, {}};
+    terms.format.wide.step = 1;  // the host rounds the exponents up
     auto *launch = MP_CUDA(mp_cuda_fixed_exponents);
     if (device.is_cpu() || !launch) {
       made->here = at::zeros({blocks(hi - lo)}, at::kByte);
@@ -254,13 +259,13 @@ int mp_fixed_begin_exponents(const mp_tensor *vectors, int n, int64_t lo, int64_
   });
 }
 
-int mp_fixed_begin_integers(const mp_tensor *vectors, int n, int64_t lo, int64_t hi, const uint8_t *exponents, mp_fixed_format format, int32_t *into,
+int mp_fixed_begin_integers(const mp_tensor *vectors, const int *shards, int n, int64_t lo, int64_t hi, const uint8_t *exponents, mp_fixed_format format, int32_t *into,
                             mp_reading **arrived, char *err) {
   return mp::guard(err, [&] {
     const c10::Device device = mp::tensor(vectors[0]).device();
     auto made = std::make_unique<mp_reading>();
     made->here = at::from_blob(into, {hi - lo}, at::kInt);
-    const mp::fixed::Terms terms{vectors, n, format};
+    const mp::fixed::Terms terms{vectors, shards, n, format};
     auto *launch = MP_CUDA(mp_cuda_fixed_quantize);
     if (device.is_cpu() || !launch) {
       for (int64_t from = lo; from < hi; from += kStride) {
@@ -310,7 +315,7 @@ int mp_fixed_returned(mp_tensor to, char *err) {
   });
 }
 
-int mp_fixed_sum(const mp_tensor *vectors, int n, int64_t length, mp_fixed_format format, mp_tensor sum, mp_tensor stopped, char *err) {
+int mp_fixed_sum(const mp_tensor *vectors, const int *shards, int n, int64_t length, mp_fixed_format format, mp_tensor sum, mp_tensor stopped, char *err) {
   return mp::guard(err, [&] {
     at::Tensor &to = mp::tensor(sum), &stop = mp::tensor(stopped);
     float *out = const_cast<float *>(elements(to, 0, length));
@@ -318,7 +323,7 @@ int mp_fixed_sum(const mp_tensor *vectors, int n, int64_t length, mp_fixed_forma
                 " has its report on ", stop.device());
     at::Tensor exponents = at::zeros({blocks(length)}, to.options().dtype(at::kByte));
     auto *e = exponents.mutable_data_ptr<uint8_t>();
-    const mp::fixed::Terms terms{vectors, n, format};
+    const mp::fixed::Terms terms{vectors, shards, n, format};
     if (!to.is_cpu()) return enqueue_sum(terms, 0, length, to, e, stop.mutable_data_ptr<double>(), nullptr);
     terms.compute_exponents(e, 0, length);
     if (std::find(e, e + blocks(length), kNotFinite) != e + blocks(length)) {
@@ -328,10 +333,10 @@ int mp_fixed_sum(const mp_tensor *vectors, int n, int64_t length, mp_fixed_forma
     at::Tensor integers = at::empty({length}, to.options().dtype(at::kInt));
     auto *q = integers.mutable_data_ptr<int32_t>();
     terms.compute_integers(q, e, 0, length);
-    for (int64_t lo = 0; format.byte_result && lo < format.narrow_length; lo += MP_FIXED_BLOCK) {
-      uint8_t encoded[MP_FIXED_BYTE_BLOCK];
-      mp_fixed_encode(encoded, q + lo, MP_FIXED_BLOCK, 8);
-      mp_fixed_decode(q + lo, encoded, MP_FIXED_BLOCK, 8);
+    for (int64_t lo = 0; mp::fixed::rounds_result(format.narrow_encoding) && lo < format.narrow_length; lo += MP_FIXED_BLOCK) {
+      uint8_t encoded[sizeof(int32_t) + MP_FIXED_BLOCK];
+      mp_fixed_encode(encoded, q + lo, MP_FIXED_BLOCK, format.narrow_encoding);
+      mp_fixed_decode(q + lo, encoded, MP_FIXED_BLOCK, format.narrow_encoding);
     }
     for (const FixedPart &p : split_by_format(format, 0, length)) mp_fixed_dequantize(out + p.lo, q + p.lo, e + p.lo / MP_FIXED_BLOCK, p.length(), p.format.bits);
     if (!std::all_of(out, out + length, [](float x) { return std::isfinite(x); })) *stop.mutable_data_ptr<double>() = 1;
@@ -350,7 +355,7 @@ int mp_nccl_ready(mp_nccl *comm, int *ready, char *err) { return MP_CUDA(mp_cuda
 void mp_nccl_abort(mp_nccl *comm) { MP_CUDA(mp_cuda_nccl_abort)(comm); }
 void mp_nccl_free(mp_nccl *comm) { MP_CUDA(mp_cuda_nccl_free)(comm); }
 
-int mp_nccl_sum(mp_nccl *comm, const mp_tensor *vectors, int n, mp_fixed_format format, const mp_marks *marks, mp_tensor sum, float *tail, int64_t tail_length,
+int mp_nccl_sum(mp_nccl *comm, const mp_tensor *vectors, const int *shards, int n, mp_fixed_format format, const mp_marks *marks, mp_tensor sum, float *tail, int64_t tail_length,
                 mp_nccl_result *result, char *err) {
   return mp::guard(err, [&] {
     at::Tensor &to = mp::tensor(sum);
@@ -386,7 +391,7 @@ int mp_nccl_sum(mp_nccl *comm, const mp_tensor *vectors, int n, mp_fixed_format 
       if (lo == hi) continue;
       wait_for(lo, marks, gpu);
       stamp();
-      on_stream([&] { enqueue_sum({vectors, n, format}, lo, hi, to, reinterpret_cast<uint8_t *>(stopped + 1), stopped, all_reduce); });
+      on_stream([&] { enqueue_sum({vectors, shards, n, format}, lo, hi, to, reinterpret_cast<uint8_t *>(stopped + 1), stopped, all_reduce); });
       stamp();
       hi = lo;
     }

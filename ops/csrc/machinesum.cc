@@ -16,6 +16,7 @@
 struct mp_machine_sum {
   mp_nccl *comm;
   std::vector<mp_tensor> tensors;
+  std::vector<int> shards;
   mp_fixed_format format;
   const mp_marks *marks;
   at::Tensor sum;
@@ -29,7 +30,7 @@ struct mp_machine_sum {
   at::Tensor host_stopped{};    // pinned [1]
   at::Tensor host_tail{};       // pinned [MP_FIXED_BLOCK]
 
-  mp::fixed::Terms terms() const { return {tensors.data(), static_cast<int>(tensors.size()), format}; }
+  mp::fixed::Terms terms() const { return {tensors.data(), shards.data(), static_cast<int>(tensors.size()), format}; }
   c10::Stream stream() const { return mp::fixed::sum_stream(sum.device()); }
   int64_t start_of(int64_t bucket) const { return std::min(sum.numel(), bucket * layout.bucket_blocks * MP_FIXED_BLOCK); }
 
@@ -80,10 +81,10 @@ struct mp_machine_sum {
   }
 };
 
-int mp_machine_sum_new(mp_nccl *comm, const mp_tensor *terms, int n, mp_fixed_format format, const mp_marks *marks, mp_tensor sum,
+int mp_machine_sum_new(mp_nccl *comm, const mp_tensor *terms, const int *shards, int n, mp_fixed_format format, const mp_marks *marks, mp_tensor sum,
                        mp_machine_layout layout, mp_machine_sum **made, char *err) {
   return mp::guard(err, [&] {
-    mp_machine_sum s{comm, {terms, terms + n}, format, marks, mp::tensor(sum), layout};
+    mp_machine_sum s{comm, {terms, terms + n}, {shards, shards + n}, format, marks, mp::tensor(sum), layout};
     TORCH_CHECK(s.sum.is_cuda() && s.sum.dim() == 1 && s.sum.is_contiguous(), "NCCL cannot sum into ", s.sum.sizes(), " on ", s.sum.device());
     TORCH_CHECK(layout.bucket_blocks > 0 && layout.size * layout.part_blocks >= layout.bucket_blocks, "the ranks' parts do not cover a bucket");
     s.on_stream([&] { s.allocate(); });

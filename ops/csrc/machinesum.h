@@ -17,7 +17,7 @@ typedef struct {
 } mp_machine_layout;
 
 // Starts a sum (new) of n terms into the tensor sum. The terms and marks must outlive it.
-int mp_machine_sum_new(mp_nccl *comm, const mp_tensor *terms, int n, mp_fixed_format format, const mp_marks *marks, mp_tensor sum,
+int mp_machine_sum_new(mp_nccl *comm, const mp_tensor *terms, const int *shards, int n, mp_fixed_format format, const mp_marks *marks, mp_tensor sum,
                        mp_machine_layout layout, mp_machine_sum **made, char *err);
 void mp_machine_sum_free(mp_machine_sum *s);
 

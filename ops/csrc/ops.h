@@ -190,19 +190,29 @@ int mp_profile_stop(mp_cost *rows, int max, int *n, char *err);
 
 // The loops of the sum over shards (package allreduce, Kernels), on host memory; n elements in blocks of MP_FIXED_BLOCK that
 // share an exponent, the last perhaps short. They cannot fail. No two vectors overlap.
-enum { MP_FIXED_BLOCK = 256, MP_FIXED_BYTE_BLOCK = 2 + MP_FIXED_BLOCK };
+enum { MP_FIXED_BLOCK = 256, MP_FIXED_MAX_DIGITS = 20 };
+enum { MP_INT16 = 1, MP_INT8 = 3, MP_DITHERED8 = 4, MP_DITHERED6 = 8 };  // allreduce.Encoding
 typedef struct {
-  int bits, step;
+  int bits, step, offset_shards, digits;
+  uint8_t digit_starts[MP_FIXED_MAX_DIGITS + 1];
+} mp_quantizer;  // allreduce.Quantizer
+typedef struct {
+  mp_quantizer wide, narrow;
   int64_t narrow_length;
-  int narrow_bits, narrow_step, byte_result;
+  int narrow_encoding;
 } mp_fixed_format;  // allreduce.Format
-// allreduce.Format.At. Functions on raw memory take its result.
-mp_fixed_format mp_fixed_format_at(mp_fixed_format format, int64_t element);
-// allreduce.Kernels.Encode and Decode, for 16 or 8 bits.
-void mp_fixed_encode(uint8_t *encoded, const int32_t *q, int64_t n, int bits);
-void mp_fixed_decode(int32_t *q, const uint8_t *encoded, int64_t n, int bits);
+// allreduce.Kernels.Encode and Decode.
+void mp_fixed_encode(uint8_t *encoded, const int32_t *q, int64_t n, int encoding);
+void mp_fixed_decode(int32_t *q, const uint8_t *encoded, int64_t n, int encoding);
+// allreduce.Kernels.Pack and Unpack, if the processor can. Lengths are in bytes.
+typedef struct {
+  int integer_bytes, divisor_bytes;
+} mp_encoding_layout;
+int mp_fixed_can_pack(void);
+int64_t mp_fixed_pack(uint8_t *packed, const uint8_t *encoded, int64_t length, mp_encoding_layout layout);
+int mp_fixed_unpack(uint8_t *encoded, int64_t length, const uint8_t *packed, int64_t packed_length, mp_encoding_layout layout);
 void mp_fixed_exponents(uint8_t *exponents, const float *x, int64_t n);
-void mp_fixed_quantize(int32_t *q, const float *x, const uint8_t *exponents, int64_t n, int bits, int add);
+void mp_fixed_quantize(int32_t *q, const float *x, const uint8_t *exponents, int64_t n, int bits, int offset, int add);
 void mp_fixed_dequantize(float *x, const int32_t *q, const uint8_t *exponents, int64_t n, int bits);
 void mp_fixed_add(int32_t *dst, const int32_t *src, int64_t n);
 
@@ -214,7 +224,7 @@ typedef struct mp_reading mp_reading;  // a tensor on its way to the host
 // MP_FIXED_BLOCK. A GPU does this beside what it computes, as soon as the elements are final: marks tell when, and without marks
 // those are final that all that it was asked for before makes. Nobody waits but for the readings.
 int mp_fixed_begin_exponents(const mp_tensor *vectors, int n, int64_t lo, int64_t hi, const mp_marks *marks, mp_reading **exponents, char *err);
-int mp_fixed_begin_integers(const mp_tensor *vectors, int n, int64_t lo, int64_t hi, const uint8_t *exponents, mp_fixed_format format, int32_t *into,
+int mp_fixed_begin_integers(const mp_tensor *vectors, const int *shards, int n, int64_t lo, int64_t hi, const uint8_t *exponents, mp_fixed_format format, int32_t *into,
                             mp_reading **arrived, char *err);
 // Copies page-locked host memory into a tensor without waiting for the GPU.
 int mp_copy_locked(mp_tensor to, const void *from, int64_t bytes, char *err);
@@ -226,7 +236,7 @@ int mp_fixed_returned(mp_tensor to, char *err);
 // The first `length` elements of n vectors summed as integers, and what they stand for written into sum, without a word to the host:
 // what allreduce.SumShards gives a group of one. The first element of stopped, float64, becomes 1 where a term or the sum is no
 // finite number; sum is undefined then. All on one device.
-int mp_fixed_sum(const mp_tensor *vectors, int n, int64_t length, mp_fixed_format format, mp_tensor sum, mp_tensor stopped, char *err);
+int mp_fixed_sum(const mp_tensor *vectors, const int *shards, int n, int64_t length, mp_fixed_format format, mp_tensor sum, mp_tensor stopped, char *err);
 
 // Whether a device can do a whole step by itself: mp_tally, mp_fixed_sum and mp_update have kernels for it.
 int mp_steps_alone(int gpu);

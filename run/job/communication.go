@@ -10,28 +10,28 @@ import (
 
 // This file has the rules of the options that reduce or hide the time of the all-reduce.
 
-// SumEncoding returns the form in which workers send gradients.
-func (s Spec) SumEncoding() allreduce.Encoding {
-	switch s.SumBits {
-	case 16:
-		return allreduce.Int16
-	case 8:
-		return allreduce.Int8
+// HasNarrowSum reports whether the job sums its gradients in fewer than 32 bits.
+func (s Spec) HasNarrowSum() bool { return s.SumBits != 0 && s.SumBits != 32 }
+
+// SumNarrowing returns the narrow part of a sum that starts with so many gradients.
+func (s Spec) SumNarrowing(gradients int) allreduce.Narrowing {
+	if !s.HasNarrowSum() {
+		return allreduce.Narrowing{}
 	}
-	return allreduce.Int32
+	return allreduce.Narrowing{Len: gradients, Bits: s.SumBits, Nearest: s.HasBiasedSum()}
 }
 
-// MaxShards returns the largest number of shards that the job's --sum-bits allows.
-func (s Spec) MaxShards() int { return sharding.Limit(s.SumBits) }
+// MaxShards returns the largest number of shards that the job's sum allows.
+func (s Spec) MaxShards() int { return sharding.Limit(s.SumBits, s.UnbiasedSum) }
 
 // describeShardLimit explains why GPUs beyond MaxShards are idle.
 func (s Spec) describeShardLimit() string {
-	return fmt.Sprintf("--sum-bits %d allows at most %d shards; --sum-bits 32 can use more GPUs", s.SumBits, s.MaxShards())
+	return fmt.Sprintf("the earlier rounding of --sum-bits %d allows at most %d shards; a new run can use more GPUs", s.SumBits, s.MaxShards())
 }
 
 func checkSumBits(value string) error {
-	if !slices.Contains([]string{"0", "32", "16", "8"}, value) {
-		return fmt.Errorf("%s: must be 32, 16 or 8", value)
+	if !slices.Contains([]string{"0", "32", "16", "8", "6"}, value) {
+		return fmt.Errorf("%s: must be 32, 16, 8 or 6", value)
 	}
 	return nil
 }
@@ -39,9 +39,9 @@ func checkSumBits(value string) error {
 // checkCommunication reports a job that --sum-bits or --adv-ahead cannot serve.
 func (s Spec) checkCommunication(report func(string, ...any)) {
 	shards := s.RecordedShardChanges().Most(s.Shards)
-	if s.SumEncoding() != allreduce.Int32 && shards > allreduce.MaxNarrowShards {
-		report("--sum-bits %d leaves too few bits for each of %d shards: use at most --shards %d, or --sum-bits 32",
-			s.SumBits, shards, allreduce.MaxNarrowShards)
+	if s.HasBiasedSum() && shards > s.MaxShards() {
+		report("this job keeps the earlier rounding of --sum-bits %d, which leaves too few bits for each of %d shards: "+
+			"use at most --shards %d, or start a new run", s.SumBits, shards, s.MaxShards())
 	}
 	attacks := s.IsAdversarial() || s.hasMethod() // otherwise checkAdversarial reports the option
 	if obstacle := s.FindAheadObstacle(); s.AdvAhead && attacks && obstacle != "" {

@@ -11,11 +11,13 @@ import (
 func TestScalingOptionsAreRefusedWithAReason(t *testing.T) {
 	const accepted = "<nil>"
 	for options, want := range map[string]string{
-		"sum-bits: 4":                       "must be 32, 16 or 8",
-		"sum-bits: 16, shards: 127":         accepted,
-		"sum-bits: 32, shards: 128":         accepted,
-		"sum-bits: 16, shards: 128":         "at most --shards 127",
-		"sum-bits: 8, shard-changes: 128@9": "at most --shards 127",
+		"sum-bits: 4":                                  "must be 32, 16, 8 or 6",
+		"sum-bits: 16, shards: 127":                    accepted,
+		"sum-bits: 32, shards: 128":                    accepted,
+		"sum-bits: 6, shards: 256":                     accepted,
+		"sum-bits: 8, shards: 256, unbiased-sum: true": accepted,
+		"sum-bits: 16, shards: 128":                    "at most --shards 127",
+		"sum-bits: 8, shard-changes: 128@9":            "at most --shards 127",
 
 		"adv-ahead: true":                                           "or remove --adv-ahead",
 		"adv-ahead: true, adversarial: trades":                      accepted,
@@ -47,8 +49,8 @@ func TestDeviceDefaultsSuitTheCommunicationOptions(t *testing.T) {
 	if err := s.Validate(); err != nil {
 		t.Error(err)
 	}
-	if s.Shards != allreduce.MaxNarrowShards {
-		t.Errorf("got %d shards, want %d", s.Shards, allreduce.MaxNarrowShards)
+	if s.Shards != allreduce.MaxShortShards {
+		t.Errorf("got %d shards, want %d", s.Shards, allreduce.MaxShortShards)
 	}
 	if !strings.Contains(plan.Format, "--adv-ahead") {
 		t.Errorf("got the reason %q, want --adv-ahead", plan.Format)

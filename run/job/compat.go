@@ -150,6 +150,35 @@ func KeepsLegacySum(layers ...Layer) (bool, error) {
 	return false, nil
 }
 
+// HasBiasedSum reports whether the job rounds its narrow sum to nearest, as releases up to a38c6559 did.
+func (s Spec) HasBiasedSum() bool { return !s.UnbiasedSum && (s.SumBits == 16 || s.SumBits == 8) }
+
+// ChooseNarrowRounding sets UnbiasedSum, unless one of layers is the job of a biased run with the same --sum-bits.
+func (s *Spec) ChooseNarrowRounding(layers ...Layer) error {
+	s.UnbiasedSum = s.HasNarrowSum()
+	for _, layer := range layers {
+		run := Spec{UnbiasedSum: true} // Only a run's job resets the options that it lacks.
+		if err := layer(&run); err != nil {
+			return err
+		}
+		if run.HasBiasedSum() && run.SumBits == s.SumBits {
+			s.UnbiasedSum = false
+		}
+	}
+	return nil
+}
+
+// BiasedSumWarning returns a warning if the job's rounding erases the classifier's small gradients, and otherwise "".
+func (s Spec) BiasedSumWarning(classes int) string {
+	const manyClasses, manyShards = 100, 16
+	shards := s.RecordedShardChanges().Most(s.Shards)
+	if !s.HasBiasedSum() || classes < manyClasses || shards < manyShards {
+		return ""
+	}
+	return fmt.Sprintf("this job keeps the earlier rounding of --sum-bits %d, which is biased with %d classes and %d shards, and can raise the loss; "+
+		"a new run is unbiased (see mp help upgrading)", s.SumBits, classes, shards)
+}
+
 // lateUnguardedOptions came after release 88f985b, but before guards. A guard would make the versions in between
 // reject options that they have.
 const lateUnguardedOptions = "color-jitter erase-mode lighting mix-mode"

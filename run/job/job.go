@@ -171,7 +171,9 @@ type Spec struct {
 
 	// CoarseSum selects the rounding of the gradient sum that lets a worker accumulate its shards; see allreduce.NewFormat.
 	CoarseSum bool `yaml:"coarse-sum,omitempty" json:"coarse-sum,omitempty"`
-	SumBits   int  `yaml:"sum-bits,omitempty" json:"sum-bits,omitempty"` // see SumEncoding; 0: 32
+	SumBits   int  `yaml:"sum-bits,omitempty" json:"sum-bits,omitempty"` // see SumNarrowing; 0: 32
+	// UnbiasedSum is set in every new job with a narrow sum; see HasBiasedSum.
+	UnbiasedSum bool `yaml:"unbiased-sum,omitempty" json:"unbiased-sum,omitempty"`
 
 	Resume      string `yaml:"resume" json:"resume"`
 	Init        string `yaml:"init" json:"init"` // checkpoint whose weights the run starts from

@@ -10,9 +10,9 @@ import (
 // StepCost describes a worker's step on a network that is limited by its bandwidth. Both times are in seconds.
 type StepCost struct {
 	Compute float64
-	Wire    float64 // for sending the gradient in 32 bits
+	Wire    float64 // for sending the gradient in 32 bits, without packing
 	Shards  int     // of this worker
-	NCCL    bool    // connects the machines, and so returns a narrow sum in 16 bits
+	NCCL    bool    // connects the machines, and so sends whole words
 }
 
 // EstimateStep returns the seconds of a step of the job.
@@ -21,14 +21,23 @@ func (s Spec) EstimateStep(c StepCost) float64 {
 	return c.Compute + max(0, exposed)
 }
 
-// estimateTraffic returns the bytes of a sum as a fraction of those in 32 bits.
+// estimateTraffic returns the bytes of a sum as a fraction of those in 32 bits without packing.
 func (s Spec) estimateTraffic(c StepCost) float64 {
-	result := s.SumEncoding()
-	if c.NCCL {
-		result = result.Partial()
-	}
 	const n = allreduce.Block
-	return float64(result.Partial().Bytes(n)+result.Bytes(n)) / float64(2*allreduce.Int32.Bytes(n))
+	shards := max(1, s.Shards)
+	format := allreduce.NewFormat(shards, true).Narrow(shards, s.SumNarrowing(n))
+	if c.NCCL {
+		return float64(format.NarrowEncoding.Partial().Bytes(n)) / float64(allreduce.Int32.Bytes(n))
+	}
+
+	// Packed sums of real gradients take about one bit more than a shard has at the mean scale.
+	q := format.At(0)
+	partialBits := float64(q.Bits) - float64(q.Step-1)/2 + 1
+	resultBits := partialBits
+	if s.SumBits == 8 || s.SumBits == 6 {
+		resultBits = float64(s.SumBits)
+	}
+	return (partialBits + resultBits) / 64
 }
 
 // estimateOverlap returns the fraction of the computation during which the sum can run. A forward pass, the
@@ -65,10 +74,11 @@ func (s Spec) AdviseOnNetwork(c StepCost, wait float64) string {
 	}
 
 	narrow := s
-	for _, bits := range []int{16, 8} {
+	for _, bits := range []int{16, 8, 6} {
 		narrower := s
 		narrower.SumBits = bits
-		if s.Shards <= narrower.MaxShards() && minGain*narrower.EstimateStep(c) <= narrow.EstimateStep(c) {
+		narrower.UnbiasedSum = true
+		if minGain*narrower.EstimateStep(c) <= narrow.EstimateStep(c) {
 			narrow = narrower
 			suggest(fmt.Sprint("--sum-bits ", bits), narrow.EstimateStep(c))
 		}

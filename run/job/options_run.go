@@ -161,9 +161,14 @@ func machineOptions() []Option {
 		},
 		{
 			Name: "sum-bits", Field: func(s *Spec) any { return &s.SumBits }, Optional: true,
-			Help: "bits per gradient between workers; 16 halves the traffic; 8 sums in 16 bits and returns the result in 8; the final " +
+			Help: "precision of the gradient sum; 16, 8 and 6 send less between machines (see mp help scaling); the final " +
 				"weights depend on it, but not on the number of workers; default: 32",
 			check: checkSumBits,
+		},
+		{
+			Name: "unbiased-sum", Field: func(s *Spec) any { return &s.UnbiasedSum }, Hidden: true, Optional: true,
+			Help:   "a narrow sum rounds each shard with its own offset",
+			traits: NotInFingerprint | NotAChange | DefaultFromMachine,
 		},
 		{
 			Name: "coarse-sum", Field: func(s *Spec) any { return &s.CoarseSum }, Hidden: true, Optional: true,

@@ -21,8 +21,9 @@ func TestAttackAheadInGraphs(t *testing.T) {
 		graphs   int // per step
 	}{
 		{"--adversarial pgd --adv-warmup 0.5 --epochs 2 --shards 2", []string{"PRETEND_GPUS=2"}, 3}, // the first step of an epoch attacks twice
-		{"--adversarial trades --adv-batch-norm train --adv-awp 0.005 --shards 8", []string{"PRETEND_GPUS=2", "MP_ALLREDUCE=ring"}, 2},
+		{"--adversarial trades --adv-batch-norm train --adv-awp 0.005 --shards 8 --sum-bits 6", []string{"PRETEND_GPUS=2", "MP_ALLREDUCE=ring"}, 2},
 		{"--adversarial apgd --precision bf16 --optimizer muon --sum-bits 16", []string{"PRETEND_GPUS=2"}, 2},
+		{"--adversarial pgd --shards 12 --batch-size 12 --epochs 1", []string{"PRETEND_GPUS=2"}, 2}, // these sums exceed 16 bits
 		{"--adversarial mart", []string{"PRETEND_GPUS=1"}, 1},
 		{"--adversarial pgd", []string{"PRETEND_GPUS=2", "PRETEND_WRONG_GRAPHS=1"}, 1}, // only the check after its capture
 	} {
@@ -66,7 +67,7 @@ func countGraphsBeforeWait(t *testing.T, log string) (graphs int) {
 func TestTwoMachinesAttackAheadThroughFaults(t *testing.T) {
 	t.Parallel()
 	data := generateImages(t, 400)
-	args, _ := withWideNet(t, 32, aheadWithNarrowSums+" --adversarial pgd --shards 8 --batch-size 8 --epochs 1")
+	args, _ := withWideNet(t, 32, aheadWithNarrowSums+" --adversarial pgd --shards 8 --batch-size 8 --epochs 1 --sum-bits 6")
 	want := train(t, data, nil, append(args, "--gpus", "0")...)
 	c := loseGPU(t, data, args)
 	c.mp("jobs", "pause", "job-1")

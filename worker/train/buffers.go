@@ -67,6 +67,13 @@ func shardInfoOf(b *loader.Batch) shardInfo {
 	return shardInfo{b.Shard, len(b.IDs), SumFingerprints(b.Draws)}
 }
 
+func indicesOf(shards []shardInfo) (indices []int) {
+	for _, info := range shards {
+		indices = append(indices, info.shard)
+	}
+	return indices
+}
+
 // Indices into the step report, a float64 tensor in which the device records the outcome of a step.
 const (
 	reportStopped = iota // set by a non-finite value; suppresses this update and all later ones
@@ -103,7 +110,7 @@ type Buffers struct {
 func (b *Buffers) allocate(s *ops.Scope, st *State) {
 	b.Layout = newLayout(st)
 	b.coarse = st.Job.Spec.CoarseSum
-	b.narrowing = allreduce.Narrowing{Len: b.Layout.Grads, Encoding: st.Job.Spec.SumEncoding()}
+	b.narrowing = st.Job.Spec.SumNarrowing(b.Layout.Grads)
 	b.report = s.Release(s.Zeros(ops.Float64, int64(reportOffset(b.totalShards))))
 }
 

@@ -84,7 +84,7 @@ func (sp *Stepper) CommitLocal(sampleState []int32) (err error) {
 	buffers := sp.Buffers
 	step := pendingStep{pos: sp.state.Position, shards: buffers.computed, sampleState: sampleState, backupIndex: p.nextBackup}
 	if !sp.graph.sumEnqueued {
-		err = sp.runner.enqueue(func(s *ops.Scope) { buffers.sumOnDevice(s, buffers.vectorsOf(buffers.computed)) })
+		err = sp.runner.enqueue(func(s *ops.Scope) { buffers.sumOnDevice(s, buffers.computed) })
 	}
 	if err == nil {
 		err = sp.state.env.Device.Do(context.Background(), func(s *ops.Scope) error { return sp.enqueueUpdate(s, &step) })

@@ -92,7 +92,7 @@ func (r *shardRunner) runEager(ctx context.Context, b *loader.Batch, packed []by
 		in := uploadInputs(s, r.kindOf(b, r.state.Position), b, packed)
 		sampleState := r.compute(ctx, s, in, shardOutput{vector, len(r.buffers.computed), r.attachReadyEvents(ready)})
 		vector.SampleState = r.readSampleState(s, sampleState)
-		r.buffers.memory.accumulate(s, len(r.buffers.computed)) // last, because enqueue repeats what runs out of memory
+		r.buffers.memory.accumulate(s, len(r.buffers.computed), b.Shard) // last, because enqueue repeats what runs out of memory
 	})
 	if err == nil {
 		r.buffers.markComputed(shardInfoOf(b))

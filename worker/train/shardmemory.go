@@ -60,21 +60,10 @@ func (m *shardMemory) free() {
 }
 
 // accumulate must follow the backward pass of the step's index-th shard. It is not idempotent, except that index 0 starts over.
-func (m *shardMemory) accumulate(s *ops.Scope, index int) {
+func (m *shardMemory) accumulate(s *ops.Scope, index, shard int) {
 	if m.storage == accumulated && index < m.stepShards-1 {
-		m.accumulator.Add(s, m.shared.Tensor, index)
+		m.accumulator.Add(s, m.shared.Tensor, index, shard)
 	}
-}
-
-// tensorsOf returns the terms of a sum on the device, given the vectors of all this worker's shards.
-func (m *shardMemory) tensorsOf(vectors []*Vector) (tensors []torch.Tensor) {
-	if m.storage == accumulated && len(vectors) > 1 {
-		return []torch.Tensor{m.shared.Tensor, m.accumulator.Tensor}
-	}
-	for _, v := range vectors {
-		tensors = append(tensors, v.Tensor)
-	}
-	return tensors
 }
 
 // AssignShards prepares the buffers for steps with the given shards. Of an interrupted step, it keeps the
@@ -150,7 +139,7 @@ func (b *Buffers) allocateViews(shards []int) (err error) {
 			m.views[shard] = &Vector{Tensor: m.shared.Tensor, Host: m.shared.Host}
 		}
 		return b.env.Device.DoWithOOMRetry(ctx, func(s *ops.Scope) error {
-			a := ops.NewAccumulator(s, b.Layout.Length, ops.FixedFormat(b.Format()))
+			a := ops.NewAccumulator(s, b.Layout.Length, b.Format())
 			if s.Err() == nil {
 				a.Tensor = s.Release(a.Tensor)
 				m.accumulator = a
@@ -192,14 +181,18 @@ func (b *Buffers) Format() allreduce.Format {
 	return allreduce.NewFormat(b.totalShards, b.coarse).Narrow(b.totalShards, b.narrowing)
 }
 
-// Tensors returns the terms of a sum on the device: the vectors of Terms.Shards, and then any accumulator.
+// DeviceTerms returns the terms of a sum on the device: the vectors of Terms.Shards, and then any accumulator.
 // shards is as for Terms.
-func (b *Buffers) Tensors(shards []int) []torch.Tensor {
-	var vectors []*Vector
-	for _, shard := range shards {
-		vectors = append(vectors, b.shards[shard])
+func (b *Buffers) DeviceTerms(shards []int) ops.FixedTerms {
+	m := &b.memory
+	if last := len(shards) - 1; m.storage == accumulated && last > 0 {
+		return ops.FixedTerms{Tensors: []torch.Tensor{m.shared.Tensor, m.accumulator.Tensor}, Shards: shards[last:]}
 	}
-	return b.memory.tensorsOf(vectors)
+	terms := ops.FixedTerms{Shards: shards}
+	for _, shard := range shards {
+		terms.Tensors = append(terms.Tensors, b.shards[shard].Tensor)
+	}
+	return terms
 }
 
 // Terms returns this worker's contribution to a sum over the ring. shards must be reserved, and either none or all of its

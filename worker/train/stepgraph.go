@@ -39,6 +39,7 @@ type stepGraph struct {
 
 	graph       *ops.Graph
 	partner     *ops.Graph       // of the attackGraph, which shares its memory; may be nil or freed
+	offsets     []int            // see listOffsets
 	vectors     []*Vector        // the graph's outputs: each shard's gradients, running statistics and metrics
 	readyEvents *ops.ReadyEvents // of the graph's last backward pass; nil for a local step
 	eagerSteps  int              // of this kind, since there has been no graph
@@ -152,7 +153,8 @@ func (g *stepGraph) isStaged(shard int) bool {
 func (g *stepGraph) launch(ctx context.Context, s *ops.Scope, ready *ReadySignal) {
 	vectors := g.buffers.vectorsOf(g.staged)
 	s.CopyToDevice(g.inputs.device, g.inputs.host)
-	if g.graph.IsValid() && slices.Equal(vectors, g.vectors) {
+	hasSameOutputs := slices.Equal(vectors, g.vectors) && slices.Equal(g.listOffsets(), g.offsets)
+	if g.graph.IsValid() && hasSameOutputs {
 		s.Replay(g.graph)
 		ready.setEvents(g.readyEvents)
 		g.logReplay()
@@ -170,6 +172,18 @@ func (g *stepGraph) launch(ctx context.Context, s *ops.Scope, ready *ReadySignal
 	if s.Err() == nil {
 		g.eagerSteps++
 	}
+}
+
+// listOffsets returns the rounding offsets of the staged shards, if a graph contains them.
+func (g *stepGraph) listOffsets() (offsets []int) {
+	if !g.shape.local && g.buffers.memory.storage != accumulated {
+		return nil
+	}
+	quantizer := g.buffers.memory.format.At(0)
+	for _, info := range g.staged {
+		offsets = append(offsets, quantizer.Offset(info.shard))
+	}
+	return offsets
 }
 
 // computeAndCapture times an eager run of the staged shards, captures them, and keeps the graph if its replay is fast enough.
@@ -210,11 +224,11 @@ func (g *stepGraph) computeStaged(ctx context.Context, s *ops.Scope, vectors []*
 		if sampleState := g.runner.compute(ctx, c, in, out); ops.Defined(sampleState) {
 			c.CopyInto(slot.sampleState, sampleState)
 		}
-		g.buffers.memory.accumulate(c, i)
+		g.buffers.memory.accumulate(c, i, g.staged[i].shard)
 		c.Close()
 	}
 	if g.shape.local {
-		g.buffers.sumOnDevice(s, vectors)
+		g.buffers.sumOnDevice(s, g.staged)
 	}
 }
 
@@ -226,7 +240,7 @@ func (g *stepGraph) capture(s *ops.Scope, vectors []*Vector, eagerTime time.Dura
 	report := g.buffers.report
 	layout := g.buffers.Layout
 	outputs := append([]torch.Tensor{s.Narrow(report, 0, reportShards, int64(ops.MetricsSize*len(vectors)))}, g.inputs.sampleStates()...)
-	outputs = append(outputs, g.buffers.memory.tensorsOf(vectors)...)
+	outputs = append(outputs, g.buffers.DeviceTerms(indicesOf(g.staged)).Tensors...)
 	var ready *ReadySignal
 	if g.shape.local {
 		outputs = append(outputs, s.Narrow(g.buffers.Sum.Tensor, 0, 0, int64(layout.summedLen())))
@@ -248,6 +262,7 @@ func (g *stepGraph) capture(s *ops.Scope, vectors []*Vector, eagerTime time.Dura
 	graph, err := s.CaptureWith(options, func(c *ops.Scope) { g.computeStaged(context.Background(), c, vectors, ready) })
 	g.graph = graph
 	g.vectors = vectors
+	g.offsets = g.listOffsets()
 	if err == nil && checksumTensors(s, compared) == want && s.Err() == nil {
 		restore()
 		return

@@ -12,10 +12,10 @@ import (
 // This file has the ways in which the sum of all shards' vectors (their gradients, running statistics and metrics)
 // reaches Buffers.Sum on the device.
 
-// sumOnDevice enqueues the fixed-point sum of vectors, for a step in which one device has all
+// sumOnDevice enqueues the fixed-point sum of shards, for a step in which one device has all
 // shards. A non-finite value sets a flag in b.report that suppresses the update.
-func (b *Buffers) sumOnDevice(s *ops.Scope, vectors []*Vector) {
-	s.FixedSum(b.Sum.Tensor, b.memory.tensorsOf(vectors), b.Layout.summedLen(), ops.FixedFormat(b.Format()), b.report)
+func (b *Buffers) sumOnDevice(s *ops.Scope, shards []shardInfo) {
+	s.FixedSum(b.Sum.Tensor, b.DeviceTerms(indicesOf(shards)), b.Layout.summedLen(), b.Format(), b.report)
 }
 
 // SumWithNCCL all-reduces shards, as for Terms, into Sum.Tensor, and copies only the metrics to Sum.Host. It may run
@@ -24,7 +24,7 @@ func (b *Buffers) sumOnDevice(s *ops.Scope, vectors []*Vector) {
 func (b *Buffers) SumWithNCCL(shards []int, readyEvents *ops.ReadyEvents, allReduce func(ops.CollectiveSum) (bool, error)) (finite bool, err error) {
 	tally := b.Sum.Host[b.Layout.Tally:]
 	finite, err = allReduce(ops.CollectiveSum{
-		Vectors: b.Tensors(shards), Events: readyEvents, Format: ops.FixedFormat(b.Format()), Sum: b.Sum.Tensor, Tail: tally,
+		Terms: b.DeviceTerms(shards), Events: readyEvents, Format: b.Format(), Sum: b.Sum.Tensor, Tail: tally,
 	})
 	b.upload = &SumUpload{err: err} // Nothing remains to be copied.
 	return finite && score.ReadLimbs(tally).NonFinite == 0, err

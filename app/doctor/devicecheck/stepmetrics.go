@@ -7,6 +7,7 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
+	"mp/allreduce"
 	"mp/ops"
 )
 
@@ -29,7 +30,7 @@ func (c *suite) checkStepMetrics(ctx context.Context) error {
 }
 
 // computeStepMetrics returns the concatenation of a step's metrics, their limbs for the all-reduce,
-// and a sum of four shards, of which two pass through an accumulator.
+// and sums of shards in each kind of narrow format.
 func computeStepMetrics(ctx context.Context, d *ops.Device) (out []float64, err error) {
 	const images, classes, limbs, elements = 300, 100, 32, 9*ops.FixedBlock + 5
 	if !d.SupportsAsyncStep() {
@@ -45,22 +46,33 @@ func computeStepMetrics(ctx context.Context, d *ops.Device) (out []float64, err 
 		logits := seededTensor(s, "logits", ops.Float32, images, classes)
 		// Write the batch's metrics to report and, split into limbs, to limbBuffer.
 		s.WriteMetrics(logits, ops.From(s, labels, images), loss, ops.From(s, []int64{1<<40 + 3}, 1), report, 1, limbBuffer)
-		var shards []torch.Tensor
-		for i := range 4 {
-			shards = append(shards, seededTensor(s, fmt.Sprint("shard ", i), ops.Float32, elements))
+		var sums []float64
+		for _, narrowing := range []allreduce.Narrowing{{Bits: 8, Nearest: true}, {Bits: 6}} {
+			narrowing.Len = 2 * ops.FixedBlock
+			sumFourShards(s, sum, allreduce.NewFormat(8, true).Narrow(8, narrowing), report)
+			sums = append(sums, ops.Values[float64](s, sum)...)
 		}
-		format := ops.FixedFormat{Bits: 28, Step: 3, NarrowLen: 2 * ops.FixedBlock, NarrowBits: 11, NarrowStep: 1, ByteResult: true}
-		accumulator := ops.NewAccumulator(s, elements, format)
-		accumulator.Add(s, shards[0], 0)
-		accumulator.Add(s, s.Scale(shards[1], 16), 1)                                     // raises the exponents
-		s.FixedSum(sum, append(shards[2:], accumulator.Tensor), elements, format, report) // in fixed point, as the all-reduce sums
 		later := s.ReadAsync(report)
 		if err := s.Err(); err != nil {
 			return err
 		}
 		values, err := later.Values(1 + ops.MetricsSize)
-		out = slices.Concat(values, ops.Values[float64](s, limbBuffer), ops.Values[float64](s, sum))
+		out = slices.Concat(values, ops.Values[float64](s, limbBuffer), sums)
 		return err
 	})
 	return out, err
+}
+
+// sumFourShards sums in fixed point, as the all-reduce does. Two of the shards pass through an accumulator.
+func sumFourShards(s *ops.Scope, sum torch.Tensor, format allreduce.Format, report torch.Tensor) {
+	elements := sum.Shape()[0]
+	var shards []torch.Tensor
+	for i := range 4 {
+		shards = append(shards, seededTensor(s, fmt.Sprint("shard ", i), ops.Float32, elements))
+	}
+	accumulator := ops.NewAccumulator(s, int(elements), format)
+	accumulator.Add(s, shards[0], 0, 0)
+	accumulator.Add(s, s.Scale(shards[1], 16), 1, 2) // raises the exponents
+	terms := ops.FixedTerms{Tensors: append(shards[2:], accumulator.Tensor), Shards: []int{5, 7}}
+	s.FixedSum(sum, terms, int(elements), format, report)
 }

@@ -9,6 +9,7 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
+	"mp/allreduce"
 	"mp/ops"
 	"mp/ops/pixel"
 )
@@ -105,7 +106,7 @@ func (c *suite) checkFixedPointSum(ctx context.Context) error {
 			if err := found.Exponents(exponents); err != nil {
 				return err
 			}
-			arrived := s.StartQuantize(onDevice, lo, exponents, ops.FixedFormat{Bits: bits, Step: 1}, pinned)
+			arrived := s.StartQuantize(ops.FixedTerms{Tensors: onDevice}, lo, exponents, allreduce.Format{Quantizer: allreduce.Quantizer{Bits: bits, Step: 1}}, pinned)
 			if s.Err() != nil {
 				return s.Err()
 			}
