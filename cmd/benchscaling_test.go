@@ -1,6 +1,7 @@
 package cmd
 
 import (
+	"maps"
 	"math"
 	"os/exec"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"mp/app/bench"
 	"mp/app/faultcluster"
 	"mp/internal/exitcode"
+	"mp/ops"
 	"mp/test/cmdtest"
 	"mp/test/testenv"
 )
@@ -30,13 +32,17 @@ func TestBenchScalingSendsTheExpectedBytes(t *testing.T) {
 	cmdtest.RunJSON(t, &got, "bench", "step", "--link-gpus", "16", "--model", "resnet20", "--image-size", "32",
 		"--batch-size", "4", "--repetitions", "2", "--python", testenv.Python(t))
 
-	wantBits := map[string]float64{"DDP": 32, "DDP, fp16 hook": 16, "mp": 32, "mp, 16 bits, ahead": 16, "mp, 8 bits, ahead": 12}
+	wantBits := map[string]float64{"DDP": 32, "DDP, fp16 hook": 16, "mp": 32, "mp, 16 bits, ahead": 16, "mp, 8 bits, ahead": 12, "mp, 6 bits, ahead": 12}
+	if ops.CanPack() {
+		maps.Copy(wantBits, map[string]float64{"mp": 27, "mp, 16 bits, ahead": 12, "mp, 8 bits, ahead": 10, "mp, 6 bits, ahead": 8})
+	}
 	if len(got.Rows) != len(wantBits) {
 		t.Fatalf("got rows %+v, want %d", got.Rows, len(wantBits))
 	}
 	for _, row := range got.Rows {
 		t.Run(row.System, func(t *testing.T) {
 			bits := 32 * float64(row.SentBytes) / float64(row.GradientBytes)
+			t.Log(bits)
 			if want := wantBits[row.System]; bits < want || bits > 1.3*want { // allows for headers and retransmissions
 				t.Errorf("sent %.1f bits per parameter, want %g", bits, want)
 			}

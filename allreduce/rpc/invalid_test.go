@@ -120,6 +120,7 @@ func TestInvalidFramesBreakGroup(t *testing.T) {
 		"length exceeds the body":   {func(h *header) { h.length = 1 << 30 }, payload, allreduce.KindProtocol},
 		"slot beyond shared memory": {func(h *header) { h.shared, h.slot = true, 1<<40 }, nil, allreduce.KindProtocol},
 		"slot offset overflows":     {func(h *header) { h.shared, h.slot = true, ^uint64(0)-7 }, nil, allreduce.KindProtocol},
+		"packed without agreement":  {func(h *header) { h.packed, h.slot = true, uint64(h.crc) }, payload[:8], allreduce.KindProtocol},
 		"unexpected hello":          {func(h *header) { h.kind = frameHello }, payload, allreduce.KindProtocol},
 		"oversized message":         {func(h *header) { h.length = 5 << 20 }, make([]byte, 5<<20), allreduce.KindProtocol},
 		"malformed frame":           {func(h *header) { h.kind = 0 }, []byte{1}, allreduce.KindProtocol},
@@ -236,7 +237,7 @@ func FuzzFrame(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var in inFrame
-		if (codec{}).Unmarshal(mem.BufferSlice{mem.SliceBuffer(b)}, &in) == nil && !in.shared && len(in.copyBody()) != int(in.length) {
+		if (codec{}).Unmarshal(mem.BufferSlice{mem.SliceBuffer(b)}, &in) == nil && !in.shared && !in.packed && len(in.copyBody()) != int(in.length) {
 			t.Errorf("frame of %d bytes: got a body of %d, the header declares %d", len(b), len(in.copyBody()), in.length)
 		}
 	})
