@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"mp/internal/exitcode"
@@ -43,5 +44,21 @@ func TestOtherLoadersSeeOnlyTheImages(t *testing.T) {
 	}
 	if want := "2 22 22\n2 4 4\n"; string(got) != want {
 		t.Errorf("got the classes and images %q, want %q", got, want)
+	}
+}
+
+func TestRunsAmongClassFoldersGetAWarning(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv("XDG_CACHE_HOME", t.TempDir())
+	cmdtest.NoiseFolder(t, filepath.Join(dir, "photos"), 0, 20, png.NoCompression)
+	t.Chdir(filepath.Join(dir, "photos"))
+	for runs, wantWarning := range map[string]bool{"runs": true, "../runs": false} {
+		code, _, stderr := cmdtest.Run("train", ".", "--cpu", "--model", "smallnet", "--dry-run", "--runs", runs)
+		if code != exitcode.Done {
+			t.Fatalf("the dry run exited with %d: %s", code, stderr)
+		}
+		if got := strings.Contains(stderr, "take it for a class"); got != wantWarning {
+			t.Errorf("--runs %s: got a warning: %t, want %t:\n%s", runs, got, wantWarning, stderr)
+		}
 	}
 }
