@@ -33,8 +33,8 @@ func TestNetworkAdviceNamesOnlyUsableOptions(t *testing.T) {
 	for want, s := range map[string]Spec{
 		"1.8x with --sum-bits 16, 2.2x with --sum-bits 8, 2.4x with --sum-bits 6, 1.1x with --adv-ahead, 3.5x with --adv-ahead --sum-bits 6, " +
 			"1.7x with twice the batch (--scale-batch)": {Adversarial: AdversarialPGD, AdvSteps: 3},
-		"2.0x with twice the batch (--scale-batch)": {Adversarial: AdversarialPGD, AdvSteps: 3, AdvAhead: true, SumBits: 6},
-		"2.4x with --sum-bits 16, 3.1x with --sum-bits 6, 1.9x with twice the batch (--batch-size)":  {Adversarial: AdversarialFree, AdvSteps: 4, Shards: 128},
+		"2.0x with twice the batch (--scale-batch)":                                                 {Adversarial: AdversarialPGD, AdvSteps: 3, AdvAhead: true, SumBits: 6},
+		"2.4x with --sum-bits 16, 3.1x with --sum-bits 6, 1.9x with twice the batch (--batch-size)": {Adversarial: AdversarialFree, AdvSteps: 4, Shards: 128},
 	} {
 		if got := s.AdviseOnNetwork(StepCost{Compute: 9, Shards: 1}, 38); !strings.Contains(got, ": "+want+";") {
 			t.Errorf("got %q, want the list %q", got, want)

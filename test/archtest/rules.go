@@ -8,7 +8,9 @@ func cgoPackages() []string { return []string{"ops", "ops/nvml", "ops/pixel", "o
 const whyC = `only ops, ops/nvml, ops/pixel and ops/stdio import "C": every C call there returns an error, and nothing else can crash the process`
 
 // isCLI reports whether a package may read the command line, the environment and signals.
-func isCLI(pkg string) bool { return matches("cmd/... scripts/progress scripts/demo "+commandHarness, pkg) }
+func isCLI(pkg string) bool {
+	return matches("cmd/... scripts/progress scripts/demo "+commandHarness, pkg)
+}
 
 const whyCLIOnly = "only cmd reads the command line, environment and signals: other packages take a Config, so that tests and clusters can start them"
 
