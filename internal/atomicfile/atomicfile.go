@@ -11,13 +11,15 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+
+	"mp/internal/perm"
 )
 
 // TempPrefix is the prefix of temporary files, so that those left by a killed process can be found
 // and removed.
 const TempPrefix = ".writing-"
 
-// Write replaces path with content. mode is subject to the umask.
+// Write replaces path with content. See New for mode.
 func Write(path string, content []byte, mode os.FileMode) error {
 	err := Replace(path, mode, func(w io.Writer) error {
 		_, err := w.Write(content)
@@ -39,6 +41,11 @@ func Replace(path string, mode os.FileMode, fill func(io.Writer) error) error {
 	if err != nil {
 		return err
 	}
+	return f.Fill(fill)
+}
+
+// Fill commits f with the output of fill, or else removes it. The writer is buffered.
+func (f *File) Fill(fill func(io.Writer) error) error {
 	defer f.Cleanup()
 	w := bufio.NewWriterSize(f, 1<<16)
 	if err := fill(w); err != nil {
@@ -56,8 +63,29 @@ type File struct {
 	path string
 }
 
-// New creates a temporary file in the directory of path. The caller should defer Cleanup.
+// New creates a temporary file in the directory of path. mode is subject to the umask, but with perm.File, the
+// permissions of a file at path are kept. The caller should defer Cleanup.
 func New(path string, mode os.FileMode) (*File, error) {
+	if mode == perm.File {
+		return NewLike(path, path)
+	}
+	return create(path, mode)
+}
+
+// NewLike is New for an ordinary file that succeeds the one at replaced, if there is one; see perm.KeepAccess.
+func NewLike(path, replaced string) (*File, error) {
+	info, err := os.Lstat(replaced)
+	if err != nil || !info.Mode().IsRegular() {
+		return create(path, perm.File)
+	}
+	f, err := create(path, perm.PrivateFile)
+	if err == nil {
+		perm.KeepAccess(f.File, info)
+	}
+	return f, err
+}
+
+func create(path string, mode os.FileMode) (*File, error) {
 	f, err := os.OpenFile(filepath.Join(filepath.Dir(path), TempPrefix+rand.Text()), os.O_RDWR|os.O_CREATE|os.O_EXCL, mode)
 	if err != nil {
 		return nil, err

@@ -102,23 +102,17 @@ func Create(path string, mode os.FileMode) (*File, error) {
 		return openInPlace(path)
 	}
 
-	existing, err := os.Stat(path)
+	_, err := os.Stat(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	keepsMode := err == nil && mode != perm.PrivateFile
-	if keepsMode && perm.IsOwnFile(existing) {
-		mode = existing.Mode().Perm()
-	}
 	temporary, err := atomicfile.New(Follow(path), mode)
 	if errors.Is(err, fs.ErrPermission) && keepsMode {
 		return openInPlace(path)
 	}
 	if err != nil {
 		return nil, err
-	}
-	if keepsMode && perm.IsOwnFile(existing) {
-		perm.Restore(temporary.File, mode)
 	}
 	return &File{File: temporary.File, temporary: temporary}, nil
 }

@@ -93,7 +93,20 @@ func AvoidForeign(dir string) string {
 	return fmt.Sprintf("%s-%012x", dir, os.Geteuid())
 }
 
-// Restore gives a file that replaces one of this user's the mode that the user chose for that, whatever the umask.
-func Restore(f *os.File, mode fs.FileMode) {
+// KeepAccess gives the new file f the mode, group and owner of the file that it replaces, whatever the umask. Only root
+// can keep another user as the owner. If the group cannot be kept, the new one gets no more access than all users.
+func KeepAccess(f *os.File, replaced fs.FileInfo) {
+	const (
+		unchanged  = -1
+		groupShift = 3
+	)
+	mode := replaced.Mode().Perm()
+	stat, hasOwner := replaced.Sys().(*syscall.Stat_t)
+	if hasOwner && f.Chown(unchanged, int(stat.Gid)) != nil {
+		mode = mode&^groupBits | (mode&othersBits)<<groupShift
+	}
 	_ = f.Chmod(mode) // some file systems have no permissions
+	if hasOwner {
+		_ = f.Chown(int(stat.Uid), unchanged)
+	}
 }

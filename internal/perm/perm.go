@@ -1,7 +1,7 @@
 // Package perm decides who may read and change the files that mp creates. SECURITY.md states the rules.
 //
 // Ordinary files are created with the widest mode and never changed afterwards, so that the kernel applies the umask,
-// or the folder's default ACL, and passes on the group of a setgid folder.
+// or the folder's default ACL, and passes on the group of a setgid folder. One that replaces another gets KeepAccess.
 package perm
 
 import (

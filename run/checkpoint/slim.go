@@ -182,9 +182,13 @@ func unlistOptimizer(dir string, m manifest) error {
 }
 
 func writeEMA(dir string, tensors []Tensor) (fileChecksum, error) {
+	f, err := atomicfile.NewLike(filepath.Join(dir, emaName), filepath.Join(dir, optimizerName))
+	if err != nil {
+		return fileChecksum{}, err
+	}
 	sum := sha256.New()
 	var out countingWriter
-	err := atomicfile.Replace(filepath.Join(dir, emaName), perm.File, func(w io.Writer) error {
+	err = f.Fill(func(w io.Writer) error {
 		out.w = io.MultiWriter(w, sum)
 		return encodeSafetensors(&out, tensors, map[string]string{"format": "pt"})
 	})
