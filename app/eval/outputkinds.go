@@ -17,7 +17,15 @@ import (
 // withEmbeddings, lists only the images.
 func PredictionsKind(withEmbeddings bool) outputs.Kind {
 	const image = `.*(\.\w+|[^\d\s]\S*\d\S*)` // a file, or a numbered row of a container
-	header := regexp.MustCompile(`^image(,class,probability(,(class_|probability_|"|original_name|path).*)?|(,original_name)?(,path)?)\n`)
+	const (
+		ranks      = `(,class_\d+,probability_\d+)*`
+		allClasses = `(,probability_[^,\n]*|,"probability_([^"]|"")*")*`
+	)
+	scores := `(,class,probability(` + ranks + `|` + allClasses + `))`
+	if withEmbeddings {
+		scores += `?`
+	}
+	table := outputs.Table("", `image`+scores+`(,original_name)?(,path)?`)
 	prediction := regexp.MustCompile(`^(` + image + `( \d+)+|.+(\t.* (\d+\.\d|NaN) %)+)$`)
 	name := regexp.MustCompile(`^` + image + `\)?$`)
 	label := regexp.MustCompile(`^` + image + ` \d+$`)
@@ -25,14 +33,14 @@ func PredictionsKind(withEmbeddings bool) outputs.Kind {
 
 	isLabelList := func(c outputs.Content) bool { return hasOnlyLines(c, label) && !twoLabels.Match(c.Head) }
 	return outputs.Kind{
-		Name: "a list of predictions",
+		Name: "a list of predictions as mp writes it",
 		Matches: func(c outputs.Content) bool {
 			if isMiniPlacesList(c.Path) && isLabelList(c) {
 				return false
 			}
-			return header.Match(c.Head) || hasOnlyLines(c, prediction) || withEmbeddings && hasOnlyLines(c, name)
+			return table.Matches(c) || hasOnlyLines(c, prediction) || withEmbeddings && hasOnlyLines(c, name)
 		},
-		MayBeData: func(c outputs.Content) bool { return header.Match(c.Head) || isLabelList(c) },
+		MayBeData: func(c outputs.Content) bool { return table.Matches(c) || isLabelList(c) },
 	}
 }
 
@@ -61,14 +69,22 @@ func embeddingsKind() outputs.Kind {
 }
 
 func mistakesKind() outputs.Kind {
-	kind := outputs.Text("a table of mistakes", `image,path,split,class,class_probability,predicted,probability[,\n]`)
+	kind := outputs.Table("a table of mistakes", `image,path,split,class,class_probability,predicted,probability,original_name`)
 	kind.MayBeData = kind.Matches
 	return kind
 }
 
 // ConfusionKind is the kind of result.ConfusionTable as CSV.
 func ConfusionKind() outputs.Kind {
-	return outputs.Text("a confusion matrix", `class,predicted,images\n|class,.*\n.*(,\d+){2}\n`)
+	sparse := outputs.Table("a confusion matrix", `class,predicted,images`)
+	dense := outputs.Text("", `class,.*\n.*(,\d+){2}\n`)
+	isSquare := func(c outputs.Content) bool {
+		rows, columns, isTable := c.MeasureTable()
+		return isTable && rows == columns
+	}
+	return outputs.Kind{Name: sparse.Name, Matches: func(c outputs.Content) bool {
+		return sparse.Matches(c) || dense.Matches(c) && isSquare(c)
+	}}
 }
 
 // AdversarialSetKind is the kind of an AdversarialSet's file.
@@ -89,7 +105,7 @@ const (
 func listParts(isCertified, isCorrupted bool) outputs.Parts {
 	parts := outputs.Parts{
 		result.MeasuredFile: outputs.JSON("the result of an evaluation", "images", "top1", "top5", "loss"),
-		classesFile:         outputs.Text("a table of metrics by class", `class,support,predicted,precision,`),
+		classesFile:         outputs.Table("a table of metrics by class", `class,support,predicted,precision,recall,f1,auc`),
 	}
 	if isCertified {
 		parts[certifiedChartFile] = outputs.Picture()

@@ -25,12 +25,13 @@ const (
 
 // listParts returns the documents and tables at these paths in a report's directory.
 func listParts(paths ...string) outputs.Parts {
+	const epochColumns = `epoch,train_loss,train_top1,train_top5,train_seconds,images_per_second,val_loss,val_top1,val_top5,robust_top1`
 	kinds := outputs.Parts{
 		htmlFile:               outputs.Text("a report from mp", `(?is)\s*<!doctype html>.*? · mp report</title>`),
 		pdfFile:                {Name: "a report from mp", Matches: isReportPDF},
-		rundir.EpochsFile:      outputs.Text("a table of epochs", `epoch,train_loss,train_top1,train_top5,`),
+		rundir.EpochsFile:      outputs.Table("a table of epochs", epochColumns),
 		rundir.ConfusionFile:   eval.ConfusionKind(),
-		rundir.PredictionsFile: outputs.Text("a report's table of predictions", `image,class,predicted,right,`),
+		rundir.PredictionsFile: outputs.Table("a report's table of predictions", `image,class,predicted,right,in_top5,probability,loss`),
 	}
 	parts := outputs.Parts{}
 	for _, path := range paths {

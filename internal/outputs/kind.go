@@ -3,6 +3,7 @@ package outputs
 import (
 	"bytes"
 	"encoding/binary"
+	"encoding/csv"
 	"encoding/json"
 	"image/color"
 	"image/png"
@@ -57,6 +58,35 @@ func testContent(path string, test func(Content) bool) bool {
 func Text(name, pattern string) Kind {
 	start := regexp.MustCompile(`\A(?:` + pattern + `)`)
 	return Kind{Name: name, Matches: func(c Content) bool { return start.Match(c.Head) }}
+}
+
+// Table returns the kind of the CSV files whose whole header matches a regular expression, and that have no longer row.
+// A table to which the user has added a column is therefore of another kind.
+func Table(name, header string) Kind {
+	hasHeader := Text(name, `(?:`+header+`)\n`).Matches
+	return Kind{Name: name + " as mp writes it", Matches: func(c Content) bool {
+		if !hasHeader(c) {
+			return false
+		}
+		_, _, isTable := c.MeasureTable()
+		return isTable
+	}}
+}
+
+// MeasureTable returns the size of a CSV file, with its header. isTable is false if a row is longer than the header.
+func (c Content) MeasureTable() (rows, columns int, isTable bool) {
+	r := csv.NewReader(io.NewSectionReader(c, 0, c.Size()))
+	r.FieldsPerRecord = -1
+	r.ReuseRecord = true
+	for ; ; rows++ {
+		row, err := r.Read()
+		if rows == 0 {
+			columns = len(row)
+		}
+		if err != nil || len(row) > columns {
+			return rows, columns, err == io.EOF
+		}
+	}
 }
 
 // JSON returns the kind of the JSON objects that have all keys near their start, at any depth.

@@ -97,10 +97,11 @@ func listEarlierParts(dir string) outputs.Parts {
 }
 
 func listSummaryParts() outputs.Parts {
+	const columns = `attack,norm,unit,eps,image,class,before,after,after_8bit,target,linf,l2,l1,smallest_eps(,eps_size)?`
 	return outputs.Parts{
 		result.AttackFile: outputs.JSON("the result of an attack", "rows", "attack", "eps"),
 		detailsJSONFile:   outputs.JSON("a list of attacked images", "attacks", "attack", "unit"),
-		detailsCSVFile:    outputs.Text("a table of attacked images", `attack,norm,unit,eps,image,`),
+		detailsCSVFile:    outputs.Table("a table of attacked images", columns),
 	}
 }
 
