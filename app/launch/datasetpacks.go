@@ -22,6 +22,7 @@ type DatasetPack struct {
 	Bytes      int64    `json:"bytes"`
 	Images     int      `json:"images"`
 	IsReplaced bool     `json:"replaced"`
+	LostBase   string   `json:"lost_base,omitempty"` // see pack.FindLostBase
 	Unfinished []string `json:"unfinished_runs,omitempty"`
 	Missing    []string `json:"missing_runs,omitempty"` // unfinished, and then moved or deleted
 	Finished   []string `json:"finished_runs,omitempty"`
@@ -60,6 +61,7 @@ func ListDatasetPacks(path, runs string) (DatasetPacks, error) {
 			continue // `mp data verify` reports it
 		}
 		row := DatasetPack{Name: p.ShortHash(), Path: file, Bytes: p.Bytes, Images: p.Images, IsReplaced: pack.IsReplaced(file)}
+		row.LostBase = pack.FindLostBase(file)
 		row.addRuns(users, claims)
 		list.Packs = append(list.Packs, row)
 	}

@@ -1,6 +1,7 @@
 package launch
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -74,6 +75,10 @@ func (b *builder) preferRecorded(found *pack.Packs) {
 // adapted to that. It fails if a pack exists but cannot be restored, rather than let the run change its images.
 func (b *builder) openRecordedPacks(ctx context.Context, found pack.Packs, requested job.Spec) (isOpen bool, err error) {
 	hashes := readPackHashes(b.previous.dir)
+	if err := cmp.Or(found.Restore(ctx, hashes.train), found.Restore(ctx, hashes.val)); err != nil {
+		return false, err
+	}
+
 	var own pack.Dataset
 	defer func() {
 		if !isOpen {

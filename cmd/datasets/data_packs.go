@@ -100,7 +100,7 @@ func pruneDatasetPacks(ctx context.Context, e *cli.Env, dir, runs string, o prun
 	rows := [][]string{{"name", "size", "images", "file", ""}}
 	var freeable int64
 	for _, p := range list.Packs {
-		rows = append(rows, formatDatasetPackRow(p, describePackUse(p)))
+		rows = append(rows, formatDatasetPackRow(p, describePackUse(p)+describePackDamage(p)))
 		if p.CanBeFreed() {
 			freeable += p.Bytes
 		}
@@ -132,4 +132,11 @@ func describePackUse(p launch.DatasetPack) string {
 		return "unused, except to verify or extend " + plain.JoinTruncated(p.Finished, maxRuns)
 	}
 	return "unused"
+}
+
+func describePackDamage(p launch.DatasetPack) string {
+	if p.LostBase == "" {
+		return ""
+	}
+	return "; damaged: it shares images with " + p.LostBase + ", which was overwritten or deleted. Resuming a run looks for them in the dataset"
 }

@@ -129,7 +129,8 @@ func restrictPacks(folder string, split data.Split, readers *perm.Readers) {
 			_ = readers.Restrict(manifestPath(path))
 		}
 	}
-	for _, path := range listMatching(folder, replacedManifestName) { // those of anchors
+	ofAnchors := listMatching(folder, replacedManifestName)
+	for _, path := range append(ofAnchors, listMatching(folder, outlineName)...) {
 		if strings.Contains(filepath.Base(path), "."+string(split)) {
 			_ = readers.Restrict(path)
 		}

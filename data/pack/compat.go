@@ -41,8 +41,9 @@ func removeReleased(path string) error {
 }
 
 // Migrate renames what earlier releases have put in subfolders of a dataset's folder to plain files, and removes the
-// emptied subfolders. What this user may not move stays, and is still found.
+// emptied subfolders. What this user may not move stays, and is still found. It also repairs the hard links of a copied dataset.
 func Migrate(dataset string) {
+	repairAnchors(dataset)
 	extra := filepath.Join(dataset, ExtraFolder)
 	if !isFolder(extra) && !isFolder(filepath.Join(dataset, ReleasedFolder)) {
 		return

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 
 	"mp/data"
 	"mp/data/augment"
@@ -128,11 +129,35 @@ func (o *opener) packName() string {
 	if w == pixel.Square(w.Size) && !o.forceEvaluationPath {
 		return addConversionSuffix(PathForSize("", o.split, w.Size), o.Conversion)
 	}
-	interpolation := map[pixel.Interpolation]string{
-		pixel.Nearest: input.Nearest, pixel.Bilinear: input.Bilinear, pixel.Bicubic: input.Bicubic,
-	}[w.Interpolation]
+	interpolation := interpolationNames()[w.Interpolation]
 	if w.Aspect == pixel.CropFloor {
 		interpolation += "floor"
 	}
 	return addConversionSuffix(fmt.Sprintf("%s-%d-%s-%d.pack", o.split, w.Resize, interpolation, w.Crop), o.Conversion)
+}
+
+// windowInName matches the resize, interpolation and crop that packName spells out.
+var windowInName = regexp.MustCompile(`^[a-z]+-(\d+)-([a-z]+?)(floor)?-(\d+)\.`)
+
+// parseWindow reverses packName, for a pack with records of a size.
+func parseWindow(name string, size int) pixel.Window {
+	parts := windowInName.FindStringSubmatch(name)
+	if parts == nil {
+		return pixel.Square(size)
+	}
+	w := pixel.Square(size)
+	w.Crop, _ = strconv.Atoi(parts[4]) // the pattern has digits
+	for interpolation, text := range interpolationNames() {
+		if text == parts[2] {
+			w.Interpolation = interpolation
+		}
+	}
+	if parts[3] != "" {
+		w.Aspect = pixel.CropFloor
+	}
+	return w
+}
+
+func interpolationNames() map[pixel.Interpolation]string {
+	return map[pixel.Interpolation]string{pixel.Nearest: input.Nearest, pixel.Bilinear: input.Bilinear, pixel.Bicubic: input.Bicubic}
 }

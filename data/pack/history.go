@@ -166,10 +166,20 @@ func shrinkReplaced(ctx context.Context, path, replaced string, isUnused bool) {
 }
 
 // anchorPack gives a current pack its later name too, so that its dependents survive if a user or an earlier release deletes it.
+// Overwriting it changes both names, so they also need its outline.
 func anchorPack(p Info) error {
 	if IsReplaced(p.Path) {
 		return nil
 	}
+	base, err := Open(p.Path)
+	if err != nil {
+		return err
+	}
+	defer base.Close()
+	if err := base.saveOutline(); err != nil {
+		return err
+	}
+
 	anchor := locateReplaced(p.Path, p.Hash)
 	if err := linkFile(p.Path, anchor); err != nil {
 		return err
@@ -185,6 +195,44 @@ func releaseAnchor(p Info) {
 	if isComplete && len(dependents) == 0 && isSameFile(anchor, p.Path) {
 		_ = removeFiles(anchor)
 	}
+}
+
+// repairAnchors corrects what copying has done to the anchors in folder: one may have become a file of its own, or have been
+// overwritten with the current pack.
+func repairAnchors(folder string) {
+	if !slices.ContainsFunc(listMatching(folder, replacedName), isBrokenAnchor) {
+		return
+	}
+	unlock, err := lockFolder(folder)
+	if err != nil {
+		return
+	}
+	defer unlock()
+
+	for _, path := range listMatching(folder, replacedName) {
+		current := locateCurrent(path)
+		if !isBrokenAnchor(path) {
+			continue
+		}
+		if isSameFile(path, current) {
+			_ = removeFiles(path)
+		} else if v, err := loadVerified(context.Background(), current); err == nil {
+			_ = anchorPack(Info{Path: current, Hash: v.h.hash}) // otherwise the copy stays
+			v.close()
+		}
+	}
+}
+
+func isBrokenAnchor(path string) bool {
+	current := locateCurrent(path)
+	info, err := ReadInfo(current)
+	if err != nil || info.isDelta {
+		return false
+	}
+	if path != locateReplaced(current, info.Hash) {
+		return isSameFile(path, current)
+	}
+	return !isSameFile(path, current) && hasReadersOf(current, path)
 }
 
 var errNotShared = errors.New("the packs cannot share their images")
@@ -216,6 +264,9 @@ func shareImages(ctx context.Context, path string, base Info) error {
 	}
 
 	_ = anchorPack(base) // without hard links, the base is found under its current name
+	if isExposed(base.Path) && !fspath.Exists(locateOutline(base.Path, base.Hash)) {
+		return errNotShared
+	}
 	err = rewriteFile(path, func(f *os.File) error {
 		if err := writeDelta(f, v, baseVersion, matches); err != nil {
 			return err
@@ -252,7 +303,12 @@ func expandDelta(ctx context.Context, path string) error {
 
 // rewriteFile atomically replaces a file by one with the same readers.
 func rewriteFile(path string, fill func(*os.File) error) error {
-	old, err := os.Stat(path)
+	return writeFileLike(path, path, fill)
+}
+
+// writeFileLike atomically writes a file with the readers of the file model.
+func writeFileLike(path, model string, fill func(*os.File) error) error {
+	old, err := os.Stat(model)
 	if err != nil {
 		return err
 	}
@@ -264,7 +320,7 @@ func rewriteFile(path string, fill func(*os.File) error) error {
 	defer f.Close()
 
 	perm.CopyAccess(f, old)
-	if !hasReadersOf(f.Name(), path) {
+	if !hasReadersOf(f.Name(), model) {
 		return fmt.Errorf("rewrite %s for its readers: %w", path, fs.ErrPermission)
 	}
 	if err := cmp.Or(fill(f), f.Sync()); err != nil {
@@ -285,7 +341,8 @@ func removeFiles(path string) error {
 func Remove(ctx context.Context, paths []string) error {
 	depths := map[string]int{}
 	for _, path := range paths {
-		depths[path] = measureChain(path)
+		deltas, _, _ := listChain(path)
+		depths[path] = len(deltas)
 	}
 	// Dependents go first, so that no images are moved into a pack that is about to be deleted.
 	for _, path := range slices.SortedStableFunc(slices.Values(paths), func(a, b string) int { return depths[b] - depths[a] }) {
@@ -296,16 +353,27 @@ func Remove(ctx context.Context, paths []string) error {
 	return nil
 }
 
-// measureChain returns the number of deltas from path to a complete pack.
-func measureChain(path string) (length int) {
-	for ; length < maxChainLength; length++ {
+// listChain returns the deltas from path to a complete pack. If isLost is set, the last one's base is missing or has other content.
+func listChain(path string) (deltas []string, base [sha256.Size]byte, isLost bool) {
+	for len(deltas) < maxChainLength {
 		info, err := ReadInfo(path)
 		if err != nil || !info.isDelta {
 			break
 		}
-		path, _ = locateBase(path, info.base) // ReadInfo rejects ""
+		deltas = append(deltas, path)
+		if path, err = locateBase(path, info.base); err != nil {
+			return deltas, info.base, true
+		}
 	}
-	return length
+	return deltas, base, false
+}
+
+// FindLostBase returns the ShortHash of a missing or overwritten pack with which the one at path shares images, or "".
+func FindLostBase(path string) string {
+	if _, base, isLost := listChain(path); isLost {
+		return shortenHash(base)
+	}
+	return ""
 }
 
 func removePack(ctx context.Context, path string) error {
@@ -337,6 +405,7 @@ func removePack(ctx context.Context, path string) error {
 	if err := removeFiles(path); err != nil {
 		return err
 	}
+	removeOutlines(info)
 	if remaining, err := ReadInfo(current); err == nil {
 		releaseAnchor(remaining)
 	}

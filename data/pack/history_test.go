@@ -16,6 +16,7 @@ import (
 
 	"mp/data"
 	"mp/data/datatest"
+	"mp/data/input"
 	"mp/data/layout"
 	"mp/data/layout/reading"
 )
@@ -349,4 +350,97 @@ func FuzzDeltaIndex(f *testing.F) {
 			t.Errorf("the round trip changed the records: %v", err)
 		}
 	})
+}
+
+// overwritePacks writes the packs of another dataset into the visible ones, as cp does.
+func (d *editedDataset) overwritePacks() {
+	other := newEditedDataset(d.T, d.store, 6)
+	for _, p := range other.pack().Packs() {
+		d.check(os.WriteFile(d.path(filepath.Base(p.path)), p.raw, 0o666))
+	}
+	Migrate(d.dir)
+}
+
+func TestOverwrittenPacksAreRestored(t *testing.T) {
+	for _, store := range []string{StoreRaw, StoreJPEG, StoreWhole} {
+		t.Run(store, func(t *testing.T) {
+			d := newEditedDataset(t, store, 20)
+			first := d.train().Train
+			oldest := locateReplaced(first.path, first.Hash())
+			d.check(os.Remove(d.path(first.Name(0))))
+			d.train()
+			d.addImage()
+			base := d.train().Train.ShortHash()
+			d.overwritePacks()
+			d.check(os.Rename(d.path("c0"), d.path("z")))
+			if got := FindLostBase(oldest); got != base {
+				t.Errorf("the lost base is %q, want %s", got, base)
+			}
+
+			for hash := range d.used {
+				d.check(d.findPacks().Restore(t.Context(), hash))
+			}
+			d.checkUsedPacks()
+			d.check(Remove(t.Context(), ListVersions([]string{d.dir})))
+			if got := d.measurePacks(); got != 0 {
+				t.Errorf("%d bytes remain without any pack", got)
+			}
+		})
+	}
+}
+
+func TestRestoringNeedsOnlyTheVersionsOwnImages(t *testing.T) {
+	d := newEditedDataset(t, StoreRaw, 20)
+	d.train()
+	for range 4 {
+		d.addImage()
+	}
+	lost := fmt.Sprintf("%x", d.train().Train.Hash())
+	d.overwritePacks()
+	for i := 20; i < 24; i++ {
+		d.check(os.Remove(d.path(fmt.Sprintf("c%d/%d.ppm", i%2, i))))
+	}
+
+	for hash := range d.used {
+		d.check(d.findPacks().Restore(t.Context(), hash))
+	}
+	if OpenByHash([]string{d.dir}, data.Train, lost) != nil {
+		t.Error("a pack was restored without some of its images")
+	}
+	delete(d.used, lost)
+	d.checkUsedPacks()
+}
+
+func TestEvaluationPackIsRestored(t *testing.T) {
+	for _, interpolation := range []string{input.Nearest, input.Bilinear, input.Bicubic} {
+		d := newEditedDataset(t, StoreRaw, 20)
+		for i := range 20 {
+			pixels := make([]byte, 40*27*3)
+			rand.NewChaCha8([32]byte{byte(i)}).Read(pixels)
+			datatest.WriteFile(t, d.dir, fmt.Sprintf("c%d/%d.ppm", i%2, i), append([]byte("P6 40 27 255\n"), pixels...))
+		}
+		p := must(d.findPacks().OpenForEval(t.Context(), data.Train, input.Spec{Resize: 20, Size: 17, Interpolation: interpolation}.WithDefaults(input.Default(17))))
+		d.use(p)
+		d.check(os.Remove(p.path))
+		d.check(d.findPacks().Restore(t.Context(), fmt.Sprintf("%x", p.Hash())))
+		d.checkUsedPacks()
+		p.Close()
+	}
+}
+
+func TestCopiedDatasetStoresItsPacksOnce(t *testing.T) {
+	d := newEditedDataset(t, StoreRaw, 20)
+	d.train()
+	d.addImage()
+	d.train()
+	want := d.measurePacks()
+
+	copied := t.TempDir()
+	d.check(os.CopyFS(copied, os.DirFS(d.dir)))
+	d.dir = copied
+	Migrate(d.dir)
+	if got := d.measurePacks(); got != want {
+		t.Errorf("the copy's packs take %d bytes, want %d", got, want)
+	}
+	d.checkUsedPacks()
 }

@@ -85,6 +85,7 @@ func recordBuild(path string, hash [sha256.Size]byte, isFirst bool) {
 // MarkUsed keeps the pack's images from being deleted when it is replaced. If that cannot be recorded beside the pack,
 // it copies the pack to the folder fallback.
 func (p *Pack) MarkUsed(fallback string) error {
+	_ = p.saveOutline() // the folder may be read-only
 	if IsReplaced(p.path) || !p.mayBeDeleted() {
 		return nil
 	}

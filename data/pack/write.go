@@ -102,6 +102,7 @@ func (w *packWriter) commit(ctx context.Context) error {
 	}
 	defer unlock()
 
+	old, _ := ReadInfo(path) // there may be none
 	isOldUnused := isKnownUnused(path)
 	isFirst := isFirstOfItsKind(path, w.f, w.h.hash)
 	replaced, err := keepReplaced(path, w.f.Name(), w.h.hash)
@@ -112,6 +113,9 @@ func (w *packWriter) commit(ctx context.Context) error {
 	os.Remove(w.journal.path) // under the lock, so that the next writer cannot change the open journal
 	if err := atomicfile.CommitPart(w.f, path); err != nil {
 		return err
+	}
+	if replaced != "" {
+		os.Remove(locateOutline(path, old.Hash)) // it now has only a hidden name
 	}
 	if w.c.tracksUse {
 		recordBuild(path, w.h.hash, isFirst)
@@ -265,18 +269,14 @@ func (w *packWriter) writeBatch(ctx context.Context, b *decodedBatch) error {
 		switch {
 		case b.errs[i] != nil:
 			continue
-		case w.h.encoding == Pixels:
+		case b.reused[i] && w.h.encoding == Pixels:
 			stored[i] = b.pixels[i*size : (i+1)*size]
-			if b.reused[i] {
-				copy(stored[i], w.old.record(b.entries[i].Name))
-			}
+			copy(stored[i], w.old.record(b.entries[i].Name))
 		case b.reused[i]:
 			stored[i] = w.old.record(b.entries[i].Name)
-		case b.encoded[i] != nil:
-			stored[i] = b.encoded[i]
 		default:
 			var err error
-			if stored[i], err = encodeJPEG(pixel.Image{Pix: b.pixels[i*size : (i+1)*size], W: int(w.h.imageSize), H: int(w.h.imageSize)}); err != nil {
+			if stored[i], err = b.encodeRecord(i, &w.h); err != nil {
 				return err
 			}
 		}
@@ -302,6 +302,19 @@ func (w *packWriter) writeBatch(ctx context.Context, b *decodedBatch) error {
 		return err
 	}
 	return w.advance(records)
+}
+
+// encodeRecord returns what a pack with the header h stores for a decoded image.
+func (b *decodedBatch) encodeRecord(i int, h *packHeader) ([]byte, error) {
+	side := int(h.imageSize)
+	pixels := b.pixels[i*data.ImageBytes(side):][:data.ImageBytes(side)]
+	switch {
+	case h.encoding == Pixels:
+		return pixels, nil
+	case b.encoded[i] != nil:
+		return b.encoded[i], nil
+	}
+	return encodeJPEG(pixel.Image{Pix: pixels, W: side, H: side})
 }
 
 // recordInfo describes the record of an entry.
