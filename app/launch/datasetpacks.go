@@ -25,15 +25,16 @@ type DatasetPack struct {
 	LostBase   string   `json:"lost_base,omitempty"` // see pack.FindLostBase
 	Unfinished []string `json:"unfinished_runs,omitempty"`
 	Missing    []string `json:"missing_runs,omitempty"` // unfinished, and then moved or deleted
+	Unknown    []string `json:"unknown_runs,omitempty"` // unfinished when they claimed it; this user cannot examine them
 	Finished   []string `json:"finished_runs,omitempty"`
 
 	claims []string // their paths
 }
 
 // CanBeFreed reports whether neither new runs nor an unfinished one need the pack.
-func (p DatasetPack) CanBeFreed() bool {
-	return p.IsReplaced && len(p.Unfinished)+len(p.Missing) == 0
-}
+func (p DatasetPack) CanBeFreed() bool { return p.IsReplaced && !p.mayBeNeeded() }
+
+func (p DatasetPack) mayBeNeeded() bool { return len(p.Unfinished)+len(p.Missing)+len(p.Unknown) > 0 }
 
 // DatasetPacks is the result of ListDatasetPacks.
 type DatasetPacks struct {
@@ -115,9 +116,12 @@ func (p *DatasetPack) addRuns(users []packUser, claims []packClaim) {
 			isRenamed := u.id == c.runID && slices.ContainsFunc(u.hashes, isOwnHash) // another run may reuse the inode
 			return u.dir == c.runDir || isRenamed
 		})
-		if i < 0 {
+		switch {
+		case i < 0 && c.canExamineRun():
 			p.Missing = append(p.Missing, c.runDir)
-		} else if isStarting := len(users[i].hashes) == 0; isStarting {
+		case i < 0:
+			p.Unknown = append(p.Unknown, c.runDir)
+		case len(users[i].hashes) == 0: // it is starting
 			p.Unfinished = append(p.Unfinished, c.runDir)
 		}
 	}
@@ -126,7 +130,7 @@ func (p *DatasetPack) addRuns(users []packUser, claims []packClaim) {
 // allPacks is the name that selects every pack that no unfinished run needs.
 const allPacks = "all"
 
-// SelectForRemoval moves the named packs to l.Removed. It rejects one that an existing unfinished run needs.
+// SelectForRemoval moves the named packs to l.Removed. It rejects one that an existing unfinished run needs, or may need.
 func (l *DatasetPacks) SelectForRemoval(names []string) error {
 	for _, name := range names {
 		isNamed := func(p DatasetPack) bool { return p.Name == name }
@@ -138,13 +142,15 @@ func (l *DatasetPacks) SelectForRemoval(names []string) error {
 	kept := []DatasetPack{}
 	for _, p := range l.Packs {
 		isUnused := p.CanBeFreed() && slices.Contains(names, packs.Unused)
-		isAmongAll := slices.Contains(names, allPacks) && len(p.Unfinished)+len(p.Missing) == 0
+		isAmongAll := slices.Contains(names, allPacks) && !p.mayBeNeeded()
 		isNamed := slices.Contains(names, p.Name) || isAmongAll
 		switch {
 		case !isUnused && !isNamed:
 			kept = append(kept, p)
 		case len(p.Unfinished) > 0:
 			return data.Errorf("--remove %s: the unfinished run %s needs it; finish or remove that run first", p.Name, p.Unfinished[0])
+		case len(p.Unknown) > 0:
+			return data.Errorf("--remove %s: you cannot examine %s, which may need it; ask that run's owner to remove the pack", p.Name, p.Unknown[0])
 		default:
 			l.Removed = append(l.Removed, p)
 		}

@@ -72,6 +72,31 @@ func ReleasePacks(dir string) {
 
 type packClaim struct{ path, shortHash, runID, runDir string }
 
+// unreadableRun is the runDir of a claim that this user cannot read.
+const unreadableRun = "a run of another user"
+
+// canExamineRun reports whether this user would find the claim's run if it were still in its folder, under any name.
+func (c packClaim) canExamineRun() bool {
+	if c.runDir == unreadableRun {
+		return false
+	}
+	parent := filepath.Dir(c.runDir)
+	entries, err := os.ReadDir(parent)
+	if err != nil {
+		return isAbsent(err)
+	}
+	for _, e := range entries {
+		dir := filepath.Join(parent, e.Name())
+		mayBeRun := dir == c.runDir || identifyRun(dir) == c.runID
+		if err := unix.Access(dir, unix.R_OK|unix.X_OK); mayBeRun && err != nil && !isAbsent(err) {
+			return false
+		}
+	}
+	return true
+}
+
+func isAbsent(err error) bool { return errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) }
+
 // readClaims returns the claims on the packs in folders.
 func readClaims(folders []string) (claims []packClaim) {
 	for _, folder := range folders {
@@ -80,7 +105,7 @@ func readClaims(folders []string) (claims []packClaim) {
 		for _, path := range append(released, paths...) {
 			dir, err := bounded.ReadFile(path, unix.PathMax)
 			if errors.Is(err, fs.ErrPermission) {
-				dir, err = []byte("a run of another user"), nil
+				dir, err = []byte(unreadableRun), nil
 			}
 			name := strings.TrimPrefix(filepath.Base(path), pack.ClaimPrefix)
 			hash, id, isValid := strings.Cut(strings.TrimSuffix(name, claimSuffix), ".")

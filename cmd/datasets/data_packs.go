@@ -124,6 +124,8 @@ func describePackUse(p launch.DatasetPack) string {
 	switch {
 	case len(p.Unfinished) > 0:
 		return "needed by " + plain.JoinTruncated(p.Unfinished, maxRuns)
+	case len(p.Unknown) > 0:
+		return "may be needed by " + plain.JoinTruncated(p.Unknown, maxRuns) + ", which you cannot examine"
 	case !p.IsReplaced:
 		return "current"
 	case len(p.Missing) > 0:
