@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 
 	"mp/internal/fspath"
 	"mp/internal/outputs"
@@ -13,35 +14,75 @@ import (
 
 // This file describes the files that evaluations write, as all releases wrote them.
 
-// PredictionsKind is the kind of the output of `mp predict`, as text or CSV. A headless network, which requires
-// withEmbeddings, lists only the images.
-func PredictionsKind(withEmbeddings bool) outputs.Kind {
-	const image = `.*(\.\w+|[^\d\s]\S*\d\S*)` // a file, or a numbered row of a container
+// PredictionsForm is what a command will write, where earlier predictions in that form look like a user's list.
+type PredictionsForm struct {
+	WithEmbeddings bool // a headless network, which requires them, lists only the images
+	WithOneIndex   bool // each line has one class index, as in a list of labels
+}
+
+// PredictionsKind is the kind of the output of `mp predict`, as text or CSV.
+func PredictionsKind(form PredictionsForm) outputs.Kind {
 	const (
+		image      = `.*(\.\w+|[^\d\s]\S*\d\S*)` // a file, or a numbered row of a container
 		ranks      = `(,class_\d+,probability_\d+)*`
 		allClasses = `(,probability_[^,\n]*|,"probability_([^"]|"")*")*`
 	)
 	scores := `(,class,probability(` + ranks + `|` + allClasses + `))`
-	if withEmbeddings {
+	if form.WithEmbeddings {
 		scores += `?`
 	}
 	table := outputs.Table("", `image`+scores+`(,original_name)?(,path)?`)
-	prediction := regexp.MustCompile(`^(` + image + `( \d+)+|.+(\t.* (\d+\.\d|NaN) %)+)$`)
+	withIndices := regexp.MustCompile(`^` + image + `( \d+)+$`)
+	withNames := regexp.MustCompile(`^.+(\t.* (\d+\.\d|NaN) %)+$`)
 	name := regexp.MustCompile(`^` + image + `\)?$`)
-	label := regexp.MustCompile(`^` + image + ` \d+$`)
-	twoLabels := regexp.MustCompile(` \d+ \d+\n`)
 
-	isLabelList := func(c outputs.Content) bool { return hasOnlyLines(c, label) && !twoLabels.Match(c.Head) }
+	isLabelList := func(c outputs.Content) bool { return hasOnlyLines(c, withIndices) && countIndices(c) == 1 }
 	return outputs.Kind{
 		Name: "a list of predictions as mp writes it",
 		Matches: func(c outputs.Content) bool {
-			if isMiniPlacesList(c.Path) && isLabelList(c) {
-				return false
+			switch {
+			case isLabelList(c):
+				isRecorded := outputs.In(filepath.Dir(c.Path))[filepath.Base(c.Path)]
+				isRepetition := form.WithOneIndex && !isListOfDataset(c)
+				return !isMiniPlacesList(c.Path) && (isRecorded || isRepetition)
+			case hasOnlyLines(c, withIndices):
+				return countIndices(c) > 1
 			}
-			return table.Matches(c) || hasOnlyLines(c, prediction) || withEmbeddings && hasOnlyLines(c, name)
+			return table.Matches(c) || hasOnlyLines(c, withNames) || form.WithEmbeddings && hasOnlyLines(c, name)
 		},
 		MayBeData: func(c outputs.Content) bool { return table.Matches(c) || isLabelList(c) },
 	}
+}
+
+var (
+	trailingIndices = regexp.MustCompile(`( \d+)+\n`)
+	labelListName   = regexp.MustCompile(`(?i)^(train|label)`)
+)
+
+// countIndices returns the number of class indices that end each line of c. It returns 0 if they differ, which they
+// never do in predictions.
+func countIndices(c outputs.Content) (count int) {
+	for _, indices := range trailingIndices.FindAll(c.Head, -1) {
+		n := bytes.Count(indices, []byte(" "))
+		if count != 0 && n != count {
+			return 0
+		}
+		count = n
+	}
+	return count
+}
+
+// isListOfDataset reports whether the lines "image index" of c label the images beside it: it has the name of such a
+// list, or spans several folders there.
+func isListOfDataset(c outputs.Content) bool {
+	folders := map[string]bool{}
+	for _, image := range trailingIndices.Split(string(c.Head), -1) {
+		folder, _, isInFolder := strings.Cut(strings.TrimPrefix(image, "./"), "/")
+		if isInFolder && !folders[folder] && fspath.Exists(filepath.Join(filepath.Dir(c.Path), image)) {
+			folders[folder] = true
+		}
+	}
+	return len(folders) > 1 || len(folders) == 1 && labelListName.MatchString(filepath.Base(c.Path))
 }
 
 // hasOnlyLines reports whether c starts with complete lines, which all match.

@@ -21,7 +21,7 @@ func writeText(t *testing.T, dir, name, text string) string {
 }
 
 func TestATableWithAnAddedColumnIsTheUsers(t *testing.T) {
-	predictions := PredictionsKind(false)
+	predictions := PredictionsKind(PredictionsForm{})
 	for _, c := range []struct {
 		kind         outputs.Kind
 		header, rows string
@@ -42,6 +42,39 @@ func TestATableWithAnAddedColumnIsTheUsers(t *testing.T) {
 			if got := c.kind.Describes(writeText(t, t.TempDir(), "table.csv", text)); got != want {
 				t.Errorf("%q is %s: got %t, want %t", text, c.kind.Name, got, want)
 			}
+		}
+	}
+}
+
+func TestPredictionsDoNotReplaceLabels(t *testing.T) {
+	const labels = "cat/a.png 0\ndog/b.png 1\n"
+	dir := t.TempDir()
+	writeText(t, dir, "set/cat/a.png", "image")
+	writeText(t, dir, "set/dog/b.png", "image")
+	for _, c := range []struct {
+		name, text               string
+		withOneIndex, isRecorded bool
+		want                     bool
+	}{
+		{name: "list.txt", text: labels},
+		{name: "list.txt", text: labels, withOneIndex: true, want: true},
+		{name: "set/list.txt", text: labels, withOneIndex: true},
+		{name: "set/own.txt", text: labels, isRecorded: true, want: true},
+		{name: "train.txt", text: "set/cat/a.png 0\n", withOneIndex: true},
+		{name: "set.txt", text: "set/cat/a.png 0\n", withOneIndex: true, want: true},
+		{name: "set/list.txt", text: "cat/a.png 0 1\ndog/b.png 1 0\n", want: true},
+		{name: "set/list.txt", text: "cat/a.png 0 1\ndog/b.png 1\n"},
+		{name: "list.txt", text: "cat/a.png\tcat 99.0 %\n", want: true},
+		{name: "list.csv", text: "image,path\na.png,cat/a.png\n"},
+	} {
+		path := writeText(t, dir, c.name, c.text)
+		if c.isRecorded {
+			if err := outputs.Record(filepath.Dir(path), []string{filepath.Base(path)}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := PredictionsKind(PredictionsForm{WithOneIndex: c.withOneIndex}).Describes(path); got != c.want {
+			t.Errorf("%+v: got %t", c, got)
 		}
 	}
 }

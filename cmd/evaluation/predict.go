@@ -63,7 +63,8 @@ func NewPredictCommand(e *cli.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err := eval.PrepareOutFile(c.Context(), "out", out, eval.PredictionsKind(embeddings != "")); err != nil {
+		form := eval.PredictionsForm{WithEmbeddings: embeddings != "", WithOneIndex: top == 1 && !names && !eval.IsCSV(out)}
+		if err := eval.PrepareOutFile(c.Context(), "out", out, eval.PredictionsKind(form)); err != nil {
 			return err
 		}
 		isSameFile := out != "" && outputs.Follow(out) == outputs.Follow(embeddings)
