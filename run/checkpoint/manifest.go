@@ -81,7 +81,13 @@ func readManifest(dir string) (manifest, error) {
 	if err != nil {
 		return m, err
 	}
-	return parseManifest(path, b)
+	if m, err = parseManifest(path, b); err != nil || !m.isResumable() {
+		return m, err
+	}
+	if digest := findMarkedDigest(dir); digest != "" { // Slim was interrupted on a full disk
+		m.markSlimmed(b, digest)
+	}
+	return m, nil
 }
 
 // parseManifest decodes and verifies a manifest. path is used only in errors, which malformed makes

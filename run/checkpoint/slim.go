@@ -15,6 +15,7 @@ import (
 	"mp/internal/atomicfile"
 	"mp/internal/badinput"
 	"mp/internal/bounded"
+	"mp/internal/diskfull"
 	"mp/internal/fspath"
 	"mp/internal/perm"
 	"mp/internal/rundir"
@@ -25,6 +26,13 @@ const emaPrefix = "ema."
 
 // slimmedNote is the State.OptimizerNote of a slimmed checkpoint.
 const slimmedNote = "`mp runs --slim` removed it"
+
+// ErrNoRoomForEMA is returned by Slim when the disk is too full to move the EMA out of the optimizer state.
+var ErrNoRoomForEMA = errors.New("the disk is too full to keep its EMA")
+
+// slimMarkerPrefix and the optimizer's Digest name an empty file. Once the optimizer state is gone, it stands in for
+// the new manifest, for which a full disk has no room before that.
+const slimMarkerPrefix = temporaryPrefix + "slimmed-"
 
 // slimRecord identifies what Slim removed from a checkpoint, so that the checkpoint keeps its identity in results and grids.
 type slimRecord struct {
@@ -63,6 +71,9 @@ func PlanSlim(runDir string) (plan SlimPlan, err error) {
 // measureOptimizer returns the size of a checkpoint's optimizer state. An EMA stays, and is about as large as the model.
 func measureOptimizer(dir string) int64 {
 	size := measureFiles(dir, optimizerName)
+	if findMarkedDigest(dir) != "" {
+		return max(size, 1) // an interrupted Slim must be selected again
+	}
 	if m, err := readManifest(dir); err == nil && m.isResumable() && m.hasEMA() {
 		return max(0, size-m.Files[modelName].Size)
 	}
@@ -123,8 +134,12 @@ func listIntactTargets(runDir string) (paths []string, err error) {
 // removeOptimizer deletes the optimizer state of the checkpoint in dir, once its manifest no longer lists it.
 func removeOptimizer(dir string) error {
 	m, err := readManifest(dir)
-	if err == nil && m.isResumable() {
+	switch {
+	case err != nil:
+	case m.isResumable():
 		err = unlistOptimizer(dir, m)
+	case findMarkedDigest(dir) != "":
+		err = replaceManifest(dir, m)
 	}
 	if err != nil {
 		return err
@@ -141,32 +156,50 @@ func removeOptimizer(dir string) error {
 // unlistOptimizer replaces the manifest m of the checkpoint in dir by one without the optimizer state. The EMA, with
 // which the last weights are evaluated, moves to a file of its own.
 func unlistOptimizer(dir string, m manifest) error {
-	path := filepath.Join(dir, ManifestFile)
-	original, err := bounded.ReadFile(path, maxManifest)
+	original, err := bounded.ReadFile(filepath.Join(dir, ManifestFile), maxManifest)
 	if err != nil {
 		return err
 	}
-	info, err := os.Stat(path)
+	digest, ema, err := extractEMA(dir)
+	if diskfull.Is(err) {
+		const megabyte = 1e6
+		return fmt.Errorf("%w: free %d MB, for example with `mp runs --remove`, and repeat the command",
+			ErrNoRoomForEMA, m.Files[modelName].Size/megabyte+1)
+	}
 	if err != nil {
 		return err
 	}
-	state, err := Open(dir)
-	if err != nil {
-		return err
-	}
-	defer state.Close()
 
+	m.markSlimmed(original, digest)
+	if ema.Size > 0 {
+		m.Files[emaName] = ema
+		return replaceManifest(dir, m)
+	}
+	if err := replaceManifest(dir, m); !diskfull.Is(err) {
+		return err
+	}
+	if err := replaceOptimizerByMarker(dir, digest); err != nil {
+		return err
+	}
+	return replaceManifest(dir, m)
+}
+
+// markSlimmed removes the optimizer state with this Digest from m, which was parsed from original.
+func (m *manifest) markSlimmed(original []byte, digest string) {
 	m.Slimmed = &slimRecord{
 		ManifestSHA256:  fmt.Sprintf("%x", sha256.Sum256(original)),
 		OptimizerSHA256: m.Files[optimizerName].SHA256,
-		OptimizerDigest: Digest(state.Optimizer),
+		OptimizerDigest: digest,
 	}
 	delete(m.Files, optimizerName)
-	ema := slices.DeleteFunc(slices.Clone(state.Optimizer), func(t Tensor) bool { return !strings.HasPrefix(t.Name, emaPrefix) })
-	if len(ema) > 0 {
-		if m.Files[emaName], err = writeEMA(dir, ema); err != nil {
-			return err
-		}
+}
+
+// replaceManifest writes m. It keeps the time of the old file, so that --older-than does not take the run for a new one.
+func replaceManifest(dir string, m manifest) error {
+	path := filepath.Join(dir, ManifestFile)
+	info, err := os.Stat(path)
+	if err != nil {
+		return err
 	}
 	text, err := m.encode()
 	if err != nil {
@@ -175,10 +208,53 @@ func unlistOptimizer(dir string, m manifest) error {
 	if err := atomicfile.Write(path, text, perm.File); err != nil {
 		return err
 	}
-	for _, name := range []string{ManifestFile, emaName} { // --older-than must not take the run for a new one
+	for _, name := range []string{ManifestFile, emaName} {
 		_ = os.Chtimes(filepath.Join(dir, name), time.Time{}, info.ModTime())
 	}
 	return nil
+}
+
+// replaceOptimizerByMarker frees the space of the optimizer state without needing any; see slimMarkerPrefix.
+func replaceOptimizerByMarker(dir, digest string) error {
+	if err := os.WriteFile(filepath.Join(dir, slimMarkerPrefix+digest), nil, perm.File); err != nil {
+		return err
+	}
+	if err := atomicfile.SyncDir(dir); err != nil {
+		return err
+	}
+	if err := os.Remove(filepath.Join(dir, optimizerName)); err != nil {
+		return err
+	}
+	return atomicfile.SyncDir(dir) // a journaling file system may release the blocks only now
+}
+
+// findMarkedDigest returns the digest in the name of the marker that has replaced a checkpoint's optimizer state, or "".
+func findMarkedDigest(dir string) string {
+	if fspath.Exists(filepath.Join(dir, optimizerName)) {
+		return ""
+	}
+	entries, _ := os.ReadDir(dir)
+	for _, e := range entries {
+		if digest, isMarker := strings.CutPrefix(e.Name(), slimMarkerPrefix); isMarker {
+			return digest
+		}
+	}
+	return ""
+}
+
+// extractEMA returns the Digest of a checkpoint's optimizer state, and writes its EMA, if it has one, to a file.
+func extractEMA(dir string) (digest string, file fileChecksum, err error) {
+	state, err := Open(dir)
+	if err != nil {
+		return "", file, err
+	}
+	defer state.Close()
+
+	ema := slices.DeleteFunc(slices.Clone(state.Optimizer), func(t Tensor) bool { return !strings.HasPrefix(t.Name, emaPrefix) })
+	if len(ema) > 0 {
+		file, err = writeEMA(dir, ema)
+	}
+	return Digest(state.Optimizer), file, err
 }
 
 func writeEMA(dir string, tensors []Tensor) (fileChecksum, error) {

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"mp/coordinator/files"
+	"mp/internal/diskfull"
 	"mp/internal/fspath"
 	"mp/internal/perm"
 	"mp/internal/rundir"
@@ -76,10 +77,19 @@ func checkSlimmable(dir string) error {
 
 // slimRuns slims list.Slimmed, and updates the sizes in list. A run that fails does not stop the others.
 func (o RunOptions) slimRuns(list *RunList) (failures error) {
+	errs := make([]error, len(list.Slimmed))
+	for i, s := range list.Slimmed {
+		errs[i] = slimRun(filepath.Join(o.Dir, s.Name))
+	}
+
 	var slimmed []Slimming
-	for _, s := range list.Slimmed {
+	for i, s := range list.Slimmed {
 		path := filepath.Join(o.Dir, s.Name)
-		if err := slimRun(path); err != nil {
+		err := errs[i]
+		if errors.Is(err, checkpoint.ErrNoRoomForEMA) || diskfull.Is(err) { // the other runs may have made room
+			err = slimRun(path)
+		}
+		if err != nil {
 			failures = errors.Join(failures, fmt.Errorf("slim run %s: %w", s.Name, err))
 			continue
 		}
