@@ -84,6 +84,7 @@ func TestSlimming(t *testing.T) {
 		t.Fatalf("got %q before slimming, want %q", got, optimizers)
 	}
 
+	must(t, os.Chmod(last, 0o604))
 	var list prune.RunList
 	cmdtest.RunJSON(t, &list, slim...)
 	if len(list.Slimmed) != 1 {
@@ -99,6 +100,13 @@ func TestSlimming(t *testing.T) {
 		}
 		if got := listCheckpointFiles(t, run, "model.safetensors"); len(got) != 2 {
 			t.Errorf("got %q, want the best and the last weights", got)
+		}
+	})
+	t.Run("the EMA is as readable as the optimizer state was", func(t *testing.T) {
+		info, err := os.Stat(filepath.Join(filepath.Dir(last), "ema.safetensors"))
+		must(t, err)
+		if got := info.Mode().Perm(); got != 0o604 {
+			t.Errorf("got the mode %o, want 604", got)
 		}
 	})
 	t.Run("results", func(t *testing.T) {

@@ -46,6 +46,18 @@ def check_output(path: str, kind: str, is_kind: Callable[[BinaryIO], bool]) -> N
     raise ExportError(f"{path} is not {kind}, and would be overwritten: choose another name, or delete that file first")
 
 
+def _keep_access(path: str, replaced: os.stat_result) -> None:
+    """Gives path the mode, group and owner of the file that it replaces, as perm.KeepAccess does in Go."""
+    mode = replaced.st_mode & 0o777 | stat.S_IWUSR
+    try:
+        os.chown(path, -1, replaced.st_gid)
+    except OSError:  # another group gets no more access than all users
+        mode = mode & ~stat.S_IRWXG | (mode & stat.S_IRWXO) << 3
+    os.chmod(path, mode)
+    with contextlib.suppress(PermissionError):  # only root may
+        os.chown(path, replaced.st_uid, -1)
+
+
 @contextlib.contextmanager
 def replacing(path: str) -> Iterator[str]:
     """Yields a new name with the extension of path, and renames that file to path unless the block raises.
@@ -60,9 +72,7 @@ def replacing(path: str) -> Iterator[str]:
         raise OSError(error.errno, error.strerror, path) from None
     try:
         with contextlib.suppress(OSError):  # there is no file yet, or the file system has no permissions
-            existing = os.stat(target)
-            if existing.st_uid == os.geteuid():
-                os.chmod(unfinished, stat.S_IMODE(existing.st_mode) | stat.S_IWUSR)
+            _keep_access(unfinished, os.stat(target))
         yield unfinished
         os.replace(unfinished, target)
     finally:
