@@ -42,7 +42,7 @@ func (b *builder) openDataset(ctx context.Context) error {
 	}
 	b.PacksOnly = root == nil
 	b.fitToDataset()
-	b.warnOfRunsInDataset(root)
+	b.warnOfRunsInDataset()
 	if err := b.warnOfDuplicates(ctx, root); err != nil {
 		return err
 	}

@@ -22,6 +22,8 @@ func newFetchCommand(e *cli.Env) *cobra.Command {
 		dir := ""
 		if len(args) > 1 {
 			dir = args[1]
+		} else {
+			e.WarnOfFolderInDataset(runs, "--runs")
 		}
 		f, err := cli.RestoreRun(c.Context(), e, args[0], dir, runs)
 		if err != nil || !e.JSON {

@@ -130,6 +130,13 @@ func outputFlagValues(c *cobra.Command) (paths []string) {
 	return paths
 }
 
+// WarnOfFolderInDataset prints the warning of filetree.DescribeStrayFolder, if there is one.
+func (e *Env) WarnOfFolderInDataset(path, option string) {
+	if warning := filetree.DescribeStrayFolder(path, option); warning != "" {
+		fmt.Fprintln(e.Stderr, "warning:", warning)
+	}
+}
+
 // outputWatch is the state of a dataset's directory before a command writes to it.
 type outputWatch struct {
 	dir      string          // absolute
@@ -195,12 +202,12 @@ func (w *outputWatch) record(path string, hasFailed bool) error {
 // isInDataset reports whether dir is, or is just below, a folder that the command reads, that has
 // packs, or that has class folders.
 func isInDataset(dir string, inputs []string) bool {
-	if hasClassFolders(dir) || hasImage(dir) && hasClassFolders(filepath.Dir(dir)) {
+	if hasClassFolders(dir) || filetree.HasImage(dir) && hasClassFolders(filepath.Dir(dir)) {
 		return true
 	}
 	for range outputs.MaxDatasetDepth + 1 {
 		isInput := slices.ContainsFunc(inputs, func(input string) bool { return isSameFile(input, dir) })
-		if isInput || slices.ContainsFunc(sampleNames(dir), func(name string) bool { return strings.HasSuffix(name, ".pack.made") }) {
+		if isInput || slices.ContainsFunc(filetree.SampleNames(dir), func(name string) bool { return strings.HasSuffix(name, ".pack.made") }) {
 			return true
 		}
 		dir = filepath.Dir(dir)
@@ -211,32 +218,14 @@ func isInDataset(dir string, inputs []string) bool {
 // hasClassFolders reports whether at least two subfolders of dir have images.
 func hasClassFolders(dir string) bool {
 	n := 0
-	for _, name := range sampleNames(dir) {
-		if name[0] != '.' && hasImage(filepath.Join(dir, name)) {
+	for _, name := range filetree.SampleNames(dir) {
+		if name[0] != '.' && filetree.HasImage(filepath.Join(dir, name)) {
 			if n++; n == 2 {
 				return true
 			}
 		}
 	}
 	return false
-}
-
-func hasImage(dir string) bool {
-	return slices.ContainsFunc(sampleNames(dir), naming.HasImageExtension)
-}
-
-// sampleNames returns up to 256 names in dir, or none if it is not a readable directory.
-func sampleNames(dir string) []string {
-	if !isDir(dir) { // opening a named pipe would block
-		return nil
-	}
-	f, err := os.Open(dir)
-	if err != nil {
-		return nil
-	}
-	defer f.Close()
-	names, _ := f.Readdirnames(256)
-	return names
 }
 
 func isDir(path string) bool {
@@ -270,7 +259,7 @@ func (e *Env) checkNewDataset(ctx context.Context, dir string, isDownload bool) 
 	if isDownload {
 		found = slices.DeleteFunc(found, miniPlacesImage.MatchString)
 	} else {
-		found = append(found, slices.DeleteFunc(sampleNames(dir), func(name string) bool { return !storedDataset.MatchString(name) })...)
+		found = append(found, slices.DeleteFunc(filetree.SampleNames(dir), func(name string) bool { return !storedDataset.MatchString(name) })...)
 		if len(found) == 0 && container.Exists(dir) {
 			found = []string{"arrays or shards"}
 		}
@@ -282,7 +271,7 @@ func (e *Env) checkNewDataset(ctx context.Context, dir string, isDownload bool) 
 		return naming.HasImageExtension(path) && filepath.Dir(path) == filepath.Dir(found[0])
 	}
 	hasOneFolder := len(slices.DeleteFunc(slices.Clone(found), isInFirstFolder)) == 0
-	if hasOneFolder && !slices.ContainsFunc(sampleNames(dir), labelFile.MatchString) { // nothing gives them classes
+	if hasOneFolder && !slices.ContainsFunc(filetree.SampleNames(dir), labelFile.MatchString) { // nothing gives them classes
 		fmt.Fprintf(e.Stderr, "warning: %s already has images (%s), which training on the new dataset does not use\n", dir, plain.JoinTruncated(found, 2))
 		return nil
 	}

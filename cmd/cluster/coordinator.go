@@ -56,6 +56,7 @@ func NewCoordinatorCommand(e *cli.Env) *cobra.Command {
 		if err := o.complete(); err != nil {
 			return err
 		}
+		warnOfFoldersInDataset(e, o.dataDir, o.config.RunsDir)
 		e.TreatOutputAsLog()
 		return runCoordinator(c.Context(), e, o)
 	}

@@ -42,6 +42,7 @@ func newRestoreCommand(e *cli.Env) *cobra.Command {
 		for _, p := range list {
 			o.Nodes = append(o.Nodes, p.ID)
 		}
+		warnOfFoldersInDataset(e, o.DataDir, o.RunsDir)
 		result, err := backup.Restore(o)
 		if err != nil {
 			return err

@@ -3,6 +3,7 @@ package cluster
 import (
 	"github.com/spf13/cobra"
 
+	"mp/cmd/cli"
 	"mp/coordinator/server"
 )
 
@@ -13,4 +14,10 @@ func addDataDirFlag(c *cobra.Command, dir *string, help string) {
 		*dir, err = server.FindDataDir(*dir)
 		return err
 	}
+}
+
+// warnOfFoldersInDataset warns if a coordinator's folders are among a dataset's class folders.
+func warnOfFoldersInDataset(e *cli.Env, dataDir, runsDir string) {
+	e.WarnOfFolderInDataset(dataDir, "--data-dir")
+	e.WarnOfFolderInDataset(runsDir, "--runs")
 }

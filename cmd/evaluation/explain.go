@@ -53,6 +53,7 @@ func newExplainCommandWithScoring(e *cli.Env, scoring attribution.Scoring) *cobr
 			outputRequested := o.Out != "" || o.Maps != "" || o.Scores
 			if !outputRequested && naming.HasImageExtension(args[0]) {
 				o.Out = eval.Stem(args[0]) + "-explained"
+				e.WarnOfFolderInDataset(o.Out, "--out")
 			}
 			result, err := attribution.Run(c.Context(), host, o)
 			if err != nil {

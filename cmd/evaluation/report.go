@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"os"
+	"path/filepath"
 	"runtime"
 
 	"github.com/spf13/cobra"
@@ -46,6 +47,9 @@ func NewReportCommand(e *cli.Env) *cobra.Command {
 			result, err := reporting.Write(c.Context(), o)
 			if err != nil {
 				return err
+			}
+			if o.Out == "" && len(args) > 1 {
+				e.WarnOfFolderInDataset(filepath.Dir(result.HTML), "--out")
 			}
 			// Unreadable is the error for arguments that are not runs; the report covers the
 			// others.

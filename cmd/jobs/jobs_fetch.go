@@ -28,6 +28,9 @@ func newFetchCommand(e *cli.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if out == "" {
+			e.WarnOfFolderInDataset(cli.DefaultRuns, "--out")
+		}
 		warn := sync.OnceFunc(func() {
 			fmt.Fprintln(e.Stderr, "warning: no leader is reachable, so these files may be outdated: fetch them again when `mp jobs` works")
 		})

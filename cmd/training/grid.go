@@ -48,6 +48,9 @@ func submitGrid(ctx context.Context, e *cli.Env, g *grid.Grid, c grid.ClusterCon
 	if c.Watch && !c.DryRun {
 		e.TreatOutputAsLog()
 	}
+	if c.Watch && g.NeedsClient() { // attacks download the runs
+		e.WarnOfFolderInDataset(c.Runs, "--runs")
+	}
 	c.Host, c.Logger = newGridHost(e), e.Logger(slog.LevelWarn)
 	trust := c.Submit.Cluster.Trust
 	for flag, value := range map[string]string{
