@@ -2,6 +2,7 @@ package launch
 
 import (
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -22,7 +23,8 @@ type DatasetPack struct {
 	Bytes      int64    `json:"bytes"`
 	Images     int      `json:"images"`
 	IsReplaced bool     `json:"replaced"`
-	LostBase   string   `json:"lost_base,omitempty"` // see pack.FindLostBase
+	LostBase   string   `json:"lost_base,omitempty"`   // see pack.FindLostBase
+	LacksSpace bool     `json:"lacks_space,omitempty"` // it was not removed, because the images that it shares could not be moved
 	Unfinished []string `json:"unfinished_runs,omitempty"`
 	Missing    []string `json:"missing_runs,omitempty"` // unfinished, and then moved or deleted
 	Unknown    []string `json:"unknown_runs,omitempty"` // unfinished when they claimed it; this user cannot examine them
@@ -32,7 +34,7 @@ type DatasetPack struct {
 }
 
 // CanBeFreed reports whether neither new runs nor an unfinished one need the pack.
-func (p DatasetPack) CanBeFreed() bool { return p.IsReplaced && !p.mayBeNeeded() }
+func (p DatasetPack) CanBeFreed() bool { return p.IsReplaced && !p.mayBeNeeded() && !p.LacksSpace }
 
 func (p DatasetPack) mayBeNeeded() bool { return len(p.Unfinished)+len(p.Missing)+len(p.Unknown) > 0 }
 
@@ -159,13 +161,16 @@ func (l *DatasetPacks) SelectForRemoval(names []string) error {
 	return nil
 }
 
-// Remove deletes the packs in l.Removed.
-func (l DatasetPacks) Remove(ctx context.Context) error {
+// Remove deletes the packs in l.Removed. Those that it must keep for lack of space return to l.Packs.
+func (l *DatasetPacks) Remove(ctx context.Context) error {
 	var paths []string
 	for _, p := range l.Removed {
 		paths = append(paths, p.Path)
 	}
-	if err := pack.Remove(ctx, paths); err != nil {
+	err := pack.Remove(ctx, paths)
+	if full, isFull := errors.AsType[*pack.NoSpaceError](err); isFull {
+		l.keepForLackOfSpace(full.Paths)
+	} else if err != nil {
 		return err
 	}
 
@@ -180,4 +185,17 @@ func (l DatasetPacks) Remove(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+func (l *DatasetPacks) keepForLackOfSpace(paths []string) {
+	removed := []DatasetPack{}
+	for _, p := range l.Removed {
+		p.LacksSpace = slices.Contains(paths, p.Path)
+		if p.LacksSpace {
+			l.Packs = append(l.Packs, p)
+		} else {
+			removed = append(removed, p)
+		}
+	}
+	l.Removed = removed
 }

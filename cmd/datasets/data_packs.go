@@ -3,6 +3,7 @@ package datasets
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -89,6 +90,22 @@ func pruneDatasetPacks(ctx context.Context, e *cli.Env, dir, runs string, o prun
 			return err
 		}
 	}
+	if err := printDatasetPacks(e, list, runs, o.Delete); err != nil {
+		return err
+	}
+	for _, p := range list.Packs {
+		if p.LacksSpace && slices.Contains(o.Names, p.Name) { // all and unused mean only what can be freed
+			return fmt.Errorf("--remove %s: %s", p.Name, noSpaceAdvice)
+		}
+	}
+	return nil
+}
+
+const noSpaceAdvice = "the disk is too full to move the images that an earlier pack shares with it; " +
+	"remove that pack's runs, or free about one pack's size elsewhere, and repeat this command"
+
+func printDatasetPacks(e *cli.Env, list launch.DatasetPacks, runs string, isDeleted bool) error {
+	dir := list.Dir
 	if e.JSON {
 		return e.PrintJSON(list)
 	}
@@ -106,7 +123,7 @@ func pruneDatasetPacks(ctx context.Context, e *cli.Env, dir, runs string, o prun
 		}
 	}
 	for _, p := range list.Removed {
-		rows = append(rows, formatDatasetPackRow(p, cli.RemovalNote(o.Delete)))
+		rows = append(rows, formatDatasetPackRow(p, cli.RemovalNote(isDeleted)))
 	}
 	fmt.Fprintf(e.Human(), "%s\n%s", dir, table.Align("  ", rows, false, true, true))
 	if freeable > 0 {
@@ -122,6 +139,8 @@ func formatDatasetPackRow(p launch.DatasetPack, note string) []string {
 func describePackUse(p launch.DatasetPack) string {
 	const maxRuns = 2
 	switch {
+	case p.LacksSpace:
+		return "kept: " + noSpaceAdvice
 	case len(p.Unfinished) > 0:
 		return "needed by " + plain.JoinTruncated(p.Unfinished, maxRuns)
 	case len(p.Unknown) > 0:

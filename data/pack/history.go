@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mp/internal/atomicfile"
+	"mp/internal/diskfull"
 	"mp/internal/fspath"
 	"mp/internal/perm"
 )
@@ -338,6 +339,7 @@ func removeFiles(path string) error {
 }
 
 // Remove deletes current or replaced packs. The other packs first get the images that they share with these.
+// If there is no space for that, it deletes the rest, and returns a *NoSpaceError.
 func Remove(ctx context.Context, paths []string) error {
 	depths := map[string]int{}
 	for _, path := range paths {
@@ -345,10 +347,32 @@ func Remove(ctx context.Context, paths []string) error {
 		depths[path] = len(deltas)
 	}
 	// Dependents go first, so that no images are moved into a pack that is about to be deleted.
-	for _, path := range slices.SortedStableFunc(slices.Values(paths), func(a, b string) int { return depths[b] - depths[a] }) {
-		if err := removePack(ctx, path); err != nil {
-			return fmt.Errorf("remove pack %s: %w", path, err)
+	paths = slices.SortedStableFunc(slices.Values(paths), func(a, b string) int { return depths[b] - depths[a] })
+	return removeEach(paths, func(path string) error { return removePack(ctx, path) })
+}
+
+// NoSpaceError lists the packs that Remove has kept, because the images that others share with them could not be moved.
+type NoSpaceError struct{ Paths []string }
+
+func (e *NoSpaceError) Error() string {
+	return fmt.Sprintf("no space to keep the images that other packs share with %q", e.Paths)
+}
+
+// removeEach repeats the removals that lack space for as long as others free some.
+func removeEach(paths []string, remove func(path string) error) error {
+	for len(paths) > 0 {
+		var postponed []string
+		for _, path := range paths {
+			if err := remove(path); diskfull.Is(err) {
+				postponed = append(postponed, path)
+			} else if err != nil {
+				return fmt.Errorf("remove pack %s: %w", path, err)
+			}
 		}
+		if len(postponed) == len(paths) {
+			return &NoSpaceError{Paths: postponed}
+		}
+		paths = postponed
 	}
 	return nil
 }
@@ -380,17 +404,22 @@ func removePack(ctx context.Context, path string) error {
 	if isInReleasedFolder(path) {
 		return removeReleased(path)
 	}
-	unlock, err := lockFolder(filepath.Dir(path))
-	if err != nil {
-		return err
+	unlock, lockErr := lockFolder(filepath.Dir(path))
+	if lockErr == nil {
+		defer unlock()
+	} else if !diskfull.Is(lockErr) {
+		return lockErr
 	}
-	defer unlock()
 	info, err := ReadInfo(path)
 	if err != nil {
 		return err
 	}
 
+	// If there is no space even for the lock's file, nobody holds it, and deleting must still work.
 	current := locateCurrent(path)
+	if dependents, _ := listDependents(current, info.Hash); lockErr != nil && len(dependents) > 0 {
+		return lockErr
+	}
 	anchor := locateReplaced(current, info.Hash)
 	hasTwin := !IsReplaced(path) && fspath.Exists(anchor) && !isSameFile(anchor, path)
 	if !hasTwin {

@@ -2,6 +2,7 @@ package pack
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -11,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -443,4 +445,20 @@ func TestCopiedDatasetStoresItsPacksOnce(t *testing.T) {
 		t.Errorf("the copy's packs take %d bytes, want %d", got, want)
 	}
 	d.checkUsedPacks()
+}
+
+func TestRemovalOnFullDiskFreesWhatItCan(t *testing.T) {
+	free := 0
+	needed := map[string]int{"large": 5, "shared": 1, "independent": 0}
+	err := removeEach([]string{"large", "shared", "independent"}, func(path string) error {
+		if needed[path] > free {
+			return fmt.Errorf("write: %w", syscall.ENOSPC)
+		}
+		free++
+		return nil
+	})
+	full, isFull := errors.AsType[*NoSpaceError](err)
+	if !isFull || !slices.Equal(full.Paths, []string{"large"}) || free != 2 {
+		t.Errorf("removed %d packs with the error %v, want all but the large one", free, err)
+	}
 }
