@@ -19,7 +19,7 @@ import (
 const packLoss = "those of unfinished runs stay; finished runs can then be verified or extended only if their images are unchanged"
 
 // packName matches the packs in a dataset's folder, and what accompanies them.
-var packName = regexp.MustCompile(`^(train|val|test)(-\d+)?\.pack|^\.mp-(replaced|packs|extra)`)
+var packName = regexp.MustCompile(`^(train|val|test)(-\d+)?\.pack|^\.mp-(replaced|outline|packs|extra)`)
 
 // listDatasets returns what mp keeps next to the datasets that the runs name.
 func (c Config) listDatasets() (all []Place) {
