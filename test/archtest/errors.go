@@ -32,7 +32,7 @@ func unmarked() map[string][]string {
 			"ops.ErrOutOfMemory", "ops.ErrDevice", "ops/nvml.ErrNoDriver", "allreduce.ErrBroken", "protocol/client.ErrNotCoordinator",
 			"internal/localuser.ErrUnknown", "protocol/trust.ErrOtherCluster", "attack/remote.ErrNoWorkers", "app/localcluster.ErrNotStarted",
 			"app/doctor/devicecheck.ErrDiffers", "app/faultcluster.ErrCannotMount", "app/faultcluster.ErrNoNamespaces",
-			"app/doctor/gpureport.ErrFailed", "model/gpucheck.ErrWrongResults",
+			"app/doctor/gpureport.ErrFailed", "model/gpucheck.ErrWrongResults", "run/checkpoint.ErrNoRoomForEMA",
 		},
 		"training diverged": {"worker.ErrDiverged", "allreduce.ErrNotFinite", "model/optim.ErrScaleCollapsed"},
 		"it signals an expected stop, not a failure": {
