@@ -17,6 +17,7 @@ import (
 
 	"mp/app/launch"
 	"mp/data"
+	"mp/data/layout/reading"
 	"mp/data/pack"
 	"mp/internal/cudalibs"
 	"mp/internal/exitcode"
@@ -214,6 +215,9 @@ func (r *recording) checkBest(ctx context.Context, v *result.VerifyResult, o Opt
 	if err := checkpoint.SetBest(filepath.Join(dir, rundir.CheckpointsFolder), c.name); err != nil {
 		return err
 	}
+	if err := o.restorePack(ctx, r.rerunSpec(s, o), s.startEvent.ValSHA256); err != nil {
+		return err
+	}
 	problem := ""
 	for _, images := range listValidationSources(r.rerunSpec(s, o), s.startEvent.ValSHA256) {
 		found, err := s.validateAgain(ctx, o, append([]string{dir}, images...), recorded)
@@ -239,6 +243,23 @@ func (r *recording) checkBest(ctx context.Context, v *result.VerifyResult, o Opt
 	check.Seconds = time.Since(start).Seconds()
 	v.Checks = append(v.Checks, check)
 	return nil
+}
+
+// restorePack brings back a job's pack if another program has overwritten it. A replay does that by itself.
+func (o Options) restorePack(ctx context.Context, spec job.Spec, hash string) error {
+	if !pack.NeedsRestoring(launch.PackFolders(spec.Data), hash) {
+		return nil
+	}
+	options, err := launch.PackOptionsFor(spec)
+	if err != nil {
+		return err
+	}
+	options.Mode = reading.RecordedMode(spec.RevisedReading)
+	found, err := o.FindPacks(ctx, spec.Data, options)
+	if err != nil {
+		return err
+	}
+	return found.Restore(ctx, hash)
 }
 
 // listValidationSources returns the arguments DATA of `mp evaluate` to try: the run's own pack if it exists,

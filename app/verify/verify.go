@@ -15,6 +15,8 @@ import (
 	"strings"
 	"time"
 
+	"mp/app/launch"
+	"mp/data/pack"
 	"mp/internal/atomicfile"
 	"mp/internal/cudalibs"
 	"mp/internal/fspath"
@@ -41,6 +43,8 @@ type Options struct {
 	// ChildEnv returns the environment of an mp process that must compute in the given arithmetic.
 	ChildEnv func(arithmetic string) []string
 	Progress func(title string, total int64) *metrics.Progress
+	// FindPacks is that of launch.Host.
+	FindPacks func(ctx context.Context, dir string, o launch.PackOptions) (pack.Packs, error)
 }
 
 // Run checks the logs and checkpoints of the run in dir and reruns the selected spans. A failed check

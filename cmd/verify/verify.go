@@ -2,6 +2,7 @@
 package verify
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -9,8 +10,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/launch"
 	"mp/app/verify"
 	"mp/cmd/cli"
+	"mp/data/pack"
 	"mp/internal/process"
 	"mp/internal/rundir"
 	"mp/internal/table"
@@ -24,6 +27,9 @@ var errVerifyFailed = errors.New("verification failed")
 // NewVerifyCommand returns `mp verify`.
 func NewVerifyCommand(e *cli.Env) *cobra.Command {
 	o := verify.Options{Version: cli.Version(), Libtorch: ops.LibtorchVersion(), ChildEnv: childEnv, Progress: e.Progress}
+	o.FindPacks = func(ctx context.Context, dir string, options launch.PackOptions) (pack.Packs, error) {
+		return cli.FindPacks(ctx, e, dir, options)
+	}
 	c := &cobra.Command{
 		Use:   "verify RUN",
 		Short: "Replay parts of a run and check that they are bit-identical",

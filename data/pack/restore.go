@@ -39,6 +39,12 @@ func (s Packs) Restore(ctx context.Context, hash string) error {
 	return fmt.Errorf("restore the overwritten or deleted pack %s: %w", locateOutlined(outline), err)
 }
 
+// NeedsRestoring reports whether Restore has anything to do for a pack in folders.
+func NeedsRestoring(folders []string, hash string) bool {
+	outline, _ := findLost(folders, hash)
+	return outline != ""
+}
+
 func explainLoss(err error) string {
 	if isUnwritable(err) {
 		return "you cannot write to its folder"
