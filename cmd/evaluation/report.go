@@ -49,7 +49,8 @@ func NewReportCommand(e *cli.Env) *cobra.Command {
 				return err
 			}
 			if o.Out == "" && len(args) > 1 {
-				e.WarnOfFolderInDataset(filepath.Dir(result.HTML), "--out")
+				o.Out = filepath.Dir(result.HTML) // so that cli.ProtectFiles records it
+				e.WarnOfFolderInDataset(o.Out, "--out")
 			}
 			// Unreadable is the error for arguments that are not runs; the report covers the
 			// others.
