@@ -21,7 +21,7 @@ var modeLiteral = regexp.MustCompile(`^0[oO]?[0-7]{3,4}$`)
 func privateTempAllowlist() []string {
 	return []string{
 		"app/admin/backup/restore.go", "coordinator/raftstore.go", "coordinator/restore.go", "data/container/spool.go",
-		"data/pack/version.go", "data/pack/version.go", "internal/fonts/fonts.go", "run/checkpoint/spool.go",
+		"data/pack/restore.go", "data/pack/version.go", "internal/fonts/fonts.go", "run/checkpoint/spool.go",
 	}
 }
 
