@@ -108,7 +108,7 @@ func (q Quantizer) layOutDigits() (laidOut Quantizer, fits bool) {
 func (q Quantizer) boundDigit(level int) int {
 	const one = 1 << offsetBits
 	radix := 1 << q.Step
-	// A term's values lie in [-limit, limit) at this level, in units of 2^-16.
+	// A term's values are in [-limit, limit) at this level, in units of 2^-16.
 	limit := max(1, one<<q.Bits>>(level*q.Step))
 	nextLimit := max(1, limit/radix)
 

@@ -27,7 +27,7 @@ func splitSymbols(text string) (symbols []string) {
 	return symbols
 }
 
-// shorten replaces the middle of text by dots if it is wider than width. Titles start with a verb and end with a file name.
+// shorten replaces the middle of text by dots if it is wider than width. It keeps both ends, which name the operation and the file.
 func shorten(text string, width int) string {
 	const dots = "..."
 	if measureWidth(text) <= width {

@@ -3,7 +3,7 @@
 //
 //	demo [-data DATASET] [-epochs N] [-out DIR]
 //
-// Start reading at story.go.
+// Start reading at walkthrough.go.
 package main
 
 import (
@@ -59,7 +59,7 @@ func main() {
 	}
 }
 
-// run prepares the images in a new folder, and tells the story there.
+// run prepares the images in a new folder, and runs the commands there.
 func run(ctx context.Context, o options) error {
 	screen := newScreen(os.Stdout)
 	defer screen.clearProgress()
@@ -93,7 +93,7 @@ func run(ctx context.Context, o options) error {
 	defer s.stopAll()
 	screen.printCommand("export PATH=$PWD:$PATH; cd " + shell.QuotePath(dir))
 	s.env = append(s.env, "PATH="+clone+":"+os.Getenv("PATH"))
-	return (&story{session: s, images: images, epochs: o.epochs}).tell(ctx)
+	return (&walkthrough{session: s, images: images, epochs: o.epochs}).runSteps(ctx)
 }
 
 // expandHome expands a leading tilde, which some shells leave in DATA=~/photos.

@@ -21,8 +21,8 @@ const (
 	gpuEpochFactor = 4
 )
 
-// story is the demo's sequence of commands.
-type story struct {
+// walkthrough is the demo's sequence of commands.
+type walkthrough struct {
 	*session
 	images  sample
 	epochs  int // 0: as many as fit the time
@@ -30,7 +30,7 @@ type story struct {
 	cluster *cluster
 }
 
-func (s *story) tell(ctx context.Context) (err error) {
+func (s *walkthrough) runSteps(ctx context.Context) (err error) {
 	if s.devices, err = findDevices(ctx, s.session); err != nil {
 		return err
 	}
@@ -58,7 +58,7 @@ func (s *story) tell(ctx context.Context) (err error) {
 	return nil
 }
 
-func (s *story) chooseEpochs() int {
+func (s *walkthrough) chooseEpochs() int {
 	epochs := min(maxEpochs, trainedPixels/(s.images.train*s.images.size*s.images.size))
 	if len(s.devices.gpus) > 0 {
 		return epochs * gpuEpochFactor
@@ -67,7 +67,7 @@ func (s *story) chooseEpochs() int {
 }
 
 // eps returns the customary perturbation for such images.
-func (s *story) eps() string {
+func (s *walkthrough) eps() string {
 	if s.images.isBlackAndWhite {
 		return "0.15"
 	}
@@ -75,7 +75,7 @@ func (s *story) eps() string {
 }
 
 // trainingFlags returns the options that both networks share.
-func (s *story) trainingFlags() shell.Flags {
+func (s *walkthrough) trainingFlags() shell.Flags {
 	var f shell.Flags
 	f.Add("model", "resnet8")
 	f.Add("epochs", s.epochs)
@@ -84,7 +84,7 @@ func (s *story) trainingFlags() shell.Flags {
 	return f
 }
 
-func (s *story) trainNormally(ctx context.Context) error {
+func (s *walkthrough) trainNormally(ctx context.Context) error {
 	s.screen.printHeading("1. Train normally, and attack: each pixel may change by " + s.eps() + " of its range.")
 	return s.runAll(ctx,
 		command{line: shell.Command("mp train images --name normal {...} {...}", s.trainingFlags(), s.devices.localFlags())},
@@ -93,7 +93,7 @@ func (s *story) trainNormally(ctx context.Context) error {
 	)
 }
 
-func (s *story) submitRobustJob(ctx context.Context) error {
+func (s *walkthrough) submitRobustJob(ctx context.Context) error {
 	s.screen.printHeading("2. Train adversarially, on a cluster with two workers.")
 	if err := s.cluster.start(); err != nil {
 		return err
@@ -103,7 +103,7 @@ func (s *story) submitRobustJob(ctx context.Context) error {
 		s.trainingFlags(), s.eps())})
 }
 
-func (s *story) surviveKill(ctx context.Context) error {
+func (s *walkthrough) surviveKill(ctx context.Context) error {
 	s.screen.printHeading("3. Kill a worker in mid-training, and start another.")
 	watch, err := s.start(command{line: "mp watch robust", shown: isRecoveryEvent})
 	if err != nil {
@@ -116,7 +116,7 @@ func (s *story) surviveKill(ctx context.Context) error {
 }
 
 // compareWeights repeats the job without a cluster or a fault. It compares the last checkpoints, since the best may precede the kill.
-func (s *story) compareWeights(ctx context.Context) error {
+func (s *walkthrough) compareWeights(ctx context.Context) error {
 	job, err := s.cluster.showJob(ctx)
 	if err != nil {
 		return err
@@ -152,7 +152,7 @@ func checkHashes(hashes []string) error {
 	return nil
 }
 
-func (s *story) attackOnCluster(ctx context.Context) error {
+func (s *walkthrough) attackOnCluster(ctx context.Context) error {
 	s.screen.printHeading("4. Attack the robust network on the cluster (MP_COORDINATOR), and compare.")
 	attack := shell.Command("mp attack robust --attack fast --eps {} --weights last", s.eps())
 	if err := s.runAll(ctx, command{line: attack}); err != nil {
