@@ -248,6 +248,7 @@ int mp_fixed_begin_exponents(const mp_tensor *vectors, int n, int64_t lo, int64_
       made->here = at::zeros({blocks(hi - lo)}, at::kByte);
       terms.compute_exponents(made->here.mutable_data_ptr<uint8_t>(), lo, hi);
     } else {
+      mp::take(device);
       wait_for(lo, marks, device);
       const c10::StreamGuard on(beside(device));
       const at::Tensor there = at::zeros({blocks(hi - lo)}, at::TensorOptions().dtype(at::kByte).device(device));
@@ -272,6 +273,7 @@ int mp_fixed_begin_integers(const mp_tensor *vectors, const int *shards, int n, 
         terms.compute_integers(into + (from - lo), exponents + (from - lo) / MP_FIXED_BLOCK, from, std::min(hi, from + kStride));
       }
     } else {
+      mp::take(device);
       const c10::StreamGuard on(beside(device));
       const at::Tensor scales = there(exponents, blocks(hi - lo), device);
       const at::Tensor sum = at::empty({hi - lo}, at::TensorOptions().dtype(at::kInt).device(device));
@@ -299,6 +301,7 @@ int mp_fixed_return(mp_tensor to, int64_t lo, const float *from, int64_t n, cons
       part.copy_(here);
       return;
     }
+    mp::take(t.device());
     wait_for(lo, marks, t.device(), kBack);
     const c10::StreamGuard on(beside(t.device(), kBack));
     part.copy_(here, /*non_blocking=*/true);
