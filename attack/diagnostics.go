@@ -101,8 +101,8 @@ func (d Diagnostics) Warnings(class func(int) string) []string {
 	warn(d.Unperturbed > 0, "no perturbation: the attack did not move %d of %d images", d.Unperturbed, d.Images)
 
 	if c, ok := d.collapsedClass(); ok {
-		warn(true, "constant predictions: the network predicts one class, %s, for %d of %d clean images, of which %d belong to it; "+
-			"its accuracy under attack is the frequency of that class, not robustness", class(c), d.Predicted[c], d.Images, d.Labeled[c])
+		warn(true, "constant predictions: the network predicts one class, %s, for %d of %d clean images, and %d of all images belong to it; "+
+			"any accuracy that remains under attack comes from that class, not from robustness", class(c), d.Predicted[c], d.Images, d.Labeled[c])
 	}
 	warn(d.Probabilities,
 		"outputs are probabilities: the network returns probabilities, not logits, so gradients vanish; remove its final softmax")

@@ -18,9 +18,9 @@ func EpsilonGrid(maxEps float64) []float64 {
 }
 
 // WithEps returns the named attack's options for another radius. An explicit step size is scaled
-// with eps, unless it is a learning rate.
+// with eps, unless it is a learning rate or that of the course.
 func (o Options) WithEps(name string, eps float64) Options {
-	if o.StepSize > 0 && !HasLearningRate(name) {
+	if o.StepSize > 0 && !keepsStepSize(name) {
 		o.StepSize *= eps / o.Eps
 	}
 	o.Eps = eps

@@ -91,8 +91,20 @@ func IgnoresStepSize(name string) bool {
 	return name != Custom && slices.Contains([]stepKind{apgdSteps, annealedSteps, ownSteps}, propertiesOf(name).steps)
 }
 
-// HasLearningRate reports whether the named attack's Options.StepSize is a learning rate, which does not scale with eps.
-func HasLearningRate(name string) bool { return propertiesOf(name).steps == optimizerSteps }
+// keepsStepSize reports whether the named attack's Options.StepSize does not scale with eps: it is a learning rate, or
+// the course prescribes it.
+func keepsStepSize(name string) bool {
+	return propertiesOf(name).steps == optimizerSteps || HasNormalizedEps(name)
+}
+
+// FixedStep returns the size of the named attack's steps, or 0 if it has none or adapts them.
+func (o Options) FixedStep(name string) float64 {
+	isFixed := slices.Contains([]stepKind{fixedSteps, oneFixedStep}, propertiesOf(name).steps)
+	if !isFixed || name == Custom {
+		return 0
+	}
+	return o.stepSize()
+}
 
 // failureResult is what an attack returns for a sample that it did not fool.
 type failureResult int

@@ -28,18 +28,6 @@ func Events(dir string) (iter.Seq[metrics.Event], []LogDamage) {
 	return metrics.Interleave(salvageLog(dir, &damage[1]), salvageLog(dir, &damage[0])), damage
 }
 
-// History returns the Events that no rollback or resume has superseded. It calls each with every event, superseded
-// or not.
-func History(dir string, each func(metrics.Event)) (*metrics.History, []LogDamage) {
-	history := &metrics.History{}
-	events, damage := Events(dir)
-	for e := range events {
-		each(e)
-		history.Add(e)
-	}
-	return history, damage
-}
-
 // salvageLog streams the log that d names, and fills in d.
 func salvageLog(dir string, d *LogDamage) iter.Seq[metrics.Event] {
 	return func(yield func(metrics.Event) bool) {

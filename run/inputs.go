@@ -20,8 +20,8 @@ import (
 // A run keeps the checkpoints that its job reads in rundir.InputsFolder. A submitted job names them
 // by their path there. The job of `mp train` keeps the user's paths, from which the folders follow.
 
-// storedInputPattern matches the folders of StoreInitial and StoreTeacher.
-const storedInputPattern = `(init|teacher)-[0-9a-f]{12}`
+// storedInputPattern matches the folders of StoreInitial, StoreTeacher and KeepBest.
+const storedInputPattern = `((init|teacher)-[0-9a-f]{12}|best-epoch-\d+)`
 
 // singleFileName is the name, without its extension, of a stored input that is one file.
 const singleFileName = "weights"
@@ -90,6 +90,21 @@ func StoreTeacher(dir string, s job.Spec) (string, error) {
 		return "", err
 	}
 	return filepath.Abs(stored)
+}
+
+// LocateKeptBest returns the folder to which KeepBest copies.
+func LocateKeptBest(dir string, epoch int) string {
+	return filepath.Join(dir, rundir.InputsFolder, fmt.Sprintf("best-epoch-%d", epoch))
+}
+
+// KeepBest copies the best checkpoint of the run in dir, which is of the given epoch, to where training does not remove it.
+func KeepBest(dir string, epoch int) error {
+	best, err := checkpoint.FindBestOf(dir)
+	if err != nil || best == "" { // training warns of a lost one
+		return nil
+	}
+	_, err = storeInput(best, LocateKeptBest(dir, epoch))
+	return err
 }
 
 // storeInput copies a checkpoint into a folder, and returns the file by which it is read. A hard link

@@ -14,6 +14,7 @@ import (
 
 	"mp/internal/rundir"
 	"mp/run/job"
+	"mp/run/result"
 )
 
 // directoryPattern splits the name of a run directory into its start time and the rest.
@@ -45,24 +46,30 @@ func List(dir string) []Run {
 // Describe takes a run's name from its job file and its start time from the directory's name. Each
 // source stands in for the other, since a job file may be damaged and a directory renamed.
 func Describe(dir string) Run {
-	r := Run{Dir: dir, Name: filepath.Base(dir)}
-	if parts := directoryPattern.FindStringSubmatch(r.Name); parts != nil {
+	spec, _ := Spec(dir)
+	r := Run{Dir: dir, Name: NameOf(dir, spec)}
+	if parts := directoryPattern.FindStringSubmatch(filepath.Base(dir)); parts != nil {
 		r.started, _ = time.Parse("20060102-150405", parts[1])
-		r.Name = parts[2]
 	} else if info, err := os.Stat(filepath.Join(dir, rundir.JobFile)); err == nil {
 		r.started = info.ModTime()
-	}
-	if spec, err := Spec(dir); err == nil {
-		if job.FindModel(spec.Model).Origin != job.OriginOwn {
-			r.Name = spec.Model
-		}
-		r.Name = cmp.Or(spec.Name, r.Name)
 	}
 	return r
 }
 
+// NameOf returns the name of the run in dir. spec is its job, or zero if that is unknown.
+func NameOf(dir string, spec job.Spec) string {
+	name := filepath.Base(dir)
+	if parts := directoryPattern.FindStringSubmatch(name); parts != nil {
+		name = parts[2]
+	}
+	if job.FindModel(spec.Model).Origin != job.OriginOwn {
+		name = cmp.Or(spec.Model, name)
+	}
+	return cmp.Or(spec.Name, name)
+}
+
 // Find returns the runs in dir that name refers to, newest first: the one with that directory
-// name, or else those with that --name.
+// name, or else those with that --name, which for a grid's run may lack the ID.
 func Find(dir, name string) []string {
 	if name == "" || strings.ContainsRune(name, filepath.Separator) || !filepath.IsLocal(name) {
 		return nil
@@ -70,11 +77,16 @@ func Find(dir, name string) []string {
 	if path := filepath.Join(dir, name); rundir.Is(path) {
 		return []string{path}
 	}
-	var paths []string
+	var paths, withID []string
 	for _, r := range List(dir) {
 		if r.Name == name {
 			paths = append(paths, r.Dir)
+		} else if result.TrimGridID(r.Name) == name {
+			withID = append(withID, r.Dir)
 		}
+	}
+	if paths == nil {
+		return withID
 	}
 	return paths
 }

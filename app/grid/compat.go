@@ -1,14 +1,17 @@
 package grid
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
 	"mp/app/eval/adversarial"
+	"mp/coordinator/membership"
 	"mp/coordinator/server"
 	"mp/internal/transfer"
 	"mp/protocol/trust"
@@ -57,10 +60,38 @@ func (a attack) hasRecordOfB4f0a12(results result.Store, inputs adversarial.Inpu
 	return results.HasRequest(a.releasedID) && !slices.ContainsFunc(results.Records, hasOtherInputs)
 }
 
+// deriveReleasedName is deriveGridName of the releases up to a38c6559, which could give two files one name.
+func deriveReleasedName(file string) string {
+	stem := sanitize(strings.TrimSuffix(file, filepath.Ext(file)))
+	return cmp.Or(sanitize(stem[:min(len(stem), maxGridName)]), "grid")
+}
+
+func (g *Grid) mayHaveRun(name string) bool {
+	grid := result.ParseGridRun(name).Grid
+	return grid == g.name || grid == g.releasedName
+}
+
+// adoptReleasedName keeps the name that a release gave the grid if one of its cells has a run under it, which
+// would otherwise be trained again. The cells must have their IDs.
+func (g *Grid) adoptReleasedName() error {
+	if g.releasedName == g.name {
+		return nil
+	}
+	jobs, err := g.listJobs()
+	hasRun := func(c *cell) bool {
+		wanted := result.GridRun{Grid: g.releasedName, ID: c.id}
+		return slices.ContainsFunc(jobs, func(j job.Spec) bool { return result.ParseGridRun(j.Name) == wanted })
+	}
+	if slices.ContainsFunc(g.cells, hasRun) {
+		g.name = g.releasedName
+	}
+	return err
+}
+
 // listLocalJobs returns the options of the grid's readable runs.
 func (g *Grid) listLocalJobs() (jobs []job.Spec, _ error) {
 	for _, found := range run.List(g.request.Local.Runs) {
-		if result.ParseGridRun(found.Name).Grid != g.name {
+		if !g.mayHaveRun(found.Name) {
 			continue
 		}
 		if stored, err := run.Spec(found.Dir); err == nil {
@@ -88,8 +119,8 @@ func (s submission) listClusterJobs(ctx context.Context) (jobs []job.Spec, err e
 		return nil, fmt.Errorf("list jobs: %w", err)
 	}
 	for _, j := range all {
-		if strings.HasPrefix(j.Key, s.grid.formatKeyPrefix()) {
-			jobs = append(jobs, server.NewJobInfo(j).Parsed)
+		if spec := server.NewJobInfo(j).Parsed; strings.HasPrefix(j.Key, membership.GridKeyPrefix) && s.grid.mayHaveRun(spec.Name) {
+			jobs = append(jobs, spec)
 		}
 	}
 	return jobs, nil

@@ -29,11 +29,12 @@ const (
 
 // Grid is the expanded grid of a request. Call Train or Submit once.
 type Grid struct {
-	name     string
-	request  launch.Request // what all cells share
-	cells    []*cell
-	entries  []attack
-	datasets map[string]pack.Dataset // the open packs by their hashes, which cells share
+	name         string
+	releasedName string         // see adoptReleasedName
+	request      launch.Request // what all cells share
+	cells        []*cell
+	entries      []attack
+	datasets     map[string]pack.Dataset // the open packs by their hashes, which cells share
 
 	attacker attacker
 	inputs   sync.Map // adversarial.Inputs by formatInputsKey
@@ -89,6 +90,7 @@ func Read(r launch.Request) (*Grid, error) {
 	if g.name, err = chooseGridName(common.Name, filepath.Base(first.file)); err != nil {
 		return nil, err
 	}
+	g.releasedName = cmp.Or(common.Name, deriveReleasedName(filepath.Base(first.file)))
 
 	stages, err := parseStages(f.stages)
 	if err != nil {
@@ -234,7 +236,7 @@ func (s setting) locateRun(r launch.Request) (string, error) {
 	if !takesRun(s.key) || r.FindRun == nil {
 		return s.value, nil
 	}
-	path, err := r.FindRun(s.value)
+	path, err := r.FindRun(s.key, s.value)
 	switch {
 	case err != nil || s.key != resumeKey:
 		return path, err

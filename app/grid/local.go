@@ -17,11 +17,11 @@ import (
 	"mp/internal/jobstate"
 	"mp/protocol/health"
 	"mp/run"
-	"mp/run/experiment"
 	"mp/run/job"
 	"mp/run/metrics"
 	"mp/run/metrics/tensorboard"
 	"mp/run/result"
+	"mp/run/stored"
 )
 
 // LocalConfig configures Train.
@@ -81,6 +81,11 @@ func (g *Grid) Train(ctx context.Context, c LocalConfig) (*Result, error) {
 
 	g.plans = g.newPlanWriter(runs, addLocalRecord)
 	g.writePlans(ctx, c.Host, runs)
+	for _, r := range runs { // the new plan may have superseded results
+		if r.isDone && len(r.results.Records) > 0 {
+			c.Services.Track.SendResults(ctx, r.dir, c.Warnings)
+		}
+	}
 	g.completeCells(ctx, c, groups)
 	return g.buildResult(), g.summarizeErrors(ctx)
 }
@@ -145,7 +150,7 @@ func (g *Grid) findLocalRuns(ctx context.Context, host Host) (runs []*storedRun)
 			continue
 		}
 		// A run that was stopped after its last checkpoint is resumed too, or tables would omit it.
-		r := &storedRun{name: found.Name, dir: found.Dir, isDone: experiment.ReadRun(experiment.Source{Dir: found.Dir}).IsDone()}
+		r := &storedRun{name: found.Name, dir: found.Dir, isDone: stored.ReadState(found.Dir) == jobstate.Done}
 		r.readFiles(r.dir)
 		runs = append(runs, r)
 	}
@@ -154,8 +159,8 @@ func (g *Grid) findLocalRuns(ctx context.Context, host Host) (runs []*storedRun)
 		if !strings.HasSuffix(r.name, c.id) {
 			return false
 		}
-		stored, err := run.Spec(r.dir)
-		return err == nil && c.hasOptionsOf(stored)
+		spec, err := run.Spec(r.dir)
+		return err == nil && c.hasOptionsOf(spec)
 	})
 	for _, c := range g.cells {
 		if c.run == nil {
@@ -173,12 +178,12 @@ func (g *Grid) findLocalRuns(ctx context.Context, host Host) (runs []*storedRun)
 func (c *cell) isTrained() bool { return c.run != nil && c.run.isDone }
 
 // hasOptionsOf is false for a run that has kept the name of c, but was resumed or repeated with other options.
-func (c *cell) hasOptionsOf(stored job.Spec) bool {
+func (c *cell) hasOptionsOf(spec job.Spec) bool {
 	ignored := c.listIgnoredOptions()
-	return !slices.ContainsFunc(job.ListDifferences(stored, c.plan.Spec), func(name string) bool {
+	return !slices.ContainsFunc(job.ListDifferences(spec, c.plan.Spec), func(name string) bool {
 		o, _ := job.FindOption(name)
 		// A preview's defaults may differ from those that follow from the trained parent.
-		isPreviewedDefault := c.parent != nil && !stored.IsExplicit(name) && c.own.find(name) == nil
+		isPreviewedDefault := c.parent != nil && !spec.IsExplicit(name) && c.own.find(name) == nil
 		if isPreviewedDefault || o.OnlyReports() {
 			return false
 		}
@@ -206,7 +211,11 @@ func (s slot) complete(ctx context.Context, c *cell, out io.Writer) (err error) 
 		return err
 	}
 	placement := []string{"--device=" + s.listDevices(c.plan)[0], fmt.Sprintf("--cuda-graphs=%t", !s.Services.NoGraphs)}
-	return s.grid.runMissingAttacks(ctx, trainedRun{cell: c, dir: c.run.dir, out: out}, placement)
+	err = s.grid.runMissingAttacks(ctx, trainedRun{cell: c, dir: c.run.dir, out: out}, placement)
+	if len(c.attacks) > 0 {
+		s.Services.Track.SendResults(ctx, c.run.dir, out)
+	}
+	return err
 }
 
 // listDevices returns the slot's devices for a plan of the first slot, whose GPUs are of the same type.

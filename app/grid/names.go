@@ -2,11 +2,13 @@ package grid
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"fmt"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+	"unicode"
 
 	"mp/run/job"
 )
@@ -32,8 +34,22 @@ func chooseGridName(explicit, file string) (string, error) {
 		return "", fmt.Errorf("%w: --name %q: a grid's name has up to %d letters, digits, dots, underscores and single dashes, and starts and ends with a letter or digit",
 			job.ErrConfig, explicit, maxGridName)
 	}
-	stem := sanitize(strings.TrimSuffix(file, filepath.Ext(file)))
-	return cmp.Or(explicit, sanitize(stem[:min(len(stem), maxGridName)]), "grid"), nil
+	return cmp.Or(explicit, deriveGridName(file)), nil
+}
+
+// deriveGridName adds a hash to a name that omits a part of the file's, so that it is not that of another file.
+func deriveGridName(file string) string {
+	const head, tail = 14, 10
+	stem := strings.TrimSuffix(file, filepath.Ext(file))
+	name := cmp.Or(sanitize(stem), "grid")
+	isASCII := !strings.ContainsFunc(stem, func(r rune) bool { return r > unicode.MaxASCII })
+	if isASCII && len(name) <= maxGridName {
+		return name
+	}
+	if len(name) > head+tail {
+		name = name[:head] + "-" + name[len(name)-tail:]
+	}
+	return sanitize(fmt.Sprintf("%s-%.3x", name, sha256.Sum256([]byte(stem))))
 }
 
 // formatLabel returns a short form of the setting, such as seed1 or trades.

@@ -44,7 +44,6 @@ func (g *Grid) previewChild(ctx context.Context, host launch.Host, c *cell) erro
 	}
 
 	request := c.linkRequest(standIn, standIn)
-	request.IsPreview = true
 	host.Out = io.Discard // Its messages would describe the stand-in.
 	host.Warnings = io.Discard
 	if c.plan, err = g.prepareJob(ctx, host, request); err != nil {

@@ -58,7 +58,11 @@ func (g *Grid) prepare(ctx context.Context, host Host) (err error) {
 		bar.Add(1)
 	}
 
+	if err := g.adoptReleasedName(); err != nil {
+		return err
+	}
 	for _, c := range g.cells {
+		c.status.Name = formatRunName(g.name, c.listLabels(), c.id)
 		if err := g.planAttacks(ctx, c); err != nil {
 			return err
 		}
@@ -142,11 +146,7 @@ func (g *Grid) completePlan(ctx context.Context, host launch.Host, c *cell) (err
 	c.id = id
 	c.threat = findThreatModel(c.plan.Spec)
 
-	labels := c.labels
-	if c.stage != "" {
-		labels = slices.Concat([]string{c.stage}, labels)
-	}
-	c.status = RunStatus{Name: formatRunName(g.name, labels, c.id), Stage: c.stage, State: StateMissing, Values: map[string]string{}}
+	c.status = RunStatus{Stage: c.stage, State: StateMissing, Values: map[string]string{}}
 	for _, s := range c.settings {
 		c.status.Values[s.key] = s.value
 	}
@@ -158,6 +158,13 @@ func (g *Grid) completePlan(ctx context.Context, host launch.Host, c *cell) (err
 	}
 	c.keptCheckpoints, err = c.countKeptCheckpoints()
 	return err
+}
+
+func (c *cell) listLabels() []string {
+	if c.stage == "" {
+		return c.labels
+	}
+	return slices.Concat([]string{c.stage}, c.labels)
 }
 
 // computeID hashes the options and the inputs of c. It must not change, or existing grids would train again.

@@ -13,6 +13,7 @@ import (
 	"mp/internal/rundir"
 	"mp/protocol/mppb"
 	"mp/run/result"
+	"mp/run/stored"
 )
 
 // storedRun is an existing run with the grid's name, whether or not the file still specifies it.
@@ -29,7 +30,7 @@ type storedRun struct {
 
 // readFiles reads the run's directory, or a download of it that may lack the tensors.
 func (r *storedRun) readFiles(dir string) {
-	r.results = result.Read(dir, nil)
+	r.results = stored.ReadResults(stored.Source{Dir: dir}).Store
 	r.checkpoints = nil
 	entries, _ := os.ReadDir(filepath.Join(dir, rundir.CheckpointsFolder)) // An unfinished run may have none.
 	for _, entry := range entries {

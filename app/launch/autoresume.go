@@ -12,11 +12,14 @@ import (
 	"slices"
 	"time"
 
+	"mp/internal/plain"
 	"mp/internal/rundir"
+	"mp/internal/shell"
 	"mp/model"
 	"mp/run"
 	"mp/run/checkpoint"
 	"mp/run/job"
+	"mp/run/stored"
 	"mp/worker/train"
 )
 
@@ -30,8 +33,25 @@ func (r resolver) findUnfinishedRun(ctx context.Context, runs string) (string, e
 	if err != nil {
 		return "", err
 	}
-	// the same job with the default recipe of earlier versions
-	legacy := r.resolveLegacy(ctx, wanted)
+	return r.findUnfinishedRunOf(runs, wanted, r.resolveLegacy(ctx, wanted))
+}
+
+// noteInterruptedRun tells the user who repeats a command how to continue its run instead.
+func (b *builder) noteInterruptedRun(r resolver) {
+	isNewLocalRun := b.Request.Local != nil && b.Spec.Resume == "" && b.Request.Flags.Values.Resume == ""
+	if !isNewLocalRun || b.Request.ListGridJobs != nil { // a grid continues its runs itself
+		return
+	}
+	dir, _ := r.findUnfinishedRunOf(b.Request.Local.Runs, b.Spec, b.LegacySpec) // it is only advice
+	if dir == "" || run.InUse(dir) || !checkpoint.HasAny(dir) {
+		return
+	}
+	b.addNote(plain.Escape(fmt.Sprintf("an earlier run of this job is unfinished (%s), and this command starts again; to continue it instead: %s",
+		stored.DescribeUnfinished(dir), shell.Command("mp train --resume {}", dir))))
+}
+
+// findUnfinishedRunOf is findUnfinishedRun for a resolved job. legacy is the same job with the default recipe of earlier versions.
+func (r resolver) findUnfinishedRunOf(runs string, wanted, legacy job.Spec) (string, error) {
 	explicit, err := r.readExplicit()
 	if err != nil {
 		return "", err
@@ -47,12 +67,12 @@ func (r resolver) findUnfinishedRun(ctx context.Context, runs string) (string, e
 		if err != nil || info.ModTime().Before(newestTime) || !run.Exists(dir) {
 			continue
 		}
-		stored, err := run.Spec(dir)
+		spec, err := run.Spec(dir)
 		if err != nil {
 			continue
 		}
-		matches := isSameJob(stored, wanted, explicit) || isSameJob(stored, legacy, explicit)
-		if matches && !isFinished(dir, stored) {
+		matches := isSameJob(spec, wanted, explicit) || isSameJob(spec, legacy, explicit)
+		if matches && !isFinished(dir, spec) {
 			newest, newestTime = dir, info.ModTime()
 		}
 	}

@@ -73,8 +73,8 @@ func (p Plan) CheckModel(ctx context.Context, host Host) error {
 	return b.checkModelLoads(ctx)
 }
 
-// WriteStandIn writes a checkpoint to dir that resembles the plan's after an epoch, but has untrained weights and no
-// optimizer state. It returns its path.
+// WriteStandIn writes a checkpoint to dir that resembles the plan's after an epoch, but has untrained weights.
+// It returns its path.
 func (p Plan) WriteStandIn(ctx context.Context, dir string, epoch int) (string, error) {
 	device, err := openCPU()
 	if err != nil {
@@ -93,7 +93,6 @@ func (p Plan) WriteStandIn(ctx context.Context, dir string, epoch int) (string, 
 		return "", err
 	}
 	state := snapshot.State
-	state.Optimizer = nil
 	state.Meta.Epoch = epoch
 	state.Meta.Step = epoch * replica.Job.StepsPerEpoch()
 	return checkpoint.Write(dir, "earlier-stage", state)

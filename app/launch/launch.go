@@ -23,10 +23,8 @@ type Request struct {
 	JobFiles []string // later ones override earlier ones; the caller expands a grid in them into Flags
 	Flags    Flags
 
-	// FindRun returns the path of the run that a value in a job file names, or else the value. It may be nil.
-	FindRun func(value string) (string, error)
-	// IsPreview means that a checkpoint of the job is from Plan.WriteStandIn, so the plan cannot be trained.
-	IsPreview bool
+	// FindRun returns the path of the run that an option's value in a job file names, or else the value. It may be nil.
+	FindRun func(option, value string) (string, error)
 	// ListGridJobs returns the existing jobs of the request's grid. It is nil without a grid.
 	ListGridJobs func() ([]job.Spec, error)
 
@@ -119,6 +117,8 @@ type Plan struct {
 	Notes []string // messages about automatic choices
 
 	previous *previousRun // nil unless --resume names a run, or a checkpoint with a job
+
+	replacedBestEpoch int // of the best checkpoint that a new method is going to replace; 0: none
 }
 
 // Prepare runs the stages. It may download a model and write packs, but creates no run.
@@ -129,7 +129,8 @@ func Prepare(ctx context.Context, host Host, r Request) (Plan, error) {
 		source string // of the options that it changes; empty if it records that itself, or changes only hidden ones
 	}{
 		{b.resolveOptions, ""}, {b.chooseDevices, sourceDevices}, {b.openDataset, sourceDataset}, {b.revisitDevices, sourceDevices},
-		{b.chooseSumFormat, ""}, {b.inspectInit, ""}, {b.resolveMethod, sourceMethod}, {b.preflight, ""}, {b.markPacksUsed, ""},
+		{b.chooseSumFormat, ""}, {b.inspectInit, ""}, {b.resolveMethod, sourceMethod}, {b.chooseMethodStart, ""},
+		{b.preflight, ""}, {b.markPacksUsed, ""},
 	} {
 		before := b.Spec
 		if err := stage.run(ctx); err != nil {

@@ -73,6 +73,11 @@ func (p Plan) storeInputs(c *localcluster.Config) (err error) {
 			return err
 		}
 	}
+	if p.replacedBestEpoch > 0 {
+		if err := run.KeepBest(c.Directory, p.replacedBestEpoch); err != nil {
+			return err
+		}
+	}
 	if isReplay := p.Spec.Replay != ""; isReplay || p.Spec.Teacher == "" { // mp verify must not change the run's inputs
 		return nil
 	}

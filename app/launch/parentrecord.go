@@ -7,12 +7,12 @@ import (
 	"mp/internal/atomicfile"
 	"mp/internal/perm"
 	"mp/internal/rundir"
-	"mp/run/experiment"
+	"mp/run/stored"
 )
 
 // writeParentRecord records in the new run in dir from which runs it descends, if any.
 func (p Plan) writeParentRecord(dir string) error {
-	content, err := experiment.EncodeParentRecord(p.Spec)
+	content, err := stored.EncodeParentRecord(p.Spec)
 	if err != nil || content == nil {
 		return err
 	}

@@ -75,9 +75,6 @@ func (b *builder) noteNewName() {
 
 // checkModelLoads builds the model on the CPU and loads its initial state.
 func (b *builder) checkModelLoads(ctx context.Context) error {
-	if b.Request.IsPreview && b.Spec.Resume != "" { // a stand-in has no training state
-		return nil
-	}
 	device, err := openCPU()
 	if err != nil {
 		return err

@@ -69,6 +69,7 @@ func (b *builder) resolveOptions(ctx context.Context) (err error) {
 		b.addNote(b.Spec.RecipeNote(b.Explicit))
 	}
 	b.addNote(r.describeInitRecipe(b.Explicit, b.Spec))
+	b.noteInterruptedRun(r)
 	if b.resumesInPlace() && b.Spec.Init == "" && !checkpoint.HasAny(b.previous.dir) {
 		copyInitOptions(&b.Spec, b.previous.localSpec) // without a checkpoint, the run starts over
 	}
@@ -90,7 +91,7 @@ type resolver struct {
 	base             job.Layer // the options of a resumed run; may be nil
 	jobFiles         []string
 	flags            Flags
-	findRun          func(string) (string, error)
+	findRun          func(option, value string) (string, error)
 	data             string // the argument DATA
 	forbidFastRecipe bool   // the default recipe must be `best`, not `fast`
 	ignoreInitRecipe bool   // the recipe of --init is not the default

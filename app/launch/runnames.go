@@ -18,7 +18,7 @@ func (r resolver) locateNamedRuns(s *job.Spec) (err error) {
 		if *option.value == "" || r.flags.Set[option.name] {
 			continue
 		}
-		if *option.value, err = r.findRun(*option.value); err != nil {
+		if *option.value, err = r.findRun(option.name, *option.value); err != nil {
 			return fmt.Errorf("%s in the job file: %w", option.name, err)
 		}
 	}

@@ -20,6 +20,7 @@ import (
 	"mp/run"
 	"mp/run/experiment"
 	"mp/run/job"
+	"mp/run/stored"
 )
 
 // NewRunsCommand returns `mp runs`.
@@ -43,7 +44,7 @@ func NewRunsCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:     "runs",
 		Short:   "List, slim or remove runs, or print a table of their results",
-		Long:    "List the runs in --runs with their clean and robust accuracy, their size and the options that differ, or remove them with --remove or --older-than. --slim removes what only resuming needs from finished runs. Nothing is deleted without --yes, and active runs are never deleted.",
+		Long:    "List the runs in --runs with their state, their clean and robust accuracy, their size and the options that differ, or remove them with --remove or --older-than. --slim removes what only resuming needs from finished runs. Nothing is deleted without --yes, and active runs are never deleted.",
 		Example: "  mp runs\n  mp runs --older-than 30d\n  mp runs --slim first\n  mp runs --remove 20260102-030405-first --yes",
 		Args: func(c *cobra.Command, args []string) error {
 			if len(o.Names) > 0 && len(args) > 0 && rundir.Is(args[0]) {
@@ -124,14 +125,15 @@ func printRuns(e *cli.Env, result prune.RunList, deleted bool) error {
 	}
 
 	var legend robustLegend
-	rows := [][]string{{"run", "best top-1", "robust", "model", "epochs", "size", "last modified", "", "options that differ"}}
+	rows := [][]string{{"run", "state", "best top-1", "robust", "model", "epochs", "size", "last modified", "", "options that differ"}}
 	for _, r := range result.Runs {
+		r.Name = cmp.Or(r.Label, r.Name)
 		rows = append(rows, formatRunRow(r, legend.format(r.Robust), describeRunState(r)))
 	}
 	for _, r := range result.Removed {
 		rows = append(rows, formatRunRow(r, legend.format(r.Robust), cli.RemovalNote(deleted)))
 	}
-	fmt.Fprint(e.Human(), table.Align("", rows, false, true, true, false, true, true))
+	fmt.Fprint(e.Human(), table.Align("", rows, false, false, true, true, false, true, true))
 
 	if len(result.Slimmed) > 0 {
 		fmt.Fprintln(e.Human())
@@ -173,11 +175,11 @@ func formatRunRow(r prune.Run, robust, note string) []string {
 	if r.BestTop1 > 0 {
 		top1 = fmt.Sprintf("%.2f %%", r.BestTop1)
 	}
-	options := slices.DeleteFunc(slices.Clone(r.Options), func(o experiment.Option) bool {
-		return o == experiment.Option{Name: "model", Value: r.Model} || o == experiment.Option{Name: "epochs", Value: fmt.Sprint(r.Epochs)}
+	options := slices.DeleteFunc(slices.Clone(r.Options), func(o stored.Option) bool {
+		return o == stored.NewOption("model", r.Model) || o == stored.NewOption("epochs", fmt.Sprint(r.Epochs))
 	})
 	return []string{
-		r.Name, top1, robust, r.Model, fmt.Sprint(r.Epochs), cli.FormatSize(r.Bytes), r.Modified.Format(cli.MinuteLayout), note,
-		experiment.JoinOptions(options),
+		r.Name, r.State, top1, robust, r.Model, fmt.Sprint(r.Epochs), cli.FormatSize(r.Bytes), r.Modified.Format(cli.MinuteLayout), note,
+		stored.JoinOptions(options),
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"mp/internal/table"
 	"mp/run"
 	"mp/run/result"
+	"mp/run/stored"
 )
 
 func newResultsCommand(e *cli.Env) *cobra.Command {
@@ -32,7 +33,7 @@ func newResultsCommand(e *cli.Env) *cobra.Command {
 				return err
 			}
 			defer release()
-			return printResults(e, result.Read(records.Dir, nil).List())
+			return printResults(e, stored.ReadResults(stored.Source{Dir: records.Dir}).List())
 		},
 	}
 	source.addFlags(c.Flags())
@@ -50,7 +51,7 @@ func (s *runSource) openRecords(e *cli.Env, c *cobra.Command, name string) (reco
 		return records, func() { os.RemoveAll(records.Dir) }, err
 	}
 
-	records.Dir, err = e.FindRun(s.parent, name)
+	records.Dir, err = e.FindRun(s.parent, "", name)
 	if err == nil {
 		_, err = run.Open(records.Dir)
 	}

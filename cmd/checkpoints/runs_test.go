@@ -92,3 +92,12 @@ func TestRunsAreRemovedOnlyWithYes(t *testing.T) {
 		t.Errorf("the table is %q", stdout)
 	}
 }
+
+func TestRemovalExplainsAFolderThatIsNoRun(t *testing.T) {
+	runs := t.TempDir()
+	if err := os.Mkdir(filepath.Join(runs, "20260102-030405-attack"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	_, _, stderr := cmdtest.Run("runs", "--runs", runs, "--remove", "20260102-030405-attack")
+	cmdtest.WantAll(t, stderr, "is not a training run", "mp jobs remove")
+}

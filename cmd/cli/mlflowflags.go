@@ -15,7 +15,7 @@ import (
 // AddMLflowFlags adds the flags that select an MLflow server and experiment.
 func AddMLflowFlags(f *pflag.FlagSet, t *server.Tracking) {
 	f.StringVar(&t.URL, "mlflow", "",
-		"log parameters and metrics to this MLflow server, such as http://127.0.0.1:5000; logging never blocks training; default: none")
+		"log parameters, metrics and attack results to this MLflow server, such as http://127.0.0.1:5000; logging never blocks training; default: none")
 	f.StringVar(&t.Experiment, "mlflow-experiment", "mp", "MLflow experiment name; created if missing")
 }
 

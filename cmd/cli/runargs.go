@@ -168,7 +168,7 @@ func (e *Env) resolveRunFlag(c *cobra.Command, f *pflag.Flag) (err error) {
 		return nil
 	}
 	for i, value := range values {
-		if values[i], err = e.FindRun(RunsDir(c), value); err != nil {
+		if values[i], err = e.FindRun(RunsDir(c), f.Name, value); err != nil {
 			return fmt.Errorf("--%s: %w", f.Name, err)
 		}
 	}
@@ -190,7 +190,7 @@ func (e *Env) resolveRunArguments(c *cobra.Command, arg runArgument, args []stri
 			runs = append(runs, matches...)
 			continue
 		}
-		path, err := e.FindRun(RunsDir(c), text)
+		path, err := e.FindRun(RunsDir(c), "", text)
 		if err != nil {
 			return nil, err
 		}
@@ -209,7 +209,7 @@ func (e *Env) moveRunToCheckpoint(c *cobra.Command, args []string) ([]string, er
 	f := c.Flags().Lookup("checkpoint")
 	isOnCommandLine := f.Changed && !e.fromEnv[f.Name]
 	if i := indexOfRun(c, args); i >= 0 && !isOnCommandLine {
-		run, err := e.FindRun(RunsDir(c), args[i])
+		run, err := e.FindRun(RunsDir(c), "", args[i])
 		if err != nil {
 			return nil, err
 		}

@@ -10,6 +10,7 @@ import (
 	"mp/internal/badinput"
 	"mp/internal/fspath"
 	"mp/internal/glob"
+	"mp/internal/lists"
 	"mp/internal/plain"
 	"mp/internal/rundir"
 	"mp/internal/shell"
@@ -17,41 +18,66 @@ import (
 	"mp/run"
 	"mp/run/checkpoint"
 	"mp/run/job"
+	"mp/run/stored"
 )
 
 // DefaultRuns is the default of --runs.
 const DefaultRuns = "runs"
 
 // FindRun returns the run directory that text names: by its path, by its name in the directory
-// runs, or by a pattern that no shell has expanded. It reports a choice by name on standard error.
-// It returns text itself if that is a file or a model's directory, or names no run.
-func (e *Env) FindRun(runs, text string) (string, error) {
-	if rundir.Is(text) || isModelPath(text) {
-		return text, nil
+// runs, or by a pattern that no shell has expanded. It returns text itself if that is a file or a model's directory, or
+// names no run. option is the flag that has the value, or empty for an argument. FindRun reports a choice by name on
+// standard error and, except for --resume, a run that has not finished.
+func (e *Env) FindRun(runs, option, text string) (string, error) {
+	isResumed := option == "resume"
+	path := text
+	if !rundir.Is(text) && !isModelPath(text) {
+		named := run.Find(runs, text)
+		switch matches := expandRunPattern(text); {
+		case len(named) > 0:
+			path = e.chooseRun(text, named, isResumed)
+		case len(matches) > 1:
+			return "", newSeveralRunsError(matches)
+		case len(matches) == 1:
+			path = matches[0]
+		}
 	}
-	if named := run.Find(runs, text); len(named) > 0 {
-		e.ReportChoice("run", text, named[0], len(named))
-		return named[0], nil
+
+	if !isResumed && rundir.Is(path) {
+		if state := stored.DescribeUnfinished(path); state != "" {
+			fmt.Fprintln(e.Stderr, plain.Escape(fmt.Sprintf("warning: %s is unfinished (%s), so its weights are not final", path, state)))
+		}
 	}
-	switch matches := expandRunPattern(text); len(matches) {
-	case 0:
-		return text, nil
-	case 1:
-		return matches[0], nil
-	default:
-		return "", newSeveralRunsError(matches)
+	return path, nil
+}
+
+// chooseRun returns one of the runs with a name, and reports which.
+func (e *Env) chooseRun(name string, newestFirst []string, takesNewest bool) string {
+	chosen := 0
+	if !takesNewest {
+		chosen = stored.PreferFinished(newestFirst)
 	}
+	if chosen == 0 {
+		e.ReportChoice("run", name, newestFirst[0], len(newestFirst))
+		return newestFirst[0]
+	}
+
+	skipped := lists.Map(newestFirst[:chosen], func(dir string) string { return dir + " (" + stored.DescribeUnfinished(dir) + ")" })
+	note := fmt.Sprintf("run %s: %s, the newest finished one; skipped %s", name, newestFirst[chosen], plain.JoinTruncated(skipped, 4))
+	fmt.Fprintln(e.Stderr, plain.Escape(note))
+	return newestFirst[chosen]
 }
 
 // NewRunFinder returns a function that resolves a value as a flag of RunFlags would. It looks each up once, so that a
 // name keeps its meaning while the command creates runs. It is not safe for concurrent use.
-func (e *Env) NewRunFinder(runs string) func(value string) (string, error) {
-	found := map[string]string{}
-	return func(value string) (path string, err error) {
-		if found[value] == "" {
-			found[value], err = e.FindRun(runs, value)
+func (e *Env) NewRunFinder(runs string) func(option, value string) (string, error) {
+	found := map[[2]string]string{}
+	return func(option, value string) (path string, err error) {
+		key := [2]string{option, value}
+		if found[key] == "" {
+			found[key], err = e.FindRun(runs, option, value)
 		}
-		return found[value], err
+		return found[key], err
 	}
 }
 

@@ -20,6 +20,7 @@ import (
 	"mp/attack"
 	"mp/attack/remote"
 	"mp/cmd/cli"
+	"mp/coordinator/server"
 	"mp/model/hub"
 	"mp/protocol/client"
 	"mp/protocol/trust"
@@ -29,8 +30,9 @@ import (
 // attackFlags are the flags of `mp attack`.
 type attackFlags struct {
 	adversarial.Config
-	session sessionFlags // the flags for the models, dataset and device
-	cluster cli.ClusterFlags
+	session  sessionFlags // the flags for the models, dataset and device
+	cluster  cli.ClusterFlags
+	tracking server.Tracking
 
 	checkOnly, inputsOnly bool
 
@@ -150,6 +152,7 @@ func (o *attackFlags) addFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.cluster.Coordinator, "coordinator", "", "run the attack on a cluster's workers, also while they train; comma-separated coordinator addresses as HOST:PORT; default: run locally")
 	cli.AddCredentialFlags(&o.cluster.Trust, f, cli.TokenHelp)
 	f.DurationVar(&o.cluster.Wait, "wait", 10*time.Second, "with --coordinator, how long to wait for a leader and for workers")
+	cli.AddMLflowFlags(f, &o.tracking)
 	f.StringVar(&o.Request, grid.RequestFlag, "", "hash of the flags of a grid's attack, with which the run records the result")
 	f.BoolVar(&o.checkOnly, grid.CheckFlag, false, "validate the flags of a grid's attack and exit")
 	f.BoolVar(&o.inputsOnly, grid.InputsFlag, false, "print the hashes of the inputs of a grid's attack and exit")
@@ -180,6 +183,13 @@ func (o *attackFlags) complete(e *cli.Env, f *pflag.FlagSet) error {
 	if f.Changed("attack") {
 		o.Attacks = append([]string{}, o.attacks...)
 	}
+	if err := cli.CompleteTracking(e, &o.tracking); err != nil {
+		return err
+	}
+	o.OnRecorded = func(ctx context.Context, dir string) error {
+		o.tracking.SendResults(ctx, dir, e.Stderr)
+		return nil
+	}
 	if o.cluster.Coordinator == "" {
 		return nil
 	}
@@ -187,6 +197,7 @@ func (o *attackFlags) complete(e *cli.Env, f *pflag.FlagSet) error {
 		return eval.Invalid("--device cannot be used with --coordinator (or MP_COORDINATOR): each worker uses its own device")
 	}
 	o.OnRecorded = func(ctx context.Context, dir string) error {
+		o.tracking.SendResults(ctx, dir, e.Stderr)
 		return fetch.UploadResults(ctx, o.cluster.Target, "", dir)
 	}
 	o.Connect = func(ctx context.Context) (remote.Cluster, func(), error) {

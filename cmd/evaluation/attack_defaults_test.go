@@ -128,3 +128,19 @@ func TestEOTAndSmoothingFlags(t *testing.T) {
 		}
 	}
 }
+
+func TestCourseAttackKeepsItsStepAtAnyEps(t *testing.T) {
+	t.Parallel()
+	dir, model := newSmallAttackArgs(t)
+	args := slices.Concat([]string{"attack", dir, "--threads", "1", "--attack", "course", "--steps", "1", "--eps", "0.03"}, model)
+	var got adversarial.Result
+	cmdtest.RunJSON(t, &got, slices.Concat(args, []string{"--curve", "eps", "--points", "0.02", "--out", t.TempDir()})...)
+	for _, row := range slices.Concat(got.Rows, got.Curve) {
+		if want := .01 * .229; math.Abs(row.Linf-want) > 1e-6 { // the largest standard deviation
+			t.Errorf("eps %g: one step changes a pixel by %g, want %g", row.Eps, row.Linf, want)
+		}
+	}
+
+	_, stdout, _ := cmdtest.Run(args...)
+	cmdtest.WantAll(t, stdout, "step size 0.01\n")
+}

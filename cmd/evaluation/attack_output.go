@@ -47,6 +47,7 @@ func printAttack(e *cli.Env, result *adversarial.Result, o adversarial.Config) e
 	if s := settings.Smoothing; s != nil {
 		fmt.Fprintf(e.Stdout, "smoothed classifier: sigma %g, majority of %d noisy copies; the attack averages %d\n", s.Sigma, s.Votes, s.AttackSamples)
 	}
+	printSteps(e, byModel[0])
 	for _, r := range result.Rows {
 		// Before and After are the predictions for a single image, without and with the attack.
 		if r.Before != "" {
@@ -65,6 +66,15 @@ func printAttack(e *cli.Env, result *adversarial.Result, o adversarial.Config) e
 		}
 	}
 	return printAttackCurve(e, result.Curve, o.Curve)
+}
+
+// printSteps prints the step size of each attack that has a fixed one.
+func printSteps(e *cli.Env, rows []adversarial.Row) {
+	for _, r := range rows {
+		if r.Step > 0 {
+			fmt.Fprintf(e.Stdout, "%s: steps %d, step size %s\n", r.Name(), r.Steps, result.FormatEps(r.Step))
+		}
+	}
 }
 
 // formatHeadline summarizes the rows of one model.
@@ -108,10 +118,10 @@ func formatUnion(u result.Union, ofModel, conditions string) string {
 }
 
 // formatRobustAccuracy summarizes the attacks with the threat model of the strongest.
-func formatRobustAccuracy(strongest adversarial.Row, worstCases []adversarial.WorstCase, conditions string) string {
-	top1, attacks, method := strongest.Top1, strongest.Attack, "the strongest attack below"
+func formatRobustAccuracy(strongest adversarial.Row, worstCases []result.WorstCase, conditions string) string {
+	top1, attacks, method := *strongest.Robust, strongest.Attack, "the strongest attack below"
 	for _, w := range worstCases {
-		if w.Includes(strongest) {
+		if w.Includes(strongest.AttackRow) {
 			top1, attacks = w.Top1, strings.Join(w.Attacks, " + ")
 			method = fmt.Sprintf("the worst case per image; standard error %.1f", w.StandardError)
 		}
@@ -124,7 +134,7 @@ func formatRobustAccuracy(strongest adversarial.Row, worstCases []adversarial.Wo
 func findStrongest(rows []adversarial.Row) adversarial.Row {
 	strongest := rows[0]
 	for _, r := range rows {
-		if strongest.ExceedsEps() || r.Top1 <= strongest.Top1 && !r.ExceedsEps() {
+		if strongest.ExceedsEps() || *r.Robust <= *strongest.Robust && !r.ExceedsEps() {
 			strongest = r
 		}
 	}
@@ -144,13 +154,13 @@ func formatModel(r adversarial.Row) string {
 func printAttackRows(e *cli.Env, rows []adversarial.Row) error {
 	heading := []string{
 		"attack", "norm", ">eps", ">images", ">clean top-1", top5Heading,
-		">attacked top-1", ">8-bit top-1", top5Heading, ">success", ">queries", ">linf x255", ">l2", ">time",
+		">robust top-1", ">attacked top-1", ">8-bit top-1", top5Heading, ">success", ">queries", ">linf x255", ">l2", ">time",
 	}
 	return writeAttackTable(e, rows, heading, func(r adversarial.Row) []string {
 		return []string{
 			r.Attack, r.NormText(), result.FormatEps(r.Eps), fmt.Sprint(r.Images),
 			fmt.Sprintf("%.1f", r.Clean1), fmt.Sprintf("%.1f", r.Clean5),
-			fmt.Sprintf("%.1f", r.Top1), adversarial.PercentText(r.Rounded), adversarial.PercentText(r.Top5),
+			adversarial.PercentText(r.Robust), fmt.Sprintf("%.1f", r.Attacked), adversarial.PercentText(r.Rounded), adversarial.PercentText(r.Top5),
 			fmt.Sprintf("%.1f %%", r.Success), fmt.Sprintf("%.1f", r.Queries),
 			fmt.Sprintf("%.2f", 255*r.Linf), fmt.Sprintf("%.2f", r.L2),
 			quantity.FormatDuration(time.Duration(math.Round(r.Seconds*1000)) * time.Millisecond),

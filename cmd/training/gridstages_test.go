@@ -102,3 +102,40 @@ func TestStageOfAFailedRunIsListedAsMissing(t *testing.T) {
 		t.Errorf("the table excludes %v, want the second stage as missing", states)
 	}
 }
+
+func TestDryRunChecksLaterStages(t *testing.T) {
+	t.Parallel()
+	f := newGridFixture(t)
+	_, log := f.run(t, exitcode.BadInput, "stages: [{epochs: 1}, {epochs: 2, freeze: nowhere}]", "--dry-run")
+	cmdtest.WantAll(t, log, "nowhere")
+	f.run(t, exitcode.Done, "stages: [{epochs: 1}, {epochs: 2, freeze: none}]", "--dry-run")
+}
+
+func TestLongFileNamesGiveDifferentGrids(t *testing.T) {
+	t.Parallel()
+	f := newGridFixture(t)
+	const shared = "resnet8_photos_learning_rate_swe"
+	train := func(suffix, text string, flags ...string) grid.Result {
+		t.Helper()
+		args := f.write(t, text)
+		i := slices.Index(args, "--job") + 1
+		renamed := filepath.Join(t.TempDir(), shared+suffix+".yaml")
+		mustSucceed(t, os.Rename(args[i], renamed))
+		args[i] = renamed
+		var got grid.Result
+		cmdtest.RunJSON(t, &got, append(args, flags...)...)
+		return got
+	}
+
+	low := train("ep_low", "grid: {lr: [0.01]}", "--dry-run").Grid
+	if high := train("ep_high", "grid: {lr: [0.1]}", "--dry-run").Grid; low == high {
+		t.Errorf("both grids are named %s", low)
+	}
+
+	// Releases up to a38c6559 gave both this name. Only the grid that has runs under it keeps it.
+	train("ep_low", "grid: {lr: [0.01]}", "--name", shared)
+	wantStates(t, train("ep_low", "grid: {lr: [0.01]}", "--dry-run").Runs, "done:0")
+	if high := train("ep_high", "grid: {lr: [0.1]}", "--dry-run").Grid; high == shared {
+		t.Errorf("the second grid is named %s too", high)
+	}
+}

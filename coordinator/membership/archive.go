@@ -97,7 +97,7 @@ func (a *applier) addArchivedResult(archived *Archived, c *File) Result {
 
 	f.Nodes = []string{truncate(c.Node, maxName)}
 	archived.Results = append(archived.Results, f)
-	a.enqueue(c.Job, listTargetsOfFile(f.Path)...)
+	a.enqueue(c.Job, a.listTargetsOfFile(f.Path)...)
 	return Result{}
 }
 

@@ -107,12 +107,16 @@ func (a *applier) enqueueIfEnded(j *Job, targets ...Target) {
 }
 
 // listTargetsOfFile returns the targets that need a file of a run.
-func listTargetsOfFile(path string) []Target {
+func (s *State) listTargetsOfFile(path string) []Target {
 	switch rundir.KindOf(path) {
 	case rundir.Other:
 		return []Target{TargetReplicas}
 	case rundir.Log:
 		return ListTargets()
+	case rundir.ResultRecord:
+		if s.Level >= mlflowResultsLevel {
+			return ListTargets()
+		}
 	}
 	return []Target{TargetCheckpoints, TargetReplicas}
 }

@@ -61,12 +61,12 @@ func (a *applier) applyFile(c *File) Result {
 		return failf("%s already has the maximum of %d files: %w", j.ID, len(j.Files), ErrState)
 	case !ok:
 		j.Files = slices.Insert(j.Files, i, FileState{Path: c.File.Path, Size: c.File.Size, SHA256: sha, Nodes: []string{node}})
-		a.enqueueIfEnded(j, listTargetsOfFile(c.File.Path)...)
+		a.enqueueIfEnded(j, a.listTargetsOfFile(c.File.Path)...)
 	case j.Files[i].SHA256 != sha || j.Files[i].Size != c.File.Size:
 		j.Files[i].Size = c.File.Size
 		j.Files[i].SHA256 = sha
 		j.Files[i].Nodes = []string{node}
-		a.enqueueIfEnded(j, listTargetsOfFile(c.File.Path)...)
+		a.enqueueIfEnded(j, a.listTargetsOfFile(c.File.Path)...)
 	default:
 		f := &j.Files[i]
 		if n, has := slices.BinarySearch(f.Nodes, node); !has && len(f.Nodes) < maxNodes {

@@ -3,10 +3,14 @@ package server
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"mp/coordinator/delivery"
+	"mp/internal/plain"
 	"mp/internal/rundir"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
@@ -33,7 +37,9 @@ func (m *mlflowSender) Send(ctx context.Context, a delivery.Attempt) error {
 	hasEnded := !client.IsActive(j.State)
 	var incomplete error
 	if hasEnded && a.IsPending {
-		incomplete = m.srv.gatherRun(ctx, j.Id, func(k rundir.Kind) bool { return k == rundir.Log })
+		incomplete = m.srv.gatherRun(ctx, j.Id, func(k rundir.Kind) bool {
+			return slices.Contains([]rundir.Kind{rundir.Log, rundir.ResultRecord, rundir.Manifest, rundir.Pointer}, k)
+		})
 	}
 	exporter, err := m.openExporter(j)
 	if err != nil {
@@ -78,4 +84,16 @@ func (m *mlflowSender) openExporter(j *mppb.Job) (*mlflow.Exporter, error) {
 func (m *mlflowSender) isBeingContinued(j *mppb.Job) bool {
 	isFromEarlierProcess := time.Unix(0, j.Submitted).Before(m.srv.Runs.started)
 	return m.config.Coordinator.Embedded && j.State == mppb.Job_CANCELLED && isFromEarlierProcess
+}
+
+// SendResults brings MLflow up to date with a local run whose results have changed, unless t has no URL. A failure is
+// only a warning, because the results are stored.
+func (t Tracking) SendResults(ctx context.Context, dir string, warnings io.Writer) {
+	if t.URL == "" {
+		return
+	}
+	err := mlflow.SyncStored(ctx, mlflow.Config{URL: t.URL, Experiment: t.Experiment, Auth: t.Auth, Dir: dir})
+	if err != nil && ctx.Err() == nil {
+		fmt.Fprintln(warnings, plain.Escape(fmt.Sprintf("warning: MLflow lacks the latest results of %s: %v", dir, err)))
+	}
 }

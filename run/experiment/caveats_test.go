@@ -5,6 +5,7 @@ import (
 	"compress/zlib"
 	"encoding/base64"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -53,7 +54,7 @@ func TestNoColumnHidesAnEdit(t *testing.T) {
 			edited := newTestRun(t, runs, "b", "")
 			edited.data = "edited"
 			edited.train(0, option)
-			checkRows(t, readTable(t, runs, Config{}), "[1 1]", dataHash)
+			checkRows(t, readTable(t, runs, Config{}), "[1 1]", "data-sha256")
 		})
 	}
 	t.Run("attack behind eps", func(t *testing.T) {
@@ -68,7 +69,7 @@ func TestNoColumnHidesAnEdit(t *testing.T) {
 		newTestRun(t, runs, "a", formatMethodOptions(t, "a", "1.0", `"mul"`))
 		newTestRun(t, runs, "b", formatMethodOptions(t, "b", "2.0", `"div"`))
 		newTestRun(t, runs, "c", "lr: 0.3, epochs: 70, mixup: 0.1, batch-size: 8")
-		checkRows(t, readTable(t, runs, Config{}), "[1 1 1]", "method.beta 2.0, method-sha256 ")
+		checkRows(t, readTable(t, runs, Config{}), "[1 1 1]", "--hyperparameters beta=2.0, method-sha256 ")
 	})
 }
 
@@ -115,6 +116,26 @@ func TestTableNotesSharedInitialWeights(t *testing.T) {
 		newTestRun(t, runs, "b", options+", seed: 1")
 		if got := strings.Contains(readTable(t, runs, Config{}).Layout().Text(), "seeds=range(5)"); got != want {
 			t.Errorf("%s: has the note: %t, want %t", options, got, want)
+		}
+	}
+}
+
+// Releases up to a38c6559 kept the best checkpoint when the method changed.
+func TestTableNotesBestWeightsOfAnEarlierMethod(t *testing.T) {
+	for options, want := range map[string]bool{"adversarial: trades": true, "adversarial: pgd, lr: 0.5": false} {
+		runs := t.TempDir()
+		r := newTestRun(t, runs, "a", "epochs: 2, adversarial: pgd")
+		r.updates = 20
+		r.train(10, "epochs: 2, "+options)
+
+		table := readTable(t, runs, Config{Columns: []string{byEpoch}})
+		text := table.Layout().Text()
+		if got := strings.Contains(text, "epoch 1, before its method changed (adversarial pgd -> trades)"); got != want {
+			t.Errorf("%s: has the note: %t, want %t:\n%s", options, got, want, text)
+		}
+		cells := table.Layout().Rows
+		if i := slices.Index(cells[0], byEpoch); i < 0 || cells[1][i] != "1" {
+			t.Errorf("%s: want a column with epoch 1:\n%s", options, text)
 		}
 	}
 }

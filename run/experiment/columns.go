@@ -5,44 +5,47 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"mp/internal/lists"
+	"mp/run/stored"
 )
 
 // The values of Config.Columns.
 const (
 	byAttack = "attack"
 	byEps    = "eps"
+	byEpoch  = "epoch" // of the weights
 )
 
 // ColumnChoices returns the values that Config.Columns accepts.
-func ColumnChoices() []string { return []string{byAttack, byEps} }
+func ColumnChoices() []string { return []string{byAttack, byEps, byEpoch} }
+
+func (c Config) hasAccuracyColumns() bool {
+	return slices.Contains(c.Columns, byAttack) || slices.Contains(c.Columns, byEps)
+}
 
 // entry is a run's part of a row: one measurement, or with a column per eps, one for each.
 type entry []measurement
 
-func (e entry) run() *Run { return e[0].run }
+func (e entry) run() *stored.Run { return e[0].run }
 
 // key is equal for entries that may be averaged, so that all figures of a row are of the same seeds.
-func (e entry) key() string { return strings.Join(collect(e, measurement.key), "\n") }
-
-// describeThreatWithoutBall returns text such as "eps at 32 px".
-func (a Attack) describeThreatWithoutBall() string {
-	return "eps" + a.conditions[threatKey][len(a.ball):]
-}
+func (e entry) key() string { return strings.Join(lists.Map(e, measurement.Key), "\n") }
 
 // listEntries returns a finished run's worst cases.
-func (b *builder) listEntries(r *Run) []entry {
+func (b *builder) listEntries(r *stored.Run) []entry {
 	all := b.measure(r)
-	slices.SortFunc(all, func(a, b measurement) int { return compareWords(a.key(), b.key()) })
+	slices.SortFunc(all, func(a, b measurement) int { return stored.CompareWords(a.Key(), b.Key()) })
 	if !slices.Contains(b.Columns, byEps) {
-		return collect(all, func(m measurement) entry { return entry{m} })
+		return lists.Map(all, func(m measurement) entry { return entry{m} })
 	}
 
 	repetitions := map[string]int{} // a randomized model has a measurement for each attack
-	sets := groupBy(all, func(m measurement) string {
-		repetitions[m.conditions.key()]++
-		return fmt.Sprint(m.keyWithoutBall(), repetitions[m.conditions.key()])
+	sets := lists.GroupBy(all, func(m measurement) string {
+		repetitions[m.Conditions.Key()]++
+		return fmt.Sprint(m.KeyWithoutBall(), repetitions[m.Conditions.Key()])
 	})
-	return collect(sets, func(set []measurement) entry { return set })
+	return lists.Map(sets, func(set []measurement) entry { return set })
 }
 
 // column is a robust accuracy that Config.Columns asks for.
@@ -54,14 +57,14 @@ type column struct {
 func (c column) title() string { return strings.TrimSpace(c.attack + " " + c.ball) }
 
 func compareColumns(a, b column) int {
-	return cmp.Or(compareWords(a.ball, b.ball), compareWords(a.attack, b.attack))
+	return cmp.Or(stored.CompareWords(a.ball, b.ball), stored.CompareWords(a.attack, b.attack))
 }
 
 // computeResult returns the figures of an entry, and adds their columns to b.columns.
 func (b *builder) computeResult(e entry, d describer) RunResult {
 	figures := e[0].result
 	figures.Parents = e.run().Parents()
-	if len(b.Columns) == 0 || figures.Robust == nil {
+	if !b.hasAccuracyColumns() || figures.Robust == nil {
 		return figures
 	}
 
@@ -75,15 +78,15 @@ func (b *builder) computeResult(e entry, d describer) RunResult {
 	for _, m := range e {
 		ball := ""
 		if slices.Contains(b.Columns, byEps) {
-			ball = m.describeBall()
+			ball = m.DescribeBall()
 			add(column{ball: ball}, *m.result.Robust)
 			figures.Robust = nil // the row has several threat models
 		}
-		if !slices.Contains(b.Columns, byAttack) || m.isUnion() {
+		if !slices.Contains(b.Columns, byAttack) || m.IsUnion() {
 			continue
 		}
-		for _, repeated := range groupBy(m.attacks, Attack.key) {
-			add(column{ball: ball, attack: d.describeAttack(repeated)}, computeWorstCase(repeated))
+		for _, repeated := range lists.GroupBy(m.Attacks, stored.Attack.Key) {
+			add(column{ball: ball, attack: d.describeAttack(repeated)}, stored.ComputeRobust(repeated))
 		}
 	}
 	return figures
@@ -92,11 +95,12 @@ func (b *builder) computeResult(e entry, d describer) RunResult {
 // describeEntry omits what the titles of the columns per eps show.
 func (b *builder) describeEntry(e entry, d describer) Conditions {
 	c := d.describe(e[0])
-	if !slices.Contains(b.Columns, byEps) || len(e[0].attacks) == 0 {
+	if !slices.Contains(b.Columns, byEps) || len(e[0].Attacks) == 0 {
 		return c
 	}
 
-	c.Threat = e[0].attacks[0].describeThreatWithoutBall()
-	c.Attacks = d.describeAttacksByBall(slices.DeleteFunc(slices.Clone(e), measurement.isUnion))
+	c.Threat = e[0].Attacks[0].DescribeThreatWithoutBall()
+	all := lists.Map(e, func(m measurement) stored.WorstCase { return m.WorstCase })
+	c.Attacks = d.describeAttacksByBall(slices.DeleteFunc(all, stored.WorstCase.IsUnion))
 	return c
 }

@@ -4,6 +4,9 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+
+	"mp/internal/lists"
+	"mp/run/stored"
 )
 
 // Curves holds the metrics of a group's finished runs over the epochs.
@@ -24,16 +27,16 @@ type Point struct {
 // logged, because the seeds that stop early are no random sample.
 func (t *Table) Curves() []Curves {
 	all := []Curves{}
-	options := newOptionPrinter(t.groups, t.Options)
+	options := stored.NewOptionPrinter(t.groups, t.Options)
 	for _, g := range t.groups {
-		seeds := collect(keepNewest(g.listDone(), func(r *Run) *Run { return r }), (*Run).listMetrics)
+		seeds := lists.Map(stored.KeepNewest(g.ListDone(), func(r *stored.Run) *stored.Run { return r }), listMetrics)
 		if len(seeds) == 0 {
 			continue
 		}
-		label := cmp.Or(JoinOptions(options.listChosen(g)), "defaults")
-		c := Curves{Name: labelRuns(g.listDone()), Label: label, Count: len(seeds), Metrics: map[string][]Point{}}
+		label := cmp.Or(stored.JoinOptions(options.ListChosen(g)), "defaults")
+		c := Curves{Name: labelRuns(g.ListDone()), Label: label, Count: len(seeds), Metrics: map[string][]Point{}}
 		for _, at := range slices.SortedFunc(maps.Keys(seeds[0]), func(a, b metricAt) int { return cmp.Compare(a.epoch, b.epoch) }) {
-			if s := summarize(collect(seeds, func(logged map[metricAt]*float64) *float64 { return logged[at] })); s != nil {
+			if s := summarize(lists.Map(seeds, func(logged map[metricAt]*float64) *float64 { return logged[at] })); s != nil {
 				c.Metrics[at.name] = append(c.Metrics[at.name], Point{Epoch: at.epoch, Statistic: *s})
 			}
 		}
@@ -47,12 +50,12 @@ type metricAt struct {
 	epoch int
 }
 
-func (r *Run) listMetrics() map[metricAt]*float64 {
+func listMetrics(r *stored.Run) map[metricAt]*float64 {
 	all := map[metricAt]*float64{}
-	for _, e := range r.epochs {
+	for _, e := range r.Epochs {
 		all[metricAt{"train_loss", e.Epoch}] = new(float64(e.Loss))
 	}
-	for _, v := range r.validations {
+	for _, v := range r.Validations {
 		all[metricAt{"val_top1", v.Epoch}], all[metricAt{"val_loss", v.Epoch}] = new(v.Top1), new(float64(v.Loss))
 		if v.Robust != nil {
 			all[metricAt{"robust_top1", v.Epoch}] = new(v.Robust.Top1)

@@ -1,5 +1,5 @@
-// Package experiment summarizes runs as a table with means over seeds. It only reads files, and must not import
-// libtorch or the cluster.
+// Package experiment summarizes the runs of package stored as a table with means over seeds, and as a list. It reads
+// no files.
 //
-// Start reading at ReadRun, then at NewTable.
+// Start reading at NewTable.
 package experiment

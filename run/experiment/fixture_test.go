@@ -2,6 +2,7 @@ package experiment
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -16,6 +17,7 @@ import (
 	"mp/run/job"
 	"mp/run/metrics"
 	"mp/run/result"
+	"mp/run/stored"
 )
 
 // testRun writes a run directory.
@@ -25,6 +27,7 @@ type testRun struct {
 	data string // the hash of its training images
 	now  time.Time
 
+	updates int            // of the whole training
 	request string         // of its attacks
 	unions  []result.Union // likewise
 }
@@ -79,7 +82,7 @@ func (r *testRun) trainSpec(update int, spec job.Spec) {
 	encoded, err := json.Marshal(spec)
 	check(r.t, cmp.Or(yamlErr, err))
 	r.write(rundir.JobFile, string(text))
-	r.log(metrics.Event{Kind: metrics.KindStart, Start: &metrics.Start{Update: update, Job: encoded, TrainSHA256: r.data}})
+	r.log(metrics.Event{Kind: metrics.KindStart, Start: &metrics.Start{Update: update, Updates: r.updates, Job: encoded, TrainSHA256: r.data}})
 	r.validate(1, 70+float64(spec.Seed))
 	r.enter(jobstate.Done)
 }
@@ -111,9 +114,11 @@ func (r *testRun) attack(correct string, changes ...string) {
 
 func readTable(t *testing.T, parent string, c Config, selectors ...string) *Table {
 	t.Helper()
-	runs, _, err := ReadLocal(parent, selectors)
+	runs, _, err := stored.ReadLocal(parent, selectors)
 	check(t, err)
 	table, err := NewTable(runs, c)
 	check(t, err)
 	return table
 }
+
+func hashText(text string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(text))) }

@@ -8,7 +8,9 @@ import (
 	"strings"
 
 	"mp/internal/badinput"
+	"mp/internal/lists"
 	"mp/internal/table"
+	"mp/run/stored"
 )
 
 // Formats returns the names that Encode accepts.
@@ -51,8 +53,13 @@ func (c Conditions) list() []string {
 
 // countStates returns text such as "1 failed, 2 running".
 func countStates(runs []ExcludedRun) string {
-	byState := groupBy(runs, func(e ExcludedRun) string { return e.State })
-	return strings.Join(collect(byState, func(same []ExcludedRun) string { return fmt.Sprintf("%d %s", len(same), same[0].State) }), ", ")
+	byState := lists.GroupBy(runs, func(e ExcludedRun) string { return e.State })
+	return strings.Join(lists.Map(byState, func(same []ExcludedRun) string { return fmt.Sprintf("%d %s", len(same), same[0].State) }), ", ")
+}
+
+// formatEpochs returns the epoch of each seed's weights.
+func (r Row) formatEpochs() string {
+	return strings.Join(lists.Map(r.Runs, func(r RunResult) string { return strconv.Itoa(r.Epoch) }), " ")
 }
 
 func (s *Statistic) format() string {
@@ -84,11 +91,18 @@ func (t *Table) listCSVRows() [][]string {
 		figures = append(figures, title+"_mean", title+"_std")
 	}
 
+	if t.showsEpochs {
+		figures = append(figures, byEpoch)
+	}
+
 	rows := [][]string{slices.Concat(options, conditionNames(), figures)}
 	for _, r := range t.Rows {
-		seeds := collect(r.Runs, func(r RunResult) string { return strconv.FormatUint(r.Seed, 10) })
-		columns := collect(t.Columns, func(title string) []string { return r.Columns[title].listCells() })
-		rows = append(rows, slices.Concat(collect(options, values(r.Options).format), r.list(),
+		seeds := lists.Map(r.Runs, func(r RunResult) string { return strconv.FormatUint(r.Seed, 10) })
+		columns := lists.Map(t.Columns, func(title string) []string { return r.Columns[title].listCells() })
+		if t.showsEpochs {
+			columns = append(columns, []string{r.formatEpochs()})
+		}
+		rows = append(rows, slices.Concat(lists.Map(options, stored.Values(r.Options).Format), r.list(),
 			r.Clean.listCells(), r.Robust.listCells(), r.Validation.listCells(),
 			[]string{strconv.Itoa(r.Count), strings.Join(seeds, " "), countStates(r.Excluded), r.Selection}, slices.Concat(columns...)))
 	}

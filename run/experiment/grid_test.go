@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"mp/internal/lists"
 	"mp/run/result"
 )
 
@@ -34,13 +35,13 @@ func TestNewestGridPlanSelectsTheRuns(t *testing.T) {
 			selectors := strings.Fields(c.selectors)
 			table := readTable(t, parent, Config{Selectors: selectors}, selectors...)
 			formatName := func(e ExcludedRun) string { return filepath.Base(e.Run) }
-			if got := collect(table.Rows, func(r Row) string { return filepath.Base(r.Runs[0].Run) }); !slices.Equal(got, c.counted) {
+			if got := lists.Map(table.Rows, func(r Row) string { return filepath.Base(r.Runs[0].Run) }); !slices.Equal(got, c.counted) {
 				t.Errorf("counted %v, want %v", got, c.counted)
 			}
-			if got := collect(table.Superseded, formatName); !slices.Equal(got, c.superseded) {
+			if got := lists.Map(table.Superseded, formatName); !slices.Equal(got, c.superseded) {
 				t.Errorf("superseded %v, want %v", got, c.superseded)
 			}
-			if got := collect(table.Excluded, formatName); !slices.Equal(got, c.notTrained) {
+			if got := lists.Map(table.Excluded, formatName); !slices.Equal(got, c.notTrained) {
 				t.Errorf("excluded %v, want %v", got, c.notTrained)
 			}
 		})

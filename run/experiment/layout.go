@@ -9,9 +9,11 @@ import (
 	"strconv"
 	"strings"
 
+	"mp/internal/lists"
 	"mp/internal/plain"
 	"mp/internal/table"
 	"mp/run/result"
+	"mp/run/stored"
 )
 
 const (
@@ -43,18 +45,21 @@ func (t *Table) layOut(mergesOptions bool) table.Layout {
 		s.addColumn(title, true, func(r Row) string { return r.Columns[title].format() })
 	}
 	s.addColumn("n", true, func(r Row) string { return strconv.Itoa(r.Count) })
-	s.addCondition(threatKey, func(r Row) string { return r.Threat }) // robust accuracy means nothing without it
+	if t.showsEpochs {
+		s.addColumn(byEpoch, true, Row.formatEpochs)
+	}
+	s.addCondition(stored.ThreatKey, func(r Row) string { return r.Threat }) // robust accuracy means nothing without it
 
-	options := newOptionPrinter(t.groups, t.Options)
+	options := stored.NewOptionPrinter(t.groups, t.Options)
 	if mergesOptions {
-		s.addColumn("options", false, func(r Row) string { return JoinOptions(options.listChosen(r.group)) })
+		s.addColumn("options", false, func(r Row) string { return stored.JoinOptions(options.ListChosen(r.group)) })
 	} else {
 		for _, name := range t.Options {
-			s.addColumn(name, false, func(r Row) string { return options.format(r.group, name) })
+			s.addColumn(name, false, func(r Row) string { return options.Format(r.group, name) })
 		}
 	}
 	for i, name := range conditionNames() {
-		if name != threatKey {
+		if name != stored.ThreatKey {
 			s.addCondition(name, func(r Row) string { return r.list()[i] })
 		}
 	}
@@ -64,8 +69,8 @@ func (t *Table) layOut(mergesOptions bool) table.Layout {
 
 	s.Notes = append([]string{s.caption + "."}, t.listSelections()...)
 	s.Notes = append(s.Notes, t.ListWarnings()...)
-	if len(t.Implied) > 0 {
-		s.Notes = append(s.Notes, "Options that follow from these columns: "+strings.Join(t.Implied, ", ")+". CSV and JSON have their values.")
+	if implied := slices.DeleteFunc(slices.Clone(t.Implied), stored.IsInternalOption); len(implied) > 0 {
+		s.Notes = append(s.Notes, "Options that follow from these columns: "+strings.Join(implied, ", ")+". CSV and JSON have their values.")
 	}
 	return s.Layout
 }
@@ -81,7 +86,7 @@ func (s *sheet) addColumn(title string, isNumeric bool, cell func(Row) string) {
 // addCondition adds a column, or extends the caption if all rows agree.
 func (s *sheet) addCondition(name string, cell func(Row) string) {
 	applicable := slices.DeleteFunc(slices.Clone(s.rows), func(r Row) bool { return r.Attacks == "" && cell(r) == "" })
-	distinct := slices.Compact(collect(applicable, cell))
+	distinct := slices.Compact(lists.Map(applicable, cell))
 	if len(distinct) > 1 {
 		s.addColumn(name, false, cell)
 	} else if len(distinct) == 1 && distinct[0] != "" {
@@ -92,11 +97,11 @@ func (s *sheet) addCondition(name string, cell func(Row) string) {
 // listSelections returns a line for each way in which best weights were selected.
 func (t *Table) listSelections() []string {
 	rows := slices.DeleteFunc(slices.Clone(t.Rows), func(r Row) bool { return r.Selection == "" })
-	ways := groupBy(rows, func(r Row) string { return r.Selection })
-	return collect(ways, func(same []Row) string {
+	ways := lists.GroupBy(rows, func(r Row) string { return r.Selection })
+	return lists.Map(ways, func(same []Row) string {
 		subject := "The best weights"
 		if len(ways) > 1 {
-			subject += " of " + strings.Join(slices.Compact(collect(same, func(r Row) string { return r.label })), ", ")
+			subject += " of " + strings.Join(slices.Compact(lists.Map(same, func(r Row) string { return r.label })), ", ")
 		}
 		return subject + " were selected by " + same[0].Selection + "."
 	})
@@ -104,15 +109,15 @@ func (t *Table) listSelections() []string {
 
 // ListWarnings returns a line for each reason to exclude runs, for each note, and for what is superseded.
 func (t *Table) ListWarnings() (lines []string) {
-	listRuns := func(all []ExcludedRun) []string { return collect(all, func(e ExcludedRun) string { return e.Run }) }
-	for _, same := range groupBy(t.Excluded, func(e ExcludedRun) string { return e.State + e.Reason }) {
+	listRuns := func(all []ExcludedRun) []string { return lists.Map(all, func(e ExcludedRun) string { return e.Run }) }
+	for _, same := range lists.GroupBy(t.Excluded, func(e ExcludedRun) string { return e.State + e.Reason }) {
 		names := plain.JoinTruncated(listRuns(same), maxNames)
 		lines = append(lines, strings.TrimSuffix(fmt.Sprintf("Excluded %s (%s): %s", names, same[0].State, same[0].Reason), ": "))
 	}
 	for _, note := range t.Notes {
 		lines = append(lines, "Note on "+plain.JoinTruncated(note.Runs, maxNames)+": "+note.Text)
 	}
-	for _, same := range groupBy(t.Superseded, func(e ExcludedRun) string { return e.Reason }) {
+	for _, same := range lists.GroupBy(t.Superseded, func(e ExcludedRun) string { return e.Reason }) {
 		lines = append(lines, "Superseded: "+strings.Join(listRuns(same), ", ")+": "+same[0].Reason)
 	}
 	return lines
@@ -120,15 +125,15 @@ func (t *Table) ListWarnings() (lines []string) {
 
 var seedLabel = regexp.MustCompile(`(^|_)seed\d+`)
 
-// label returns the run's --name or else its directory. A grid's run has the labels that its file gives it today,
+// labelRun returns the run's --name or else its directory. A grid's run has the labels that its file gives it today,
 // without the seed and the ID.
-func (r *Run) label() string {
-	name := r.spec.Name
+func labelRun(r *stored.Run) string {
+	name := r.Spec.Name
 	cell := result.ParseGridRun(name)
 	if cell.Grid == "" {
-		return cmp.Or(name, filepath.Base(r.name))
+		return cmp.Or(name, filepath.Base(r.Name))
 	}
-	if plan := r.results.Plan; plan != nil {
+	if plan := r.Results.Plan; plan != nil {
 		if i := slices.IndexFunc(plan.Runs, func(planned string) bool { return strings.HasSuffix(planned, cell.ID) }); i >= 0 {
 			name = plan.Runs[i]
 		}
@@ -140,9 +145,9 @@ func (r *Run) label() string {
 }
 
 // labelRuns names the runs of a row.
-func labelRuns(runs []*Run) string {
+func labelRuns(runs []*stored.Run) string {
 	const maxLabels = 3
-	distinct := collect(groupBy(runs, (*Run).label), func(same []*Run) string { return same[0].label() })
+	distinct := lists.Map(lists.GroupBy(runs, labelRun), func(same []*stored.Run) string { return labelRun(same[0]) })
 	if len(distinct) > maxLabels {
 		return plain.JoinTruncated(distinct, 1)
 	}

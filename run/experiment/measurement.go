@@ -6,106 +6,58 @@ import (
 	"slices"
 	"strings"
 
+	"mp/internal/lists"
 	"mp/run/checkpoint"
-	"mp/run/result"
+	"mp/run/stored"
 )
 
 // measurement is a run's accuracy under one set of conditions.
 type measurement struct {
-	run        *Run
-	conditions values
-	attacks    []Attack      // sorted by threat model and key; none if the figure is that of validation
-	threats    []measurement // the parts of a union
-	result     RunResult
+	stored.WorstCase // without attacks if the figure is that of validation
+	run              *stored.Run
+	result           RunResult
 }
 
-// key is equal for measurements that may be averaged.
-func (m measurement) key() string {
-	if m.isUnion() {
-		return fmt.Sprintf("%s %q", m.conditions.key(), collect(m.threats, measurement.key))
+// measure returns the wanted worst cases of a finished run, and adds their notes.
+func (b *builder) measure(r *stored.Run) []measurement {
+	if !r.IsDone() {
+		return nil
 	}
-	return fmt.Sprintf("%s %q", m.conditions.key(), collect(m.attacks, Attack.key))
-}
+	filter := stored.Filter{Weights: b.Weights, Attacks: b.Attacks, Outputs: b.Outputs, HasAllUnions: slices.Contains(b.Columns, byEps)}
+	all, notes := r.Results.ListWorstCases(filter)
+	b.addNotes(r, notes...)
 
-// measure returns a worst case for each set of conditions under which a finished run was attacked, and then their unions.
-func (b *builder) measure(r *Run) []measurement {
-	sets := groupBy(b.selectAttacks(r), func(a Attack) string {
-		if a.isRandom { // each attack samples its own noise, so the union of their errors would understate the accuracy
-			return a.conditions.key() + a.key()
-		}
-		return a.conditions.key()
+	return lists.Map(all, func(w stored.WorstCase) measurement {
+		m := newMeasurement(r, w)
+		m.result.Clean = &w.Clean
+		m.result.Robust = &w.Robust
+		return m
 	})
-	singles := collect(sets, func(attacks []Attack) measurement {
-		if attacks[0].isRandom {
-			attacks = attacks[len(attacks)-1:]
-		}
-		slices.SortStableFunc(attacks, func(a, b Attack) int { return cmp.Compare(a.key(), b.key()) })
-		return combineAttacks(r, attacks)
-	})
-	return append(singles, b.measureUnions(r, singles)...)
-}
-
-// combineAttacks returns the worst case of attacks, with the conditions of the first.
-func combineAttacks(r *Run, attacks []Attack) measurement {
-	m := newMeasurement(r, attacks[0].conditions)
-	clean := collect(attacks, func(a Attack) result.ImageSet { return a.clean })
-	m.attacks = attacks
-	m.result.Clean = new(result.PercentInAll(attacks[0].images, clean...))
-	m.result.Robust = new(computeWorstCase(attacks))
-	return m
-}
-
-// computeWorstCase returns the percentage of the images that resist all attacks, which must share images and weights.
-func computeWorstCase(attacks []Attack) float64 {
-	var sets []result.ImageSet
-	for _, a := range attacks {
-		sets = append(sets, a.attacked)
-		if !a.isRandom {
-			sets = append(sets, a.clean)
-		}
-	}
-	return result.PercentInAll(attacks[0].images, sets...)
 }
 
 // measureUnattacked returns the logged validation accuracy.
-func (b *builder) measureUnattacked(r *Run) (measurement, bool) {
+func (b *builder) measureUnattacked(r *stored.Run) (measurement, bool) {
 	weights := cmp.Or(b.Weights, checkpoint.WeightsBest)
-	v, ok := r.findValidation(weights)
-	m := newMeasurement(r, values{weightsKey: weights, imagesKey: describeImages(v.Images, "val")})
-	if r.options["ema"] != "0" {
-		m.conditions[emaKey] = "true"
+	v, ok := r.FindValidation(weights)
+	m := newMeasurement(r, stored.WorstCase{Conditions: stored.Values{stored.WeightsKey: weights, stored.ImagesKey: stored.DescribeImages(v.Images, "val")}})
+	if r.Options["ema"] != "0" {
+		m.Conditions[stored.EMAKey] = "true"
 	}
 	m.result.Clean = m.result.Validation
 	return m, ok
 }
 
-func newMeasurement(r *Run, conditions values) measurement {
-	m := measurement{run: r, conditions: conditions, result: RunResult{Run: r.name, Seed: r.spec.Seed}}
-	if v, ok := r.findValidation(conditions[weightsKey]); ok {
+func newMeasurement(r *stored.Run, w stored.WorstCase) measurement {
+	m := measurement{WorstCase: w, run: r, result: RunResult{Run: r.Name, Seed: r.Spec.Seed}}
+	weights := w.Conditions[stored.WeightsKey]
+	if v, ok := r.FindValidation(weights); ok {
 		m.result.Validation = &v.Top1
+		m.result.Epoch = v.Epoch
+	}
+	if saved, ok := r.Results.Checkpoint(weights); ok {
+		m.result.Epoch = saved.Meta.Epoch
 	}
 	return m
-}
-
-// selectAttacks returns the wanted attacks on the run's current weights. Of an exact repetition it keeps the newer.
-func (b *builder) selectAttacks(r *Run) (selected []Attack) {
-	outputs := slices.DeleteFunc(slices.Clone(b.Outputs), func(a Attack) bool { return !a.isOn(r) })
-	wanted := slices.DeleteFunc(append(outputs, r.attacks...), func(a Attack) bool {
-		isOtherWeights := b.Weights != "" && a.conditions[weightsKey] != b.Weights
-		return isOtherWeights || len(b.Attacks) > 0 && !slices.Contains(b.Attacks, a.name)
-	})
-	for _, repeated := range groupBy(wanted, func(a Attack) string { return a.conditions.key() + a.key() + a.seed }) {
-		slices.Reverse(repeated)
-		i := slices.IndexFunc(repeated, func(a Attack) bool { return a.isOn(r) })
-		if i < 0 {
-			b.addNotes(r, "a result of "+repeated[0].name+" is not used, because it does not match the run's current checkpoint; repeat the attack")
-			continue
-		}
-		newest := repeated[i]
-		selected = append(selected, newest)
-		b.addNotes(r, newest.notes...)
-	}
-	return selected
 }
 
 // describer formats the conditions of a table's measurements, with enough detail to distinguish them.
@@ -115,73 +67,75 @@ type describer struct {
 	settings        map[string][]string // those that differ, by name and by nameAndThreat
 }
 
-func nameAndThreat(a Attack) string { return a.name + " " + a.conditions[threatKey] }
+func nameAndThreat(a stored.Attack) string {
+	return a.Algorithm() + " " + a.Conditions[stored.ThreatKey]
+}
 
 func newDescriber(all []measurement) describer {
-	var conditions []values
-	var attacks []Attack
+	var conditions []stored.Values
+	var attacks []stored.Attack
 	for _, m := range all {
-		if len(m.attacks) > 0 {
-			conditions, attacks = append(conditions, m.conditions), append(attacks, m.attacks...)
+		if len(m.Attacks) > 0 {
+			conditions, attacks = append(conditions, m.Conditions), append(attacks, m.Attacks...)
 		}
 	}
-	d := describer{showsImagesHash: !isDetermined(conditions, imagesHash, []string{imagesKey}), settings: map[string][]string{}}
-	others := collect(conditions, func(v values) values {
-		return v.without(imagesKey, imagesHash, weightsKey, emaKey, threatKey, "smoothing")
+	d := describer{showsImagesHash: !stored.IsDetermined(conditions, stored.ImagesHash, []string{stored.ImagesKey}), settings: map[string][]string{}}
+	others := lists.Map(conditions, func(v stored.Values) stored.Values {
+		return v.Without(stored.ImagesKey, stored.ImagesHash, stored.WeightsKey, stored.EMAKey, stored.ThreatKey, "smoothing")
 	})
-	d.conditions = append(listDifferences(others...), "smoothing")
-	for _, same := range groupBy(attacks, nameAndThreat) {
-		d.settings[nameAndThreat(same[0])] = listDifferences(collect(same, func(a Attack) values { return a.settings })...)
+	d.conditions = append(stored.ListDifferences(others...), "smoothing")
+	for _, same := range lists.GroupBy(attacks, nameAndThreat) {
+		d.settings[nameAndThreat(same[0])] = stored.ListDifferences(lists.Map(same, func(a stored.Attack) stored.Values { return a.Search })...)
 	}
 	// Only the step size follows from eps. Any other difference must not pass for an effect of the threat model.
-	for _, same := range groupBy(attacks, func(a Attack) string { return a.name }) {
-		d.settings[same[0].name] = listDifferences(collect(same, func(a Attack) values { return a.settings.without("step_size") })...)
+	for _, same := range lists.GroupBy(attacks, func(a stored.Attack) string { return a.Algorithm() }) {
+		d.settings[same[0].Algorithm()] = stored.ListDifferences(lists.Map(same, func(a stored.Attack) stored.Values { return a.Search.Without("step_size") })...)
 	}
 	return d
 }
 
 func (d describer) describe(m measurement) Conditions {
 	c := Conditions{
-		Images: m.conditions[imagesKey], Weights: m.conditions[weightsKey], Threat: m.conditions[threatKey],
-		Attacks: d.describeAttacks(m), Evaluation: m.conditions.describe(d.conditions),
+		Images: m.Conditions[stored.ImagesKey], Weights: m.Conditions[stored.WeightsKey], Threat: m.Conditions[stored.ThreatKey],
+		Attacks: d.describeAttacks(m.WorstCase), Evaluation: m.Conditions.Describe(d.conditions),
 	}
-	if d.showsImagesHash && len(m.attacks) > 0 {
-		c.Images += " (" + m.conditions.format(imagesHash) + ")"
+	if d.showsImagesHash && len(m.Attacks) > 0 {
+		c.Images += " (" + m.Conditions.Format(stored.ImagesHash) + ")"
 	}
-	if m.conditions[emaKey] != "" {
+	if m.Conditions[stored.EMAKey] != "" {
 		c.Weights += " (EMA)"
 	}
 	return c
 }
 
-func (d describer) describeAttacks(m measurement) string {
-	if m.isUnion() {
-		return d.describeAttacksByBall(m.threats)
+func (d describer) describeAttacks(m stored.WorstCase) string {
+	if m.IsUnion() {
+		return d.describeAttacksByBall(m.Threats)
 	}
-	return strings.Join(collect(groupBy(m.attacks, Attack.key), d.describeAttack), ", ")
+	return strings.Join(lists.Map(lists.GroupBy(m.Attacks, stored.Attack.Key), d.describeAttack), ", ")
 }
 
 // describeAttacksByBall names the balls only if their attacks differ.
-func (d describer) describeAttacksByBall(all []measurement) string {
-	if len(groupBy(all, d.describeAttacks)) == 1 {
+func (d describer) describeAttacksByBall(all []stored.WorstCase) string {
+	if len(lists.GroupBy(all, d.describeAttacks)) == 1 {
 		return d.describeAttacks(all[0])
 	}
-	return strings.Join(collect(all, func(m measurement) string { return m.describeBall() + ": " + d.describeAttacks(m) }), "; ")
+	return strings.Join(lists.Map(all, func(m stored.WorstCase) string { return m.DescribeBall() + ": " + d.describeAttacks(m) }), "; ")
 }
 
 // describeAttack describes one algorithm, which ran once with each of several random seeds.
-func (d describer) describeAttack(repeated []Attack) string {
+func (d describer) describeAttack(repeated []stored.Attack) string {
 	a := repeated[0]
-	names := slices.Concat([]string{"surrogate_sha256"}, d.settings[a.name], d.settings[nameAndThreat(a)])
-	if steps := a.settings["steps"]; steps != "0" && steps != "1" {
+	names := slices.Concat([]string{"surrogate_sha256"}, d.settings[a.Algorithm()], d.settings[nameAndThreat(a)])
+	if steps := a.Search["steps"]; steps != "0" && steps != "1" {
 		names = append(names, "steps")
 	}
-	if a.settings["goal"] != "untargeted" {
+	if a.Search["goal"] != "untargeted" {
 		names = append(names, "goal")
 	}
 	slices.Sort(names)
-	text := a.name
-	if details := a.settings.describe(slices.Compact(names)); details != "" {
+	text := a.Algorithm()
+	if details := a.Search.Describe(slices.Compact(names)); details != "" {
 		text += " (" + details + ")"
 	}
 	if len(repeated) > 1 {

@@ -10,9 +10,11 @@ import (
 	"testing"
 	"time"
 
+	"mp/internal/lists"
 	"mp/internal/rundir"
 	"mp/run"
 	"mp/run/checkpoint"
+	"mp/run/stored"
 )
 
 // saveAt writes the run's best or latest checkpoint with its job, and returns its path.
@@ -45,7 +47,7 @@ func newChild(t *testing.T, dir, options string, hasRecord bool) *testRun {
 	check(t, err)
 	check(t, run.StoreInitial(dir, spec))
 	if hasRecord {
-		record, err := EncodeParentRecord(spec)
+		record, err := stored.EncodeParentRecord(spec)
 		check(t, err)
 		r.write(rundir.ParentRecordPath(record), string(record))
 	}
@@ -55,7 +57,7 @@ func newChild(t *testing.T, dir, options string, hasRecord bool) *testRun {
 func checkRows(t *testing.T, table *Table, counts, text string) {
 	t.Helper()
 	printed := table.Layout().Text()
-	if got := fmt.Sprint(collect(table.Rows, func(r Row) int { return r.Count })); got != counts {
+	if got := fmt.Sprint(lists.Map(table.Rows, func(r Row) int { return r.Count })); got != counts {
 		t.Errorf("got the counts %s, want %s:\n%s", got, counts, printed)
 	}
 	if !strings.Contains(printed, text) {
@@ -146,7 +148,7 @@ func TestParentRecord(t *testing.T) {
 		spec, err := run.Spec(child.dir)
 		check(t, err)
 		again := newChild(t, t.TempDir(), "resume: "+run.LocateInputs(child.dir, spec).Resume, true)
-		if got := fmt.Sprint(ReadRun(Source{Dir: again.dir}).Parents()); !strings.Contains(got, "resumed from update 5 of first") {
+		if got := fmt.Sprint(stored.Read(stored.Source{Dir: again.dir}).Parents()); !strings.Contains(got, "resumed from update 5 of first") {
 			t.Errorf("got %s", got)
 		}
 	})
@@ -168,22 +170,6 @@ func TestParentRecord(t *testing.T) {
 		checkRows(t, table, "[1]", "is corrupt")
 		if got := table.Rows[0].Runs[0].Parents[0].Options["lr"]; got != "0.25" {
 			t.Errorf("got the parent's lr %s, want the checkpoint's 0.25", got)
-		}
-	})
-}
-
-func FuzzParseParentRecord(f *testing.F) {
-	f.Add([]byte(`{"version":1,"parents":[{"path":"parent","training":{"options":{"lr":"1"}}}]}`))
-	f.Fuzz(func(t *testing.T, text []byte) {
-		record, err := parseParentRecord(rundir.ParentRecordPath(text), text)
-		if err != nil {
-			return
-		}
-		r := &Run{options: values{}, ancestors: record.Ancestors}
-		table, err := NewTable([]*Run{r, r}, Config{})
-		check(t, err)
-		if len(table.Rows) != 1 {
-			t.Errorf("equal runs have %d rows", len(table.Rows))
 		}
 	})
 }

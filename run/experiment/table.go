@@ -7,7 +7,15 @@ import (
 	"slices"
 
 	"mp/internal/badinput"
+	"mp/internal/lists"
 	"mp/run/checkpoint"
+	"mp/run/stored"
+)
+
+// States that a finished run has only in a table.
+const (
+	stateDuplicate  = "duplicate" // a newer run has the same options and seed
+	stateUnmeasured = "unmeasured"
 )
 
 // Table has a row for each group of runs that differ only in their seed and were measured alike.
@@ -21,7 +29,8 @@ type Table struct {
 	Columns    []string      `json:"columns,omitempty"`    // the keys of Row.Columns, in order
 	Superseded []ExcludedRun `json:"superseded,omitempty"` // runs and attacks that their grid's file no longer describes
 
-	groups []group
+	groups      []stored.Group
+	showsEpochs bool
 }
 
 // Row summarizes the seeds of a group. Accuracies are top-1, in per cent, and nil if they were not measured.
@@ -39,7 +48,7 @@ type Row struct {
 	Selection string                `json:"selection,omitempty"` // the metric and the images that selected the best weights
 
 	label string // names the runs
-	group group
+	group stored.Group
 }
 
 // Conditions describe how the runs of a row were measured.
@@ -61,12 +70,13 @@ type Statistic struct {
 type RunResult struct {
 	Run        string   `json:"run"`
 	Seed       uint64   `json:"seed"`
+	Epoch      int      `json:"epoch,omitempty"` // of the weights
 	Clean      *float64 `json:"clean"`
 	Robust     *float64 `json:"robust"`
 	Validation *float64 `json:"validation"`
 
 	Columns map[string]*float64 `json:"columns,omitempty"`
-	Parents []Parent            `json:"parents,omitempty"`
+	Parents []stored.Parent     `json:"parents,omitempty"`
 }
 
 // ExcludedRun is a run that counts in no row.
@@ -84,11 +94,11 @@ type Note struct {
 
 // Config selects the results that a table uses.
 type Config struct {
-	Weights string   // checkpoint.WeightsBest or WeightsLast; empty: all that were attacked, or else the best
-	Attacks []string // names; empty: all
-	Outputs []Attack // from outside the runs; each counts for the runs that have its weights
+	Weights string          // checkpoint.WeightsBest or WeightsLast; empty: all that were attacked, or else the best
+	Attacks []string        // names; empty: all
+	Outputs []stored.Attack // from outside the runs; each counts for the runs that have its weights
 
-	Columns   []string // of ColumnChoices: what gets its own column of robust accuracy
+	Columns   []string // of ColumnChoices: what gets its own column
 	Selectors []string // by which the user named the runs
 }
 
@@ -99,7 +109,7 @@ func (c Config) Validate() error {
 	}
 	for _, name := range c.Columns {
 		if !slices.Contains(ColumnChoices(), name) {
-			return badinput.New(fmt.Sprintf("--columns %q: must be attack, eps or attack,eps", name))
+			return badinput.New(fmt.Sprintf("--columns %q: must be attack, eps or epoch, or several with commas", name))
 		}
 	}
 	return nil
@@ -119,31 +129,28 @@ func newBuilder(c Config) *builder {
 	return &builder{Config: c, table: Table{Rows: []Row{}, Excluded: []ExcludedRun{}, Notes: []Note{}}, notes: map[string]int{}}
 }
 
-// prepareRuns returns copies of the runs for groupRuns, oldest first.
-func prepareRuns(runs []*Run) []*Run {
-	runs = completeLineages(runs)
-	slices.SortStableFunc(runs, func(a, b *Run) int { return cmp.Or(a.started.Compare(b.started), cmp.Compare(a.name, b.name)) })
-	return runs
-}
-
 // NewTable summarizes runs. Every run is in a row, in Excluded or in Superseded.
-func NewTable(runs []*Run, c Config) (*Table, error) {
+func NewTable(runs []*stored.Run, c Config) (*Table, error) {
 	b := newBuilder(c)
 	t := &b.table
-	runs = b.applyGridPlans(prepareRuns(runs))
+	t.showsEpochs = slices.Contains(c.Columns, byEpoch)
+	runs = b.applyGridPlans(stored.PrepareRuns(runs))
 	for _, r := range runs {
-		b.addNotes(r, r.notes...)
-		if r.options == nil {
-			t.Excluded = append(t.Excluded, ExcludedRun{Run: r.name, State: r.state, Reason: r.reason})
+		b.addNotes(r, r.Notes...)
+		if r.IsDone() {
+			b.addNotes(r, r.Results.Notes...)
+		}
+		if r.Options == nil {
+			t.Excluded = append(t.Excluded, ExcludedRun{Run: r.Name, State: r.State, Reason: r.Reason})
 		}
 	}
 
-	t.groups = groupRuns(runs)
-	t.Options, t.Implied = selectColumns(t.groups)
-	slices.SortStableFunc(t.groups, func(a, b group) int {
-		return slices.CompareFunc(collect(t.Options, a.options.format), collect(t.Options, b.options.format), compareValues)
+	t.groups = stored.GroupRuns(runs)
+	t.Options, t.Implied = stored.SelectColumns(t.groups)
+	slices.SortStableFunc(t.groups, func(a, b stored.Group) int {
+		return slices.CompareFunc(lists.Map(t.Options, a.Options.Format), lists.Map(t.Options, b.Options.Format), stored.CompareValues)
 	})
-	b.noteContents()
+	stored.NoteContents(t.groups, t.Implied, b.addNoteToAll)
 	for _, g := range t.groups {
 		b.addGroup(g)
 	}
@@ -155,55 +162,55 @@ func NewTable(runs []*Run, c Config) (*Table, error) {
 		}
 	}
 	slices.SortFunc(b.columns, compareColumns)
-	t.Columns = collect(b.columns, column.title)
-	if len(c.Columns) > 0 && len(t.Columns) == 0 {
+	t.Columns = lists.Map(b.columns, column.title)
+	if c.hasAccuracyColumns() && len(t.Columns) == 0 {
 		b.addNoteToAll(runs, "there are no columns per attack or eps, because these runs have no results of attacks")
 	}
 	return t, cmp.Or(c.Validate(), b.checkSelection(runs))
 }
 
 // checkSelection returns an error if a part of the Config matches nothing.
-func (b *builder) checkSelection(runs []*Run) error {
+func (b *builder) checkSelection(runs []*stored.Run) error {
 	for _, name := range b.Attacks {
 		hasAttack := func(m measurement) bool {
-			return slices.ContainsFunc(m.attacks, func(a Attack) bool { return a.name == name })
+			return slices.ContainsFunc(m.Attacks, func(a stored.Attack) bool { return a.Algorithm() == name })
 		}
 		if !slices.ContainsFunc(b.measured, hasAttack) {
 			return badinput.New(fmt.Sprintf("--attack %q: no finished run has a result of it for the selected weights; without --attack, the table lists all attacks", name))
 		}
 	}
 	for _, a := range b.Outputs {
-		if !slices.ContainsFunc(runs, func(r *Run) bool { return a.isOn(r) }) {
-			return badinput.New(fmt.Sprintf("a folder has results of %s for the weights %.12s, which match no finished run: add that run, or attack it again", a.name, a.digest))
+		if !slices.ContainsFunc(runs, func(r *stored.Run) bool { return r.IsDone() && r.Results.HasWeightsOf(a) }) {
+			return badinput.New(fmt.Sprintf("a folder has results of %s for the weights %.12s, which match no finished run: add that run, or attack it again", a.Algorithm(), a.Settings.Get("checkpoint_sha256")))
 		}
 	}
 	return nil
 }
 
-func (b *builder) addNotes(r *Run, texts ...string) {
+func (b *builder) addNotes(r *stored.Run, texts ...string) {
 	for _, text := range texts {
 		if _, ok := b.notes[text]; !ok {
 			b.notes[text], b.table.Notes = len(b.table.Notes), append(b.table.Notes, Note{Text: text})
 		}
-		if note := &b.table.Notes[b.notes[text]]; !slices.Contains(note.Runs, r.name) {
-			note.Runs = append(note.Runs, r.name)
+		if note := &b.table.Notes[b.notes[text]]; !slices.Contains(note.Runs, r.Name) {
+			note.Runs = append(note.Runs, r.Name)
 		}
 	}
 }
 
 // addGroup adds a row for each way in which the group's runs were measured, or else an empty one.
-func (b *builder) addGroup(g group) {
-	sets := groupBy(b.measureGroup(g), entry.key)
-	slices.SortFunc(sets, func(a, b []entry) int { return compareWords(a[0].key(), b[0].key()) })
+func (b *builder) addGroup(g stored.Group) {
+	sets := lists.GroupBy(b.measureGroup(g), entry.key)
+	slices.SortFunc(sets, func(a, b []entry) int { return stored.CompareWords(a[0].key(), b[0].key()) })
 	for i, set := range sets {
-		sets[i] = keepNewest(set, entry.run)
+		sets[i] = stored.KeepNewest(set, entry.run)
 		b.measured = append(b.measured, sets[i][0]...)
 	}
 
-	counted := collect(slices.Concat(sets...), entry.run)
-	row := Row{Options: map[string]string{}, Runs: []RunResult{}, Excluded: listExcluded(g, counted), label: labelRuns(g.runs), group: g}
+	counted := lists.Map(slices.Concat(sets...), entry.run)
+	row := Row{Options: map[string]string{}, Runs: []RunResult{}, Excluded: listExcluded(g, counted), label: labelRuns(g.Runs), group: g}
 	for _, name := range slices.Concat(b.table.Options, b.table.Implied) {
-		row.Options[name] = g.options.format(name)
+		row.Options[name] = g.Options.Format(name)
 	}
 	b.table.Excluded = append(b.table.Excluded, row.Excluded...)
 
@@ -218,7 +225,7 @@ func (b *builder) addGroup(g group) {
 
 // fillRow sets the conditions and the figures of a row, and adds its notes.
 func (b *builder) fillRow(row *Row, entries []entry, d describer) {
-	runs := collect(entries, entry.run)
+	runs := lists.Map(entries, entry.run)
 	b.noteMachineOptions(runs)
 	b.noteSharedStart(runs)
 	row.label = labelRuns(runs)
@@ -226,54 +233,50 @@ func (b *builder) fillRow(row *Row, entries []entry, d describer) {
 	row.Conditions = b.describeEntry(entries[0], d)
 
 	row.Count = len(entries)
-	row.Runs = collect(entries, func(e entry) RunResult { return b.computeResult(e, d) })
-	row.Clean = summarize(collect(row.Runs, func(r RunResult) *float64 { return r.Clean }))
-	row.Robust = summarize(collect(row.Runs, func(r RunResult) *float64 { return r.Robust }))
-	row.Validation = summarize(collect(row.Runs, func(r RunResult) *float64 { return r.Validation }))
+	row.Runs = lists.Map(entries, func(e entry) RunResult { return b.computeResult(e, d) })
+	row.Clean = summarize(lists.Map(row.Runs, func(r RunResult) *float64 { return r.Clean }))
+	row.Robust = summarize(lists.Map(row.Runs, func(r RunResult) *float64 { return r.Robust }))
+	row.Validation = summarize(lists.Map(row.Runs, func(r RunResult) *float64 { return r.Validation }))
 	row.Columns = map[string]*Statistic{}
 	for title := range row.Runs[0].Columns {
-		row.Columns[title] = summarize(collect(row.Runs, func(r RunResult) *float64 { return r.Columns[title] }))
+		row.Columns[title] = summarize(lists.Map(row.Runs, func(r RunResult) *float64 { return r.Columns[title] }))
 	}
 }
 
 // measureGroup returns the worst cases of the finished runs, and the validation of each seed that has none.
-func (b *builder) measureGroup(g group) (all []entry) {
-	done := g.listDone()
+func (b *builder) measureGroup(g stored.Group) (all []entry) {
+	done := g.ListDone()
 	isAttacked := map[string]bool{}
 	for _, r := range done {
 		for _, e := range b.listEntries(r) {
 			all = append(all, e)
-			isAttacked[r.seedKey()] = true
+			isAttacked[r.SeedKey()] = true
 		}
 	}
 	for _, r := range done {
-		if m, ok := b.measureUnattacked(r); ok && !isAttacked[r.seedKey()] {
+		if m, ok := b.measureUnattacked(r); ok && !isAttacked[r.SeedKey()] {
 			all = append(all, entry{m})
 		}
 	}
 	return all
 }
 
-func (g group) listDone() []*Run {
-	return slices.DeleteFunc(slices.Clone(g.runs), func(r *Run) bool { return !r.IsDone() })
-}
-
-func listExcluded(g group, counted []*Run) []ExcludedRun {
-	isCounted := map[*Run]bool{}
-	bySeed := map[string]*Run{}
+func listExcluded(g stored.Group, counted []*stored.Run) []ExcludedRun {
+	isCounted := map[*stored.Run]bool{}
+	bySeed := map[string]*stored.Run{}
 	for _, r := range counted {
 		isCounted[r] = true
-		bySeed[r.seedKey()] = r
+		bySeed[r.SeedKey()] = r
 	}
 
 	excluded := []ExcludedRun{}
-	for _, r := range g.runs {
-		e := ExcludedRun{Run: r.name, State: r.state, Reason: r.reason}
-		switch other := bySeed[r.seedKey()]; {
+	for _, r := range g.Runs {
+		e := ExcludedRun{Run: r.Name, State: r.State, Reason: r.Reason}
+		switch other := bySeed[r.SeedKey()]; {
 		case isCounted[r]:
 			continue
 		case r.IsDone() && other != nil:
-			e.State, e.Reason = stateDuplicate, fmt.Sprintf("%s also has seed %d", other.name, r.spec.Seed)
+			e.State, e.Reason = stateDuplicate, fmt.Sprintf("%s also has seed %d", other.Name, r.Spec.Seed)
 		case r.IsDone():
 			e.State, e.Reason = stateUnmeasured, "it has no attack and no logged validation of these weights"
 		}

@@ -10,9 +10,11 @@ import (
 	"testing"
 
 	"mp/internal/jobstate"
+	"mp/internal/lists"
 	"mp/internal/rundir"
 	"mp/run"
 	"mp/run/result"
+	"mp/run/stored"
 )
 
 const half = "1111100000"
@@ -68,7 +70,7 @@ func TestOnlyComparableResultsAreAveraged(t *testing.T) {
 		{"newer record", func(r *testRun) { r.write(rundir.RecordPath(hashText("")), `{"version":3}`) }, "[1 1]", "upgrade mp"},
 
 		{"option", train("seed: 2, lr: 0.123"), "[1 1]", "0.123"},
-		{"changed dataset", then(func(r *testRun) { r.data = "changed"; r.train(0, "seed: 2") }), "[1 1]", dataHash},
+		{"changed dataset", then(func(r *testRun) { r.data = "changed"; r.train(0, "seed: 2") }), "[1 1]", "data-sha256"},
 		{"extended", then(func(r *testRun) { r.train(0, "seed: 2, lr: 3"); r.train(5, "seed: 2") }), "[1 1]", "lr 3 until update 5"},
 		{"continues another run", then(func(r *testRun) { r.write(rundir.EventsFile, ""); r.train(5, "seed: 2, resume: x") }), "[1 1]", "another run until update 5"},
 		{"same seed", train("seed: 1"), "[1]", "1 duplicate"},
@@ -84,7 +86,7 @@ func TestOnlyComparableResultsAreAveraged(t *testing.T) {
 			c.second(newTestRun(t, parent, "b", "seed: 2"))
 			table := readTable(t, parent, Config{})
 			text := strings.ReplaceAll(table.Layout().Text(), parent, "")
-			if got := fmt.Sprint(collect(table.Rows, func(r Row) int { return r.Count })); got != c.counts {
+			if got := fmt.Sprint(lists.Map(table.Rows, func(r Row) int { return r.Count })); got != c.counts {
 				t.Errorf("got the counts %s, want %s:\n%s", got, c.counts, text)
 			}
 			if !strings.Contains(text, c.text) {
@@ -116,7 +118,7 @@ func TestRandomPredictionsHaveNoWorstCase(t *testing.T) {
 	r := newTestRun(t, parent, "a", "")
 	r.attack(half, `ised":false`, `ised":true`)
 	r.attack("0000001111", `ised":false`, `ised":true`, "pgd", "square")
-	if got := collect(readTable(t, parent, Config{}).Rows, func(r Row) float64 { return r.Robust.Mean }); !slices.Equal(got, []float64{50, 40}) {
+	if got := lists.Map(readTable(t, parent, Config{}).Rows, func(r Row) float64 { return r.Robust.Mean }); !slices.Equal(got, []float64{50, 40}) {
 		t.Errorf("got %v, want each attack's own 50 and 40", got)
 	}
 }
@@ -137,7 +139,7 @@ func TestColumnsAreTheOptionsThatDiffer(t *testing.T) {
 			newTestRun(t, parent, "a", c.first).write("inputs/w.pth", "a")
 			newTestRun(t, parent, "b", c.second).write("inputs/w.pth", "b")
 			table := readTable(t, parent, Config{})
-			if got := fmt.Sprint(table.Options, collect(table.Layout().Rows[1:], func(row []string) string { return row[4] })); got != c.want {
+			if got := fmt.Sprint(table.Options, lists.Map(table.Layout().Rows[1:], func(row []string) string { return row[4] })); got != c.want {
 				t.Errorf("got %s", got)
 			}
 		})
@@ -151,7 +153,7 @@ func TestSelectors(t *testing.T) {
 	}
 	check(t, os.Symlink("run0", filepath.Join(parent, "link")))
 	for selectors, want := range map[string]int{"": 5, "a": 2, "a*": 3, "b run3 run0": 3, parent: 5, parent + "/run[01]": 2, "a missing": 0} {
-		if runs, _, err := ReadLocal(parent, strings.Fields(selectors)); len(runs) != want {
+		if runs, _, err := stored.ReadLocal(parent, strings.Fields(selectors)); len(runs) != want {
 			t.Errorf("%q: got %d runs, %v; want %d", selectors, len(runs), err, want)
 		}
 	}
@@ -177,17 +179,4 @@ func TestHasAttackNeedsTheCurrentWeights(t *testing.T) {
 	if got = append(got, result.Read(r.dir, nil).HasRequest("request")); !slices.Equal(got, []bool{true, false, false}) {
 		t.Errorf("got %v, want only the first", got)
 	}
-}
-
-func FuzzParseAttack(f *testing.F) {
-	f.Add(`{"images":9,"settings":{"images_sha256":"i","checkpoint_sha256":"w","weights":"best"}}`, []byte{0xff, 0xff})
-	f.Fuzz(func(t *testing.T, row string, set []byte) {
-		a, err := parseAttack(result.RecordedAttack{Row: json.RawMessage(row), Clean: set, Attacked: set})
-		if err != nil {
-			return
-		}
-		if accuracy := result.PercentInAll(a.images, a.clean, a.attacked); !(0 <= accuracy && accuracy <= 100) {
-			t.Errorf("got an accuracy of %g", accuracy)
-		}
-	})
 }

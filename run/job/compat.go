@@ -63,9 +63,10 @@ func (s *Spec) UnmarshalJSON(text []byte) error {
 // RunFile returns the Layer of the job.yaml that a run of any version wrote. Unlike File, it
 // defaults to --layers library.
 func RunFile(name string, content []byte) Layer {
+	file := File(name, content)
 	return func(s *Spec) error {
 		s.Layers = LayersLibrary
-		return File(name, content)(s)
+		return file(s)
 	}
 }
 

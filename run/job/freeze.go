@@ -13,6 +13,9 @@ import (
 // FreezeBackbone is the value of --freeze that selects all layers except the last.
 const FreezeBackbone = "backbone"
 
+// freezeNone is the value of --freeze that selects no layer. Jobs store it as "".
+const freezeNone = "none"
+
 // FreezeAsExported is the value of --freeze that selects the tensors that were frozen in PyTorch.
 const FreezeAsExported = "as-exported"
 

@@ -33,8 +33,8 @@ func (o Option) OnlyReports() bool { return o.Group == groupReport }
 
 // FindOption returns the option with the given name.
 func FindOption(name string) (o Option, found bool) {
-	i := slices.IndexFunc(Options(), func(o Option) bool { return o.Name == name })
-	if i < 0 {
+	i, found := optionIndex()[name]
+	if !found {
 		return o, false
 	}
 	return Options()[i], true

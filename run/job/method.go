@@ -51,7 +51,7 @@ func methodOptions() []Option {
 		{
 			Name: "method-sha256", Field: func(s *Spec) any { return &s.MethodSHA256 }, Hidden: true, Optional: true,
 			Help:    "hash of the training method",
-			applies: withMethod,
+			applies: withMethod, traits: AffectsMethod,
 		},
 		{
 			Name: "method-source", Field: func(s *Spec) any { return &s.MethodSource }, Hidden: true, Optional: true,
@@ -66,7 +66,7 @@ func methodOptions() []Option {
 		{
 			Name: "teacher-sha256", Field: func(s *Spec) any { return &s.TeacherSHA256 }, Hidden: true, Optional: true,
 			Help:    "hash of the teacher",
-			applies: appliesIf(func(s Spec) bool { return s.hasMethod() && s.Teacher != "" }),
+			applies: appliesIf(func(s Spec) bool { return s.hasMethod() && s.Teacher != "" }), traits: AffectsMethod,
 		},
 		{
 			Name: "teacher-size", Field: func(s *Spec) any { return &s.TeacherSize }, Hidden: true, Optional: true,

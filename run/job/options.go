@@ -62,6 +62,15 @@ var optionTable = sync.OnceValue(func() []Option {
 		adversarialOptions(), methodOptions(), validationOptions(), machineOptions(), startOptions(), reportOptions())
 })
 
+// optionIndex has the position of each option in optionTable, by name.
+var optionIndex = sync.OnceValue(func() map[string]int {
+	index := map[string]int{}
+	for i, o := range Options() {
+		index[o.Name] = i
+	}
+	return index
+})
+
 // Options returns the option table, in the order of printed configurations. The rows are in
 // options_*.go. The caller must not modify them.
 func Options() []Option { return slices.Clip(optionTable()) }
@@ -102,6 +111,8 @@ const (
 
 	// AffectsMetric means that validation results before and after a change are not comparable.
 	AffectsMetric
+	// AffectsMethod means that a change starts another training method; see Spec.MethodStart.
+	AffectsMethod
 	// AffectsPacking means that a change may need another pack.
 	AffectsPacking
 	// AffectsBatches means that a change divides an epoch into other steps.

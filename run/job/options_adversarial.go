@@ -12,7 +12,7 @@ func adversarialOptions() []Option {
 				AdversarialNone, AdversarialPGD, AdversarialAPGD, AdversarialFGSMRS,
 				AdversarialNFGSM, AdversarialFree, AdversarialTRADES, AdversarialMART,
 			},
-			replaces: "adv-steps adv-step-size adv-beta adv-init adv-keep", display: displayUnmarked, traits: InSummary,
+			replaces: "adv-steps adv-step-size adv-beta adv-init adv-keep", display: displayUnmarked, traits: AffectsMethod | InSummary,
 		},
 		{
 			Name: "adv-eps", Field: func(s *Spec) any { return &s.AdvEps },
@@ -25,33 +25,33 @@ func adversarialOptions() []Option {
 			Help:     "norm in which --adv-eps and --adv-step-size are measured; default: linf",
 			Choices:  []string{AdvLinf, AdvL2},
 			applies:  appliesIf(func(s Spec) bool { return s.hasIterativeAttack() || s.hasMethod() && s.MeasuresRobustness() }),
-			replaces: "adv-eps adv-step-size", traits: InSummary,
+			replaces: "adv-eps adv-step-size", traits: AffectsMethod | InSummary,
 		},
 		{
 			Name: "adv-step-size", Field: func(s *Spec) any { return &s.AdvStepSize },
 			Help:    "attack step size; default: as in the method's paper, scaled by --adv-eps",
-			applies: appliesIf(Spec.hasSeparateAttack),
+			applies: appliesIf(Spec.hasSeparateAttack), traits: AffectsMethod,
 		},
 		{
 			Name: "adv-steps", Field: func(s *Spec) any { return &s.AdvSteps },
 			Help:    "attack steps, or replays per batch with free; default: as in the method's paper",
 			bounds:  between(1, 1000),
-			applies: appliesIf(func(s Spec) bool { return s.IsAdversarial() && !s.hasSingleStepAttack() }),
+			applies: appliesIf(func(s Spec) bool { return s.IsAdversarial() && !s.hasSingleStepAttack() }), traits: AffectsMethod,
 		},
 		{
 			Name: "adv-init", Field: func(s *Spec) any { return &s.AdvInit }, Optional: true,
 			Help:    "random start of the attack; default: as in the method's paper",
-			Choices: []string{InitNone, InitUniform, InitNormal}, applies: appliesIf(Spec.hasIterativeAttack),
+			Choices: []string{InitNone, InitUniform, InitNormal}, applies: appliesIf(Spec.hasIterativeAttack), traits: AffectsMethod,
 		},
 		{
 			Name: "adv-keep", Field: func(s *Spec) any { return &s.AdvKeep }, Optional: true,
 			Help:    "attack step to train on; best has the highest loss; default: last, or best with apgd",
-			Choices: []string{KeepLast, KeepBest}, applies: appliesIf(Spec.hasIterativeAttack),
+			Choices: []string{KeepLast, KeepBest}, applies: appliesIf(Spec.hasIterativeAttack), traits: AffectsMethod,
 		},
 		{
 			Name: "adv-beta", Field: func(s *Spec) any { return &s.AdvBeta },
 			Help:   "weight of the robust loss term; default: 6 for trades, 5 for mart",
-			bounds: between(0, 1000), applies: appliesIf(Spec.hasRobustLossTerm),
+			bounds: between(0, 1000), applies: appliesIf(Spec.hasRobustLossTerm), traits: AffectsMethod,
 		},
 		{
 			Name: "adv-start", Field: func(s *Spec) any { return &s.AdvStart },
@@ -66,12 +66,12 @@ func adversarialOptions() []Option {
 		{
 			Name: "adv-clean", Field: func(s *Spec) any { return &s.AdvClean },
 			Help:   "fraction of images that are not attacked, chosen at random",
-			bounds: below(0, 1), applies: appliesIf(Spec.IsAdversarial),
+			bounds: below(0, 1), applies: appliesIf(Spec.IsAdversarial), traits: AffectsMethod,
 		},
 		{
 			Name: "adv-awp", Field: func(s *Spec) any { return &s.AdvAWP },
 			Help:   "size of the adversarial weight perturbation (AWP), relative to the weight norm, such as 0.005; 0 disables AWP",
-			bounds: below(0, 1), applies: appliesIf(Spec.IsAdversarial), replaces: "adv-awp-start",
+			bounds: below(0, 1), applies: appliesIf(Spec.IsAdversarial), replaces: "adv-awp-start", traits: AffectsMethod,
 		},
 		{
 			Name: "adv-awp-start", Field: func(s *Spec) any { return &s.AdvAWPStart }, Optional: true,

@@ -116,6 +116,11 @@ func lengthOptions() []Option {
 			Help:   "the lower validation loss selects among epochs of equal accuracy",
 			traits: NotInFingerprint | NotAChange | SafeToIgnore,
 		},
+		{
+			Name: "method-start", Field: func(s *Spec) any { return &s.MethodStart }, Hidden: true, Optional: true,
+			Help:   "first epoch that can be the best, after a change of the training method",
+			bounds: between(0, 1e9), traits: NotInFingerprint | NotAChange | SafeToIgnore,
+		},
 	})
 }
 

@@ -60,6 +60,10 @@ func (o Option) Set(s *Spec, text string) error {
 			text = CanonicalDuration(text)
 		case "extra-data":
 			text = canonicalPaths(text)
+		case "freeze":
+			if text == freezeNone {
+				text = ""
+			}
 		}
 		if !o.allows(text) {
 			if near := TimmName(text); o.Name == "model" && near != "" {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/goccy/go-yaml"
 	"github.com/goccy/go-yaml/ast"
@@ -44,8 +45,9 @@ func Resolve(layers ...Layer) (Spec, error) {
 // and invalid values are errors that include the line number. name is used only in errors. The options in the file
 // are marked as explicit, unless a run wrote it.
 func File(name string, content []byte) Layer {
+	parse := sync.OnceValues(func() (*ast.MappingNode, error) { return ParseFile(name, content) })
 	return func(s *Spec) error {
-		mapping, err := ParseFile(name, content)
+		mapping, err := parse()
 		if mapping == nil {
 			return err
 		}
@@ -67,10 +69,8 @@ func applyFile(s *Spec, name string, mapping *ast.MappingNode) error {
 		if err := setEntry(s, entry, anchors); err != nil {
 			return fmt.Errorf("%w: job file %s line %d: %w", ErrConfig, name, lineNumber(entry.Key), err)
 		}
-		for _, o := range Options() {
-			if !isRunFile && o.Name == entry.Key.GetToken().Value {
-				s.MarkExplicit(o)
-			}
+		if o, _ := FindOption(entry.Key.GetToken().Value); !isRunFile {
+			s.MarkExplicit(o)
 		}
 	}
 	if isRunFile && s.EarlyStop == 0 { // a run without early stopping has no rule for it to keep
@@ -81,6 +81,13 @@ func applyFile(s *Spec, name string, mapping *ast.MappingNode) error {
 
 // ParseFile returns the entries of a job file, or nil if it is empty or invalid.
 func ParseFile(name string, content []byte) (*ast.MappingNode, error) {
+	if mapping := parseFlatFile(string(content)); mapping != nil {
+		return mapping, nil
+	}
+	return parseYAML(name, content)
+}
+
+func parseYAML(name string, content []byte) (*ast.MappingNode, error) {
 	text, err := textfile.Decode(content)
 	if err != nil {
 		return nil, fmt.Errorf("%w: job file %s: %w", ErrConfig, name, err)
@@ -148,27 +155,28 @@ func setEntry(s *Spec, entry *ast.MappingValueNode, anchors map[string]string) e
 	if IsGridKey(key) {
 		return fmt.Errorf("%q makes it a grid, but a single job is expected here: pass the file to `mp train` or `mp submit` (see `mp help experiments`)", key)
 	}
-	keys := []string{GridKey, StagesKey, AttacksKey}
-	for _, o := range Options() {
-		if o.Name != key {
+	o, isOption := FindOption(key)
+	if !isOption {
+		keys := []string{GridKey, StagesKey, AttacksKey}
+		for _, o := range Options() {
 			keys = append(keys, o.Name)
-			continue
 		}
-		text, ok := scalarText(entry.Value, anchors)
-		if list, isList := entry.Value.(*ast.SequenceNode); isList && o.Has(AcceptsList) {
-			text, ok = listText(list, o.Has(NamesFile))
-		} else if isList {
-			return fmt.Errorf("%s: expected a single value; to train with each, move the line under \"grid:\" (see `mp help experiments`)", key)
-		}
-		if pairs, isMapping := entry.Value.(*ast.MappingNode); isMapping && key == "hyperparameters" {
-			text, ok = pairsText(pairs, anchors)
-		}
-		if !ok {
-			return fmt.Errorf("%s: expected a single value", key)
-		}
-		return o.Override(s, text)
+		return UnknownKeyError{Key: key, nearest: plain.Nearest(key, keys)}
 	}
-	return UnknownKeyError{Key: key, nearest: plain.Nearest(key, keys)}
+
+	text, ok := scalarText(entry.Value, anchors)
+	if list, isList := entry.Value.(*ast.SequenceNode); isList && o.Has(AcceptsList) {
+		text, ok = listText(list, o.Has(NamesFile))
+	} else if isList {
+		return fmt.Errorf("%s: expected a single value; to train with each, move the line under \"grid:\" (see `mp help experiments`)", key)
+	}
+	if pairs, isMapping := entry.Value.(*ast.MappingNode); isMapping && key == "hyperparameters" {
+		text, ok = pairsText(pairs, anchors)
+	}
+	if !ok {
+		return fmt.Errorf("%s: expected a single value", key)
+	}
+	return o.Override(s, text)
 }
 
 // UnknownKeyError reports a key of a job file that is not an option.

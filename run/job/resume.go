@@ -149,6 +149,14 @@ func (s Spec) MetricChanges(next Spec) []string {
 	return before.Changes(after)
 }
 
+// MethodChanges lists the differences between s and next, as Changes does, that make next another training method.
+func (s Spec) MethodChanges(next Spec) []string {
+	var before, after Spec
+	copyOptions(AffectsMethod, &before, s)
+	copyOptions(AffectsMethod, &after, next)
+	return before.Changes(after)
+}
+
 // metricOptions returns only the options that define validation and the attack on held-out images, in
 // canonical form.
 func (s Spec) metricOptions() Spec {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"reflect"
 	"slices"
 	"strings"
 
@@ -50,11 +49,11 @@ func (b *builder) selectBaselines(r *Run) []*Run {
 	if len(attacked) > 0 || len(standard) == 0 {
 		return attacked
 	}
-	return []*Run{slices.MinFunc(standard, func(x, y *Run) int { return len(b.listDifferences(r, x)) - len(b.listDifferences(r, y)) })}
+	return []*Run{slices.MinFunc(standard, func(x, y *Run) int { return len(listDifferences(r, x)) - len(listDifferences(r, y)) })}
 }
 
 // comparedAttackRows returns the results by which runs are compared.
-func (r *Run) comparedAttackRows() []attackRow { return slices.Concat(r.attacks, r.worstCases) }
+func (r *Run) comparedAttackRows() []shownAttack { return slices.Concat(r.attacks, r.worstCases) }
 
 func (b *builder) addRobustnessTable(runs []*Run) {
 	t := Table{Caption: "Clean and robust top-1 (%). Rows marked \"training\" are held-out training images, attacked " +
@@ -66,13 +65,13 @@ func (b *builder) addRobustnessTable(runs []*Run) {
 		if r.isAdversarial() {
 			training = fmt.Sprintf("%s, %s", r.option("adversarial"), r.option("adv-eps"))
 		}
-		addRow := func(row attackRow, eps string) {
+		addRow := func(row shownAttack, eps string) {
 			steps := "–"
 			if row.Steps > 0 {
 				steps = fmt.Sprint(row.Steps)
 			}
 			t.Rows = append(t.Rows, []string{r.Name, markUnreliable(row.title(), row.Warnings), eps, fmt.Sprint(row.Images),
-				formatPercent(row.Clean1), formatPercent(row.Top1), formatRetained(row.Top1, row.Clean1), steps, training})
+				formatPercent(row.Clean1), formatPercent(row.RobustAccuracy()), formatRetained(row.RobustAccuracy(), row.Clean1), steps, training})
 		}
 
 		if v := r.bestValidation(); v != nil && v.Robust != nil {
@@ -87,17 +86,17 @@ func (b *builder) addRobustnessTable(runs []*Run) {
 	}
 }
 
-func newHeldOutRow(v *metrics.Validation) attackRow {
-	row := result.AttackRow{Attack: cmp.Or(v.Robust.Attack, "PGD-10") + ", training", Images: v.Robust.Images, Top1: v.Robust.Top1, Clean1: math.NaN()}
+func newHeldOutRow(v *metrics.Validation) shownAttack {
+	row := result.AttackRow{Attack: cmp.Or(v.Robust.Attack, "PGD-10") + ", training", Images: v.Robust.Images, Robust: &v.Robust.Top1, Clean1: math.NaN()}
 	if v.Robust.CleanTop1 != nil {
 		row.Clean1 = *v.Robust.CleanTop1
 	}
-	return attackRow{AttackRow: row, Warnings: v.Warnings}
+	return shownAttack{Attack: result.Attack{AttackRow: row, Warnings: v.Warnings}}
 }
 
 // formatRetained formats part as a percentage of total.
 func formatRetained(part, total float64) string {
-	if !(total > 0) {
+	if !(total > 0) || math.IsNaN(part) {
 		return "–"
 	}
 	return result.FormatFloat(100*part/total, 0) + " %"
@@ -107,13 +106,13 @@ func formatRetained(part, total float64) string {
 func (b *builder) addTradeoffs(r, baseline *Run) (hasCommonAttack bool) {
 	var l List
 	for _, x := range r.comparedAttackRows() {
-		similar := slices.DeleteFunc(baseline.comparedAttackRows(), func(y attackRow) bool {
-			return x.Attack != y.Attack || x.formatEpsUnit() != y.formatEpsUnit()
+		similar := slices.DeleteFunc(baseline.comparedAttackRows(), func(y shownAttack) bool {
+			return x.Algorithm() != y.Algorithm() || x.formatEpsUnit() != y.formatEpsUnit()
 		})
 		if len(similar) == 0 {
 			continue
 		}
-		y := slices.MinFunc(similar, func(u, v attackRow) int { return x.countDifferences(u) - x.countDifferences(v) })
+		y := slices.MinFunc(similar, func(u, v shownAttack) int { return x.countDifferences(u) - x.countDifferences(v) })
 		differing := x.differingSettings(y)
 		hasCommonAttack = hasCommonAttack || len(differing) == 0
 
@@ -121,6 +120,8 @@ func (b *builder) addTradeoffs(r, baseline *Run) (hasCommonAttack bool) {
 		switch {
 		case len(differing) > 0:
 			text += "their attack settings differ (" + strings.Join(differing, ", ") + ")."
+		case x.Robust == nil || y.Robust == nil:
+			text += "an earlier release has stored only the attacked accuracy."
 		case len(x.Warnings)+len(y.Warnings) > 0:
 			text += "the attack has warnings."
 		default:
@@ -136,9 +137,9 @@ func (b *builder) addTradeoffs(r, baseline *Run) (hasCommonAttack bool) {
 }
 
 // countDifferences ranks the counterparts of a row: by settings, and then best weights with best, last with last.
-func (a attackRow) countDifferences(b attackRow) int {
+func (a shownAttack) countDifferences(b shownAttack) int {
 	count := 2 * len(a.differingSettings(b))
-	if !reflect.DeepEqual(a.Settings["weights"], b.Settings["weights"]) {
+	if a.Settings.Get("weights") != b.Settings.Get("weights") {
 		count++
 	}
 	return count
@@ -147,12 +148,13 @@ func (a attackRow) countDifferences(b attackRow) int {
 // attackedRun is a run's name and its result under one attack.
 type attackedRun struct {
 	name string
-	attackRow
+	shownAttack
 }
 
 func describeTradeoff(x, y attackedRun) string {
 	text := fmt.Sprintf("%s has %.1f %% robust top-1 and %s has %.1f %% (%s points); clean top-1 is %.1f and %.1f %% (%s points).",
-		x.name, x.Top1, y.name, y.Top1, formatSigned(x.Top1-y.Top1, 1), x.Clean1, y.Clean1, formatSigned(x.Clean1-y.Clean1, 1))
+		x.name, *x.Robust, y.name, *y.Robust, formatSigned(*x.Robust-*y.Robust, 1),
+		x.Clean1, y.Clean1, formatSigned(x.Clean1-y.Clean1, 1))
 	for range 2 {
 		text += stateIfHigher(x.robustAccuracy(), y.robustAccuracy(), x.name+" is more robust to this attack")
 		text += stateIfHigher(x.cleanAccuracy(), y.cleanAccuracy(), x.name+" is more accurate on clean images")

@@ -25,7 +25,7 @@ func (b *builder) addAttackSection() {
 	b.startSection(2, sectionAttacks, "Adversarial robustness")
 	attack := "fast"
 	if b.isCourseWork() {
-		attack = courseAttack
+		attack = result.CourseAttack
 	}
 	for _, r := range runs {
 		b.startRunSection(r, sectionAttacks)
@@ -46,15 +46,17 @@ func (r *Run) isAttacked() bool { return len(r.attacks) > 0 }
 
 // addAttackTable adds a table with one row per attack, the worst cases, and the attacks' warnings.
 func (b *builder) addAttackTable(r *Run) {
-	t := Table{Caption: "Accuracy under attack" + b.ofRun(r) + ", in %, before and after each attack. 8-bit top-1 is measured " +
+	t := Table{Caption: "Accuracy under attack" + b.ofRun(r) + ", in %. A robust image is classified correctly before and after the attack; " +
+		"attacked top-1 counts only the latter. 8-bit top-1 is the attacked top-1 " +
 		"after quantizing the adversarial images to 8 bits. The success rate is over correctly classified images or, for a " +
 		"targeted attack, over images of other classes. l∞ is the largest perturbation × 255.",
 		Columns: []Column{{"attack", false}, {"norm", false}, {"eps", false}, {"steps", true}, {"images", true}, {"clean top-1", true},
-			{"top-5", true}, {"robust top-1", true}, {"8-bit top-1", true}, {"top-5", true},
+			{"top-5", true}, {"robust top-1", true}, {"attacked top-1", true}, {"8-bit top-1", true}, {"top-5", true},
 			{"success", true}, {"l∞ × 255", true}, {"l2", true}, {"time", true}}}
 	for _, row := range r.attacks {
 		t.Rows = append(t.Rows, []string{markUnreliable(row.title(), row.Warnings), row.Norm, row.formatEps(), fmt.Sprint(row.Steps),
-			fmt.Sprint(row.Images), result.FormatFloat(row.Clean1, 1), result.FormatFloat(row.Clean5, 1), result.FormatFloat(row.Top1, 1),
+			fmt.Sprint(row.Images), result.FormatFloat(row.Clean1, 1), result.FormatFloat(row.Clean5, 1),
+			formatOptional(row.Robust), result.FormatFloat(row.Attacked, 1),
 			formatOptional(row.Rounded), formatOptional(row.Top5), result.FormatFloat(row.Success, 1),
 			result.FormatFloat(255*row.Linf, 2), result.FormatFloat(row.L2, 2), formatSeconds(row.Seconds)})
 	}
@@ -71,7 +73,7 @@ func (b *builder) addAttackSettings() {
 	t := Table{Caption: "Other settings of the attacks.", Columns: []Column{{"run", false}, {"attack", false}, {"settings", false}}}
 	for _, r := range b.runsWhere((*Run).isAttacked) {
 		common := findCommonSettings(r.attacks)
-		t.Rows = append(t.Rows, []string{r.Name, "all", attackRow{Settings: common}.formatSettings()})
+		t.Rows = append(t.Rows, []string{r.Name, "all", formatSettings(common)})
 		for _, row := range r.attacks {
 			t.Rows = append(t.Rows, []string{r.Name, row.label(), row.formatSettingsExcept(common)})
 		}
@@ -114,12 +116,12 @@ func formatOptional(v *float64) string {
 }
 
 // listAttackPoints returns the run's attacks and the points of its curves.
-func (r *Run) listAttackPoints() []attackRow {
+func (r *Run) listAttackPoints() []shownAttack {
 	return slices.Concat(r.attacks, slices.Concat(r.curves...))
 }
 
 // attackCurve is the result of `mp attack --curve`: for each attack, rows over eps or steps.
-type attackCurve []attackRow
+type attackCurve []shownAttack
 
 func (b *builder) addAttackCurves(r *Run) {
 	var plots []linePlot
@@ -154,10 +156,10 @@ func (c attackCurve) plot(ofRun string) (plots []linePlot) {
 	}
 	if c[0].Eps == c[1].Eps {
 		caption := fmt.Sprintf("Accuracy under attack%s by steps, on %s.", ofRun, formatCount(c[0].Images, "image"))
-		if !slices.ContainsFunc(c, func(p attackRow) bool { return p.formatEps() != c[0].formatEps() }) {
+		if !slices.ContainsFunc(c, func(p shownAttack) bool { return p.formatEps() != c[0].formatEps() }) {
 			caption += " Eps is " + c[0].formatEps() + "."
 		}
-		return []linePlot{{caption, c.chart("steps", func(p attackRow) float64 { return float64(p.Steps) })}}
+		return []linePlot{{caption, c.chart("steps", func(p shownAttack) float64 { return float64(p.Steps) })}}
 	}
 
 	const scaledEps = "eps × 255"
@@ -170,21 +172,21 @@ func (c attackCurve) plot(ofRun string) (plots []linePlot) {
 		scales[label] = append(scales[label], p)
 	}
 
-	caption := fmt.Sprintf("Accuracy under attack%s by eps%s, on %s.", ofRun, c[0].resolution().Suffix(), formatCount(c[0].Images, "image"))
+	caption := fmt.Sprintf("Accuracy under attack%s by eps%s, on %s.", ofRun, c[0].Settings.Resolution().Suffix(), formatCount(c[0].Images, "image"))
 	for _, label := range slices.Sorted(maps.Keys(scales)) {
 		scale := 1.
 		if label == scaledEps {
 			scale = 255
 		}
-		plots = append(plots, linePlot{caption, scales[label].chart(label, func(p attackRow) float64 { return scale * p.Eps })})
+		plots = append(plots, linePlot{caption, scales[label].chart(label, func(p shownAttack) float64 { return scale * p.Eps })})
 	}
 	return plots
 }
 
 // chart plots each attack's top-1 against the value that xOf returns.
-func (c attackCurve) chart(label string, xOf func(attackRow) float64) chart.Lines {
+func (c attackCurve) chart(label string, xOf func(shownAttack) float64) chart.Lines {
 	isBySteps := label == "steps"
-	hasZero := slices.ContainsFunc(c, func(p attackRow) bool { return xOf(p) == 0 })
+	hasZero := slices.ContainsFunc(c, func(p shownAttack) bool { return xOf(p) == 0 })
 	lines := chart.Lines{XLabel: label, YLabel: "top-1 (%)", FromZero: true, LogX: isBySteps && !hasZero, IntegerX: isBySteps}
 	for _, p := range c {
 		if n := len(lines.Curves); n == 0 || lines.Curves[n-1].Name != p.title() {
@@ -203,7 +205,7 @@ func (c attackCurve) chart(label string, xOf func(attackRow) float64) chart.Line
 func (b *builder) addAttackImages(r *Run) {
 	isShown := map[string]bool{}
 	for _, row := range r.attacks {
-		hasEnough := b.isComparison() && len(isShown) > 0 && row.Attack != courseAttack
+		hasEnough := b.isComparison() && len(isShown) > 0 && row.Algorithm() != result.CourseAttack
 		if row.sheet.File == "" || isShown[row.Name()] || hasEnough {
 			continue
 		}

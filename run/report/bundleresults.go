@@ -96,7 +96,7 @@ func (r *Run) collectSheets() map[string][]byte {
 
 	for i, row := range r.attacks {
 		if row.sheet.File != "" {
-			add(fmt.Sprintf("attack-%d-%s", i+1, sanitizeFileName(stripDirectory(row.Attack))), row.sheet)
+			add(fmt.Sprintf("attack-%d-%s", i+1, sanitizeFileName(stripDirectory(row.Algorithm()))), row.sheet)
 		}
 	}
 	for i, record := range r.explanations {
@@ -109,8 +109,8 @@ func (r *Run) collectSheets() map[string][]byte {
 
 // attackResult has the format of result.AttackFile.
 type attackResult struct {
-	Rows       []attackRow        `json:"rows"`
-	Curve      []attackRow        `json:"curve"`
+	Rows       []shownAttack      `json:"rows"`
+	Curve      []shownAttack      `json:"curve"`
 	WorstCases []result.WorstCase `json:"worst_cases,omitempty"`
 	Unions     []result.Union     `json:"unions,omitempty"`
 }
@@ -127,18 +127,14 @@ func (r *Run) mergeAttackResults() attackResult {
 	return all
 }
 
-func (a attackRow) toWorstCase() result.WorstCase {
-	var resolution result.Resolution
-	settings, _ := json.Marshal(a.Settings)   // they were decoded before
-	_ = json.Unmarshal(settings, &resolution) // early releases have none
-
+func (a shownAttack) toWorstCase() result.WorstCase {
 	return result.WorstCase{
 		Attacks: a.listCombinedAttacks(), Norm: a.Norm, Unit: a.Unit, Eps: a.Eps, Images: a.Images,
-		Top1: a.Top1, StandardError: result.StandardError(a.Top1, a.Images), Checkpoint: a.Checkpoint, Resolution: resolution,
+		Top1: a.Top1, StandardError: result.StandardError(a.Top1, a.Images), Checkpoint: a.Checkpoint, Resolution: a.Settings.Resolution(),
 	}
 }
 
-func (a attackRow) toUnion() result.Union {
+func (a shownAttack) toUnion() result.Union {
 	union := result.Union{Images: a.Images, Clean1: a.Clean1, Top1: a.Top1, StandardError: result.StandardError(a.Top1, a.Images)}
 	for _, threat := range a.threats {
 		union.Threats = append(union.Threats, threat.toWorstCase())

@@ -258,19 +258,16 @@ func (b *builder) addComparisonTable(x, y *Run) {
 // addConfounders lists the options in which two runs differ, other than those in except.
 func (b *builder) addConfounders(x, y *Run, except ...string) {
 	var differ []string
-	for _, name := range b.listDifferences(x, y) {
+	for _, d := range listDifferences(x, y) {
+		name := d.Name
 		isComparedAdvOption := slices.Contains(except, "adversarial") && strings.HasPrefix(name, "adv")
 		if !slices.Contains(except, name) && !isComparedAdvOption {
-			differ = append(differ, fmt.Sprintf("`%s` (%s and %s)", name, orNone(abbreviateValue(x.option(name))), orNone(abbreviateValue(y.option(name)))))
+			differ = append(differ, fmt.Sprintf("`%s` (%s and %s)", name, orNone(x.formatValue(d)), orNone(y.formatValue(d))))
 		}
 	}
 	if len(differ) > 0 {
 		b.add(paragraphf("%s and %s also differ in %s.", x.Name, y.Name, joinWithAnd(differ)))
 	}
-}
-
-func (b *builder) listDifferences(x, y *Run) []string {
-	return slices.DeleteFunc(b.optionNames(), func(name string) bool { return x.option(name) == y.option(name) })
 }
 
 func orNone(v string) string {

@@ -36,7 +36,7 @@ func TestComparisons(t *testing.T) {
 			replaceInFile(t, filepath.Join(vit, "metrics.jsonl"), `"top1":22.5`, `"top1":80`)
 			return []string{vit, copyRunWithOption(t, "model: scenenet", "model: simplenet")}
 		}, []string{"Vision transformer compared with the convolutional network",
-			"a difference of +57.50 points", "(p < 0.001), 20260102-030000-scenenet is more accurate"}, "Custom model"},
+			"a difference of +57.50 points", "(p < 0.001), simplevit is more accurate"}, "Custom model"},
 		{"Custom model", func(t *testing.T) []string {
 			fine := copyRunWithOption(t, "model: scenenet", "model: resnet18")
 			replaceInFile(t, filepath.Join(fine, "job.yaml"), `init: ""`, "init: imagenet.safetensors")
@@ -55,6 +55,7 @@ func TestComparisons(t *testing.T) {
 		{"against attacks", func(t *testing.T) []string {
 			hard := copyRunWithOption(t, "adversarial: none\nadv-eps: \"\"", "adversarial: pgd\nadv-eps: 1/255")
 			replaceInFile(t, filepath.Join(hard, "report", "attack", "attack.json"), `"top1": 2.5`, `"top1": 12.5`)
+			replaceInFile(t, filepath.Join(hard, "report", "attack", "attack.json"), `"success": 88.9`, `"success": 44.4`)
 			replaceInFile(t, filepath.Join(hard, "metrics.jsonl"), `"best":true`,
 				`"best":true,"robust":{"images":20,"loss":3,"top1":15,"top5":40,"clean_top1":60}`)
 			return []string{copyTestRun(t), hard}
@@ -90,17 +91,6 @@ func TestComparisons(t *testing.T) {
 				t.Errorf("%q in\n%s", c.not, text)
 			}
 		})
-	}
-}
-
-func TestRunNamesAreUnique(t *testing.T) {
-	runs := []*Run{{Input: Input{Directory: "runs/20260102-030405-scenenet"}}, {Input: Input{Directory: "runs/20260102-030406-scenenet"}},
-		{Input: Input{Directory: "a/own"}}, {Input: Input{Directory: "b/own"}}}
-	nameRuns(runs)
-	for i, want := range []string{"20260102-030405-scenenet", "20260102-030406-scenenet", "own (3)", "own (4)"} {
-		if runs[i].Name != want {
-			t.Errorf("got %q, want %q", runs[i].Name, want)
-		}
 	}
 }
 

@@ -2,11 +2,10 @@ package report
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strings"
 
-	"mp/run/job"
+	"mp/run/stored"
 )
 
 // addConfigSection adds the runs' options.
@@ -28,13 +27,14 @@ func (b *builder) addConfigSection() {
 func (b *builder) addChosenOptions() {
 	t := Table{Caption: "Chosen options. The appendix has all of them.",
 		Columns: []Column{{"run", false}, {"model", false}, {"recipe", false}, {"options", false}}}
+	differences := listDifferences(b.runs...)
 	for _, r := range b.runs {
-		t.Rows = append(t.Rows, []string{r.Name, r.modelName(), r.option("recipe"), strings.Join(b.listChosenOptions(r), ", ")})
+		t.Rows = append(t.Rows, []string{r.Name, r.modelName(), r.option("recipe"), listChosenOptions(r, differences)})
 	}
 	b.add(dropEmptyColumns(t))
 
 	for _, r := range b.runs {
-		for _, parent := range r.parents {
+		for _, parent := range r.source.Parents() {
 			if isDirect := !strings.Contains(parent.Path, "."); isDirect {
 				b.add(paragraphf("%s was %s.", r.Name, r.displayText(parent.String())))
 			}
@@ -42,69 +42,41 @@ func (b *builder) addChosenOptions() {
 	}
 }
 
-func (b *builder) listChosenOptions(r *Run) (chosen []string) {
-	// A job's "given" lists only the options whose defaults follow from others.
-	names := strings.Fields("training-method hyperparameters teacher extra-data freeze " + r.option("given"))
-	if r.hasCustomConvolution() {
-		names = append(names, "conv")
+// listChosenOptions omits what has its own column or sentence, and a dataset that all runs share.
+func listChosenOptions(r *Run, differences []stored.Difference) string {
+	differs := func(name string) bool {
+		return slices.ContainsFunc(differences, func(d stored.Difference) bool { return d.Name == name })
 	}
-	for _, name := range []string{"data", "seed"} {
-		if !b.isCommonOption(name) {
-			names = append(names, name)
-		}
+	chosen := slices.DeleteFunc(r.source.ListChosen(), func(o stored.Option) bool {
+		isShownElsewhere := slices.Contains([]string{"model", "recipe", "init", "pretrained"}, o.Name)
+		return isShownElsewhere || o.Name == "data" && !differs(o.Name)
+	})
+	for i, o := range chosen {
+		chosen[i] = stored.NewOption(o.Name, abbreviateValue(o.Value))
 	}
-
-	for _, name := range b.optionNames() {
-		if value := r.option(name); value != "" && slices.Contains(names, name) {
-			chosen = append(chosen, name+" "+abbreviateValue(value))
-		}
+	if differs("seed") {
+		chosen = append(chosen, stored.NewOption("seed", r.option("seed")))
 	}
 	if weights := r.initialWeights(); weights != "" {
-		chosen = append(chosen, "initialized from "+weights)
+		chosen = append(chosen, stored.NewOption("initialized from", weights))
 	}
-	return chosen
+	return stored.JoinOptions(chosen)
 }
 
-// optionNames returns the option names of all runs, in order of first appearance, without internal ones.
-func (b *builder) optionNames() []string {
-	var out []string
-	seen := map[string]bool{"name": true}
-	for _, o := range job.Options() {
-		identifiesInput := o.Name == "data" || strings.HasSuffix(o.Name, "-sha256")
-		if o.Hidden && !identifiesInput {
-			seen[o.Name] = true
-		}
-	}
-	for _, r := range b.runs {
-		for _, item := range r.options {
-			if name := fmt.Sprint(item.Key); !seen[name] {
-				seen[name] = true
-				out = append(out, name)
-			}
-		}
-	}
-	return out
+// listDifferences returns the options in which runs differ.
+func listDifferences(runs ...*Run) []stored.Difference {
+	return stored.CompareOptions(listSources(runs...))
 }
 
-// isCommonOption reports whether all runs have the same value of an option.
-func (b *builder) isCommonOption(name string) bool {
-	for _, r := range b.runs[1:] {
-		if r.option(name) != b.runs[0].option(name) {
-			return false
-		}
-	}
-	return true
+// formatValue returns the run's value of an option that differs.
+func (r *Run) formatValue(d stored.Difference) string {
+	return abbreviateValue(r.displayText(d.Values[r.source.Name]))
 }
 
 // addOptionDifferences adds a table of the options in which the runs differ, with one column per
 // run.
 func (b *builder) addOptionDifferences() {
-	var differ []string
-	for _, name := range b.optionNames() {
-		if !b.isCommonOption(name) {
-			differ = append(differ, name)
-		}
-	}
+	differ := listDifferences(b.runs...)
 	if len(differ) == 0 {
 		b.add(paragraphf("All runs have the same options."))
 		return
@@ -115,12 +87,12 @@ func (b *builder) addOptionDifferences() {
 		for _, r := range runs {
 			t.Columns = append(t.Columns, Column{Title: r.Name})
 		}
-		for _, name := range differ {
-			row := []string{name}
+		for _, d := range differ {
+			row := []string{d.Name}
 			for _, r := range runs {
-				row = append(row, cmp.Or(abbreviateValue(r.option(name)), "–"))
+				row = append(row, cmp.Or(r.formatValue(d), "–"))
 			}
-			if slices.ContainsFunc(runs, func(r *Run) bool { return r.option(name) != "" }) {
+			if slices.ContainsFunc(runs, func(r *Run) bool { return r.formatValue(d) != "" }) {
 				t.Rows = append(t.Rows, row)
 			}
 		}
@@ -145,10 +117,10 @@ func (b *builder) commonOptions() ([]Fact, string) {
 		anyAdversarial = anyAdversarial || r.isAdversarial()
 	}
 	var out []Fact
-	for _, name := range b.optionNames() {
+	for _, name := range stored.ListSharedOptions(listSources(b.runs...)) {
 		value := b.runs[0].option(name)
 		inapplicable := strings.HasPrefix(name, "adv-") && !anyAdversarial
-		if !b.isCommonOption(name) || value == "" || inapplicable {
+		if value == "" || inapplicable {
 			continue
 		}
 		out = append(out, Fact{name, abbreviateValue(value)})

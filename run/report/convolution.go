@@ -135,7 +135,7 @@ func (b *builder) convolutionPair() (custom, library *Run) {
 			if x.option("conv") != "own" || y.option("conv") != "library" || x.option("model") != y.option("model") {
 				continue
 			}
-			differ := len(b.listDifferences(x, y))
+			differ := len(listDifferences(x, y))
 			if differ <= fewest {
 				custom, library, fewest = x, y, differ
 			}

@@ -7,10 +7,8 @@ import (
 
 	"mp/internal/shell"
 	"mp/run/job"
+	"mp/run/result"
 )
-
-// courseAttack is PGD towards the least likely class.
-const courseAttack = "course"
 
 func (r *Run) hasCourseRecipe() bool { return r.option("recipe") == job.RecipeCourse }
 
@@ -105,8 +103,8 @@ func (b *builder) checkCourseAttacks() {
 
 	var hasImages, variesSteps, variesEps bool
 	for _, r := range attacked {
-		points := slices.DeleteFunc(r.listAttackPoints(), func(a attackRow) bool {
-			return a.Attack != courseAttack && a.Settings["goal"] != "least-likely"
+		points := slices.DeleteFunc(r.listAttackPoints(), func(a shownAttack) bool {
+			return a.Algorithm() != result.CourseAttack && a.Settings.Get("goal") != "least-likely"
 		})
 		for _, p := range points {
 			hasImages = hasImages || p.sheet.File != ""

@@ -56,7 +56,7 @@ func (r *Run) checkImage(name string, err error) bool {
 // loadSheet is loadImage for the picture of a record.
 func (r *Run) loadSheet(sheet result.Picture, alt string) (Image, bool) {
 	var m Image
-	content, err := r.store.ReadPicture(sheet)
+	content, err := r.source.Results.ReadPicture(sheet)
 	if err == nil {
 		m, err = decodeImage(content, alt)
 	}

@@ -1,6 +1,6 @@
 // Package report writes reports of runs: results, errors, attacks, comparisons, curves, attribution maps, options,
 // and how to reproduce the run. It reads run directories and nothing else; results that need a network to
-// compute come from the run's result.Store. A report names missing data and never invents them.
+// compute come from package stored. A report names missing data and never invents them.
 //
 // It may import chart and metrics; it must never import a compute package (worker, ops, model), so that a report can
 // be made on any machine. Start reading at Make, then Document; html.go and pdf.go render the same document.
@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"mp/internal/badinput"
+	"mp/run/stored"
 )
 
 // ErrConfig is wrapped by errors about an invalid request. Retrying does not help.
@@ -65,6 +66,9 @@ func Make(r Request) (*Document, []*Run, error) {
 	if len(b.runs) == 0 {
 		return nil, nil, errors.Join(bad...)
 	}
-	nameRuns(b.runs) // short, unique display names
+	labels := stored.LabelRuns(listSources(b.runs...))
+	for _, r := range b.runs {
+		r.Name = labels[r.source]
+	}
 	return b.build(), b.runs, errors.Join(bad...)
 }

@@ -5,32 +5,32 @@ import (
 	"path/filepath"
 	"slices"
 
+	"mp/internal/lists"
 	"mp/internal/shell"
 	"mp/run/checkpoint"
-	"mp/run/experiment"
 	"mp/run/result"
+	"mp/run/stored"
 )
 
 // readResults loads the run's current results. Problems become warnings.
 func (r *Run) readResults() {
-	r.store = result.Read(r.Directory, nil)
-	for _, problem := range r.store.Problems {
+	for _, problem := range r.source.Results.Problems {
 		r.warnf("A result is not shown: %v.", problem)
 	}
 	r.warnAboutReplacedResults()
 
 	var err error
-	if r.evaluation, err = r.store.Analysis(); err != nil {
+	if r.evaluation, err = r.source.Results.Analysis(); err != nil {
 		r.warnf("%v.", err)
 	}
-	if r.saliency, err = r.store.Saliency(); err != nil {
+	if r.saliency, err = r.source.Results.Saliency(); err != nil {
 		r.warnf("%v.", err)
 	}
 
-	tabulated := experiment.ListWorstCases(r.store)
-	for _, record := range r.store.Current() {
+	tabulated, _ := r.source.Results.ListWorstCases(stored.Filter{}) // the rows have the warnings
+	for _, record := range r.source.Results.Current() {
 		if err := r.addAttacks(record, tabulated); err != nil {
-			r.warnf("A result is not shown: %s: %v.", record.File, err)
+			r.warnf("A result is not shown: %v.", err)
 		}
 		if record.Evaluation != nil {
 			r.evaluateResults = append(r.evaluateResults, measured{Measured: *record.Evaluation, Weights: record.Weights, Dataset: r.nameOtherDataset(record)})
@@ -52,10 +52,10 @@ func (r *Run) readResults() {
 func (r *Run) warnAboutChangedImages() {
 	e := r.evaluation
 	for _, a := range r.attacks {
-		isComplete := a.dataset == "" && a.Settings["split_images"] == float64(a.Images)
-		isSameSplit := e != nil && a.Settings["split"] == e.Split && a.Images == e.Images
-		if isComplete && isSameSplit && a.Settings["images_sha256"] != e.Data {
-			r.warnf("The attack %s used other images or labels than this report's evaluation: if the dataset has changed, repeat it.", a.Attack)
+		isComplete := a.dataset == "" && a.Settings.Int("split_images") == a.Images
+		isSameSplit := e != nil && a.Settings.Get("split") == e.Split && a.Images == e.Images
+		if isComplete && isSameSplit && a.Settings.Get("images_sha256") != e.Data {
+			r.warnf("The attack %s used other images or labels than this report's evaluation: if the dataset has changed, repeat it.", a.Algorithm())
 		}
 	}
 }
@@ -64,7 +64,7 @@ func (r *Run) warnAboutChangedImages() {
 func (r *Run) warnAboutReplacedResults() {
 	isRenewed := map[string]bool{}
 	count := 0
-	for _, record := range slices.Backward(r.store.Records) {
+	for _, record := range slices.Backward(r.source.Results.Records) {
 		question := cmp.Or(record.Question, record.ID)
 		isReplaced := record.State == result.Outdated || record.State == result.Superseded
 		if isReplaced && !isRenewed[question] {
@@ -80,17 +80,19 @@ func (r *Run) warnAboutReplacedResults() {
 }
 
 // addAttacks adds a record's attacks, which replace their earlier repetitions.
-func (r *Run) addAttacks(record result.Record, tabulated []experiment.WorstCase) error {
-	var rows []attackRow
+func (r *Run) addAttacks(record result.Record, tabulated []stored.WorstCase) error {
+	attacks, err := record.ListAttacks()
+	if err != nil {
+		return err
+	}
+
+	var rows []shownAttack
 	sheets := record.Sheets()
-	for _, recorded := range record.Attacks {
-		row, err := decodeAttackRow(recorded.Row)
-		if err != nil {
-			return err
-		}
-		row.dataset = r.nameOtherDataset(record)
-		if row.Checkpoint == "" || record.Checkpoint != "" { // otherwise it may be of another network
-			row.key = experiment.IdentifyAttack(recorded)
+	for _, a := range attacks {
+		row := r.showAttack(a, record)
+		mayBeOfOtherNetwork := row.Checkpoint != "" && record.Checkpoint == ""
+		if combinable, err := stored.NewAttack(a, &record); err == nil && !mayBeOfOtherNetwork {
+			row.key = combinable.RepetitionKey()
 		}
 		if i := slices.IndexFunc(sheets, func(p result.Picture) bool { return p.Name == row.Name() }); i >= 0 {
 			row.sheet = sheets[i]
@@ -120,24 +122,15 @@ func (r *Run) nameOtherDataset(record result.Record) string {
 
 // findAttack returns an index in r.attacks, or -1.
 func (r *Run) findAttack(key string) int {
-	return slices.IndexFunc(r.attacks, func(a attackRow) bool { return key != "" && a.key == key })
+	return slices.IndexFunc(r.attacks, func(a shownAttack) bool { return key != "" && a.key == key })
 }
 
 func (r *Run) addCurve(record result.Record) error {
-	var curve attackCurve
-	for _, text := range record.Curve {
-		point, err := decodeAttackRow(text)
-		if err != nil {
-			return err
-		}
-		point.dataset = r.nameOtherDataset(record)
-		curve = append(curve, point)
+	points, err := record.ListCurve()
+	if len(points) > 0 {
+		r.curves = append(r.curves, lists.Map(points, func(a result.Attack) shownAttack { return r.showAttack(a, record) }))
 	}
-
-	if len(curve) > 0 {
-		r.curves = append(r.curves, curve)
-	}
-	return nil
+	return err
 }
 
 // measured is a result of `mp evaluate`.

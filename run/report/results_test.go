@@ -7,10 +7,12 @@ import (
 	"strings"
 	"testing"
 
+	"mp/internal/lists"
 	"mp/internal/rundir"
 	"mp/run/checkpoint"
 	"mp/run/experiment"
 	"mp/run/result"
+	"mp/run/stored"
 )
 
 // saveBest gives the run new best weights, and returns their ID.
@@ -125,7 +127,7 @@ func TestWorstCaseCombinesCommandsAsTheTableDoes(t *testing.T) {
 		t.Errorf("got %d rows of the repeated attack, want 1", n)
 	}
 
-	table, err := experiment.NewTable([]*experiment.Run{experiment.ReadRun(experiment.Source{Dir: dir})}, experiment.Config{})
+	table, err := experiment.NewTable([]*stored.Run{stored.Read(stored.Source{Dir: dir})}, experiment.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -153,14 +155,46 @@ func TestMissingPartsOfTheCourseAreListed(t *testing.T) {
 
 func TestAttackOnChangedLabelsGetsAWarning(t *testing.T) {
 	for digest, want := range map[string]int{"same": 0, "corrected": 1} {
-		row, err := decodeAttackRow([]byte(`{"images": 8, "settings": {"split": "val", "split_images": 8, "images_sha256": "same"}}`))
+		row, err := result.ParseAttack(result.RecordedAttack{Row: []byte(`{"images": 8, "settings": {"split": "val", "split_images": 8, "images_sha256": "same"}}`)})
 		if err != nil {
 			t.Fatal(err)
 		}
-		r := Run{attacks: []attackRow{row}, evaluation: &result.Evaluation{Source: result.Source{Split: "val", Images: 8, Data: digest}}}
+		r := Run{attacks: []shownAttack{{Attack: row}}, evaluation: &result.Evaluation{Source: result.Source{Split: "val", Images: 8, Data: digest}}}
 		r.warnAboutChangedImages()
 		if len(r.Warnings) != want {
 			t.Errorf("%s labels: got warnings %q, want %d", digest, r.Warnings, want)
+		}
+	}
+}
+
+func TestRobustAccuracyOmitsImagesThatWereWrongBefore(t *testing.T) {
+	dir := copyTestRun(t)
+	attacks := newRecordedAttack(result.CourseAttack, 0b11111100, 0b11100011)
+	writeRecord(t, dir, result.Record{Weights: checkpoint.WeightsBest, Checkpoint: saveBest(t, dir, 40), Attacks: attacks})
+
+	page, files := readEverything(t, dir)
+	wantText(t, page, "robust top-1 | attacked top-1", "| 8 | 75.0 | 0.0 | 37.5 | 62.5")
+	wantText(t, files, `"attacked_top1": 62.5`, `"robust_top1": 37.5`)
+}
+
+func TestSharedOptionsAreNotAmongTheDifferences(t *testing.T) {
+	runs := []string{copyTestRun(t), copyRunWithOption(t, "adversarial: none", "adversarial: pgd"), copyRunWithOption(t, "threads: 2", "threads: 3")}
+	_, read, err := Make(Request{Runs: lists.Map(runs, func(dir string) Input { return Input{Directory: dir} })})
+	if err != nil {
+		t.Fatal(err)
+	}
+	table, err := experiment.NewTable(listSources(read...), experiment.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	shared, _ := (&builder{runs: read}).commonOptions()
+	if !slices.Contains(shared, Fact{"lr", "0.1"}) {
+		t.Errorf("got the shared options %v, want lr among them", shared)
+	}
+	for _, name := range slices.Concat(table.Options, table.Implied, []string{"adversarial", "threads"}) {
+		if slices.ContainsFunc(shared, func(f Fact) bool { return f.Name == name }) {
+			t.Errorf("%s differs, but is listed as shared", name)
 		}
 	}
 }

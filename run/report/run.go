@@ -14,24 +14,26 @@ import (
 	"github.com/goccy/go-yaml"
 
 	"mp/internal/bounded"
+	"mp/internal/lists"
 	"mp/internal/median"
 	"mp/internal/rundir"
 	"mp/run"
 	"mp/run/checkpoint"
-	"mp/run/experiment"
+	"mp/run/job"
 	"mp/run/metrics"
 	"mp/run/result"
+	"mp/run/stored"
 )
 
 // Run is the content of a run directory.
 type Run struct {
 	Input                  // the directory, training command and warnings
 	Name            string // short, and unique within a report
-	portable        bool   // omit this machine's paths
+	source          *stored.Run
+	portable        bool // omit this machine's paths
 	options         yaml.MapSlice
 	start           *metrics.Start // the latest
 	startTime       time.Time      // zero if unknown
-	parents         []experiment.Parent
 	resumes         int
 	roundingChanged bool // a worker logged metrics.TopicRounding
 
@@ -50,10 +52,9 @@ type Run struct {
 	evaluation   *result.Evaluation // a checkpoint's results on the validation images, from evaluation.json; may be nil
 	saliency     *result.Saliency
 
-	// The store, and its current results.
-	store           result.Store
-	attacks         []attackRow
-	worstCases      []attackRow
+	// The current results.
+	attacks         []shownAttack
+	worstCases      []shownAttack
 	curves          []attackCurve
 	explanations    []result.Record
 	evaluateResults []measured
@@ -80,8 +81,9 @@ func newRun(in Input) (*Run, error) {
 	}
 	r.readJob()
 	saved, _ := checkpoint.LatestMeta(in.Directory) // before the logs, which may be growing; there may be none
-	history, damage := run.History(in.Directory, r.applyEvent)
-	for _, d := range damage {
+	r.source = stored.Read(stored.Source{Name: in.Directory, Dir: in.Directory, OnEvent: r.applyEvent})
+	history := r.source.History
+	for _, d := range r.source.Damage {
 		r.warnAboutDamage(d)
 	}
 	r.steps, _ = history.Steps()
@@ -94,7 +96,9 @@ func newRun(in Input) (*Run, error) {
 	if epochs := coverage.Incomplete(); epochs != "" {
 		r.warnf("The metrics of some steps of %s are missing from `%s`.", epochs, rundir.MetricsFile)
 	}
-	r.parents = experiment.ReadRun(experiment.Source{Dir: in.Directory}).Parents()
+	if note := r.source.DescribeForeignBest(); note != "" {
+		r.warnf("The run's options did not train the weights of its results: %s.", note)
+	}
 	r.readResults()
 	return r, nil
 }
@@ -191,9 +195,9 @@ func (r *Run) parseOptions(text []byte) error {
 }
 
 // loadOptionsJSON reads the options from a start event, as a fallback for job.yaml.
-func (r *Run) loadOptionsJSON(job json.RawMessage) {
-	if len(job) > 0 {
-		if err := r.parseOptions(job); err != nil {
+func (r *Run) loadOptionsJSON(spec json.RawMessage) {
+	if len(spec) > 0 {
+		if err := r.parseOptions(spec); err != nil {
 			r.warnf("The options in `%s` cannot be read (%v).", rundir.EventsFile, err)
 		}
 	}
@@ -201,19 +205,20 @@ func (r *Run) loadOptionsJSON(job json.RawMessage) {
 
 // option returns the value of a job option in command-line syntax, or "" if it is unknown.
 func (r *Run) option(name string) string {
-	for _, item := range r.options {
-		if fmt.Sprint(item.Key) != name {
-			continue
-		}
-		value := valueText(item.Value)
-		isDownload := (name == "init" || name == "model") && r.option("pretrained") != "" // in this machine's cache
-		hidesPath := r.portable || isDownload
-		if hidesPath && filepath.IsAbs(value) {
-			value = filepath.Base(value)
-		}
-		return value
+	value, isTrained := "", false
+	hasLoggedJob := r.start != nil && len(r.start.Job) > 0
+	if o, _ := job.FindOption(name); hasLoggedJob && !o.Has(job.NamesFile) { // the job file has the user's paths
+		value, isTrained = r.source.Options[name]
 	}
-	return ""
+	if i := slices.IndexFunc(r.options, func(item yaml.MapItem) bool { return item.Key == name }); i >= 0 && !isTrained {
+		value = valueText(r.options[i].Value)
+	}
+
+	isDownload := (name == "init" || name == "model") && r.option("pretrained") != "" // in this machine's cache
+	if hidesPath := r.portable || isDownload; hidesPath && filepath.IsAbs(value) {
+		return filepath.Base(value)
+	}
+	return value
 }
 
 // valueText formats an option's YAML value as on the command line.
@@ -297,35 +302,6 @@ func (r *Run) peakMemory() int64 {
 	return most
 }
 
-// nameRuns names each run after its directory, without the timestamp unless that makes names
-// ambiguous.
-func nameRuns(runs []*Run) {
-	seen := map[string]int{}
-	for _, r := range runs {
-		absolute, err := filepath.Abs(r.Directory)
-		if err != nil {
-			absolute = r.Directory
-		}
-		r.Name = filepath.Base(absolute)
-		if day, rest, ok := strings.Cut(r.Name, "-"); ok && len(day) == 8 && strings.Trim(day, "0123456789") == "" {
-			if clock, name, ok := strings.Cut(rest, "-"); ok && len(clock) == 6 && strings.Trim(clock, "0123456789") == "" {
-				r.Name = name
-			}
-		}
-		seen[r.Name]++
-	}
-	for i, r := range runs {
-		if seen[r.Name] > 1 {
-			if base := filepath.Base(r.Directory); base != r.Name &&
-				!slices.ContainsFunc(runs[:i], func(o *Run) bool { return o.Name == base }) {
-				r.Name = base
-			} else {
-				r.Name = fmt.Sprintf("%s (%d)", r.Name, i+1)
-			}
-		}
-	}
-}
-
 // Summary holds a run's main results. Unknown values are omitted from JSON.
 type Summary struct {
 	BestTop1   *float64 `json:"best_top1,omitempty"` // per cent
@@ -350,4 +326,8 @@ func (r *Run) Summary() Summary {
 		f.Parameters = r.evaluation.Parameters
 	}
 	return f
+}
+
+func listSources(runs ...*Run) []*stored.Run {
+	return lists.Map(runs, func(r *Run) *stored.Run { return r.source })
 }

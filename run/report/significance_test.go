@@ -56,8 +56,8 @@ func TestEveryVerdictNeedsSignificance(t *testing.T) {
 			return (&builder{runs: runs}).isMostAccurate(runs[0])
 		},
 		"more robust": func(a, b accuracy) bool {
-			row := func(a accuracy) attackRow {
-				return attackRow{AttackRow: result.AttackRow{Images: a.images, Top1: a.percent()}}
+			row := func(a accuracy) shownAttack {
+				return shownAttack{Attack: result.Attack{AttackRow: result.AttackRow{Images: a.images, Robust: new(a.percent())}}}
 			}
 			return strings.Contains(describeTradeoff(attackedRun{"b", row(b)}, attackedRun{"a", row(a)}), "a is more robust")
 		},

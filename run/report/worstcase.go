@@ -5,29 +5,29 @@ import (
 	"slices"
 	"strings"
 
-	"mp/run/experiment"
 	"mp/run/result"
+	"mp/run/stored"
 )
 
-// addTabulatedWorstCases adds the figures of `mp runs table`, unless they only repeat that of one attack.
-func (r *Run) addTabulatedWorstCases(tabulated []experiment.WorstCase) {
+// addTabulatedWorstCases adds the figures of `mp runs table`, except those of a single attack.
+func (r *Run) addTabulatedWorstCases(tabulated []stored.WorstCase) {
 	for _, w := range tabulated {
-		if slices.ContainsFunc(w.Attacks, func(key string) bool { return r.findAttack(key) < 0 }) {
+		if slices.ContainsFunc(w.Attacks, func(a stored.Attack) bool { return r.findAttack(a.RepetitionKey()) < 0 }) {
 			continue
 		}
 
 		row := r.newTabulatedRow(w)
-		if len(row.combined) > 1 || row.robustAccuracy() != row.combined[0].robustAccuracy() {
+		if len(row.combined) > 1 {
 			r.worstCases = append(r.worstCases, row)
 		}
 	}
 }
 
 // newTabulatedRow returns the row of a worst case or a union, whose attacks must be in r.attacks.
-func (r *Run) newTabulatedRow(w experiment.WorstCase) attackRow {
-	var combined []attackRow
-	for _, key := range w.Attacks {
-		combined = append(combined, r.attacks[r.findAttack(key)])
+func (r *Run) newTabulatedRow(w stored.WorstCase) shownAttack {
+	var combined []shownAttack
+	for _, a := range w.Attacks {
+		combined = append(combined, r.attacks[r.findAttack(a.RepetitionKey())])
 	}
 	row := newWorstCaseRow(combined, w.Robust)
 	row.Clean1 = w.Clean
@@ -41,10 +41,10 @@ func (r *Run) newTabulatedRow(w experiment.WorstCase) attackRow {
 	return row
 }
 
-func (a attackRow) isUnion() bool { return len(a.threats) > 0 }
+func (a shownAttack) isUnion() bool { return len(a.threats) > 0 }
 
 // formatUnionEps returns text such as "8/255 (linf), 0.5 (l2)".
-func (a attackRow) formatUnionEps() string {
+func (a shownAttack) formatUnionEps() string {
 	var radii []string
 	for _, threat := range a.threats {
 		radii = append(radii, result.FormatEps(threat.Eps)+" ("+threat.Norm+")")
@@ -52,29 +52,30 @@ func (a attackRow) formatUnionEps() string {
 	return strings.Join(radii, ", ")
 }
 
-func (a attackRow) robustAccuracy() accuracy { return newAccuracy(a.Top1, a.Images) }
+func (a shownAttack) robustAccuracy() accuracy { return newAccuracy(a.RobustAccuracy(), a.Images) }
 
-func (a attackRow) cleanAccuracy() accuracy { return newAccuracy(a.Clean1, a.Images) }
+func (a shownAttack) cleanAccuracy() accuracy { return newAccuracy(a.Clean1, a.Images) }
 
 // newWorstCaseRow returns a row with top-1 accuracies, and with the warnings of its attacks.
-func newWorstCaseRow(combined []attackRow, top1 float64) attackRow {
+func newWorstCaseRow(combined []shownAttack, top1 float64) shownAttack {
 	// The order of the commands must not affect comparisons.
-	slices.SortStableFunc(combined, func(x, y attackRow) int { return strings.Compare(x.Attack, y.Attack) })
+	slices.SortStableFunc(combined, func(x, y shownAttack) int { return strings.Compare(x.Algorithm(), y.Algorithm()) })
 
 	first := combined[0]
-	row := attackRow{Settings: findCommonSettings(combined), combined: combined, dataset: first.dataset}
+	row := shownAttack{combined: combined, dataset: first.dataset}
+	row.Settings = findCommonSettings(combined)
 	row.AttackRow = result.AttackRow{
 		Norm: first.Norm, Unit: first.Unit, Eps: first.Eps,
-		Images: first.Images, Top1: top1, Checkpoint: first.Checkpoint, Clean1: first.Clean1,
+		Images: first.Images, Top1: top1, Robust: &top1, Checkpoint: first.Checkpoint, Clean1: first.Clean1,
 	}
 	for _, attack := range combined {
 		row.Warnings = append(row.Warnings, attack.Warnings...)
 	}
 
 	names := slices.Compact(row.listCombinedAttacks())
-	row.Attack = strings.Join(names, " + ")
+	row.AttackRow.Attack = strings.Join(names, " + ")
 	if len(names) == 1 {
-		row.Attack += ", worst case"
+		row.AttackRow.Attack += ", worst case"
 	}
 	if len(names) < len(combined) {
 		row.variant = formatCount(len(combined), "attack")
@@ -82,9 +83,9 @@ func newWorstCaseRow(combined []attackRow, top1 float64) attackRow {
 	return row
 }
 
-func (a attackRow) listCombinedAttacks() (names []string) {
+func (a shownAttack) listCombinedAttacks() (names []string) {
 	for _, attack := range a.combined {
-		names = append(names, attack.Attack)
+		names = append(names, attack.Algorithm())
 	}
 	return names
 }

@@ -62,9 +62,11 @@ func (s *Store) addOutputFolders() {
 // identifyFigures is equal for a record and the output of the same command.
 func (r Record) identifyFigures() string {
 	var figures []any
-	for _, row := range r.attackRows() {
+	for _, recorded := range r.Attacks {
+		var row AttackRow
+		_ = json.Unmarshal(recorded.Row, &row) // its readers report an invalid one
 		row.Checkpoint = ""
-		figures = append(figures, row.AttackRow)
+		figures = append(figures, row)
 	}
 	for _, row := range r.Explanations {
 		row.Checkpoint = ""
@@ -174,21 +176,18 @@ func (r *Record) decodeAttacks(files fs.FS, text []byte) error {
 
 	details := readImageDetails(files, r.File)
 	for i, text := range output.Rows {
-		var row struct {
-			AttackRow
-			Settings outputOrigin
-		}
-		if err := json.Unmarshal(text, &row); err != nil {
+		attack := RecordedAttack{Row: text}
+		row, err := ParseAttack(attack)
+		if err != nil {
 			return err
 		}
-		attack := RecordedAttack{Row: text}
 		if len(details) == len(output.Rows) {
 			attack.Clean, attack.Attacked = details[i].findCorrect(row.AttackRow)
 		}
 		r.Attacks = append(r.Attacks, attack)
 		r.addSheet(files, row.Name(), path.Base(row.Name())+".png")
 		if row.Checkpoint == "" { // otherwise the rows name their several checkpoints themselves
-			r.origin = row.Settings
+			r.origin = outputOrigin{Weights: row.Settings.Get("weights"), Epoch: row.Settings.Int("epoch"), Digest: row.Settings.Get("checkpoint_sha256")}
 		}
 	}
 	return nil
@@ -219,7 +218,7 @@ func (d imageDetails) findCorrect(row AttackRow) (clean, attacked ImageSet) {
 	clean = NewImageSet(n, func(i int) bool { return d.Images[i].Before == d.Images[i].Class })
 	attacked = NewImageSet(n, func(i int) bool { return d.Images[i].After == d.Images[i].Class })
 
-	hasStatedAccuracy := math.Abs(PercentInAll(n, attacked)-row.Top1) < 1e-6
+	hasStatedAccuracy := math.Abs(PercentInAll(n, attacked)-row.Attacked) < 1e-6
 	if d.Attack != row.Attack || n != row.Images || !hasStatedAccuracy {
 		return nil, nil
 	}
@@ -264,4 +263,20 @@ func computeOutputDigest(dir string) string {
 		}
 	}
 	return checkpoint.Digest(weights)
+}
+
+// deriveAccuracies corrects a row without outcomes of a release up to a38c6559, whose top1 is the attacked accuracy.
+// The success rate gives the robust accuracy, unless the attack had a target.
+func (a *Attack) deriveAccuracies() {
+	a.Attacked = a.Top1
+	hasTarget := a.Algorithm() == CourseAttack || cmp.Or(a.Settings.Get("goal"), "untargeted") != "untargeted"
+	if hasTarget && !a.IsRandom && a.Attacked > 0 {
+		return
+	}
+
+	const rounding = 1e-6
+	if unfooled := a.Clean1 * (1 - a.Success/100); unfooled < a.Attacked-rounding && !a.IsRandom {
+		a.Top1 = unfooled
+	}
+	a.Robust = new(a.Top1)
 }

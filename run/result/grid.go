@@ -3,6 +3,7 @@ package result
 import (
 	"regexp"
 	"slices"
+	"strings"
 )
 
 // GridPlan records what a grid's file specified when the grid was run. Each run has its own copy, and the newest among
@@ -37,4 +38,14 @@ func ParseGridRun(name string) GridRun {
 		return GridRun{}
 	}
 	return GridRun{Grid: parts[1], ID: parts[2]}
+}
+
+// TrimGridID returns the name of a grid's run without its ID, and any other name unchanged.
+func TrimGridID(name string) string {
+	cell := ParseGridRun(name)
+	short := strings.TrimRight(strings.TrimSuffix(name, cell.ID), "-")
+	if cell.ID == "" || short == cell.Grid { // the grid's name stands for all of its runs
+		return name
+	}
+	return short
 }

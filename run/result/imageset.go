@@ -28,3 +28,5 @@ func PercentInAll(n int, sets ...ImageSet) float64 {
 	}
 	return 100 * float64(count) / float64(n)
 }
+
+func (s ImageSet) contains(image int) bool { return s[image/8]&(0x80>>(image%8)) != 0 }

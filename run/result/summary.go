@@ -35,30 +35,6 @@ func (r Record) Kind() string {
 	return ""
 }
 
-// summarizedAttack is what a summary shows of a RecordedAttack.Row.
-type summarizedAttack struct {
-	AttackRow
-	Warnings []string
-	Settings struct {
-		Resolution
-		Split, Goal, Course string
-		Surrogate           string `json:"surrogate_sha256"`
-		EOT                 int
-		Smoothing           *struct{ Sigma float64 }
-		Warnings            []string
-	}
-}
-
-func (r Record) attackRows() (rows []summarizedAttack) {
-	for _, a := range r.Attacks {
-		var row summarizedAttack
-		if json.Unmarshal(a.Row, &row) == nil {
-			rows = append(rows, row)
-		}
-	}
-	return rows
-}
-
 // ListMethods returns the distinct methods of rows, separated by commas.
 func ListMethods(rows []ExplainRow) string {
 	var methods []string
@@ -89,7 +65,8 @@ func (r Record) Summarize() (lines []Line) {
 	case KindConvolution:
 		return []Line{r.Convolution.summarize()}
 	}
-	for _, row := range r.attackRows() {
+	attacks, _ := r.ListAttacks() // tables and reports name an invalid record
+	for _, row := range attacks {
 		line := row.summarize()
 		if len(r.Curve) > 0 {
 			line.Conditions += ", with a curve over " + r.findCurveAxis(row.AttackRow)
@@ -97,12 +74,12 @@ func (r Record) Summarize() (lines []Line) {
 		lines = append(lines, line)
 	}
 	for _, union := range r.Unions {
-		lines = append(lines, union.summarize(r.attackRows()))
+		lines = append(lines, union.summarize(attacks))
 	}
 	return lines
 }
 
-func (u Union) summarize(rows []summarizedAttack) Line {
+func (u Union) summarize(rows []Attack) Line {
 	var conditions []string
 	for _, w := range u.Threats {
 		conditions = append(conditions, w.Norm+" "+FormatEps(w.Eps)+w.Suffix())
@@ -113,25 +90,21 @@ func (u Union) summarize(rows []summarizedAttack) Line {
 
 	line := Line{
 		Name:       "union",
-		Result:     formatAttackResult(u.Top1, u.Clean1),
+		Result:     fmt.Sprintf("top-1 %.2f %% robust, %.2f %% clean", u.Top1, u.Clean1),
 		Conditions: strings.Join(conditions, ", "),
-		Figures:    map[string]float64{"top1": u.Top1, "clean_top1": u.Clean1},
+		Figures:    map[string]float64{"top1": u.Top1, "robust_top1": u.Top1, "clean_top1": u.Clean1},
 	}
-	if slices.ContainsFunc(rows, func(a summarizedAttack) bool { return len(a.Warnings) > 0 }) {
+	if slices.ContainsFunc(rows, func(a Attack) bool { return len(a.Warnings) > 0 }) {
 		line.Warnings = []string{"the union includes attacks with warnings"}
 	}
 	return line
 }
 
-func formatAttackResult(attacked, clean float64) string {
-	return fmt.Sprintf("top-1 %.2f %% attacked, %.2f %% clean", attacked, clean)
-}
-
 // findCurveAxis returns the option in which the points of an attack's curve differ.
 func (r Record) findCurveAxis(row AttackRow) string {
-	for _, text := range r.Curve {
-		var point AttackRow
-		isOfRow := json.Unmarshal(text, &point) == nil && point.Attack == row.Attack
+	points, _ := r.ListCurve() // reports name an invalid record
+	for _, point := range points {
+		isOfRow := point.Attack == row.Attack
 		isAttacked := point.Eps > 0 // either curve may have the clean accuracy
 		if isOfRow && isAttacked && point.Eps != row.Eps {
 			return "eps"
@@ -141,40 +114,47 @@ func (r Record) findCurveAxis(row AttackRow) string {
 }
 
 // listSharedConditions returns the conditions that are equal for the attacks of a union.
-func (a summarizedAttack) listSharedConditions() []string {
-	conditions := []string{describeImages(a.Images, a.Settings.Split)}
-	if a.Settings.Course != "" {
-		conditions = append(conditions, a.Settings.Course)
-	} else if goal := a.Settings.Goal; goal != "" && goal != "untargeted" {
+func (a Attack) listSharedConditions() []string {
+	conditions := []string{describeImages(a.Images, a.Settings.Get("split"))}
+	if course := a.Settings.Get("course"); course != "" {
+		conditions = append(conditions, course)
+	} else if goal := a.Settings.Get("goal"); goal != "" && goal != "untargeted" {
 		conditions = append(conditions, "target "+goal)
 	}
-	if a.Settings.Surrogate != "" {
-		conditions = append(conditions, fmt.Sprintf("surrogate %.8s", a.Settings.Surrogate))
+	if surrogate := a.Settings.Get("surrogate_sha256"); surrogate != "" {
+		conditions = append(conditions, fmt.Sprintf("surrogate %.8s", surrogate))
 	}
-	if a.Settings.Smoothing != nil {
-		conditions = append(conditions, fmt.Sprintf("smoothing %g", a.Settings.Smoothing.Sigma))
+	var smoothing struct{ Sigma float64 }
+	if json.Unmarshal(a.Settings["smoothing"], &smoothing) == nil {
+		conditions = append(conditions, fmt.Sprintf("smoothing %g", smoothing.Sigma))
 	}
 	return conditions
 }
 
-func (a summarizedAttack) summarize() Line {
-	threat := a.Norm + " " + FormatEps(a.Eps) + a.Settings.Suffix()
+func (a Attack) summarize() Line {
+	threat := a.Norm + " " + FormatEps(a.Eps) + a.Settings.Resolution().Suffix()
 	if a.Unit != "" && a.Unit != "pixel" {
 		threat += " (" + a.Unit + ")"
 	}
 	conditions := []string{threat, fmt.Sprintf("steps %d", a.Steps)}
-	if a.Settings.EOT > 1 {
-		conditions = append(conditions, fmt.Sprintf("eot %d", a.Settings.EOT))
+	if eot := a.Settings.Int("eot"); eot > 1 {
+		conditions = append(conditions, fmt.Sprintf("eot %d", eot))
 	}
 	conditions = append(conditions, a.listSharedConditions()...)
 
-	return Line{
-		Name:       a.Name(),
-		Result:     formatAttackResult(a.Top1, a.Clean1),
-		Conditions: strings.Join(conditions, ", "),
-		Figures:    map[string]float64{"top1": a.Top1, "clean_top1": a.Clean1, "eps": a.Eps},
-		Warnings:   slices.Concat(a.Settings.Warnings, a.Warnings),
+	text := "top-1 "
+	if a.Robust != nil {
+		text += fmt.Sprintf("%.2f %% robust, ", *a.Robust)
 	}
+	line := Line{
+		Name:       a.Name(),
+		Result:     text + fmt.Sprintf("%.2f %% attacked, %.2f %% clean", a.Attacked, a.Clean1),
+		Conditions: strings.Join(conditions, ", "),
+		Figures:    map[string]float64{"top1": a.Top1, "attacked_top1": a.Attacked, "clean_top1": a.Clean1, "eps": a.Eps},
+		Warnings:   slices.Concat(a.Settings.ListWarnings(), a.Warnings),
+	}
+	line.addFigure("robust_top1", a.Robust)
+	return line
 }
 
 func describeImages(n int, split string) string {

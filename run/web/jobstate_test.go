@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"mp/internal/jobstate"
+	"mp/run/stored"
 )
 
 func TestEveryStateHasALabel(t *testing.T) {
@@ -14,7 +15,7 @@ func TestEveryStateHasALabel(t *testing.T) {
 		t.Fatal(err)
 	}
 	labels := regexp.MustCompile(`const stateWords = \{[^}]*\}`).FindString(string(script))
-	for _, state := range append(jobstate.All(), stateUnknown, stateStopped) {
+	for _, state := range append(jobstate.All(), stateUnknown, stored.StateStopped) {
 		if !strings.Contains(labels, " "+state+": '") {
 			t.Errorf("stateWords in page.js has no label for %q", state)
 		}

@@ -10,18 +10,16 @@ import (
 
 	"mp/internal/jobstate"
 	"mp/run/metrics"
+	"mp/run/stored"
 )
 
-// States of a run whose job no connected cluster knows.
-const (
-	stateUnknown = "unknown" // it has no events
-	stateStopped = "stopped" // it is unfinished, and its logs are stale
-)
+// stateUnknown is the state of a run without events, whose job no connected cluster knows.
+const stateUnknown = "unknown"
 
 // Run is the summary of a run. Unknown values are omitted.
 type Run struct {
 	Name   string `json:"name"`  // directory name
-	State  string `json:"state"` // one of jobstate.All, stateUnknown or stateStopped
+	State  string `json:"state"` // one of jobstate.All, stateUnknown or stored.StateStopped
 	Reason string `json:"reason,omitempty"`
 	Job    string `json:"job,omitempty"` // job ID in the connected cluster
 
@@ -51,8 +49,8 @@ type Run struct {
 
 	Problems []string `json:"problems,omitempty"` // problems with the log files, for display
 
-	jobName     string // its --name, or else its model
-	loggedState string // state according to the log files
+	jobName string // its --name, or else its model
+	logged  stored.LoggedState
 }
 
 // apply updates the summary with an event.
@@ -66,6 +64,7 @@ func (r *Run) apply(e metrics.Event) {
 			r.LastEventTime = &t
 		}
 	}
+	r.logged.Add(e)
 	switch {
 	case e.Start != nil:
 		if r.Updates != 0 && r.Updates != e.Start.Updates { // a new batch size renumbers the updates
@@ -73,7 +72,6 @@ func (r *Run) apply(e metrics.Event) {
 		}
 		r.Device, r.Updates, r.Version = e.Start.Device, e.Start.Updates, e.Start.Version
 		r.Update, r.HasFewClasses = max(r.Update, e.Start.Update), e.Start.HasFewClasses()
-		r.loggedState = jobstate.Running
 		r.applySpec(e.Start.Job)
 	case e.Step != nil:
 		s, t := *e.Step, e.Time
@@ -89,12 +87,8 @@ func (r *Run) apply(e metrics.Event) {
 		}
 	case e.View != nil:
 		r.applyView(*e.View)
-	case e.Message != nil:
-		if state := e.Message.EnteredState(); state != "" { // the job's new state, if the message announces one
-			r.loggedState = state
-		}
 	case e.Summary != nil:
-		r.loggedState, r.SHA256 = jobstate.Done, e.Summary.SHA256
+		r.SHA256 = e.Summary.SHA256
 	}
 }
 
@@ -125,35 +119,25 @@ func (r *Run) applySpec(job json.RawMessage) {
 	}
 }
 
-// staleAfter is how long the logs of an active run may be silent before it counts as stopped,
-// unless a cluster knows the job. It exceeds the time of a validation or a long step.
-const staleAfter = 3 * time.Minute
-
 // resolveState sets the run's state. If known is true, j is its job in the cluster, whose state takes precedence
 // unless the logs already record the end of the job. It also takes the job's ID, progress and digest from j.
-func (r *Run) resolveState(j Job, known bool, now time.Time) {
-	r.State, r.Reason, r.Job = r.loggedState, "", ""
+func (r *Run) resolveState(j Job, known bool, dir string) {
+	r.State, r.Reason, r.Job = r.logged.State, "", ""
 	r.Undelivered = j.Undelivered
-	expectsOutput := jobstate.IsActive(r.loggedState) && r.loggedState != jobstate.Paused
-	stale := r.LastEventTime != nil && now.Sub(*r.LastEventTime) > staleAfter
 	switch {
 	case known:
 		r.State, r.Reason, r.Job = j.State, cmp.Or(j.Waiting, j.Reason), j.ID // Waiting: why the job has no workers
-		if !jobstate.HasEnded(j.State) && jobstate.HasEnded(r.loggedState) {
-			r.State, r.Reason = r.loggedState, ""
+		if !jobstate.HasEnded(j.State) && jobstate.HasEnded(r.logged.State) {
+			r.State, r.Reason = r.logged.State, ""
 		}
 		r.Update, r.Updates = max(r.Update, int(j.Update)), max(r.Updates, int(j.Updates))
 		if j.SHA256 != "" {
 			r.SHA256 = j.SHA256
 		}
-	case r.loggedState == "":
+	case r.StartTime == nil && r.logged.State == "":
 		r.State = stateUnknown
-		if r.StartTime != nil {
-			r.State = jobstate.Queued
-		}
-	case expectsOutput && stale:
-		r.State = stateStopped
-		r.Reason = "no recent output: the run was stopped, or another coordinator is recording it"
+	case !jobstate.HasEnded(r.logged.State):
+		r.State, r.Reason = r.logged.Resolve(stored.Source{Dir: dir})
 	}
 }
 

@@ -14,8 +14,10 @@ import (
 	"time"
 
 	"mp/internal/jobstate"
+	"mp/internal/lists"
 	"mp/internal/rundir"
 	"mp/run/metrics"
+	"mp/run/stored"
 )
 
 // runIndex lists and caches runs.
@@ -229,7 +231,7 @@ func (s *Server) listRuns(ctx context.Context) (runList, error) {
 		if err != nil {
 			l.ClusterError = err.Error()
 		}
-		l.Runs[i].resolveState(j, known, time.Now()) // combines the job's state with that in the logs
+		l.Runs[i].resolveState(j, known, s.runs.path(l.Runs[i].Name)) // combines the job's state with that in the logs
 	}
 	return l, nil
 }
@@ -266,11 +268,14 @@ func (s *Server) serveRun(w http.ResponseWriter, r *http.Request) {
 		writeRunError(w, err)
 		return
 	}
-	snapshot := b.snapshot(s.queryCluster(r.Context(), name), readJob(dir), time.Now())
+	snapshot := b.snapshot(s.queryCluster(r.Context(), name), readJob(dir), s.runs.path(name))
 	snapshot.Tables = availableTables(dir)
 	described := s.tableRuns.read(s.runs.runDirs, snapshot.Run)
-	snapshot.Chosen = cloneNonNil(described.ListChosen())
+	snapshot.Chosen = lists.Map(described.ListChosen(), func(o stored.Option) string { return o.Name })
 	snapshot.Parents = described.Parents()
+	if note := described.DescribeForeignBest(); note != "" {
+		snapshot.Problems = append(slices.Clip(snapshot.Problems), "Note: "+note+".")
+	}
 	writeJSON(w, snapshot)
 }
 

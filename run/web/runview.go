@@ -131,9 +131,9 @@ func (b *loadedRun) read(p runLogs) error {
 
 // apply updates the run's state with an event.
 func (b *loadedRun) apply(e metrics.Event) {
-	previous := b.run.loggedState // the job's state according to the logs
+	previous := b.run.logged.State // the job's state according to the logs
 	b.run.apply(e)
-	if (previous == jobstate.Paused || previous == jobstate.Queued) && b.run.loggedState == jobstate.Running {
+	if (previous == jobstate.Paused || previous == jobstate.Queued) && b.run.logged.State == jobstate.Running {
 		b.tracker.Resume(e.Time) // a requested pause does not reduce goodput
 	}
 	b.tracker.Add(e)

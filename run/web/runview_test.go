@@ -1,16 +1,21 @@
 package web
 
 import (
+	"errors"
 	"fmt"
 	"math"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
+	"mp/internal/rundir"
 	"mp/run/metrics"
+	"mp/run/stored"
 )
 
 func TestStateOfARun(t *testing.T) {
-	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
+	now := time.Now()
 	old, fresh := now.Add(-time.Hour), now.Add(-time.Second)
 	for _, c := range []struct {
 		logged string
@@ -21,13 +26,20 @@ func TestStateOfARun(t *testing.T) {
 		{"running", &fresh, "", "running"},
 		{"running", &old, "", "stopped"},
 		{"running", &old, "running", "running"}, // for example, a long validation
-		{"paused", &old, "", "paused"},
+		{"paused", &fresh, "", "paused"},
+		{"paused", &old, "", "stopped"},     // as in every other list
 		{"done", &fresh, "running", "done"}, // the cluster's state is outdated
 		{"", nil, "", "unknown"},
 		{"", nil, "queued", "queued"},
 	} {
-		r := Run{loggedState: c.logged, LastEventTime: c.newest, StartTime: c.newest}
-		r.resolveState(Job{ID: "job-1", State: c.job}, c.job != "", now)
+		dir := t.TempDir()
+		if log := filepath.Join(dir, rundir.EventsFile); c.newest != nil {
+			if err := errors.Join(os.WriteFile(log, nil, 0o644), os.Chtimes(log, *c.newest, *c.newest)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		r := Run{logged: stored.LoggedState{State: c.logged}, StartTime: c.newest}
+		r.resolveState(Job{ID: "job-1", State: c.job}, c.job != "", dir)
 		if r.State != c.want {
 			t.Errorf("%+v: got %q", c, r.State)
 		}
@@ -76,7 +88,7 @@ func TestRunViewIsBounded(t *testing.T) {
 		b.apply(metrics.Event{Time: testStart(), Kind: metrics.KindWorker, Worker: &metrics.Worker{Worker: uint64(i)}})
 		b.apply(metrics.Event{Time: testStart(), Kind: metrics.KindSampleImage, SampleImage: &metrics.SampleImage{Update: i}})
 	}
-	images := b.snapshot(clusterInfo{}, nil, testStart()).SampleImages
+	images := b.snapshot(clusterInfo{}, nil, "").SampleImages
 	if len(b.events) != maxEvents || b.droppedEvents != 50 || len(b.workers) > 2 ||
 		len(images) != maxSampleImages || images[maxSampleImages-1].Update != maxEvents+49 {
 		t.Errorf("got %d events, %d forgotten, %d workers, %d images", len(b.events), b.droppedEvents, len(b.workers), len(images))

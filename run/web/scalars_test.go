@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"math"
 	"testing"
-	"time"
 
 	"mp/run/metrics"
 )
@@ -14,7 +13,7 @@ func TestScalarsOfATrainingMethodHaveCharts(t *testing.T) {
 	for i, scalars := range []metrics.Scalars{nil, {"<b>": 1}, {"kl": 1}, {"kl": 2}, {"kl": metrics.Value(math.NaN())}, {"kl": -4}} {
 		b.apply(metrics.Event{Kind: metrics.KindStep, Step: &metrics.Step{Epoch: 1, Step: i + 1, Update: i + 1, Scalars: scalars}})
 	}
-	all := b.snapshot(clusterInfo{}, nil, time.Time{}).Charts
+	all := b.snapshot(clusterInfo{}, nil, "").Charts
 	if added := all[len(charts()):]; len(added) != 1 || added[0].Name != "scalars.kl" {
 		t.Errorf("got the charts %v, want one of kl", added)
 	}

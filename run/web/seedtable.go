@@ -16,6 +16,7 @@ import (
 	"mp/internal/rundir"
 	"mp/internal/table"
 	"mp/run/experiment"
+	"mp/run/stored"
 )
 
 // seedTable is the response of /api/table.
@@ -29,7 +30,7 @@ type seedTable struct {
 // runComparison is the response of /api/table with a view: its figures and options for each run, without averaging.
 type runComparison struct {
 	Runs        map[string]experiment.Summary `json:"runs"`
-	Differences []experiment.Difference       `json:"differences,omitempty"`
+	Differences []stored.Difference           `json:"differences,omitempty"`
 }
 
 // serveSeedTable responds with the table of `mp runs table`: for the page, or in the requested format.
@@ -45,7 +46,7 @@ func (s *Server) serveSeedTable(w http.ResponseWriter, r *http.Request) {
 		writeRunError(w, err)
 		return
 	}
-	var runs []*experiment.Run
+	var runs []*stored.Run
 	for _, listed := range selected {
 		runs = append(runs, s.tableRuns.read(s.runs.runDirs, listed))
 	}
@@ -57,13 +58,13 @@ func (s *Server) serveSeedTable(w http.ResponseWriter, r *http.Request) {
 	case "runs":
 		writeJSON(w, runComparison{Runs: experiment.Summarize(runs)})
 	case "differences":
-		writeJSON(w, runComparison{Runs: experiment.Summarize(runs), Differences: experiment.CompareOptions(runs)})
+		writeJSON(w, runComparison{Runs: experiment.Summarize(runs), Differences: stored.CompareOptions(runs)})
 	default:
 		writeError(w, http.StatusBadRequest, "view %q: must be runs or differences", view)
 	}
 }
 
-func writeSeedTable(w http.ResponseWriter, runs []*experiment.Run, query url.Values) {
+func writeSeedTable(w http.ResponseWriter, runs []*stored.Run, query url.Values) {
 	split := func(name string) []string { return strings.Fields(strings.ReplaceAll(query.Get(name), ",", " ")) }
 	config := experiment.Config{Weights: query.Get("weights"), Attacks: split("attack"), Columns: split("columns"), Selectors: query["run"]}
 	t, err := experiment.NewTable(runs, config)
@@ -89,7 +90,7 @@ func writeSeedTable(w http.ResponseWriter, runs []*experiment.Run, query url.Val
 func selectRuns(all []Run, selectors []string) ([]Run, error) {
 	isSelected := map[string]bool{}
 	for _, selector := range selectors {
-		matches := experiment.Match(selector, all, func(r Run) []string { return []string{r.Name, r.jobName} })
+		matches := stored.Match(selector, all, func(r Run) []string { return []string{r.Name, r.jobName} })
 		if len(matches) == 0 {
 			return nil, fmt.Errorf("%w: %s", errNoRun, selector)
 		}
@@ -107,7 +108,7 @@ type tableRunCache struct {
 }
 
 type stampedRun struct {
-	*experiment.Run
+	*stored.Run
 	stamp string
 	time  time.Time // of reading
 }
@@ -115,10 +116,10 @@ type stampedRun struct {
 // maxUnfinishedAge limits how long an unfinished run is cached. It has no figures yet, and its logs may be long.
 const maxUnfinishedAge = time.Minute
 
-func (c *tableRunCache) read(dirs runDirs, r Run) *experiment.Run {
+func (c *tableRunCache) read(dirs runDirs, r Run) *stored.Run {
 	dir, err := dirs.open(r.Name)
 	if err != nil {
-		return experiment.NewUnreadableRun(r.Name, err)
+		return stored.NewUnreadableRun(r.Name, err)
 	}
 	defer dir.Close()
 
@@ -131,7 +132,7 @@ func (c *tableRunCache) read(dirs runDirs, r Run) *experiment.Run {
 		return cached.Run
 	}
 
-	source := experiment.Source{Name: r.Name, Dir: dirs.path(r.Name), Files: dir.FS()}
+	source := stored.Source{Name: r.Name, Dir: dirs.path(r.Name), Files: dir.FS()}
 	if r.Job != "" {
 		source.State = r.State
 		source.Reason = r.Reason
@@ -139,7 +140,7 @@ func (c *tableRunCache) read(dirs runDirs, r Run) *experiment.Run {
 	if c.runs == nil {
 		c.runs = map[string]stampedRun{}
 	}
-	c.runs[r.Name] = stampedRun{Run: experiment.ReadRun(source), stamp: stamp, time: time.Now()}
+	c.runs[r.Name] = stampedRun{Run: stored.Read(source), stamp: stamp, time: time.Now()}
 	return c.runs[r.Name].Run
 }
 

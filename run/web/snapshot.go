@@ -4,10 +4,9 @@ import (
 	"encoding/json"
 	"slices"
 	"strings"
-	"time"
 
-	"mp/run/experiment"
 	"mp/run/metrics"
+	"mp/run/stored"
 )
 
 // State is the frequently changing part of a Snapshot. A stream sends all of it on each change.
@@ -39,8 +38,8 @@ type Snapshot struct {
 	SampleImages  []metrics.SampleImage `json:"pictures"`
 	Tables        []string              `json:"tables"` // names of downloadable CSV files
 
-	Chosen  []string            `json:"chosen"` // the options in Config that the user set
-	Parents []experiment.Parent `json:"parents"`
+	Chosen  []string        `json:"chosen"` // the options in Config that the user set
+	Parents []stored.Parent `json:"parents"`
 }
 
 // Columns holds the logged steps by column, in training order. Long runs are downsampled to one
@@ -100,11 +99,11 @@ const maxPoints = 4000
 
 // snapshot returns the run's current Snapshot, merged with the cluster's information. yaml is the run's job file,
 // which is used if the logs lack the options.
-func (b *loadedRun) snapshot(c clusterInfo, yaml []byte, now time.Time) Snapshot {
+func (b *loadedRun) snapshot(c clusterInfo, yaml []byte, dir string) Snapshot {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return Snapshot{
-		State: b.stateLocked(c, now), Cursor: b.pos.String(), Config: slices.DeleteFunc(parseSettings(b.job, yaml), isMethodGraph),
+		State: b.stateLocked(c, dir), Cursor: b.pos.String(), Config: slices.DeleteFunc(parseSettings(b.job, yaml), isMethodGraph),
 		Steps: b.downsampleSteps(maxPoints), Charts: append(charts(), b.scalarCharts()...),
 		EpochList: b.history.Epochs(), Validations: b.history.Validations(), Events: cloneNonNil(b.events), DroppedEvents: b.droppedEvents,
 		SampleImages: keepLast(b.history.SampleImages(), maxSampleImages),
@@ -115,14 +114,14 @@ func (b *loadedRun) snapshot(c clusterInfo, yaml []byte, now time.Time) Snapshot
 func cloneNonNil[T any](s []T) []T { return append([]T{}, s...) }
 
 // currentState returns the run's State.
-func (b *loadedRun) currentState(c clusterInfo, now time.Time) State {
+func (b *loadedRun) currentState(c clusterInfo, dir string) State {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.stateLocked(c, now)
+	return b.stateLocked(c, dir)
 }
 
 // stateLocked is currentState with b.mu held.
-func (b *loadedRun) stateLocked(c clusterInfo, now time.Time) State {
+func (b *loadedRun) stateLocked(c clusterInfo, dir string) State {
 	s := State{
 		Run: b.run, Goodput: b.goodput(), Ledger: cloneNonNil(c.detail.Ledger), Checkpoints: cloneNonNil(c.detail.Checkpoints),
 		Cluster: c.status, Revision: b.history.Revision(),
@@ -133,7 +132,7 @@ func (b *loadedRun) stateLocked(c clusterInfo, now time.Time) State {
 			s.Best = &v
 		}
 	}
-	s.resolveState(c.job, c.known, now) // combines the job's state with that in the logs
+	s.resolveState(c.job, c.known, dir) // combines the job's state with that in the logs
 	if c.err != nil {
 		s.ClusterError = c.err.Error()
 	}

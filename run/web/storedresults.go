@@ -5,6 +5,7 @@ import (
 	"strconv"
 
 	"mp/run/result"
+	"mp/run/stored"
 )
 
 // withStore calls serve with the results of the requested run, or responds with an error.
@@ -16,7 +17,7 @@ func (s *Server) withStore(w http.ResponseWriter, r *http.Request, serve func(re
 		return
 	}
 	defer dir.Close()
-	serve(result.Read(s.runs.path(name), dir.FS()))
+	serve(stored.ReadResults(stored.Source{Dir: s.runs.path(name), Files: dir.FS()}).Store)
 }
 
 func (s *Server) serveStoredResults(w http.ResponseWriter, r *http.Request) {

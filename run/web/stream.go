@@ -202,7 +202,7 @@ func (f *follower) sendBatch(ctx context.Context, last bool) (more bool, err err
 		if err != nil {
 			return false, f.sendError(err)
 		}
-		if err := f.state.sendIfChanged(f.out, "state", b.currentState(f.server.queryCluster(ctx, f.name), time.Now())); err != nil {
+		if err := f.state.sendIfChanged(f.out, "state", b.currentState(f.server.queryCluster(ctx, f.name), f.server.runs.path(f.name))); err != nil {
 			return false, err
 		}
 	}

@@ -13,10 +13,10 @@ import (
 	"mp/internal/rundir"
 	"mp/run"
 	"mp/run/checkpoint"
-	"mp/run/experiment"
 	"mp/run/job"
 	"mp/run/metrics"
 	"mp/run/result"
+	"mp/run/stored"
 	"mp/test/browser"
 )
 
@@ -56,7 +56,7 @@ func writeFinishedRun(t *testing.T, dir, options string) {
 	}
 	mustSucceed(t, log.Close())
 
-	record, err := experiment.EncodeParentRecord(spec)
+	record, err := stored.EncodeParentRecord(spec)
 	mustSucceed(t, err)
 	if record != nil {
 		mustSucceed(t, run.StoreInitial(dir, spec))

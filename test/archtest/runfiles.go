@@ -15,10 +15,17 @@ func runFileOwners() map[string]string {
 		`"metrics.jsonl"`: "internal/rundir",
 		"job.RunFile":     "run app/launch", // the latter layers flags over a resumed job
 		"metrics.Salvage": "run",
+
+		"result.Read":       "run/stored",
+		"result.ReadOutput": "run/stored",
+		"run.Outline":       "run/stored",
+		"run.SpecIn":        "run/stored",
+		"run.Events":        "run/stored app/drill app/doctor/gpureport",                              // the latter check single events of their own runs
+		"metrics.History":   "run/stored run/web run/metrics/... app/verify app/admin/watch cmd/jobs", // the others follow growing logs, or replay them
 	}
 }
 
-const whyRunFiles = "commands must agree on what a run is: use run and internal/rundir"
+const whyRunFiles = "commands must agree on what a run is: use run/stored"
 
 // checkRunFiles reports code that reads a run directory by itself.
 func checkRunFiles(f sourceFile, report reporter) {

@@ -110,19 +110,22 @@ const minImprovement = 1e-4
 func (l Ledger) ShouldStopEarly(s *job.Spec, completed, best int) bool {
 	improved := cmp.Or(l.findAfter(best).TiedSince, best)
 	if s.StopOnPlateau {
-		improved = cmp.Or(l.lastLossImprovement(), improved)
+		improved = cmp.Or(l.lastLossImprovement(s.MethodStart), improved)
 	}
-	return s.EarlyStop > 0 && best > 0 && s.ValidatesAfter(completed) && completed-improved >= s.EarlyStop
+	return s.EarlyStop > 0 && best >= max(s.MethodStart, 1) && s.ValidatesAfter(completed) && completed-improved >= s.EarlyStop
 }
 
 // lastLossImprovement returns the number of epochs at the last improvement, or 0 if the loss does
 // not select the best checkpoint. On a plateau every epoch is within lossTolerance and becomes the
 // best, without being an improvement.
-func (l Ledger) lastLossImprovement() int {
+func (l Ledger) lastLossImprovement(methodStart int) int {
 	var last *LedgerEntry
 	for i := range l {
 		e := &l[i]
 		if e.ValLoss == 0 || e.Validation == nil || !e.Validation.Best {
+			continue
+		}
+		if e.Epoch+1 < methodStart {
 			continue
 		}
 		if last == nil || e.RobustAccuracy() > last.RobustAccuracy() || e.ValLoss < last.ValLoss*(1-minImprovement) {
@@ -135,9 +138,12 @@ func (l Ledger) lastLossImprovement() int {
 	return last.Epoch + 1
 }
 
-// canBeBest reports whether the weights after the given number of epochs are eligible as the run's result. In adversarial
-// training their last update must have used the final eps, unless the run ends there.
+// canBeBest reports whether the weights after the given number of epochs are eligible as the run's result. The
+// current method must have trained them. In adversarial training their last update must have used the final eps, unless the run ends there.
 func (j *Job) canBeBest(epochs int) bool {
+	if epochs < j.Spec.MethodStart {
+		return false
+	}
 	if !j.Spec.IsAdversarial() || epochs >= j.Spec.Epochs {
 		return true
 	}

@@ -17,16 +17,16 @@ import (
 	"mp/internal/transfer"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
-	"mp/run/experiment"
 	"mp/run/result"
+	"mp/run/stored"
 )
 
 // concurrentReads hides the latency of the small downloads of ReadRuns.
 const concurrentReads = 8
 
-// ReadRuns reads the runs of a cluster's training jobs for a table. Selectors are IDs, or what experiment.Match
+// ReadRuns reads the runs of a cluster's training jobs for a table. Selectors are IDs, or what stored.Match
 // accepts. Without any, it reads all runs.
-func ReadRuns(ctx context.Context, cluster client.Target, selectors []string) ([]*experiment.Run, error) {
+func ReadRuns(ctx context.Context, cluster client.Target, selectors []string) ([]*stored.Run, error) {
 	leader, err := cluster.Client(ctx)
 	if err != nil {
 		return nil, err
@@ -39,7 +39,7 @@ func ReadRuns(ctx context.Context, cluster client.Target, selectors []string) ([
 	if err != nil {
 		return nil, err
 	}
-	runs := make([]*experiment.Run, len(jobs))
+	runs := make([]*stored.Run, len(jobs))
 	readers, ctx := errgroup.WithContext(ctx)
 	readers.SetLimit(concurrentReads)
 	for i, j := range jobs {
@@ -67,7 +67,7 @@ func selectJobs(jobs []*mppb.Job, selectors []string) ([]*mppb.Job, error) {
 	}
 	isSelected := map[*mppb.Job]bool{}
 	for _, selector := range selectors {
-		matches := experiment.Match(selector, jobs, func(j *mppb.Job) []string { return names[j] })
+		matches := stored.Match(selector, jobs, func(j *mppb.Job) []string { return names[j] })
 		if len(matches) == 0 {
 			return nil, badinput.New(fmt.Sprintf("%q matches no training job or grid of the cluster; `mp jobs` lists jobs; "+
 				"for local runs, omit --coordinator (or MP_COORDINATOR)", selector))
@@ -80,13 +80,13 @@ func selectJobs(jobs []*mppb.Job, selectors []string) ([]*mppb.Job, error) {
 }
 
 // readRun fails if the cluster is unreachable. If only the job's files are, the run is unreadable.
-func (d download) readRun(ctx context.Context, j *mppb.Job) (_ *experiment.Run, err error) {
+func (d download) readRun(ctx context.Context, j *mppb.Job) (_ *stored.Run, err error) {
 	if d.Out, err = tempdir.New("table"); err != nil {
 		return nil, err
 	}
 	defer os.RemoveAll(d.Out)
 	info := server.NewJobInfo(j)
-	source := experiment.Source{Name: j.Directory, Dir: d.Out, State: info.State, Reason: j.Reason, Inputs: map[string]string{}}
+	source := stored.Source{Name: j.Directory, Dir: d.Out, State: info.State, Reason: j.Reason, Inputs: map[string]string{}}
 	if info.Spec != nil {
 		source.Spec = &info.Parsed
 	}
@@ -101,7 +101,7 @@ func (d download) readRun(ctx context.Context, j *mppb.Job) (_ *experiment.Run, 
 			source.Err = err
 		}
 	}
-	return experiment.ReadRun(source), nil
+	return stored.Read(source), nil
 }
 
 func (d download) isReachable(ctx context.Context) bool {

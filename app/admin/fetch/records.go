@@ -23,7 +23,7 @@ import (
 	"mp/run/checkpoint"
 )
 
-// Records downloads what package experiment reads of a job's run: no tensors, and only an outline of the logs.
+// Records downloads what package stored reads of a job's run: no tensors, and only an outline of the logs.
 // o.Out must be a temporary directory.
 func Records(ctx context.Context, o Options) error {
 	leader, err := o.Cluster.Client(ctx)

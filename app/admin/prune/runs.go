@@ -14,12 +14,14 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"mp/internal/fspath"
 	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/run"
 	"mp/run/checkpoint"
 	"mp/run/experiment"
 	"mp/run/job"
+	"mp/run/stored"
 )
 
 // RunOptions select runs in a local directory.
@@ -39,6 +41,7 @@ type RunOptions struct {
 // Run is a run directory.
 type Run struct {
 	Name      string    `json:"name"`
+	State     string    `json:"state"` // see stored.Run
 	Model     string    `json:"model,omitempty"`
 	Epochs    int       `json:"epochs"` // completed, according to the newest checkpoint
 	BestTop1  float64   `json:"best_top1"`
@@ -70,7 +73,7 @@ func Runs(o RunOptions) (RunList, error) {
 	slimmedNames := slices.DeleteFunc(slices.Clone(o.Slim), func(name string) bool { return name == Finished })
 	for _, name := range slices.Concat(o.Names, slimmedNames) {
 		if !slices.ContainsFunc(all, func(r Run) bool { return r.Name == filepath.Base(name) }) {
-			return RunList{}, fmt.Errorf("%w: run %s not found in %s", job.ErrConfig, name, o.Dir)
+			return RunList{}, o.newUnlistedError(name)
 		}
 	}
 	result := RunList{Dir: o.Dir, Runs: []Run{}, Removed: []Run{}}
@@ -124,6 +127,19 @@ func Runs(o RunOptions) (RunList, error) {
 	return result, err
 }
 
+// newUnlistedError explains why a name is not among the runs.
+func (o RunOptions) newUnlistedError(name string) error {
+	path := filepath.Join(o.Dir, filepath.Base(name))
+	if !fspath.Exists(path) {
+		return fmt.Errorf("%w: run %s not found in %s", job.ErrConfig, name, o.Dir)
+	}
+	if err := checkpoint.CheckRunVersion(path); err != nil {
+		return err
+	}
+	return fmt.Errorf("%w: %s is not a training run, so it is left unchanged; for the folder of a cluster's job, such as an attack, use `mp jobs remove`",
+		job.ErrConfig, path)
+}
+
 // listRuns returns the readable runs in o.Dir, newest first.
 func (o RunOptions) listRuns() ([]Run, error) {
 	entries, err := os.ReadDir(o.Dir)
@@ -163,12 +179,12 @@ func (o RunOptions) listRuns() ([]Run, error) {
 }
 
 func (o RunOptions) addSummaries(all []Run) {
-	runs := make([]*experiment.Run, len(all))
+	runs := make([]*stored.Run, len(all))
 	var readers errgroup.Group
 	readers.SetLimit(runtime.GOMAXPROCS(0))
 	for i, r := range all {
 		readers.Go(func() error {
-			runs[i] = experiment.ReadRun(experiment.Source{Name: r.Name, Dir: filepath.Join(o.Dir, r.Name)})
+			runs[i] = stored.Read(stored.Source{Name: r.Name, Dir: filepath.Join(o.Dir, r.Name)})
 			return nil
 		})
 	}
@@ -177,6 +193,7 @@ func (o RunOptions) addSummaries(all []Run) {
 	summaries := experiment.Summarize(runs)
 	for i, r := range all {
 		all[i].Summary = summaries[r.Name]
+		all[i].State = runs[i].State
 	}
 }
 

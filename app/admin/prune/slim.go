@@ -9,12 +9,13 @@ import (
 	"mp/coordinator/files"
 	"mp/internal/diskfull"
 	"mp/internal/fspath"
+	"mp/internal/jobstate"
 	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/run"
 	"mp/run/checkpoint"
-	"mp/run/experiment"
 	"mp/run/job"
+	"mp/run/stored"
 )
 
 // Finished is the name that selects all finished runs of this user for slimming.
@@ -67,7 +68,7 @@ func checkSlimmable(dir string) error {
 	switch {
 	case !isLocal && fspath.Exists(files.SharedDir(filepath.Dir(dir))):
 		return errors.New("a coordinator keeps it, and would report it as damaged; slim a copy from `mp jobs fetch`")
-	case !experiment.HasFinished(dir):
+	case stored.ReadLoggedState(dir).State != jobstate.Done:
 		return errors.New("it has not finished; resume or remove it")
 	case !perm.CanWrite(checkpoints):
 		return errors.New("you may not change " + checkpoints)

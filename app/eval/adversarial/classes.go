@@ -3,31 +3,34 @@ package adversarial
 import (
 	"cmp"
 	"slices"
-
-	"mp/run/metrics/classification"
 )
 
 // ClassAccuracy is the top-1 accuracy on the images of one class, in per cent.
 type ClassAccuracy struct {
-	Label   int     `json:"label"`
-	Name    string  `json:"name"`
-	Support int     `json:"support"` // number of images
-	Clean1  float64 `json:"clean_top1"`
-	Top1    float64 `json:"top1"`
+	Label    int     `json:"label"`
+	Name     string  `json:"name"`
+	Support  int     `json:"support"` // number of images
+	Clean1   float64 `json:"clean_top1"`
+	Top1     float64 `json:"top1"` // as result.AttackRow.Top1
+	Robust   float64 `json:"robust_top1"`
+	Attacked float64 `json:"attacked_top1"`
 }
 
 // classAccuracies returns the accuracy of each class that has images, in the order of names.
-func (o *outcome) classAccuracies(names []string) []ClassAccuracy {
-	clean, attacked := make(classification.Counts, len(names)), make(classification.Counts, len(names))
+func (o *outcome) classAccuracies(row Row, names []string) (classes []ClassAccuracy) {
+	images := make([][]int, len(names))
 	for i, label := range o.labels {
-		clean.Add(int(label), o.Clean[i][0], 1)
-		attacked.Add(int(label), o.Attacked[i][0], 1)
+		images[label] = append(images[label], i)
 	}
-	var classes []ClassAccuracy
-	for label, c := range attacked {
-		if c.Support > 0 {
-			classes = append(classes, ClassAccuracy{label, names[label], c.Support, clean[label].Recall(), c.Recall()})
+	all := row.withOutcomes(o)
+	for label, ofClass := range images {
+		if len(ofClass) == 0 {
+			continue
 		}
+		a := all.Select(ofClass)
+		classes = append(classes, ClassAccuracy{
+			Label: label, Name: names[label], Support: a.Images, Clean1: a.Clean1, Top1: a.Top1, Robust: *a.Robust, Attacked: a.Attacked,
+		})
 	}
 	return classes
 }

@@ -15,7 +15,7 @@ import (
 // Names of the default attacks. That of the MiniPlaces course has its eps in normalised units, and
 // is far weaker than PGD; it stays the first row for scripts.
 const (
-	course = "course"
+	course = result.CourseAttack
 	pgd    = "pgd"
 )
 

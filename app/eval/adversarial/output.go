@@ -70,7 +70,7 @@ func (ev *evaluation) contactSheet(row Row, p plan, o *outcome) preview.Sheet {
 	sheet := preview.Sheet{
 		Title: row.Attack + ", " + row.NormText() + " eps " + result.FormatEps(row.Eps) + row.Settings.Suffix(), Columns: 2 * tilesPerImage,
 		Subtitle: fmt.Sprintf("%d images: top-1 %.1f %% clean, %.1f %% attacked, %s %% after rounding to 8 bits. Each triple: clean image, adversarial image, amplified perturbation",
-			row.Images, row.Clean1, row.Top1, PercentText(row.Rounded)),
+			row.Images, row.Clean1, row.Attacked, PercentText(row.Rounded)),
 	}
 	for k, i := range o.Kept[:min(shownImages, len(o.Kept))] {
 		clean, adversarial := o.keptImage(k)

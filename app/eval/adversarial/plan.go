@@ -96,13 +96,11 @@ func (c *planner) options(name string) (attack.Options, error) {
 		}
 	}
 	if c.Eps != "" {
-		defaultEps := a.Eps
+		defaults := a
 		if err := c.setEps(name, "eps", c.Eps, &a); err != nil {
 			return a, err
 		}
-		if a.StepSize > 0 && !attack.HasLearningRate(name) { // scale the step size with eps
-			a.StepSize *= a.Eps / defaultEps
-		}
+		a.StepSize = defaults.WithEps(name, a.Eps).StepSize
 	}
 	if c.Steps != nil {
 		if a.Steps = *c.Steps; a.Steps < 1 {
@@ -206,8 +204,8 @@ func (c *planner) addNote(format string, args ...any) {
 	}
 }
 
-// epsCurvePlans returns the points of p's curve over eps. The step size scales with eps unless it
-// is explicit.
+// epsCurvePlans returns the points of p's curve over eps. The step size follows
+// attack.Options.WithEps unless it is explicit.
 func (c *planner) epsCurvePlans(p plan) ([]plan, error) {
 	var radii []float64
 	for _, text := range splitList(c.Points) {

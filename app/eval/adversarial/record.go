@@ -59,8 +59,8 @@ func (ev *evaluation) writeRecord(r *Result) error {
 			return err
 		}
 		o := ev.outcomes[i]
-		clean, attacked := o.findCorrect()
-		record.Attacks = append(record.Attacks, result.RecordedAttack{Row: text, Clean: clean, Attacked: attacked})
+		a := row.withOutcomes(o)
+		record.Attacks = append(record.Attacks, result.RecordedAttack{Row: text, Clean: a.CorrectBefore, Attacked: a.CorrectAfter})
 
 		sheet := ev.contactSheet(row, ev.plans[i], o)
 		pictures, err := eval.DrawPictures(row.Name(),
@@ -83,7 +83,7 @@ func (ev *evaluation) writeRecord(r *Result) error {
 	}
 	for _, worst := range r.WorstCases {
 		worst.Checkpoint = ""
-		record.WorstCases = append(record.WorstCases, result.WorstCase(worst))
+		record.WorstCases = append(record.WorstCases, worst)
 	}
 	for _, union := range r.Unions {
 		union.Checkpoint = ""

@@ -14,6 +14,7 @@ import (
 // Row is the result of one attack on one network. Accuracies are in per cent.
 type Row struct {
 	result.AttackRow
+	Step    float64  `json:"step,omitempty"`       // in the unit of eps; 0 if the attack adapts its steps
 	Queries float64  `json:"queries"`              // forward passes per image, mean
 	L1      float64  `json:"l1"`                   // mean over the perturbed images
 	Median  *float64 `json:"median_eps,omitempty"` // median minimal eps of the correctly classified images, if searched and within eps
@@ -109,7 +110,14 @@ func (ev *evaluation) rowSettings(p plan) Settings {
 func (ev *evaluation) buildRow(p plan, o *outcome) Row {
 	row := o.summary(p)
 	row.Settings = ev.rowSettings(p)
-	row.Classes, row.PerClass = ev.session.Outputs(), o.classAccuracies(ev.session.ClassNames())
+	row.Step = p.options.FixedStep(p.name)
+	ev.addDiagnostics(&row, p, o.Diagnostics)
+	counted := row.withOutcomes(o)
+	counted.CountAccuracies()
+	row.AttackRow = counted.AttackRow
+
+	row.Classes = ev.session.Outputs()
+	row.PerClass = o.classAccuracies(row, ev.session.ClassNames())
 	if row.WorstClass = row.PerClass[row.RankClasses()[0]]; p.isCurvePoint {
 		row.PerClass = nil
 	}
@@ -117,7 +125,6 @@ func (ev *evaluation) buildRow(p plan, o *outcome) Row {
 		row.Checkpoint = ev.session.Networks[0].Path
 	}
 	row.Label = ev.nameRow(row.AttackRow)
-	ev.addDiagnostics(&row, p, o.Diagnostics)
 	if p.name == attack.Custom {
 		row.warnIfFarWithinEps(p.options.Norm, o)
 	}
@@ -166,7 +173,6 @@ func (o *outcome) summary(p plan) Row {
 	}
 	correct := func(i, label int) bool { return o.Clean[i][0] == label }
 	row.Clean1, row.Clean5 = percent(n, correct), percent(n, func(i, label int) bool { return slices.Contains(o.Clean[i], label) })
-	row.Top1 = percent(n, func(i, label int) bool { return o.Attacked[i][0] == label })
 	if !p.options.EarlyStop {
 		row.Top5 = new(percent(n, func(i, label int) bool { return slices.Contains(o.Attacked[i], label) }))
 	}

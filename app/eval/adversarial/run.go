@@ -20,8 +20,8 @@ type Result struct {
 	Curve []Row       `json:"curve,omitempty"`       // the points of the curves of accuracy over eps or steps
 	Cards []ModelCard `json:"model_cards,omitempty"` // of AutoAttack's rows
 
-	WorstCases []WorstCase    `json:"worst_cases,omitempty"`
-	Unions     []result.Union `json:"unions,omitempty"` // by network, if there are several norms
+	WorstCases []result.WorstCase `json:"worst_cases,omitempty"`
+	Unions     []result.Union     `json:"unions,omitempty"` // by network, if there are several norms
 
 	Sizes []method.Sizes `json:"sizes,omitempty"` // by network and norm, for Config.OnlySizes
 }

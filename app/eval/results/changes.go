@@ -8,8 +8,8 @@ import (
 
 	"mp/data"
 	"mp/data/pack"
-	"mp/run"
 	"mp/run/metrics"
+	"mp/run/stored"
 	"mp/run/web"
 )
 
@@ -41,12 +41,12 @@ func (v Evaluator) describeChanges(r web.ResultsRequest, dataset string, source 
 
 // readLogs returns a run's latest start and its validations. The page reports problems with the logs elsewhere.
 func readLogs(dir string) (start metrics.Start, validations []metrics.Validation) {
-	history, _ := run.History(dir, func(e metrics.Event) {
+	r := stored.Read(stored.Source{Dir: dir, OnEvent: func(e metrics.Event) {
 		if e.Start != nil {
 			start = *e.Start
 		}
-	})
-	return start, history.Validations()
+	}})
+	return start, r.Validations
 }
 
 // compareWithPack describes how the names and labels of the images differ from those in p, or returns "".

@@ -22,9 +22,9 @@ import (
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/run/checkpoint"
-	"mp/run/experiment"
 	"mp/run/job"
 	"mp/run/metrics"
+	"mp/run/stored"
 )
 
 // inputFile is a local file that a job needs.
@@ -172,7 +172,7 @@ func (s *submission) makeSplitRecord(ctx context.Context) (inputFile, error) {
 
 // collectParentRecord returns the file that describes the run from which the job starts, if there is one.
 func (s *submission) collectParentRecord() ([]inputFile, error) {
-	content, err := experiment.EncodeParentRecord(s.plan.Spec)
+	content, err := stored.EncodeParentRecord(s.plan.Spec)
 	if err != nil || content == nil {
 		return nil, err
 	}

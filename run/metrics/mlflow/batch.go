@@ -21,10 +21,10 @@ const (
 
 // metric is one data point in the format of MLflow's REST API.
 type metric struct {
-	Key       string  `json:"key"`
-	Value     float64 `json:"value"`
-	Timestamp int64   `json:"timestamp"` // milliseconds since the Unix epoch
-	Step      int     `json:"step"`
+	Key       string `json:"key"`
+	Value     number `json:"value"`
+	Timestamp int64  `json:"timestamp"` // milliseconds since the Unix epoch
+	Step      int    `json:"step"`
 }
 
 // keyValue is an MLflow parameter or tag.
@@ -45,7 +45,7 @@ type batch struct {
 func (b *batch) add(e metrics.Event, updates *metrics.UpdateOffset) {
 	point := func(update int, name string, v float64) {
 		if !math.IsNaN(v) && !math.IsInf(v, 0) { // JSON cannot encode non-finite values
-			b.metrics = append(b.metrics, metric{Key: name, Value: v, Timestamp: e.Time.UnixMilli(), Step: updates.Step(update)})
+			b.metrics = append(b.metrics, metric{Key: name, Value: number(v), Timestamp: e.Time.UnixMilli(), Step: updates.Step(update)})
 		}
 	}
 	switch {

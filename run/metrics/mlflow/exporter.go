@@ -34,13 +34,15 @@ type Exporter struct {
 
 // export is the progress of an Exporter. All of it can be rebuilt from the logs and the server.
 type export struct {
-	experiment string          // its ID
-	runID      string          // empty until the logs have something to send
-	isDeleted  bool            // a user has deleted the run on the server, so nothing is sent
-	status     string          // the last one sent
-	params     map[string]bool // the names of those on the server, where they are immutable
-	sent       int             // value of countTag
-	lastSent   int64           // value of lastSentTag
+	experiment string            // its ID
+	runID      string            // empty until the logs have something to send
+	isDeleted  bool              // a user has deleted the run on the server, so nothing is sent
+	status     string            // the last one sent
+	params     map[string]bool   // the names of those on the server, where they are immutable
+	sent       int               // value of countTag
+	lastSent   int64             // value of lastSentTag
+	results    map[string]number // those that count on the server, by key
+	resultTime int64             // timestamp of the newest result on the server
 
 	tail    metrics.Tail
 	seen    map[uint64]bool // by Event.Identity, because a log that was replaced is read again
@@ -56,7 +58,7 @@ func New(c Config) (*Exporter, error) {
 	return &Exporter{server: newClient(c, u)}, nil
 }
 
-// Sync sends what the server lacks of the logs, and then the run's status. After the first call, it sends no request
+// Sync sends what the server lacks of the logs and results, and then the run's status. After the first call, it sends no request
 // if nothing has changed. It may be repeated after any error.
 func (e *Exporter) Sync(ctx context.Context, end End) error {
 	if err := e.sendChanges(ctx, end); err != nil {
@@ -97,6 +99,9 @@ func (e *Exporter) sendChanges(ctx context.Context, end End) error {
 	if err := e.sendBatch(ctx, b); err != nil {
 		return err
 	}
+	if err := e.sendResults(ctx); err != nil {
+		return err
+	}
 	return e.sendStatus(ctx, end)
 }
 
@@ -133,6 +138,7 @@ func (e *Exporter) openRun(ctx context.Context, b *batch) error {
 	x.runID = remote.Info.ID
 	x.isDeleted = remote.isDeleted()
 	x.lastSent = remote.lastSent()
+	x.noteRemoteResults(remote.Data.Metrics)
 	for _, p := range remote.Data.Params {
 		x.params[p.Key] = true
 	}

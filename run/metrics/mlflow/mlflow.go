@@ -1,4 +1,4 @@
-// Package mlflow exports a run's parameters and metrics from its logs to an MLflow tracking server, through the
+// Package mlflow exports a run's parameters, metrics and attack results to an MLflow tracking server, through the
 // REST API.
 //
 // The package defines the metrics' names, and leaves retries to the caller. Start reading at Exporter.

@@ -96,9 +96,15 @@ func (s *fakeServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		for k, v := range s.runs[i].tags {
 			tags = append(tags, keyValue{k, v})
 		}
+		var latest []metric
+		for name, value := range s.runs[i].points {
+			if key, isAtZero := strings.CutSuffix(name, " 0"); isAtZero {
+				latest = append(latest, metric{Key: key, Value: number(value)})
+			}
+		}
 		return map[string]any{
 			"info": map[string]any{"run_id": fmt.Sprint("run-", i), "lifecycle_stage": s.runs[i].stage},
-			"data": map[string]any{"tags": tags, "params": params},
+			"data": map[string]any{"tags": tags, "params": params, "metrics": latest},
 		}
 	}
 	response := map[string]any{}
@@ -142,7 +148,7 @@ func (s *fakeServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		s.points += len(q.Metrics)
 		for _, m := range q.Metrics {
-			k.points[fmt.Sprint(m.Key, " ", m.Step)] = m.Value
+			k.points[fmt.Sprint(m.Key, " ", m.Step)] = float64(m.Value)
 		}
 		for _, t := range q.Tags {
 			k.tags[t.Key] = t.Value

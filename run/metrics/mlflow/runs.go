@@ -28,9 +28,17 @@ type remoteRun struct {
 		Stage     string      `json:"lifecycle_stage"`
 	} `json:"info"`
 	Data struct {
-		Tags   []keyValue `json:"tags"`
-		Params []keyValue `json:"params"`
+		Tags    []keyValue     `json:"tags"`
+		Params  []keyValue     `json:"params"`
+		Metrics []remoteMetric `json:"metrics"` // the latest value of each
 	} `json:"data"`
+}
+
+// remoteMetric is a metric as the server describes it.
+type remoteMetric struct {
+	Key       string      `json:"key"`
+	Value     number      `json:"value"`
+	Timestamp json.Number `json:"timestamp"` // some servers quote it
 }
 
 // tag returns the value of a tag, or "".

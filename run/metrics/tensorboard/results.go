@@ -1,6 +1,7 @@
 package tensorboard
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"maps"
@@ -11,19 +12,20 @@ import (
 	"strings"
 
 	"mp/internal/atomicfile"
-	"mp/internal/fspath"
+	"mp/internal/bounded"
 	"mp/internal/owned"
 	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/run/metrics"
 	"mp/run/result"
+	"mp/run/stored"
 )
 
 var unsafeInName = regexp.MustCompile(`[^a-z0-9_-]+`)
 
 // ShowResults gives each current result of the run in dir a TensorBoard run, and removes those of the others.
 func ShowResults(dir string) (failures error) {
-	store := result.Read(dir, nil)
+	store := stored.ReadResults(stored.Source{Dir: dir}).Store
 	parent := filepath.Join(dir, rundir.ResultEventsFolder)
 
 	isCurrent := map[string]bool{}
@@ -33,9 +35,7 @@ func ShowResults(dir string) (failures error) {
 			isCurrent[name] = true
 
 			file := filepath.Join(parent, name, fmt.Sprintf("events.out.tfevents.%010d.result", max(record.Time.Unix(), 0)))
-			if !fspath.Exists(file) {
-				failures = errors.Join(failures, writeEventFile(file, newResultEvent(store, record, line)))
-			}
+			failures = errors.Join(failures, writeEventFile(file, newResultEvent(store, record, line)))
 		}
 	}
 
@@ -79,9 +79,13 @@ func writeEventFile(path string, event tfEvent) error {
 	if len(event.values) == 0 {
 		return nil
 	}
+	header := tfEvent{time: event.time}
+	content := append(encodeRecord(header.encode()), encodeRecord(event.encode())...)
+	if existing, _ := bounded.ReadFile(path, rundir.MaxResultBytes); bytes.Equal(existing, content) { // an earlier release's may differ
+		return nil
+	}
 	if err := os.MkdirAll(filepath.Dir(path), perm.Dir); err != nil {
 		return err
 	}
-	header := tfEvent{time: event.time}
-	return atomicfile.Write(path, append(encodeRecord(header.encode()), encodeRecord(event.encode())...), perm.File)
+	return atomicfile.Write(path, content, perm.File)
 }

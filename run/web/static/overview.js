@@ -87,7 +87,7 @@ function row(r) {
   const problem = r.problems?.length > 0 && r.state === 'unknown' ? el('span', { class: 'soft small' }, ' ', r.problems[0]) : null;
   return el('tr', {},
     el('td', {}, box),
-    el('th', { scope: 'row' }, el('a', { href: address(r) }, r.name), problem),
+    el('th', { scope: 'row' }, el('a', { href: address(r), title: r.name }, r.summary?.label ?? r.name), problem),
     el('td', { class: 'num' }, r.best ? percent(r.best.top1) : dash),
     robustCell(r.summary),
     el('td', { class: 'options' }, options.map(o => o.text).join(', ') || dash),

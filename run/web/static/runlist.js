@@ -26,6 +26,6 @@ export function selectRuns(keys, onChange) {
     ...keys,
   }, onChange);
   $('search').addEventListener('input', onChange);
-  const listFields = r => [r.name, r.dataset, r.model, r.recipe, keys.state(r), ...(r.summary?.options ?? []).map(o => `${o.name} ${o.value}`)];
+  const listFields = r => [r.name, r.dataset, r.model, r.recipe, keys.state(r), ...(r.summary?.options ?? []).map(o => o.text)];
   return runs => order.apply(runs.filter(r => matches($('search').value, listFields(r))));
 }

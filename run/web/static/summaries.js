@@ -44,9 +44,9 @@ export function robustCell(summary) {
 export function listOptions(summary) {
   const named = (summary?.parents ?? []).filter(p => p.run && !p.path.includes('.'));
   const findParent = option => named.find(p => p.relation === (option === 'resumed-from' ? 'resume' : option));
-  return (summary?.options ?? []).map(({ name, value }) => ({
+  return (summary?.options ?? []).map(({ name, text }) => ({
     name,
-    text: `${name} ${value.replace('another run', text => findParent(name)?.run ?? text)}`,
+    text: text.replace('another run', other => findParent(name)?.run ?? other),
   }));
 }
 

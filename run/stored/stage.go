@@ -1,4 +1,4 @@
-package experiment
+package stored
 
 import (
 	"slices"
@@ -10,8 +10,8 @@ import (
 // stage is the training within one run directory. Its JSON is part of a parentRecord.
 type stage struct {
 	Spec    job.Spec `json:"job"`     // without its graphs
-	Options values   `json:"options"` // equal for the seeds of an experiment
-	Content values   `json:"content"` // explains why the hashes in Options differ
+	Options Values   `json:"options"` // equal for the seeds of an experiment
+	Content Values   `json:"content"` // explains why the hashes in Options differ
 
 	prefix string // of its options in a table, such as "parent."; empty for the run itself
 }
@@ -25,7 +25,7 @@ const (
 )
 
 func newStage(spec job.Spec) stage {
-	s := stage{Options: listOptions(spec), Content: values{}}
+	s := stage{Options: listOptions(spec), Content: Values{}}
 	if spec.TrainingMethod != "" {
 		method := readMethodFile(spec)
 		s.Options["training-method"] = method.Name
@@ -56,8 +56,8 @@ func kernelOptions() []string {
 }
 
 // usualValues returns the values that need no mention, of other options for which jobs do not record who set them.
-func usualValues() values {
-	return values{"conv": job.ConvLibrary, "recipe": job.RecipeBest, "precision": "fp32"}
+func usualValues() Values {
+	return Values{"conv": job.ConvLibrary, "recipe": job.RecipeBest, "precision": "fp32"}
 }
 
 func (s stage) findOrigin(name string) origin {
@@ -114,9 +114,9 @@ func (s stage) isUnmarked(o job.Option) bool {
 	return marked.IsExplicit(o.Name)
 }
 
-// listChosen returns the options that the user set, with the last elements of their paths.
-func (s stage) listChosen() values {
-	chosen := values{}
+// ListChosen returns the options that the user set, with the last elements of their paths.
+func (s stage) listChosen() Values {
+	chosen := Values{}
 	for name, value := range s.Options {
 		if value != "" && s.findOrigin(name) == originUser {
 			chosen[name] = shortenOption(name, value)

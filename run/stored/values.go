@@ -1,4 +1,4 @@
-package experiment
+package stored
 
 import (
 	"cmp"
@@ -12,14 +12,14 @@ import (
 	"mp/run/job"
 )
 
-// values are options or settings by name. An empty value is the same as none.
-type values map[string]string
+// Values are options or settings by name. An empty value is the same as none.
+type Values map[string]string
 
-// key returns a string that is equal for equal values.
-func (v values) key() string { return v.keyOf(slices.Sorted(maps.Keys(v))) }
+// Key returns a string that is equal for equal values.
+func (v Values) Key() string { return v.keyOf(slices.Sorted(maps.Keys(v))) }
 
 // keyOf is key for only the given names.
-func (v values) keyOf(names []string) string {
+func (v Values) keyOf(names []string) string {
 	var key []byte
 	for _, name := range names {
 		if v[name] != "" {
@@ -29,7 +29,7 @@ func (v values) keyOf(names []string) string {
 	return string(key)
 }
 
-func (v values) without(names ...string) values {
+func (v Values) Without(names ...string) Values {
 	rest := maps.Clone(v)
 	for _, name := range names {
 		delete(rest, name)
@@ -39,8 +39,8 @@ func (v values) without(names ...string) values {
 
 func isHash(name string) bool { return strings.HasSuffix(name, "sha256") }
 
-// format returns a value for display, which abbreviates a hash.
-func (v values) format(name string) string {
+// Format returns a value for display, which abbreviates a hash.
+func (v Values) Format(name string) string {
 	const hashDigits = 12
 	if isHash(name) {
 		return v[name][:min(len(v[name]), hashDigits)]
@@ -48,22 +48,22 @@ func (v values) format(name string) string {
 	return v[name]
 }
 
-// describe lists the named values that are set, as in "steps 10, loss ce".
-func (v values) describe(names []string) string {
+// Describe lists the named values that are set, as in "steps 10, loss ce".
+func (v Values) Describe(names []string) string {
 	var parts []string
 	for _, name := range names {
 		if v[name] != "" {
-			parts = append(parts, name+" "+v.format(name))
+			parts = append(parts, name+" "+v.Format(name))
 		}
 	}
 	return strings.Join(parts, ", ")
 }
 
-// listDifferences returns the sorted names whose values are not all equal.
-func listDifferences(all ...values) []string {
+// ListDifferences returns the sorted names whose values are not all equal.
+func ListDifferences(all ...Values) []string {
 	differs := map[string]bool{}
 	for _, v := range all {
-		for _, named := range []values{v, all[0]} {
+		for _, named := range []Values{v, all[0]} {
 			for name := range named {
 				if v[name] != all[0][name] {
 					differs[name] = true
@@ -74,8 +74,8 @@ func listDifferences(all ...values) []string {
 	return slices.Sorted(maps.Keys(differs))
 }
 
-// isDetermined reports whether elements that agree in the names of by also agree in name.
-func isDetermined(all []values, name string, by []string) bool {
+// IsDetermined reports whether elements that agree in the names of by also agree in name.
+func IsDetermined(all []Values, name string, by []string) bool {
 	seen := map[string]string{}
 	for _, v := range all {
 		key := v.keyOf(by)
@@ -98,8 +98,8 @@ func shortenFraction(text string) string {
 	return text
 }
 
-// compareValues orders numbers and fractions by value, after all other text.
-func compareValues(a, b string) int {
+// CompareValues orders numbers and fractions by value, after all other text.
+func CompareValues(a, b string) int {
 	if a == b {
 		return 0
 	}
@@ -115,29 +115,8 @@ func compareValues(a, b string) int {
 	return cmp.Or(slices.Compare(parse(a), parse(b)), cmp.Compare(a, b))
 }
 
-// groupBy returns the items with equal keys, in the order of their first occurrence.
-func groupBy[T any](items []T, key func(T) string) (groups [][]T) {
-	index := map[string]int{}
-	for _, item := range items {
-		k := key(item)
-		if _, ok := index[k]; !ok {
-			index[k], groups = len(groups), append(groups, nil)
-		}
-		groups[index[k]] = append(groups[index[k]], item)
-	}
-	return groups
-}
-
-func collect[T, U any](items []T, get func(T) U) []U {
-	all := make([]U, len(items))
-	for i, item := range items {
-		all[i] = get(item)
-	}
-	return all
-}
-
-// compareWords applies compareValues to each word, so that "linf 2/255" precedes "linf 16/255".
-func compareWords(a, b string) int {
+// CompareWords applies CompareValues to each word, so that "linf 2/255" precedes "linf 16/255".
+func CompareWords(a, b string) int {
 	isSeparator := func(r rune) bool { return r == ' ' || r == ')' }
-	return slices.CompareFunc(strings.FieldsFunc(a, isSeparator), strings.FieldsFunc(b, isSeparator), compareValues)
+	return slices.CompareFunc(strings.FieldsFunc(a, isSeparator), strings.FieldsFunc(b, isSeparator), CompareValues)
 }

@@ -1,4 +1,4 @@
-package experiment
+package stored
 
 import (
 	"cmp"
@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"mp/internal/lists"
 	"mp/internal/rundir"
 	"mp/run"
 	"mp/run/job"
@@ -32,9 +33,13 @@ const (
 
 // ignoredOptions returns the options that do not define an experiment, or that others stand for.
 func ignoredOptions() []string {
-	return strings.Fields(`name seed device threads coarse-sum shard-changes resume given series replay
-		print-freq checkpoint-every checkpoint-interval keep-checkpoints pictures histograms
-		graph hyperparameters method-graph method-source method-code init-by-seed ties-by-loss revised-reading reading-revisions`)
+	return append(incidentalOptions(), strings.Fields(`name seed coarse-sum shard-changes resume given series replay
+		graph hyperparameters method-graph method-source method-code init-by-seed ties-by-loss method-start revised-reading reading-revisions`)...)
+}
+
+// incidentalOptions returns the user's options that affect only the rounding, or what a run writes.
+func incidentalOptions() []string {
+	return strings.Fields("device threads print-freq checkpoint-every checkpoint-interval keep-checkpoints pictures histograms")
 }
 
 // machineOptions returns the options that mp chooses for the available workers, which may change between seeds.
@@ -57,8 +62,9 @@ func namesByHash() map[string][]string {
 // phase is a part of training with the same options.
 type phase struct {
 	stage
-	from     int    // update
-	fromHash string // of the weights at that update; may be empty
+	from      int    // update
+	fromEpoch int    // completed at that update
+	fromHash  string // of the weights at that update; may be empty
 }
 
 // setOptions prefers the options that workers logged to spec, the job file, which a user may have edited.
@@ -77,17 +83,18 @@ func (r *Run) setOptions(s Source, spec job.Spec, starts []*metrics.Start) {
 		trained.Spec.InitBySeed = spec.InitBySeed || phases[0].Spec.InitBySeed
 	}
 
-	r.spec = trained.Spec
-	r.options = trained.Options
+	r.Spec = trained.Spec
+	r.Options = trained.Options
 	r.content = trained.Content
+	r.methodChange = findMethodChange(phases)
 	r.setOrigin(s, spec, phases)
-	if r.IsDone() && r.options[dataHash] == "" {
-		r.notes = append(r.notes, "the log has no hash of the dataset, so its path is compared")
+	if r.IsDone() && r.Options[dataHash] == "" {
+		r.Notes = append(r.Notes, "the log has no hash of the dataset, so its path is compared")
 	}
 }
 
-func listOptions(spec job.Spec) values {
-	v := values{}
+func listOptions(spec job.Spec) Values {
+	v := Values{}
 	for _, o := range job.Options() {
 		isUnusedIfZero := o.Optional || strings.HasPrefix(o.Name, "adv-") && !spec.IsAdversarial()
 		if !isUnusedIfZero || !o.IsZero(spec) {
@@ -97,7 +104,7 @@ func listOptions(spec job.Spec) values {
 	if spec.Graph != "" {
 		v[modelHash] = hashText(spec.Graph)
 	}
-	return v.without(ignoredOptions()...)
+	return v.Without(ignoredOptions()...)
 }
 
 func hashText(text string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(text))) }
@@ -128,6 +135,9 @@ func listPhases(starts []*metrics.Start) (phases []phase) {
 
 func newPhase(spec job.Spec, start *metrics.Start) phase {
 	p := phase{stage: newStage(spec), from: start.Update}
+	if start.Updates > 0 {
+		p.fromEpoch = start.Update * spec.Epochs / start.Updates
+	}
 	if start.From != nil {
 		p.fromHash = start.From.SHA256
 	}
@@ -141,13 +151,13 @@ func newPhase(spec job.Spec, start *metrics.Start) phase {
 }
 
 // listCompared returns the options whose change starts a new phase.
-func (p phase) listCompared() values {
-	options := p.Options.without(append(inputOptions(), machineOptions()...)...)
+func (p phase) listCompared() Values {
+	options := p.Options.Without(append(inputOptions(), machineOptions()...)...)
 	options["seed"] = strconv.FormatUint(p.Spec.Seed, 10)
 	return options
 }
 
-func listChanges(a, b phase) []string { return listDifferences(a.listCompared(), b.listCompared()) }
+func listChanges(a, b phase) []string { return ListDifferences(a.listCompared(), b.listCompared()) }
 
 // otherRun stands for a parent, whose name differs between seeds.
 const otherRun = "another run"
@@ -156,7 +166,7 @@ const otherRun = "another run"
 func describeEarlierPhases(phases []phase) (parts []string) {
 	for i := 1; i < len(phases); i++ {
 		earlier := phases[i-1].listCompared()
-		changes := collect(listChanges(phases[i-1], phases[i]), func(name string) string { return name + " " + cmp.Or(earlier.format(name), "none") })
+		changes := lists.Map(listChanges(phases[i-1], phases[i]), func(name string) string { return name + " " + cmp.Or(earlier.Format(name), "none") })
 		parts = append(parts, fmt.Sprintf("%s until update %d", strings.Join(changes, ", "), phases[i].from))
 	}
 	return parts

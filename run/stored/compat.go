@@ -1,9 +1,11 @@
-package experiment
+package stored
 
 import (
 	"maps"
 	"slices"
 	"strings"
+
+	"mp/internal/lists"
 )
 
 // completeLineages gives a run without a parent record the lineage that another run has recorded for the same
@@ -16,21 +18,21 @@ func completeLineages(runs []*Run) []*Run {
 			parents[parent.Relation+parent.SHA256] = selectBranch(r.ancestors, parentPath)
 		}
 		if _, ok := r.findAncestor(teacherPath); ok {
-			teachers[r.spec.TeacherSHA256] = selectBranch(r.ancestors, teacherPath)
+			teachers[r.Spec.TeacherSHA256] = selectBranch(r.ancestors, teacherPath)
 		}
 	}
 
-	return collect(runs, func(original *Run) *Run {
+	return lists.Map(runs, func(original *Run) *Run {
 		r := *original
 		parent, _ := r.findAncestor(parentPath)
 		if known := parents[parent.Relation+parent.SHA256]; parent.IsPartial && known != nil {
 			r.ancestors = slices.Concat(known, selectBranch(r.ancestors, teacherPath))
-			r.options = maps.Clone(r.options)
+			r.Options = maps.Clone(r.Options)
 			option := map[string]string{relationInit: "init", relationResume: earlierOptions}[parent.Relation]
-			r.options[option] = strings.Replace(r.options[option], parent.describePoint(), known[0].describePoint(), 1)
+			r.Options[option] = strings.Replace(r.Options[option], parent.describePoint(), known[0].describePoint(), 1)
 		}
-		if r.options[teacherHash] != "" {
-			r.setTeacher(teachers[r.spec.TeacherSHA256])
+		if r.Options[teacherHash] != "" {
+			r.setTeacher(teachers[r.Spec.TeacherSHA256])
 		}
 		return &r
 	})

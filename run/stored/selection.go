@@ -1,4 +1,4 @@
-package experiment
+package stored
 
 import (
 	"fmt"
@@ -15,6 +15,7 @@ import (
 	"mp/internal/badinput"
 	"mp/internal/fspath"
 	"mp/internal/glob"
+	"mp/internal/lists"
 	"mp/internal/rundir"
 	"mp/run"
 	"mp/run/result"
@@ -24,11 +25,11 @@ import (
 // grid whose runs are named SELECTOR--LABELS.
 func Match[T any](selector string, candidates []T, names func(T) []string) []T {
 	return slices.DeleteFunc(slices.Clone(candidates), func(c T) bool {
-		return !slices.ContainsFunc(names(c), func(name string) bool { return matchesName(selector, name) })
+		return !slices.ContainsFunc(names(c), func(name string) bool { return MatchesName(selector, name) })
 	})
 }
 
-func matchesName(selector, name string) bool {
+func MatchesName(selector, name string) bool {
 	if name == "" {
 		return false
 	}
@@ -40,7 +41,7 @@ func matchesName(selector, name string) bool {
 // folder of runs or of an output, a pattern for such paths, or what Match accepts for the runs in parent. Without
 // a selector of runs, it reads all those in parent.
 func ReadLocal(parent string, selectors []string) (runs []*Run, outputs []Attack, err error) {
-	named := sync.OnceValue(func() []run.Run { return collect(listRunDirs(parent), run.Describe) })
+	named := sync.OnceValue(func() []run.Run { return lists.Map(listRunDirs(parent), run.Describe) })
 	var dirs []string
 	for _, selector := range selectors {
 		found, attacks, err := findByPath(selector)
@@ -49,7 +50,7 @@ func ReadLocal(parent string, selectors []string) (runs []*Run, outputs []Attack
 		}
 		if len(found) == 0 {
 			matches := Match(selector, named(), func(r run.Run) []string { return []string{r.Name, filepath.Base(r.Dir)} })
-			found = collect(matches, func(r run.Run) string { return r.Dir })
+			found = lists.Map(matches, func(r run.Run) string { return r.Dir })
 		}
 		if len(found)+len(attacks) == 0 {
 			return nil, nil, badinput.New(fmt.Sprintf("%q matches no run or grid in %s; `mp runs` lists runs, and --coordinator selects a cluster's", selector, parent))
@@ -62,13 +63,13 @@ func ReadLocal(parent string, selectors []string) (runs []*Run, outputs []Attack
 	if len(dirs) == 0 {
 		return nil, nil, badinput.New("no runs in " + parent + ": pass their directories, --runs or --coordinator")
 	}
-	distinct := groupBy(dirs, fspath.Resolve)
+	distinct := lists.GroupBy(dirs, fspath.Resolve)
 	runs = make([]*Run, len(distinct))
 	var readers errgroup.Group
 	readers.SetLimit(runtime.GOMAXPROCS(0))
 	for i, same := range distinct {
 		readers.Go(func() error {
-			runs[i] = ReadRun(Source{Name: same[0], Dir: same[0]})
+			runs[i] = Read(Source{Name: same[0], Dir: same[0]})
 			return nil
 		})
 	}
@@ -88,7 +89,7 @@ func findByPath(selector string) (dirs []string, outputs []Attack, err error) {
 		case isRunDir(p):
 			dirs = append(dirs, p)
 		case fspath.Exists(filepath.Join(p, result.AttackFile)):
-			attacks, err := readAttackOutput(os.DirFS(p), ".")
+			attacks, err := readAttackOutput(p)
 			if err != nil {
 				return nil, nil, badinput.New(fmt.Sprintf("read the attack in %s: %v; repeat the attack", p, err))
 			}
@@ -113,4 +114,13 @@ func listRunDirs(parent string) (dirs []string) {
 		}
 	}
 	return dirs
+}
+
+// readAttackOutput reads a folder that `mp attack --out` wrote.
+func readAttackOutput(folder string) ([]Attack, error) {
+	record, err := result.ReadOutput(os.DirFS(folder), result.AttackFile)
+	if err != nil {
+		return nil, err
+	}
+	return ListAttacks(record)
 }

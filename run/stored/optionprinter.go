@@ -1,4 +1,4 @@
-package experiment
+package stored
 
 import (
 	"cmp"
@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"mp/internal/lists"
 	"mp/run/job"
 )
 
@@ -17,50 +18,50 @@ type optionPrinter struct {
 	isEdited    map[string]bool // by inputKey: inputs of the same name gave several values
 }
 
-func newOptionPrinter(groups []group, names []string) optionPrinter {
+func NewOptionPrinter(groups []Group, names []string) optionPrinter {
 	p := optionPrinter{names: names, isAmbiguous: map[string]bool{}, needsAll: map[string]bool{}, isEdited: map[string]bool{}}
 	for _, name := range names {
-		differ := func(same []group) bool {
-			return slices.ContainsFunc(same, func(g group) bool { return g.options[name] != same[0].options[name] })
+		differ := func(same []Group) bool {
+			return slices.ContainsFunc(same, func(g Group) bool { return g.Options[name] != same[0].Options[name] })
 		}
-		p.isAmbiguous[name] = slices.ContainsFunc(groupBy(groups, func(g group) string { return shortenOption(name, g.options[name]) }), differ)
-		automatic := slices.DeleteFunc(slices.Clone(groups), func(g group) bool { return g.findOrigin(name) != originInput })
-		for _, same := range groupBy(automatic, func(g group) string { return g.inputKey(name) }) {
+		p.isAmbiguous[name] = slices.ContainsFunc(lists.GroupBy(groups, func(g Group) string { return shortenOption(name, g.Options[name]) }), differ)
+		automatic := slices.DeleteFunc(slices.Clone(groups), func(g Group) bool { return g.findOrigin(name) != originInput })
+		for _, same := range lists.GroupBy(automatic, func(g Group) string { return g.inputKey(name) }) {
 			p.isEdited[same[0].inputKey(name)] = differ(same)
 		}
 	}
-	for _, same := range groupBy(groups, func(g group) string { return JoinOptions(p.listChosen(g)) }) {
-		p.needsAll[JoinOptions(p.listChosen(same[0]))] = len(same) > 1
+	for _, same := range lists.GroupBy(groups, func(g Group) string { return JoinOptions(p.ListChosen(g)) }) {
+		p.needsAll[JoinOptions(p.ListChosen(same[0]))] = len(same) > 1
 	}
 	return p
 }
 
 // inputKey identifies an option of originInput, and the names of the inputs that it should follow from.
-func (g group) inputKey(name string) string {
+func (g Group) inputKey(name string) string {
 	prefix, option := splitPrefix(name)
 	causes := listCauses(option)
 	if isHash(option) {
 		paths := namesByHash()[option]
 		causes = paths[:min(len(paths), 1)]
 	}
-	return name + " " + g.options.keyOf(collect(causes, func(cause string) string { return prefix + cause }))
+	return name + " " + g.Options.keyOf(lists.Map(causes, func(cause string) string { return prefix + cause }))
 }
 
-func (p optionPrinter) format(g group, name string) string {
+func (p optionPrinter) Format(g Group, name string) string {
 	if p.isAmbiguous[name] {
-		return g.options.format(name)
+		return g.Options.Format(name)
 	}
-	return shortenOption(name, g.options.format(name))
+	return shortenOption(name, g.Options.Format(name))
 }
 
-// listChosen returns the options that the user set for a group, and those that reveal an edited input.
-func (p optionPrinter) listChosen(g group) []Option {
+// ListChosen returns the options that the user set for a group, and those that reveal an edited input.
+func (p optionPrinter) ListChosen(g Group) []Option {
 	var all, chosen []Option
 	for _, name := range p.names {
-		if g.options[name] == "" {
+		if g.Options[name] == "" {
 			continue
 		}
-		all = append(all, Option{Name: name, Value: p.format(g, name)})
+		all = append(all, NewOption(name, p.Format(g, name)))
 		if g.isChosen(name) || p.isEdited[g.inputKey(name)] {
 			chosen = append(chosen, all[len(all)-1])
 		}

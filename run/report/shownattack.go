@@ -1,11 +1,11 @@
 package report
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"maps"
 	"math"
-	"reflect"
 	"slices"
 	"strings"
 
@@ -13,37 +13,37 @@ import (
 	"mp/run/result"
 )
 
-// attackRow is a row of `mp attack --json`. Its settings are untyped, because they differ between versions.
-type attackRow struct {
-	result.AttackRow
-	Warnings []string       `json:"warnings"`
-	Settings map[string]any `json:"settings,omitempty"` // all other settings that affect the results
+// shownAttack is an attack or a worst case, with what a report needs to present it.
+type shownAttack struct {
+	result.Attack
 
-	combined []attackRow    // the attacks of a worst case; see worstcase.go
-	threats  []attackRow    // the worst cases in a union, which has no Eps of its own
-	key      string         // see experiment.IdentifyAttack
+	combined []shownAttack  // the attacks of a worst case; see worstcase.go
+	threats  []shownAttack  // the worst cases in a union, which has no Eps of its own
+	key      string         // stored.Attack.RepetitionKey; empty if no worst case can include it
 	sheet    result.Picture // zero without one
 	dataset  string         // empty for the run's own
 	variant  string         // the settings that distinguish it from similar rows of its run
 }
 
-// decodeAttackRow removes this machine's paths.
-func decodeAttackRow(text json.RawMessage) (row attackRow, err error) {
-	err = json.Unmarshal(text, &row)
-	row.Checkpoint = stripDirectory(row.Checkpoint)
-	stripPathsInJSON(row.Settings)
-	return row, err
+// showAttack removes this machine's paths from an attack of a record.
+func (r *Run) showAttack(a result.Attack, record result.Record) shownAttack {
+	a.Checkpoint = stripDirectory(a.Checkpoint)
+	if text, err := encodePortably(a.Settings); err == nil {
+		a.Settings = nil
+		_ = json.Unmarshal(text, &a.Settings) // it was just encoded
+	}
+	return shownAttack{Attack: a, dataset: r.nameOtherDataset(record)}
 }
 
 // label identifies the row in a sentence.
-func (a attackRow) label() string {
+func (a shownAttack) label() string {
 	return fmt.Sprintf("%s, eps %s, %s", a.title(), a.formatEps(), formatCount(a.Steps, "step"))
 }
 
 // nameVariants sets the variant of the rows that would otherwise look alike.
-func nameVariants(rows []attackRow) {
-	similar := map[string][]attackRow{}
-	identify := func(a attackRow) string { return fmt.Sprint(a.label(), a.Images) }
+func nameVariants(rows []shownAttack) {
+	similar := map[string][]shownAttack{}
+	identify := func(a shownAttack) string { return fmt.Sprint(a.label(), a.Images) }
 	for _, row := range rows {
 		similar[identify(row)] = append(similar[identify(row)], row)
 	}
@@ -53,20 +53,20 @@ func nameVariants(rows []attackRow) {
 }
 
 // findCommonSettings returns the settings that are equal in all of at least one row.
-func findCommonSettings(rows []attackRow) map[string]any {
+func findCommonSettings(rows []shownAttack) result.Settings {
 	common := maps.Clone(rows[0].Settings)
 	for _, row := range rows[1:] {
-		maps.DeleteFunc(common, func(name string, value any) bool { return !reflect.DeepEqual(row.Settings[name], value) })
+		maps.DeleteFunc(common, func(name string, value json.RawMessage) bool { return !bytes.Equal(row.Settings[name], value) })
 	}
 	return common
 }
 
-func (a attackRow) formatSettingsExcept(omitted map[string]any) string {
+func (a shownAttack) formatSettingsExcept(omitted result.Settings) string {
 	rest := maps.Clone(a.Settings)
 	for name := range omitted {
 		delete(rest, name)
 	}
-	return attackRow{Settings: rest}.formatSettings()
+	return formatSettings(rest)
 }
 
 // modelSettings are the settings that may differ between comparable results of two models.
@@ -75,18 +75,18 @@ var modelSettings = []string{"checkpoint_sha256", "weights", "averaged", "epoch"
 
 // differingSettings returns the names of the settings that make two results of the same attack
 // incomparable.
-func (a attackRow) differingSettings(b attackRow) []string {
+func (a shownAttack) differingSettings(b shownAttack) []string {
 	names := map[string]bool{}
-	for _, s := range []map[string]any{a.Settings, b.Settings} {
+	for _, s := range []result.Settings{a.Settings, b.Settings} {
 		for name := range s {
-			if !slices.Contains(modelSettings, name) && !reflect.DeepEqual(a.Settings[name], b.Settings[name]) {
+			if !slices.Contains(modelSettings, name) && a.Settings.Get(name) != b.Settings.Get(name) {
 				names[strings.ReplaceAll(name, "_", " ")] = true
 			}
 		}
 	}
 	names["steps"], names["number of images"] = a.Steps != b.Steps, a.Images != b.Images
 	names["attacked checkpoint"] = a.Checkpoint != "" || b.Checkpoint != "" // it may be of another run
-	names["attacks"] = !slices.EqualFunc(a.combined, b.combined, func(x, y attackRow) bool { return x.Attack == y.Attack && x.Norm == y.Norm })
+	names["attacks"] = !slices.EqualFunc(a.combined, b.combined, func(x, y shownAttack) bool { return x.Algorithm() == y.Algorithm() && x.Norm == y.Norm })
 	for i := range min(len(a.combined), len(b.combined)) {
 		for _, name := range a.combined[i].differingSettings(b.combined[i]) {
 			names[name] = true
@@ -97,25 +97,25 @@ func (a attackRow) differingSettings(b attackRow) []string {
 }
 
 // title returns the attack's name, with whatever distinguishes it from a plain attack on the best weights.
-func (a attackRow) title() string {
-	text := a.Attack + a.describeCourseOptions()
-	switch goal, _ := a.Settings["goal"].(string); goal {
+func (a shownAttack) title() string {
+	text := a.Algorithm() + a.describeCourseOptions()
+	switch goal := a.Settings.Get("goal"); goal {
 	case "", "untargeted":
 	case "random", "least-likely":
 		text += ", " + goal + " target"
 	default:
 		text += ", target " + goal
 	}
-	if a.Settings["surrogate_sha256"] != nil {
+	if a.Settings.Get("surrogate_sha256") != "" {
 		text += ", transferred from a surrogate model"
 	}
 	if a.Checkpoint != "" {
 		text += ", on " + a.Checkpoint
 	}
-	if a.Settings["weights"] == checkpoint.WeightsLast {
+	if a.Settings.Get("weights") == checkpoint.WeightsLast {
 		text += ", last weights"
 	}
-	if split, _ := a.Settings["split"].(string); split != "" && split != "val" {
+	if split := a.Settings.Get("split"); split != "" && split != "val" {
 		text += ", split " + split
 	}
 	if a.dataset != "" {
@@ -128,8 +128,8 @@ func (a attackRow) title() string {
 }
 
 // describeCourseOptions returns a suffix for the options of the course's attack that are not its defaults.
-func (a attackRow) describeCourseOptions() (suffix string) {
-	options, _ := a.Settings["course"].(string)
+func (a shownAttack) describeCourseOptions() (suffix string) {
+	options := a.Settings.Get("course")
 	names := map[string]string{"target most": ", most likely target", "fixed true": ", fixed target", "ascend true": ", ascending"}
 	for option := range strings.SplitSeq(options, ", ") {
 		suffix += names[option]
@@ -140,18 +140,22 @@ func (a attackRow) describeCourseOptions() (suffix string) {
 // digestPrefixLen is the number of characters shown of a digest.
 const digestPrefixLen = 12
 
-// formatSettings lists the settings, sorted by name.
-func (a attackRow) formatSettings() string {
+// formatSettings lists settings, sorted by name.
+func formatSettings(settings result.Settings) string {
 	var out []string
-	for _, name := range slices.Sorted(maps.Keys(a.Settings)) {
-		value := fmt.Sprint(a.Settings[name])
-		switch v := a.Settings[name].(type) {
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
+		var decoded any
+		_ = json.Unmarshal(settings[name], &decoded) // it was decoded before
+		value := fmt.Sprint(decoded)
+		switch v := decoded.(type) {
 		case float64:
 			if value = fmt.Sprintf("%.4g", v); v == math.Trunc(v) {
-				value = fmt.Sprintf("%.0f", v)
+				value = string(settings[name])
 			}
 		case map[string]any:
-			value = "(" + attackRow{Settings: v}.formatSettings() + ")"
+			var nested result.Settings
+			_ = json.Unmarshal(settings[name], &nested) // it is an object
+			value = "(" + formatSettings(nested) + ")"
 		}
 		if plain, isDigest := strings.CutSuffix(name, "_sha256"); isDigest && len(value) > digestPrefixLen {
 			name, value = plain, value[:digestPrefixLen]
@@ -162,16 +166,10 @@ func (a attackRow) formatSettings() string {
 }
 
 // formatEps formats eps with its unit and, if the images were enlarged, its resolution.
-func (a attackRow) formatEps() string { return a.formatEpsUnit() + a.resolution().Suffix() }
-
-func (a attackRow) resolution() result.Resolution {
-	size, _ := a.Settings["eps_size"].(float64)
-	enlarged, _ := a.Settings["enlarged_images"].(float64)
-	return result.Resolution{EpsSize: int(size), EnlargedImages: int(enlarged), OriginalPixels: a.Settings["original_pixels"] == true}
-}
+func (a shownAttack) formatEps() string { return a.formatEpsUnit() + a.Settings.Resolution().Suffix() }
 
 // formatEpsUnit formats eps with its unit.
-func (a attackRow) formatEpsUnit() string {
+func (a shownAttack) formatEpsUnit() string {
 	text := result.FormatEps(a.Eps)
 	switch {
 	case a.isUnion():

@@ -1,4 +1,4 @@
-package experiment
+package stored
 
 import (
 	"compress/zlib"
@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"mp/internal/lists"
 	"mp/run/job"
 )
 
@@ -57,7 +58,7 @@ func (m methodFile) hashTemplate() string {
 func replaceNumbers(value any, names map[json.Number]string) any {
 	switch value := value.(type) {
 	case []any:
-		return collect(value, func(item any) any { return replaceNumbers(item, names) })
+		return lists.Map(value, func(item any) any { return replaceNumbers(item, names) })
 	case json.Number:
 		if name, ok := names[value]; ok {
 			return name
@@ -68,9 +69,9 @@ func replaceNumbers(value any, names map[json.Number]string) any {
 
 // listEditedMethods names the methods whose stages are not known to share their code.
 func listEditedMethods(stages []stage) (names []string) {
-	for _, same := range groupBy(stages, func(s stage) string { return s.Options["training-method"] }) {
+	for _, same := range lists.GroupBy(stages, func(s stage) string { return s.Options["training-method"] }) {
 		isShared := func(hash func(stage) string) bool {
-			distinct := slices.Compact(collect(same, hash))
+			distinct := slices.Compact(lists.Map(same, hash))
 			return len(distinct) == 1 && distinct[0] != ""
 		}
 		switch name := same[0].Options["training-method"]; {

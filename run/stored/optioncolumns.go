@@ -1,4 +1,4 @@
-package experiment
+package stored
 
 import (
 	"cmp"
@@ -6,26 +6,27 @@ import (
 	"slices"
 	"strings"
 
+	"mp/internal/lists"
 	"mp/run/job"
 )
 
-// selectColumns divides the options that differ into those that distinguish the groups, and the defaults and constants
+// SelectColumns divides the options that differ into those that distinguish the groups, and the defaults and constants
 // that follow from these. The options of parents are compared only between the groups that have one.
-func selectColumns(groups []group) (shown, implied []string) {
+func SelectColumns(groups []Group) (shown, implied []string) {
 	shown = []string{}
 	implied = []string{}
-	for _, stages := range listGenerations(collect(groups, func(g group) []stage { return g.stages })) {
+	for _, stages := range listGenerations(lists.Map(groups, func(g Group) []stage { return g.stages })) {
 		addPrefix := func(name string) string { return stages[0].prefix + name }
 		distinguishing, following := selectStageColumns(stages)
-		shown = append(shown, collect(distinguishing, addPrefix)...)
-		implied = append(implied, collect(following, addPrefix)...)
+		shown = append(shown, lists.Map(distinguishing, addPrefix)...)
+		implied = append(implied, lists.Map(following, addPrefix)...)
 	}
 
 	rank := map[string]int{} // the user's choices come first, and hashes last
 	for _, name := range shown {
 		if isHash(name) {
 			rank[name] = 2
-		} else if !slices.ContainsFunc(groups, func(g group) bool { return g.isChosen(name) }) {
+		} else if !slices.ContainsFunc(groups, func(g Group) bool { return g.isChosen(name) }) {
 			rank[name] = 1
 		}
 	}
@@ -33,15 +34,15 @@ func selectColumns(groups []group) (shown, implied []string) {
 	return shown, implied
 }
 
-// selectStageColumns is selectColumns for one generation.
+// selectStageColumns is SelectColumns for one generation.
 func selectStageColumns(stages []stage) (shown, implied []string) {
-	all := collect(stages, func(s stage) values { return s.Options })
-	differing := listDifferences(all...)
+	all := lists.Map(stages, func(s stage) Values { return s.Options })
+	differing := ListDifferences(all...)
 	slices.SortStableFunc(differing, compareOptionNames)
 
 	var defaults []string
 	for _, name := range differing {
-		origin := slices.Max(collect(stages, func(s stage) origin { return s.findOrigin(name) }))
+		origin := slices.Max(lists.Map(stages, func(s stage) origin { return s.findOrigin(name) }))
 		switch {
 		case isHash(name) && isExplainedByNames(stages, name):
 		case name == dataHash && isExplainedByPacking(stages):
@@ -50,14 +51,14 @@ func selectStageColumns(stages []stage) (shown, implied []string) {
 			shown = append(shown, name)
 		case origin == originDerived, isConstantOfMethod(all, name):
 			defaults = append(defaults, name)
-		case origin == originInput && isDetermined(all, name, listCauses(name)):
+		case origin == originInput && IsDetermined(all, name, listCauses(name)):
 			defaults = append(defaults, name)
 		default:
 			shown = append(shown, name)
 		}
 	}
 	for _, name := range defaults {
-		if isDetermined(all, name, shown) {
+		if IsDetermined(all, name, shown) {
 			implied = append(implied, name)
 		} else {
 			shown = append(shown, name)
@@ -82,20 +83,20 @@ func listCauses(name string) []string {
 
 // isExplainedByNames reports whether a hash only repeats what the names of its input show.
 func isExplainedByNames(stages []stage, hash string) bool {
-	all := collect(stages, func(s stage) values { return s.Options })
+	all := lists.Map(stages, func(s stage) Values { return s.Options })
 	names := namesByHash()[hash]
 	switch hash {
 	case dataHash:
 		return isDatasetDetermined(stages, nil)
 	case methodHash:
-		for _, name := range listDifferences(all...) {
+		for _, name := range ListDifferences(all...) {
 			if strings.HasPrefix(name, hyperparameterPrefix) {
 				names = append(names, name)
 			}
 		}
-		return listEditedMethods(stages) == nil && isDetermined(all, hash, names)
+		return listEditedMethods(stages) == nil && IsDetermined(all, hash, names)
 	}
-	return isDetermined(all, hash, names)
+	return IsDetermined(all, hash, names)
 }
 
 // isExplainedByPacking reports whether the datasets' hashes would differ even if no image had changed.
@@ -106,7 +107,7 @@ func isExplainedByPacking(stages []stage) bool {
 
 // isDatasetDetermined reports whether each split's hash follows from its own paths and the given options.
 func isDatasetDetermined(stages []stage, options []string) bool {
-	var all, logged []values
+	var all, logged []Values
 	for _, s := range stages {
 		all = append(all, s.Options)
 		if s.Content[trainContent] != "" {
@@ -117,15 +118,15 @@ func isDatasetDetermined(stages []stage, options []string) bool {
 	}
 	own := append([]string{"data", "labels", "val-data"}, options...)
 	extra := append([]string{"data", "extra-data"}, options...)
-	return isDetermined(all, dataHash, slices.Concat(own, extra)) && isDetermined(logged, extraContent, extra) &&
-		isDetermined(logged, trainContent, own) && isDetermined(logged, valContent, own)
+	return IsDetermined(all, dataHash, slices.Concat(own, extra)) && IsDetermined(logged, extraContent, extra) &&
+		IsDetermined(logged, trainContent, own) && IsDetermined(logged, valContent, own)
 }
 
 // isConstantOfMethod reports whether an option belongs to some training methods, and has one value in all their runs.
-func isConstantOfMethod(all []values, name string) bool {
+func isConstantOfMethod(all []Values, name string) bool {
 	belongsToMethod := strings.HasPrefix(name, "adv-") || strings.HasPrefix(name, hyperparameterPrefix)
-	set := slices.DeleteFunc(slices.Clone(all), func(v values) bool { return v[name] == "" })
-	return belongsToMethod && isDetermined(set, name, nil) && isDetermined(all, name, []string{"adversarial", "training-method"})
+	set := slices.DeleteFunc(slices.Clone(all), func(v Values) bool { return v[name] == "" })
+	return belongsToMethod && IsDetermined(set, name, nil) && IsDetermined(all, name, []string{"adversarial", "training-method"})
 }
 
 // compareOptionNames orders options as in printed configurations, followed by the table's own.
@@ -142,6 +143,6 @@ func compareOptionNames(a, b string) int {
 	return cmp.Or(cmp.Compare(position(a), position(b)), cmp.Compare(a, b))
 }
 
-func (v values) listOptionNames() []string {
+func (v Values) listOptionNames() []string {
 	return slices.SortedFunc(maps.Keys(v), compareOptionNames)
 }

@@ -1,4 +1,4 @@
-package experiment
+package stored
 
 import (
 	"cmp"
@@ -73,7 +73,7 @@ func traceAncestors(relation, source string) []ancestor {
 	if i <= 0 {
 		return nil
 	}
-	branch := selectBranch(ReadRun(Source{Dir: dir[:i]}).ancestors, findPath(relation))
+	branch := selectBranch(Read(Source{Dir: dir[:i]}).ancestors, findPath(relation))
 	if len(branch) == 0 || branch[0].SHA256 != saved.Digest {
 		return nil
 	}
@@ -88,7 +88,7 @@ func readLineage(s Source, relation string, saved checkpoint.InputMeta) []ancest
 		return nil
 	}
 	r := &Run{}
-	starts := slices.DeleteFunc(r.readLogs(s.Files), func(start *metrics.Start) bool {
+	starts := slices.DeleteFunc(r.readLogs(s), func(start *metrics.Start) bool {
 		return start.Update >= saved.Step || readSeries(start.Job) > readSeries(saved.Job)
 	})
 	if len(starts) == 0 {
@@ -105,7 +105,7 @@ func readLineage(s Source, relation string, saved checkpoint.InputMeta) []ancest
 	switch {
 	case !saved.IsResumable && isFinal(checkpoint.WeightsBest):
 		a.Weights = checkpoint.WeightsBest
-	case r.spec.EarlyStop > 0 && isFinal(checkpoint.WeightsLast):
+	case r.Spec.EarlyStop > 0 && isFinal(checkpoint.WeightsLast):
 		a.Weights = checkpoint.WeightsLast
 	}
 

@@ -1,4 +1,4 @@
-package experiment
+package stored
 
 import (
 	"cmp"
@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"mp/internal/lists"
 	"mp/internal/rundir"
 	"mp/run"
 	"mp/run/checkpoint"
@@ -45,9 +46,9 @@ type Parent struct {
 // String returns text such as "resumed from update 3 of first (seed 0; model resnet8, epochs 2)".
 func (p Parent) String() string {
 	verb := map[string]string{relationResume: "resumed", relationInit: "initialized", relationTeacher: "distilled"}[p.Relation]
-	options := values(p.Options)
+	options := Values(p.Options)
 	return fmt.Sprintf("%s from %s of %s (seed %d; %s)",
-		verb, p.describePoint(), cmp.Or(p.Run, otherRun), p.Seed, options.describe(options.listOptionNames()))
+		verb, p.describePoint(), cmp.Or(p.Run, otherRun), p.Seed, options.Describe(options.listOptionNames()))
 }
 
 // describePoint is equal for the corresponding checkpoints of two seeds.
@@ -68,19 +69,19 @@ type ancestor struct {
 
 // Parents returns the run's parent, then that run's ancestors, and likewise its teacher.
 func (r *Run) Parents() []Parent {
-	return collect(r.ancestors, func(a ancestor) Parent { return a.Parent })
+	return lists.Map(r.ancestors, func(a ancestor) Parent { return a.Parent })
 }
 
 // listSeeds returns the seeds of the run and of its ancestors. Runs of a group are duplicates only if all are equal.
 func (r *Run) listSeeds() []uint64 {
-	inherited := collect(r.ancestors, func(a ancestor) uint64 { return a.Seed })
-	return append([]uint64{r.spec.Seed}, inherited...)
+	inherited := lists.Map(r.ancestors, func(a ancestor) uint64 { return a.Seed })
+	return append([]uint64{r.Spec.Seed}, inherited...)
 }
 
 // listStages returns the training of the run and of its ancestors.
 func (r *Run) listStages() []stage {
-	own := stage{Spec: r.spec, Options: r.options, Content: r.content}
-	inherited := collect(r.ancestors, func(a ancestor) stage {
+	own := stage{Spec: r.Spec, Options: r.Options, Content: r.content}
+	inherited := lists.Map(r.ancestors, func(a ancestor) stage {
 		a.Training.prefix = a.Path + "."
 		return a.Training
 	})
@@ -126,18 +127,18 @@ func findRelation(child job.Spec) string {
 func (r *Run) readAncestors(s Source, spec job.Spec) {
 	record, err := readParentRecord(s.Files)
 	if err != nil {
-		r.notes = append(r.notes, "the record of its parent is not used: "+err.Error())
+		r.Notes = append(r.Notes, "the record of its parent is not used: "+err.Error())
 	}
 
 	r.ancestors = selectBranch(record.Ancestors, parentPath)
 	if len(r.ancestors) == 0 {
 		r.ancestors = r.deriveAncestors(s, spec)
 	}
-	if record.TeacherSHA256 == r.spec.TeacherSHA256 { // a resume may have replaced the teacher
+	if record.TeacherSHA256 == r.Spec.TeacherSHA256 { // a resume may have replaced the teacher
 		r.setTeacher(selectBranch(record.Ancestors, teacherPath))
 	}
 	if slices.ContainsFunc(r.ancestors, func(a ancestor) bool { return a.IsPartial }) {
-		r.notes = append(r.notes, "a parent is known only by the options in its checkpoint, so its dataset and initial weights are compared by their paths")
+		r.Notes = append(r.Notes, "a parent is known only by the options in its checkpoint, so its dataset and initial weights are compared by their paths")
 	}
 }
 
@@ -147,8 +148,8 @@ func (r *Run) setTeacher(branch []ancestor) {
 		return
 	}
 	r.ancestors = slices.Concat(r.ancestors, branch)
-	r.options = r.options.without(teacherHash)
-	r.options["teacher"] = otherRun + " at " + branch[0].describePoint()
+	r.Options = r.Options.Without(teacherHash)
+	r.Options["teacher"] = otherRun + " at " + branch[0].describePoint()
 }
 
 // deriveAncestors reads the parent from the run's copy of its checkpoint. It returns nil if that has no job.
@@ -168,9 +169,9 @@ func (r *Run) deriveAncestors(s Source, spec job.Spec) []ancestor {
 	}
 
 	training := newStage(trained)
-	if trained.Data == r.spec.Data && trained.ExtraData == r.spec.ExtraData && trained.SamePacking(r.spec) {
+	if trained.Data == r.Spec.Data && trained.ExtraData == r.Spec.ExtraData && trained.SamePacking(r.Spec) {
 		for _, name := range append(namesByHash()[dataHash], dataHash) {
-			training.Options[name] = r.options[name]
+			training.Options[name] = r.Options[name]
 		}
 	}
 	if trained.Pretrained != "" {
@@ -199,17 +200,38 @@ func (r *Run) setOrigin(s Source, spec job.Spec, phases []phase) {
 
 	switch {
 	case parent.Relation == relationInit:
-		r.options["init"] = otherRun + " at " + parent.describePoint()
+		r.Options["init"] = otherRun + " at " + parent.describePoint()
 	case hasParent:
 		history = slices.Insert(history, 0, otherRun+" until "+parent.describePoint())
 	case continuesOther:
 		history = slices.Insert(history, 0, fmt.Sprintf("%s until update %d", otherRun, phases[0].from))
-		r.options[resumeHash] = cmp.Or(phases[0].fromHash, s.Inputs[spec.Resume], hashText(phases[0].Spec.Resume))
-		r.notes = append(r.notes, "it continues another run whose options are unknown, so it is averaged only with runs from the same checkpoint")
+		r.Options[resumeHash] = cmp.Or(phases[0].fromHash, s.Inputs[spec.Resume], hashText(phases[0].Spec.Resume))
+		r.Notes = append(r.Notes, "it continues another run whose options are unknown, so it is averaged only with runs from the same checkpoint")
 	case spec.Pretrained != "": // it includes the commit
-		delete(r.options, "init")
+		delete(r.Options, "init")
 	case spec.Init != "":
-		r.options[initHash] = cmp.Or(s.Inputs[spec.Init], hashInitialWeights(s, spec))
+		r.Options[initHash] = cmp.Or(s.Inputs[spec.Init], hashInitialWeights(s, spec))
 	}
-	r.options[earlierOptions] = strings.Join(history, "; ")
+	r.Options[earlierOptions] = strings.Join(history, "; ")
+}
+
+// FindExportedWeights names the exported network with whose weights the run's first stage started. It returns "" if the
+// seed chose them, or if they are those of a pretrained model.
+func (r *Run) FindExportedWeights() string {
+	var first stage
+	for _, s := range r.listStages() {
+		if !strings.Contains(s.prefix, teacherPath) {
+			first = s
+		}
+	}
+	if !job.IsExported(first.Spec.Model) || first.Spec.InitBySeed || first.Options["init"] == "" {
+		return ""
+	}
+	return cmp.Or(first.Options[initHash], first.Options["init"])
+}
+
+// ParentSHA256 identifies the checkpoint from which the run started. It is empty without a parent.
+func (r *Run) ParentSHA256() string {
+	parent, _ := r.findAncestor(parentPath)
+	return parent.SHA256
 }
