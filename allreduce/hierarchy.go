@@ -44,13 +44,13 @@ type Hierarchy struct {
 	partStart int // first block of this member's part in a bucket
 }
 
-// Lane is a range of every bucket that has one owner on each machine. The owners sum it over a ring.
+// Lane is a range of every bucket that has one owner on each machine. The owners sum it over rings.
 // A member has one lane if the machines are equal, and otherwise one for each part that overlaps its own.
 type Lane struct {
 	Name   string
-	Lo, Hi int      // blocks, counted from the start of this member's part
-	Ranks  []int    // the owners
-	Ring   Streamer // set by Connect
+	Lo, Hi int        // blocks, counted from the start of this member's part
+	Ranks  []int      // the owners
+	Rings  []Streamer // set by Connect; the buckets take turns on them
 }
 
 // RanksByMachine groups ranks by the name of their machine. An empty name denotes a separate machine.
@@ -97,92 +97,148 @@ func NewHierarchy(machines [][]int, rank, length int) *Hierarchy {
 
 func ceilDiv(a, b int) int { return (a + b - 1) / b }
 
-// Connect forms the rings of the lanes. They close with g.
-func (h *Hierarchy) Connect(ctx context.Context, g Splitter) error {
-	return h.forEachLane(ctx, func(ctx context.Context, l *Lane) (err error) {
-		l.Ring, err = g.FormSubring(ctx, l.Name, l.Ranks)
-		return err
-	})
+// Connect forms the rings of the lanes. They close with g. With ringPerBucket, which must be the same on all members,
+// all buckets can be in flight at once. Otherwise a lane has one ring, as in releases up to a38c6559.
+func (h *Hierarchy) Connect(ctx context.Context, g Splitter, ringPerBucket bool) error {
+	count := 1
+	if ringPerBucket {
+		count = h.Buckets
+	}
+	rings, ctx := errgroup.WithContext(ctx)
+	for i := range h.Lanes {
+		l := &h.Lanes[i]
+		l.Rings = make([]Streamer, count)
+		for r := range l.Rings {
+			rings.Go(func() (err error) {
+				l.Rings[r], err = g.FormSubring(ctx, l.nameRing(r), l.Ranks)
+				return l.wrapError(err)
+			})
+		}
+	}
+	return rings.Wait()
 }
 
-// forEachLane calls f for all lanes concurrently.
-func (h *Hierarchy) forEachLane(ctx context.Context, f func(context.Context, *Lane) error) error {
-	lanes, ctx := errgroup.WithContext(ctx)
-	for i := range h.Lanes {
-		lanes.Go(func() error {
-			if err := f(ctx, &h.Lanes[i]); err != nil {
-				return fmt.Errorf("ring between machines of the members %v: %w", h.Lanes[i].Ranks, err)
-			}
-			return nil
-		})
+func (l *Lane) nameRing(ring int) string {
+	if ring == 0 {
+		return l.Name
 	}
-	return lanes.Wait()
+	return fmt.Sprint(l.Name, ", ring ", ring)
+}
+
+func (l *Lane) wrapError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("ring between machines of the members %v: %w", l.Ranks, err)
 }
 
 // Sum runs one all-reduce, from the last bucket to the first. The rings sum a bucket while the machine
-// scatters the next. Success is local, as for NCCL, and after an error h must not be used again.
+// scatters the next ones. Success is local, as for NCCL, and after an error h must not be used again.
 // To interrupt it, cancel ctx and abort the machine's collectives.
 func (h *Hierarchy) Sum(ctx context.Context, m Machine, f Format) error {
-	stages, ctx := errgroup.WithContext(ctx)
-	scattered := make(chan []int32, h.Buckets)
-	summed := make(chan struct{}, h.Buckets)
-	stages.Go(func() error {
-		bucket := h.Buckets
-		for part := range scattered {
-			bucket--
-			if err := h.sumPart(ctx, part, bucket, f); err != nil {
-				return err
-			}
-			summed <- struct{}{}
-		}
-		return nil
-	})
-	stages.Go(func() error {
-		defer close(scattered)
-		for bucket := h.Buckets - 1; bucket >= 0; bucket-- {
-			part, err := h.scatter(ctx, m, bucket)
-			if err != nil {
-				return err
-			}
-			scattered <- part
-		}
-		// All members must issue their collectives in the same order, so none gathers earlier, even if it could.
-		for bucket := h.Buckets - 1; bucket >= 0; bucket-- {
-			select {
-			case <-summed:
-			case <-ctx.Done():
-				return ctx.Err()
-			}
-			if err := m.Gather(bucket); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-	return stages.Wait()
+	tasks, ctx := errgroup.WithContext(ctx)
+	s := hierarchicalSum{Hierarchy: h, machine: m, format: f, tasks: tasks, latest: map[ringIndex]signal{}}
+	tasks.Go(func() error { return s.run(ctx) })
+	return tasks.Wait()
 }
 
-// sumPart sums this member's part of a bucket over all machines. Only here do the narrow integers of f take fewer bytes.
-func (h *Hierarchy) sumPart(ctx context.Context, part []int32, bucket int, f Format) error {
-	first := (bucket*h.BucketBlocks + h.partStart) * Block
-	return h.forEachLane(ctx, func(ctx context.Context, l *Lane) error {
-		for _, s := range f.split(first+l.Lo*Block, first+l.Hi*Block) {
-			if err := SumEncoded(ctx, l.Ring, part[s.lo-first:s.hi-first], s.encoding); err != nil {
+// hierarchicalSum holds the state of one Hierarchy.Sum.
+type hierarchicalSum struct {
+	*Hierarchy
+	machine Machine
+	format  Format
+	tasks   *errgroup.Group
+	latest  map[ringIndex]signal // of the last sum that was queued on each ring
+}
+
+type ringIndex struct{ lane, ring int }
+
+// signal is closed when a ring's sum has succeeded.
+type signal chan struct{}
+
+func (s signal) wait(ctx context.Context) error {
+	select {
+	case <-s:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (s *hierarchicalSum) run(ctx context.Context) error {
+	summed := make([][]signal, s.Buckets)
+	for bucket := s.Buckets - 1; bucket >= 0; bucket-- {
+		part, err := s.scatter(ctx, bucket)
+		if err != nil {
+			return err
+		}
+		summed[bucket] = s.startSums(ctx, part, bucket)
+	}
+
+	// All members must issue their collectives in the same order, so none gathers earlier, even if it could.
+	for bucket := s.Buckets - 1; bucket >= 0; bucket-- {
+		for _, done := range summed[bucket] {
+			if err := done.wait(ctx); err != nil {
 				return err
 			}
 		}
-		return nil
-	})
+		if err := s.machine.Gather(bucket); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // scatter agrees on a bucket's exponents, and returns this member's part of its machine's sum.
-func (h *Hierarchy) scatter(ctx context.Context, m Machine, bucket int) ([]int32, error) {
-	exponents, err := m.ScatterExponents(bucket)
+func (s *hierarchicalSum) scatter(ctx context.Context, bucket int) ([]int32, error) {
+	exponents, err := s.machine.ScatterExponents(bucket)
 	if err != nil {
 		return nil, err
 	}
-	if err := h.forEachLane(ctx, func(ctx context.Context, l *Lane) error { return l.Ring.Max(ctx, exponents[l.Lo:l.Hi]) }); err != nil {
+
+	lanes, ctx := errgroup.WithContext(ctx)
+	for _, l := range s.Lanes {
+		ring := l.Rings[bucket%len(l.Rings)]
+		lanes.Go(func() error { return l.wrapError(ring.Max(ctx, exponents[l.Lo:l.Hi])) })
+	}
+	if err := lanes.Wait(); err != nil {
 		return nil, err
 	}
-	return m.ScatterIntegers(bucket)
+	return s.machine.ScatterIntegers(bucket)
+}
+
+// startSums starts to sum this member's part of a bucket over all machines. Only here do narrow integers take fewer bytes.
+func (s *hierarchicalSum) startSums(ctx context.Context, part []int32, bucket int) (summed []signal) {
+	first := (bucket*s.BucketBlocks + s.partStart) * Block
+	for i, l := range s.Lanes {
+		spans := s.format.split(first+l.Lo*Block, first+l.Hi*Block)
+		for j, span := range spans {
+			// The 32-bit end of a narrow bucket borrows the next ring, so that its hops do not delay the rest.
+			ring := ringIndex{lane: i, ring: (bucket + len(spans) - 1 - j) % len(l.Rings)}
+			summed = append(summed, s.queueSum(ctx, ring, part[span.lo-first:span.hi-first], span.encoding))
+		}
+	}
+	return summed
+}
+
+// queueSum sums data once the ring has finished its earlier sums.
+func (s *hierarchicalSum) queueSum(ctx context.Context, at ringIndex, data []int32, e Encoding) signal {
+	previous := s.latest[at]
+	done := make(signal)
+	s.latest[at] = done
+
+	s.tasks.Go(func() error {
+		if previous != nil {
+			if err := previous.wait(ctx); err != nil {
+				return err
+			}
+		}
+		l := &s.Lanes[at.lane]
+		if err := SumEncoded(ctx, l.Rings[at.ring], data, e); err != nil {
+			return l.wrapError(err)
+		}
+		close(done)
+		return nil
+	})
+	return done
 }

@@ -23,11 +23,13 @@ func (n *ncclGroup) connectSubrings(ctx context.Context) (allreduce.Voter, error
 	ctx, cancel := context.WithTimeout(ctx, ops.NCCLInitTimeout)
 	defer cancel()
 	if h := n.hierarchy; h != nil {
-		if err := h.Connect(ctx, group); err != nil {
+		if err := h.Connect(ctx, group, allHaveBucketRings(n.v.memberStates)); err != nil {
 			return nil, err
 		}
-		for i, lane := range h.Lanes {
-			h.Lanes[i].Ring = meteredLane{lane.Ring, n}
+		for _, lane := range h.Lanes {
+			for i, ring := range lane.Rings {
+				lane.Rings[i] = meteredLane{ring, n}
+			}
 		}
 	}
 	return group.FormVoter(ctx)
@@ -54,6 +56,11 @@ type meteredLane struct {
 
 func (l meteredLane) SumStream(ctx context.Context, n int, s allreduce.Stream) error {
 	defer l.nccl.v.group.beginOp()()
-	defer l.nccl.advanced.Store(true)
+	// Buckets share the link, so a complete one may take several times as long as it would alone.
+	store := s.Store
+	s.Store = func(q []int32, offset int) {
+		store(q, offset)
+		l.nccl.advanced.Store(true)
+	}
 	return l.Streamer.SumStream(ctx, n, s)
 }

@@ -18,7 +18,7 @@ import (
 
 const (
 	// ncclSumTimeout starts once every member has started the sum, so a slow loader cannot trigger
-	// it. In a hierarchical sum it applies to each bucket.
+	// it. In a hierarchical sum it applies to each chunk.
 	ncclSumTimeout = 30 * time.Second
 	// ncclAbortTimeout limits an abort, which can block even on a non-blocking communicator.
 	ncclAbortTimeout = 15 * time.Second
@@ -41,7 +41,7 @@ type ncclGroup struct {
 
 	ranks     []int                // the members in this worker's communicator
 	hierarchy *allreduce.Hierarchy // nil if those are all members
-	advanced  atomic.Bool          // a ring between machines has finished a bucket since the last vote
+	advanced  atomic.Bool          // a ring between machines has summed a chunk since the last vote
 
 	mu     sync.Mutex
 	status ncclStatus

@@ -36,6 +36,8 @@ type transportSupport struct {
 	SharesMuon bool `json:"shares_muon,omitempty"`
 	// Subrings is false for releases that connect only to their neighbours in the ring.
 	Subrings bool `json:"subrings,omitempty"`
+	// BucketRings is false for releases whose lanes sum all buckets over one ring.
+	BucketRings bool `json:"bucket_rings,omitempty"`
 }
 
 // wantsNCCL reports whether this worker has a GPU and its --allreduce allows NCCL.
@@ -50,7 +52,13 @@ func (e *engine) supportedTransports() *transportSupport {
 	if e.device.IsCPU() {
 		return nil
 	}
-	support := &transportSupport{NoNCCL: e.device.FastPaths().Reason(fastpath.NCCL), Remote: e.allReduce.Remote, SharesMuon: true, Subrings: true}
+	support := &transportSupport{
+		NoNCCL:      e.device.FastPaths().Reason(fastpath.NCCL),
+		Remote:      e.allReduce.Remote,
+		SharesMuon:  true,
+		Subrings:    true,
+		BucketRings: true,
+	}
 	if !e.wantsNCCL() {
 		support.NoNCCL = "it runs with --allreduce ring"
 	} else if _, err := ops.LoadNCCL(); err != nil {
@@ -90,6 +98,11 @@ func planNCCL(members []*mppb.Member, states []memberState) (domains [][]int, re
 // allHaveSubrings reports whether all members support the hierarchical all-reduce and its vote.
 func allHaveSubrings(states []memberState) bool {
 	return !slices.ContainsFunc(states, func(s memberState) bool { return s.Transport == nil || !s.Transport.Subrings })
+}
+
+// allHaveBucketRings reports whether all members can give each bucket of a lane its own ring.
+func allHaveBucketRings(states []memberState) bool {
+	return !slices.ContainsFunc(states, func(s memberState) bool { return s.Transport == nil || !s.Transport.BucketRings })
 }
 
 // describeSplitNode returns a warning if all members could use NCCL, but two on one node are in separate pods. Otherwise it returns "".

@@ -94,7 +94,7 @@ func TestNarrowSumsAgreeOnEveryTransport(t *testing.T) {
 				mustOnRanks(t, len(nodes), func(rank int) error {
 					m := members[rank]
 					m.format = allreduce.NewFormat(len(nodes), false).Narrow(len(nodes), narrowing)
-					if err := m.plan.Connect(ctx, rings[rank].(allreduce.Splitter)); err != nil {
+					if err := m.plan.Connect(ctx, rings[rank].(allreduce.Splitter), true); err != nil {
 						return err
 					}
 					check := func(transport string, err error) {
@@ -149,7 +149,9 @@ func TestNarrowSumsSendFewerBytes(t *testing.T) {
 			return writeCounter{conn, &sent}, err
 		}})
 		members := newHostMachines(t.Context(), "ab", length)
-		mustOnRanks(t, 2, func(rank int) error { return members[rank].plan.Connect(t.Context(), rings[rank].(allreduce.Splitter)) })
+		mustOnRanks(t, 2, func(rank int) error {
+			return members[rank].plan.Connect(t.Context(), rings[rank].(allreduce.Splitter), true)
+		})
 		narrowing := c.narrowing
 		narrowing.Len = length
 		for transport, sum := range map[string]func(rank int) error{

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"slices"
@@ -211,7 +212,7 @@ func TestHierarchyEqualsFlatRing(t *testing.T) {
 			members := newHostMachines(ctx, machines, length)
 			mustOnRanks(t, len(groups), func(rank int) error {
 				m, want := members[rank], make([]float32, length)
-				if err := m.plan.Connect(ctx, groups[rank].(allreduce.Splitter)); err != nil {
+				if err := m.plan.Connect(ctx, groups[rank].(allreduce.Splitter), true); err != nil {
 					return err
 				}
 				terms := allreduce.Terms{Total: len(groups), Coarse: true, Shards: []int{rank}, Vectors: [][]float32{m.in}}
@@ -222,6 +223,79 @@ func TestHierarchyEqualsFlatRing(t *testing.T) {
 				return err
 			})
 		})
+	}
+}
+
+// gatedRing starts its sums only once gate has returned.
+type gatedRing struct {
+	allreduce.Streamer
+	gate func(ctx context.Context) error
+}
+
+func (r gatedRing) SumStream(ctx context.Context, n int, s allreduce.Stream) error {
+	if err := r.gate(ctx); err != nil {
+		return err
+	}
+	return r.Streamer.SumStream(ctx, n, s)
+}
+
+func TestAllBucketsAreInFlight(t *testing.T) {
+	const buckets, length = 3, 600_000
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	groups := formGroup(t, newNodes(t, 2, ""), Config{})
+	members := newHostMachines(ctx, "ab", length)
+	mustOnRanks(t, 2, func(rank int) error {
+		m := members[rank]
+		if err := m.plan.Connect(ctx, groups[rank].(allreduce.Splitter), true); err != nil {
+			return err
+		}
+
+		var started atomic.Int32
+		allStarted := make(chan struct{})
+		waitForAll := func(ctx context.Context) error {
+			if started.Add(1) == buckets {
+				close(allStarted)
+			}
+			select {
+			case <-allStarted:
+				return nil
+			case <-ctx.Done():
+				return fmt.Errorf("%d of %d buckets are in flight", started.Load(), buckets)
+			}
+		}
+		rings := m.plan.Lanes[0].Rings
+		for i, ring := range rings {
+			rings[i] = gatedRing{Streamer: ring, gate: waitForAll}
+		}
+		return m.plan.Sum(ctx, m, m.format)
+	})
+}
+
+// Releases have one ring for all buckets. The narrow part ends within a bucket, whose rest then shares a ring with another.
+func TestBucketsGiveTheSameSumOnOneRing(t *testing.T) {
+	const length = 600_000
+	sums := map[bool][]float32{}
+	for _, ringPerBucket := range []bool{false, true} {
+		groups := formGroup(t, newNodes(t, 3, ""), Config{})
+		members := newHostMachines(t.Context(), "abc", length)
+		mustOnRanks(t, 3, func(rank int) error {
+			m := members[rank]
+			m.format = m.format.Narrow(3, allreduce.Narrowing{Len: length / 2, Bits: 8})
+			if err := m.plan.Connect(t.Context(), groups[rank].(allreduce.Splitter), ringPerBucket); err != nil {
+				return err
+			}
+			return m.plan.Sum(t.Context(), m, m.format)
+		})
+		sums[ringPerBucket] = members[0].out
+
+		names := slices.Collect(maps.Keys(groups[0].(*group).subrings))
+		if want := []string{"lane 0"}; !ringPerBucket && !slices.Equal(names, want) {
+			t.Errorf("got the subrings %q, want %q as in releases", names, want)
+		}
+	}
+	if !slices.Equal(sums[false], sums[true]) {
+		t.Error("the sums differ")
 	}
 }
 
@@ -245,11 +319,11 @@ func TestFlatRingSurvivesFailedLanes(t *testing.T) {
 			errs := onRanks(4, func(rank int) error {
 				defer abort() // as the vote would
 				m := members[rank]
-				if err := m.plan.Connect(ctx, groups[rank].(allreduce.Splitter)); err != nil {
+				if err := m.plan.Connect(ctx, groups[rank].(allreduce.Splitter), true); err != nil {
 					return err
 				}
 				if rank == 1 {
-					m.plan.Lanes[0].Ring.(*group).sockets[0].Close()
+					m.plan.Lanes[0].Rings[0].(*group).sockets[0].Close()
 				}
 				return m.plan.Sum(ctx, m, m.format)
 			})
