@@ -38,6 +38,8 @@ type ringSpec struct {
 	Machines int `json:"machines"` // simulated machines, each with consecutive ranks; mp only, unless LinkSpeed is set
 
 	LinkSpeed float64 `json:"link_speed,omitempty"` // Mbit/s between the machines, over which mp uses TLS; 0: loopback
+
+	Step *replaySpec `json:"step,omitempty"` // with --replay
 }
 
 func (s ringSpec) machineOf(rank int) int { return rank * s.Machines / s.Size }
@@ -53,6 +55,7 @@ type RingOptions struct {
 	Connections int  // no effect
 	Piece       int  // --piece, a message size; no effect
 	Python      Python
+	Replay      string // folder of a recordedStep
 }
 
 // Ring compares mp's all-reduce with gloo's for each number of workers.

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"encoding/json"
 	"fmt"
+	"io"
 	"net"
 	"time"
 
@@ -22,11 +23,14 @@ import (
 
 // MeasureRing runs one rank in a child process of `mp bench ring`. text is its settings, a ringSpec
 // as JSON. Rank 0 prints the seconds of each all-reduce, by vector length, without two warm-up
-// calls.
-func MeasureRing(ctx context.Context, h Host, text string) error {
+// calls. A rank of a replay instead serves tasks.
+func MeasureRing(ctx context.Context, h Host, text string, tasks io.Reader) error {
 	var spec ringSpec
 	if err := json.Unmarshal([]byte(text), &spec); err != nil {
 		return fmt.Errorf("%w: --measure: %w", job.ErrConfig, err)
+	}
+	if spec.Step != nil {
+		return serveReplay(ctx, h, spec, tasks)
 	}
 	group, leave, err := joinRing(ctx, spec)
 	if err != nil {
@@ -78,11 +82,20 @@ func newAllReduceCall(spec ringSpec, group allreduce.Group, length int) func(con
 // joinRing starts a server, publishes its address in spec.Dir and forms the group. leave stops the
 // server.
 func joinRing(ctx context.Context, spec ringSpec) (group allreduce.Group, leave func(), err error) {
-	c := rpc.Config{Job: "bench", View: 1, Rank: spec.Rank, FailAfter: 30 * time.Second, Kernels: ops.FixedKernels(), Packs: ops.CanPack()}
+	c := newRingConfig(spec)
 	listener, err := listenForRing(spec, &c)
 	if err != nil {
 		return nil, nil, err
 	}
+	return formRing(ctx, spec, listener, c)
+}
+
+func newRingConfig(spec ringSpec) rpc.Config {
+	return rpc.Config{Job: "bench", View: 1, Rank: spec.Rank, FailAfter: 30 * time.Second, Kernels: ops.FixedKernels(), Packs: ops.CanPack()}
+}
+
+// formRing is joinRing on a given listener.
+func formRing(ctx context.Context, spec ringSpec, listener net.Listener, c rpc.Config) (group allreduce.Group, leave func(), err error) {
 	server, ring := grpc.NewServer(rpc.ServerOptions()...), rpc.NewServer()
 	ring.Register(server)
 	served := make(chan error, 1)

@@ -13,7 +13,6 @@ import (
 const (
 	scalingWorkers     = 2 // each sends one gradient's bytes per step
 	scalingAttackSteps = 3
-	gpusPerMachine     = 8
 	maxLinkGPUs        = 512
 	unthrottledSpeed   = 1e5 // Mbit/s
 )
@@ -37,7 +36,12 @@ type ScalingRow struct {
 // PGD-3 step. Each of M machines sends 2(M-1)/M gradients and computes 1/M of the batch, so it is proportional to M-1.
 func wireRatio(gpus int) float64 {
 	const ofTwoMachines = 0.607
-	return ofTwoMachines * float64(gpus/gpusPerMachine-1)
+	return ofTwoMachines * float64(gpus/GPUsPerMachine-1)
+}
+
+// isMachineMultiple reports whether the GPUs fill several machines, but not too many to simulate.
+func isMachineMultiple(gpus int) bool {
+	return gpus > GPUsPerMachine && gpus <= maxLinkGPUs && gpus%GPUsPerMachine == 0
 }
 
 // scalingSystem is a trainer and its options.
@@ -104,9 +108,9 @@ func Scaling(ctx context.Context, h Host, o StepOptions) ([]ScalingRow, error) {
 // prepareScaling validates the options and fills in defaults.
 func (o *StepOptions) prepareScaling(ctx context.Context, h Host) error {
 	for _, gpus := range o.LinkGPUs {
-		if gpus <= gpusPerMachine || gpus > maxLinkGPUs || gpus%gpusPerMachine != 0 {
+		if !isMachineMultiple(gpus) {
 			return fmt.Errorf("%w: --link-gpus %d: choose a multiple of %d from %d to %d",
-				job.ErrConfig, gpus, gpusPerMachine, 2*gpusPerMachine, maxLinkGPUs)
+				job.ErrConfig, gpus, GPUsPerMachine, 2*GPUsPerMachine, maxLinkGPUs)
 		}
 	}
 	o.Workers = cmp.Or(o.Workers, scalingWorkers)

@@ -95,7 +95,7 @@ func Start(ctx context.Context, c Config) (*Cluster, error) {
 // connects f.Client and waits for a leader.
 func (f *Cluster) startCoordinators(ctx context.Context) (err error) {
 	if f.UseNamespaces {
-		if f.Machines, err = newHosts(f.Seed, f.Mbit); err != nil {
+		if f.Machines, err = NewHosts(f.Seed, f.Mbit); err != nil {
 			return err
 		}
 	}
@@ -373,7 +373,7 @@ func (f *Cluster) Close() {
 		<-p.Done
 	}
 	if f.Machines != nil {
-		f.Machines.close()
+		f.Machines.Close()
 	}
 	for _, p := range f.ports {
 		_ = p.Close()

@@ -36,13 +36,13 @@ const Observer = "observer"
 // ErrNoNamespaces is wrapped when this process is not permitted to create network namespaces.
 var ErrNoNamespaces = errors.New("network namespaces need root (CAP_NET_ADMIN, CAP_SYS_ADMIN) and /dev/net/tun")
 
-// newHosts creates a network that contains only the observer, with links of mbit Mbit/s (0:
+// NewHosts creates a network that contains only the observer, with links of mbit Mbit/s (0:
 // unlimited). The caller closes it.
-func newHosts(seed uint64, mbit float64) (*Hosts, error) {
+func NewHosts(seed uint64, mbit float64) (*Hosts, error) {
 	h := &Hosts{Network: newNetwork(seed), All: map[string]*Host{}}
 	h.Network.rate = mbit * 1e6 / 8
 	if _, err := h.GetOrCreate(Observer); err != nil {
-		h.close()
+		h.Close()
 		return nil, err
 	}
 	return h, nil
@@ -53,6 +53,12 @@ const (
 	coordinatorPort = 7070
 	WorkerPort      = 7071
 )
+
+// IP returns the address of the host's interface, eth0, in a network of 24 bits.
+func (h *Host) IP() netip.Addr { return h.ip }
+
+// Namespace returns the host's network namespace, which Hosts.Close closes.
+func (h *Host) Namespace() *os.File { return h.netns }
 
 // address returns the host's IP address with a port.
 func (h *Host) address(port uint16) string { return netip.AddrPortFrom(h.ip, port).String() }
@@ -160,8 +166,8 @@ func (h *Hosts) dial(ctx context.Context, address string) (conn net.Conn, err er
 	return conn, err
 }
 
-// close shuts the network down. Processes on the hosts keep running, without connectivity.
-func (h *Hosts) close() {
+// Close shuts the network down. Processes on the hosts keep running, without connectivity.
+func (h *Hosts) Close() {
 	for _, x := range h.All {
 		_ = x.tun.Close() // stops the forwarding goroutine
 	}
@@ -173,10 +179,10 @@ func (h *Hosts) close() {
 
 // CheckNamespaces returns an error if this process cannot create simulated hosts.
 func CheckNamespaces() error {
-	h, err := newHosts(0, 0)
+	h, err := NewHosts(0, 0)
 	if err != nil {
 		return err
 	}
-	h.close()
+	h.Close()
 	return nil
 }

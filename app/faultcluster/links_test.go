@@ -158,11 +158,11 @@ func TestBitFlipKeepsChecksumValid(t *testing.T) {
 // Uses the kernel's TCP on both sides. The host listens on two ports, and the firewall admits only
 // one.
 func TestFirewallAdmitsOnePort(t *testing.T) {
-	machines, err := newHosts(1, 100)
+	machines, err := NewHosts(1, 100)
 	if err != nil {
 		t.Skip(err)
 	}
-	defer machines.close()
+	defer machines.Close()
 	f := &Cluster{Config: Config{Mbit: 100}, Machines: machines}
 	open, err := f.allocateAddress("server", coordinatorPort)
 	if err != nil {
