@@ -44,15 +44,6 @@ type Hierarchy struct {
 	partStart int // first block of this member's part in a bucket
 }
 
-// Lane is a range of every bucket that has one owner on each machine. The owners sum it over rings.
-// A member has one lane if the machines are equal, and otherwise one for each part that overlaps its own.
-type Lane struct {
-	Name   string
-	Lo, Hi int        // blocks, counted from the start of this member's part
-	Ranks  []int      // the owners
-	Rings  []Streamer // set by Connect; the buckets take turns on them
-}
-
 // RanksByMachine groups ranks by the name of their machine. An empty name denotes a separate machine.
 func RanksByMachine(names []string) (machines [][]int) {
 	index := map[string]int{}
@@ -100,145 +91,18 @@ func ceilDiv(a, b int) int { return (a + b - 1) / b }
 // Connect forms the rings of the lanes. They close with g. With ringPerBucket, which must be the same on all members,
 // all buckets can be in flight at once. Otherwise a lane has one ring, as in releases up to a38c6559.
 func (h *Hierarchy) Connect(ctx context.Context, g Splitter, ringPerBucket bool) error {
-	count := 1
-	if ringPerBucket {
-		count = h.Buckets
-	}
-	rings, ctx := errgroup.WithContext(ctx)
+	lanes, ctx := errgroup.WithContext(ctx)
 	for i := range h.Lanes {
 		l := &h.Lanes[i]
-		l.Rings = make([]Streamer, count)
-		for r := range l.Rings {
-			rings.Go(func() (err error) {
-				l.Rings[r], err = g.FormSubring(ctx, l.nameRing(r), l.Ranks)
+		lanes.Go(func() error {
+			if !ringPerBucket {
+				return l.wrapError(l.formRings(ctx, g, 1))
+			}
+			if err := l.formRings(ctx, g, h.Buckets); err != nil {
 				return l.wrapError(err)
-			})
-		}
-	}
-	return rings.Wait()
-}
-
-func (l *Lane) nameRing(ring int) string {
-	if ring == 0 {
-		return l.Name
-	}
-	return fmt.Sprint(l.Name, ", ring ", ring)
-}
-
-func (l *Lane) wrapError(err error) error {
-	if err == nil {
-		return nil
-	}
-	return fmt.Errorf("ring between machines of the members %v: %w", l.Ranks, err)
-}
-
-// Sum runs one all-reduce, from the last bucket to the first. The rings sum a bucket while the machine
-// scatters the next ones. Success is local, as for NCCL, and after an error h must not be used again.
-// To interrupt it, cancel ctx and abort the machine's collectives.
-func (h *Hierarchy) Sum(ctx context.Context, m Machine, f Format) error {
-	tasks, ctx := errgroup.WithContext(ctx)
-	s := hierarchicalSum{Hierarchy: h, machine: m, format: f, tasks: tasks, latest: map[ringIndex]signal{}}
-	tasks.Go(func() error { return s.run(ctx) })
-	return tasks.Wait()
-}
-
-// hierarchicalSum holds the state of one Hierarchy.Sum.
-type hierarchicalSum struct {
-	*Hierarchy
-	machine Machine
-	format  Format
-	tasks   *errgroup.Group
-	latest  map[ringIndex]signal // of the last sum that was queued on each ring
-}
-
-type ringIndex struct{ lane, ring int }
-
-// signal is closed when a ring's sum has succeeded.
-type signal chan struct{}
-
-func (s signal) wait(ctx context.Context) error {
-	select {
-	case <-s:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-func (s *hierarchicalSum) run(ctx context.Context) error {
-	summed := make([][]signal, s.Buckets)
-	for bucket := s.Buckets - 1; bucket >= 0; bucket-- {
-		part, err := s.scatter(ctx, bucket)
-		if err != nil {
-			return err
-		}
-		summed[bucket] = s.startSums(ctx, part, bucket)
-	}
-
-	// All members must issue their collectives in the same order, so none gathers earlier, even if it could.
-	for bucket := s.Buckets - 1; bucket >= 0; bucket-- {
-		for _, done := range summed[bucket] {
-			if err := done.wait(ctx); err != nil {
-				return err
 			}
-		}
-		if err := s.machine.Gather(bucket); err != nil {
-			return err
-		}
+			return l.wrapError(l.formPairs(ctx, g))
+		})
 	}
-	return nil
-}
-
-// scatter agrees on a bucket's exponents, and returns this member's part of its machine's sum.
-func (s *hierarchicalSum) scatter(ctx context.Context, bucket int) ([]int32, error) {
-	exponents, err := s.machine.ScatterExponents(bucket)
-	if err != nil {
-		return nil, err
-	}
-
-	lanes, ctx := errgroup.WithContext(ctx)
-	for _, l := range s.Lanes {
-		ring := l.Rings[bucket%len(l.Rings)]
-		lanes.Go(func() error { return l.wrapError(ring.Max(ctx, exponents[l.Lo:l.Hi])) })
-	}
-	if err := lanes.Wait(); err != nil {
-		return nil, err
-	}
-	return s.machine.ScatterIntegers(bucket)
-}
-
-// startSums starts to sum this member's part of a bucket over all machines. Only here do narrow integers take fewer bytes.
-func (s *hierarchicalSum) startSums(ctx context.Context, part []int32, bucket int) (summed []signal) {
-	first := (bucket*s.BucketBlocks + s.partStart) * Block
-	for i, l := range s.Lanes {
-		spans := s.format.split(first+l.Lo*Block, first+l.Hi*Block)
-		for j, span := range spans {
-			// The 32-bit end of a narrow bucket borrows the next ring, so that its hops do not delay the rest.
-			ring := ringIndex{lane: i, ring: (bucket + len(spans) - 1 - j) % len(l.Rings)}
-			summed = append(summed, s.queueSum(ctx, ring, part[span.lo-first:span.hi-first], span.encoding))
-		}
-	}
-	return summed
-}
-
-// queueSum sums data once the ring has finished its earlier sums.
-func (s *hierarchicalSum) queueSum(ctx context.Context, at ringIndex, data []int32, e Encoding) signal {
-	previous := s.latest[at]
-	done := make(signal)
-	s.latest[at] = done
-
-	s.tasks.Go(func() error {
-		if previous != nil {
-			if err := previous.wait(ctx); err != nil {
-				return err
-			}
-		}
-		l := &s.Lanes[at.lane]
-		if err := SumEncoded(ctx, l.Rings[at.ring], data, e); err != nil {
-			return l.wrapError(err)
-		}
-		close(done)
-		return nil
-	})
-	return done
+	return lanes.Wait()
 }

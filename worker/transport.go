@@ -36,7 +36,7 @@ type transportSupport struct {
 	SharesMuon bool `json:"shares_muon,omitempty"`
 	// Subrings is false for releases that connect only to their neighbours in the ring.
 	Subrings bool `json:"subrings,omitempty"`
-	// BucketRings is false for releases whose lanes sum all buckets over one ring.
+	// BucketRings is false for releases whose lanes reduce all buckets and exponents over one ring.
 	BucketRings bool `json:"bucket_rings,omitempty"`
 }
 

@@ -202,7 +202,7 @@ func TestHierarchyEqualsFlatRing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for machines, length := range map[string]int{"aabb": 1, "aaaaaaaabbbbbbb": 30_001, "abbbccccc": 10_007, "ababa": 600_000} {
+	for machines, length := range map[string]int{"aabb": 1, "aaaaaaaabbbbbbb": 30_001, "abbbccccc": 10_007, "ababa": 600_000, "abcd": 1000, "aabcdefg": 300_000} {
 		t.Run(machines, func(t *testing.T) {
 			var nodes []*testNode
 			for range machines {

@@ -10,7 +10,7 @@ import (
 )
 
 // delayedLinks are machines on the drills' network, which delays packets without needing the kernel's netem. It limits
-// each pair of machines, which suits rings, and it forwards packets in Go, which suits only slow links.
+// only what a machine sends, which suits rings, and it forwards packets in Go, which suits only slow links.
 type delayedLinks struct {
 	links
 	hosts     *faultcluster.Hosts
@@ -23,6 +23,7 @@ func newDelayedLinks(ctx context.Context, machines int, mbit float64, delay time
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", job.ErrConfig, err)
 	}
+	hosts.Network.ShareRate()
 	l := &delayedLinks{hosts: hosts}
 	if err := l.addMachines(ctx, machines, delay); err != nil {
 		l.close()

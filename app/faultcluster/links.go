@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"io"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 )
@@ -26,13 +27,14 @@ type Network struct {
 	done    chan struct{}
 	running sync.WaitGroup
 
-	mu        sync.Mutex // guards what follows
-	random    *rand.Rand
-	devices   []io.ReadWriter
-	links     map[[2]int]Link
-	queues    map[[2]int]*packetQueue
-	rate      float64        // default for links without a rate
-	openPorts map[int]uint16 // by host: the only port that accepts connections; hosts not listed have no firewall
+	mu         sync.Mutex // guards what follows
+	random     *rand.Rand
+	devices    []io.ReadWriter
+	links      map[[2]int]Link
+	queues     map[[2]int]*packetQueue
+	rate       float64        // default for links without a rate
+	sharesRate bool           // see ShareRate
+	openPorts  map[int]uint16 // by host: the only port that accepts connections; hosts not listed have no firewall
 }
 
 // packetQueue holds the packets in flight on a link.
@@ -44,6 +46,7 @@ type packetQueue struct {
 // delayedPacket is a packet and its arrival time.
 type delayedPacket struct {
 	packet []byte
+	device io.Writer // of its destination
 	due    time.Time
 }
 
@@ -86,6 +89,13 @@ func (w *Network) SetOneWay(from, to *Host, l Link) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.links[[2]int{from.index, to.index}] = l
+}
+
+// ShareRate makes all of a host's outgoing packets share one queue, as at a network card. All links must then be equal.
+func (w *Network) ShareRate() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.sharesRate = true
 }
 
 // enableFirewall drops all packets to h, except for established TCP connections and connection
@@ -132,6 +142,9 @@ func (w *Network) forward(from int, packet []byte) {
 		w.links[key] = l
 	}
 	l.Rate = cmp.Or(l.Rate, w.rate)
+	if w.sharesRate {
+		key = [2]int{from, from}
+	}
 	queue := w.queues[key]
 	if queue == nil && l.Delay == 0 && l.Rate == 0 {
 		_, _ = w.devices[to].Write(packet) // a failed write is packet loss
@@ -140,7 +153,7 @@ func (w *Network) forward(from int, packet []byte) {
 	if queue == nil {
 		queue = &packetQueue{packets: make(chan delayedPacket, queueCapacity)}
 		w.queues[key] = queue
-		w.running.Go(func() { w.deliver(queue, w.devices[to]) })
+		w.running.Go(func() { w.deliver(queue) })
 	}
 	now := time.Now()
 	if queue.busyUntil.Before(now) {
@@ -150,13 +163,13 @@ func (w *Network) forward(from int, packet []byte) {
 		queue.busyUntil = queue.busyUntil.Add(time.Duration(float64(len(packet)) / l.Rate * float64(time.Second)))
 	}
 	select {
-	case queue.packets <- delayedPacket{append([]byte(nil), packet...), queue.busyUntil.Add(l.Delay)}:
+	case queue.packets <- delayedPacket{packet: slices.Clone(packet), device: w.devices[to], due: queue.busyUntil.Add(l.Delay)}:
 	default:
 	}
 }
 
-// deliver writes each queued packet to the device when it is due.
-func (w *Network) deliver(queue *packetQueue, device io.Writer) {
+// deliver writes each queued packet to its device when it is due.
+func (w *Network) deliver(queue *packetQueue) {
 	for {
 		select {
 		case p := <-queue.packets:
@@ -167,7 +180,7 @@ func (w *Network) deliver(queue *packetQueue, device io.Writer) {
 					return
 				}
 			}
-			_, _ = device.Write(p.packet)
+			_, _ = p.device.Write(p.packet)
 		case <-w.done:
 			return
 		}
