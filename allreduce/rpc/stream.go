@@ -205,8 +205,8 @@ func (ds *dataStream) consumeFrame(f *inFrame, e allreduce.Encoding, fn func(b [
 		body := ds.peerShm[f.slot:][:f.length]
 		for lo := 0; lo < len(body) && err == nil; lo += strideBytes {
 			b := body[lo:min(lo+strideBytes, len(body))]
-			crc = ds.group.sampledChecksum(crc, b)
 			err = fn(b, lo)
+			crc = ds.group.sampledChecksum(crc, b) // Sampling first would miss the cache on every page.
 		}
 		ds.pendingCredits++
 	default:
