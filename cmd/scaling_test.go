@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"mp/allreduce"
+	"mp/app/bench"
 	"mp/model"
 	"mp/ops"
 	"mp/run/job"
@@ -13,19 +14,14 @@ import (
 
 // This file computes the table of expected efficiency in docs/benchmarks.md, which states the sources of these constants.
 const (
-	gpusPerMachine = 8
-	// NVIDIA's ResNet-50 on eight A100s: images per second, times three passes of 8.2 GFLOP.
-	resNetFLOPS     = 15977.0 / 8 * 3 * 8.2e9
 	wideResNetFLOPS = 150e12 // assumed
-
-	// Bytes per second, in each direction.
-	memorySpeed, nvlinkSpeed, pcieSpeed = 2039e9, 300e9, 32e9
-	tlsSpeed                            = 1.3e9 // of one connection; assumed
-
-	hopSeconds = 50e-6 // assumed
-	// Reads and writes of a whole gradient that every GPU repeats: five for fixed point, and up to seven for SGD and the EMA.
-	gradientPasses = 12
+	tlsSpeed        = 1.3e9  // bytes per second of one GPU's process, in each direction; assumed
 )
+
+// replayedBits are the bits per element, with headers, that `mp bench ring --replay` measured for replayedGPUs, by --sum-bits.
+var replayedBits = map[int]float64{32: 50.5, 16: 18.6, 8: 17.0, 6: 13.0}
+
+const replayedGPUs = 64
 
 // scalingNetwork connects machines.
 type scalingNetwork struct {
@@ -56,11 +52,17 @@ func (s scalingStep) overlap(wire, unscaled float64) float64 {
 	return s.spec.EstimateStep(cost)
 }
 
+// correctTraffic returns the ratio of the measured traffic to the job's estimate of it.
+func (s scalingStep) correctTraffic() float64 {
+	s.spec.Shards = replayedGPUs
+	return replayedBits[s.spec.SumBits] / 64 / s.spec.EstimateStep(job.StepCost{Wire: 1, Shards: 1})
+}
+
 // estimateDDP returns the seconds of a step with the least traffic between machines, and without latency.
 func (s scalingStep) estimateDDP(bits int) float64 {
 	s.spec.SumBits = bits
 	s.network.nccl = true // It sends whole words.
-	return s.overlap(s.wireSeconds(s.gpus/gpusPerMachine, s.network.speed)+s.wireSeconds(gpusPerMachine, nvlinkSpeed), 0)
+	return s.overlap(s.wireSeconds(s.gpus/bench.GPUsPerMachine, s.network.speed)+s.wireSeconds(bench.GPUsPerMachine, bench.NVLinkSpeed), 0)
 }
 
 // estimateMP returns the seconds of a step, including its vote.
@@ -68,20 +70,21 @@ func (s scalingStep) estimateMP(bits int, ahead bool) float64 {
 	s.spec.SumBits = bits
 	s.spec.Shards = s.gpus
 	s.spec.AdvAhead = ahead
-	vote := float64(len(allreduce.VotePartners(0, s.gpus))) * hopSeconds
-	machines := s.gpus / gpusPerMachine
+	vote := float64(len(allreduce.VotePartners(0, s.gpus))) * bench.HopSeconds
+	machines := s.gpus / bench.GPUsPerMachine
 	if s.network.nccl {
 		return s.estimateDDP(bits) + vote
 	}
 	var names []string
 	for rank := range s.gpus {
-		names = append(names, fmt.Sprint(rank/gpusPerMachine))
+		names = append(names, fmt.Sprint(rank/bench.GPUsPerMachine))
 	}
 	h := allreduce.NewHierarchy(allreduce.RanksByMachine(names), 0, s.elements)
-	hops := float64(h.Buckets * 3 * (machines - 1)) // a maximum, a reduce-scatter and an all-gather
-	copies := 2 * 4 * float64(s.elements) / gpusPerMachine / pcieSpeed
-	wire := s.wireSeconds(machines, min(s.network.speed, gpusPerMachine*tlsSpeed))
-	return s.overlap(wire, s.wireSeconds(gpusPerMachine, nvlinkSpeed)+copies+hops*hopSeconds) + vote
+	// The buckets hide each other's latency and copies, except for about those of one. That agrees with the replay.
+	hops := float64(3 * (machines - 1))
+	copies := 2 * 4 * float64(s.elements) / bench.GPUsPerMachine / float64(h.Buckets) / bench.PCIeSpeed
+	wire := s.correctTraffic() * s.wireSeconds(machines, min(s.network.speed, bench.GPUsPerMachine*tlsSpeed))
+	return s.overlap(wire, s.wireSeconds(bench.GPUsPerMachine, bench.NVLinkSpeed)+copies+hops*bench.HopSeconds) + vote
 }
 
 // countElements returns the number of a model's gradients and running statistics.
@@ -112,7 +115,7 @@ func TestEfficiencyTableIsComputed(t *testing.T) {
 		name            string
 		classes, images int // images per epoch
 		flops           float64
-	}{{"salman2020", 1000, 1_281_167, resNetFLOPS}, {"wang2023", 10, 50_000, wideResNetFLOPS}} {
+	}{{"salman2020", 1000, 1_281_167, bench.ResNetFLOPS}, {"wang2023", 10, 50_000, wideResNetFLOPS}} {
 		spec, err := job.Default(job.Spec{Recipe: r.name})
 		if err != nil {
 			t.Fatal(err)
@@ -123,10 +126,10 @@ func TestEfficiencyTableIsComputed(t *testing.T) {
 		}
 		elements := countElements(t, spec.Model, r.classes)
 		compute := petaflop * 1e15 / float64(spec.Epochs*r.images) * float64(spec.BatchSize) / r.flops
-		repeated := gradientPasses * 4 * float64(elements) / memorySpeed
-		for _, n := range []scalingNetwork{{"25 Gb/s", 25e9 / 8, false}, {"100 Gb/s", 100e9 / 8, false}, {"8 x 200 Gb/s, NCCL", 200e9, true}} {
+		repeated := bench.UpdateSeconds(elements)
+		for _, n := range []scalingNetwork{{"25 Gb/s", bench.EthernetSpeed, false}, {"100 Gb/s", 100e9 / 8, false}, {"8 x 200 Gb/s, NCCL", 200e9, true}} {
 			var cells [7][]string
-			for _, gpus := range []int{16, 64} {
+			for _, gpus := range []int{16, 64, 256} {
 				s := scalingStep{spec: spec, network: n, gpus: gpus, elements: elements, compute: compute / float64(gpus)}
 				scaled := s
 				scaled.compute *= 4

@@ -104,6 +104,23 @@ func TestLinkDropsPackets(t *testing.T) {
 	}
 }
 
+func TestSharedRateQueuesPacketsToAllHosts(t *testing.T) {
+	w, ends, _ := newTestNetwork(t, 3)
+	w.rate = 1e4
+	w.ShareRate()
+	start := time.Now()
+	ends[0].sends <- tcpSegment(1, 1, 460)
+	ends[0].sends <- tcpSegment(2, 1, 0)
+
+	<-ends[2].received
+	if got, want := time.Since(start), 50*time.Millisecond; got < want {
+		t.Errorf("the second packet arrived after %v, want at least the %v of the first", got, want)
+	}
+	if got := len(<-ends[1].received); got != 500 {
+		t.Errorf("the first packet has %d bytes, want 500", got)
+	}
+}
+
 func TestLinkDelaysPacketsInOrder(t *testing.T) {
 	w, ends, hosts := newTestNetwork(t, 2)
 	const delay, n, bytes = 30 * time.Millisecond, 20, 1040
