@@ -64,8 +64,8 @@ func TestBenchReplaySumsTheRecordedGradients(t *testing.T) {
 	var got struct{ Rows []bench.ReplayRow }
 	cmdtest.RunJSON(t, &got, "bench", "ring", "--replay", dir, "--link-speed", "625", "--rounds", "1", "--python", testenv.Python(t))
 
-	// PowerSGD sends four rows and four columns of each matrix.
-	wantBits := map[string]float64{"ddp": 64, "fp16": 32, "powersgd": 0.47, "32": 50, "16": 19, "8": 17, "6": 13}
+	// Each of 24 shards has 26, 10 or 8 bits. PowerSGD sends four rows and four columns of each matrix.
+	wantBits := map[string]float64{"ddp": 64, "fp16": 32, "powersgd": 0.47, "32": 52, "16": 24, "8": 20, "6": 16}
 	if len(got.Rows) != len(wantBits) {
 		t.Fatalf("got rows %+v, want %d", got.Rows, len(wantBits))
 	}

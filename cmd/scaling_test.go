@@ -80,11 +80,12 @@ func (s scalingStep) estimateMP(bits int, ahead bool) float64 {
 		names = append(names, fmt.Sprint(rank/bench.GPUsPerMachine))
 	}
 	h := allreduce.NewHierarchy(allreduce.RanksByMachine(names), 0, s.elements)
-	// The buckets hide each other's latency and copies, except for about those of one. That agrees with the replay.
-	hops := float64(3 * (machines - 1))
-	copies := 2 * 4 * float64(s.elements) / bench.GPUsPerMachine / float64(h.Buckets) / bench.PCIeSpeed
+	// The buckets hide each other's latency and local transfers, except for about those of one. That agrees with the replay.
+	latency := float64(3*(machines-1)) * bench.HopSeconds
+	copies := 2 * 4 * float64(s.elements) / bench.GPUsPerMachine / bench.PCIeSpeed
+	local := s.wireSeconds(bench.GPUsPerMachine, bench.NVLinkSpeed) + copies
 	wire := s.correctTraffic() * s.wireSeconds(machines, min(s.network.speed, bench.GPUsPerMachine*tlsSpeed))
-	return s.overlap(wire, s.wireSeconds(bench.GPUsPerMachine, bench.NVLinkSpeed)+copies+hops*bench.HopSeconds) + vote
+	return s.overlap(wire, latency+local/float64(h.Buckets)) + vote
 }
 
 // countElements returns the number of a model's gradients and running statistics.
