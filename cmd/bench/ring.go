@@ -41,7 +41,7 @@ func newBenchRingCommand(e *cli.Env) *cobra.Command {
 	f.Float64Var(&o.LinkSpeed, "link-speed", 0, "connect the machines, by default one per process, with links of this many Mbit/s in network "+
 		"namespaces, over which mp uses TLS; needs root; 0 uses loopback")
 	f.StringVar(&o.Replay, "replay", "", "measure the efficiency of training on simulated machines, with the gradients that "+
-		"scripts/bench/gradients.py wrote to this folder; needs root")
+		"scripts/bench/gradients.py wrote to this folder; needs root; empty: time single sums")
 	f.BoolVar(&o.TCP, "tcp", false, "simulate one machine per process")
 	f.BoolVar(&o.Inline, "inline", false, "the same as --tcp")
 	f.IntVar(&o.Connections, "connections", 1, "number of connections to a neighbour (ignored: always one)")
