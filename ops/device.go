@@ -179,6 +179,23 @@ func (d *Device) Do(ctx context.Context, f func(s *Scope) error) error {
 	return d.submit(ctx, func() error { return d.yieldMemory(d.checkAllocations(d.runInScope(f))) })
 }
 
+// DoOnSideStreams is like Do for an f that calls only StartExponents, StartQuantize and StartCopyBack. On a GPU it does
+// not wait for the device's thread, which may be launching other kernels but must not be capturing a graph.
+func (d *Device) DoOnSideStreams(f func(s *Scope)) error {
+	if d.IsCPU() || !d.SupportsAsyncStep() {
+		return d.Do(context.Background(), func(s *Scope) error { f(s); return nil })
+	}
+	s := &Scope{device: d, ownErrorBuffer: new([C.MP_ERR]C.char)}
+	d.allocating.RLock()
+	f(s)
+	d.allocating.RUnlock()
+	if s.err == nil {
+		return nil
+	}
+	// Only the device's thread can free memory, or exit after a persistent error.
+	return d.Do(context.Background(), func(*Scope) error { return s.err })
+}
+
 // submit runs work on the device's thread and returns its error.
 func (d *Device) submit(ctx context.Context, work func() error) error {
 	result := make(chan error, 1)

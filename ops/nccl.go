@@ -94,6 +94,8 @@ func (d *Device) NewCommunicator(id []byte, rank, size int) (*Communicator, erro
 // device's thread, because libtorch frees nothing during a capture.
 func (d *Device) emptyCache() error {
 	return d.submit(context.Background(), func() error {
+		d.allocating.Lock() // Side streams must stay idle until their cached memory is freed.
+		defer d.allocating.Unlock()
 		return statusError(C.mp_cuda_empty_cache(C.int(d.config.GPU), &d.errorBuffer[0]), "free cached GPU memory", &d.errorBuffer)
 	})
 }

@@ -21,7 +21,7 @@ import (
 // the zero Tensor. Model code can therefore read like a formula, and the scope's creator checks Err
 // once. The error contains the operation, the shapes and libtorch's message.
 //
-// A Scope may be used only on its Device's thread.
+// A Scope may be used only on its Device's thread, except for that of DoOnSideStreams.
 type Scope struct {
 	device *Device
 	parent *Scope
@@ -35,6 +35,8 @@ type Scope struct {
 
 	thirdDerivatives bool     // see AllowThirdDerivatives
 	observer         Observer // see Observe; may be nil
+
+	ownErrorBuffer *[C.MP_ERR]C.char // nil on the device's thread
 }
 
 // Device returns the device of the scope's tensors.
@@ -135,9 +137,14 @@ func (s *Scope) NoGrad(f func()) {
 	f()
 }
 
-// errorBuffer returns the buffer for error messages from C. One per device is enough, because a device
-// runs one call at a time.
-func (s *Scope) errorBuffer() *[C.MP_ERR]C.char { return &s.device.errorBuffer }
+// errorBuffer returns the buffer for error messages from C. The scopes of a device's thread share one,
+// because it runs one call at a time.
+func (s *Scope) errorBuffer() *[C.MP_ERR]C.char {
+	if s.ownErrorBuffer != nil {
+		return s.ownErrorBuffer
+	}
+	return &s.device.errorBuffer
+}
 
 // own makes s free t in Close, and returns t.
 func (s *Scope) own(t torch.Tensor) torch.Tensor {

@@ -38,9 +38,8 @@ func (d *deviceSource) Exponents(exponents []byte, lo, hi int) error {
 		return nil
 	}
 	var reading *ops.AsyncRead
-	err := d.device.Do(context.Background(), func(s *ops.Scope) error {
+	err := d.device.DoOnSideStreams(func(s *ops.Scope) {
 		reading = s.StartExponents(d.terms.Tensors, lo, hi, d.readyEvents)
-		return s.Err()
 	})
 	if err != nil {
 		return err
@@ -57,9 +56,8 @@ func (d *deviceSource) SetExponents(exponents []byte, lo, hi, _ int) error {
 	d.addActive(1)
 	defer d.addActive(-1)
 	b := &bucketCopy{lo: lo, hi: hi}
-	err := d.device.Do(context.Background(), func(s *ops.Scope) error {
+	err := d.device.DoOnSideStreams(func(s *ops.Scope) {
 		b.reading = s.StartQuantize(d.terms, lo, exponents, d.format, d.fixedPoint[lo:hi])
-		return s.Err()
 	})
 	if err != nil {
 		return err

@@ -28,7 +28,7 @@ const (
 
 // ncclGroup manages a view's NCCL communicator. All decisions about it are agreed over the ring, so
 // all members change transport in the same step. A nil or closed ncclGroup falls back to the ring.
-// Only the training goroutine may call its methods, except for run, which owns the communicator.
+// Only the training goroutine, or else its step's background sum, may call its methods, except for run, which owns the communicator.
 type ncclGroup struct {
 	v      *viewRun // this worker's execution of the view; v.group is the ring
 	phase  ncclPhase

@@ -19,6 +19,8 @@ type reducer interface {
 	// beginShard is called before each shard. It returns nil, or a signal through which the shard's
 	// backward pass announces finished gradients to the all-reduce. It does not block.
 	beginShard(ctx context.Context, shard int, last bool) (*train.ReadySignal, error)
+	// startSum starts the all-reduce in the background, unless beginShard has. It may be called after the last shard.
+	startSum(ctx context.Context)
 	// wait blocks until the sum can be committed.
 	wait(ctx context.Context) error
 	// commit updates the training state with the sum, and returns the step's metrics. sampleState is
@@ -46,6 +48,7 @@ type localReducer struct{ v *viewRun }
 func (localReducer) beginShard(ctx context.Context, _ int, _ bool) (*train.ReadySignal, error) {
 	return nil, ctx.Err()
 }
+func (localReducer) startSum(context.Context)   {}
 func (localReducer) wait(context.Context) error { return nil }
 func (localReducer) close()                     {}
 
@@ -70,6 +73,35 @@ func (l localReducer) commit(sampleState []int32) (score.BatchMetrics, error) {
 type groupReducer struct {
 	v      *viewRun
 	shards int
+	done   chan error // nil unless a sum is running in the background
+	cancel context.CancelFunc
+}
+
+// sumInBackground runs sum in a goroutine, which awaitSum or close waits for.
+func (g *groupReducer) sumInBackground(ctx context.Context, sum func(context.Context) error) {
+	done := make(chan error, 1)
+	g.done = done
+	ctx, g.cancel = context.WithCancel(ctx)
+	go func() { done <- sum(ctx) }()
+}
+
+// awaitSum returns the result of the background sum, or runs sum if there is none.
+func (g *groupReducer) awaitSum(ctx context.Context, sum func(context.Context) error) error {
+	done := g.done
+	if done == nil {
+		return sum(ctx)
+	}
+	g.done = nil
+	return <-done
+}
+
+func (g *groupReducer) close() {
+	if g.cancel != nil {
+		g.cancel()
+	}
+	if g.done != nil {
+		<-g.done
+	}
 }
 
 func (g *groupReducer) commit(sampleState []int32) (score.BatchMetrics, error) {
@@ -82,8 +114,6 @@ type hostReducer struct {
 	shardStart  time.Time
 	timedShards int           // begun since shardStart
 	dataWait    time.Duration // the meter's value at shardStart
-	done        chan error    // nil unless the goroutine is running
-	cancel      context.CancelFunc
 }
 
 // beginShard starts the all-reduce in the background at the last shard.
@@ -101,14 +131,13 @@ func (h *hostReducer) beginShard(ctx context.Context, shard int, last bool) (*tr
 		return nil, err
 	}
 	ready := train.NewReadySignal(buffers.Layout)
-	done := make(chan error, 1)
 	terms := v.ringTerms(append(v.computedShards(), shard))
 	terms.Ready = ready.Wait
-	ctx, h.cancel = context.WithCancel(ctx)
-	h.done = done
-	go func() { done <- v.sumOverRing(ctx, terms, buffers.Sum.Host) }()
+	h.sumInBackground(ctx, func(ctx context.Context) error { return v.sumOverRing(ctx, terms, buffers.Sum.Host) })
 	return ready, nil
 }
+
+func (h *hostReducer) startSum(context.Context) {}
 
 // recordShardTime records the mean compute time of the shards since the last call, if any.
 func (h *hostReducer) recordShardTime() {
@@ -126,22 +155,11 @@ func (h *hostReducer) recordShardTime() {
 // wait blocks until the all-reduce is complete, and runs it if no shard has started it.
 func (h *hostReducer) wait(ctx context.Context) error {
 	v := h.v
-	done := h.done
 	h.recordShardTime()
-	if done == nil { // No shard was computed in this attempt, so the sum has not started.
-		return v.timeExposed(func() error { return v.sumOverRing(ctx, v.ringTerms(v.computedShards()), v.buffers().Sum.Host) })
+	sum := func(ctx context.Context) error {
+		return v.sumOverRing(ctx, v.ringTerms(v.computedShards()), v.buffers().Sum.Host)
 	}
-	h.done = nil
-	return v.timeExposed(func() error { return <-done })
-}
-
-func (h *hostReducer) close() {
-	if h.cancel != nil {
-		h.cancel()
-	}
-	if h.done != nil {
-		<-h.done
-	}
+	return v.timeExposed(func() error { return h.awaitSum(ctx, sum) })
 }
 
 // deviceReducer sums vectors in device memory, with NCCL or over the ring. Shards are only enqueued, so the sum overlaps
@@ -165,17 +183,31 @@ func (d *deviceReducer) beginShard(ctx context.Context, _ int, last bool) (*trai
 	return &d.ready, ctx.Err()
 }
 
-// wait runs the all-reduce, and records the compute time and the time that did not overlap it.
-func (d *deviceReducer) wait(ctx context.Context) error {
+// startSum lets the sum proceed while the device's thread launches an attack. It needs the events of the
+// backward pass, without which the sum would wait for that attack's kernels too.
+func (d *deviceReducer) startSum(ctx context.Context) {
+	if d.ready.Events != nil {
+		d.sumInBackground(ctx, d.sum)
+	}
+}
+
+func (d *deviceReducer) sum(ctx context.Context) error {
 	v := d.v
 	readyEvents := d.ready.Events
+	_, err := v.nccl.reduce(ctx, readyEvents, func() ([]float32, error) { return v.buffers().Sum.Host, v.sumFromDevice(ctx, readyEvents) })
+	return err
+}
+
+// wait completes the all-reduce, and records the compute time and the time that did not overlap it.
+func (d *deviceReducer) wait(ctx context.Context) error {
+	v := d.v
 	if d.clock != nil {
 		d.runClockOp(d.clock.Stop)
 	} else if err := v.device.Synchronize(ctx); err != nil { // The device may still be reading the previous sum from the host.
 		return train.WithAdvice(err)
 	}
 	v.setPhase(mppb.Phase_REDUCING)
-	_, err := v.nccl.reduce(ctx, readyEvents, func() ([]float32, error) { return v.buffers().Sum.Host, v.sumFromDevice(ctx, readyEvents) })
+	err := d.awaitSum(ctx, d.sum)
 	if err != nil {
 		return err
 	}
@@ -192,6 +224,7 @@ func (d *deviceReducer) wait(ctx context.Context) error {
 }
 
 func (d *deviceReducer) close() {
+	d.groupReducer.close()
 	if d.clock != nil {
 		d.runClockOp(d.clock.Stop)
 		_, _ = d.clock.Read() // This frees the clock. The step has already failed.

@@ -50,7 +50,11 @@ func (v *viewRun) step(ctx context.Context) (score.BatchMetrics, error) {
 		v.replica.Env.OnProgress()
 	}
 	// All-reduce, and meanwhile attack the next step. A new view interrupts the attack, but a complete sum is still committed.
-	err := v.attackAhead(ctx, v.replica.Job.NextPosition(v.position()))
+	next := v.replica.Job.NextPosition(v.position())
+	if stepper.Ahead.CanAttack(next) && stepper.Ahead.IsEager() { // A graph is launched at once.
+		reducer.startSum(ctx)
+	}
+	err := v.attackAhead(ctx, next)
 	if err != nil && !errors.Is(err, context.Canceled) {
 		return score.BatchMetrics{}, err
 	}

@@ -99,6 +99,12 @@ func (l *Lookahead) CanAttack(p Position) bool {
 	return !st.Job.ValidationDue(p) && st.Job.ShardsAt(p) == r.buffers.totalShards
 }
 
+// IsEager reports whether the next Attack launches each kernel, and neither captures nor frees a CUDA graph.
+func (l *Lookahead) IsEager() bool {
+	mayCapture := l.runner.state.env.Device.GraphsEnabled() && l.graph.isCaptureDue()
+	return l.graph.graph == nil && !mayCapture
+}
+
 // Attack attacks batches, all of this worker's non-empty shards of the step at p, and keeps the images for
 // ComputeShard. It changes neither the state nor Buffers, so an all-reduce may be running. A GPU only enqueues the work.
 func (l *Lookahead) Attack(ctx context.Context, p Position, batches []*loader.Batch) (err error) {

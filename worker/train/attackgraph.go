@@ -48,7 +48,7 @@ func (g *attackGraph) launch(ctx context.Context, s *ops.Scope) {
 	if g.graph != nil { // It was freed after an out-of-memory error.
 		g.freeGraph()
 	}
-	if g.eagerRuns+1 == captureAfter {
+	if g.isCaptureDue() {
 		g.attackAndCapture(ctx, s)
 	} else {
 		g.attackStaged(ctx, s)
@@ -57,6 +57,8 @@ func (g *attackGraph) launch(ctx context.Context, s *ops.Scope) {
 		g.eagerRuns++
 	}
 }
+
+func (g *attackGraph) isCaptureDue() bool { return g.eagerRuns+1 == captureAfter }
 
 // attackStaged enqueues the work that the graph contains.
 func (g *attackGraph) attackStaged(ctx context.Context, s *ops.Scope) {

@@ -101,9 +101,8 @@ func (u *SumUpload) AddRange(lo, hi int) {
 			continue
 		}
 		u.remaining--
-		u.err = u.device.Do(context.Background(), func(s *ops.Scope) error {
+		u.err = u.device.DoOnSideStreams(func(s *ops.Scope) {
 			s.StartCopyBack(u.sum.Tensor, from, u.sum.Host[from:to], u.readyEvents)
-			return s.Err()
 		})
 	}
 }
