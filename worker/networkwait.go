@@ -3,6 +3,7 @@ package worker
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"mp/protocol/mppb"
 	"mp/run/job"
@@ -29,18 +30,33 @@ func (v *viewRun) reportNetworkWait() {
 	}
 	v.loggedWarnings = append(v.loggedWarnings, kind)
 
-	spec := *v.spec()
-	spec.Shards = v.totalShards()
-	cost := job.StepCost{
-		Compute: t.Step - t.Communication,
-		Shards:  max(1, len(v.self().Shards)),
-		NCCL:    v.nccl.isActive() && v.nccl.hierarchy == nil,
-	}
+	spec, cost := v.describeSum()
+	cost.Compute = t.Step - t.Communication
 	v.emitMessage(metrics.Message{
 		Topic:  "network",
 		Text:   fmt.Sprintf("%d workers wait for the network for %.0f %% of each step", len(v.view.Members), 100*t.Communication/t.Step),
 		Advice: spec.AdviseOnNetwork(cost, t.Communication),
 	})
+}
+
+// paceUpload follows each step, whose sum was active for the time busy.
+func (v *viewRun) paceUpload(step, busy time.Duration) {
+	if !v.canJudgeNetwork() {
+		return
+	}
+	spec, cost := v.describeSum()
+	sumBytes := 4 * float64(v.buffers().Layout.Length) * spec.EstimateTraffic(cost) // A machine sends once to twice as much.
+	v.saver.pacer.endStep(linkUse{sumBytes: sumBytes, busy: busy, step: step})
+}
+
+// describeSum returns the job with its current shards, and this worker's part in the sum.
+func (v *viewRun) describeSum() (job.Spec, job.StepCost) {
+	spec := *v.spec()
+	spec.Shards = v.totalShards()
+	return spec, job.StepCost{
+		Shards: max(1, len(v.self().Shards)),
+		NCCL:   v.nccl.isActive() && v.nccl.hierarchy == nil,
+	}
 }
 
 // canJudgeNetwork reports whether this is the writer of a view with several machines, and its steps are typical of the job.

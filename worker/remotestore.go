@@ -68,7 +68,7 @@ func (s remoteStore) publish(ctx context.Context, c writtenCheckpoint) error {
 	sums := readManifestEntries(c.path)
 	for _, f := range append(files, checkpoint.ManifestFile) {
 		file := &mppb.FileState{Job: c.view.Job, Path: path.Join(rundir.CheckpointsFolder, name, f), Size: sums[f].Size, Sha256: sums[f].SHA256}
-		err := s.uploadFile(ctx, file, filepath.Join(c.path, f))
+		err := s.uploadFile(ctx, file, filepath.Join(c.path, f), c.pacer)
 		if status.Code(err) == codes.AlreadyExists {
 			break
 		}
@@ -85,12 +85,12 @@ func (s remoteStore) publish(ctx context.Context, c writtenCheckpoint) error {
 		return fmt.Errorf("write pointer: %w", err)
 	}
 	defer os.Remove(local)
-	return s.uploadFile(ctx, &mppb.FileState{Job: c.view.Job, Path: path.Join(rundir.CheckpointsFolder, pointer)}, local)
+	return s.uploadFile(ctx, &mppb.FileState{Job: c.view.Job, Path: path.Join(rundir.CheckpointsFolder, pointer)}, local, nil)
 }
 
 // uploadFile uploads the file at the path local. It computes the size and SHA-256 unless file has
-// them.
-func (s remoteStore) uploadFile(ctx context.Context, file *mppb.FileState, local string) error {
+// them. pacer may be nil.
+func (s remoteStore) uploadFile(ctx context.Context, file *mppb.FileState, local string, pacer *uploadPacer) error {
 	f, err := os.Open(local)
 	if err != nil {
 		return fmt.Errorf("upload %s: %w", file.Path, err)
@@ -99,7 +99,7 @@ func (s remoteStore) uploadFile(ctx context.Context, file *mppb.FileState, local
 	if file.Sha256 == "" {
 		_, err = s.client.Upload(ctx, &mppb.FileName{Job: file.Job, Path: file.Path}, f)
 	} else {
-		_, err = s.client.UploadWithChecksum(ctx, file, f)
+		_, err = s.client.UploadWithChecksum(ctx, file, pacer.pace(ctx, f))
 	}
 	return err
 }

@@ -26,6 +26,8 @@ type writtenCheckpoint struct {
 	name string // within the run
 	path string // its directory; has a suffix if the name already existed on this disk
 	best bool   // publish it as the best checkpoint instead of the latest
+
+	pacer *uploadPacer
 }
 
 // saver writes checkpoints and publishes them (stores them durably and updates the pointer) in the
@@ -34,13 +36,15 @@ type saver struct {
 	store    checkpointStore             // the run directory, or the coordinators in a cluster
 	onError  func(job string, err error) // called when a checkpoint fails; later ones are still attempted
 	progress chan struct{}               // signals progress to flush
-	cost     atomic.Int64                // nanoseconds spent writing the last resumable checkpoint
+	pacer    *uploadPacer
+	cost     atomic.Int64 // nanoseconds spent writing the last resumable checkpoint
 
 	unsavedBest *saveRequest // the best checkpoint, if saving it has failed; owned by run
 
 	mu      sync.Mutex
 	queue   []saveRequest
 	busy    bool
+	waiters int           // calls of flush
 	lastErr error         // of the last finished request
 	idle    chan struct{} // closed while no request is queued or running
 	running sync.WaitGroup
@@ -72,7 +76,7 @@ func (r saveRequest) size() (bytes uint64) {
 }
 
 func newSaver(store checkpointStore, onError func(string, error)) *saver {
-	s := &saver{store: store, onError: onError, progress: make(chan struct{}, 1), idle: make(chan struct{})}
+	s := &saver{store: store, onError: onError, progress: make(chan struct{}, 1), pacer: newUploadPacer(), idle: make(chan struct{})}
 	close(s.idle)
 	return s
 }
@@ -94,11 +98,26 @@ func (s *saver) enqueue(ctx context.Context, req saveRequest) {
 		s.queue = append(s.queue, req)
 	}
 	if s.busy {
+		s.releaseIfUrgent()
 		return
 	}
 	s.busy = true
 	s.idle = make(chan struct{})
 	s.running.Go(func() { s.run(ctx) })
+}
+
+// releaseIfUrgent stops pacing if the job waits for the saver, or kept checkpoints could fill the queue. The caller holds mu.
+func (s *saver) releaseIfUrgent() {
+	if s.waiters > 0 || slices.ContainsFunc(s.queue, func(r saveRequest) bool { return r.isKept }) {
+		s.pacer.release()
+	}
+}
+
+func (s *saver) addWaiters(delta int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.waiters += delta
+	s.releaseIfUrgent()
 }
 
 // run processes requests until the queue is empty or ctx is canceled.
@@ -113,6 +132,8 @@ func (s *saver) run(ctx context.Context) {
 		}
 		next := s.queue[0]
 		s.queue = s.queue[1:]
+		s.pacer.startCheckpoint()
+		s.releaseIfUrgent()
 		s.mu.Unlock()
 		err := s.saveInOrder(ctx, next)
 		s.mu.Lock()
@@ -164,12 +185,14 @@ func (s *saver) save(ctx context.Context, req saveRequest) (err error) {
 	if !req.best {
 		s.cost.Store(int64(time.Since(start)))
 	}
-	return s.store.publish(ctx, writtenCheckpoint{view: req.view, name: req.name, path: path, best: req.best})
+	return s.store.publish(ctx, writtenCheckpoint{view: req.view, name: req.name, path: path, best: req.best, pacer: s.pacer})
 }
 
 // flush blocks until the saver is idle or ctx is canceled, and returns the last request's error. It
 // reports progress to ctx.
 func (s *saver) flush(ctx context.Context) error {
+	s.addWaiters(1)
+	defer s.addWaiters(-1)
 	s.mu.Lock()
 	idle := s.idle
 	s.mu.Unlock()

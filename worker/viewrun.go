@@ -180,7 +180,9 @@ func (v *viewRun) runUpdate(ctx context.Context) error {
 	tally.Add(r.Stepper.TakeTally())
 	now := time.Now()
 	m.addUpdate(tally, now)
-	m.reduce.add(v.group.endStep())
+	busy := v.group.endStep()
+	m.reduce.add(busy)
+	v.paceUpload(now.Sub(start), busy)
 	v.timer.endStep(v.group, now.Sub(start), m.dataWait-dataWait)
 	v.reportNetworkWait()
 	if seconds := m.shard.seconds; seconds > 0 {

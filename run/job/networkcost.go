@@ -17,12 +17,12 @@ type StepCost struct {
 
 // EstimateStep returns the seconds of a step of the job.
 func (s Spec) EstimateStep(c StepCost) float64 {
-	exposed := c.Wire*s.estimateTraffic(c) - c.Compute*s.estimateOverlap(c)
+	exposed := c.Wire*s.EstimateTraffic(c) - c.Compute*s.estimateOverlap(c)
 	return c.Compute + max(0, exposed)
 }
 
-// estimateTraffic returns the bytes of a sum as a fraction of those in 32 bits without packing.
-func (s Spec) estimateTraffic(c StepCost) float64 {
+// EstimateTraffic returns the bytes of a sum as a fraction of those in 32 bits without packing.
+func (s Spec) EstimateTraffic(c StepCost) float64 {
 	const n = allreduce.Block
 	shards := max(1, s.Shards)
 	format := allreduce.NewFormat(shards, true).Narrow(shards, s.SumNarrowing(n))
@@ -65,7 +65,7 @@ func (s Spec) estimateOverlap(c StepCost) float64 {
 // each with its gain in images per second. It derives c.Wire from that wait.
 func (s Spec) AdviseOnNetwork(c StepCost, wait float64) string {
 	const minGain = 1.05
-	c.Wire = (wait + c.Compute*s.estimateOverlap(c)) / s.estimateTraffic(c)
+	c.Wire = (wait + c.Compute*s.estimateOverlap(c)) / s.EstimateTraffic(c)
 	var gains []string
 	suggest := func(flags string, step float64) {
 		if gain := (c.Compute + wait) / step; gain >= minGain {
