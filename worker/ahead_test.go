@@ -92,6 +92,44 @@ func TestAttackAheadSurvivesFaults(t *testing.T) {
 	}
 }
 
+func TestSixBitsOn256ShardsSurviveFaults(t *testing.T) {
+	t.Parallel()
+	p := testjob.ManyImages(t, 1000)
+	s := aheadJob(t, testjob.Short(t, "resnet8", 256), job.AdversarialPGD)
+	s.BatchSize = 256
+	s.Epochs = 1
+	s.ImageSize = "16"
+	s.SumBits = 6
+	s.CoarseSum = true
+	want := standaloneResult(t, s, p)
+
+	resumed := s
+	resumed.Resume = t.TempDir()
+	if _, err := runJob(t, s, resumed.Resume, p, 1); !errors.Is(err, ErrStopped) {
+		t.Fatalf("got %v, want ErrStopped", err)
+	}
+	got, err := runJob(t, resumed, resumed.Resume, p, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got.SHA256 != want.SHA256 {
+		t.Errorf("got the weights %s after a resume, want %s", got.SHA256, want.SHA256)
+	}
+
+	c := newTestCluster(t, s, p)
+	c.add(onceAt(1, moment{"during", 1}, func(h *testWorker) {
+		c.add(nil)
+		c.kill(h)
+	}))
+	c.add(nil)
+	c.add(nil)
+	c.join()
+	c.checkResult(want)
+	if len(c.views) < 2 {
+		t.Errorf("got the views %v, want a death", c.views)
+	}
+}
+
 // A cache that always missed would give the same weights, and hide nothing.
 func TestAttacksRunOnceAndBeforeTheirStep(t *testing.T) {
 	t.Parallel()

@@ -78,7 +78,7 @@ func TestTwoMachinesReshardAndVerify(t *testing.T) {
 	testenv.Long(t)
 	t.Run("plain", func(t *testing.T) { checkReshardedRunVerifies(t, pgdOnEightShards) })
 	t.Run("attacked ahead", func(t *testing.T) {
-		checkReshardedRunVerifies(t, aheadWithNarrowSums+" --adversarial pgd --shards 8 --scale-batch 2")
+		checkReshardedRunVerifies(t, aheadWithNarrowSums+" --adversarial pgd --shards 8 --scale-batch 2 --sum-bits 6")
 	})
 }
 

@@ -49,14 +49,26 @@ func Images(t testing.TB) Packs {
 	return p
 }
 
-// images generates the dataset once. The packs stay mapped after their files are removed.
-var images = sync.OnceValues(func() (p Packs, err error) {
+// ManyImages is like Images with this many training images.
+func ManyImages(t testing.TB, count int) Packs {
+	t.Helper()
+	p, err := generatePacks(count)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return p
+}
+
+var images = sync.OnceValues(func() (Packs, error) { return generatePacks(45) })
+
+// generatePacks returns packs that stay mapped after their files are removed.
+func generatePacks(trainImages int) (p Packs, err error) {
 	dir, err := os.MkdirTemp("", "testjob")
 	if err != nil {
 		return p, err
 	}
 	defer os.RemoveAll(dir)
-	if err := WriteImages(context.Background(), synth.Config{Dir: dir, Classes: 4, Train: 45, Val: ValImages, Seed: 1}); err != nil {
+	if err := WriteImages(context.Background(), synth.Config{Dir: dir, Classes: 4, Train: trainImages, Val: ValImages, Seed: 1}); err != nil {
 		return p, err
 	}
 	for i, split := range []data.Split{data.Train, data.Val} {
@@ -65,7 +77,7 @@ var images = sync.OnceValues(func() (p Packs, err error) {
 		}
 	}
 	return p, nil
-})
+}
 
 // Short returns a job of two epochs with six updates each. It enables the features most likely to
 // break reproducibility.

@@ -3,6 +3,7 @@ package train_test
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"os"
 	"os/exec"
 	"slices"
@@ -25,10 +26,22 @@ type aheadRun struct {
 	StepsPerEpoch int                      `json:"steps_per_epoch"`
 	States        []map[string]train.Array `json:"states"` // before each step, and after the last
 	Steps         []aheadStep              `json:"steps"`
+	Rule          sumRule                  `json:"rule"`
 }
 
-// aheadStep has the clean images and the labels of each shard.
+// sumRule is a narrow sum as DESIGN.md of allreduce defines it.
+type sumRule struct {
+	Shards  int  `json:"shards"`
+	Bits    int  `json:"bits"` // of a shard's magnitudes
+	Step    int  `json:"step"` // between exponents
+	Offsets bool `json:"offsets"`
+	Limit   int  `json:"limit"` // of the result's integers
+	Dither  bool `json:"dither"`
+}
+
+// aheadStep has the clean images and the labels of each non-empty shard.
 type aheadStep struct {
+	Shards []int         `json:"shards"`
 	Images []train.Array `json:"images"`
 	Labels [][]int64     `json:"labels"`
 }
@@ -43,10 +56,12 @@ func runAheadStep(t *testing.T, r *train.Replica, feed *train.ShardLoader, shard
 	}
 	sp := r.Stepper
 	check(sp.AssignShards(train.Assignment{Shards: shards}))
+	shards = slices.DeleteFunc(slices.Clone(shards), func(shard int) bool { return r.Job.ShardSize(r.State.Position, shard) == 0 })
 	sp.BeginStep(len(shards), false)
 	for range shards {
 		b := must(feed.Next(t.Context()))
 		step.Images = append(step.Images, widenValues(decodeValues[float32](b.X), int64(len(b.IDs)), 3, 16, 16))
+		step.Shards = append(step.Shards, b.Shard)
 		step.Labels = append(step.Labels, slices.Clone(b.Labels))
 		check(sp.ComputeShard(t.Context(), b, nil))
 		feed.Release(b)
@@ -62,18 +77,31 @@ func runAheadStep(t *testing.T, r *train.Replica, feed *train.ShardLoader, shard
 	return step
 }
 
-// Ten updates, of which the eighth has a partial batch and the ninth starts an epoch.
 func TestAttackAheadWithNarrowSumsMatchesPyTorch(t *testing.T) {
+	t.Run("released", func(t *testing.T) {
+		compareAheadWithPyTorch(t, "batch-size: 6; sum-bits: 8", sumRule{Shards: 2, Bits: 13, Step: 1, Limit: 127})
+	})
+	t.Run("unbiased", func(t *testing.T) {
+		rule := sumRule{Shards: 16, Bits: 8, Step: 2, Offsets: true, Limit: 31, Dither: true}
+		compareAheadWithPyTorch(t, "batch-size: 16; sum-bits: 6; unbiased-sum: true; coarse-sum: true", rule)
+	})
+}
+
+// compareAheadWithPyTorch runs ten updates, which include a partial batch and the start of an epoch.
+func compareAheadWithPyTorch(t *testing.T, sumOptions string, rule sumRule) {
 	python := testenv.Python(t)
-	const options = "model: dm-wrn-10-1-silu; bn-momentum: 0.1; batch-size: 6; shards: 2; channels-last: false; mean: 0,0,0; std: 1,1,1; " +
-		"augment: none; adversarial: pgd; adv-steps: 3; adv-step-size: 4/255; adv-init: none; adv-watch-images: 0; adv-ahead: true; sum-bits: 8"
-	r := newReplica(t, methodJob(t, options), testjob.Images(t))
-	shards := []int{0, 1}
+	const options = "model: dm-wrn-10-1-silu; threads: 1; epochs: 4; bn-momentum: 0.1; channels-last: false; mean: 0,0,0; std: 1,1,1; " +
+		"augment: none; adversarial: pgd; adv-steps: 3; adv-step-size: 4/255; adv-init: none; adv-watch-images: 0; adv-ahead: true"
+	r := newReplica(t, methodJob(t, fmt.Sprintf("%s; shards: %d; %s", options, rule.Shards, sumOptions)), testjob.Images(t))
+	shards := make([]int, rule.Shards)
+	for i := range shards {
+		shards[i] = i
+	}
 	feed := must(train.NewShardLoader(r.Stepper, shards))
 	defer feed.Close()
 
 	params := r.State.Model.Params
-	run := aheadRun{Offsets: map[string]int64{}, Length: params.Len(), StepsPerEpoch: r.Job.StepsPerEpoch()}
+	run := aheadRun{Offsets: map[string]int64{}, Length: params.Len(), StepsPerEpoch: r.Job.StepsPerEpoch(), Rule: rule}
 	for _, p := range params.Params() {
 		run.Offsets[p.Name], _ = params.Span(p)
 	}
@@ -86,16 +114,17 @@ func TestAttackAheadWithNarrowSumsMatchesPyTorch(t *testing.T) {
 	script := exec.CommandContext(t.Context(), python, "-B", "testdata/ahead.py")
 	script.Stdin = bytes.NewReader(must(json.Marshal(run)))
 	script.Stderr = os.Stderr
-	var differences []struct{ Defined, Wide, Fresh float64 }
+	var differences []struct{ Defined, Wide, Rerounded, Fresh float64 }
 	if err := json.Unmarshal(must(script.Output()), &differences); err != nil {
 		t.Fatal(err)
 	}
 	// A sign that flips in float32 changes one update as much as the narrow sum does, but far less than other weights do.
 	const signFlip = 0.01
-	var ratios []float64
+	var ratios, roundingRatios []float64
 	for i := range run.Steps {
 		d := differences[i]
-		t.Logf("update %d: relative error %.1e; %.1e from a 32-bit sum, and %.1e from an attack on the current weights", i+1, d.Defined, d.Wide, d.Fresh)
+		t.Logf("update %d: relative error %.1e; %.1e from a 32-bit sum, %.1e from the other rounding, and %.1e from an attack on the current weights",
+			i+1, d.Defined, d.Wide, d.Rerounded, d.Fresh)
 		if !(d.Defined < signFlip) {
 			t.Errorf("update %d differs from PyTorch", i+1)
 		}
@@ -103,6 +132,10 @@ func TestAttackAheadWithNarrowSumsMatchesPyTorch(t *testing.T) {
 			t.Errorf("update %d also matches an attack on the current weights", i+1)
 		}
 		ratios = append(ratios, d.Defined/d.Wide)
+		roundingRatios = append(roundingRatios, d.Defined/d.Rerounded)
+	}
+	if ratio := median.Lower(roundingRatios); ratio > 0.1 {
+		t.Errorf("the error is %.2f of that from the other rounding of shards, want at most 0.1", ratio)
 	}
 	if ratio := median.Lower(ratios); ratio > 0.1 {
 		t.Errorf("the error is %.2f of that from a 32-bit sum, want at most 0.1", ratio)

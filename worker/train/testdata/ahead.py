@@ -1,7 +1,7 @@
-"""SGD on PGD examples from the previous step's weights, with a sum of 16 bits that is returned in 8.
+"""SGD on PGD examples from the previous step's weights, with the narrow sums of allreduce/DESIGN.md.
 
 Each update starts from the given state, so that rounding does not accumulate. Prints the relative errors of the given
-updates: against this definition, and against versions without either option.
+updates: against this definition, and against versions without either option or with the other rounding of shards.
 """
 
 import json
@@ -25,14 +25,23 @@ def attack(state, clean, labels):
     return x.detach()
 
 
-def sum_narrowly(shards):
+def sum_narrowly(shards, indices, rule, got):
+    """With offsets, a dither rounds the result up or down. This returns the one of the two that is closer to got."""
     length = shards.shape[1] // BLOCK * BLOCK
     blocks = shards[:, :length].reshape(len(shards), -1, BLOCK)
     exponent = torch.frexp(blocks.abs().amax((0, 2))).exponent[:, None]
-    unit = 2.0 ** (exponent - 15 + len(shards).bit_length())
-    total = (blocks / unit).round().sum(0)
-    divisor = (total.abs().amax(1, keepdim=True) / 127).ceil().clamp(min=1)
-    return torch.cat([((total / divisor).round() * divisor * unit).flatten(), shards[:, length:].sum(0)])
+    unit = 2.0 ** (exponent + -exponent % rule["step"] - rule["bits"])
+    if rule["offsets"]:
+        offsets = (torch.tensor(indices)[:, None, None] + 0.5) / rule["shards"]
+        total = (blocks / unit + offsets).floor().sum(0)
+    else:
+        total = (blocks / unit).round().sum(0)
+
+    divisor = (total.abs().amax(1, keepdim=True) / rule["limit"]).ceil().clamp(min=1)
+    result = (total / divisor).round()
+    if rule["dither"]:
+        result = (got[:length].reshape(-1, BLOCK) / unit / divisor).round().clamp((total / divisor).floor(), (total / divisor).ceil())
+    return torch.cat([(result * divisor * unit).flatten(), shards[:, length:].sum(0)])
 
 
 def flatten(run, tensors):
@@ -43,11 +52,14 @@ def flatten(run, tensors):
 
 
 def compute_shards(run, step, state, attacked_state):
-    batch_size = sum(map(len, step["labels"]))
+    images = list(map(decode, step["images"]))
+    all_labels = list(map(torch.tensor, step["labels"]))
+    batch_size = sum(map(len, all_labels))
+    attacked = attack(attacked_state, torch.cat(images), torch.cat(all_labels)).split(list(map(len, images)))
     shards = []
-    for x, labels in zip(map(decode, step["images"]), map(torch.tensor, step["labels"])):
+    for x, labels in zip(attacked, all_labels):
         own = {name: t.clone().requires_grad_(name in run["offsets"]) for name, t in state.items()}
-        logits = Net(own, PIXELS, 0.1)(attack(attacked_state, x, labels))
+        logits = Net(own, PIXELS, 0.1)(x)
         (F.cross_entropy(logits, labels, reduction="sum") / batch_size).backward()
         shards.append(flatten(run, {name: t.grad for name, t in own.items()}))
     return torch.stack(shards)
@@ -58,12 +70,14 @@ def compare(run):
     for i, step in enumerate(run["steps"]):
         previous = i - 1 if i % run["steps_per_epoch"] else i
         shards = compute_shards(run, step, states[i], states[previous])
-        references = {
-            "defined": sum_narrowly(shards),
-            "wide": shards.sum(0),
-            "fresh": sum_narrowly(compute_shards(run, step, states[i], states[i])),
-        }
         got = (flatten(run, states[i]) - flatten(run, states[i + 1])) / LR
+        rule = run["rule"]
+        references = {
+            "defined": sum_narrowly(shards, step["shards"], rule, got),
+            "wide": shards.sum(0),
+            "rerounded": sum_narrowly(shards, step["shards"], rule | {"offsets": not rule["offsets"]}, got),
+            "fresh": sum_narrowly(compute_shards(run, step, states[i], states[i]), step["shards"], rule, got),
+        }
         yield {name: float((got - want).abs().sum() / want.abs().sum()) for name, want in references.items()}
 
 
