@@ -1,6 +1,7 @@
 package run
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -28,11 +29,12 @@ type Run struct {
 }
 
 // List returns the runs in dir, the most recently started first.
-func List(dir string) []Run {
+func List(dir string) []Run { return listWhere(dir, func(string) bool { return true }) }
+
+func listWhere(dir string, isWanted func(path string) bool) (runs []Run) {
 	entries, _ := os.ReadDir(dir) // a missing directory has no runs
-	var runs []Run
 	for _, entry := range entries {
-		if path := filepath.Join(dir, entry.Name()); rundir.Is(path) {
+		if path := filepath.Join(dir, entry.Name()); isWanted(path) && rundir.Is(path) {
 			runs = append(runs, Describe(path))
 		}
 	}
@@ -41,6 +43,14 @@ func List(dir string) []Run {
 		return cmp.Or(b.started.Compare(a.started), cmp.Compare(len(b.Dir), len(a.Dir)), cmp.Compare(b.Dir, a.Dir))
 	})
 	return runs
+}
+
+// mayHaveName is much faster than Describe. It is false only if neither the directory nor a complete job file in UTF-8
+// mentions the name.
+func mayHaveName(dir, name string) bool {
+	content, _ := readJobFile(os.DirFS(dir)) // without one, the directory names the run
+	hasModel := bytes.Contains(content, []byte("\nmodel: "))
+	return !hasModel || bytes.Contains(content, []byte(name)) || strings.Contains(filepath.Base(dir), name)
 }
 
 // Describe takes a run's name from its job file and its start time from the directory's name. Each
@@ -78,7 +88,7 @@ func Find(dir, name string) []string {
 		return []string{path}
 	}
 	var paths, withID []string
-	for _, r := range List(dir) {
+	for _, r := range listWhere(dir, func(path string) bool { return mayHaveName(path, name) }) {
 		if r.Name == name {
 			paths = append(paths, r.Dir)
 		} else if result.TrimGridID(r.Name) == name {

@@ -97,7 +97,9 @@ class Attack(TypedDict):
     eps: float
     images: int
     clean_top1: float
-    top1: float
+    top1: float  # robust_top1, except for the course's attack
+    robust_top1: float  # correct before and after the attack
+    attacked_top1: float
     success: float
     worst_class: ClassAccuracy
     per_class: list[ClassAccuracy]

@@ -16,6 +16,8 @@ type Header struct {
 	Name string // of the checkpoint's directory
 	Meta Meta
 	ID   string // changes with any tensor, including the EMA in the optimizer state, but not by Slim
+
+	IsSlimmed bool
 }
 
 // ReadHeader returns the Header of a run's WeightsBest or WeightsLast.
@@ -45,5 +47,5 @@ func ReadHeader(run fs.FS, weights string) (Header, error) {
 		optimizer = m.Slimmed.OptimizerSHA256
 	}
 	id := sha256.Sum256([]byte(m.Digest + optimizer))
-	return Header{Name: name, Meta: m.Meta, ID: fmt.Sprintf("%x", id)}, nil
+	return Header{Name: name, Meta: m.Meta, ID: fmt.Sprintf("%x", id), IsSlimmed: m.Slimmed != nil}, nil
 }

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -88,7 +89,7 @@ func (s *Spec) fillMissingKeys(hasValSize bool) {
 	s.Fit, s.Background, s.PixelRange, s.Flip = input.Crop, "", "", true
 	for _, o := range Options() {
 		if o.Optional { // an option that job files omit while it is zero
-			o.copy(s, Spec{})
+			reflect.ValueOf(o.Field(s)).Elem().SetZero()
 		}
 	}
 	if !hasValSize {

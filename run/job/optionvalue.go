@@ -20,6 +20,17 @@ func (o Option) IsZero(s Spec) bool { return reflect.ValueOf(o.Field(&s)).Elem()
 // Value formats the option's value in s as on a command line.
 func (o Option) Value(s Spec) string { return o.valueIn(&s) }
 
+// ListValues returns the Value of each option in s by name, without the options that are zero and that isOmitted selects.
+func (s Spec) ListValues(isOmitted func(Option) bool) map[string]string {
+	values := make(map[string]string, len(Options()))
+	for _, o := range Options() {
+		if !reflect.ValueOf(o.Field(&s)).Elem().IsZero() || !isOmitted(o) {
+			values[o.Name] = o.valueIn(&s)
+		}
+	}
+	return values
+}
+
 // valueIn is Value without a copy of the job, for loops over all options.
 func (o Option) valueIn(s *Spec) string {
 	switch p := o.Field(s).(type) {

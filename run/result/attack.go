@@ -146,12 +146,14 @@ type Settings map[string]json.RawMessage
 // Get returns a string's content, or else compact JSON. It is "" for a zero value, which other releases may omit.
 func (s Settings) Get(name string) (text string) {
 	value := s[name]
-	if len(value) == 0 || json.Unmarshal(value, &text) == nil {
-		return text
-	}
-	compact, _ := json.Marshal(value) // it was decoded before
-	if text = string(compact); text == "0" || text == "false" {
+	switch text = string(value); {
+	case text == "", text == "0", text == "false", text == "null":
 		return ""
+	case text[0] == '"':
+		_ = json.Unmarshal(value, &text) // it was decoded before
+	case text[0] == '{', text[0] == '[':
+		compact, _ := json.Marshal(value)
+		text = string(compact)
 	}
 	return text
 }

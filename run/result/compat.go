@@ -82,12 +82,13 @@ func (r Record) identifyFigures() string {
 }
 
 func listOutputs(files fs.FS) (names []string) {
+	ofTraining := []string{rundir.CheckpointsFolder, rundir.ClusterFolder, rundir.WorkersFolder, rundir.TensorBoardFolder}
 	folders := []string{"."}
 	for _, parent := range []string{".", rundir.ReportFolder, rundir.AttacksFolder, rundir.ResultsFolder} {
 		entries, _ := fs.ReadDir(files, parent) // most runs lack some of them
 		for _, entry := range entries {
-			if !entry.Type().IsRegular() {
-				folders = append(folders, path.Join(parent, entry.Name()))
+			if folder := path.Join(parent, entry.Name()); !entry.Type().IsRegular() && !slices.Contains(ofTraining, folder) {
+				folders = append(folders, folder)
 			}
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"mp/internal/jobstate"
 	"mp/run"
+	"mp/run/job"
 	"mp/run/result"
 )
 
@@ -44,6 +45,9 @@ func (r *Run) listLabels() []string {
 	dir := cmp.Or(r.Dir, r.Name)
 	if absolute, err := filepath.Abs(dir); err == nil {
 		dir = absolute
+	}
+	if base := filepath.Base(dir); run.NameOf(dir, job.Spec{}) == base { // it has no date, so the user has chosen it
+		return []string{base}
 	}
 	name := run.NameOf(dir, r.Spec)
 	return []string{result.TrimGridID(name), name, filepath.Base(dir)}

@@ -94,17 +94,15 @@ func (r *Run) setOptions(s Source, spec job.Spec, starts []*metrics.Start) {
 }
 
 func listOptions(spec job.Spec) Values {
-	v := Values{}
-	for _, o := range job.Options() {
-		isUnusedIfZero := o.Optional || strings.HasPrefix(o.Name, "adv-") && !spec.IsAdversarial()
-		if !isUnusedIfZero || !o.IsZero(spec) {
-			v[o.Name] = o.Value(spec)
-		}
-	}
+	isAdversarial := spec.IsAdversarial()
+	v := spec.ListValues(func(o job.Option) bool { return o.Optional || strings.HasPrefix(o.Name, "adv-") && !isAdversarial })
 	if spec.Graph != "" {
 		v[modelHash] = hashText(spec.Graph)
 	}
-	return v.Without(ignoredOptions()...)
+	for _, name := range ignoredOptions() {
+		delete(v, name)
+	}
+	return v
 }
 
 func hashText(text string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(text))) }

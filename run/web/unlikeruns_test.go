@@ -134,7 +134,7 @@ func TestTenUnlikeRunsFitTheScreen(t *testing.T) {
 		waitForTexts(p, "#rows .robust div:first-child", "51.00 %|50.00 %|48.00 %")
 		checkFitsScreen(t, p, "unlike-list")
 		enter(p, "search", "nfgsm")
-		waitForTexts(p, "#rows .options", "epochs 5, adversarial nfgsm, init "+started+"baseline at the best epoch")
+		waitForTexts(p, "#rows .options", "--epochs 5, --adversarial nfgsm, --init "+started+"baseline at the best epoch")
 	})
 	t.Run("table", func(t *testing.T) {
 		p := browser.Visit(t, b, h.URL+"/table", screen)

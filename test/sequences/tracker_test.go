@@ -43,7 +43,7 @@ type trackerRequest struct {
 	Params, Tags   []keyValue
 	Metrics        []struct {
 		Key   string
-		Value float64
+		Value any // a number, or "NaN"
 		Step  int
 	}
 }
@@ -142,8 +142,8 @@ func (r *trackedRun) update(request trackerRequest) {
 		r.tags[tag.Key] = tag.Value
 	}
 	for _, point := range request.Metrics {
-		if point.Key == "val/loss" {
-			r.losses[point.Step] = point.Value
+		if loss, isNumber := point.Value.(float64); isNumber && point.Key == "val/loss" {
+			r.losses[point.Step] = loss
 		}
 	}
 }

@@ -194,16 +194,18 @@ func (o RunOptions) addSummaries(all []Run) {
 	for i, r := range all {
 		all[i].Summary = summaries[r.Name]
 		all[i].State = runs[i].State
+
+		last, _ := runs[i].Results.Checkpoint(checkpoint.WeightsLast) // it may have none yet
+		all[i].Model = last.Meta.Arch
+		all[i].Epochs = last.Meta.Epoch
+		all[i].BestTop1 = last.Meta.BestTop1
+		all[i].IsSlimmed = last.IsSlimmed
 	}
 }
 
-// measureRun returns a run's progress, size and last modification time.
+// measureRun returns a run's size and last modification time.
 func measureRun(dir string) (Run, error) {
 	r := Run{Name: filepath.Base(dir)}
-	if m, err := checkpoint.LatestMeta(dir); err == nil {
-		r.Model, r.Epochs, r.BestTop1 = m.Arch, m.Epoch, m.BestTop1
-	}
-	r.IsSlimmed = checkpoint.IsSlimmed(dir)
 	err := filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if errors.Is(err, fs.ErrNotExist) { // an active run has replaced it
 			return nil
@@ -211,11 +213,10 @@ func measureRun(dir string) (Run, error) {
 		if errors.Is(err, fs.ErrPermission) { // a colleague's
 			return nil
 		}
-		if err != nil {
+		if err != nil || !d.Type().IsRegular() {
 			return err
 		}
-		info, err := d.Info()
-		if err == nil && info.Mode().IsRegular() {
+		if info, err := d.Info(); err == nil {
 			r.Bytes += info.Size()
 			if info.ModTime().After(r.Modified) {
 				r.Modified = info.ModTime()
