@@ -143,7 +143,7 @@ func (a Attack) summarize() Line {
 	conditions = append(conditions, a.listSharedConditions()...)
 
 	text := "top-1 "
-	if a.Robust != nil {
+	if a.Robust != nil && *a.Robust != a.Attacked {
 		text += fmt.Sprintf("%.2f %% robust, ", *a.Robust)
 	}
 	line := Line{

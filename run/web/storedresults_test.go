@@ -25,7 +25,7 @@ func TestStoredResults(t *testing.T) {
 	_, h := serve(t, Config{Runs: runs})
 
 	p := browser.Visit(t, browser.Open(t), h.URL+"/runs/a#results", browser.Desktop(false))
-	waitForTexts(p, "#stored-rows tr > :nth-child(-n+2)", "<i>pgd|top-1 12.50 % robust, 12.50 % attacked, 50.00 % clean")
+	waitForTexts(p, "#stored-rows tr > :nth-child(-n+2)", "<i>pgd|top-1 12.50 % attacked, 50.00 % clean")
 	p.Click("#stored-others summary")
 	waitForTexts(p, "#stored-other-rows th", "accuracy")
 

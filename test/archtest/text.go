@@ -21,7 +21,7 @@ func matchableTexts() map[string][]string {
 			"Error while dialing: ", "message larger than max", "local error", "remote error", "remote error: tls:", "Plaintext passwords", "no space left",
 			"terminate called ", "unable to find an engine", " error: ", "go build", "is up to date.\n"},
 		"it is part of a protocol or file format": {"version https://git-lfs", "model name", "oom_kill ", "bytes ", "Bearer ", "INFO {", "mp part\n",
-			"System Volume Information"},
+			"System Volume Information", "\nmodel: "},
 		"it is the name of a command or worker":           {"mp ", "mp worker: ", "worker ", "worker 3"},
 		"a drill tests that a message contains it":        {"free up space", "is damaged: record"},
 		"it is only cut from a message that is displayed": {"read ", "; rebuild"},
