@@ -24,6 +24,10 @@ import (
 type Batch struct {
 	Images []Image
 	Pixels [][]byte // for each network: RGB bytes [N S S 3] at its size
+
+	// Exact, if not nil, has the same images from 0 to 1 before rounding to 8 bits; see ExactFor.
+	Exact   []float32
+	isExact []bool // by network
 }
 
 // Labels returns the images' labels.
@@ -46,12 +50,16 @@ func (s *Session) Read(ctx context.Context, images []Image) (Batch, []error, err
 		transforms = append(transforms, n.Transform)
 	}
 	pixels, errs := make([][][]byte, len(images)), make([]error, len(images))
+	exact := make([][]float32, len(images))
 	images = slices.Clone(images)
 	err := data.Parallel(ctx, len(images), func(i int) {
 		m := images[i].load()
 		pixels[i], errs[i] = m.Read(transforms...)
 		if errs[i] == nil && s.OriginalSize > 0 {
 			pixels[i][0], errs[i] = s.readOriginal(m)
+		}
+		if errs[i] == nil {
+			exact[i], errs[i] = s.readExact(m, pixels[i])
 		}
 		if errs[i] == nil && m.facts == nil {
 			images[i].facts = s.wanted.collect(m)
@@ -60,7 +68,7 @@ func (s *Session) Read(ctx context.Context, images []Image) (Batch, []error, err
 	if err != nil {
 		return Batch{}, nil, err
 	}
-	b := Batch{Pixels: make([][]byte, len(transforms))}
+	b := Batch{Pixels: make([][]byte, len(transforms)), isExact: s.isExact}
 	var unreadable []error
 	for i, m := range images {
 		if errs[i] != nil {
@@ -68,6 +76,7 @@ func (s *Session) Read(ctx context.Context, images []Image) (Batch, []error, err
 			continue
 		}
 		b.Images = append(b.Images, m)
+		b.Exact = append(b.Exact, exact[i]...)
 		for k := range transforms {
 			b.Pixels[k] = append(slices.Grow(b.Pixels[k], (len(images)-i)*len(pixels[i][k])), pixels[i][k]...)
 		}
@@ -87,7 +96,7 @@ func (s *Session) Batches(ctx context.Context, size int, visit func(Batch) error
 	g.Go(func() error {
 		defer close(batches)
 		for remaining := s.Images; len(remaining) > 0; {
-			b := Batch{Pixels: make([][]byte, len(s.Networks))}
+			b := Batch{Pixels: make([][]byte, len(s.Networks)), isExact: s.isExact}
 			for len(remaining) > 0 && len(b.Images) < size {
 				n := min(size-len(b.Images), len(remaining))
 				more, failed, err := s.Read(ctx, remaining[:n])
@@ -95,6 +104,7 @@ func (s *Session) Batches(ctx context.Context, size int, visit func(Batch) error
 					return err
 				}
 				remaining, unreadable, b.Images = remaining[n:], append(unreadable, failed...), append(b.Images, more.Images...)
+				b.Exact = append(b.Exact, more.Exact...)
 				for k, pixels := range more.Pixels {
 					if b.Pixels[k] != nil {
 						pixels = append(b.Pixels[k], pixels...)

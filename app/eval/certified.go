@@ -109,7 +109,8 @@ func certifyImages(ctx context.Context, e *Ensemble, c Config, j *journal.Journa
 			key := corruption.Key(out.Seed, m.Name)
 			scope.KeyNoise(scope.Keys([]uint64{^key})) // A randomised network must not depend on the earlier images.
 			scope.NoGrad(func() {
-				cert, err = smooth.Certify(scope, net, measure.ImageTensor(scope, b.Pixels[0], in, ops.Float32), key)
+				x := measure.Batch{Pixels: b.Pixels[0], Exact: b.ExactFor(0)}.Tensor(scope, in, ops.Float32)
+				cert, err = smooth.Certify(scope, net, x, key)
 			})
 			return err
 		})

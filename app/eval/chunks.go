@@ -58,6 +58,11 @@ func (e *Ensemble) splitBatch(b Batch) []Batch {
 	for i := range chunks {
 		first, end := i*images/len(chunks), (i+1)*images/len(chunks)
 		chunks[i].Images = b.Images[first:end]
+		if b.Exact != nil {
+			size := len(b.Exact) / images
+			chunks[i].Exact = b.Exact[first*size : end*size]
+			chunks[i].isExact = b.isExact
+		}
 		for _, pixels := range b.Pixels {
 			size := len(pixels) / images
 			chunks[i].Pixels = append(chunks[i].Pixels, pixels[first*size:end*size])

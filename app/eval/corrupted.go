@@ -33,6 +33,7 @@ func evaluateCorruptions(ctx context.Context, s *Session, e *Ensemble, c Config)
 	corruptionAt := func(i int) (corruption.Entry, int) {
 		return corruptions[i/len(c.Severities)], c.Severities[i%len(c.Severities)]
 	}
+	s.WarnOfRounding("for the corruptions")
 	bar := s.Progress("corruptions", int64(len(totals)*len(s.Images)))
 	defer bar.Finish()
 	err = s.Batches(ctx, c.Batch, func(b Batch) error {

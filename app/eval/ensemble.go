@@ -115,6 +115,7 @@ func (s *Session) LoadEnsemble(ctx context.Context, c Inference) (*Ensemble, err
 	if err != nil {
 		return nil, err
 	}
+	s.UseExactPixels(len(s.Networks))
 	e := &Ensemble{Models: models, networks: s.Networks, inference: c}
 	if err := e.prepareChunks(ctx); err != nil {
 		e.Close()
@@ -148,7 +149,7 @@ func (e *Ensemble) Logits(ctx context.Context, b Batch) ([][]float32, error) {
 // classify is Logits on one device.
 func (e *Ensemble) classify(ctx context.Context, d *ops.Device, b Batch) ([][]float32, error) {
 	return e.computeLogits(ctx, d, func(s *ops.Scope, i int) torch.Tensor {
-		x := normalizedInput(s, b.Pixels[i], e.networks[i].Transform.Input)
+		x := normalizeBatch(s, b, i, e.networks[i].Transform.Input)
 		x = s.To(x, network.DType(e.precision(i)))
 		var logits torch.Tensor
 		if e.keepFeatures {
@@ -203,6 +204,19 @@ func (e *Ensemble) combineLogits(
 		sum = s.Add(sum, s.Softmax(logits, 1))
 	}
 	return s.Log(s.Clamp(s.Scale(sum, 1/float64(len(perNetwork))), 1e-37, 1)), perNetwork
+}
+
+// normalizeBatch returns a network's input [N C S S].
+func normalizeBatch(s *ops.Scope, b Batch, network int, in input.Spec) torch.Tensor {
+	exact := b.ExactFor(network)
+	if exact == nil {
+		return normalizedInput(s, b.Pixels[network], in)
+	}
+	perChannel := func(values []float64) torch.Tensor {
+		return s.To(ops.Constant(s, values, 1, int64(in.Channels), 1, 1), ops.Float32)
+	}
+	x := measure.Batch{Exact: exact}.Tensor(s, in, ops.Float32)
+	return s.Div(s.Sub(x, perChannel(in.Mean)), perChannel(in.Std))
 }
 
 // normalizedInput converts RGB bytes [N S S 3] to the network input [N C S S], with the same

@@ -254,9 +254,13 @@ func (s *Session) openDataset(ctx context.Context, o Options) error {
 	}
 	if listErr == nil {
 		c.classes, c.numbered, s.Images = c.root.Classes(), c.root.HasExplicitClassIndices(), imagesOf(c.root, entries)
-		s.adoptFolderNames(c.dir)
-		s.completeImageNetIndices()
-		s.dropAbsentClasses()
+		if !o.IndexedLabels {
+			s.adoptFolderNames(c.dir)
+			s.completeImageNetIndices()
+			s.dropAbsentClasses()
+		} else if err := s.adoptOutputs(); err != nil {
+			return err
+		}
 		s.noteSkipped(c.root)
 		return s.completeInputs(o, s.sampleSizes(o, c.root, entries))
 	}

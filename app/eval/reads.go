@@ -3,6 +3,7 @@ package eval
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"image"
 	"slices"
 
@@ -11,6 +12,7 @@ import (
 	"mp/data/input"
 	"mp/data/layout"
 	"mp/data/pack"
+	"mp/ops"
 	"mp/ops/pixel"
 )
 
@@ -150,6 +152,10 @@ func (w wantedFacts) collect(m Image) *imageFacts {
 	if w.digest {
 		original, _ := m.decode(pixel.Conversion{}) // Read reports errors
 		facts.digest = hashPixels(original)
+		if exact, _ := m.ReadExact(); exact != nil {
+			sum := sha256.Sum256(append(facts.digest, ops.BytesOf(exact)...))
+			facts.digest = sum[:]
+		}
 		facts.size = image.Pt(original.W, original.H)
 	}
 	for _, record := range w.records {

@@ -29,6 +29,7 @@ type Options struct {
 	ImageList string // a file that lists the images of the split to use; default: all
 	Logits    string // for a dataset with only some of the networks' classes; default: AllLogits
 
+	IndexedLabels bool // label i stands for the first network's output i, whatever the classes are called
 	AllowHeadless bool // accept feature extractors and regression models
 	keepsSigmoid  bool // the caller scores one-logit and multi-label networks itself
 	skipsDigest   bool // the caller does not read Network.SHA256, which takes as long as classifying several images
@@ -80,6 +81,7 @@ type Session struct {
 	OriginalSize int
 
 	imageSizes    []image.Point // before preprocessing; set by Hash
+	isExact       []bool        // by network; set by UseExactPixels
 	wanted        wantedFacts
 	dataset       *sourceDataset
 	fastPaths     *fastpath.Journal // of the device that LoadModels opened, or nil

@@ -110,9 +110,9 @@ func (r *batchRun) classifyClean(s *ops.Scope) (attack.Batch, error) {
 	b := r.batch
 	w := r.workspace
 	in := attack.Batch{Keys: attack.Keys(o.Seed, 0, b.IDs), Randomized: o.Smoothing != nil || r.isRandomized()}
-	w.Upload(s, batchBytes, slices.Concat(ops.BytesOf(in.Keys), ops.BytesOf(b.Labels), SelectChannels(b.Pixels, o.Inputs[0].Channels)))
+	w.Upload(s, batchBytes, slices.Concat(ops.BytesOf(in.Keys), ops.BytesOf(b.Labels), b.encode(o.Inputs[0].Channels)))
 	w.Run(s, "clean", func(c *ops.Scope) {
-		x := scalePixels(c, r.uploaded(c, rowPixels), o.Images(), dtype(r.Precision))
+		x := b.decode(c, r.uploaded(c, rowPixels), o.Images(), dtype(r.Precision))
 		w.Set(c, attack.CleanImages, x)
 		w.Set(c, cleanLogits, r.classify(c, x, r.uploaded(c, rowKeys)))
 	})

@@ -86,6 +86,9 @@ type Batch struct {
 	IDs    []int32
 	Labels []int64 // NoLabel means the evaluated model's prediction for the clean image
 	Pixels []byte  // RGB [N S S 3], at the size of Config.Images
+
+	// Exact, if not nil, has the same images from 0 to 1 before rounding to 8 bits, and is attacked instead.
+	Exact []float32
 }
 
 // Part is the unit of work of an attack job: one attack on one batch.

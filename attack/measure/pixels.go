@@ -14,29 +14,43 @@ import (
 
 // Legend: N images, C channels, S size.
 
-// SelectChannels converts RGB bytes [N S S 3] to [N S S C]. For one channel, the three input
+// SelectChannels converts RGB values [N S S 3] to [N S S C]. For one channel, the three input
 // channels must be equal.
-func SelectChannels(rgb []byte, channels int) []byte {
+func SelectChannels[T any](rgb []T, channels int) []T {
 	if channels == 3 {
 		return rgb
 	}
-	gray := make([]byte, len(rgb)/3)
+	gray := make([]T, len(rgb)/3)
 	for i := range gray {
 		gray[i] = rgb[3*i]
 	}
 	return gray
 }
 
-// ImageTensor converts RGB bytes [N S S 3] to images [N C S S] in [0, 1], channels last.
-func ImageTensor(s *ops.Scope, rgb []byte, in input.Spec, d ops.DType) torch.Tensor {
-	pixels := SelectChannels(rgb, in.Channels)
-	return scalePixels(s, ops.From(s, pixels, int64(len(pixels))), in, d)
+// Tensor returns the images [N C S S] in [0, 1], channels last.
+func (b Batch) Tensor(s *ops.Scope, in input.Spec, d ops.DType) torch.Tensor {
+	values := b.encode(in.Channels)
+	return b.decode(s, ops.From(s, values, int64(len(values))), in, d)
 }
 
-// scalePixels is ImageTensor for the N S S C bytes on the device.
-func scalePixels(s *ops.Scope, pixels torch.Tensor, in input.Spec, d ops.DType) torch.Tensor {
-	x := s.To(s.Reshape(pixels, -1, int64(in.Size), int64(in.Size), int64(in.Channels)), d)
-	return s.Permute(s.Div(x, s.To(ops.Constant(s, []float64{255}, 1), ops.Float32)), 0, 3, 1, 2)
+// encode returns the bytes of the N S S C values to upload.
+func (b Batch) encode(channels int) []byte {
+	if b.Exact != nil {
+		return ops.BytesOf(SelectChannels(b.Exact, channels))
+	}
+	return SelectChannels(b.Pixels, channels)
+}
+
+// decode is Tensor for the result of encode on the device.
+func (b Batch) decode(s *ops.Scope, values torch.Tensor, in input.Spec, d ops.DType) torch.Tensor {
+	if b.Exact != nil {
+		values = s.ViewAs(values, ops.Float32)
+	}
+	x := s.To(s.Reshape(values, -1, int64(in.Size), int64(in.Size), int64(in.Channels)), d)
+	if b.Exact == nil {
+		x = s.Div(x, s.To(ops.Constant(s, []float64{255}, 1), ops.Float32))
+	}
+	return s.Permute(x, 0, 3, 1, 2)
 }
 
 // Net returns m as a victim for images in [0, 1] of any size with the given number of channels. It

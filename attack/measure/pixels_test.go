@@ -32,7 +32,7 @@ func TestNetConvertsToItsOwnInput(t *testing.T) {
 		}
 		defer m.Free()
 		logits := func(rgb []byte, size, channels int) []float64 {
-			x := ImageTensor(s, rgb, input.Spec{Size: size, Channels: channels}, ops.Float32)
+			x := Batch{Pixels: rgb}.Tensor(s, input.Spec{Size: size, Channels: channels}, ops.Float32)
 			return ops.Values[float64](s, Net(m, input.Default(to), channels, job.FP32).Logits(s, x))
 		}
 		want := logits(small.Pix, to, 3)

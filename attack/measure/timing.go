@@ -17,7 +17,7 @@ type Timing struct {
 // MeasureTiming times a forward pass and a gradient on one batch.
 func (n Networks) MeasureTiming(_ context.Context, s *ops.Scope, o Config, b Batch) (Timing, error) {
 	n.setTF32(s)
-	x := ImageTensor(s, b.Pixels, o.Images(), dtype(n.Precision))
+	x := b.Tensor(s, o.Images(), dtype(n.Precision))
 	victim, _ := n.newVictims(o, nil)
 	p := Timing{}
 	images := time.Duration(len(b.IDs))

@@ -15,7 +15,7 @@ func (n Networks) TrainUniversal(ctx context.Context, s *ops.Scope, o Config, b 
 		return attack.UniversalPerturbation{}, err
 	}
 	n.setTF32(s)
-	x := ImageTensor(s, b.Pixels, o.Images(), dtype(n.Precision))
+	x := b.Tensor(s, o.Images(), dtype(n.Precision))
 	in := attack.Batch{X: x, Labels: b.Labels, Keys: attack.Keys(o.Seed, uint64(step), b.IDs)}
 	l := attack.TrainConfig{Eps: o.Options.Eps, StepSize: o.Options.StepSize, Target: -1}
 	if o.Options.Goal == attack.Targeted {

@@ -100,6 +100,9 @@ func checkPart(p measure.Part, networks int) error {
 	if n == 0 || len(p.Labels) != n || len(p.Pixels) != 3*n*size*size {
 		return fmt.Errorf("a batch of %d images of %d px has %d labels and %d bytes", n, size, len(p.Labels), len(p.Pixels))
 	}
+	if p.Exact != nil && len(p.Exact) != len(p.Pixels) {
+		return fmt.Errorf("a batch of %d bytes has %d exact values", len(p.Pixels), len(p.Exact))
+	}
 	return nil
 }
 

@@ -108,6 +108,9 @@ func FindPacks(ctx context.Context, e *Env, dir string, o launch.PackOptions) (p
 	}
 	if p.Root, p.RootErr = open(ctx, e, dir, options); p.RootErr == nil {
 		WarnOfDatasetFlags(e, p.Root, options)
+		if text := p.Root.FormatRoundingWarning(); text != "" {
+			fmt.Fprintln(e.Stderr, "warning:", text)
+		}
 	}
 	if o.Orientation == "" {
 		p.Conversion.Orientation = p.ChooseOrientation(data.Train, o.KeepsPackedSplit)

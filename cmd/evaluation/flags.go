@@ -64,6 +64,8 @@ func (o *sessionFlags) resolveImageCount(f *pflag.FlagSet, images int) int {
 // addDatasetFlags declares the flags that select the dataset's labels and split.
 func (o *sessionFlags) addDatasetFlags(f *pflag.FlagSet) {
 	cli.AddDatasetFlags(f, &o.Choices)
+	f.BoolVar(&o.IndexedLabels, "indexed-labels", false, "read labels as indices of the model's outputs, as mp_trainer does for data in memory")
+	f.Lookup("indexed-labels").Hidden = true
 	f.StringVar((*string)(&o.Split), "split", "", "split to use: train, val, test or all; default: val if DATA has one or the model was trained on DATA, else all")
 }
 

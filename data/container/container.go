@@ -72,6 +72,7 @@ type Dataset struct {
 	Unused         []string    // the files next to the containers that were not read, relative to the opened folder
 	Size           image.Point // size of every image; zero for encoded image files
 	Opaque8Bit     bool        // all images are known to be opaque, with 8 bits per channel
+	Floats         Floats
 
 	Options
 	partitions  map[string]*partition // by name
@@ -95,7 +96,8 @@ type partition struct {
 	kept    map[int]*keptImage                    // by index, the images of Keep; nil until one is copied
 	read    func(b []byte, i int) ([]byte, error) // appends image i to b as an image file
 
-	originalNames func() []string // reads the images' file names on first use; nil if none are recorded
+	readExact     func(i int) (Exact, error) // see ReadExact; may be nil
+	originalNames func() []string            // reads the images' file names on first use; nil if none are recorded
 
 	// index is set in a restored dataset. It reads the file once, and returns its complete partition.
 	index func() (*partition, error)

@@ -198,10 +198,18 @@ func (a *array) imageGeometry() (g geometry, err error) {
 		"reshape it to (N, H, W), (N, H, W, C) or (N, C, H, W) with 1, 3 or 4 channels", a.shape)
 }
 
-// pixelScale returns the factor that converts elements to pixel values, and the largest pixel
-// value. Both are the same for all splits.
-func pixelScale(ctx context.Context, arrays []*array) (factor float64, maxValue int, err error) {
+// pixelScale converts the elements of the arrays of all splits to pixel values.
+type pixelScale struct {
+	factor   float64
+	maxValue int     // of a pixel
+	rounding float64 // see Floats
+}
+
+// findPixelScale infers the scale from the range of the elements.
+func findPixelScale(ctx context.Context, arrays []*array) (pixelScale, error) {
 	low, high, allIntegers := 0.0, 0.0, true
+	unitScale := pixelScale{factor: 255, maxValue: 255}
+	byteScale := pixelScale{factor: 1, maxValue: 255}
 	for _, a := range arrays {
 		if a.kind == 'u' && a.width == 1 {
 			high = max(high, 255)
@@ -211,30 +219,34 @@ func pixelScale(ctx context.Context, arrays []*array) (factor float64, maxValue 
 			for i := range len(row) / a.width {
 				v := a.elementAt(row, i)
 				low, high, allIntegers = min(low, v), max(high, v), allIntegers && v == math.Trunc(v)
+				if a.kind == 'f' {
+					unitScale.rounding = max(unitScale.rounding, measureRounding(v, unitScale.factor))
+					byteScale.rounding = max(byteScale.rounding, measureRounding(v, byteScale.factor))
+				}
 			}
 			return ctx.Err()
 		}); err != nil {
-			return 0, 0, fmt.Errorf("%s: %w", a.name, err)
+			return pixelScale{}, fmt.Errorf("%s: %w", a.name, err)
 		}
 	}
 	// Fractional values with a small maximum are more likely normalised than dark.
 	spansBytes := high <= 255 && (allIntegers || high > 127)
 	switch {
 	case slices.ContainsFunc(arrays, func(a *array) bool { return (a.kind == 'f') != (arrays[0].kind == 'f') }):
-		return 0, 0, errors.New("some arrays of images are floating-point and others are not; save all as uint8")
+		return pixelScale{}, errors.New("some arrays of images are floating-point and others are not; save all as uint8")
 	case low == 0 && high <= 1:
-		return 255, 255, nil
+		return unitScale, nil
 	case low == 0 && spansBytes:
-		return 1, 255, nil
+		return byteScale, nil
 	case low == 0 && high <= 65535 && allIntegers:
-		return 1, 65535, nil
+		return pixelScale{factor: 1, maxValue: 65535}, nil
 	}
-	return 0, 0, fmt.Errorf("the images have values from %.4g to %.4g; undo any normalisation, "+
+	return pixelScale{}, fmt.Errorf("the images have values from %.4g to %.4g; undo any normalisation, "+
 		"and save them as uint8, uint16, or floats from 0 to 1", low, high)
 }
 
 // setUpPixelReaders sets each partition's read function, which returns a row of its array as a
-// Netpbm file. It also sets d.Size and d.Opaque8Bit, and rejects arrays whose images differ in
+// Netpbm file. It also sets d.Size, d.Opaque8Bit and d.Floats, and rejects arrays whose images differ in
 // shape.
 func (d *Dataset) setUpPixelReaders(ctx context.Context, arrays []*array, partitions []*partition) error {
 	shapes := make([]geometry, len(arrays))
@@ -246,11 +258,16 @@ func (d *Dataset) setUpPixelReaders(ctx context.Context, arrays []*array, partit
 			return fmt.Errorf("%s has shape %v, but %s has %v", a.name, a.shape, arrays[0].name, arrays[0].shape)
 		}
 	}
-	factor, maxValue, err := pixelScale(ctx, arrays)
+	scale, err := findPixelScale(ctx, arrays)
 	if err != nil {
 		return err
 	}
 	g := shapes[0]
+	factor := scale.factor
+	maxValue := scale.maxValue
+	if scale.rounding > 0 {
+		d.Floats = Floats{Rounding: scale.rounding, Channels: g.channels}
+	}
 	d.Size, d.Opaque8Bit = image.Pt(g.width, g.height), maxValue == 255 && g.channels != 4
 	header := fmt.Sprintf("P7\nWIDTH %d\nHEIGHT %d\nDEPTH %d\nMAXVAL %d\nENDHDR\n", g.width, g.height, g.channels, maxValue)
 	for i, a := range arrays {
@@ -267,20 +284,16 @@ func (d *Dataset) setUpPixelReaders(ctx context.Context, arrays []*array, partit
 			}
 		}
 		verbatim := a.width == 1 && factor == 1 && maxValue == 255
-		partitions[i].read = func(b []byte, i int) ([]byte, error) {
-			b = append(b, header...)
-			start := len(b)
-			b, err := read(b, i)
-			if err != nil || verbatim && !g.planar {
-				return b, err
+		// convert replaces the row at the end of b by its pixels.
+		convert := func(b []byte) []byte {
+			if verbatim && !g.planar {
+				return b
 			}
-			row, area := b[start:], g.width*g.height // Append the converted pixels after the row, then move them over it.
-			for p := range area {
+			start := len(b) - size
+			row := b[start:] // Append the converted pixels after the row, then move them over it.
+			for p := range g.width * g.height {
 				for c := range g.channels {
-					index := p*g.channels + c
-					if g.planar {
-						index = c*area + p
-					}
+					index := g.locate(p, c)
 					if verbatim {
 						b = append(b, row[index])
 					} else if v := int(a.elementAt(row, index)*factor + 0.5); maxValue > 255 {
@@ -290,7 +303,25 @@ func (d *Dataset) setUpPixelReaders(ctx context.Context, arrays []*array, partit
 					}
 				}
 			}
-			return append(b[:start], b[start+size:]...), nil
+			return append(b[:start], b[start+size:]...)
+		}
+		partitions[i].read = func(b []byte, i int) ([]byte, error) {
+			b, err := read(append(b, header...), i)
+			if err != nil {
+				return b, err
+			}
+			return convert(b), nil
+		}
+		if scale.rounding == 0 || g.channels == 4 {
+			continue
+		}
+		partitions[i].readExact = func(i int) (Exact, error) {
+			b, err := read([]byte(header), i)
+			if err != nil {
+				return Exact{}, err
+			}
+			rgb := a.decodeExact(b[len(header):], g, factor)
+			return Exact{RGB: rgb, File: convert(b)}, nil
 		}
 	}
 	return nil

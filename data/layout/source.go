@@ -20,6 +20,7 @@ type Source struct {
 	in    *container.Dataset
 	name  string
 	store func(b []byte) ([]byte, error) // replaces the file, if it is set
+	exact []float32                      // set by Load
 }
 
 // Source returns the source of an image that Entries names.
@@ -79,8 +80,14 @@ func (s Source) Read() ([]byte, error) {
 
 // Load returns s with its content in memory, for several reads. After an error it returns s, which reports that when it is read.
 func (s Source) Load() Source {
-	if content, err := s.Read(); err == nil {
+	exact, err := s.readExact()
+	content := exact.File
+	if err == nil && content == nil {
+		content, err = s.Read()
+	}
+	if err == nil {
 		s.store = func(b []byte) ([]byte, error) { return append(b, content...), nil }
+		s.exact = exact.RGB
 	}
 	return s
 }
@@ -102,6 +109,42 @@ func (s Source) IsStreamed() bool {
 
 // IsInContainer reports whether the image is inside a larger file, such as Parquet.
 func (s Source) IsInContainer() bool { return s.in != nil }
+
+// Floats describes the floating-point arrays that the image is from, and returns their image size. For other images,
+// the description is zero.
+func (s Source) Floats() (container.Floats, image.Point) {
+	if s.in == nil {
+		return container.Floats{}, image.Point{}
+	}
+	return s.in.Floats, s.in.Size
+}
+
+// ReadExact returns the image without rounding to 8 bits, or nil; see container.Exact.
+func (s Source) ReadExact() ([]float32, error) {
+	if s.store != nil {
+		return s.exact, nil
+	}
+	exact, err := s.readExact()
+	return exact.RGB, err
+}
+
+func (s Source) readExact() (container.Exact, error) {
+	if floats, _ := s.Floats(); floats.Rounding == 0 {
+		return container.Exact{}, nil
+	}
+	return s.in.ReadExact(s.name)
+}
+
+// FormatRoundingWarning returns a warning if packing rounds floating-point images, and otherwise "".
+func (r *Root) FormatRoundingWarning() (warning string) {
+	if r.containers != nil {
+		warning = r.containers.Floats.FormatWarning("for training")
+	}
+	if warning == "" && r.validation != nil {
+		return r.validation.FormatRoundingWarning()
+	}
+	return warning
+}
 
 func (s Source) isInArray() bool { return s.in != nil && s.in.Size != image.Point{} }
 

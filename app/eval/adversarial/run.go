@@ -204,8 +204,11 @@ func (ev *evaluation) scan(ctx context.Context) error {
 		s.Warn(fmt.Sprintf("skipped: %v", err))
 	}
 	if ev.OriginalPixels {
-		return s.UseOriginalPixels()
+		if err := s.UseOriginalPixels(); err != nil {
+			return err
+		}
 	}
+	s.UseExactPixels(1) // a surrogate gets the same images
 	return nil
 }
 
@@ -247,7 +250,7 @@ func (ev *evaluation) isSaved(plan int) bool { return ev.Save != "" && plan == 0
 
 // batchOf converts b to the input of an attack, with the pixels of the first network.
 func batchOf(b eval.Batch) measure.Batch {
-	out := measure.Batch{Labels: b.Labels(), Pixels: b.Pixels[0]}
+	out := measure.Batch{Labels: b.Labels(), Pixels: b.Pixels[0], Exact: b.ExactFor(0)}
 	for _, m := range b.Images {
 		out.IDs = append(out.IDs, m.ID)
 	}

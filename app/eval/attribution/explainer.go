@@ -215,6 +215,7 @@ func (x *Explainer) ForEachBatch(ctx context.Context, title string, visit func(e
 			maps += len(n.methods) * (1 + len(n.randomizer.stages))
 		}
 	}
+	x.session.WarnOfRounding("for the explanations")
 	bar := x.session.Progress(title, int64(maps*len(x.session.Images)))
 	defer bar.Finish()
 	x.progress = bar.Add

@@ -84,6 +84,7 @@ func (s *imageSource) Attack(ctx context.Context, ids []int) ([]web.AttackedImag
 		return nil, err
 	}
 	batch.Labels, batch.Pixels = clean.Labels(), clean.Pixels[0]
+	batch.Exact = clean.ExactFor(0)
 	models, err := s.session.LoadModels(ctx, func(eval.Network) model.Options { return measure.ModelOptions(job.FP32) })
 	if err != nil {
 		return nil, err
