@@ -42,6 +42,8 @@ func Main(args []string, stdout, stderr io.Writer) int {
 
 	e := cli.NewEnv(stdout, stderr, os.LookupEnv)
 	e.Args = args
+	ctx, finish := followCaller(ctx, e)
+	defer finish()
 	return execute(ctx, e, newTree(e))
 }
 

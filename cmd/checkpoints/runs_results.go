@@ -20,6 +20,7 @@ import (
 
 func newResultsCommand(e *cli.Env) *cobra.Command {
 	var source runSource
+	var onlyHistory bool
 	c := &cobra.Command{
 		Use:   "results NAME|DIR",
 		Short: "List the evaluations, attacks and other results stored in a run",
@@ -33,10 +34,16 @@ func newResultsCommand(e *cli.Env) *cobra.Command {
 				return err
 			}
 			defer release()
+			if onlyHistory {
+				return printHistory(e, records.Dir)
+			}
 			return printResults(e, stored.ReadResults(stored.Source{Dir: records.Dir}).List())
 		},
 	}
 	source.addFlags(c.Flags())
+	c.Flags().BoolVar(&onlyHistory, "print-history", false, "print a local run's curves for mp_trainer.history, instead of its results")
+	c.Flags().Lookup("print-history").Hidden = true
+	c.MarkFlagsMutuallyExclusive("print-history", "coordinator")
 	return c
 }
 

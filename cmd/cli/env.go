@@ -30,6 +30,8 @@ type Env struct {
 	Quiet   bool // only results and errors
 	Verbose bool
 
+	HasCaller bool // mp_trainer reads and displays standard error; see caller.go
+
 	output      outputState
 	appliedVars []string        // NAME=VALUE of each variable that ApplyEnvVars applied
 	fromEnv     map[string]bool // the flags that those set, by name
@@ -178,7 +180,7 @@ func (e *Env) progressWriter() io.Writer {
 	case e.isTerminal(e.Stderr):
 		return Raw(e.Stderr)
 	}
-	return e.Stderr
+	return e.relayBars(e.Stderr)
 }
 
 // Console returns the sink that prints a run's events. With --quiet it prints only the summary, and
@@ -193,6 +195,10 @@ func (e *Env) Console() *metrics.Console {
 	}
 	if c.Terminal {
 		c.Out = Raw(c.Out)
+	}
+	c.IsRelayed = e.HasCaller
+	if !e.Verbose {
+		c.Out = e.relayBars(c.Out)
 	}
 	return metrics.NewConsole(c)
 }

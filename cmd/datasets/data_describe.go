@@ -36,7 +36,10 @@ func newDescribeCommand(e *cli.Env) *cobra.Command {
 			cli.WarnOfDatasetFlags(e, root, o)
 			file := filepath.Join(root.Dir(), naming.DescriptionFile)
 			if e.JSON {
-				return e.PrintJSON(map[string]any{"file": file, "description": root.Description(), "classes": root.ClassNames(), "fields": root.Fields(), "images": countImages(root)})
+				return e.PrintJSON(map[string]any{
+					"file": file, "description": root.Description(), "classes": root.ClassNames(), "fields": root.Fields(), "images": countImages(root),
+					"image_size": findImageSize(root),
+				})
 			}
 			comments := root.Summary()
 			if e.Verbose {
@@ -61,6 +64,21 @@ func countImages(root *layout.Root) map[data.Split]int {
 		counts[data.Test] = counts[data.Val]
 	}
 	return counts
+}
+
+// findImageSize returns the size of the images if a sample of them are equal squares, and otherwise 0.
+func findImageSize(root *layout.Root) int {
+	for _, split := range naming.SplitNames() {
+		entries, _ := root.Entries(split) // an absent split has none
+		if len(entries) == 0 {
+			continue
+		}
+		if info := root.DatasetInfo(entries); info.Uniform {
+			return info.ImageSize
+		}
+		break
+	}
+	return 0
 }
 
 // formatFields returns the lines of a table of fields.

@@ -26,13 +26,33 @@ const (
 	eraseLine      = "\r\x1b[K"
 )
 
+// Relay is the output of a program that displays bars itself. Each state of a bar is a line with the prefix
+// "progress: ", and the prefix alone clears it.
+type Relay struct{ io.Writer }
+
+const relayPrefix = "progress: "
+
+// IsRelay reports whether w is a Relay.
+func IsRelay(w io.Writer) bool {
+	_, ok := w.(Relay)
+	return ok
+}
+
 // Draw replaces the terminal's current line with b. It ignores write errors, which must not stop the work.
 func (b Bar) Draw(terminal io.Writer) {
-	fmt.Fprint(terminal, eraseLine+b.format(countColumns(terminal)))
+	replaceLine(terminal, b.format(countColumns(terminal)))
 }
 
 // Clear erases the terminal's current line.
-func Clear(terminal io.Writer) { fmt.Fprint(terminal, eraseLine) }
+func Clear(terminal io.Writer) { replaceLine(terminal, "") }
+
+func replaceLine(terminal io.Writer, text string) {
+	if IsRelay(terminal) {
+		fmt.Fprintln(terminal, relayPrefix+text)
+		return
+	}
+	fmt.Fprint(terminal, eraseLine+text)
+}
 
 // countColumns returns the terminal's current width, which changes with its window.
 func countColumns(terminal io.Writer) int {

@@ -30,6 +30,9 @@ type ConsoleConfig struct {
 	Color    bool  // enables ANSI colours
 	Width    int   // columns of Out; 80 if zero
 	Level    Level // zero: Normal
+
+	// IsRelayed marks warnings for a program that reads Out. If Out is a progressbar.Relay, one bar replaces the rows.
+	IsRelayed bool
 }
 
 // Console is a Sink that prints events: an aligned row for each logged step, epoch and validation,
@@ -37,6 +40,7 @@ type ConsoleConfig struct {
 // shows a progress bar.
 type Console struct {
 	cfg          ConsoleConfig
+	runBar       runBar
 	bar          *Progress // nil if none is shown
 	rows         int       // rows since the last heading
 	epoch        int       // of the last step shown
@@ -62,6 +66,10 @@ func (c *Console) Emit(e Event) {
 		c.hidesTop5 = e.Start.HasFewClasses()
 	}
 	if c.cfg.Level == Quiet && e.Kind != KindSummary {
+		return
+	}
+	if progressbar.IsRelay(c.cfg.Out) && c.runBar.update(e) {
+		c.runBar.Draw(c.cfg.Out)
 		return
 	}
 	switch {
@@ -229,6 +237,9 @@ func startText(s Start) string {
 }
 
 func (c *Console) messageText(at time.Time, s Message) string {
+	if c.cfg.IsRelayed && s.Warning {
+		return relayedWarning(s)
+	}
 	if s.Topic == TopicGPUCheck { // its text has no prefix, because summaries list it too
 		s.Text = "warning: " + s.Text
 	}

@@ -50,7 +50,9 @@ const (
 func newProgress(out io.Writer, title string, total int64, bytes bool) *Progress {
 	now := time.Now()
 	p := &Progress{out: out, title: plain.Escape(title), total: max(total, 0), bytes: bytes, start: now, lastPrinted: now}
-	if f, ok := out.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
+	f, isFile := out.(*os.File)
+	isTerminal := isFile && term.IsTerminal(int(f.Fd()))
+	if isTerminal || progressbar.IsRelay(out) {
 		p.isTerminal = true
 		p.drawBar(now)
 	}
@@ -76,12 +78,15 @@ func (p *Progress) Add(n int64) {
 	}
 }
 
-// Finish removes the bar and prints the amount, duration and throughput.
+// Finish removes the bar and prints the amount, duration and throughput, except to a progressbar.Relay.
 func (p *Progress) Finish() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.isTerminal {
 		progressbar.Clear(p.out)
+	}
+	if progressbar.IsRelay(p.out) {
+		return
 	}
 	d := time.Since(p.start)
 	fmt.Fprintf(p.out, "%s: %s in %s, %s/s\n", p.title, p.formatAmount(p.done), formatElapsed(d), p.formatSpeed(d))
