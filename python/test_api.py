@@ -155,7 +155,7 @@ class Interface(unittest.TestCase):
         with contextlib.redirect_stdout(Interrupting()) as shown, self.assertRaises(KeyboardInterrupt):
             mp_trainer.train("data", "simplenet", name="stopped", **SMALL | {"epochs": 1000})
         [run] = pathlib.Path("runs").glob("*-stopped")
-        self.assertIn("--resume", shown.getvalue())
+        self.assertIn("mp_trainer.train(resume=", shown.getvalue())
         self.assertTrue((run / "checkpoints" / "latest").exists())
 
 

@@ -21,6 +21,16 @@ func TestOwnAttacksMatchPyTorch(t *testing.T) {
 	runWithMP(t, testenv.PeersPython(t), "../../python/test_attack.py")
 }
 
+func TestPythonTakesModulesAndTensors(t *testing.T) {
+	runWithMP(t, testenv.PeersPython(t), "../../python/test_memory.py")
+}
+
+func TestNotebookRunsInAKernel(t *testing.T) {
+	python := testenv.PeersPython(t)
+	testenv.Require(t, exec.Command(python, "-c", "import ipykernel, nbclient").Run() == nil, "ipykernel and nbclient: run make peers")
+	runWithMP(t, python, "../../python/test_notebook.py")
+}
+
 func TestPythonFollowsOrientation(t *testing.T) {
 	runWithMP(t, testenv.PeersPython(t), "../../python/test_orientation.py")
 }

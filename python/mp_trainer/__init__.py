@@ -1,7 +1,8 @@
 """mp trains image classifiers on one machine or on many. This package has its program and a Python interface:
 
     run = mp_trainer.train("photos", "facebook/dinov2-small")
-    net = mp_trainer.load(run)
+    net = mp_trainer.load(run, pixels=True)
+    x_adv = mp_trainer.perturb(net, x, y, eps=8 / 255)
 
 export writes a PyTorch module as a file for `mp train --model`. A training method is a function of a Shard, written
 with ce, kl and pgd; train takes it as training_method, and export_method writes it as a file.
@@ -14,9 +15,11 @@ from importlib import import_module
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
-from .api import Error, attack, evaluate, load, mistakes, predict, train
+from ._process import Error
+from .api import attack, evaluate, load, mistakes, predict, train
 from .launch import main, program
-from .stored import results
+from .robustness import benchmark, perturb
+from .stored import history, results
 from .tables import table
 
 if TYPE_CHECKING:
@@ -29,14 +32,17 @@ __all__ = [
     "MethodState",
     "Shard",
     "attack",
+    "benchmark",
     "ce",
     "evaluate",
     "export",
     "export_method",
+    "history",
     "kl",
     "load",
     "main",
     "mistakes",
+    "perturb",
     "pgd",
     "predict",
     "program",
@@ -57,6 +63,9 @@ class _Package(ModuleType):
         if name not in _NEEDS_TORCH:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         return getattr(import_module(_NEEDS_TORCH[name], __name__), name)
+
+    def __dir__(self) -> list[str]:
+        return [*__all__, *(name for name in vars(self) if name.startswith("__"))]
 
     @property
     def export(self) -> Any:

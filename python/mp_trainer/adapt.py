@@ -15,12 +15,13 @@ from .headless import restore_head
 class Classifier(nn.Module):
     """Returns a network's logits, also from the output object of transformers.
 
-    Names in its state_dict start with "net.", except the added head's.
+    Names in its state_dict start with "net.", except the added head's. With is_inference, it stays in eval mode.
     """
 
-    def __init__(self, net: nn.Module) -> None:
+    def __init__(self, net: nn.Module, *, is_inference: bool = False) -> None:
         super().__init__()
         self.net = net
+        self.is_inference = is_inference
         self.classifier: nn.Module = nn.Identity()
         self.has_auxiliary_outputs = False
         self._has_placeholder = False
@@ -47,6 +48,7 @@ class Classifier(nn.Module):
         return self.classifier(out)
 
     def train(self, mode: bool = True) -> Classifier:
+        mode = mode and not self.is_inference
         super().train(mode)
         for m in self._in_eval:  # batch norms are frozen instead
             m.training = mode and isinstance(m, nn.modules.batchnorm._BatchNorm)

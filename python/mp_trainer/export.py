@@ -15,18 +15,20 @@ from __future__ import annotations
 import contextlib
 import io
 import json
+import linecache
 import logging
 import os
 import traceback
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any, cast
 
 import torch
 from safetensors.torch import save
 from torch import nn
 
+from ._display import shorten_tracebacks, warn
 from ._export.batch import shadow_builtins
 from ._export.branches import Branches
 from ._export.check import Reference, example_images
@@ -50,7 +52,7 @@ __all__ = ["ExportError", "export"]
 _BATCH = 4
 
 # The size at which a network without one is traced: that of MiniPlaces.
-_DEFAULT_SIZE = 128
+DEFAULT_SIZE = 128
 
 # Feature maps are sought at this size or above if the network allows it, because a map of one cell shows no layout.
 _MIN_MAP_SIZE = 64
@@ -58,6 +60,25 @@ _MIN_MAP_SIZE = 64
 _IMAGENET = ([0.485, 0.456, 0.406], [0.229, 0.224, 0.225])  # mp's default mean and std
 
 
+class ShapeError(ExportError):
+    """The network fails for images of some shape."""
+
+
+@dataclass(frozen=True)
+class Usage:
+    """What the caller knows about the use of an export. The default allows any."""
+
+    is_inference: bool = False  # only the network's eval mode matters
+    has_one_size: bool = False  # other image sizes need not be checked
+    normalization: tuple[list[float], list[float]] | None = None  # mean and std, if the network has none
+    warns_of_normalization: bool = True
+    classes: list[str] | None = None  # names of the outputs, if the network has as many without names
+
+
+_ANY_USAGE = Usage()
+
+
+@shorten_tracebacks
 def export(
     net: nn.Module | Callable[[], nn.Module],
     path: str | os.PathLike[str],
@@ -76,8 +97,8 @@ def export(
     size is the side of its input in pixels, and channels is 1 or 3. mean and std normalise pixel values from 0 to 1.
     For evaluation an image's short side is resized to resize (default: size) with that interpolation, and its centre is
     cropped. What is not given comes from timm's pretrained_cfg or the image processor of a transformers model.
-    Otherwise channels are detected, and mp uses the size of the data and ImageNet's mean and std. A feature extractor
-    gets a classifier head, and frozen tensors become the default of --freeze.
+    Otherwise channels are detected, and mp uses the size of the data and ImageNet's mean and std, with a warning. A
+    feature extractor gets a classifier head, and frozen tensors become the default of --freeze.
 
     With seeds, net is a class or a function that builds the network. It is called after torch.manual_seed(seed) for
     each one, and a run starts from the weights of its --seed.
@@ -91,41 +112,58 @@ def export(
     check_output(path, "a network from mp_trainer.export", is_network)
     given = checked(size=size, channels=channels, mean=mean, std=std, resize=resize, interpolation=interpolation)
     if seeds is None:
-        write(path, *_describe_with_input(cast(nn.Module, net), given))  # copy_module rejects other types
+        write(path, *describe_with_input(cast(nn.Module, net), given))  # copy_module rejects other types
         return
 
     seeds = check_seeds(net, seeds)
     with seed_generators(seeds[0]):
-        described, tensors, images = _describe_with_input(net(), given)
+        described, tensors, images = describe_with_input(net(), given)
 
     for seed in seeds[1:]:
         with seed_generators(seed), warnings.catch_warnings():
             warnings.simplefilter("ignore")  # the first seed has given them
-            graph, weights, _ = _describe_with_input(net(), given)
+            graph, weights, _ = describe_with_input(net(), given)
         check_same_graph(described, graph, seed)
         tensors |= select_changed_tensors(tensors, weights, seed)
     write(path, described, tensors, images, seeds)
 
 
-def _describe_with_input(
-    net: nn.Module, given: InputSpec
+def describe_with_input(
+    net: nn.Module, given: InputSpec, usage: Usage = _ANY_USAGE
 ) -> tuple[dict[str, Any], dict[str, torch.Tensor], dict[str, Any]]:
     """Like describe, but completes the given input specification, and returns all of mp.images."""
-    cfg = pretrained_cfg(net.module if isinstance(net, nn.DataParallel) else net)
+    cfg = pretrained_cfg(net)
     spec = with_pretrained_cfg(given, cfg)
-    size = spec.size or _DEFAULT_SIZE
-    described, tensors, outputs = describe(
-        net, size, given.channels, (spec.mean, spec.std) if spec.mean and spec.std else _IMAGENET
-    )
+    size = spec.size or DEFAULT_SIZE
+    normalization = (spec.mean, spec.std) if spec.mean and spec.std else usage.normalization or _IMAGENET
+    described, tensors, outputs = describe(net, size, given.channels, normalization, usage)
     spec = with_pretrained_cfg(replace(given, channels=1 if described.get("gray") else 3), cfg)
-    if not spec.mean and _normalizes_input(described, tensors):
-        warnings.warn(
-            f"{described['name']} normalises its own input, so it is exported with mean=0, std=1", stacklevel=3
-        )
-        spec = replace(spec, mean=[0.0], std=[1.0])
+    if not spec.mean:
+        spec = _choose_normalization(spec, usage, described, tensors)
     if not described["any_side"]:
         spec = replace(spec, size=size)
+    if usage.classes and not outputs and len(usage.classes) == described["classes"]:
+        outputs = {"classes": usage.classes}
     return described, tensors, spec.metadata() | outputs
+
+
+def _choose_normalization(
+    spec: InputSpec, usage: Usage, described: Mapping[str, Any], tensors: Mapping[str, torch.Tensor]
+) -> InputSpec:
+    """Completes the specification of a network for which neither the caller nor its configuration has mean and std."""
+    name = described["name"]
+    if usage.normalization != ([0.0], [1.0]) and _normalizes_input(described, tensors):
+        warn(f"{name} normalises its own input, so it is exported with mean=0, std=1")
+        return replace(spec, mean=[0.0], std=[1.0])
+    if usage.normalization:
+        mean, std = usage.normalization
+        return replace(spec, mean=mean, std=std)
+    if usage.warns_of_normalization:
+        warn(
+            f"{name} records no normalisation, so by default mp normalises its input with ImageNet's mean and std, and "
+            "so must your own code: pass mean=0, std=1 if it takes pixel values from 0 to 1, or else its mean and std"
+        )
+    return spec
 
 
 def _normalizes_input(described: Mapping[str, Any], tensors: Mapping[str, torch.Tensor]) -> bool:
@@ -150,11 +188,18 @@ def write(
     images: Mapping[str, Any],
     seeds: Sequence[int] = (),
 ) -> None:
+    write_output(path, serialize(described, tensors, images, seeds))
+
+
+def serialize(
+    described: Mapping[str, Any], tensors: dict[str, torch.Tensor], images: Mapping[str, Any], seeds: Sequence[int] = ()
+) -> tuple[bytes, bytes, memoryview]:
+    """Returns the parts of a network's file."""
     metadata = {"format": "pt", METADATA: json.dumps(described, separators=(",", ":")), "mp.images": json.dumps(images)}
     if seeds:
         metadata[SEEDS] = json.dumps(seeds)
 
-    write_output(path, _sort_header(save(tensors, metadata)))
+    return _sort_header(save(tensors, metadata))
 
 
 def _sort_header(content: bytes) -> tuple[bytes, bytes, memoryview]:
@@ -176,6 +221,7 @@ def describe(
     size: int,
     channels: int | None,
     normalization: tuple[Sequence[float], Sequence[float]] = _IMAGENET,
+    usage: Usage = _ANY_USAGE,
 ) -> tuple[dict[str, Any], dict[str, torch.Tensor], dict[str, Any]]:
     """Traces a copy of a network and checks the result against it.
 
@@ -183,7 +229,7 @@ def describe(
     """
     name = type(module).__name__
     with torch.inference_mode(False), torch.enable_grad(), torch.random.fork_rng(devices=[]):
-        net = Classifier(copy_module(module))
+        net = Classifier(copy_module(module), is_inference=usage.is_inference)
         refuse_parameter_hooks(module)
         branches = Branches(net)
         images, expected = _example(
@@ -207,9 +253,12 @@ def describe(
             }
             described |= {"gray": True} if images.shape[1] == 1 else {}
             reference.compare(Exported(described, graph.tensors()))
-            described = generalize(
-                net, described, graph.tensors(), lambda side: example_images(images.shape[1], side, *normalization)
-            )
+            if usage.has_one_size:
+                described |= {"any_side": False}
+            else:
+                described = generalize(
+                    net, described, graph.tensors(), lambda side: example_images(images.shape[1], side, *normalization)
+                )
             if described["any_side"] and size < _MIN_MAP_SIZE:
                 images = example_images(images.shape[1], size + 96, *normalization)  # generalize has checked this size
             structure |= describe_data_flow(Exported(described, graph.tensors()), images, graph.layers)
@@ -218,7 +267,7 @@ def describe(
         warnings.warn(
             f"{name} has auxiliary outputs in training: "
             "mp computes the loss of the first only, and leaves their layers unchanged",
-            stacklevel=4,
+            stacklevel=5,
         )
     _warn_of_probabilities(described, expected)
     return *renamed(described, graph.tensors(), lambda n: n.removeprefix("net.")), net.describe_outputs(
@@ -233,7 +282,7 @@ def _warn_of_probabilities(described: Mapping[str, Any], outputs: torch.Tensor) 
         warnings.warn(
             f"{described['name']} returns probabilities, and mp's losses and attacks need logits: "
             f"remove its final {last}",
-            stacklevel=5,
+            stacklevel=6,
         )
 
 
@@ -253,14 +302,17 @@ def renamed(
 
 
 def _graph(
-    net: nn.Module, name: str, images: torch.Tensor, original: nn.Module, branches: Branches
+    net: Classifier, name: str, images: torch.Tensor, original: nn.Module, branches: Branches
 ) -> tuple[Graph, Reference]:
     """The network's graph, and the results that it must give."""
     gradients = Gradients(net)
     with gradients.observing():
-        reference = Reference(net, name, images, original)
+        reference = Reference(net, name, images, original, is_inference=net.is_inference)
     gradients.check()
     program = _trace(net.train(), name, images, gradients, branches)
+    if net.is_inference:
+        return Graph(program, net, draw_sites(program.graph_module), is_inference=True), reference
+
     in_evaluation = (
         draw_sites(_trace(net.eval(), name, images, gradients, branches).graph_module)
         if reference.is_randomized
@@ -315,15 +367,16 @@ def _logits(net: nn.Module, name: str, images: torch.Tensor) -> torch.Tensor:
         with torch.no_grad():
             out = net.eval()(images)
     except Exception as error:
-        raise ExportError(
-            f"{name} does not take images of shape {list(images.shape)}: {_first_line(error)}; {advice}"
+        raise ShapeError(
+            f"{_own_line(error)}{name} does not take images of shape {list(images.shape)}: {_first_line(error)}; "
+            f"{advice}"
         ) from error
     if not isinstance(out, torch.Tensor):
         raise ExportError(f"{name} returns a {type(out).__name__}, want one tensor of logits [N classes]")
     if out.shape == images.shape[:1]:
         advice = "for one logit, remove the final squeeze"
     if out.dim() != 2 or out.shape[0] != len(images):
-        raise ExportError(
+        raise ShapeError(
             f"{name} returns {list(out.shape)} for {len(images)} images, want logits [{len(images)} classes]; {advice}"
         )
     return out
@@ -379,7 +432,10 @@ def _own_line(error: BaseException) -> str:
     own = [
         f
         for f in traceback.extract_tb(error.__traceback__)
-        if os.path.exists(f.filename) and not os.path.abspath(f.filename).startswith(ours)
+        # The source of a notebook's cell is in no file.
+        if linecache.getline(f.filename, f.lineno or 0)
+        and not f.filename.startswith("<eval_with_key>")
+        and not os.path.abspath(f.filename).startswith(ours)
     ]
     if not own or own[-1].name == "<module>":
         return ""

@@ -73,6 +73,7 @@ class Exported(nn.Module):
             )
         self.described = described
         self.classes, self.transform = (images or {}).get("classes"), Transform(images or {}, described["side"])
+        self._normalization: tuple[list[float], list[float]] | None = None
         self.constants = [_constant(c) for c in described["constants"]]
         self._dead = find_last_uses(described)
         self._free = _overwritten(described)
@@ -94,6 +95,13 @@ class Exported(nn.Module):
         for alias, name in described.get("structure", {}).get("aliases", {}).items():
             if name in stored:
                 self._put(alias, stored[name])
+
+    def include_normalization(self) -> None:
+        """Moves the normalisation from transform into the network, which then takes pixel values from 0 to 1."""
+        if self._normalization is None:
+            spec = self.transform.spec
+            self._normalization = (spec["mean"], spec["std"])
+            spec |= {"mean": [0.0] * spec["channels"], "std": [1.0] * spec["channels"]}
 
     def _supports(self, op: str) -> bool:
         return op in OPERATIONS or op in ("input", "constant", "item")
@@ -119,6 +127,9 @@ class Exported(nn.Module):
         # on a layer that was replaced
         if not torch.compiler.is_compiling() and any(_has_hooks(m) for m in self.modules() if m is not self):
             raise RuntimeError(_NO_HOOKS)
+        if self._normalization:
+            mean, std = (torch.tensor(numbers).view(-1, 1, 1).to(images) for numbers in self._normalization)
+            images = (images - mean) / std
         values: list[Any] = []
         for i in range(len(self.described["values"])):
             values.append(self.compute_value(i, values, images, may_overwrite=i in self._free))

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
+import io
 import itertools
 import json
 import os
 import pathlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, SupportsFloat
 
 if TYPE_CHECKING:
@@ -14,6 +16,7 @@ if TYPE_CHECKING:
 
 _ORIENTATION_TAG = 0x0112
 _PNG_MODES = ("1", "L", "LA", "P", "RGB", "RGBA", "I;16", "I;16B")
+_SAMPLED_FILES = 32
 
 
 class ImageArguments:
@@ -42,21 +45,68 @@ class ImageArguments:
         for index, image in images:
             if not hasattr(image, "getexif"):
                 raise TypeError(
-                    f"image {index} is a {type(image).__name__}: "
-                    "pass a path or a Pillow image, such as Image.fromarray(pixels)"
+                    f"image {index} is a {type(image).__name__}: pass either paths and Pillow images, or only arrays"
                 )
             name = os.fsdecode(getattr(image, "filename", "") or f"<image {index}>")
             try:
-                decoded = _convert_for_png(image)
-                exif = _copy_orientation(image)
+                content = encode_png(image)
             except (OSError, ValueError) as error:  # Pillow decodes a file when its pixels are first used
                 self.skipped.append(f"{name}: {error}")
                 continue
             file = f"{index:010}.png"
-            decoded.save(folder / file, compress_level=1, exif=exif)
+            (folder / file).write_bytes(content)
             self._names[f"{folder.name}/{file}"] = name
         if any(folder.iterdir()):
             self.paths.append(folder)
+
+
+def list_files_and_pillow_images(images: Any) -> tuple[Iterable[Any], Any]:
+    """Returns the argument of predict as items for ImageArguments, or else as other data in memory."""
+
+    def is_item(value: object) -> bool:
+        return isinstance(value, (str, os.PathLike)) or hasattr(value, "getexif")
+
+    if is_item(images):
+        return [images], None
+    if getattr(images, "ndim", 0) >= 2:
+        from ._samples import is_single_image
+
+        return [], images[None] if is_single_image(images) else images
+    is_dataset = any(hasattr(images, name) for name in ("features", "batch_sampler", "keys")) and not hasattr(
+        images, "dtype"
+    )
+    if is_dataset or not isinstance(images, Iterable):
+        return [], images
+
+    items = iter(images)
+    first = list(itertools.islice(items, 1))
+    if not first or is_item(first[0]):
+        return itertools.chain(first, items), None
+    return [], images if isinstance(images, Sequence) else itertools.chain(first, items)
+
+
+def find_common_size(paths: Sequence[str | os.PathLike[str]]) -> int | None:
+    """Returns the size of the first image files in paths, if Pillow finds them to be equal squares."""
+
+    def list_files() -> Iterator[pathlib.Path]:
+        for path in map(pathlib.Path, paths):
+            yield from path.iterdir() if path.is_dir() else [path]
+
+    sides: set[int] = set()
+    with contextlib.suppress(ImportError, OSError):  # Pillow is optional, and the paths may be anything
+        from PIL import Image
+
+        for file in itertools.islice(list_files(), _SAMPLED_FILES):
+            with Image.open(file) as image:
+                sides.update(image.size)
+        return sides.pop() if len(sides) == 1 else None
+    return None
+
+
+def encode_png(image: Image.Image) -> bytes:
+    file = io.BytesIO()
+    _convert_for_png(image).save(file, "PNG", compress_level=1, exif=_copy_orientation(image))
+    return file.getvalue()
 
 
 def _convert_for_png(image: Image.Image) -> Image.Image:

@@ -8,6 +8,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
+from torch import nn
+
 from ._export.graph import ExportError
 
 MIN_SIZE, MAX_SIZE = 16, 1024
@@ -80,10 +82,15 @@ def _values(name: str, given: Any, least: float) -> list[float] | None:
     return values
 
 
-def pretrained_cfg(net: object) -> Mapping[str, Any]:
+def pretrained_cfg(net: Any) -> Mapping[str, Any]:
     """timm's pretrained_cfg, or the same for a transformers model, from the image processor that was
-    published with it.
+    published with it. A module from load has its own preprocessing.
     """
+    from .exported import Exported
+
+    net = net.module if isinstance(net, nn.DataParallel) else net
+    if isinstance(net, Exported):
+        return _convert_transform(net.transform.spec)
     found = getattr(net, "pretrained_cfg", None) or getattr(net, "default_cfg", None)
     if found or not hasattr(net, "name_or_path"):
         return vars(found) if found and not isinstance(found, Mapping) else found or {}
@@ -96,7 +103,7 @@ def pretrained_cfg(net: object) -> Mapping[str, Any]:
         if net.name_or_path:
             warnings.warn(
                 f"cannot read the image processor of {net.name_or_path}, so give size, mean and std: {error}",
-                stacklevel=4,
+                stacklevel=5,
             )
         size = getattr(getattr(net, "config", None), "image_size", None)
         return {"input_size": [size, size]} if isinstance(size, int) else {}
@@ -121,9 +128,15 @@ def pretrained_cfg(net: object) -> Mapping[str, Any]:
         warnings.warn(
             f"{type(processor).__name__} has steps that mp's preprocessing ({steps}) lacks: "
             "give size, resize, mean and std",
-            stacklevel=3,
+            stacklevel=4,
         )
     return cfg
+
+
+def _convert_transform(spec: Mapping[str, Any]) -> dict[str, Any]:
+    cfg = {key: spec[key] for key in ("mean", "std", "interpolation", "preprocessor") if key in spec}
+    cfg |= {"input_size": [spec["size"]] * 2, "crop_pct": spec["size"] / (spec["resize"] + 0.5)}  # rounded down again
+    return cfg | ({} if spec["fit"] == "crop" else {"fit": spec["fit"]})
 
 
 def _listed(values: Values) -> list[float]:
@@ -183,5 +196,5 @@ def with_pretrained_cfg(spec: InputSpec, cfg: Mapping[str, Any]) -> InputSpec:
         interpolation=interpolation,
     )
     return replace(
-        spec, fit="squash" if cfg.get("crop_mode") == "squash" else None, preprocessor=cfg.get("preprocessor")
+        spec, fit="squash" if cfg.get("crop_mode") == "squash" else cfg.get("fit"), preprocessor=cfg.get("preprocessor")
     )

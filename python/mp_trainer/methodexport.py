@@ -19,6 +19,7 @@ from typing import Any
 import torch
 from torch import Tensor
 
+from ._display import shorten_tracebacks
 from ._export.graph import ExportError
 from ._method.check import compare_trace, list_non_finite_warnings, list_shard_warnings
 from ._method.code import hash_code
@@ -40,6 +41,7 @@ class SizeError(ExportError):
     """The method's operations depend on a size that was not given."""
 
 
+@shorten_tracebacks
 def export_method(
     method: Callable[..., Tensor],
     path: str | os.PathLike[str],
@@ -77,7 +79,7 @@ def export_method(
 
 def warn_of(described: Mapping[str, Any]) -> None:
     for text in described["warnings"]:
-        warnings.warn(text, stacklevel=3)
+        warnings.warn(text, stacklevel=4)
 
 
 def _write(path: str, described: Mapping[str, Any]) -> None:

@@ -6,7 +6,11 @@ import os
 from collections.abc import Iterable, Mapping
 from typing import Any, TypedDict, overload
 
-from .api import Model, Option, _path, _run
+from ._call import find_path
+from ._display import warn
+from ._hints import translate_message
+from ._process import run_command
+from .resulttypes import Model, Option
 
 Statistic = TypedDict("Statistic", {"mean": float, "std": float | None})
 ExcludedRun = TypedDict("ExcludedRun", {"run": str, "state": str, "reason": str})
@@ -87,6 +91,8 @@ def table(selection: Any = None, *, format: str | None = None, **options: Option
         selected = [selection] if isinstance(selection, (str, os.PathLike, Mapping)) else list(selection)
         if not selected:
             raise ValueError("selection is empty: omit it for a table of all runs")
-    printed = _run("runs table", [_path(run) for run in selected], {"format": format, **options})
+    printed = run_command("runs table", [find_path(run) for run in selected], {"format": format, **options})
+    for note in printed.get("notes") or ():
+        warn(f"{', '.join(note['runs'][:3])}: {translate_message(note['text'])}")
     result: Table | str = printed if format is None else printed["formatted"]
     return result

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 # Documented modules, by the name under which users import their contents.
-MODULES = dict.fromkeys(("api", "export", "launch", "method", "methodexport", "tables"), "mp_trainer") | {"exported": "mp_trainer.exported"}
+MODULES = dict.fromkeys(("api", "export", "launch", "method", "methodexport", "robustness", "stored", "tables"), "mp_trainer") | {"exported": "mp_trainer.exported"}
 
 
 def exports(tree: ast.Module) -> list[str]:

@@ -97,12 +97,15 @@ class Recorder(FixedNoise):
 
 
 class Reference:
-    """The results of net, a copy of the user's module original."""
+    """The results of net, a copy of the user's module original. With is_inference, only those of evaluation mode."""
 
-    def __init__(self, net: nn.Module, name: str, images: Tensor, original: nn.Module) -> None:
+    def __init__(
+        self, net: nn.Module, name: str, images: Tensor, original: nn.Module, *, is_inference: bool = False
+    ) -> None:
         self._net, self._name, self._images = net, name, images
         self._results: dict[bool, Results | Exception] = {}
-        passes = {False: Recorder(), True: Recorder()}
+        self._is_inference = is_inference
+        passes = {False: Recorder()} if is_inference else {False: Recorder(), True: Recorder()}
         for training, recorder in passes.items():
             with _refusing_other_randomness(name):
                 try:
@@ -110,6 +113,9 @@ class Reference:
                 except Exception as error:  # noqa: BLE001 - the tracer may explain it better, so compare raises it
                     self._results[training] = error
         self.is_randomized = passes[False].has_drawn
+        self._only_in_evaluation: collections.Counter[str] = collections.Counter()
+        if is_inference:
+            return
         self._only_in_evaluation = passes[False].limiters - passes[True].limiters
         for shared, p in original.named_parameters():
             if id(p) in passes[True].parameters:  # the graph would have a constant, which is not trained
@@ -120,15 +126,14 @@ class Reference:
 
     def compare(self, written: Exported) -> None:
         """Raises ExportError if the graph differs from the module. It changes the graph's dtype."""
-        for training in (True, False):
-            want = self._results[training]
+        for training, want in reversed(self._results.items()):
             if isinstance(want, Exception):
                 raise ExportError(f"{self._name} fails in {_mode(training)} mode: {first_line(want)}") from want
             if ("gradient", "") not in want:
                 warnings.warn(
                     f"PyTorch's backward pass fails for {self._name}, "
                     f"so its gradients in {_mode(training)} mode are not checked",
-                    stacklevel=4,
+                    stacklevel=5,
                 )
             try:
                 difference = self._difference(
@@ -187,7 +192,7 @@ class Reference:
         return None
 
     def _explain(self, kind: str, name: str, training: bool) -> str:
-        if not training:
+        if not training and not self._is_inference:
             return (
                 f"{self._name} computes something else in evaluation than in training, "
                 "beside dropout, drop path, noise and batch norm: "

@@ -18,6 +18,7 @@ import torch
 from torch import nn
 from torch.fx import Node, map_arg
 
+from .._display import ExplainedError
 from .blocks import inline_blocks, is_in_place, shares_memory
 from .decompose import decompose
 from .random import Draws
@@ -121,19 +122,26 @@ _SIZED = (
 _KEEP_ORDER = {"view", "reshape", "_unsafe_view", "flatten", "unflatten", "squeeze", "unsqueeze", "view_as"}
 
 
-class ExportError(ValueError):
+class ExportError(ValueError, ExplainedError):
     """The network cannot be trained by mp; the message says why."""
 
 
 class Graph:
     """The values of a traced network.
 
-    noise_in_evaluation has the sites of random operations that draw in evaluation mode too.
+    noise_in_evaluation has the sites of random operations that draw in evaluation mode too. With is_inference, the trace
+    is of evaluation mode.
     """
 
     def __init__(
-        self, program: torch.export.ExportedProgram, net: nn.Module, noise_in_evaluation: Iterable[Hashable] = ()
+        self,
+        program: torch.export.ExportedProgram,
+        net: nn.Module,
+        noise_in_evaluation: Iterable[Hashable] = (),
+        *,
+        is_inference: bool = False,
     ) -> None:
+        self._is_inference = is_inference
         self._draws = Draws(set(noise_in_evaluation))
         self.values: list[list[Any]] = []
         self.constants: list[dict[str, Any]] = []
@@ -418,7 +426,7 @@ class Graph:
             return [self._operation(node, "batch_norm", args, kinds, formal), None, None, None, None]
         if op == "batch_norm":
             x, weight, bias, mean, variance, training, momentum, eps = args[:8]
-            if mean is not None and not training:
+            if mean is not None and not training and not self._is_inference:
                 raise self._refuse(
                     node,
                     "is a batch norm that stays in eval mode during training: "

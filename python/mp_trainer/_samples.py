@@ -1,0 +1,201 @@
+"""Reads tensors, arrays, Datasets, DataLoaders and Hugging Face datasets as a stream of images and labels."""
+
+from __future__ import annotations
+
+import pickle
+import random
+import sys
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
+
+import numpy as np
+
+from ._display import warn
+from ._process import InputError
+
+NO_LABEL = -1
+_SPLITS = {"train": "train", "val": "val", "valid": "val", "validation": "val", "test": "test"}
+_IMAGE_COLUMNS = ("image", "img", "pixel_values", "images", "x")
+_LABEL_COLUMNS = ("label", "labels", "target", "y")
+_FORMS = "pass a path, a pair (images, labels), a Dataset of such pairs, or a Hugging Face dataset"
+
+Normalization = tuple[list[float], list[float]]  # mean and std
+
+
+def is_array(value: object) -> bool:
+    return hasattr(value, "ndim") and hasattr(value, "dtype")
+
+
+def is_pillow(value: object) -> bool:
+    return hasattr(value, "getexif")
+
+
+def to_numpy(value: Any) -> np.ndarray:
+    if not hasattr(value, "detach"):
+        return np.asarray(value)
+    is_bfloat16 = str(value.dtype) == "torch.bfloat16"  # NumPy lacks it
+    return (value.float() if is_bfloat16 else value).detach().cpu().numpy()
+
+
+def is_single_image(value: Any) -> bool:
+    """Whether an array is one image [H W], [C H W] or [H W C], and not a batch."""
+    return value.ndim == 2 or value.ndim == 3 and (value.shape[0] in (1, 3) or value.shape[-1] in (1, 3))
+
+
+def name_splits(data: Any, default: str) -> dict[str, Any]:
+    """Returns the datasets of a dict such as a DatasetDict by mp's names, and any other data as the default split."""
+    if not isinstance(data, Mapping):
+        return {default: data}
+    splits = {_SPLITS[name]: split for name, split in data.items() if name in _SPLITS}
+    if not splits:
+        raise InputError(
+            f"the data is a dict with the keys {list(data)[:5]}: name them train, val or test, or {_FORMS}"
+        )
+    if others := [name for name in data if name not in _SPLITS]:
+        warn(f"the splits {others} are ignored")
+    return splits
+
+
+class Samples:
+    """The images and labels of one split. Iterating reads each sample once."""
+
+    def __init__(self, data: Any, image_column: str | None = None, label_column: str | None = None) -> None:
+        self._data = data
+        self._image_column = image_column
+        self._label_column = label_column
+        self._is_loader = hasattr(data, "batch_sampler")
+
+        self._dataset = data
+        while hasattr(self._dataset, "dataset") and not hasattr(self._dataset, "transform"):  # a Subset or DataLoader
+            self._dataset = self._dataset.dataset
+        self._steps = _list_steps(getattr(self._dataset, "transform", None))
+
+    @property
+    def normalization(self) -> Normalization | None:
+        """The mean and std of a Normalize at the end of the dataset's transform."""
+        if not self._steps or type(self._steps[-1]).__name__ != "Normalize":
+            return None
+        last = self._steps[-1]
+        mean, std = ([float(f"{v:.7g}") for v in to_numpy(values).reshape(-1)] for values in (last.mean, last.std))
+        return mean, std
+
+    @property
+    def classes(self) -> list[str] | None:
+        """The names of the labels, if the dataset has any. Read it after iterating."""
+        features = getattr(self._dataset, "features", None)
+        if isinstance(features, Mapping):
+            names = getattr(features.get(self._label_column), "names", None)
+        else:
+            is_relabeled = getattr(self._dataset, "target_transform", None) is not None
+            names = None if is_relabeled else getattr(self._dataset, "classes", None)
+        if not isinstance(names, (list, tuple)) or not names:
+            return None
+        return [str(name[0] if isinstance(name, tuple) else name) for name in names]  # ImageNet has synonyms
+
+    def __iter__(self) -> Iterator[tuple[Any, int]]:
+        before = _read_generators()
+        for index, (image, label) in enumerate(self._read_pairs()):
+            yield image, _convert_label(label, index)
+
+        random_steps = [name for step in self._steps if (name := type(step).__name__).startswith("Rand")]
+        has_drawn = not self._is_loader and _read_generators() != before  # a DataLoader always draws a seed
+        if random_steps or has_drawn:
+            warn(
+                f"the dataset's transform is random{''.join(f' ({name})' for name in random_steps[:1])}, "
+                "but each image is read only once: remove the augmentation, and pass augment= to train"
+            )
+
+    def _read_pairs(self) -> Iterator[tuple[Any, Any]]:
+        data = self._data
+        if is_array(data):
+            yield from ((image, None) for image in data)
+        elif _is_pair_of_columns(data):
+            yield from _zip_columns(*data)
+        elif self._is_loader and data.batch_sampler is not None:
+            for batch in data:
+                yield from _zip_columns(*self._split_sample(batch))
+        elif isinstance(data, Iterable):
+            yield from map(self._split_sample, data)
+        elif hasattr(data, "__getitem__") and hasattr(data, "__len__"):
+            yield from (self._split_sample(data[i]) for i in range(len(data)))
+        else:
+            raise InputError(f"the data is a {type(data).__name__}: {_FORMS}")
+
+    def _split_sample(self, sample: Any) -> tuple[Any, Any]:
+        if isinstance(sample, Mapping):
+            self._image_column = self._image_column or _choose_image_column(sample)
+            self._label_column = self._label_column or _choose_label_column(sample, self._dataset)
+            for column in self._image_column, self._label_column:
+                if column is not None and column not in sample:
+                    raise InputError(f"the dataset has no column {column!r}: choose one of {list(sample)}")
+            return sample[self._image_column], sample.get(self._label_column)
+        if isinstance(sample, (tuple, list)) and sample:
+            return sample[0], sample[1] if len(sample) > 1 else None
+        return sample, None
+
+
+def _list_steps(transform: Any) -> list[Any]:
+    """Returns the steps of nested Compose and Sequential transforms."""
+    name = type(transform).__name__
+    if name not in ("Compose", "Sequential"):
+        return [] if transform is None else [transform]
+    return [step for part in getattr(transform, "transforms", transform) for step in _list_steps(part)]
+
+
+def _read_generators() -> bytes:
+    torch = sys.modules.get("torch")
+    return pickle.dumps((random.getstate(), np.random.get_state(), torch and torch.get_rng_state().numpy()))
+
+
+def _is_pair_of_columns(data: Any) -> bool:
+    """Whether data is (images, labels), and not two samples."""
+
+    def is_image(value: Any) -> bool:
+        return is_pillow(value) or is_array(value) and value.ndim >= 2
+
+    if not isinstance(data, (tuple, list)) or len(data) != 2:
+        return False
+    images, labels = data
+    if is_array(images):
+        return images.ndim >= 3 and getattr(labels, "ndim", 1) < 3
+    return isinstance(images, (tuple, list)) and all(map(is_image, images))
+
+
+def _zip_columns(images: Any, labels: Any) -> Iterator[tuple[Any, Any]]:
+    if labels is None:
+        return ((image, None) for image in images)
+    labels = to_numpy(labels)
+    if labels.shape[:1] != (len(images),):
+        raise InputError(
+            f"there are {len(images)} images, but the labels have the shape {list(labels.shape)}: "
+            "pass a batch of images [N C H W] and one label for each"
+        )
+    return zip(images, labels, strict=True)
+
+
+def _choose_image_column(sample: Mapping[str, Any]) -> str:
+    found = [name for name, value in sample.items() if name in _IMAGE_COLUMNS or is_pillow(value)]
+    if len(found) != 1:
+        raise InputError(f"cannot determine the images among the columns {list(sample)}: pass image_column=")
+    return found[0]
+
+
+def _choose_label_column(sample: Mapping[str, Any], dataset: Any) -> str | None:
+    features = getattr(dataset, "features", None) or {}
+    with_names = [name for name in sample if hasattr(features.get(name), "names")]
+    found = [name for name in sample if name in _LABEL_COLUMNS] or with_names
+    if len(found) > 1:
+        raise InputError(f"the labels may be in any of the columns {found}: pass label_column=")
+    return found[0] if found else None
+
+
+def _convert_label(label: Any, index: int) -> int:
+    if label is None:
+        return NO_LABEL
+    values = to_numpy(label).reshape(-1)
+    if values.dtype.kind in "biuf":
+        if len(values) == 1 and values[0] >= NO_LABEL and float(values[0]).is_integer():
+            return int(values[0])
+        if len(values) > 1 and np.count_nonzero(values) == 1 and values.max() == 1:  # one-hot
+            return int(values.argmax())
+    raise InputError(f"image {index} has the label {str(label)[:40]!r}: a label must be the index of a class, from 0")

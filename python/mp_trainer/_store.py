@@ -1,0 +1,266 @@
+"""Streams images in memory to a folder that mp opens as a dataset.
+
+Arrays become .npy files, with bytes as long as these are exact. Pillow images may differ in size, and become PNG files
+in a tar archive, which keeps their order.
+"""
+
+from __future__ import annotations
+
+import array
+import contextlib
+import hashlib
+import io
+import itertools
+import pathlib
+import tarfile
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any, BinaryIO
+
+import numpy as np
+
+from ._process import InputError
+from ._samples import NO_LABEL, Normalization, Samples, is_array, is_pillow, to_numpy
+from .inputs import encode_png
+
+_HEADER_BYTES = 128  # of an .npy file; it is written last
+_MAX_CLASSES = 100_000  # mp's limit
+_REMEDY = "pass pixel values from 0 to 1: divide bytes by 255, and move any normalisation into the model"
+
+
+@dataclass
+class Stored:
+    """A dataset in a folder."""
+
+    folder: pathlib.Path
+    shapes: set[tuple[int, int]] = field(default_factory=set)  # the heights and widths of the images
+    channels: int = 1
+    count: int = 0
+    classes: int = 2  # that the labels need; a dataset has at least two
+    is_labeled: bool = True
+    names: list[str] | None = None  # the dataset's own
+    written_names: list[str] = field(default_factory=list)
+    # What turns pixel values into the floating-point tensors that were given, or None for other images.
+    normalization: Normalization | None = None
+
+    @property
+    def size(self) -> int | None:
+        """The size of the images, if all are equal squares."""
+        sides = set(itertools.chain(*self.shapes))
+        return sides.pop() if len(sides) == 1 else None
+
+    def name_classes(self, names: list[str] | None) -> None:
+        """Writes the class names. The default is the labels' numbers."""
+        names = [" ".join(name.split()) or str(i) for i, name in enumerate(names or map(str, range(self.classes)))]
+        if len(set(names)) < len(names):  # ImageNet has two cranes
+            names = [name if names.index(name) == i else f"{name} ({i})" for i, name in enumerate(names)]
+        self.written_names = names
+        if any(self.folder.glob("*.tar")):
+            (self.folder / "classes.txt").write_text("".join(f"{name}\n" for name in names), encoding="utf-8")
+        else:
+            np.save(self.folder / "class_names.npy", np.array(names))
+
+    def hash_files(self) -> str:
+        digest = hashlib.sha256()
+        for path in sorted(self.folder.iterdir()):
+            digest.update(f"{path.name} {path.stat().st_size}\n".encode())
+            with open(path, "rb") as file:
+                while block := file.read(1 << 20):
+                    digest.update(block)
+        return digest.hexdigest()[:16]
+
+
+def store_splits(splits: Mapping[str, Samples], folder: pathlib.Path, *, is_strict: bool = False) -> Stored:
+    """Writes the splits to an existing folder.
+
+    A final Normalize of a dataset is undone. With is_strict it is refused, like values that float32 would round.
+    """
+    stored = Stored(folder)
+    arrays: list[_ArrayFile] = []
+    kinds = set()
+    with contextlib.ExitStack() as stack:
+        for split, samples in splits.items():
+            pairs = iter(samples)
+            first = next(pairs, None)
+            if first is None:
+                raise InputError("the data has no images")
+            if is_strict and samples.normalization:
+                raise InputError(f"the dataset's transform ends with Normalize: {_REMEDY}")
+            pairs = _count_samples(itertools.chain([first], pairs), stored)
+            kinds.add(is_pillow(first[0]))
+            if len(kinds) > 1:
+                raise InputError("one split has Pillow images and another has arrays: give both the same transform")
+
+            if is_pillow(first[0]):
+                _write_archive(pairs, folder / f"{split}-000000.tar", stored)
+                if list(splits) == ["test"]:  # mp refuses archives with fewer than two labels, so add an unused split
+                    _write_archive(iter([(first[0].resize((1, 1)), 1)]), folder / "val-000000.tar", Stored(folder))
+            else:
+                arrays.append(_ArrayFile(stack.enter_context(open(folder / f"x_{split}.npy", "w+b"))))
+                converter = _Converter(stored, samples.normalization, is_strict)
+                _write_arrays(pairs, converter, arrays[-1], folder / f"y_{split}.npy")
+            stored.names = stored.names or samples.classes
+
+        has_floats = any(file.dtype == np.float32 for file in arrays)
+        for file in arrays:
+            file.finish(has_floats)
+    if stored.names and len(stored.names) < stored.classes:
+        stored.names = None
+    stored.name_classes(stored.names)
+    return stored
+
+
+def _count_samples(pairs: Iterator[tuple[Any, int]], stored: Stored) -> Iterator[tuple[Any, int]]:
+    for index, (image, label) in enumerate(pairs):
+        if label >= _MAX_CLASSES:
+            raise InputError(f"image {index} has the label {label}: a label must be a class index below {_MAX_CLASSES}")
+        stored.count += 1
+        stored.is_labeled &= label != NO_LABEL
+        stored.classes = max(stored.classes, label + 1)
+        yield image, label
+
+
+def _write_archive(pairs: Iterator[tuple[Any, int]], path: pathlib.Path, stored: Stored) -> None:
+    with tarfile.open(path, "w") as archive:
+        for index, (image, label) in enumerate(pairs):
+            if not is_pillow(image):
+                raise InputError(f"image {index} is a {type(image).__name__}, but the first is a Pillow image")
+            try:
+                members = {"png": encode_png(image), "cls": str(label).encode()}
+            except (OSError, ValueError) as error:
+                raise InputError(f"image {index} cannot be read: {error}") from None
+            stored.shapes.add((image.height, image.width))
+            stored.channels = max(stored.channels, 1 if image.mode in ("1", "L", "LA", "I", "I;16") else 3)
+            for extension, content in members.items():
+                member = tarfile.TarInfo(f"{index:09}.{extension}")
+                member.size = len(content)
+                archive.addfile(member, io.BytesIO(content))
+
+
+def _write_arrays(
+    pairs: Iterator[tuple[Any, int]], converter: _Converter, images: _ArrayFile, labels_path: pathlib.Path
+) -> None:
+    labels = array.array("q")
+    for index, (image, label) in enumerate(pairs):
+        images.append(converter.convert(image, index))
+        labels.append(label)
+    if max(labels) != NO_LABEL:
+        np.save(labels_path, np.frombuffer(labels, np.int64))
+
+
+def move_channels_first(image: np.ndarray) -> np.ndarray | None:
+    """Returns a view [C H W] of an image [H W], [C H W] or [H W C], or None for any other shape."""
+    if image.ndim == 2:
+        return image[None]
+    if image.ndim != 3:
+        return None
+    if image.shape[0] in (1, 3):
+        return image
+    return image.transpose(2, 0, 1) if image.shape[2] in (1, 3) else None
+
+
+class _Converter:
+    """Converts images to [C H W], as bytes if that is exact, and otherwise as float32 from 0 to 1."""
+
+    def __init__(self, stored: Stored, normalization: Normalization | None, is_strict: bool) -> None:
+        self._stored = stored
+        self._normalization = normalization
+        self._is_strict = is_strict
+
+    def convert(self, image: Any, index: int) -> np.ndarray:
+        values = to_numpy(image) if is_array(image) or isinstance(image, list) else None
+        if values is None or values.dtype.kind not in "iuf":
+            kind = type(image).__name__ if values is None else f"array of {values.dtype}"
+            raise InputError(f"image {index} is a {kind}: pass tensors, arrays of numbers or Pillow images")
+        pixels = move_channels_first(values)
+        if pixels is None:
+            raise InputError(
+                f"image {index} has the shape {list(values.shape)}: "
+                "pass images [C H W] or [H W C] with 1 or 3 channels, or a batch of them"
+            )
+        self._check_shape(pixels.shape, index)
+
+        if pixels.dtype.kind == "f":
+            return self._convert_floats(pixels, index)
+        if pixels.min() < 0 or pixels.max() > 255:
+            raise InputError(f"image {index} has integers from {pixels.min()} to {pixels.max()}: {_REMEDY}")
+        return pixels.astype(np.uint8)
+
+    def _check_shape(self, shape: tuple[int, ...], index: int) -> None:
+        stored = self._stored
+        if not stored.shapes:
+            stored.channels = shape[0]
+            stored.shapes.add((shape[1], shape[2]))
+        expected = (stored.channels, *min(stored.shapes))
+        if shape != expected:
+            raise InputError(
+                f"image {index} has the shape {list(shape)}, but the first has {list(expected)}: "
+                "resize them in the transform, or pass Pillow images"
+            )
+
+    def _convert_floats(self, pixels: np.ndarray, index: int) -> np.ndarray:
+        self._stored.normalization = self._stored.normalization or self._normalization or ([0.0], [1.0])
+        if self._normalization:
+            pixels = _undo_normalization(pixels, self._normalization)
+        if not (pixels.min() >= 0 and pixels.max() <= 1):  # also for NaN
+            raise InputError(f"image {index} has values from {pixels.min():.9g} to {pixels.max():.9g}: {_REMEDY}")
+
+        single = pixels.astype(np.float32)
+        levels = np.rint(single * 255)
+        if np.array_equal(levels / 255, single):
+            return levels.astype(np.uint8)
+        if self._is_strict and not np.array_equal(single, pixels):
+            raise InputError(
+                f"image {index} has {pixels.dtype} values, which mp would round to float32: "
+                "convert them yourself, as with x.float()"
+            )
+        return single
+
+
+def _undo_normalization(tensor: np.ndarray, normalization: Normalization) -> np.ndarray:
+    """Returns pixel values, without the rounding errors that would move them off their 8-bit levels."""
+    mean, std = (np.array(values).reshape(-1, 1, 1) for values in normalization)
+    pixels = tensor * std + mean
+    nearest = np.rint(pixels * 255) / 255
+    return np.where(np.abs(pixels - nearest) < 1e-6, nearest, pixels)
+
+
+class _ArrayFile:
+    """An .npy file that grows by one image at a time."""
+
+    def __init__(self, file: BinaryIO) -> None:
+        self.dtype: type[np.generic] = np.uint8
+        self._file = file
+        self._count = 0
+        self._shape: tuple[int, ...] = ()
+        file.seek(_HEADER_BYTES)
+
+    def append(self, image: np.ndarray) -> None:
+        if image.dtype == np.float32:
+            self._widen()
+        elif self.dtype == np.float32:
+            image = image / np.float32(255)
+        self._file.write(image.tobytes())
+        self._shape = image.shape
+        self._count += 1
+
+    def finish(self, as_floats: bool) -> None:
+        if as_floats:
+            self._widen()
+        header = {"descr": np.dtype(self.dtype).str, "fortran_order": False, "shape": (self._count, *self._shape)}
+        start = b"\x93NUMPY\x01\x00" + (_HEADER_BYTES - 10).to_bytes(2, "little")
+        self._file.seek(0)
+        self._file.write((start + repr(header).encode()).ljust(_HEADER_BYTES - 1) + b"\n")
+
+    def _widen(self) -> None:
+        """Converts the bytes so far to float32, in place and therefore from the last image."""
+        if self.dtype == np.float32:
+            return
+        self.dtype = np.float32
+        size = int(np.prod(self._shape))
+        for index in reversed(range(self._count)):
+            self._file.seek(_HEADER_BYTES + index * size)
+            levels = np.frombuffer(self._file.read(size), np.uint8)
+            self._file.seek(_HEADER_BYTES + 4 * index * size)
+            self._file.write((levels / np.float32(255)).tobytes())
+        self._file.seek(_HEADER_BYTES + 4 * self._count * size)

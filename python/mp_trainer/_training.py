@@ -1,0 +1,109 @@
+"""Stores the modules and the data of train next to the runs, which need them to resume and evaluate."""
+
+from __future__ import annotations
+
+import contextlib
+import pathlib
+import tempfile
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, Any
+
+from ._call import Call, avoid_foreign, is_module, is_path
+from ._display import warn
+from ._process import InputError
+
+if TYPE_CHECKING:
+    from ._store import Stored
+
+
+def add_training_inputs(call: Call, data: Any, model: Any) -> None:
+    """Sets the argument and the options of mp train."""
+    options = call.options
+    if isinstance(model, Mapping):
+        raise TypeError(
+            "model is a run: pass it as init=run to start from its weights, or as resume=run to continue it"
+        )
+    if is_module(model):
+        from ._modules import warn_of_training_hooks
+
+        warn_of_training_hooks(model)
+
+    with contextlib.ExitStack() as stack:
+        if _is_in_memory(data):
+            call.stored = stack.enter_context(_store(call, _find_splits(data, options)))
+        elif data is not None:
+            call.arguments = [data]
+
+        if model is not None:
+            options["model"] = call.add_model(model)
+        model_classes = call.module_classes
+        for name in "teacher", "init":
+            if is_module(options.get(name)):
+                options[name] = call.add_model(options[name])
+
+        if stored := call.stored:
+            if not stored.names and model_classes and len(model_classes) == stored.classes:
+                stored.name_classes(model_classes)
+            is_normalized = stored.normalization not in (None, ([0.0], [1.0]))
+            if is_normalized and not is_module(model) and "mean" not in options:
+                warn("the dataset's Normalize is replaced by the model's normalisation: pass mean= and std= to keep it")
+            call.arguments = [_keep(call, stored)]
+    _add_other_data(call)
+    if call.stored:
+        call.remove_columns()
+
+
+def _is_in_memory(data: object) -> bool:
+    return data is not None and not is_path(data)
+
+
+def _find_splits(data: Any, options: dict[str, Any]) -> dict[str, Any]:
+    """Returns the splits of data, with val_data if that is in memory too."""
+    from ._samples import name_splits
+
+    splits = name_splits(data, "train")
+    if "train" not in splits:
+        raise InputError(f"the data has the splits {list(splits)}, but none named train")
+    if _is_in_memory(options.get("val_data")):
+        splits["val"] = options.pop("val_data")
+    if any(hasattr(split, "batch_sampler") for split in splits.values()):
+        warn("a DataLoader is read once, so its batch size and shuffling are ignored: pass batch_size= instead")
+    return splits
+
+
+def _add_other_data(call: Call) -> None:
+    """Stores val_data and extra_data, if they are in memory. Their labels are those of the main data."""
+
+    def store(data: Any) -> Any:
+        if not _is_in_memory(data):
+            return data
+        with _store(call, {"train": data}) as stored:
+            if call.stored and not stored.names and stored.classes <= len(call.stored.written_names):
+                stored.name_classes(call.stored.written_names)
+            return _keep(call, stored)
+
+    for name in call.options.keys() & {"val_data", "extra_data"}:
+        value = call.options[name]
+        has_paths = isinstance(value, (list, tuple)) and (not value or any(map(is_path, value)))
+        call.options[name] = [store(item) for item in value] if has_paths else store(value)
+
+
+@contextlib.contextmanager
+def _store(call: Call, splits: Mapping[str, Any]) -> Iterator[Stored]:
+    """Yields the splits in a private folder, which is removed unless _keep has moved it."""
+    with tempfile.TemporaryDirectory(prefix=".writing-", dir=call.find_kept(".datasets")) as parent:
+        folder = pathlib.Path(parent, "data")
+        folder.mkdir(mode=0o700)
+        yield call.store(splits, folder)
+
+
+def _keep(call: Call, stored: Stored) -> pathlib.Path:
+    """Returns the lasting folder of a dataset. Equal data shares it, and so its packs."""
+    folder = avoid_foreign(call.find_kept(".datasets") / stored.hash_files())
+    try:
+        stored.folder.rename(folder)
+    except OSError:
+        if not folder.is_dir():
+            raise
+    call.note(f"{stored.count} images are stored in {folder}, where the run needs them to resume and to evaluate")
+    return folder

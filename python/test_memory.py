@@ -1,0 +1,273 @@
+"""Modules and data in memory, checked against PyTorch. Needs mp on PATH."""
+
+import contextlib
+import copy
+import io
+import os
+import pathlib
+import stat
+import subprocess
+import sys
+import tempfile
+import time
+import unittest
+import warnings
+from unittest import mock
+
+HERE = pathlib.Path(__file__).resolve().parent
+sys.path.insert(0, str(HERE))
+import mp_trainer
+import numpy as np
+import torch
+from mp_trainer._hints import translate_error, translate_message
+from PIL import Image
+from torch import nn
+from torch.utils.data import DataLoader, Dataset, TensorDataset
+from torchvision import transforms
+
+SMALL = {"epochs": 2, "workers": 1, "http": "none", "pictures": False, "precision": "fp32", "fail_after": "60s"}
+
+
+def setUpModule():
+    folder = tempfile.TemporaryDirectory()
+    unittest.addModuleCleanup(folder.cleanup)
+    os.chdir(folder.name)
+    os.mkdir("tmp")
+    os.environ |= {"MP_THREADS": "1", "TMPDIR": os.path.abspath("tmp"), "XDG_CACHE_HOME": os.path.abspath("cache")}
+    tempfile.tempdir = None
+    torch.set_num_threads(1)
+
+
+def make_problem(channels=3):
+    """A linear classifier in eval mode, and images between the 8-bit levels that it classifies correctly."""
+    torch.manual_seed(0)
+    x = torch.rand(24, channels, 16, 16)
+    net = nn.Sequential(nn.Flatten(), nn.Dropout(), nn.Linear(channels * 256, 5)).eval()
+    with torch.no_grad():
+        net[2].bias -= net(x).mean(0)
+        return net, x, net(x).argmax(1)
+
+
+def accuracy(net, x, y):
+    return (net(x).argmax(1) == y).sum().item() / len(y)
+
+
+@contextlib.contextmanager
+def recording():
+    """Yields a list that afterwards has the texts of the warnings."""
+    texts = []
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        yield texts
+    texts += [str(w.message) for w in caught]
+
+
+class Pictures(Dataset):
+    def __init__(self, x, y, transform=None):
+        self.images = [transforms.functional.to_pil_image(image) for image in x]
+        self.labels = y.tolist()
+        self.transform = transform
+        self.reads = 0
+
+    def __len__(self):
+        return len(self.images)
+
+    def __getitem__(self, i):
+        self.reads += 1
+        return self.transform(self.images[i]) if self.transform else self.images[i], self.labels[i]
+
+
+class Robustness(unittest.TestCase):
+    def test_the_result_is_the_optimum_of_a_linear_model(self):
+        net, x, y = make_problem()
+        y[:3] = (y[:3] + 1) % 5
+        eps = 0.004
+        weight = net[2].weight.detach()
+        direction = (weight[None] - weight[y][:, None]).sign().view(24, 5, 3, 16, 16)
+        worst = (x[:, None] + eps * direction).clamp(0, 1).flatten(0, 1)
+        robust = (net(worst).argmax(1).view(24, 5) == y[:, None]).all(1)
+        self.assertTrue(0 < robust.sum() < 21)
+
+        state = copy.deepcopy(net.train().state_dict())
+        adversarial = mp_trainer.perturb(net, x, y, eps=eps, batch_size=7)
+        got = mp_trainer.benchmark(net, TensorDataset(x, y), eps=eps)
+        self.assertTrue(net[1].training)
+        torch.testing.assert_close(net.state_dict(), state, rtol=0, atol=0)
+        self.assertEqual(got, (21 / 24, robust.sum().item() / 24))
+        self.assertTrue(torch.equal(net.eval()(adversarial).argmax(1) == y, robust))
+        self.assertLess((adversarial - x).abs().max(), eps + 1e-7)
+        self.assertTrue(torch.equal(adversarial[:3], x[:3]))
+        self.assertEqual(list(pathlib.Path("tmp").glob("mp-*")), [])
+
+    def test_the_result_has_the_format_of_the_input(self):
+        net, x, y = make_problem(channels=1)
+        x[:10] = (x[:10] * 255).round() / 255  # the file starts with bytes
+        want = mp_trainer.perturb(net, x, y, eps=0.3, norm="L2", attack="pgd")
+        self.assertAlmostEqual((want - x).flatten(1).norm(dim=1).max().item(), 0.3, delta=0.05)
+        for convert in torch.Tensor.double, lambda t: t.permute(0, 2, 3, 1).numpy(), lambda t: t[:, 0]:
+            got = mp_trainer.perturb(net, convert(x), y.tolist(), eps=0.3, norm="L2", attack="pgd")
+            torch.testing.assert_close(got, convert(want), rtol=0, atol=0)
+
+    def test_inexact_input_is_refused_with_the_remedy(self):
+        net, x, y = make_problem()
+        for images, labels, want in [
+            (x * 255, y, "divide bytes by 255"),
+            (x - 0.5, y, "normalisation into the model"),
+            (x * torch.nan, y, "values from nan"),
+            (x.half(), y, r"x\.float\(\)"),
+            ((x * 255).byte(), y, r"x\.float\(\) / 255"),
+            (x.double() / 3, y, "round to float32"),
+            (x[..., :15], y, "square"),
+            (x, y[:5], "one label for each"),
+            (x, y + 0.5, "index of a class"),
+            (x, y + 5, "the model's 5 outputs"),
+        ]:
+            with self.subTest(want), self.assertRaisesRegex(mp_trainer.Error, want):
+                mp_trainer.perturb(net, images, labels)
+
+    def test_only_a_changed_module_is_exported_again(self):
+        class Scaled(nn.Module):
+            def __init__(self, net):
+                super().__init__()
+                self.net = net
+                self.scale = 1.0
+
+            def forward(self, images):
+                return self.net(images) * self.scale
+
+        net, x, y = make_problem()
+        net = Scaled(net)
+        changes = [(1, lambda: None), (0, lambda: None), (1, lambda: setattr(net, "scale", -1.0))]
+        changes.append((1, lambda: net.net[2].weight.data.neg_()))
+        for exports, change in changes:
+            change()
+            with mock.patch("torch.export.export", wraps=torch.export.export) as traced:
+                got = mp_trainer.benchmark(net, (x, y), attack="fgsm")
+            self.assertEqual(traced.call_count, exports)
+            self.assertEqual(got.clean, accuracy(net.eval(), x, y))
+
+    def test_only_eval_mode_matters(self):
+        class Moody(nn.Module):
+            def forward(self, images):
+                return images * 2 if self.training else images.clamp(0.2, 0.8)
+
+        net, x, y = make_problem()
+        norm = nn.BatchNorm2d(3)
+        norm.running_mean.fill_(0.01)
+        net = nn.Sequential(Moody(), norm, net).train()
+        got = mp_trainer.evaluate(net, (x, y))["loss"]
+        self.assertAlmostEqual(got, nn.functional.cross_entropy(net.eval()(x), y).item(), places=5)
+
+    def test_float_images_are_not_rounded(self):
+        net, x, y = make_problem()
+        with recording():
+            adversarial = mp_trainer.perturb(net, x, y, attack="deepfool", eps=0.1)
+        self.assertEqual(accuracy(net, adversarial, y), 0)
+        self.assertGreater(accuracy(net, (adversarial * 255).round() / 255, y), 0.1)
+
+        np.savez_compressed("floats.npz", x_test=adversarial.permute(0, 2, 3, 1).numpy(), y_test=y.numpy())
+        self.assertEqual(mp_trainer.evaluate(net, "floats.npz", mean=0, std=1, batch_size=5)["top1"], 0)
+        self.assertEqual(mp_trainer.benchmark(net, "floats.npz", attack="fgsm", batch_size=5).clean, 0)
+        with self.assertWarnsRegex(UserWarning, "rounded to 8 bits to resize"):
+            mp_trainer.evaluate(net, "floats.npz", mean=0, std=1, scale=20)
+
+
+class Data(unittest.TestCase):
+    def test_every_kind_of_data_gives_the_same_loss(self):
+        net, x, y = make_problem()
+        x = (x * 255).byte()
+        y = y.clamp(max=2)  # the last outputs have no images
+        net.classes = ["4", "3", "2", "1", "0"]
+        normalize = transforms.Normalize([0.5, 0.4, 0.3], [0.2, 0.3, 0.4])
+        want = nn.functional.cross_entropy(net(normalize(x / 255)), y).item()
+
+        keywords = {"mean": normalize.mean, "std": normalize.std}
+        normalized = Pictures(x, y, transforms.Compose([transforms.ToTensor(), normalize]))
+        for name, (data, options) in {
+            "Normalize": (normalized, {}),
+            "Pillow": (Pictures(x, y), keywords),
+            "bytes": ((x.permute(0, 2, 3, 1).numpy(), y.numpy()), keywords),
+            "loader": (DataLoader(TensorDataset(x / 255, y), 5), keywords),
+            "rows": ({"test": [{"img": image, "label": label} for image, label in Pictures(x, y)]}, keywords),
+        }.items():
+            with self.subTest(name), recording() as warned:
+                self.assertAlmostEqual(mp_trainer.evaluate(net, data, **options)["loss"], want, places=4)
+            self.assertEqual(warned, [])
+        self.assertEqual(normalized.reads, len(x))
+
+    def test_results_name_images_by_position(self):
+        net, x, y = make_problem()
+        self.assertEqual([row["labels"][0] for row in mp_trainer.predict(net, x)], y.tolist())
+        first = int((y == 0).nonzero()[0])  # a dataset of one class
+        self.assertEqual(mp_trainer.evaluate(net, Pictures(x[first, None], y[first, None]), mean=0, std=1)["images"], 1)
+        y[13] = (y[13] + 1) % 5
+        self.assertEqual([row["index"] for row in mp_trainer.mistakes(net, (x, y))], [13])
+
+    def test_attack_warns_also_when_quiet(self):
+        net, x, y = make_problem()
+        data = Pictures(x, y, transforms.RandomHorizontalFlip())
+        with recording() as warned, contextlib.redirect_stdout(io.StringIO()) as shown:
+            mp_trainer.attack(net, data, eps=8 / 255, surrogate=copy.deepcopy(net), quiet=True)
+        self.assertEqual(shown.getvalue(), "")
+        for want in "transform is random", "records no normalisation", '1.8/255 in pixels.*eps="8/255"':
+            self.assertRegex("\n".join(warned), want)
+
+
+class Training(unittest.TestCase):
+    def test_a_run_keeps_its_data_and_its_normalisation(self):
+        class Lit(nn.Sequential):
+            def training_step(self, batch, index): ...
+
+        net, x, y = make_problem()
+        with recording() as warned:
+            run = mp_trainer.train((x, y), Lit(*net), val_data=(x[:8], y[:8]), mean=0.5, std=0.25, quiet=True, **SMALL)
+        for want in "ignores its training_step", "rounded to 8 bits for training":
+            self.assertRegex("\n".join(warned), want)
+        [folder] = pathlib.Path("runs/.datasets").iterdir()
+        self.assertEqual(stat.S_IMODE(folder.stat().st_mode), 0o700)
+
+        rows = mp_trainer.history(run)
+        self.assertEqual([row["epoch"] for row in rows], [1, 2])
+        self.assertEqual(max(row["val_top1"] for row in rows), run["best_top1"])
+
+        plain = mp_trainer.load(run)
+        for_pixels = mp_trainer.load(run, pixels=True)
+        torch.testing.assert_close(for_pixels(x), plain((x - 0.5) / 0.25))
+        image = Image.new("RGB", (16, 16), (255, 0, 0))
+        self.assertEqual(for_pixels.transform(image)[:, 0, 0].tolist(), [1, 0, 0])
+        want = nn.functional.cross_entropy(for_pixels(x[:8]), y[:8]).item()
+        self.assertAlmostEqual(mp_trainer.evaluate(run)["loss"], want, places=4)
+        self.assertAlmostEqual(mp_trainer.evaluate(plain, (x[:8], y[:8]))["loss"], want, places=4)
+
+    def test_a_killed_caller_leaves_a_checkpoint_and_no_process(self):
+        _, x, y = make_problem()
+        np.savez("bytes.npz", x_train=(x * 255).byte().numpy(), y_train=y.numpy() % 2)
+        options = SMALL | {"epochs": 100_000, "name": "orphan"}
+        code = f"import mp_trainer; mp_trainer.train('bytes.npz', 'resnet8', **{options})"
+        code = f"import sys; sys.path.insert(0, {str(HERE)!r}); {code}"
+        with subprocess.Popen([sys.executable, "-c", code], stdout=subprocess.PIPE, text=True) as caller:
+            self.assertTrue(any("validate" in line for line in caller.stdout))
+            [scratch] = pathlib.Path("tmp").glob(f"mp-python-pid{caller.pid}-*")
+            caller.kill()
+        deadline = time.monotonic() + 120
+        while scratch.exists() and time.monotonic() < deadline:  # mp removes it last
+            time.sleep(0.1)
+        self.assertFalse(scratch.exists())
+        [run] = pathlib.Path("runs").glob("*-orphan")
+        self.assertTrue((run / "checkpoints" / "latest").exists())
+
+
+class Hints(unittest.TestCase):
+    def test_commands_and_flags_become_python(self):
+        for text, want in {
+            "Next: mp attack 'my run' --attack fast --eps 8/255": 'Next: mp_trainer.attack("my run", attack="fast", eps="8/255")',
+            "use --mean 0 --std 1, or --split all.": 'use mean=0 std=1, or split="all".',
+            "override with --mean and --std": "override with mean= and std=",
+            "run `mp data packs x --remove unused` first": "run `mp data packs x --remove unused` first",
+        }.items():
+            self.assertEqual(translate_message(text), want)
+        self.assertEqual(translate_error("--top 3: too few: use --top 5"), "--top 3: too few: use top=5")
+
+
+if __name__ == "__main__":
+    unittest.main(buffer=True)
