@@ -13,7 +13,7 @@ import (
 func printHistory(e *cli.Env, dir string) error {
 	r := stored.Read(stored.Source{Dir: dir, OnEvent: func(metrics.Event) {}})
 	for _, log := range r.Damage {
-		if log.Err != nil || log.Damage != (metrics.Damage{}) {
+		if log.Err != nil || log.Invalid > 0 {
 			fmt.Fprintf(e.Stderr, "warning: %s of %s is damaged, so the history may lack rows\n", log.File, plain.Escape(dir))
 		}
 	}
