@@ -14,7 +14,7 @@ from typing import ParamSpec, TypeVar
 from ._hints import translate_message
 
 _PACKAGE = os.path.dirname(os.path.abspath(__file__)) + os.sep
-_WARNING = re.compile(r"(?:\d\d:\d\d:\d\d  )?(?:warning|warn): (.*)")  # the second form is that of a log
+_WARNING = re.compile(r"(?:\d\d:\d\d:\d\d  )?(?:warning: |warn: )+(.*)")  # the second form is that of a log
 _PROGRESS = "progress: "  # see progressbar.Relay in Go
 
 _Parameters = ParamSpec("_Parameters")

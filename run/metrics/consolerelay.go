@@ -13,7 +13,7 @@ import (
 
 // relayedWarning formats a warning as one line with the prefix of all other warnings.
 func relayedWarning(s Message) string {
-	text := strings.TrimPrefix(s.Text, "warning: ")
+	text := s.Text
 	if s.Advice != "" {
 		text += "; " + s.Advice
 	}
