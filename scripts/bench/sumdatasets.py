@@ -19,8 +19,8 @@ def write_places(root: Path) -> None:
     arrays = {}
     for split in ("train", "val"):
         rows = [line.split() for line in (root / f"{split}.txt").read_text().splitlines()]
-        images = [Image.open(root / name).convert("RGB").resize((SIZE, SIZE), Image.Resampling.BILINEAR) for name, _ in rows]
-        arrays[f"x_{split}"] = np.stack(images)
+        photos = (Image.open(root / name).convert("RGB") for name, _ in rows)
+        arrays[f"x_{split}"] = np.stack([photo.resize((SIZE, SIZE), Image.Resampling.BILINEAR) for photo in photos])
         arrays[f"y_{split}"] = np.array([int(label) for _, label in rows])
     np.savez("places.npz", **arrays)
 

@@ -40,7 +40,8 @@ def sum_narrowly(shards, indices, rule, got):
     divisor = (total.abs().amax(1, keepdim=True) / rule["limit"]).ceil().clamp(min=1)
     result = (total / divisor).round()
     if rule["dither"]:
-        result = (got[:length].reshape(-1, BLOCK) / unit / divisor).round().clamp((total / divisor).floor(), (total / divisor).ceil())
+        result = (got[:length].reshape(-1, BLOCK) / unit / divisor).round()
+        result = result.clamp((total / divisor).floor(), (total / divisor).ceil())
     return torch.cat([(result * divisor * unit).flatten(), shards[:, length:].sum(0)])
 
 
