@@ -35,29 +35,6 @@ func (l Layout) Markdown() string {
 	return b.String() + "\n" + joinEscaped(l.Notes, escaper, "\n\n") + "\n"
 }
 
-// LaTeX returns a tabular environment that needs no package, with the notes as comments.
-func (l Layout) LaTeX() string {
-	pairs := []string{
-		`\`, `\textbackslash{}`, "~", `\textasciitilde{}`, "^", `\textasciicircum{}`, "±", `$\pm$`,
-		"<", `\textless{}`, ">", `\textgreater{}`, "|", `\textbar{}`, `"`, `\texttt{\char34}`, "`", "\\`{}",
-		"---", "-{}-{}-{}", "--", "-{}-{}", "''", "'{}'{}", // ligatures
-		"[", "{[}", "*", "{*}", // at the start of a row, these would be arguments of \\
-	}
-	for _, special := range "&%$#_{}" {
-		pairs = append(pairs, string(special), `\`+string(special))
-	}
-	escaper := strings.NewReplacer(pairs...)
-	var b strings.Builder
-	b.WriteString(`\begin{tabular}{` + l.joinAlignments("l", "r") + "}\n\\hline\n")
-	for i, row := range l.Rows {
-		b.WriteString(joinEscaped(row, escaper, " & ") + " \\\\\n")
-		if i == 0 {
-			b.WriteString("\\hline\n")
-		}
-	}
-	return b.String() + "\\hline\n\\end{tabular}\n% " + joinEscaped(l.Notes, escaper, "\n% ") + "\n"
-}
-
 func (l Layout) joinAlignments(left, right string) string {
 	var b strings.Builder
 	for _, isNumeric := range l.Numeric {

@@ -32,7 +32,7 @@ func (t *Table) Encode(format string) (string, error) {
 	case "markdown":
 		return t.layOut(false).Markdown(), nil
 	case "latex":
-		return t.layOut(false).LaTeX(), nil
+		return t.layOutForPaper().LaTeX(), nil
 	case "csv":
 		return string(table.CSV(t.listCSVRows())), nil
 	case "json":

@@ -21,6 +21,8 @@ const (
 	maxOptionColumns = 5 // on a screen
 )
 
+const captionOfSeeds = ", mean ± standard deviation over n seeds"
+
 // Layout returns the table for a screen: the runs, their results, and then their options, which share a column if
 // there are many. Conditions that all figures share go below it.
 func (t *Table) Layout() table.Layout { return t.layOut(len(t.Options) > maxOptionColumns) }
@@ -33,7 +35,7 @@ type sheet struct {
 }
 
 func (t *Table) layOut(mergesOptions bool) table.Layout {
-	s := sheet{rows: t.Rows, caption: "Top-1 accuracy in %, mean ± standard deviation over n seeds"}
+	s := sheet{rows: t.Rows, caption: "Top-1 accuracy in %" + captionOfSeeds}
 	s.Rows = make([][]string, len(t.Rows)+1)
 
 	s.addColumn("runs", false, func(r Row) string { return r.label })

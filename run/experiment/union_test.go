@@ -112,6 +112,7 @@ func TestUnionIsAveragedOverSeedsWithEqualAttacks(t *testing.T) {
 	for _, format := range Formats() {
 		text, err := table.Encode(format)
 		check(t, err)
+		text = strings.NewReplacer(`$\ell_\infty$`, "linf", `$\ell_2$`, "l2", `\\`, " ").Replace(text) // of LaTeX
 		if !strings.Contains(text, unionTitle) {
 			t.Errorf("want %q in\n%s", unionTitle, text)
 		}

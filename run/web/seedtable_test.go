@@ -51,7 +51,7 @@ func TestSeedTable(t *testing.T) {
 	t.Run("follows a finished run", func(t *testing.T) {
 		get(t, h.URL+"/api/table?run=grid")
 		replaceInLogs(t, filepath.Join(runs, "run2"), `"top1":40`, `"top1":41.5`)
-		if _, text := get(t, h.URL+"/api/table?run=grid&format=latex"); !strings.Contains(text, `& 41.50 & - & 1 & b \\`) {
+		if _, text := get(t, h.URL+"/api/table?run=grid&format=latex"); !strings.Contains(text, `& b & 41.50 & -- & 1 \\`) {
 			t.Errorf("got %s", text)
 		}
 	})
