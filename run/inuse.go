@@ -20,10 +20,15 @@ func InUse(dir string) bool {
 	if checkpoint.IsLocked(dir) {
 		return true
 	}
-	// Only `mp train` keeps its coordinator's state in the run directory, in ClusterFolder.
-	if _, err := os.Stat(filepath.Join(dir, rundir.ClusterFolder)); err == nil {
-		return false // a run of `mp train`, which would hold the lock
+	if IsLocal(dir) {
+		return false // `mp train` would hold the lock
 	}
 	info, err := os.Stat(filepath.Join(dir, rundir.EventsFile))
 	return err == nil && time.Since(info.ModTime()) < maxLogSilence
+}
+
+// IsLocal reports whether `mp train` has written the run in dir. Only that keeps its coordinator's state in the run.
+func IsLocal(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, rundir.ClusterFolder))
+	return err == nil
 }

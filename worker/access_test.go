@@ -40,13 +40,15 @@ func accessTable() map[string]map[string]string {
 		"GET /api/runs/{name}/tables/{file}":   readers,
 		"GET /api/runs/{name}/stream":          readers,
 		"GET /api/runs/{name}/results/{split}": readers,
-		"GET /api/runs/{name}/results/{split}/images":      readers,
-		"GET /api/runs/{name}/results/{split}/images/{id}": readers,
-		"GET /api/runs/{name}/stored":                      readers,
-		"GET /api/runs/{name}/stored/{id}/{sheet}":         readers,
-		"GET /api/runs/{name}/results/{split}/attacked":    readers,
-		"GET /api/stream":                                  readers,
-		loginLink:                                          readers,
+		"GET /api/runs/{name}/results/{split}/images":       readers,
+		"GET /api/runs/{name}/results/{split}/images/{id}":  readers,
+		"GET /api/runs/{name}/stored":                       readers,
+		"GET /api/runs/{name}/stored/{id}/{sheet}":          readers,
+		"GET /api/runs/{name}/stored/{id}/pictures/{index}": readers,
+		"GET /api/runs/{name}/attacks":                      readers,
+		"GET /api/runs/{name}/results/{split}/attacked":     readers,
+		"GET /api/stream":                                   readers,
+		loginLink:                                           readers,
 	}
 	nats := map[string]string{"publish": workers, "subscribe": members}
 	return map[string]map[string]string{

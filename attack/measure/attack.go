@@ -8,6 +8,7 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/attack"
+	"mp/internal/lists"
 	"mp/model"
 	"mp/model/network"
 	"mp/ops"
@@ -160,13 +161,21 @@ func (n Networks) net(m *model.Model, mode model.Mode, o Config, beforeForward f
 
 // keepImages copies the selected adversarial images [N C S S] into f.
 func (f *Result) keepImages(adversarial []float32, labels []int64, want ImageSelection) {
-	size := len(adversarial) / len(labels) // 0 if the scope has failed, which the caller reports
+	size := len(adversarial) / len(labels)
+	if size == 0 { // the scope has failed, which the caller reports
+		return
+	}
+
 	for i, label := range labels {
-		isAmongFirst := !want.All && len(f.Kept) < want.First && f.Clean[i][0] == int(label)
-		if want.All || isAmongFirst {
+		if want.All || f.Clean[i][0] == int(label) {
 			f.Kept = append(f.Kept, i)
-			f.Images = append(f.Images, adversarial[i*size:(i+1)*size]...)
 		}
+	}
+	if !want.All {
+		f.Kept = lists.ChooseVaried(f.Kept, want.First, func(i int) int64 { return labels[i] })
+	}
+	for _, i := range f.Kept {
+		f.Images = append(f.Images, adversarial[i*size:(i+1)*size]...)
 	}
 }
 

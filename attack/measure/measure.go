@@ -77,8 +77,10 @@ func CheckPrecision(precision string) error {
 
 // ImageSelection selects the adversarial images that a result includes.
 type ImageSelection struct {
-	All   bool
-	First int // the first so many images that the evaluated model classifies correctly before the attack
+	All bool
+	// First is a number of images that the evaluated model classifies correctly before the attack. They are of
+	// different classes if possible. Workers of earlier releases, which read the field by its name, take the first.
+	First int
 }
 
 // Batch is a batch of images to attack.

@@ -58,7 +58,8 @@ func NewAttackCommand(e *cli.Env) *cobra.Command {
 			"Attacks use pixel values in [0, 1], before normalization; only course uses normalized units. Available attacks:\n" + strings.Join(lines, "\n") +
 			"\n\n`mp help own-functions` shows how to write your own attack or loss. For an unlabeled image, the model's own prediction is used as the label. " +
 			"Unset options use each attack's defaults; norm and eps default to those of training for a run with a published recipe or --adv-norm, and otherwise to 8/255 in linf. " +
-			"With --coordinator, the attack is a job of the cluster, whose workers share the batches; the results equal those of one device of the same type with the same --threads.",
+			"With --coordinator, the attack is a job of the cluster, whose workers share the batches; the results equal those of one device of the same type with the same --threads. " +
+			"The output is a summary; --verbose and --json add the success rate, the size of the perturbations, the time and the worst classes.",
 		Example: "  mp attack RUN --attack fast --eps 8/255\n" +
 			"  mp attack photo.jpg --checkpoint RUN --attack pgd --eps 1/255 --out attacked\n" +
 			"  mp attack photos --checkpoint RUN --attack autoattack --eps 4/255 --images 200\n" +

@@ -62,7 +62,7 @@ func TestDecimalDistancesAreExplained(t *testing.T) {
 	_, _, stderr := cmdtest.Run(args...)
 	cmdtest.WantAll(t, stderr, "both attacks use 2.55/255")
 	// Named attacks keep their own units.
-	_, stdout, stderr := cmdtest.Run(slices.Concat(args, []string{"--attack", "course,fgsm"})...)
+	_, stdout, stderr := cmdtest.Run(slices.Concat(args, []string{"--attack", "course,fgsm", "--verbose"})...)
 	cmdtest.WantAll(t, stderr, "2.55/255 for course", "10.2/255 for the other attacks")
 	cmdtest.WantAll(t, stdout, " 10.20 ")
 }

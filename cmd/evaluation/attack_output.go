@@ -2,78 +2,172 @@ package evaluation
 
 import (
 	"fmt"
-	"math"
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
+	"unicode/utf8"
 
 	"mp/app/eval/adversarial"
 	"mp/cmd/cli"
+	"mp/internal/lists"
 	"mp/internal/plain"
-	"mp/internal/quantity"
+	"mp/run/metrics/classification"
 	"mp/run/result"
 )
 
-// printAttack prints the lowest robust accuracy, the table of results with their settings and
-// warnings, the worst classes, and the accuracy curve, if there is one.
-func printAttack(e *cli.Env, result *adversarial.Result, o adversarial.Config) error {
+// summaryWidth is the number of columns of the output without --verbose.
+const summaryWidth = 80
+
+// printAttack prints a summary of the results, or all of them with --verbose or --json.
+func printAttack(e *cli.Env, all *adversarial.Result, o adversarial.Config) error {
 	if e.JSON || o.OnlySizes {
-		return e.PrintJSON(result)
+		return e.PrintJSON(all)
 	}
-	byModel := slices.Collect(slices.Chunk(result.Rows, len(result.Rows)/len(o.Checkpoints)))
+	byModel := slices.Collect(slices.Chunk(all.Rows, len(all.Rows)/len(o.Checkpoints)))
 	if len(byModel[0]) > 1 {
 		for _, rows := range byModel {
-			fmt.Fprintln(e.Human(), formatHeadline(rows, result, o))
+			fmt.Fprintln(e.Human(), wrapUnlessVerbose(e, formatHeadline(rows, all, o)))
 		}
 		fmt.Fprintln(e.Human())
 	}
-	if err := printAttackRows(e, result.Rows); err != nil {
-		return err
+	if e.Verbose {
+		return printAttackDetails(e, all, byModel, o)
 	}
-	for i, path := range o.Checkpoints {
-		r := byModel[i][0]
-		fmt.Fprintf(e.Stdout, "measured %s: %s\n", path, r.Settings.Text(r.Images))
-		if text := r.Settings.Describe(); r.Settings.OriginalSize > 0 && !r.Settings.OriginalPixels {
-			fmt.Fprintln(e.Stdout, text+"; --original-pixels perturbs the originals")
-		} else if text != "" {
-			fmt.Fprintln(e.Stdout, text)
+
+	for i, rows := range byModel {
+		if i > 0 {
+			fmt.Fprintln(e.Stdout)
 		}
-	}
-	settings := result.Rows[0].Settings
-	if s := settings.SurrogateInfo; s != nil {
-		fmt.Fprintf(e.Stdout, "surrogate %s: %s; %s\n", o.Surrogate, s.Spec, s.WeightsText())
-	}
-	if s := settings.Smoothing; s != nil {
-		fmt.Fprintf(e.Stdout, "smoothed classifier: sigma %g, majority of %d noisy copies; the attack averages %d\n", s.Sigma, s.Votes, s.AttackSamples)
-	}
-	printSteps(e, byModel[0])
-	for _, r := range result.Rows {
-		// Before and After are the predictions for a single image, without and with the attack.
-		if r.Before != "" {
-			fmt.Fprintf(e.Stdout, "%s: %s before, %s after\n", r.Name(), plain.Escape(r.Before), plain.Escape(r.After))
-		}
-		if r.Median != nil {
-			fmt.Fprintf(e.Stdout, "%s: the median smallest eps is %s, over correctly classified images\n", r.Name(), r.MedianText())
-		}
-	}
-	for _, w := range result.Warnings() {
-		fmt.Fprintln(e.Stdout, "warning:", plain.Escape(w))
-	}
-	for _, rows := range byModel {
-		if err := printRobustClasses(e, rows); err != nil {
+		if err := printAttackSummary(e, rows, o); err != nil {
 			return err
 		}
 	}
-	return printAttackCurve(e, result.Curve, o.Curve)
+	printAttackRemarks(e, all, byModel[0], o)
+	for _, points := range lists.GroupBy(all.Curve, func(r adversarial.Row) string { return r.Checkpoint }) {
+		if err := printCurveSummary(e, points, o.Curve); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
-// printSteps prints the step size of each attack that has a fixed one.
-func printSteps(e *cli.Env, rows []adversarial.Row) {
+// wrapUnlessVerbose wraps each line of text at summaryWidth, and indents its continuations.
+func wrapUnlessVerbose(e *cli.Env, text string) string {
+	const indent = "  "
+	lines := strings.Split(text, "\n")
+	for i, line := range lines {
+		if !e.Verbose && utf8.RuneCountInString(line) > summaryWidth {
+			lines[i] = strings.ReplaceAll(cli.WrapText(line, summaryWidth-len(indent)), "\n", "\n"+indent)
+		}
+	}
+	return strings.Join(lines, "\n")
+}
+
+// printRemark prints a sentence, which may contain the user's names.
+func printRemark(e *cli.Env, format string, args ...any) {
+	fmt.Fprintln(e.Stdout, wrapUnlessVerbose(e, plain.Escape(fmt.Sprintf(format, args...))))
+}
+
+// printAttackSummary prints the clean and robust accuracy of one model.
+func printAttackSummary(e *cli.Env, rows []adversarial.Row, o adversarial.Config) error {
+	heading := []string{"attack", "norm", ">eps", ">clean", ">interval", ">robust", ">interval"}
+	cells := lists.Map(rows, func(r adversarial.Row) []string {
+		return []string{
+			r.Attack, r.NormText(), result.FormatEps(r.Eps),
+			fmt.Sprintf("%.1f", r.Clean1), result.ComputeInterval(r.Clean1, r.Images).String(),
+			adversarial.PercentText(r.Robust), result.ComputeInterval(*r.Robust, r.Images).String(),
+		}
+	})
+	if err := writeNarrowTable(e, heading, cells); err != nil {
+		return err
+	}
+
+	first := rows[0]
+	printRemark(e, "top-1%s in %%, with 95 %% intervals", formatModel(first))
+	printRemark(e, "%s; %s", first.Settings.SplitText(first.Images), first.Settings.WeightsText())
+	printResolution(e, first)
+	for _, r := range rows {
+		if r.Attack == result.CourseAttack {
+			printRemark(e, "%s: attacked top-1 %.1f %%, which counts all correct predictions", r.Name(), r.Attacked)
+		}
+		isTop5Wanted := r.Attack == result.CourseAttack || o.EveryStep != nil
+		if isTop5Wanted && r.Top5 != nil && r.Classes >= classification.MinTop5Classes {
+			printRemark(e, "%s: top-5 %.1f %% clean, %.1f %% attacked", r.Name(), r.Clean5, *r.Top5)
+		}
+		printPredictions(e, r)
+	}
+	return nil
+}
+
+// printCurveSummary prints the points of one model's curves.
+func printCurveSummary(e *cli.Env, points []adversarial.Row, curve string) error {
+	fmt.Fprintln(e.Stdout)
+	if points[0].Checkpoint != "" {
+		printRemark(e, "curve%s:", formatModel(points[0]))
+	}
+	return writeNarrowTable(e, []string{"attack", "norm", ">" + curve, ">top-1", ">interval"}, lists.Map(points, func(r adversarial.Row) []string {
+		return []string{r.Attack, r.NormText(), formatPosition(r, curve), fmt.Sprintf("%.1f", r.Top1), result.ComputeInterval(r.Top1, r.Images).String()}
+	}))
+}
+
+func formatPosition(point adversarial.Row, curve string) string {
+	if curve == adversarial.CurveSteps {
+		return fmt.Sprint(point.Steps)
+	}
+	return result.FormatEps(point.Eps)
+}
+
+// writeNarrowTable breaks the cells of the first column where the table would exceed summaryWidth.
+func writeNarrowTable(e *cli.Env, heading []string, cells [][]string) error {
+	width := summaryWidth
+	for i := 1; i < len(heading); i++ {
+		widths := lists.Map(cells, func(row []string) int { return utf8.RuneCountInString(row[i]) })
+		width -= len("  ") + max(slices.Max(widths), len(strings.TrimPrefix(heading[i], ">")))
+	}
+	for _, row := range cells {
+		pieces := slices.Collect(slices.Chunk([]rune(row[0]), max(width, len(heading[0]))))
+		row[0] = strings.Join(lists.Map(pieces, func(piece []rune) string { return string(piece) }), "\n")
+	}
+	return cli.WriteTable(e.Stdout, heading, cells)
+}
+
+func printResolution(e *cli.Env, r adversarial.Row) {
+	if text := r.Settings.Describe(); r.Settings.OriginalSize > 0 && !r.Settings.OriginalPixels {
+		printRemark(e, "%s; --original-pixels perturbs the originals", text)
+	} else if text != "" {
+		printRemark(e, "%s", text)
+	}
+}
+
+// printPredictions prints the results that only a single image or --smallest-eps has.
+func printPredictions(e *cli.Env, r adversarial.Row) {
+	if r.Before != "" {
+		printRemark(e, "%s: %s before, %s after", r.Name(), r.Before, r.After)
+	}
+	if r.Median != nil {
+		printRemark(e, "%s: the median smallest eps is %s, over correctly classified images", r.Name(), r.MedianText())
+	}
+}
+
+// printAttackRemarks prints the settings that all models share, and the warnings. rows are those of one model.
+func printAttackRemarks(e *cli.Env, all *adversarial.Result, rows []adversarial.Row, o adversarial.Config) {
+	settings := rows[0].Settings
+	if o.Targeted != nil {
+		printRemark(e, "target: %s", settings.Goal)
+	}
+	if s := settings.SurrogateInfo; s != nil {
+		printRemark(e, "surrogate %s: %s; %s", o.Surrogate, s.Spec, s.WeightsText())
+	}
+	if s := settings.Smoothing; s != nil {
+		printRemark(e, "smoothed classifier: sigma %g, majority of %d noisy copies; the attack averages %d", s.Sigma, s.Votes, s.AttackSamples)
+	}
 	for _, r := range rows {
 		if r.Step > 0 {
-			fmt.Fprintf(e.Stdout, "%s: steps %d, step size %s\n", r.Name(), r.Steps, result.FormatEps(r.Step))
+			printRemark(e, "%s: steps %d, step size %s", r.Name(), r.Steps, result.FormatEps(r.Step))
 		}
+	}
+	for _, w := range all.Warnings() {
+		printRemark(e, "warning: %s", w)
 	}
 }
 
@@ -107,10 +201,15 @@ func formatTargetAndSurrogate(r adversarial.Row, o adversarial.Config) (text str
 	return plain.Escape(text)
 }
 
-// formatUnion returns a line for the union, and one for each of its threat models.
+// formatAccuracies returns the first line of a headline.
+func formatAccuracies(ofModel string, robust, clean float64, images int) string {
+	return fmt.Sprintf("Robust top-1%s: %.1f %% (95 %% interval %s). Clean: %.1f %%.\n", ofModel, robust, result.ComputeInterval(robust, images), clean)
+}
+
+// formatUnion summarizes a union, with a line for each of its threat models.
 func formatUnion(u result.Union, ofModel, conditions string) string {
-	text := fmt.Sprintf("Robust top-1%s: %.1f %% under %s (union of %d norms%s), the worst case per image; standard error %.1f. Clean: %.1f %%.",
-		ofModel, u.Top1, strings.Join(u.Threats[0].Attacks, " + "), len(u.Threats), conditions, u.StandardError, u.Clean1)
+	text := formatAccuracies(ofModel, u.Top1, u.Clean1, u.Images)
+	text += fmt.Sprintf("Worst case per image under %s (union of %d norms%s):", strings.Join(u.Threats[0].Attacks, " + "), len(u.Threats), conditions)
 	for _, w := range u.Threats {
 		text += fmt.Sprintf("\n  %5.1f %% in %s, eps %s", w.Top1, w.Norm, result.FormatEps(w.Eps)+w.Suffix())
 	}
@@ -119,15 +218,16 @@ func formatUnion(u result.Union, ofModel, conditions string) string {
 
 // formatRobustAccuracy summarizes the attacks with the threat model of the strongest.
 func formatRobustAccuracy(strongest adversarial.Row, worstCases []result.WorstCase, conditions string) string {
-	top1, attacks, method := *strongest.Robust, strongest.Attack, "the strongest attack below"
+	top1 := *strongest.Robust
+	attacks := "The strongest attack is " + strongest.Attack
 	for _, w := range worstCases {
 		if w.Includes(strongest.AttackRow) {
-			top1, attacks = w.Top1, strings.Join(w.Attacks, " + ")
-			method = fmt.Sprintf("the worst case per image; standard error %.1f", w.StandardError)
+			top1 = w.Top1
+			attacks = "Worst case per image under " + strings.Join(w.Attacks, " + ")
 		}
 	}
-	return fmt.Sprintf("Robust top-1%s: %.1f %% under %s (%s, eps %s%s), %s. Clean: %.1f %%.",
-		formatModel(strongest), top1, attacks, strongest.NormText(), result.FormatEps(strongest.Eps)+strongest.Settings.Suffix(), conditions, method, strongest.Clean1)
+	return formatAccuracies(formatModel(strongest), top1, strongest.Clean1, strongest.Images) +
+		fmt.Sprintf("%s (%s, eps %s%s).", attacks, strongest.NormText(), result.FormatEps(strongest.Eps)+strongest.Settings.Suffix(), conditions)
 }
 
 // findStrongest returns the row of lowest robust accuracy within eps; of equal ones, the last.
@@ -147,78 +247,4 @@ func formatModel(r adversarial.Row) string {
 		return ""
 	}
 	return " of " + plain.Escape(filepath.Base(r.Checkpoint))
-}
-
-// printAttackRows prints the main table. "8-bit top-1" is the accuracy after rounding the adversarial
-// images to 8 bits. For the other columns, see adversarial.Row.
-func printAttackRows(e *cli.Env, rows []adversarial.Row) error {
-	heading := []string{
-		"attack", "norm", ">eps", ">images", ">clean top-1", top5Heading,
-		">robust top-1", ">attacked top-1", ">8-bit top-1", top5Heading, ">success", ">queries", ">linf x255", ">l2", ">time",
-	}
-	return writeAttackTable(e, rows, heading, func(r adversarial.Row) []string {
-		return []string{
-			r.Attack, r.NormText(), result.FormatEps(r.Eps), fmt.Sprint(r.Images),
-			fmt.Sprintf("%.1f", r.Clean1), fmt.Sprintf("%.1f", r.Clean5),
-			adversarial.PercentText(r.Robust), fmt.Sprintf("%.1f", r.Attacked), adversarial.PercentText(r.Rounded), adversarial.PercentText(r.Top5),
-			fmt.Sprintf("%.1f %%", r.Success), fmt.Sprintf("%.1f", r.Queries),
-			fmt.Sprintf("%.2f", 255*r.Linf), fmt.Sprintf("%.2f", r.L2),
-			quantity.FormatDuration(time.Duration(math.Round(r.Seconds*1000)) * time.Millisecond),
-		}
-	})
-}
-
-// printRobustClasses prints the classes that are worst under the strongest attack on one model,
-// with a column for each attack.
-func printRobustClasses(e *cli.Env, rows []adversarial.Row) error {
-	strongest := findStrongest(rows)
-	ranked := strongest.RankClasses()
-	if len(ranked) < 2 {
-		return nil
-	}
-	heading := []string{"class", ">images", ">clean"}
-	for _, r := range rows {
-		heading = append(heading, ">"+r.Name())
-	}
-	var cells [][]string
-	for _, i := range ranked[:min(len(ranked), shownClasses)] {
-		c := strongest.PerClass[i]
-		line := []string{plain.Escape(c.Name), fmt.Sprint(c.Support), fmt.Sprintf("%.1f", c.Clean1)}
-		for _, r := range rows {
-			line = append(line, fmt.Sprintf("%.1f", r.PerClass[i].Top1))
-		}
-		cells = append(cells, line)
-	}
-	fmt.Fprintf(e.Stdout, "\n%s:\n", titleWorstClasses(len(ranked), "top-1"+formatModel(strongest)+" under "+strongest.Name()))
-	return cli.WriteTable(e.Stdout, heading, cells)
-}
-
-func printAttackCurve(e *cli.Env, points []adversarial.Row, curve string) error {
-	if len(points) == 0 {
-		return nil
-	}
-	fmt.Fprintln(e.Stdout)
-	return writeAttackTable(e, points, []string{"attack", "norm", ">" + curve, ">top-1", top5Heading}, func(r adversarial.Row) []string {
-		x := result.FormatEps(r.Eps)
-		if curve == adversarial.CurveSteps {
-			x = fmt.Sprint(r.Steps)
-		}
-		return []string{r.Attack, r.NormText(), x, fmt.Sprintf("%.1f", r.Top1), adversarial.PercentText(r.Top5)}
-	})
-}
-
-// writeAttackTable prints rows as a table, with a leading model column if there are several models.
-func writeAttackTable(e *cli.Env, rows []adversarial.Row, heading []string, format func(adversarial.Row) []string) error {
-	if rows[0].Checkpoint != "" {
-		heading = append([]string{"model"}, heading...)
-	}
-	cells, classes := [][]string{heading}, 0
-	for _, r := range rows {
-		line := format(r)
-		if r.Checkpoint != "" {
-			line = append([]string{filepath.Base(r.Checkpoint)}, line...)
-		}
-		cells, classes = append(cells, line), max(classes, r.Classes)
-	}
-	return writeAccuracyTable(e, cells, classes)
 }

@@ -79,7 +79,7 @@ func TestHeadlineNamesTargetAndSurrogate(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			attack := []string{"attack", dir, "--checkpoint", weights, "--attack", "fgsm,pgd", "--steps", "1", "--images", "1", "--threads", "1"}
 			_, stdout, stderr := cmdtest.Run(append(attack, c.args...)...)
-			if headline, _, _ := strings.Cut(stdout, "\n"); !strings.Contains(headline, c.want) {
+			if headline, _, _ := strings.Cut(stdout, "\n\n"); !strings.Contains(strings.ReplaceAll(headline, "\n  ", " "), c.want) {
 				t.Errorf("got %q, want %q in it\n%s", headline, c.want, stderr)
 			}
 		})

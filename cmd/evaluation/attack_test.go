@@ -185,7 +185,7 @@ func TestAttackMultipleModels(t *testing.T) {
 	t.Parallel()
 	dir, weights := newAttackFixture(t)
 	out := filepath.Join(t.TempDir(), "out")
-	code, stdout, stderr := cmdtest.Run("attack", dir, "--checkpoint", weights, "--checkpoint", weights, "--attack", "fgsm", "--images", "3", "--threads", "1", "--out", out)
+	code, stdout, stderr := cmdtest.Run("attack", dir, "--checkpoint", weights, "--checkpoint", weights, "--attack", "fgsm", "--images", "3", "--threads", "1", "--out", out, "--verbose")
 	if code != exitcode.Done || strings.Count(stdout, "net.safetensors  fgsm") != 2 {
 		t.Errorf("code %d, stderr %q, stdout\n%s\nwant a row for each network", code, stderr, stdout)
 	}

@@ -199,10 +199,8 @@ func TestErrorAnalysis(t *testing.T) {
 				t.Errorf("%+v", row)
 			}
 		}
-		_, stdout, _ := cmdtest.Run(append([]string{"attack", photos, "--threads", "1", "--every-step"}, args...)...)
-		if !strings.HasPrefix(stdout, fmt.Sprintf("Robust top-1: %.1f %% under pgd", pgd.Top1)) || !strings.Contains(stdout, "Classes by top-1 under pgd") {
-			t.Error(stdout)
-		}
+		_, stdout, _ := cmdtest.Run(append([]string{"attack", photos, "--threads", "1", "--every-step", "--verbose"}, args...)...)
+		cmdtest.WantAll(t, stdout, fmt.Sprintf("Robust top-1: %.1f %% (", pgd.Top1), "The strongest attack is pgd", "Classes by top-1 under pgd")
 	})
 
 	t.Run("attack leads with the worst case per image", func(t *testing.T) {
@@ -214,9 +212,10 @@ func TestErrorAnalysis(t *testing.T) {
 				wrong[image] = true
 			}
 		}
-		if want := fmt.Sprintf("Robust top-1: %.1f %% under fgsm + pgd", 100*float64(9-len(wrong))/9); !strings.HasPrefix(stdout, want) {
+		if want := fmt.Sprintf("Robust top-1: %.1f %% (", 100*float64(9-len(wrong))/9); !strings.HasPrefix(stdout, want) {
 			t.Errorf("want %q:\n%s", want, stdout)
 		}
+		cmdtest.WantAll(t, stdout, "Worst case per image under fgsm + pgd")
 	})
 
 	t.Run("Python agrees with scikit-learn and takes Pillow images", func(t *testing.T) {

@@ -126,18 +126,7 @@ func (d describer) describeAttacksByBall(all []stored.WorstCase) string {
 // describeAttack describes one algorithm, which ran once with each of several random seeds.
 func (d describer) describeAttack(repeated []stored.Attack) string {
 	a := repeated[0]
-	names := slices.Concat([]string{"surrogate_sha256"}, d.settings[a.Algorithm()], d.settings[nameAndThreat(a)])
-	if steps := a.Search["steps"]; steps != "0" && steps != "1" {
-		names = append(names, "steps")
-	}
-	if a.Search["goal"] != "untargeted" {
-		names = append(names, "goal")
-	}
-	slices.Sort(names)
-	text := a.Algorithm()
-	if details := a.Search.Describe(slices.Compact(names)); details != "" {
-		text += " (" + details + ")"
-	}
+	text := a.Describe(slices.Concat(d.settings[a.Algorithm()], d.settings[nameAndThreat(a)])...)
 	if len(repeated) > 1 {
 		text += fmt.Sprintf(" with %d seeds", len(repeated))
 	}

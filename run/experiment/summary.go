@@ -20,7 +20,7 @@ type Summary struct {
 // RobustAccuracy is a run's worst case under one set of conditions.
 type RobustAccuracy struct {
 	Conditions
-	Top1 float64 `json:"top1"` // per cent
+	stored.Accuracy
 }
 
 // Summarize returns the summary of each readable run, by name.
@@ -58,7 +58,7 @@ func listRobustAccuracies(runs []*stored.Run) map[*stored.Run][]RobustAccuracy {
 
 	byRun := map[*stored.Run][]RobustAccuracy{}
 	for _, m := range slices.Concat(sets...) {
-		byRun[m.run] = append(byRun[m.run], RobustAccuracy{Conditions: d.describe(m), Top1: *m.result.Robust})
+		byRun[m.run] = append(byRun[m.run], RobustAccuracy{Conditions: d.describe(m), Accuracy: m.Summarize()})
 	}
 	return byRun
 }

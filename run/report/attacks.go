@@ -2,14 +2,15 @@ package report
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
 	"mp/internal/chart"
+	"mp/internal/lists"
 	"mp/internal/shell"
 	"mp/run/metrics"
 	"mp/run/result"
+	"mp/run/stored"
 )
 
 // addAttackSection adds the section on adversarial robustness, for the runs that it concerns.
@@ -27,10 +28,14 @@ func (b *builder) addAttackSection() {
 	if b.isCourseWork() {
 		attack = result.CourseAttack
 	}
+	if b.comparesTraining() {
+		b.add(paragraphf("The accuracies are in the section “%s”.", titleAdversarial))
+	} else {
+		b.addAttackTable()
+	}
 	for _, r := range runs {
 		b.startRunSection(r, sectionAttacks)
 		if r.isAttacked() {
-			b.addAttackTable(r)
 			b.addAttackCurves(r)
 			b.addAttackImages(r)
 		} else {
@@ -44,94 +49,33 @@ func (b *builder) addAttackSection() {
 
 func (r *Run) isAttacked() bool { return len(r.attacks) > 0 }
 
-// addAttackTable adds a table with one row per attack, the worst cases, and the attacks' warnings.
-func (b *builder) addAttackTable(r *Run) {
-	t := Table{Caption: "Accuracy under attack" + b.ofRun(r) + ", in %. A robust image is classified correctly before and after the attack; " +
-		"attacked top-1 counts only the latter. 8-bit top-1 is the attacked top-1 " +
-		"after quantizing the adversarial images to 8 bits. The success rate is over correctly classified images or, for a " +
-		"targeted attack, over images of other classes. l∞ is the largest perturbation × 255.",
-		Columns: []Column{{"attack", false}, {"norm", false}, {"eps", false}, {"steps", true}, {"images", true}, {"clean top-1", true},
-			{"top-5", true}, {"robust top-1", true}, {"attacked top-1", true}, {"8-bit top-1", true}, {"top-5", true},
-			{"success", true}, {"l∞ × 255", true}, {"l2", true}, {"time", true}}}
-	for _, row := range r.attacks {
-		t.Rows = append(t.Rows, []string{markUnreliable(row.title(), row.Warnings), row.Norm, row.formatEps(), fmt.Sprint(row.Steps),
-			fmt.Sprint(row.Images), result.FormatFloat(row.Clean1, 1), result.FormatFloat(row.Clean5, 1),
-			formatOptional(row.Robust), result.FormatFloat(row.Attacked, 1),
-			formatOptional(row.Rounded), formatOptional(row.Top5), result.FormatFloat(row.Success, 1),
-			result.FormatFloat(255*row.Linf, 2), result.FormatFloat(row.L2, 2), formatSeconds(row.Seconds)})
-	}
-	b.add(dropEmptyColumns(t))
-
-	b.addWorstCaseTable(r)
-	if warnings := r.attackWarnings(); len(warnings.Items) > 0 {
-		b.add(paragraphf("Accuracies with a warning may overstate robustness:"), warnings)
-	}
-}
-
-// addAttackSettings adds the settings that the tables of attacks omit.
-func (b *builder) addAttackSettings() {
-	t := Table{Caption: "Other settings of the attacks.", Columns: []Column{{"run", false}, {"attack", false}, {"settings", false}}}
-	for _, r := range b.runsWhere((*Run).isAttacked) {
-		common := findCommonSettings(r.attacks)
-		t.Rows = append(t.Rows, []string{r.Name, "all", formatSettings(common)})
-		for _, row := range r.attacks {
-			t.Rows = append(t.Rows, []string{r.Name, row.label(), row.formatSettingsExcept(common)})
-		}
-	}
-
-	t.Rows = slices.DeleteFunc(t.Rows, func(row []string) bool { return row[2] == "" })
-	if len(t.Rows) > 0 {
-		b.add(t)
-	}
-}
-
-// attackWarnings lists the first warning of each kind for each attack, from its rows and curves.
-func (r *Run) attackWarnings() (l List) {
-	seen := map[string]bool{}
-	for _, row := range r.listAttackPoints() {
-		for _, w := range row.Warnings {
-			if kind := metrics.WarningKind(row.Name() + ": " + w); !seen[kind] {
-				seen[kind] = true
-				l.Items = append(l.Items, parseSpans(row.label()+": "+r.displayText(w)))
-			}
-		}
-	}
-	return l
-}
-
-// markUnreliable appends a marker to the name of an attack whose result has warnings.
-func markUnreliable(attack string, warnings []string) string {
-	if len(warnings) > 0 {
-		return attack + " (unreliable)"
-	}
-	return attack
-}
-
-// formatOptional formats a percentage, or a dash if v is nil.
-func formatOptional(v *float64) string {
-	if v == nil {
-		return "–"
-	}
-	return result.FormatFloat(*v, 1)
-}
-
 // listAttackPoints returns the run's attacks and the points of its curves.
 func (r *Run) listAttackPoints() []shownAttack {
-	return slices.Concat(r.attacks, slices.Concat(r.curves...))
+	return slices.Concat(r.attacks, r.curvePoints)
 }
 
-// attackCurve is the result of `mp attack --curve`: for each attack, rows over eps or steps.
-type attackCurve []shownAttack
-
+// addAttackCurves plots the run's accuracy against eps and steps.
 func (b *builder) addAttackCurves(r *Run) {
-	var plots []linePlot
-	for _, curve := range r.curves {
-		plots = append(plots, curve.plot(b.ofRun(r))...)
+	charts := r.source.Results.ListAttackCharts()
+	b.addPlotsInPairs(lists.Map(charts, func(c stored.AttackChart) linePlot {
+		lines := drawAttackChart(c)
+		caption := fmt.Sprintf("Accuracy under attack%s by %s; %s.%s", b.ofRun(r), c.Axis, r.displayText(c.Conditions), listPoints(lines))
+		for _, warning := range c.Warnings {
+			caption += " Warning: " + r.displayText(warning) + "."
+		}
+		return linePlot{caption: caption, lines: lines}
+	})...)
+}
+
+func drawAttackChart(c stored.AttackChart) chart.Lines {
+	isBySteps := c.Axis == stored.AxisSteps
+	lines := chart.Lines{XLabel: c.Label, YLabel: "top-1 (%)", FromZero: true, LogX: isBySteps, IntegerX: isBySteps}
+	for i, curve := range c.Curves {
+		points := lists.Map(curve.Points, func(p stored.AttackPoint) [2]float64 { return [2]float64{p.X, p.Top1} })
+		lines.Curves = append(lines.Curves, chart.Curve{Name: curve.Name, Color: chart.SeriesColor(i), Dots: true, Points: points})
+		lines.LogX = lines.LogX && curve.Points[0].X > 0
 	}
-	for i, p := range plots {
-		plots[i].caption += listPoints(p.lines)
-	}
-	b.addPlotsInPairs(plots...)
+	return lines
 }
 
 // listPoints returns the values of short curves, so that a write-up can quote them.
@@ -147,58 +91,6 @@ func listPoints(lines chart.Lines) (text string) {
 		}
 	}
 	return text
-}
-
-// plot returns one plot for each norm and unit of eps.
-func (c attackCurve) plot(ofRun string) (plots []linePlot) {
-	if len(c) < 2 {
-		return nil
-	}
-	if c[0].Eps == c[1].Eps {
-		caption := fmt.Sprintf("Accuracy under attack%s by steps, on %s.", ofRun, formatCount(c[0].Images, "image"))
-		if !slices.ContainsFunc(c, func(p shownAttack) bool { return p.formatEps() != c[0].formatEps() }) {
-			caption += " Eps is " + c[0].formatEps() + "."
-		}
-		return []linePlot{{caption, c.chart("steps", func(p shownAttack) float64 { return float64(p.Steps) })}}
-	}
-
-	const scaledEps = "eps × 255"
-	scales := map[string]attackCurve{}
-	for _, p := range c {
-		label := scaledEps
-		if unit := strings.TrimPrefix(p.formatEpsUnit(), result.FormatEps(p.Eps)); unit != "" {
-			label = "eps" + unit
-		}
-		scales[label] = append(scales[label], p)
-	}
-
-	caption := fmt.Sprintf("Accuracy under attack%s by eps%s, on %s.", ofRun, c[0].Settings.Resolution().Suffix(), formatCount(c[0].Images, "image"))
-	for _, label := range slices.Sorted(maps.Keys(scales)) {
-		scale := 1.
-		if label == scaledEps {
-			scale = 255
-		}
-		plots = append(plots, linePlot{caption, scales[label].chart(label, func(p shownAttack) float64 { return scale * p.Eps })})
-	}
-	return plots
-}
-
-// chart plots each attack's top-1 against the value that xOf returns.
-func (c attackCurve) chart(label string, xOf func(shownAttack) float64) chart.Lines {
-	isBySteps := label == "steps"
-	hasZero := slices.ContainsFunc(c, func(p shownAttack) bool { return xOf(p) == 0 })
-	lines := chart.Lines{XLabel: label, YLabel: "top-1 (%)", FromZero: true, LogX: isBySteps && !hasZero, IntegerX: isBySteps}
-	for _, p := range c {
-		if n := len(lines.Curves); n == 0 || lines.Curves[n-1].Name != p.title() {
-			lines.Curves = append(lines.Curves, chart.Curve{Name: p.title(), Color: chart.SeriesColor(n), Dots: true})
-			if !isBySteps {
-				lines.Curves[n].Points = [][2]float64{{0, p.Clean1}}
-			}
-		}
-		last := &lines.Curves[len(lines.Curves)-1]
-		last.Points = append(last.Points, [2]float64{xOf(p), p.Top1})
-	}
-	return lines
 }
 
 // addAttackImages adds the first example images of each algorithm. The bundle has all of them.

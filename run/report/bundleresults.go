@@ -116,7 +116,7 @@ type attackResult struct {
 }
 
 func (r *Run) mergeAttackResults() attackResult {
-	all := attackResult{Rows: r.attacks, Curve: slices.Concat(r.curves...)}
+	all := attackResult{Rows: r.attacks, Curve: r.curvePoints}
 	for _, w := range r.worstCases {
 		if w.isUnion() {
 			all.Unions = append(all.Unions, w.toUnion())

@@ -60,7 +60,7 @@ func TestComparisons(t *testing.T) {
 				`"best":true,"robust":{"images":20,"loss":3,"top1":15,"top5":40,"clean_top1":60}`)
 			return []string{copyTestRun(t), hard}
 		}, []string{"Adversarial training compared with standard training", "has 12.5 % robust top-1",
-			"(+10.0 points)", "PGD-10, training | 1/255 | 20 | 60.00 | 15.00 | 25 %"}, "Custom convolution compared with"},
+			"(+10.0 points)", "PGD-10, training | 1/255 | scenenet (2) | 60.0 | 15.0 | 3.2–37.9"}, "Custom convolution compared with"},
 		{"attacked differently", func(t *testing.T) []string {
 			hard := copyRunWithOption(t, "adversarial: none\nadv-eps: \"\"", "adversarial: pgd\nadv-eps: 1/255")
 			replaceInFile(t, filepath.Join(hard, "report", "attack", "attack.json"), `"top1": 2.5`, `"top1": 27.5`)

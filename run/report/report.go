@@ -70,5 +70,7 @@ func Make(r Request) (*Document, []*Run, error) {
 	for _, r := range b.runs {
 		r.Name = labels[r.source]
 	}
-	return b.build(), b.runs, errors.Join(bad...)
+	requested := b.runs
+	b.putBaselineFirst()
+	return b.build(), requested, errors.Join(bad...)
 }

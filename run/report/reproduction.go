@@ -110,7 +110,7 @@ func (b *builder) addReproductionSection() {
 		}
 	}
 	b.add(paragraphf("A verdict appears only where Fisher's exact test (two-sided) gives p < %g, and intervals are exact (Clopper-Pearson). "+
-		"Both cover the choice of images, but not other seeds, the selection of the best epoch, or multiple comparisons.", significanceLevel))
+		"Both cover the choice of images, but not other seeds, the selection of the best epoch, or multiple comparisons.", result.SignificanceLevel))
 	b.add(paragraphf("A run with the same options, data and number of shards gives bit-identical weights on the same device type, " +
 		"with any number of workers. To reproduce it, run these commands in the directory that contains the dataset:"))
 	var lines []string

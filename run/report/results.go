@@ -5,7 +5,6 @@ import (
 	"path/filepath"
 	"slices"
 
-	"mp/internal/lists"
 	"mp/internal/shell"
 	"mp/run/checkpoint"
 	"mp/run/result"
@@ -127,8 +126,8 @@ func (r *Run) findAttack(key string) int {
 
 func (r *Run) addCurve(record result.Record) error {
 	points, err := record.ListCurve()
-	if len(points) > 0 {
-		r.curves = append(r.curves, lists.Map(points, func(a result.Attack) shownAttack { return r.showAttack(a, record) }))
+	for _, point := range points {
+		r.curvePoints = append(r.curvePoints, r.showAttack(point, record))
 	}
 	return err
 }

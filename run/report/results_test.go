@@ -122,8 +122,8 @@ func TestWorstCaseCombinesCommandsAsTheTableDoes(t *testing.T) {
 	}
 
 	page, _ := readEverything(t, dir)
-	wantText(t, page, "bim + square | linf | 0.3 | 8 | 87.5 | 25.0")
-	if n := strings.Count(page, "\nbim | linf"); n != 1 {
+	wantText(t, page, "bim + square | 0.3 | 87.5 | 25.0")
+	if n := strings.Count(page, "\nbim | 0.3"); n != 1 {
 		t.Errorf("got %d rows of the repeated attack, want 1", n)
 	}
 
@@ -173,7 +173,7 @@ func TestRobustAccuracyOmitsImagesThatWereWrongBefore(t *testing.T) {
 	writeRecord(t, dir, result.Record{Weights: checkpoint.WeightsBest, Checkpoint: saveBest(t, dir, 40), Attacks: attacks})
 
 	page, files := readEverything(t, dir)
-	wantText(t, page, "robust top-1 | attacked top-1", "| 8 | 75.0 | 0.0 | 37.5 | 62.5")
+	wantText(t, page, "robust top-1 | 95 % interval | attacked top-1", "| 75.0 | 37.5 | 8.5–75.5 | 62.5")
 	wantText(t, files, `"attacked_top1": 62.5`, `"robust_top1": 37.5`)
 }
 

@@ -55,7 +55,7 @@ type Run struct {
 	// The current results.
 	attacks         []shownAttack
 	worstCases      []shownAttack
-	curves          []attackCurve
+	curvePoints     []shownAttack // of `mp attack --curve`
 	explanations    []result.Record
 	evaluateResults []measured
 	convolutions    []result.Convolution

@@ -23,6 +23,8 @@ type shownAttack struct {
 	sheet    result.Picture // zero without one
 	dataset  string         // empty for the run's own
 	variant  string         // the settings that distinguish it from similar rows of its run
+
+	isHeldOut bool // measured during training
 }
 
 // showAttack removes this machine's paths from an attack of a record.
@@ -48,7 +50,11 @@ func nameVariants(rows []shownAttack) {
 		similar[identify(row)] = append(similar[identify(row)], row)
 	}
 	for i, row := range rows {
-		rows[i].variant = row.formatSettingsExcept(findCommonSettings(similar[identify(row)]))
+		omitted := findCommonSettings(similar[identify(row)])
+		if row.Settings.Get("step_size") == "" && omitted != nil { // 0 stands for the default
+			omitted["step_size"] = nil
+		}
+		rows[i].variant = row.formatSettingsExcept(omitted)
 	}
 }
 

@@ -5,11 +5,9 @@ import (
 	"math"
 
 	"gonum.org/v1/gonum/stat/combin"
-	"gonum.org/v1/gonum/stat/distuv"
-)
 
-// significanceLevel applies to every verdict and interval of a report.
-const significanceLevel = 0.05
+	"mp/run/result"
+)
 
 // accuracy is a number of correctly classified images.
 type accuracy struct{ correct, images int }
@@ -25,27 +23,15 @@ func (a accuracy) isValid() bool {
 	return hasImages && 0 <= a.correct && a.correct <= a.images
 }
 
-// computeInterval returns the exact (Clopper-Pearson) confidence interval, in per cent.
-func (a accuracy) computeInterval() (low, high float64) {
-	correct := float64(a.correct)
-	wrong := float64(a.images - a.correct)
-
-	high = 100
-	if correct > 0 {
-		low = 100 * distuv.Beta{Alpha: correct, Beta: wrong + 1}.Quantile(significanceLevel/2)
-	}
-	if wrong > 0 {
-		high = 100 * distuv.Beta{Alpha: correct + 1, Beta: wrong}.Quantile(1-significanceLevel/2)
-	}
-	return low, high
+func (a accuracy) computeInterval() result.Interval {
+	return result.ComputeInterval(100*float64(a.correct)/float64(a.images), a.images)
 }
 
 func (a accuracy) formatInterval() string {
 	if !a.isValid() {
 		return "–"
 	}
-	low, high := a.computeInterval()
-	return fmt.Sprintf("%.1f–%.1f", low, high)
+	return a.computeInterval().String()
 }
 
 // computePValue returns the result of Fisher's exact test, two-sided, or 1 if an accuracy is invalid. A paired test
@@ -74,7 +60,7 @@ func computePValue(a, b accuracy) float64 {
 // exceeds reports whether a is significantly higher than b. It decides every verdict of a report.
 func (a accuracy) exceeds(b accuracy) bool {
 	isHigher := a.correct*b.images > b.correct*a.images
-	return isHigher && computePValue(a, b) < significanceLevel
+	return isHigher && computePValue(a, b) < result.SignificanceLevel
 }
 
 // stateIfHigher returns the claim as a sentence to append if a exceeds b, and otherwise "".

@@ -23,7 +23,8 @@ func TestStatisticsMatchSciPy(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		gotLow, gotHigh := a.computeInterval()
+		interval := a.computeInterval()
+		gotLow, gotHigh := interval.Low, interval.High
 		for name, pair := range map[string][2]float64{
 			"p": {computePValue(a, b), p}, "reversed p": {computePValue(b, a), p}, "low": {gotLow, low}, "high": {gotHigh, high},
 		} {
@@ -59,7 +60,7 @@ func TestEveryVerdictNeedsSignificance(t *testing.T) {
 			row := func(a accuracy) shownAttack {
 				return shownAttack{Attack: result.Attack{AttackRow: result.AttackRow{Images: a.images, Robust: new(a.percent())}}}
 			}
-			return strings.Contains(describeTradeoff(attackedRun{"b", row(b)}, attackedRun{"a", row(a)}), "a is more robust")
+			return strings.Contains(describeTradeoff(attackedRun{run: &Run{Name: "b"}, shownAttack: row(b)}, attackedRun{run: &Run{Name: "a"}, shownAttack: row(a)}), "a is more robust")
 		},
 		"catastrophic overfitting": func(a, b accuracy) bool {
 			r := newValidatedRun("a", a)

@@ -1,7 +1,6 @@
 package report
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
@@ -88,19 +87,4 @@ func (a shownAttack) listCombinedAttacks() (names []string) {
 		names = append(names, attack.Algorithm())
 	}
 	return names
-}
-
-// addWorstCaseTable adds a table of the run's worst cases, if it has any.
-func (b *builder) addWorstCaseTable(r *Run) {
-	t := Table{Caption: "Worst case per image" + b.ofRun(r) + ", in %. An image counts as robust only if it is classified " +
-		"correctly before and after each attack.",
-		Columns: []Column{{"attacks", false}, {"norm", false}, {"eps", true}, {"images", true}, {"clean top-1", true},
-			{"robust top-1", true}, {"95 % interval", true}}}
-	for _, row := range r.worstCases {
-		t.Rows = append(t.Rows, []string{markUnreliable(row.title(), row.Warnings), row.Norm, row.formatEps(), fmt.Sprint(row.Images),
-			result.FormatFloat(row.Clean1, 1), result.FormatFloat(row.Top1, 1), row.robustAccuracy().formatInterval()})
-	}
-	if len(t.Rows) > 0 {
-		b.add(t)
-	}
 }

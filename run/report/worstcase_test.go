@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -24,13 +25,13 @@ func TestReportShowsAndComparesWorstCases(t *testing.T) {
 		compared       bool
 	}{
 		{"same attacks", "", "", []string{
-			"apgd-ce + square | linf | 8/255 | 400 | 80.0 | 20.0 | 16.2–24.3", "apgd-ce + square | 8/255 | 400 | 80.00 | 20.00 | 25 %"}, true},
+			"apgd-ce + square | 8/255 | scenenet (2) | 80.0 | 20.0 | 16.2–24.3"}, true},
 		{"another order", `"square", "apgd-ce"`, `"apgd-ce", "square"`, nil, true},
 		{"one attack is weaker", `"steps": 5000`, `"steps": 10`, []string{"settings differ (steps)"}, false},
 		{"one attack has a warning", `"top1": 30`, `"top1": 30, "warnings": ["zero gradients: all"]`,
 			[]string{"apgd-ce + square (unreliable)"}, false},
 		{"several models", `"images"`, `"checkpoint": "/elsewhere/other.pth", "images"`,
-			[]string{"apgd-ce, on other.pth | linf", "apgd-ce + square, on other.pth | linf", "differ (attacked checkpoint)"}, false},
+			[]string{"apgd-ce, on other.pth | 8/255", "apgd-ce + square, on other.pth | 8/255", "differ (attacked checkpoint)"}, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			baseline, robust := copyTestRun(t), copyRunWithOption(t, "adversarial: none", "adversarial: pgd")
@@ -82,7 +83,28 @@ func TestUnionIsShownAndBundledApartFromWorstCases(t *testing.T) {
 	writeRecord(t, dir, result.Record{Weights: checkpoint.WeightsBest, Checkpoint: saveBest(t, dir, 40), Attacks: attacks, Unions: []result.Union{union}})
 
 	page, files := readEverything(t, dir)
-	wantText(t, page, "union | 0.3 (linf), 0.3 (l2) | 8 | 100.0 | 25.0")
+	wantText(t, page, "| 0.3 (linf), 0.3 (l2) | 100.0 | 25.0")
 	wantText(t, files, `"unions"`)
 	wantNoText(t, files, `"worst_cases"`)
+}
+
+func TestEachAttackHasOneRowPerRunAndTheBaselineIsFirst(t *testing.T) {
+	robust := copyRunWithOption(t, "adversarial: none", "adversarial: pgd")
+	other := copyRunWithOption(t, "model: scenenet", "model: resnet18")
+	baseline := copyTestRun(t)
+	for dir, clean := range map[string]string{robust: "50", other: "60", baseline: "70"} {
+		results := strings.ReplaceAll(combinedAttacks, `"clean_top1": 80`, `"clean_top1": `+clean)
+		if err := os.WriteFile(filepath.Join(dir, "report", "attack", result.AttackFile), []byte(results), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	text := textOf(t, htmlOf(t, documentOf(t, robust, other, baseline)))
+	var got []string
+	for _, row := range regexp.MustCompile(`(?m)^(apgd-ce|square) \|.*? \| (\d0)\.0 \|`).FindAllStringSubmatch(text, -1) {
+		got = append(got, row[1]+" "+row[2])
+	}
+	if want := "apgd-ce 70, apgd-ce 60, apgd-ce 50, square 70, square 60, square 50"; strings.Join(got, ", ") != want {
+		t.Errorf("got the rows %q, want %s", got, want)
+	}
 }

@@ -72,6 +72,22 @@ type Picture struct {
 	Tag  string `json:"tag,omitempty"` // in TensorBoard; empty for a contact sheet with captions
 	File string `json:"file"`          // slash-separated, relative to the run; set by Record.Write
 	PNG  []byte `json:"-"`             // only for Record.Write; readers call Store.ReadPicture
+
+	// With TagExamples, the picture is a column of square tiles without captions. Each example has three: the
+	// original, the adversarial image and the amplified difference.
+	Examples []Example `json:"examples,omitempty"`
+}
+
+// TagExamples is the tag of a picture that the web page shows instead of TensorBoard.
+const TagExamples = "examples"
+
+// Example has the predictions for an attacked image.
+type Example struct {
+	Image   string `json:"image"`
+	Before  string `json:"before"` // equals the label
+	After   string `json:"after"`
+	Rounded string `json:"after_8bit"`
+	Gain    string `json:"gain"` // how the difference is amplified
 }
 
 // Sheets returns the record's contact sheets.

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"mp/internal/lists"
 	"mp/run/result"
 )
 
@@ -31,6 +32,8 @@ const (
 	ThreatKey  = "threat"
 )
 
+const stepSizeKey = "step_size"
+
 // isAlgorithmSetting reports whether a row's setting describes how the attack searches. A setting that is neither
 // this nor in descriptiveSettings is a condition, so that a new one separates results by default.
 func isAlgorithmSetting(name string) bool {
@@ -46,16 +49,23 @@ func descriptiveSettings() []string {
 
 // NewAttack returns an error if the attack cannot be part of a WorstCase.
 func NewAttack(row result.Attack, record *result.Record) (Attack, error) {
+	get := row.Settings.Get
+	switch {
+	case !row.HasOutcomes():
+		return Attack{}, errors.New("it lacks the results of some images")
+	case get(ImagesHash) == "" || get("checkpoint_sha256") == "" || get(WeightsKey) == "":
+		return Attack{}, errors.New("it does not identify its images and weights")
+	}
+	return classifySettings(row, record), nil
+}
+
+// classifySettings is NewAttack for any row, such as a point of a curve.
+func classifySettings(row result.Attack, record *result.Record) Attack {
 	all := Values{}
 	for name := range row.Settings {
 		all[name] = row.Settings.Get(name)
 	}
-	switch {
-	case !row.HasOutcomes():
-		return Attack{}, errors.New("it lacks the results of some images")
-	case all[ImagesHash] == "" || all["checkpoint_sha256"] == "" || all[WeightsKey] == "":
-		return Attack{}, errors.New("it does not identify its images and weights")
-	}
+	all[stepSizeKey] = shortenFraction(all[stepSizeKey])
 
 	a := Attack{
 		Attack: row, Record: record, ball: describeBall(row.Norm, row.Eps), notes: row.Settings.ListWarnings(),
@@ -75,7 +85,7 @@ func NewAttack(row result.Attack, record *result.Record) (Attack, error) {
 	if all["enlarged_images"] != "" && all["original_pixels"] == "" {
 		a.notes = append(a.notes, fmt.Sprintf("eps applies at %s px, after the images were enlarged", all["eps_size"]))
 	}
-	return a, nil
+	return a
 }
 
 func DescribeImages(n int, split string) string { return fmt.Sprintf("%d of %s", n, split) }
@@ -100,8 +110,37 @@ func describeThreat(row result.AttackRow, settings Values) string {
 	return text
 }
 
+// ListWarnings returns the reasons not to trust the attack's figures.
+func (a Attack) ListWarnings() []string { return a.notes }
+
 // Key identifies the attack's algorithm.
 func (a Attack) Key() string { return a.Algorithm() + " " + a.Search.Key() }
+
+// Describe returns text such as "pgd (steps 10)". It has the named settings of Search, and any that weaken the attack.
+func (a Attack) Describe(settings ...string) string {
+	names := append([]string{"surrogate_sha256"}, settings...)
+	if steps := a.Search["steps"]; steps != "0" && steps != "1" {
+		names = append(names, "steps")
+	}
+	if a.Search["goal"] != "untargeted" {
+		names = append(names, "goal")
+	}
+	slices.Sort(names)
+
+	if details := a.Search.Describe(slices.Compact(names)); details != "" {
+		return a.Algorithm() + " (" + details + ")"
+	}
+	return a.Algorithm()
+}
+
+// DescribeAttacks describes each attack, with the settings in which it differs from others of its algorithm.
+func DescribeAttacks(attacks []Attack) []string {
+	differing := map[string][]string{}
+	for _, same := range lists.GroupBy(attacks, Attack.Algorithm) {
+		differing[same[0].Algorithm()] = ListDifferences(lists.Map(same, func(a Attack) Values { return a.Search })...)
+	}
+	return lists.Map(attacks, func(a Attack) string { return a.Describe(differing[a.Algorithm()]...) })
+}
 
 // DescribeThreatWithoutBall returns text such as "eps at 32 px".
 func (a Attack) DescribeThreatWithoutBall() string {

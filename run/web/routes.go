@@ -37,6 +37,8 @@ func Routes() []Route {
 		{"GET /api/runs/{name}/results/{split}/attacked", ReadOnly, (*Server).serveAttacked},
 		{"GET /api/runs/{name}/stored", ReadOnly, (*Server).serveStoredResults},
 		{"GET /api/runs/{name}/stored/{id}/{sheet}", ReadOnly, (*Server).serveStoredSheet},
+		{"GET /api/runs/{name}/stored/{id}/pictures/{index}", ReadOnly, (*Server).serveStoredPicture},
+		{"GET /api/runs/{name}/attacks", ReadOnly, (*Server).serveAttacks},
 		{"GET /api/table", ReadOnly, (*Server).serveSeedTable},
 		{"GET /api/stream", ReadOnly, (*Server).serveStream},
 		{"POST /api/jobs/{id}/{verb}", Control, (*Server).serveJobAction},

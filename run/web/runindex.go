@@ -16,6 +16,7 @@ import (
 	"mp/internal/jobstate"
 	"mp/internal/lists"
 	"mp/internal/rundir"
+	"mp/run"
 	"mp/run/metrics"
 	"mp/run/stored"
 )
@@ -270,6 +271,7 @@ func (s *Server) serveRun(w http.ResponseWriter, r *http.Request) {
 	}
 	snapshot := b.snapshot(s.queryCluster(r.Context(), name), readJob(dir), s.runs.path(name))
 	snapshot.Tables = availableTables(dir)
+	snapshot.IsLocal = run.IsLocal(s.runs.path(name))
 	described := s.tableRuns.read(s.runs.runDirs, snapshot.Run)
 	snapshot.Chosen = lists.Map(described.ListChosen(), func(o stored.Option) string { return o.Name })
 	snapshot.Parents = described.Parents()

@@ -40,6 +40,7 @@ type Snapshot struct {
 
 	Chosen  []string        `json:"chosen"` // the options in Config that the user set
 	Parents []stored.Parent `json:"parents"`
+	IsLocal bool            `json:"local"` // trained by `mp train`
 }
 
 // Columns holds the logged steps by column, in training order. Long runs are downsampled to one

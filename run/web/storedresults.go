@@ -8,8 +8,8 @@ import (
 	"mp/run/stored"
 )
 
-// withStore calls serve with the results of the requested run, or responds with an error.
-func (s *Server) withStore(w http.ResponseWriter, r *http.Request, serve func(result.Store)) {
+// withResults calls serve with the results of the requested run, or responds with an error.
+func (s *Server) withResults(w http.ResponseWriter, r *http.Request, serve func(stored.Results)) {
 	name := r.PathValue("name")
 	dir, err := s.runs.open(name)
 	if err != nil {
@@ -17,24 +17,33 @@ func (s *Server) withStore(w http.ResponseWriter, r *http.Request, serve func(re
 		return
 	}
 	defer dir.Close()
-	serve(stored.ReadResults(stored.Source{Dir: s.runs.path(name), Files: dir.FS()}).Store)
+	serve(stored.ReadResults(stored.Source{Dir: s.runs.path(name), Files: dir.FS()}))
 }
 
 func (s *Server) serveStoredResults(w http.ResponseWriter, r *http.Request) {
-	s.withStore(w, r, func(store result.Store) { writeJSON(w, store.List()) })
+	s.withResults(w, r, func(results stored.Results) { writeJSON(w, results.List()) })
 }
 
 func (s *Server) serveStoredSheet(w http.ResponseWriter, r *http.Request) {
-	s.withStore(w, r, func(store result.Store) {
-		record, _ := store.Find(r.PathValue("id")) // an unknown one has no sheets
-		sheets := record.Sheets()
-		i, err := strconv.Atoi(r.PathValue("sheet"))
-		if err != nil || i < 0 || i >= len(sheets) {
+	s.servePictureOf(w, r, r.PathValue("sheet"), result.Record.Sheets)
+}
+
+func (s *Server) serveStoredPicture(w http.ResponseWriter, r *http.Request) {
+	s.servePictureOf(w, r, r.PathValue("index"), func(record result.Record) []result.Picture { return record.Pictures })
+}
+
+// servePictureOf responds with one of the listed pictures of the requested record.
+func (s *Server) servePictureOf(w http.ResponseWriter, r *http.Request, index string, list func(result.Record) []result.Picture) {
+	s.withResults(w, r, func(results stored.Results) {
+		record, _ := results.Find(r.PathValue("id")) // an unknown one has no pictures
+		pictures := list(record)
+		i, err := strconv.Atoi(index)
+		if err != nil || i < 0 || i >= len(pictures) {
 			s.serveNotFound(w, r)
 			return
 		}
 
-		content, err := store.ReadPicture(sheets[i])
+		content, err := results.ReadPicture(pictures[i])
 		if err != nil {
 			writeError(w, http.StatusNotFound, "read the picture: %v", err)
 			return

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"regexp"
 	"strconv"
+	"strings"
 )
 
 // These patterns only abridge what mp prints. No decision depends on them.
@@ -21,10 +22,12 @@ func isTableRow(line string) bool { return tableRow.MatchString(line) }
 
 // output receives a command's output. It keeps all lines, and shows the selected ones and the progress.
 type output struct {
-	screen  *screen // nil: nothing is shown
-	shown   func(line string) bool
-	lines   []string // may be read after the command's exit
-	pending []byte   // an incomplete line
+	screen *screen // nil: nothing is shown
+	shown  func(line string) bool
+	lines  []string // may be read after the command's exit
+
+	isInWarning bool   // the last line was part of one
+	pending     []byte // an incomplete line
 }
 
 func (o *output) Write(p []byte) (int, error) {
@@ -44,7 +47,9 @@ func (o *output) Write(p []byte) (int, error) {
 
 func (o *output) show(line string) {
 	isSelected := o.shown != nil && o.shown(line)
-	if isSelected || warningLine.MatchString(line) {
+	continuesWarning := o.isInWarning && strings.HasPrefix(line, "  ") && !stepLine.MatchString(line)
+	o.isInWarning = continuesWarning || warningLine.MatchString(line)
+	if isSelected || o.isInWarning {
 		o.screen.printOutput(line)
 		return
 	}

@@ -2,7 +2,6 @@ package adversarial
 
 import (
 	"cmp"
-	"fmt"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -11,7 +10,6 @@ import (
 	"mp/app/eval"
 	"mp/attack"
 	"mp/attack/measure"
-	"mp/data/preview"
 	"mp/internal/chart"
 	"mp/internal/table"
 	"mp/run/result"
@@ -30,7 +28,7 @@ func (ev *evaluation) writeOutputs(r *Result) error {
 		return err
 	}
 	for i, row := range r.Rows {
-		if err := eval.WriteSheet(filepath.Join(ev.Out, row.Name()+sheetSuffix), ev.contactSheet(row, ev.plans[i], ev.outcomes[i])); err != nil {
+		if err := eval.WriteSheet(filepath.Join(ev.Out, row.Name()+sheetSuffix), drawContactSheet(row, ev.listExamples(i))); err != nil {
 			return err
 		}
 	}
@@ -58,32 +56,6 @@ func (ev *evaluation) writeOutputs(r *Result) error {
 		}
 	}
 	return eval.WriteJSON(filepath.Join(ev.Out, result.AttackFile), r)
-}
-
-// tilesPerImage is the number of tiles that contactSheet draws for an image.
-const tilesPerImage = 3
-
-// contactSheet shows the first images that the outcome o has kept: clean, adversarial after 8-bit
-// quantisation, and the amplified perturbation.
-func (ev *evaluation) contactSheet(row Row, p plan, o *outcome) preview.Sheet {
-	s, size := ev.session, row.Settings.EpsSize
-	sheet := preview.Sheet{
-		Title: row.Attack + ", " + row.NormText() + " eps " + result.FormatEps(row.Eps) + row.Settings.Suffix(), Columns: 2 * tilesPerImage,
-		Subtitle: fmt.Sprintf("%d images: top-1 %.1f %% clean, %.1f %% attacked, %s %% after rounding to 8 bits. Each triple: clean image, adversarial image, amplified perturbation",
-			row.Images, row.Clean1, row.Attacked, PercentText(row.Rounded)),
-	}
-	for k, i := range o.Kept[:min(shownImages, len(o.Kept))] {
-		clean, adversarial := o.keptImage(k)
-		vis := attack.Visualize(clean, adversarial)
-		sheet.Tiles = append(sheet.Tiles,
-			preview.Tile{Pixels: clean, Size: size, Title: s.ClassName(int(o.labels[i])), Note: "predicted " + s.ClassName(o.Clean[i][0])},
-			preview.Tile{
-				Pixels: ev.quantizedImage(p, o, k), Size: size, Title: "predicted " + s.ClassName(o.Quantized[i]),
-				Note: filepath.Base(s.Images[i].Name),
-			},
-			preview.Tile{Pixels: vis.Difference, Size: size, Title: "perturbation", Note: vis.String()})
-	}
-	return sheet
 }
 
 // keptImage returns kept image k in its clean form, RGB [S S 3], and its adversarial form, [C S S].

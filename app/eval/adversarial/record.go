@@ -62,7 +62,8 @@ func (ev *evaluation) writeRecord(r *Result) error {
 		a := row.withOutcomes(o)
 		record.Attacks = append(record.Attacks, result.RecordedAttack{Row: text, Clean: a.CorrectBefore, Attacked: a.CorrectAfter})
 
-		sheet := ev.contactSheet(row, ev.plans[i], o)
+		examples := ev.listExamples(i)
+		sheet := drawContactSheet(row, examples)
 		pictures, err := eval.DrawPictures(row.Name(),
 			eval.TaggedSheet{Sheet: sheet},
 			eval.TaggedSheet{Tag: metrics.TagImages, Sheet: eval.SelectTiles(sheet, 0, tilesPerImage)},
@@ -70,7 +71,11 @@ func (ev *evaluation) writeRecord(r *Result) error {
 		if err != nil {
 			return err
 		}
-		record.Pictures = append(record.Pictures, pictures...)
+		strip, err := drawStrip(row, examples)
+		if err != nil {
+			return err
+		}
+		record.Pictures = slices.Concat(record.Pictures, pictures, strip)
 	}
 
 	for _, point := range r.Curve {

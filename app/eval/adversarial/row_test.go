@@ -20,7 +20,9 @@ func TestCaptionShowsPredictionForQuantizedImage(t *testing.T) {
 			Kept: []int{0}, Images: make([]float32, 3*8*8), Clean: [][]int{{2}}, Attacked: [][]int{{1}}, Quantized: []int{2},
 		},
 	}
-	sheet := ev.contactSheet(Row{AttackRow: result.AttackRow{Attack: "deepfool", Images: 1, Rounded: new(100.)}}, plan{}, o)
+	ev.plans = []plan{{}}
+	ev.outcomes = []*outcome{o}
+	sheet := drawContactSheet(Row{AttackRow: result.AttackRow{Attack: "deepfool", Images: 1, Rounded: new(100.)}}, ev.listExamples(0))
 	if shown := sheet.Tiles[1]; shown.Title != "predicted class 2" || !strings.Contains(sheet.Subtitle, "100.0 % after rounding to 8 bits") {
 		t.Errorf("caption = %q, subtitle = %q; want class 2 and the accuracy after rounding", shown.Title, sheet.Subtitle)
 	}

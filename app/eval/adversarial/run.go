@@ -127,9 +127,6 @@ type outcome struct {
 	clean          []byte  // RGB [S S 3] of each kept image
 }
 
-// shownImages is the number of images on a contact sheet.
-const shownImages = 12
-
 // execute runs the parts that are not in the journal yet, calls removeStale, and writes the outputs.
 func (ev *evaluation) execute(ctx context.Context, removeStale func() error) (*Result, error) {
 	s := ev.session
@@ -240,7 +237,7 @@ func (ev *evaluation) loadPart(ctx context.Context, i int) (measure.Part, error)
 	if ev.isSaved(planIndex) {
 		p.Selection.All = true
 	} else if ev.drawsSheets() {
-		p.Selection.First = shownImages - len(ev.outcomes[planIndex].Kept)
+		p.Selection.First = ev.countCandidates(i)
 	}
 	return p, nil
 }
@@ -288,9 +285,6 @@ func (ev *evaluation) recordPart(ctx context.Context, part int, res measure.Resu
 func (ev *evaluation) mergePart(ctx context.Context, part int, f measure.Result) error {
 	o, images := ev.outcomes[part%len(ev.plans)], ev.partImages(part)
 	for k, i := range f.Kept {
-		if !ev.isSaved(part%len(ev.plans)) && len(o.Kept) == shownImages { // parts that were uploaded in advance may return more images than needed
-			break
-		}
 		p, err := ev.loadPart(ctx, part)
 		if err != nil {
 			return err

@@ -9,7 +9,7 @@ import (
 // recordedImages is the number of images whose maps a run stores.
 const recordedImages = 12
 
-// record stores r and the maps of its first images in a run.
+// record stores r and the maps of some of its images in a run.
 func (c Config) record(to eval.Recorder, r *Result, sheets *sheetWriter) (err error) {
 	s := sheets.session
 	record := result.Record{Images: s.IdentifyImages(c.Options, "explain", c.Images)}

@@ -4,9 +4,11 @@ import (
 	"fmt"
 	"path"
 	"path/filepath"
+	"slices"
 
 	"mp/app/eval"
 	"mp/data/preview"
+	"mp/internal/lists"
 	"mp/model/explain"
 )
 
@@ -35,12 +37,13 @@ type sheetWriter struct {
 	session *eval.Session
 	dir     string // empty: only sample is kept
 	files   []string
-	sample  preview.Sheet // of the first recordedImages
+
+	recorded []eval.Image
+	sample   preview.Sheet // of recorded
 
 	tiles         []preview.Tile
 	columns       int
 	tilesPerImage int
-	images        int    // added so far
 	first, last   string // names of images
 	legend        string // identifies the networks, if there are two
 }
@@ -55,10 +58,13 @@ func (w *sheetWriter) add(b eval.Batch, explanations []Explanation) error {
 		w.legend = "   ·   1: " + explanations[0].network + "   2: " + explanations[1].network
 	}
 	w.tilesPerImage = perImage
+	if w.recorded == nil {
+		w.recorded = lists.ChooseVaried(s.Images, recordedImages, func(m eval.Image) int { return m.Label })
+	}
 	for i, image := range b.Images {
-		w.images++
-		if w.dir == "" && w.images > recordedImages {
-			break
+		isRecorded := slices.ContainsFunc(w.recorded, func(m eval.Image) bool { return m.ID == image.ID })
+		if w.dir == "" && !isRecorded {
+			continue
 		}
 		if w.last = image.Name; len(w.tiles) == 0 {
 			w.first = image.Name
@@ -95,8 +101,8 @@ func (w *sheetWriter) add(b eval.Batch, explanations []Explanation) error {
 					preview.Tile{Pixels: m.Overlay(i, b.Image(k, i)), Size: size, Title: s.ClassName(int(f.explained[i])), Note: caption})
 			}
 		}
-		if w.images <= recordedImages {
-			w.sample = w.buildSheet()
+		if isRecorded {
+			w.sample = w.buildSheet(slices.Concat(w.sample.Tiles, w.tiles[len(w.tiles)-perImage:]), w.recorded[0].Name)
 		}
 		if len(w.tiles) >= w.columns*sheetRows {
 			if err := w.flush(); err != nil {
@@ -113,16 +119,16 @@ func (w *sheetWriter) flush() error {
 		return nil
 	}
 	file := filepath.Join(w.dir, nameSheet(len(w.files)))
-	sheet := w.buildSheet()
+	sheet := w.buildSheet(w.tiles, w.first)
 	w.files = append(w.files, file)
 	w.tiles = nil
 	return eval.WriteSheet(file, sheet)
 }
 
-func (w *sheetWriter) buildSheet() preview.Sheet {
+func (w *sheetWriter) buildSheet(tiles []preview.Tile, first string) preview.Sheet {
 	return preview.Sheet{
-		Title: "Attribution maps", Columns: w.columns, Tiles: w.tiles,
+		Title: "Attribution maps", Columns: w.columns, Tiles: tiles,
 		Subtitle: fmt.Sprintf("%s to %s   ·   captions: true class (if known) under images, explained class under overlays%s",
-			w.first, w.last, w.legend),
+			first, w.last, w.legend),
 	}
 }

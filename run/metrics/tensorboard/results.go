@@ -64,7 +64,8 @@ func newResultEvent(store result.Store, record result.Record, line result.Line) 
 		if hasOnlySheets {
 			picture.Tag = map[string]string{result.KindAttack: metrics.TagAdversarial, result.KindExplanation: metrics.TagSaliency}[record.Kind()]
 		}
-		if picture.Name != line.Name || picture.Tag == "" {
+		isForTensorBoard := picture.Tag != "" && picture.Tag != result.TagExamples
+		if picture.Name != line.Name || !isForTensorBoard {
 			continue
 		}
 		content, _ := store.ReadPicture(picture) // the figures are shown without a lost picture

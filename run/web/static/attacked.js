@@ -31,13 +31,21 @@ export function showAttacked(results) {
 }
 
 function createPair(results, image) {
-  const name = index => el('bdi', {}, results.per_class[index].name);
-  const view = (png, title, detail) => el('figure', {},
-    el('img', { src: `data:image/png;base64,${png}`, alt: `${image.name}, ${title}` }),
-    el('figcaption', {}, el('span', { class: 'soft' }, title), el('br'), detail));
-  const prediction = index => (index === image.label ? name(index) : el('strong', { class: 'fooled' }, name(index)));
-  return el('li', {},
-    el('div', { class: 'views' }, view(image.clean, 'clean', prediction(image.before)), view(image.attacked, 'attacked', prediction(image.after)),
-      view(image.perturbation, 'perturbation', image.gain)),
-    createFileName(image.name));
+  const name = index => results.per_class[index].name;
+  const draw = png => title => el('img', { src: `data:image/png;base64,${png}`, alt: `${image.name}, ${title}` });
+  return createExample({ image: image.name, before: name(image.before), after: name(image.after), gain: image.gain },
+    [image.clean, image.attacked, image.perturbation].map(draw));
+}
+
+// createExample shows an image before and after an attack, and their difference. Each of tiles draws one of them, given its title.
+export function createExample({ image, before, after, after_8bit: rounded = after, gain }, tiles) {
+  const prediction = name => el('bdi', { class: name !== before && 'fooled' }, name);
+  const captions = [
+    ['original', prediction(before)],
+    ['adversarial', [prediction(after), ...(rounded === after ? [] : [' (in 8 bits: ', prediction(rounded), ')'])]],
+    ['difference', gain],
+  ];
+  const views = captions.map(([title, detail], i) =>
+    el('figure', {}, tiles[i](title), el('figcaption', {}, el('span', { class: 'soft' }, title), el('br'), detail)));
+  return el('li', {}, el('div', { class: 'views' }, views), createFileName(image));
 }

@@ -8,15 +8,19 @@ import { formatLogTick, logRange, logTicks, withoutNonPositive } from './scales.
 
 const colour = name => getComputedStyle(document.documentElement).getPropertyValue(`--${name}`).trim();
 
-// dashes has a line pattern for each of the colours run-1 to run-6.
+// dashes are line patterns, which tell series apart without their colours.
 export const dashes = [undefined, [8, 4], [2, 3], [10, 3, 2, 3], [4, 4], [14, 4]];
+
+// styleOf returns one of the colours run-1 to run-10 and a line pattern for series i. They repeat only after 30 series.
+export const styleOf = i => ({ colour: `run-${(i % 10) + 1}`, dash: dashes[i % dashes.length] });
 
 // Chart makes a figure in a box. options: title; series, a list of {label, colour, width, dash, points, faint, band}; value, how one
 // is written; whole, that places are whole numbers; x, how a place on the axis is written in the legend; tick, how it is on the axis; from, the least range shown;
-// xLabel and yLabel, the axes' labels; canLog, that a logarithmic axis is offered. A chart without values is hidden.
+// xLabel and yLabel, the axes' labels; canLog, that a logarithmic axis is offered; logX, that the horizontal one is logarithmic;
+// last, what the legend calls the last values. A chart without values is hidden.
 export class Chart {
   constructor(box, options) {
-    this.options = { value: figure, x: v => `update ${count(v)}`, tick: v => count(v), xLabel: 'update', whole: true, ...options };
+    this.options = { value: figure, x: v => `update ${count(v)}`, tick: v => count(v), xLabel: 'update', whole: true, last: 'newest', ...options };
     this.title = el('h3', {}, options.title);
     this.plotBox = el('div', { class: 'plot', tabindex: '0', role: 'img' });
     this.log = el('input', { type: 'checkbox', 'aria-label': `Log scale: ${options.title}` });
@@ -73,11 +77,12 @@ export class Chart {
         })),
       ],
       axes: [
-        { ...axis, label: o.xLabel, values: (_, all) => all.map(o.tick), space: 60, size: 26, ...(o.whole && { incrs: wholes }) },
+        { ...axis, label: o.xLabel, values: (_, all) => all.map(o.tick), space: 60, size: 26, ...(o.whole && { incrs: wholes }),
+          ...(o.logX && { splits: (_, axisIndex, low, high) => logTicks(low, high).filter(Number.isInteger), filter: (_, all) => all }) },
         { ...axis, label: o.yLabel, size: (_, labels) => 14 + 7 * Math.max(4, ...(labels ?? []).map(l => l?.length ?? 0)), values: (_, all, axisIndex, space, step) => log ? all.map(formatLogTick) : ticks(all, step),
           ...(log && { splits: (_, axisIndex, low, high) => logTicks(low, high), filter: (_, all) => all }) },
       ],
-      scales: { x: { time: false, range: (u, low, high) => u.data[0].length > 1 ? [low, high] : [u.data[0][0] - 1, u.data[0][0] + 1] },
+      scales: { x: { time: false, distr: o.logX ? 3 : 1, range: (u, low, high) => u.data[0].length > 1 ? [low, high] : [u.data[0][0] - 1, u.data[0][0] + 1] },
         y: { distr: log ? 3 : 1, range: (u, low, high) => log ? logRange(low, high) : range(...includeBands(low, high, o.series), o.from) } },
       cursor: { y: false, drag: { x: true, y: false }, points: { size: 7 } },
       legend: { live: true },
@@ -96,7 +101,7 @@ export class Chart {
     if (!this.plot || !this.data || this.plot.cursor.idx != null && this.plot.cursor.left >= 0) return;
     const rows = this.plotBox.querySelectorAll('.u-legend .u-series .u-value');
     const last = this.newest();
-    rows.forEach((row, i) => text(row, i === 0 ? 'newest' : last[i - 1] == null ? dash : this.options.value(last[i - 1])));
+    rows.forEach((row, i) => text(row, i === 0 ? this.options.last : last[i - 1] == null ? dash : this.options.value(last[i - 1])));
   }
 
   newest() {

@@ -1,81 +1,46 @@
-// Several runs over each other: results, curves along one axis, and the options in which they differ.
+// Several runs over each other: results, clean against robust accuracy, curves, and the options in which they differ.
 
-import { Chart, dashes, join } from './chart.js';
+import { styleOf } from './chart.js';
+import { showCurves } from './comparecurves.js';
 import { hasTop5 } from './epochcharts.js';
 import { lastElement, modelName } from './runlist.js';
-import { smooth, watchSmoothing } from './scales.js';
 import { describeParent, robustCell, watchSummaries } from './summaries.js';
+import { showTradeoff } from './tradeoff.js';
 import { $, ask, el, follow, foot, link, notes, pill, put, root, svg } from './page.js';
 import { count, dash, figure, percent, span } from './format.js';
 
-const names = new URLSearchParams(location.search).getAll('run').slice(0, 6);
+const names = [...new Set(new URLSearchParams(location.search).getAll('run'))];
 const all = new Map(); // snapshots by name
 let comparison;
 
-const charts = {
-  accuracy: new Chart($('charts'), { title: 'Validation accuracy', yLabel: 'top-1, %', series: [], value: v => v.toFixed(1) }),
-  validation: new Chart($('charts'), { title: 'Validation loss', yLabel: 'loss', series: [], canLog: true }),
-  loss: new Chart($('charts'), { title: 'Training loss', yLabel: 'loss', series: [], canLog: true }),
-  rate: new Chart($('charts'), { title: 'Images per second, epoch mean', yLabel: 'images/s', series: [], from: [0, 0] }),
-};
-const smoothing = watchSmoothing(draw);
-
-const axis = () => document.querySelector('input[name=axis]:checked').value;
-
-// place is where an epoch's or a validation's figures stand on the chosen axis.
-function place(s, e) {
-  switch (axis()) {
-    case 'update': return e.update;
-    case 'epoch': return e.epoch;
-  }
-  const i = s.steps.update.findIndex(u => u >= e.update);
-  const t = s.steps.time[i < 0 ? s.steps.time.length - 1 : i];
-  return t == null ? null : (t - new Date(s.began)) / 60000;
-}
-
-function table(s, list, value) {
-  const points = list.map(e => [place(s, e), value(e)]).filter(p => p[0] != null).sort((a, b) => a[0] - b[0]);
-  const x = points.map(p => p[0]);
-  return [x, smooth(x, points.map(p => p[1]), smoothing())];
-}
-
 function draw() {
-  const shown = names.map(n => all.get(n)).filter(Boolean);
-  const words = { epoch: v => `epoch ${count(v)}`, update: v => `update ${count(v)}`, time: v => `after ${span(60 * v)}` }[axis()];
-  const tick = { epoch: count, update: count, time: v => `${figure(v)} min` }[axis()];
-  for (const [chart, list, value] of [
-    [charts.accuracy, 'validations', e => e.top1], [charts.validation, 'validations', e => e.loss], [charts.loss, 'epoch_list', e => e.loss], [charts.rate, 'epoch_list', e => e.images_per_second],
-  ]) {
-    const tables = [], series = [];
-    shown.forEach(s => {
-      const t = table(s, s[list], value);
-      if (t[0].length === 0) return;
-      tables.push(t);
-      const i = names.indexOf(s.name);
-      series.push({ label: s.name, colour: `run-${i + 1}`, dash: dashes[i], points: t[0].length < 60 });
-    });
-    chart.options.x = words;
-    chart.options.tick = tick;
-    chart.options.xLabel = axis() === 'time' ? 'time since the start' : axis();
-    chart.options.whole = axis() !== 'time';
-    chart.set(tables.length > 0 ? join(tables) : [[]], series);
-  }
+  const runs = names.filter(name => all.has(name)).map((name, i) => {
+    const summary = comparison?.runs[name];
+    return { snapshot: all.get(name), summary, number: i + 1, label: summary?.label ?? name, ...styleOf(i) };
+  });
+  const shown = runs.map(run => run.snapshot);
   $('datasets-differ').hidden = new Set(shown.map(s => s.dataset)).size < 2 && new Set(shown.filter(s => s.best).map(s => s.best.images)).size < 2;
-  put($('results'), shown.map(result));
-  differences(shown);
+
+  const hasCluster = shown.some(s => !s.local);
+  for (const heading of document.querySelectorAll('.of-cluster')) heading.hidden = !hasCluster;
+  put($('results'), runs.map(run => result(run, hasCluster)));
+  showTradeoff(runs);
+  showCurves(runs);
+  differences(runs);
 }
 
-function swatch(i) {
+function swatch(run) {
   return svg('svg', { class: 'swatch', width: 28, height: 8, 'aria-hidden': 'true' },
-    svg('line', { x1: 0, x2: 28, y1: 4, y2: 4, stroke: `var(--run-${i + 1})`, 'stroke-width': 3, 'stroke-dasharray': dashes[i]?.join(' ') }));
+    svg('line', { x1: 0, x2: 28, y1: 4, y2: 4, stroke: `var(--${run.colour})`, 'stroke-width': 3, 'stroke-dasharray': run.dash?.join(' ') }));
 }
 
-function result(s) {
+function result(run, hasCluster) {
+  const s = run.snapshot;
   const mean = s.epoch_list.reduce((a, e) => ({ images: a.images + e.images_per_second * e.seconds, seconds: a.seconds + e.seconds }), { images: 0, seconds: 0 });
   return el('tr', {},
-    el('th', { scope: 'row' }, swatch(names.indexOf(s.name)), el('a', { href: `${root}runs/${encodeURIComponent(s.name)}` }, s.name)),
+    el('th', { scope: 'row' }, swatch(run), `${run.number}. `, el('a', { href: `${root}runs/${encodeURIComponent(s.name)}`, title: s.name }, run.label)),
     el('td', { class: 'num' }, s.best ? percent(s.best.top1) : dash),
-    robustCell(comparison?.runs[s.name]),
+    robustCell(run.summary),
     el('td', { class: 'num' }, s.best && hasTop5(s) ? percent(s.best.top5) : dash),
     el('td', { class: 'num' }, s.best ? count(s.best.epoch) : dash),
     el('td', { class: 'num' }, s.epochs ? `${s.epoch_list.length}/${s.epochs}` : dash),
@@ -84,15 +49,16 @@ function result(s) {
     el('td', {}, pill(s.state)),
     el('td', { class: 'num' }, mean.seconds > 0 ? figure(mean.images / mean.seconds) : dash),
     el('td', { class: 'num' }, s.began && s.newest ? span((new Date(s.newest) - new Date(s.began)) / 1000) : dash),
-    el('td', { class: 'num' }, s.goodput?.step_seconds > 0 ? percent(100 * s.goodput.share, 1) : dash),
-    el('td', { class: 'num' }, count(s.faults)));
+    hasCluster && el('td', { class: 'num' }, s.goodput?.step_seconds > 0 ? percent(100 * s.goodput.share, 1) : dash),
+    hasCluster && el('td', { class: 'num' }, count(s.faults)));
 }
 
 // The table over seeds averages over these settings, but they affect the speed.
 const machineSettings = ['device', 'threads', 'shards', 'print-freq', 'checkpoint-every', 'checkpoint-interval', 'keep-checkpoints', 'pictures', 'histograms'];
 
-function differences(shown) {
+function differences(runs) {
   if (!comparison) return;
+  const shown = runs.map(run => run.snapshot);
   const options = (comparison.differences ?? []).map(d => ({ ...d, cells: shown.map(s => d.values[s.name]) }));
   const parents = { name: 'parent', cells: shown.map(s => s.parents.filter(p => !p.path.includes('.')).map(describeParent).join('; ')) };
   const settings = machineSettings.filter(name => !options.some(d => d.name === name))
@@ -102,7 +68,7 @@ function differences(shown) {
 
   const row = d => el('tr', {}, el('th', { scope: 'row' }, d.name), d.cells.map(cell => el('td', {}, cell || dash)));
   for (const head of ['difference-head', 'implied-head']) {
-    put($(head), el('tr', {}, el('th', { scope: 'col' }, 'Option'), shown.map(s => el('th', { scope: 'col' }, swatch(names.indexOf(s.name)), s.name))));
+    put($(head), el('tr', {}, el('th', { scope: 'col' }, 'Option'), runs.map(run => el('th', { scope: 'col' }, swatch(run), run.label))));
   }
   put($('differences'), chosen.length > 0
     ? chosen.map(row)
@@ -122,10 +88,6 @@ async function load(name) {
 }
 const troubles = new Map();
 
-$('axis').addEventListener('change', () => {
-  Object.values(charts).forEach(c => { c.data = null; }); // another axis: drawn anew
-  draw();
-});
 if (names.length < 2) {
   notes([{ kind: 'warn', text: 'Select two or more runs in the list of all runs.' }]);
   link('', 'no runs selected');

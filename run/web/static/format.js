@@ -8,6 +8,9 @@ export const count = n => whole.format(n);
 
 export const percent = (v, digits = 2) => v == null ? dash : `${v.toFixed(digits)} %`;
 
+// interval writes a confidence interval of an accuracy.
+export const interval = ({ low, high }) => `${low.toFixed(1)}–${high.toFixed(1)}`;
+
 // figure writes a number with about four digits.
 export function figure(v) {
   if (v == null || Number.isNaN(v)) return dash;

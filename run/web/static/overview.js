@@ -104,9 +104,9 @@ function row(r) {
 function hint() {
   const n = selected.size;
   $('table-link').search = new URLSearchParams([...selected].map(name => ['run', name]));
-  $('compare-button').disabled = n < 2 || n > 6;
+  $('compare-button').disabled = n < 2;
   text($('compare-button'), n < 2 ? 'Compare' : `Compare ${n}`);
-  text($('compare-hint'), n < 2 ? 'Select two or more' : n > 6 ? 'Select at most six runs' : '');
+  text($('compare-hint'), n < 2 ? 'Select two or more' : '');
 }
 
 $('compare').addEventListener('submit', e => {

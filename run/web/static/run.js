@@ -1,6 +1,7 @@
 // One run: its snapshot first, then its stream line by line. What is shown is what run.js keeps in `run`; pieces of the page are
 // drawn anew at most a few times a second.
 
+import { showAttacks } from './attacks.js';
 import { Curves } from './curves.js';
 import { clusterAnswers, learningAnswers } from './answers.js';
 import { lastElement, modelName } from './runlist.js';
@@ -28,6 +29,7 @@ const results = new Results(address);
 document.title = `${name} · mp`;
 text($('name'), name);
 showTabs(tab => {
+  if (tab === 'attacks') showAttacks(address);
   if (tab !== 'results') return;
   showStored(address);
   results.load();
@@ -67,10 +69,24 @@ function drawState() {
   else if (run.state !== 'running' && run.state !== 'done' && run.reason) list.push({ text: `${state[0].toUpperCase()}${state.slice(1)}: ${run.reason}.` });
   else if (run.state === 'paused' && run.cluster === 'none') list.push({ text: 'The run is unfinished. If it was interrupted, mp train --resume continues it.' });
   for (const failure of run.undelivered ?? []) list.push({ kind: 'warn', text: `This run is ${failure}.` });
-  if (run.trouble) list.push({ kind: 'warn', text: `The coordinator is unreachable; showing data from the run directory. ${run.trouble}` });
+  if (run.trouble && !run.local) list.push({ kind: 'warn', text: `The coordinator is unreachable; showing data from the run directory. ${run.trouble}` });
   for (const p of run.problems ?? []) list.push({ kind: run.state === 'queued' || run.state === 'unknown' ? '' : 'warn', text: p });
   notes(list);
   controls(run);
+  drawClusterTab();
+}
+
+// A local run has no cluster. Its tab is about its workers, and exists only if there are several or one has failed.
+function drawClusterTab() {
+  const isPlain = run.local && run.faults === 0 && !run.story.some(e => e.view?.members?.length > 1);
+  const panel = document.querySelector('[data-tab=cluster]');
+  $('cluster-tab').hidden = isPlain;
+  text($('cluster-tab'), run.local ? 'Workers' : 'Cluster');
+  $('ledger').hidden = run.local && run.ledger.length === 0;
+
+  const speedPanel = isPlain ? document.querySelector('[data-tab=learning]') : panel;
+  if ($('speed').parentElement !== speedPanel) speedPanel.insertBefore($('speed'), isPlain ? null : $('timeline-title').parentElement);
+  if (isPlain && !panel.hidden) location.replace('#learning');
 }
 
 const drawShort = () => { put($('answers'), learningAnswers(run)); put($('cluster-answers'), clusterAnswers(run, work)); };

@@ -32,11 +32,12 @@ export function robustCell(summary) {
   if (all.length === 0) return el('td', { class: 'num robust' }, dash);
 
   const [first] = all;
-  const title = all.map(r => `${percent(r.top1)}: ${describeConditions(r)}`).join('\n');
+  const title = all.flatMap(r => [`${percent(r.top1)}: ${describeConditions(r)}`, ...(r.warnings ?? [])]).join('\n');
   const attacks = first.attacks.replace(/ \(.*?\)/g, '');
   const more = all.length > 1 ? ` (+${all.length - 1})` : '';
   return el('td', { class: 'num robust', title },
     el('div', {}, percent(first.top1)),
+    first.warnings && el('div', { class: 'unreliable small' }, 'has warnings'),
     el('div', { class: 'soft small' }, `${first.threat.replace(/ at \d+ px/, '')}, ${attacks}${more}`));
 }
 

@@ -1,4 +1,4 @@
-// The warnings of a run's log that concern its learning. The Cluster tab lists all events.
+// Warnings about figures, and those of a run's log that concern its learning. The Cluster tab lists all events.
 
 import { $, el, put } from './page.js';
 
@@ -13,3 +13,6 @@ export function showWarnings(run) {
   const latest = new Map(warnings.map(message => [message.topic, message]));
   put($('warnings'), [...latest.values()].map(message => el('p', { class: 'note warn' }, [message.text, message.advice].filter(Boolean).join('; '))));
 }
+
+// createWarnings returns a paragraph for each warning about a figure.
+export const createWarnings = (warnings = []) => warnings.map(warning => el('p', { class: 'note warn small' }, `Warning: ${warning}`));
