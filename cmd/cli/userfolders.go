@@ -202,17 +202,35 @@ func (w *outputWatch) record(path string, hasFailed bool) error {
 // isInDataset reports whether dir is, or is just below, a folder that the command reads, that has
 // packs, or that has class folders.
 func isInDataset(dir string, inputs []string) bool {
-	if hasClassFolders(dir) || filetree.HasImage(dir) && hasClassFolders(filepath.Dir(dir)) {
+	if isOrHasClassFolder(dir) {
 		return true
 	}
 	for range outputs.MaxDatasetDepth + 1 {
 		isInput := slices.ContainsFunc(inputs, func(input string) bool { return isSameFile(input, dir) })
-		if isInput || slices.ContainsFunc(filetree.SampleNames(dir), func(name string) bool { return strings.HasSuffix(name, ".pack.made") }) {
+		if isInput || hasPacks(dir) {
 			return true
 		}
 		dir = filepath.Dir(dir)
 	}
 	return false
+}
+
+// IsDatasetFolder reports whether dir is the top of a dataset, a split or a class, and not a run.
+func IsDatasetFolder(dir string) bool {
+	if rundir.Is(dir) {
+		return false
+	}
+	dir = outputs.Follow(dir)
+	return isOrHasClassFolder(dir) || hasClassFolders(filepath.Join(dir, string(data.Train))) || hasPacks(dir)
+}
+
+func isOrHasClassFolder(dir string) bool {
+	isClass := filetree.HasImage(dir) && hasClassFolders(filepath.Dir(dir))
+	return isClass || hasClassFolders(dir)
+}
+
+func hasPacks(dir string) bool {
+	return slices.ContainsFunc(filetree.SampleNames(dir), func(name string) bool { return strings.HasSuffix(name, ".pack.made") })
 }
 
 // hasClassFolders reports whether at least two subfolders of dir have images.

@@ -2,6 +2,7 @@ package jobs
 
 import (
 	"bytes"
+	"image/png"
 	"os"
 	"path/filepath"
 	"strings"
@@ -72,6 +73,15 @@ func TestFetchAndRemoveKeepUserFiles(t *testing.T) {
 	datatest.WriteFile(t, out, "told/story.txt", []byte("mine"))
 	mustRun("jobs", "fetch", "1", "--out", out)
 	datatest.WantDirEntries(t, filepath.Join(out, "told"), "story.txt")
+
+	dataset := t.TempDir()
+	cmdtest.NoiseFolder(t, filepath.Join(dataset, "train"), 0, 8, png.DefaultCompression)
+	for _, folder := range []string{dataset, filepath.Join(dataset, "train")} {
+		if code, _, stderr := cmdtest.Run("jobs", "fetch", "1", "--out", folder, "--coordinator", address); code != exitcode.BadInput {
+			t.Errorf("fetching into %s exited with %d, want %d: %s", folder, code, exitcode.BadInput, stderr)
+		}
+	}
+	datatest.WantDirEntries(t, dataset, "train")
 
 	datatest.WriteFile(t, dir, "report/notes.txt", []byte("mine"))
 	for _, flag := range []string{"--yes=false", "--yes"} {
