@@ -28,6 +28,7 @@ import (
 	"mp/internal/chart"
 	"mp/internal/outputs"
 	"mp/internal/perm"
+	"mp/internal/rundir"
 	"mp/ops"
 	"mp/run/job"
 	"mp/run/metrics"
@@ -78,7 +79,7 @@ func PrepareOutFile(ctx context.Context, flag, path string, kind outputs.Kind) e
 	if info, err := os.Stat(path); err == nil && info.IsDir() || strings.HasSuffix(path, "/") {
 		return Invalid("--%s %s is a directory: expected a file name", flag, path)
 	}
-	if err := os.MkdirAll(filepath.Dir(path), perm.Dir); err != nil {
+	if err := rundir.MkdirAll(filepath.Dir(path)); err != nil {
 		return Invalid("--%s %s: %v", flag, path, err)
 	}
 	if err := outputs.Probe(path); err != nil {
@@ -122,17 +123,19 @@ func FindEarlierParts(out, index string, list func(dir string) outputs.Parts) ou
 var numberedFolder = regexp.MustCompile(`^[1-9]\d*-(.+)$`)
 
 // ReadRows returns the rows of an earlier result's JSON file, or none if it has another format.
-func ReadRows[T any](path string) []T {
+func ReadRows[T any](path string) []T { return ReadEarlierResult[struct{ Rows []T }](path).Rows }
+
+// ReadEarlierResult decodes an earlier output. It returns the zero value if there is none.
+func ReadEarlierResult[T any](path string) (file T) {
 	const maxBytes = 1 << 30
 	if outputs.IsStream(path) {
-		return nil
+		return file
 	}
-	var file struct{ Rows []T }
 	text, err := bounded.ReadFile(path, maxBytes)
 	if err != nil || json.Unmarshal(text, &file) != nil {
-		return nil
+		return *new(T)
 	}
-	return file.Rows
+	return file
 }
 
 // Stem returns the name of a file without its folder and extension.
@@ -140,7 +143,7 @@ func Stem(path string) string { return strings.TrimSuffix(filepath.Base(path), f
 
 // WriteFile writes a result with outputs.Write, creating its folder.
 func WriteFile(path string, content []byte) error {
-	if err := os.MkdirAll(filepath.Dir(path), perm.Dir); err != nil {
+	if err := rundir.MkdirAll(filepath.Dir(path)); err != nil {
 		return fmt.Errorf("create the output directory: %w", err)
 	}
 	return outputs.Write(path, content, perm.File)

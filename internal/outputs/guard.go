@@ -96,7 +96,7 @@ func (p Parts) Check(ctx context.Context, option, dir string) error {
 }
 
 // RemoveStale deletes from dir the parts of an earlier output that p lacks, and the subfolders that this empties. It
-// keeps links, inputs of the command, and files of another kind. It does nothing if dir is "".
+// keeps links, inputs of the command, edited files, and files of another kind. It does nothing if dir is "".
 func (p Parts) RemoveStale(ctx context.Context, dir string, earlier Parts) error {
 	if dir == "" {
 		return nil
@@ -108,7 +108,8 @@ func (p Parts) RemoveStale(ctx context.Context, dir string, earlier Parts) error
 		}
 		path := filepath.Join(dir, name)
 		isLinked := Follow(path) != filepath.Join(Follow(dir), name)
-		if !isLinked && kind.Describes(path) && findInput(ctx, path, kind) == "" {
+		isOwn := !isLinked && kind.Describes(path) && !testContent(path, kind.IsEdited)
+		if isOwn && findInput(ctx, path, kind) == "" {
 			stale = append(stale, name)
 		}
 	}

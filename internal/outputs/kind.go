@@ -21,6 +21,8 @@ type Kind struct {
 	Matches func(Content) bool
 	// MayBeData reports whether a dataset would read such a file as images or labels. Nil means never.
 	MayBeData func(Content) bool
+	// IsEdited reports whether another program has saved such a file, which is then not removed as stale. Nil means never.
+	IsEdited func(Content) bool
 }
 
 // Content is a regular file that is not empty.
@@ -129,7 +131,7 @@ func PageColor() color.RGBA { return color.RGBA{R: 0xFA, G: 0xFA, B: 0xF8, A: 0x
 
 // Picture is the kind of contact sheets and charts.
 func Picture() Kind {
-	return Kind{Name: "a picture that mp drew", Matches: hasPageMargin, MayBeData: isAmongImages}
+	return Kind{Name: "a picture that mp drew", Matches: hasPageMargin, MayBeData: isAmongImages, IsEdited: hasOtherEncoding}
 }
 
 // hasPageMargin reports whether c is a PNG file without metadata whose first row has PageColor.
@@ -156,6 +158,19 @@ func hasPageMargin(c Content) bool {
 		}
 	}
 	return true
+}
+
+// hasOtherEncoding reports whether mp's encoder would give other bytes for the pixels of c.
+func hasOtherEncoding(c Content) bool {
+	m, err := png.Decode(c)
+	if err != nil {
+		return true
+	}
+	var encoded bytes.Buffer
+	if err := png.Encode(&encoded, m); err != nil {
+		return true
+	}
+	return int64(encoded.Len()) != c.Size() || !bytes.HasPrefix(encoded.Bytes(), c.Head)
 }
 
 // isAmongImages reports whether c's folder has no subfolder. A picture next to class folders is not part of a dataset.

@@ -71,6 +71,20 @@ func Inherit(dir string) {
 	})
 }
 
+// HandOver gives a new folder the mode, group and owner of its parent, as KeepAccess does, if that is another user's.
+func HandOver(dir string) {
+	parent, err := os.Stat(filepath.Dir(dir))
+	if err != nil || IsOwnFile(parent) {
+		return
+	}
+	f, err := os.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
+	if err != nil {
+		return
+	}
+	defer f.Close()
+	KeepAccess(f, parent)
+}
+
 // CanWriteAll is CanWrite for dir and everything in it. It is true if dir does not exist.
 func CanWriteAll(dir string) bool {
 	return filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
@@ -101,6 +115,9 @@ func KeepAccess(f *os.File, replaced fs.FileInfo) {
 		groupShift = 3
 	)
 	mode := replaced.Mode().Perm()
+	if replaced.IsDir() {
+		mode |= replaced.Mode() & fs.ModeSetgid
+	}
 	stat, hasOwner := replaced.Sys().(*syscall.Stat_t)
 	if hasOwner && f.Chown(unchanged, int(stat.Gid)) != nil {
 		mode = mode&^groupBits | (mode&othersBits)<<groupShift

@@ -2,10 +2,11 @@ package attribution
 
 import (
 	"fmt"
-	"os"
-	"regexp"
+	"path/filepath"
 	"slices"
 
+	"mp/app/eval"
+	"mp/internal/fspath"
 	"mp/internal/outputs"
 	"mp/run/result"
 )
@@ -22,18 +23,13 @@ func listParts(sheets int) outputs.Parts {
 	return parts
 }
 
-var sheetName = regexp.MustCompile(`^sheet-(\d{3}|[1-9]\d{3,})\.png$`)
-
 // listEarlierParts returns the files that an earlier call may have written to dir.
 func listEarlierParts(dir string) outputs.Parts {
-	parts := listParts(0)
-	entries, _ := os.ReadDir(dir) // it may not exist yet
-	for _, entry := range entries {
-		if sheetName.MatchString(entry.Name()) {
-			parts[entry.Name()] = outputs.Picture()
-		}
+	sheets := len(eval.ReadEarlierResult[struct{ Sheets []string }](filepath.Join(dir, result.ExplainFile)).Sheets)
+	for fspath.Exists(filepath.Join(dir, nameSheet(sheets))) { // of an interrupted call
+		sheets++
 	}
-	return parts
+	return listParts(sheets)
 }
 
 // mapsKind is the kind of Config.Maps. Unlike a file of adversarial images, it has no clean copy of them.
