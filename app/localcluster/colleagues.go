@@ -15,10 +15,16 @@ import (
 // The libraries for raft and NATS write private files. In a run they hold no secret, and would keep colleagues from
 // resuming, copying or removing it.
 
-// shareState gives the embedded coordinator's files the permissions of their folder.
+// shareState gives the embedded coordinator's files the permissions of their folder. In another user's run it does so for
+// all files of this user, whose umask would otherwise close the run to its owner.
 func (t *Trainer) shareState() {
+	dir := t.runDir.currentPath() + "/" // follows a link
+	if !perm.IsOwn(dir) {
+		perm.Inherit(dir)
+		return
+	}
 	for _, folder := range []string{rundir.ClusterFolder, rundir.DamagedFolder} {
-		perm.Inherit(filepath.Join(t.runDir.currentPath(), folder))
+		perm.Inherit(filepath.Join(dir, folder))
 	}
 }
 

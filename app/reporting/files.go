@@ -63,7 +63,7 @@ func (o Options) writeFiles(ctx context.Context, out string, document *report.Do
 	}
 	for _, name := range slices.Sorted(maps.Keys(contents)) {
 		path := filepath.Join(out, name)
-		if err := os.MkdirAll(filepath.Dir(path), perm.Dir); err != nil {
+		if err := rundir.MkdirAll(filepath.Dir(path)); err != nil {
 			return nil, fmt.Errorf("create the directory for tables: %w", err)
 		}
 		if err := write(path, contents[name], perm.File); err != nil {

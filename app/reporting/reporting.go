@@ -18,7 +18,6 @@ import (
 	"mp/data"
 	"mp/internal/fspath"
 	"mp/internal/outputs"
-	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/run"
 	"mp/run/checkpoint"
@@ -87,7 +86,7 @@ func Write(ctx context.Context, o Options) (Result, error) {
 		return Result{}, unreadable
 	}
 	out := o.outputDir(request.Created)
-	if err := os.MkdirAll(out, perm.Dir); err != nil {
+	if err := rundir.MkdirAll(out); err != nil {
 		return Result{}, fmt.Errorf("create the report directory: %w; choose another with --out", err)
 	}
 	result := Result{

@@ -75,7 +75,12 @@ func TestColleaguesShareRuns(t *testing.T) {
 	}))
 
 	check(os.Chmod(filepath.Join(shared, rundir.ClusterFolder, rundir.RaftFolder), 0o700)) // as after a kill
-	s.runInLab(bob, "002", exitcode.Done, append([]string{"train", "--resume", shared, "--epochs=2"}, machine...)...)
+	s.runInLab(bob, "077", exitcode.Done, append([]string{"train", "--resume", shared, "--epochs=2"}, machine...)...)
+	s.runInLab(0, "022", exitcode.Done, "evaluate", shared, "--threads=1")
+	s.runInLab(ann, "002", exitcode.Done, "evaluate", shared, "--threads=1", "--weights=last", "--split=train")
+	if records, _ := filepath.Glob(filepath.Join(shared, rundir.ResultsFolder, "*.json")); len(records) != 2 {
+		t.Errorf("got the results %v, want one of root and one of the owner", records)
+	}
 
 	s.runInLab(ann, "077", exitcode.Done, append(train, "--name=private")...)
 	cmdtest.WantAll(t, s.runInLab(bob, "002", exitcode.Done, "runs", "--slim=finished", "--yes"), "nothing to slim", "permission denied")

@@ -113,7 +113,10 @@ func (r Record) Write(dir string) error {
 		r.Time = time.Now().UTC()
 	}
 	// Unlike MkdirAll, this does not recreate a run that was removed during the measurement.
-	if err := os.Mkdir(filepath.Join(dir, rundir.ResultsFolder), perm.Dir); err != nil && !errors.Is(err, fs.ErrExist) {
+	folder := filepath.Join(dir, rundir.ResultsFolder)
+	if err := os.Mkdir(folder, perm.Dir); err == nil {
+		perm.HandOver(folder)
+	} else if !errors.Is(err, fs.ErrExist) {
 		return err
 	}
 

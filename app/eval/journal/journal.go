@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"mp/internal/perm"
+	"mp/internal/rundir"
 	"mp/run/job"
 )
 
@@ -108,7 +109,7 @@ func (j *Journal[T]) Append(entry T) (err error) {
 
 // create opens the file for writing after its last accepted line, and discards the rest. A new file gets the settings.
 func (j *Journal[T]) create() (err error) {
-	if err := os.MkdirAll(filepath.Dir(j.Path), perm.Dir); err != nil {
+	if err := rundir.MkdirAll(filepath.Dir(j.Path)); err != nil {
 		return err
 	}
 	if j.file, err = os.OpenFile(j.Path, os.O_CREATE|os.O_WRONLY, perm.File); err != nil {

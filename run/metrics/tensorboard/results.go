@@ -85,7 +85,7 @@ func writeEventFile(path string, event tfEvent) error {
 	if existing, _ := bounded.ReadFile(path, rundir.MaxResultBytes); bytes.Equal(existing, content) { // an earlier release's may differ
 		return nil
 	}
-	if err := os.MkdirAll(filepath.Dir(path), perm.Dir); err != nil {
+	if err := rundir.MkdirAll(filepath.Dir(path)); err != nil {
 		return err
 	}
 	return atomicfile.Write(path, content, perm.File)
