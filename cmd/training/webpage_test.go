@@ -122,7 +122,7 @@ func TestPageOfARealRun(t *testing.T) {
 	finished := browser.Visit(t, b, address+"runs/"+filepath.Base(baseline.Directory), browser.Desktop(false))
 	finished.WaitFor("the baseline is done", "document.getElementById('state').innerText === 'done'")
 	both := browser.Visit(t, b, address+"compare?run="+name+"&run="+filepath.Base(baseline.Directory), browser.Desktop(false))
-	both.WaitFor("it is drawn", "document.querySelectorAll('#charts canvas').length === 4")
+	both.WaitFor("it is drawn", "document.querySelectorAll('#charts canvas').length >= 4") // held-out images add one
 	if got := both.Text("#differences"); !strings.Contains(got, "adversarial") || !strings.Contains(got, "fgsm-rs") || strings.Contains(got, "batch-size") {
 		t.Errorf("differences: %q", got)
 	}
