@@ -41,6 +41,8 @@ func knownListeners() map[string]string {
 		"worker.newPeerServer": workerPort,
 		"client.Listen":        "", // a helper; its callers are listed
 		"bench.listenForRing":  "", // local only, during a benchmark
+		"bench.measureTLS":     "", // likewise
+		"bench.joinReplayRing": "", // in a benchmark's own network namespace
 	}
 }
 

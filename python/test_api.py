@@ -65,7 +65,7 @@ class Interface(unittest.TestCase):
         self.assertEqual(mp_trainer.evaluate(run)["top1"], run["best_top1"])
         self.assertEqual([r["lines"][0]["figures"]["top1"] for r in mp_trainer.results(run)], [run["best_top1"]])
         self.assertEqual(mp_trainer.table([run] * 20)["rows"][0]["clean"], {"mean": run["best_top1"], "std": None})
-        self.assertIn(f"{run['best_top1']:.2f} & - & 1", mp_trainer.table("default", format="latex"))
+        self.assertIn(f"{run['best_top1']:.2f} & --", mp_trainer.table("default", format="latex"))
         self.assertIn("no columns per attack", mp_trainer.table(run, columns=["attack", "eps"], format="text"))
         subprocess.check_call(["mp", "export", run["directory"], "m.pt2", "-q"])
         subprocess.check_call(
