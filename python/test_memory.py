@@ -23,7 +23,7 @@ from mp_trainer._hints import translate_error, translate_message
 from PIL import Image
 from torch import nn
 from torch.utils.data import DataLoader, Dataset, TensorDataset
-from torchvision import transforms
+from torchvision import datasets, transforms
 
 SMALL = {"epochs": 2, "workers": 1, "http": "none", "pictures": False, "precision": "fp32", "fail_after": "60s"}
 
@@ -77,6 +77,26 @@ class Pictures(Dataset):
         return self.transform(self.images[i]) if self.transform else self.images[i], self.labels[i]
 
 
+def make_pillow_problem():
+    """Like make_problem, with the images also as Pillow images, whose Exif tags specify a rotation."""
+    net, x, y = make_problem()
+    images = Pictures(x, y).images
+    for image in images:
+        image.getexif()[0x0112] = 6
+    x = torch.stack([transforms.functional.to_tensor(image) for image in images])
+    return net, images, x, net(x).argmax(1)
+
+
+def make_folder(classes, images, labels):
+    """An ImageFolder with the images whose class is not None."""
+    folder = pathlib.Path(tempfile.mkdtemp(dir="."))
+    for i, (image, label) in enumerate(zip(images, labels, strict=True)):
+        if classes[label]:
+            (folder / classes[label]).mkdir(exist_ok=True)
+            image.save(folder / classes[label] / f"{i}.png")
+    return datasets.ImageFolder(folder, transforms.ToTensor())
+
+
 class Robustness(unittest.TestCase):
     def test_the_result_is_the_optimum_of_a_linear_model(self):
         net, x, y = make_problem()
@@ -124,6 +144,42 @@ class Robustness(unittest.TestCase):
         ]:
             with self.subTest(want), self.assertRaisesRegex(mp_trainer.Error, want):
                 mp_trainer.perturb(net, images, labels)
+
+    def test_attacks_outside_the_threat_model_are_refused(self):
+        net, x, y = make_problem()
+        for function, options in [
+            (mp_trainer.benchmark, {"attack": ["fast", "nfgsm"]}),
+            (mp_trainer.benchmark, {"attack": None}),
+            (mp_trainer.benchmark, {"attack": None, "shared": "patch"}),
+            (mp_trainer.perturb, {"attack": "nfgsm"}),
+            (mp_trainer.perturb, {"attack": "course"}),
+        ]:
+            with self.subTest(options), self.assertRaisesRegex(mp_trainer.Error, 'threat model.*attack="fast"'):
+                function(net, (x, y), **options)
+
+    def test_perturb_takes_one_attack(self):
+        with self.assertRaisesRegex(mp_trainer.Error, "perturb takes one attack"):
+            mp_trainer.perturb(*make_problem(), attack=["fast", "pgd"])
+
+    def test_only_a_surrogate_warns_of_transfer(self):
+        net, x, y = make_problem()
+        for surrogate in None, net:
+            with recording() as warned:
+                mp_trainer.perturb(net, x, y, attack="fab-t", steps=2, surrogate=surrogate)
+            self.assertEqual("no transfer" in str(warned), surrogate is not None)
+
+    def test_targeted_false_is_untargeted(self):
+        net, x, y = make_problem()
+        self.assertEqual(accuracy(net, mp_trainer.perturb(net, x, y, targeted=False), y), 0)
+        self.assertEqual(mp_trainer.attack(net, (x, y), "fast", targeted=False)[0]["top1"], 0)
+
+    def test_a_dataset_takes_separate_labels(self):
+        net, x, y = make_problem()
+        y[:3] = (y[:3] + 1) % 5
+        self.assertTrue(torch.equal(mp_trainer.perturb(net, TensorDataset(x), y), mp_trainer.perturb(net, x, y)))
+        for data, want in (TensorDataset(x, y), "labels of its own"), (DataLoader(x), "yield pairs"):
+            with self.subTest(want), self.assertRaisesRegex(mp_trainer.Error, want):
+                mp_trainer.perturb(net, data, y)
 
     def test_only_a_changed_module_is_exported_again(self):
         class Scaled(nn.Module):
@@ -194,6 +250,57 @@ class Data(unittest.TestCase):
                 self.assertAlmostEqual(mp_trainer.evaluate(net, data, **options)["loss"], want, places=4)
             self.assertEqual(warned, [])
         self.assertEqual(normalized.reads, len(x))
+
+    def test_shifted_labels_get_a_warning(self):
+        net, images, _, y = make_pillow_problem()
+        names = ["a", "b", "c", "d", "e"]
+        for own, folders, want in [
+            (names, [None, "b", "c", "d", "e"], "class b has label 0 in the dataset, but is output 1"),
+            (names, [None, None, "C", None, None], "class C has label 0 in the dataset, but is output 2"),
+            (list("01234"), ["0", "1", None, "3", "4"], "class 3 has label 2"),
+            (None, [None, "b", "c", "d", "e"], "classes differ in number from the 5 outputs"),
+            (names, ["a", "b", "c", "d", None], "^$"),
+        ]:
+            net.classes = own
+            with self.subTest(folders):
+                with recording() as warned:
+                    mp_trainer.evaluate(net, make_folder(folders, images, y))
+                self.assertRegex("\n".join(warned), want)
+
+    def test_splits_must_number_their_classes_alike(self):
+        net, images, _, y = make_pillow_problem()
+        val = make_folder([None, *"bcde"], images, y)
+        with self.assertRaisesRegex(mp_trainer.Error, "class b has label 0 in split val, but 1"):
+            mp_trainer.train(make_folder("abcde", images, y), net, val_data=val, **SMALL)
+
+    def test_pillow_images_are_rotated_only_on_request(self):
+        net, images, x, y = make_pillow_problem()
+        self.assertLess((mp_trainer.perturb(net, images, y, eps=1e-4) - x).abs().max(), 1.01e-4)
+        for options, want in ({}, y), ({"orientation": "exif"}, net(x.rot90(-1, (2, 3))).argmax(1)):
+            with self.subTest(options):
+                self.assertEqual(mp_trainer.evaluate(net, (images, want), mean=0, std=1, **options)["top1"], 100)
+                rows = mp_trainer.predict(net, images, mean=0, std=1, **options)
+                self.assertEqual([row["labels"][0] for row in rows], want.tolist())
+
+    def test_pillow_images_need_no_particular_label(self):
+        net, images, x, y = make_pillow_problem()
+        labeled = [(image, label) for image, label in zip(images, y.tolist(), strict=True) if label > 0]
+        with self.subTest("no label 0"):
+            self.assertEqual(mp_trainer.benchmark(net, labeled, attack="fgsm").clean, 1)
+        want = mp_trainer.perturb(net, x, y, attack="fgsm")
+        for name, data in {
+            "images": images,
+            "rows": [{"image": image} for image in images],
+            "-1": [{"image": image, "label": -1} for image in images],
+        }.items():
+            with self.subTest(name):
+                torch.testing.assert_close(mp_trainer.perturb(net, data, attack="fgsm"), want)
+
+    def test_missing_labels_are_refused_where_they_are_needed(self):
+        net, images, _, _ = make_pillow_problem()
+        for name in "evaluate", "benchmark", "train":
+            with self.subTest(name), self.assertRaisesRegex(mp_trainer.Error, f"{name} needs a label for every image"):
+                getattr(mp_trainer, name)(*((images, net) if name == "train" else (net, images)))
 
     def test_results_name_images_by_position(self):
         net, x, y = make_problem()

@@ -93,10 +93,7 @@ func (s *Session) completeImageNetIndices() {
 		return
 	}
 
-	c.classes = make([]string, imagenet.Classes)
-	for i := range c.classes {
-		c.classes[i] = strconv.Itoa(i)
-	}
+	c.classes = numberClasses(imagenet.Classes)
 	s.Images = c.relabel(s.Images)
 }
 

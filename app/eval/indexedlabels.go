@@ -4,7 +4,8 @@ import (
 	"slices"
 	"strconv"
 
-	"mp/data/layout/naming"
+	"mp/data/imagenet"
+	"mp/internal/textfile"
 	"mp/run/checkpoint"
 )
 
@@ -23,23 +24,75 @@ func (s *Session) adoptOutputs() error {
 		}
 	}
 
+	s.warnOfShiftedLabels(outputs)
 	c.numbered = true
 	switch {
 	case len(n.Classes) == outputs:
-		if isPermutation(c.classes, n.Classes) && naming.ParseIndices(c.classes) == nil {
-			s.warn("the dataset has the classes of %s in another order, but its labels index the model's outputs: renumber them", n.Path)
-		}
 		c.classes = n.Classes
 	case len(c.classes) != outputs:
-		c.classes = make([]string, outputs)
-		for i := range c.classes {
-			c.classes[i] = strconv.Itoa(i)
-		}
+		c.classes = numberClasses(outputs)
 	}
 	return nil
 }
 
-// isPermutation reports whether a and b have the same names in different orders.
-func isPermutation(a, b []string) bool {
-	return !slices.Equal(a, b) && slices.Equal(slices.Sorted(slices.Values(a)), slices.Sorted(slices.Values(b)))
+// warnOfShiftedLabels warns if the dataset's class names suggest that its labels are not the first network's outputs.
+// For example, an ImageFolder numbers only the folders that it has.
+func (s *Session) warnOfShiftedLabels(outputs int) {
+	const remedy = "renumber the labels, or pass the dataset's path, whose classes are matched by name"
+	classes := s.dataset.classes
+	n := s.Networks[0]
+	hasNames := !slices.Equal(classes, numberClasses(len(classes)))
+	if !hasNames {
+		return
+	}
+
+	isUsed := make([]bool, len(classes))
+	for _, m := range s.Images {
+		if m.Label >= 0 {
+			isUsed[m.Label] = true
+		}
+	}
+	outputsByName := indexOutputs(n.Classes, outputs)
+	hasUnknownClass := false
+	for label, name := range classes {
+		if !isUsed[label] {
+			continue
+		}
+		matches := outputsByName[textfile.Fold(name)]
+		if matches == nil {
+			hasUnknownClass = true
+		} else if !slices.Contains(matches, label) {
+			s.warn("class %s has label %d in the dataset, but is output %d of %s, and labels index the outputs: %s",
+				name, label, matches[0], n.Path, remedy)
+			return
+		}
+	}
+	if hasUnknownClass && len(classes) != outputs {
+		s.warn("the dataset's classes differ in number from the %d outputs of %s, and labels index the outputs: "+
+			"if a class is missing or added, renumber the labels", outputs, n.Path)
+	}
+}
+
+// indexOutputs returns a network's outputs by folded class name, and by WordNet ID if they are ImageNet's.
+func indexOutputs(classes []string, outputs int) map[string][]int {
+	byName := map[string][]int{}
+	for i, name := range classes {
+		key := textfile.Fold(name)
+		byName[key] = append(byName[key], i)
+	}
+	if outputs == imagenet.Classes && imagenet.IsStandardList(classes) {
+		for i, id := range imagenet.IDs() {
+			byName[id] = []int{i}
+		}
+	}
+	return byName
+}
+
+// numberClasses returns the names of count classes that have only indices.
+func numberClasses(count int) []string {
+	names := make([]string, count)
+	for i := range names {
+		names[i] = strconv.Itoa(i)
+	}
+	return names
 }

@@ -125,6 +125,8 @@ func (o *attackFlags) addFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.Teacher, "teacher", "", "run, checkpoint or Hugging Face model that your own attack or loss calls as s.teacher; default: none")
 	f.BoolVar(&o.OnlySizes, "print-sizes", false, "print the sizes for which mp_trainer traces a function, instead of attacking")
 	f.Lookup("print-sizes").Hidden = true
+	f.BoolVar(&o.IsStrict, "strict-threat-model", false, "reject attacks that may leave the threat model, as mp_trainer's perturb and benchmark do")
+	f.Lookup("strict-threat-model").Hidden = true
 	f.BoolVar(&o.OriginalPixels, "original-pixels", false, "perturb the images before they are resized for the model; they must be squares of one size")
 	f.IntVar(&o.eot, "eot", 0, "passes to average for each gradient of a randomized model, such as 20; with --smoothing, noisy copies for each step; 0 stands for the default: 1, or 8 with --smoothing")
 	f.Float64Var(&o.Smoothing, "smoothing", 0, "attack the smoothed classifier with this noise level (sigma); a standard deviation for pixel values in [0, 1], such as 0.25; 0 disables it")

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -21,7 +22,14 @@ import (
 	"mp/data"
 )
 
-const maxSidecar = 1 << 20 // bytes of a sample's .cls or .json
+const (
+	maxSidecar = 1 << 20 // bytes of a sample's .cls or .json
+
+	// declaredClassesFile is the JSON list of class names that mp_trainer writes next to its shards. Unlike a user's
+	// classes.txt, it needs no detection: label i is name i, whichever labels occur.
+	declaredClassesFile = "mp-classes.json"
+	maxDeclaredClasses  = 16 << 20 // bytes
+)
 
 var (
 	numberedTar = regexp.MustCompile(`\d\.t[a-z.]+$`)
@@ -53,6 +61,11 @@ func isShard(name string) (found bool) {
 
 // readShards reads WebDataset shards: tar archives in which a sample is an image and a .cls or .json file of the same name.
 func readShards(ctx context.Context, d *Dataset, files []string) (partitions []*partition, err error) {
+	classes, err := d.readDeclaredClasses()
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", declaredClassesFile, err)
+	}
+
 	partitions = make([]*partition, len(files))
 	errs := make([]error, len(files))
 	// After an error no further shard starts. The earlier ones finish, so that the error is always the first shard's.
@@ -63,6 +76,7 @@ func readShards(ctx context.Context, d *Dataset, files []string) (partitions []*
 			break
 		}
 		partitions[i] = &partition{name: name, file: filepath.Join(d.Dir, name), nameInfo: parseName(name, true)}
+		partitions[i].classes = classes
 		g.Go(func() error {
 			if err := d.readShard(ctx, partitions[i]); err != nil {
 				errs[i] = fmt.Errorf("%s: %w", name, err)
@@ -74,6 +88,21 @@ func readShards(ctx context.Context, d *Dataset, files []string) (partitions []*
 		return nil, cmp.Or(append(errs, ctx.Err())...)
 	}
 	return partitions, nil
+}
+
+// readDeclaredClasses returns the names in declaredClassesFile, or nil if there is no such file.
+func (d *Dataset) readDeclaredClasses() (classes []string, err error) {
+	f, size, err := d.open(declaredClassesFile)
+	switch {
+	case errors.Is(err, os.ErrNotExist):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	case size > maxDeclaredClasses:
+		return nil, fmt.Errorf("it exceeds the limit of %d MiB", maxDeclaredClasses>>20)
+	}
+	err = json.NewDecoder(io.NewSectionReader(f, 0, size)).Decode(&classes)
+	return classes, err
 }
 
 // isSelectedImage reports whether m is an image, and has the extensions in d.ImageColumn, if any.

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from ._display import warn
 from ._process import Error, InputError, is_quiet, run_command
-from .inputs import find_common_size
+from .inputs import find_common_size, find_runs, is_path
 from .resulttypes import Model, Path
 
 if TYPE_CHECKING:
@@ -29,11 +29,6 @@ if TYPE_CHECKING:
 Purpose = Literal["training", "inference", "pixels"]
 
 _DATASET_OPTIONS = ("labels", "label_column", "image_column", "split_column", "group_column")
-_IDENTITY = ([0.0], [1.0])
-
-
-def is_path(value: object) -> bool:
-    return isinstance(value, (str, os.PathLike))
 
 
 def is_module(value: object) -> bool:
@@ -78,6 +73,11 @@ class Call:
             options.setdefault("val_size", options.pop("image_size"))
         self._channels = options.get("channels") if purpose == "training" else options.pop("channels", None)
 
+    @property
+    def applies_exif(self) -> bool:
+        """Whether the caller has requested that Pillow images be rotated by their Exif tags."""
+        return self.options.get("orientation") == "exif"
+
     def run(self, command: str, options: Mapping[str, Any] | None = None, **keywords: Any) -> Any:
         given = self.options if options is None else options
         return run_command(command, self.arguments, given, scratch=self.scratch, **keywords)
@@ -113,10 +113,15 @@ class Call:
 
         columns = [self.options.get(name) for name in ("image_column", "label_column")]
         samples = {name: Samples(split, *columns) for name, split in splits.items()}
-        stored = store_splits(samples, folder, is_strict=self._purpose == "pixels")
+        stored = store_splits(samples, folder, is_strict=self._purpose == "pixels", keeps_exif=self.applies_exif)
         if stored.normalization and stored.size is None and "fit" not in self.options and self._purpose != "pixels":
             warn("the images are not square, so mp crops their centre: pass fit='pad' or fit='squash' to keep all")
         return stored
+
+    def require_labels(self, function: str, *splits: str) -> None:
+        """Refuses data in memory if an image of the splits has no label. add_data stores the split test."""
+        if self.stored and self.stored.unlabeled.intersection(splits):
+            raise InputError(f"{function} needs a label for every image: pass (x, y), or a dataset of such pairs")
 
     def note(self, text: str) -> None:
         if not is_quiet(self.options):
@@ -124,6 +129,8 @@ class Call:
 
     def add_models(self, model: Any) -> None:
         """Sets the options for a command that evaluates model, or a list of models."""
+        if is_module(model) and not self.arguments:
+            raise InputError("a module has no dataset of its own: pass one")
         is_list = isinstance(model, Sequence) and not isinstance(model, str)
         models = list(model) if is_list else [model]
         paths = [self.add_model(item) for item in models]
@@ -163,7 +170,7 @@ class Call:
 
     def find_kept(self, name: str) -> pathlib.Path:
         """Returns a folder next to the runs, and creates it if necessary."""
-        folder = avoid_foreign(pathlib.Path(self.options.get("runs") or os.environ.get("MP_RUNS") or "runs", name))
+        folder = avoid_foreign(find_runs(self.options) / name)
         folder.mkdir(parents=True, exist_ok=True)
         return folder
 
@@ -195,6 +202,8 @@ class Call:
 
     def _choose_normalization(self, module: nn.Module, own: Mapping[str, Any]) -> tuple[dict[str, Any], Any]:
         """Returns the mean and std that replace those of a module, and those for a module without any."""
+        from ._samples import IDENTITY
+
         keywords = self._read_normalization()
         has_own = own.get("mean") is not None
         if keywords and (self._purpose == "pixels" or not has_own):
@@ -207,7 +216,7 @@ class Call:
                 f"{type(module).__name__} records that it needs normalised images, but gets pixel values from 0 to 1: "
                 f"pass mean={list(own['mean'])}, std={list(own['std'])}, or for a run, load(run, pixels=True)"
             )
-        mean, std = keywords or _IDENTITY
+        mean, std = keywords or IDENTITY
         return {"mean": mean, "std": std}, None
 
     def _read_normalization(self) -> Normalization | None:

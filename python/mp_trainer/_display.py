@@ -22,7 +22,7 @@ _Result = TypeVar("_Result")
 
 
 class ExplainedError(Exception):
-    """An error whose message says all, so that a traceback through this package would only hide it."""
+    """An error with a complete message, which a traceback through this package would only obscure."""
 
 
 def shorten_tracebacks(function: Callable[_Parameters, _Result]) -> Callable[_Parameters, _Result]:

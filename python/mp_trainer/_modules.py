@@ -13,6 +13,7 @@ from torch import nn
 from ._display import warn
 from ._export.check import example_images
 from ._export.fingerprint import fingerprint_module
+from ._samples import IDENTITY
 from .export import DEFAULT_SIZE, Usage, describe_with_input, serialize
 from .inputspec import InputSpec, checked, pretrained_cfg
 
@@ -67,7 +68,7 @@ def _identify_export(module: nn.Module, given: InputSpec, usage: Usage) -> str |
     own = read_own_input(module)
     size = given.size or own["size"] or DEFAULT_SIZE
     for channels in [given.channels] if given.channels else [3, 1]:
-        if fingerprint := fingerprint_module(module, example_images(channels, size, [0.0], [1.0])):
+        if fingerprint := fingerprint_module(module, example_images(channels, size, *IDENTITY)):
             return repr((fingerprint, replace(given, channels=channels), usage, own))
     return None
 

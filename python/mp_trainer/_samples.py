@@ -12,6 +12,7 @@ import numpy as np
 
 from ._display import warn
 from ._process import InputError
+from .inputs import is_path, is_pillow
 
 NO_LABEL = -1
 _SPLITS = {"train": "train", "val": "val", "valid": "val", "validation": "val", "test": "test"}
@@ -20,14 +21,11 @@ _LABEL_COLUMNS = ("label", "labels", "target", "y")
 _FORMS = "pass a path, a pair (images, labels), a Dataset of such pairs, or a Hugging Face dataset"
 
 Normalization = tuple[list[float], list[float]]  # mean and std
+IDENTITY: Normalization = ([0.0], [1.0])
 
 
 def is_array(value: object) -> bool:
     return hasattr(value, "ndim") and hasattr(value, "dtype")
-
-
-def is_pillow(value: object) -> bool:
-    return hasattr(value, "getexif")
 
 
 def to_numpy(value: Any) -> np.ndarray:
@@ -60,6 +58,9 @@ class Samples:
     """The images and labels of one split. Iterating reads each sample once."""
 
     def __init__(self, data: Any, image_column: str | None = None, label_column: str | None = None) -> None:
+        self._labels = None  # if they are separate from the images
+        if _is_pair_of_columns(data):
+            data, self._labels = data
         self._data = data
         self._image_column = image_column
         self._label_column = label_column
@@ -82,6 +83,8 @@ class Samples:
     @property
     def classes(self) -> list[str] | None:
         """The names of the labels, if the dataset has any. Read it after iterating."""
+        if self._labels is not None:
+            return None
         features = getattr(self._dataset, "features", None)
         if isinstance(features, Mapping):
             names = getattr(features.get(self._label_column), "names", None)
@@ -94,7 +97,8 @@ class Samples:
 
     def __iter__(self) -> Iterator[tuple[Any, int]]:
         before = _read_generators()
-        for index, (image, label) in enumerate(self._read_pairs()):
+        pairs = self._read_pairs() if self._labels is None else self._join_labels()
+        for index, (image, label) in enumerate(pairs):
             yield image, _convert_label(label, index)
 
         random_steps = [name for step in self._steps if (name := type(step).__name__).startswith("Rand")]
@@ -105,12 +109,22 @@ class Samples:
                 "but each image is read only once: remove the augmentation, and pass augment= to train"
             )
 
+    def _join_labels(self) -> Iterator[tuple[Any, Any]]:
+        if self._is_loader or not hasattr(self._data, "__len__"):  # their order may be random
+            raise InputError(
+                f"separate labels cannot be matched to the images of a {type(self._data).__name__}: "
+                "make it yield pairs (image, label)"
+            )
+        labels = _check_labels(self._labels, len(self._data))
+        for (image, own), label in zip(self._read_pairs(), labels, strict=True):
+            if _convert_label(own, 0) != NO_LABEL:
+                raise InputError("the dataset has labels of its own: pass it without separate labels")
+            yield image, label
+
     def _read_pairs(self) -> Iterator[tuple[Any, Any]]:
         data = self._data
         if is_array(data):
             yield from ((image, None) for image in data)
-        elif _is_pair_of_columns(data):
-            yield from _zip_columns(*data)
         elif self._is_loader and data.batch_sampler is not None:
             for batch in data:
                 yield from _zip_columns(*self._split_sample(batch))
@@ -158,19 +172,28 @@ def _is_pair_of_columns(data: Any) -> bool:
     images, labels = data
     if is_array(images):
         return images.ndim >= 3 and getattr(labels, "ndim", 1) < 3
-    return isinstance(images, (tuple, list)) and all(map(is_image, images))
+    if isinstance(images, (tuple, list)):
+        has_samples = bool(images) and isinstance(images[0], (tuple, Mapping))
+        return has_samples or all(map(is_image, images))
+    is_sample = is_pillow(images) or is_path(images) or isinstance(images, Mapping)
+    return not is_sample and (isinstance(images, Iterable) or hasattr(images, "__getitem__"))
 
 
 def _zip_columns(images: Any, labels: Any) -> Iterator[tuple[Any, Any]]:
     if labels is None:
         return ((image, None) for image in images)
-    labels = to_numpy(labels)
-    if labels.shape[:1] != (len(images),):
+    return zip(images, _check_labels(labels, len(images)), strict=True)
+
+
+def _check_labels(labels: Any, count: int) -> np.ndarray:
+    """Returns the labels of count images as an array."""
+    values = to_numpy(labels)
+    if values.shape[:1] != (count,):
         raise InputError(
-            f"there are {len(images)} images, but the labels have the shape {list(labels.shape)}: "
+            f"there are {count} images, but the labels have the shape {list(values.shape)}: "
             "pass a batch of images [N C H W] and one label for each"
         )
-    return zip(images, labels, strict=True)
+    return values
 
 
 def _choose_image_column(sample: Mapping[str, Any]) -> str:

@@ -11,6 +11,7 @@ import contextlib
 import hashlib
 import io
 import itertools
+import json
 import pathlib
 import tarfile
 from collections.abc import Iterator, Mapping
@@ -20,8 +21,8 @@ from typing import Any, BinaryIO
 import numpy as np
 
 from ._process import InputError
-from ._samples import NO_LABEL, Normalization, Samples, is_array, is_pillow, to_numpy
-from .inputs import encode_png
+from ._samples import IDENTITY, NO_LABEL, Normalization, Samples, is_array, to_numpy
+from .inputs import encode_png, is_pillow
 
 _HEADER_BYTES = 128  # of an .npy file; it is written last
 _MAX_CLASSES = 100_000  # mp's limit
@@ -36,12 +37,17 @@ class Stored:
     shapes: set[tuple[int, int]] = field(default_factory=set)  # the heights and widths of the images
     channels: int = 1
     count: int = 0
-    classes: int = 2  # that the labels need; a dataset has at least two
-    is_labeled: bool = True
+    max_label: int = NO_LABEL
+    unlabeled: set[str] = field(default_factory=set)  # the splits in which an image has no label
     names: list[str] | None = None  # the dataset's own
     written_names: list[str] = field(default_factory=list)
     # What turns pixel values into the floating-point tensors that were given, or None for other images.
     normalization: Normalization | None = None
+
+    @property
+    def classes(self) -> int:
+        """The number of classes that the labels need. A dataset has at least two."""
+        return max(self.max_label + 1, 2)
 
     @property
     def size(self) -> int | None:
@@ -51,12 +57,14 @@ class Stored:
 
     def name_classes(self, names: list[str] | None) -> None:
         """Writes the class names. The default is the labels' numbers."""
-        names = [" ".join(name.split()) or str(i) for i, name in enumerate(names or map(str, range(self.classes)))]
+        names = names or []
+        padded = names + [""] * (self.classes - len(names))
+        names = [" ".join(name.split()) or str(i) for i, name in enumerate(padded)]
         if len(set(names)) < len(names):  # ImageNet has two cranes
             names = [name if names.index(name) == i else f"{name} ({i})" for i, name in enumerate(names)]
         self.written_names = names
         if any(self.folder.glob("*.tar")):
-            (self.folder / "classes.txt").write_text("".join(f"{name}\n" for name in names), encoding="utf-8")
+            (self.folder / "mp-classes.json").write_text(json.dumps(names))  # see data/container/shards.go
         else:
             np.save(self.folder / "class_names.npy", np.array(names))
 
@@ -70,10 +78,11 @@ class Stored:
         return digest.hexdigest()[:16]
 
 
-def store_splits(splits: Mapping[str, Samples], folder: pathlib.Path, *, is_strict: bool = False) -> Stored:
+def store_splits(splits: Mapping[str, Samples], folder: pathlib.Path, *, is_strict: bool, keeps_exif: bool) -> Stored:
     """Writes the splits to an existing folder.
 
     A final Normalize of a dataset is undone. With is_strict it is refused, like values that float32 would round.
+    keeps_exif is that of encode_png.
     """
     stored = Stored(folder)
     arrays: list[_ArrayFile] = []
@@ -86,47 +95,60 @@ def store_splits(splits: Mapping[str, Samples], folder: pathlib.Path, *, is_stri
                 raise InputError("the data has no images")
             if is_strict and samples.normalization:
                 raise InputError(f"the dataset's transform ends with Normalize: {_REMEDY}")
-            pairs = _count_samples(itertools.chain([first], pairs), stored)
+            pairs = _count_samples(itertools.chain([first], pairs), stored, split)
             kinds.add(is_pillow(first[0]))
             if len(kinds) > 1:
                 raise InputError("one split has Pillow images and another has arrays: give both the same transform")
 
             if is_pillow(first[0]):
-                _write_archive(pairs, folder / f"{split}-000000.tar", stored)
-                if list(splits) == ["test"]:  # mp refuses archives with fewer than two labels, so add an unused split
-                    _write_archive(iter([(first[0].resize((1, 1)), 1)]), folder / "val-000000.tar", Stored(folder))
+                _write_archive(pairs, folder / f"{split}-000000.tar", stored, keeps_exif)
             else:
                 arrays.append(_ArrayFile(stack.enter_context(open(folder / f"x_{split}.npy", "w+b"))))
                 converter = _Converter(stored, samples.normalization, is_strict)
                 _write_arrays(pairs, converter, arrays[-1], folder / f"y_{split}.npy")
-            stored.names = stored.names or samples.classes
+            stored.names = _merge_names(stored.names, samples.classes, split)
 
         has_floats = any(file.dtype == np.float32 for file in arrays)
         for file in arrays:
             file.finish(has_floats)
-    if stored.names and len(stored.names) < stored.classes:
+    if stored.names and len(stored.names) <= stored.max_label:
         stored.names = None
     stored.name_classes(stored.names)
     return stored
 
 
-def _count_samples(pairs: Iterator[tuple[Any, int]], stored: Stored) -> Iterator[tuple[Any, int]]:
+def _merge_names(earlier: list[str] | None, names: list[str] | None, split: str) -> list[str] | None:
+    """Returns the class names of all splits so far. The splits must number their classes alike."""
+    if not earlier or not names:
+        return earlier or names
+    labels = {name: label for label, name in enumerate(earlier)}
+    for label, name in enumerate(names):
+        if name in labels and earlier[label : label + 1] != [name]:
+            raise InputError(
+                f"class {name} has label {label} in split {split}, but {labels[name]} in another split: "
+                "renumber the labels, or pass paths, whose classes are matched by name"
+            )
+    return earlier
+
+
+def _count_samples(pairs: Iterator[tuple[Any, int]], stored: Stored, split: str) -> Iterator[tuple[Any, int]]:
     for index, (image, label) in enumerate(pairs):
         if label >= _MAX_CLASSES:
             raise InputError(f"image {index} has the label {label}: a label must be a class index below {_MAX_CLASSES}")
         stored.count += 1
-        stored.is_labeled &= label != NO_LABEL
-        stored.classes = max(stored.classes, label + 1)
+        if label == NO_LABEL:
+            stored.unlabeled.add(split)
+        stored.max_label = max(stored.max_label, label)
         yield image, label
 
 
-def _write_archive(pairs: Iterator[tuple[Any, int]], path: pathlib.Path, stored: Stored) -> None:
+def _write_archive(pairs: Iterator[tuple[Any, int]], path: pathlib.Path, stored: Stored, keeps_exif: bool) -> None:
     with tarfile.open(path, "w") as archive:
         for index, (image, label) in enumerate(pairs):
             if not is_pillow(image):
                 raise InputError(f"image {index} is a {type(image).__name__}, but the first is a Pillow image")
             try:
-                members = {"png": encode_png(image), "cls": str(label).encode()}
+                members = {"png": encode_png(image, keeps_exif=keeps_exif), "cls": str(label).encode()}
             except (OSError, ValueError) as error:
                 raise InputError(f"image {index} cannot be read: {error}") from None
             stored.shapes.add((image.height, image.width))
@@ -199,7 +221,7 @@ class _Converter:
             )
 
     def _convert_floats(self, pixels: np.ndarray, index: int) -> np.ndarray:
-        self._stored.normalization = self._stored.normalization or self._normalization or ([0.0], [1.0])
+        self._stored.normalization = self._stored.normalization or self._normalization or IDENTITY
         if self._normalization:
             pixels = _undo_normalization(pixels, self._normalization)
         if not (pixels.min() >= 0 and pixels.max() <= 1):  # also for NaN

@@ -8,9 +8,10 @@ import tempfile
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
-from ._call import Call, avoid_foreign, is_module, is_path
+from ._call import Call, avoid_foreign, is_module
 from ._display import warn
 from ._process import InputError
+from .inputs import is_path
 
 if TYPE_CHECKING:
     from ._store import Stored
@@ -31,6 +32,7 @@ def add_training_inputs(call: Call, data: Any, model: Any) -> None:
     with contextlib.ExitStack() as stack:
         if _is_in_memory(data):
             call.stored = stack.enter_context(_store(call, _find_splits(data, options)))
+            call.require_labels("train", "train", "val")
         elif data is not None:
             call.arguments = [data]
 
@@ -42,9 +44,11 @@ def add_training_inputs(call: Call, data: Any, model: Any) -> None:
                 options[name] = call.add_model(options[name])
 
         if stored := call.stored:
+            from ._samples import IDENTITY
+
             if not stored.names and model_classes and len(model_classes) == stored.classes:
                 stored.name_classes(model_classes)
-            is_normalized = stored.normalization not in (None, ([0.0], [1.0]))
+            is_normalized = stored.normalization not in (None, IDENTITY)
             if is_normalized and not is_module(model) and "mean" not in options:
                 warn("the dataset's Normalize is replaced by the model's normalisation: pass mean= and std= to keep it")
             call.arguments = [_keep(call, stored)]
@@ -98,7 +102,7 @@ def _store(call: Call, splits: Mapping[str, Any]) -> Iterator[Stored]:
 
 
 def _keep(call: Call, stored: Stored) -> pathlib.Path:
-    """Returns the lasting folder of a dataset. Equal data shares it, and so its packs."""
+    """Returns the permanent folder of a dataset. Equal datasets share it and its packs."""
     folder = avoid_foreign(call.find_kept(".datasets") / stored.hash_files())
     try:
         stored.folder.rename(folder)

@@ -10,12 +10,12 @@ import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from ._call import Call, find_path, is_module, is_path, start_call
+from ._call import find_path, is_module, start_call
 from ._display import shorten_tracebacks, warn
 from ._method.options import attack_flags, method_flags
 from ._process import Error, InputError  # noqa: F401
 from ._training import add_training_inputs
-from .inputs import ImageArguments, list_files_and_pillow_images, write_class_weights
+from .inputs import ImageArguments, is_path, list_files_and_pillow_images, write_class_weights
 from .resulttypes import (  # noqa: F401 - releases had all types in this module
     Attack,
     Attacks,
@@ -120,7 +120,9 @@ def evaluate(
         if data is None and (is_path(model) or isinstance(model, Mapping)):
             call.arguments = [find_path(model)]
         else:
-            _add_inputs(call, model, data)
+            call.add_data(data)
+            call.require_labels("evaluate", "test")
+            call.add_models(model)
         result: Evaluation = call.run("evaluate")
     return result
 
@@ -148,7 +150,9 @@ def predict(
     options |= {"top": top, "val_size": val_size, "mean": mean, "std": std}
     with start_call("inference", options, batch_size=batch_size, device=device, quiet=quiet) as call:
         files, others = list_files_and_pillow_images(images)
-        arguments = ImageArguments(files, pathlib.Path(call.scratch))
+        # A module gets the pixels that it would get in PyTorch. Other models record their own orientation.
+        keeps_exif = call.applies_exif or not is_module(model)
+        arguments = ImageArguments(files, pathlib.Path(call.scratch), keeps_exif=keeps_exif)
         call.arguments = arguments.paths
         if others is not None:
             call.add_data(others, has_labels=False)
@@ -180,7 +184,8 @@ def mistakes(
     Without data, a run's own dataset is checked. An image in memory also has its position as "index".
     """
     with start_call("inference", options, split=split, top=top, quiet=quiet) as call:
-        _add_inputs(call, model, data)
+        call.add_data(data)
+        call.add_models(model)
         result = call.run("mistakes")
     rows = [image | {"split": part["split"]} for part in result["splits"] for image in part["contradicted"]]
     return [_name_by_position(row) for row in rows] if call.stored else rows
@@ -223,7 +228,8 @@ def attack(
     options |= {"eps": eps, "norm": norm, "steps": steps, "images": images, "split": split, "targeted": targeted}
     options |= {"surrogate": surrogate, "teacher": teacher, "mean": mean, "std": std}
     with start_call("inference", options, batch_size=batch_size, device=device, quiet=quiet) as call:
-        _add_inputs(call, model, data)
+        call.add_data(data)
+        call.add_models(model)
         given = call.options | {"attack": attack, "loss": loss, "hyperparameters": hyperparameters}
         result = call.run("attack", attack_flags(given, call.scratch, lambda flags: call.run("attack", flags)))
     if eps is not None and "/" not in str(eps):
@@ -253,13 +259,6 @@ def load(model: Model | nn.Module, *, pixels: bool = False, weights: str | None 
     if pixels:
         net.include_normalization()
     return net
-
-
-def _add_inputs(call: Call, model: Any, data: Data | None) -> None:
-    if data is None and is_module(model):
-        raise InputError("a module has no dataset of its own: pass one as data")
-    call.add_data(data)
-    call.add_models(model)
 
 
 def _name_by_position(row: Any) -> Any:

@@ -94,7 +94,7 @@ def export(
     """Writes a network that maps images [N channels size size] to logits or log-probabilities [N classes], with its
     present weights.
 
-    size is the side of its input in pixels, and channels is 1 or 3. mean and std normalise pixel values from 0 to 1.
+    size is its input's resolution in pixels, and channels is 1 or 3. mean and std normalise pixel values from 0 to 1.
     For evaluation an image's short side is resized to resize (default: size) with that interpolation, and its centre is
     cropped. What is not given comes from timm's pretrained_cfg or the image processor of a transformers model.
     Otherwise channels are detected, and mp uses the size of the data and ImageNet's mean and std, with a warning. A

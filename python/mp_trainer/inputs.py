@@ -19,18 +19,32 @@ _PNG_MODES = ("1", "L", "LA", "P", "RGB", "RGBA", "I;16", "I;16B")
 _SAMPLED_FILES = 32
 
 
+def is_path(value: object) -> bool:
+    return isinstance(value, (str, os.PathLike))
+
+
+def is_pillow(value: object) -> bool:
+    return hasattr(value, "getexif")
+
+
+def find_runs(options: Mapping[str, Any]) -> pathlib.Path:
+    """Returns the folder of the runs for a command's options."""
+    return pathlib.Path(options.get("runs") or os.environ.get("MP_RUNS") or "runs")
+
+
 class ImageArguments:
     """Paths and Pillow images as arguments of a command. The images are stored losslessly below folder."""
 
-    def __init__(self, images: Iterable[str | os.PathLike[str] | Image.Image], folder: pathlib.Path) -> None:
+    def __init__(
+        self, images: Iterable[str | os.PathLike[str] | Image.Image], folder: pathlib.Path, *, keeps_exif: bool = True
+    ) -> None:
+        self._keeps_exif = keeps_exif
         self.paths: list[str | os.PathLike[str]] = []
         self._names: dict[str, str] = {}  # from mp's name for a stored image to the caller's
         self.skipped: list[str] = []  # Pillow images that cannot be decoded, with the reason
-        for is_path, group in itertools.groupby(
-            enumerate(images), lambda item: isinstance(item[1], (str, os.PathLike))
-        ):
+        for are_paths, group in itertools.groupby(enumerate(images), lambda item: is_path(item[1])):
             items: list[tuple[int, Any]] = list(group)
-            if is_path:
+            if are_paths:
                 self.paths += [path for _, path in items]
             else:
                 self._store(items, folder / f"{folder.name}-{items[0][0]}")
@@ -43,13 +57,13 @@ class ImageArguments:
     def _store(self, images: list[tuple[int, Image.Image]], folder: pathlib.Path) -> None:
         folder.mkdir()
         for index, image in images:
-            if not hasattr(image, "getexif"):
+            if not is_pillow(image):
                 raise TypeError(
                     f"image {index} is a {type(image).__name__}: pass either paths and Pillow images, or only arrays"
                 )
             name = os.fsdecode(getattr(image, "filename", "") or f"<image {index}>")
             try:
-                content = encode_png(image)
+                content = encode_png(image, keeps_exif=self._keeps_exif)
             except (OSError, ValueError) as error:  # Pillow decodes a file when its pixels are first used
                 self.skipped.append(f"{name}: {error}")
                 continue
@@ -64,7 +78,7 @@ def list_files_and_pillow_images(images: Any) -> tuple[Iterable[Any], Any]:
     """Returns the argument of predict as items for ImageArguments, or else as other data in memory."""
 
     def is_item(value: object) -> bool:
-        return isinstance(value, (str, os.PathLike)) or hasattr(value, "getexif")
+        return is_path(value) or is_pillow(value)
 
     if is_item(images):
         return [images], None
@@ -103,9 +117,10 @@ def find_common_size(paths: Sequence[str | os.PathLike[str]]) -> int | None:
     return None
 
 
-def encode_png(image: Image.Image) -> bytes:
+def encode_png(image: Image.Image, *, keeps_exif: bool) -> bytes:
+    """With keeps_exif, the file has the image's orientation tag, by which mp may rotate it."""
     file = io.BytesIO()
-    _convert_for_png(image).save(file, "PNG", compress_level=1, exif=_copy_orientation(image))
+    _convert_for_png(image).save(file, "PNG", compress_level=1, exif=_copy_orientation(image) if keeps_exif else b"")
     return file.getvalue()
 
 

@@ -11,11 +11,12 @@ import sys
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from ._call import Call, is_module, is_path, start_call
+from ._call import Call, start_call
 from ._display import shorten_tracebacks
 from ._gpus import count_gpus, start_cluster
 from ._method.options import attack_flags
 from ._process import InputError
+from .inputs import is_path
 from .resulttypes import Data, Function, Model, Option
 
 if TYPE_CHECKING:
@@ -53,11 +54,12 @@ def perturb(
 ) -> Any:
     """Returns adversarial images with the order, shape, dtype and device of x.
 
-    x is a tensor or array [N C H W] of square images from 0 to 1, and y has the index of each one's output; the default
-    is the model's prediction. For a dataset as x, the result is a float32 tensor. A module is attacked in eval mode,
+    x is a tensor or array [N C H W] of square images from 0 to 1, and y has their class indices; the default is the
+    model's predictions. For a dataset as x, the result is a float32 tensor. A module is attacked in eval mode,
     and is unchanged afterwards.
 
-    norm is "Linf", "L2" or "L1". eps defaults to 8/255 in Linf. Other keywords are those of attack.
+    norm is "Linf", "L2" or "L1". eps defaults to 8/255 in Linf. An attack that may leave this threat model is refused.
+    Other keywords are those of attack.
     """
     from ._samples import is_array
 
@@ -73,13 +75,15 @@ def perturb(
         raise InputError(f"x has the shape {list(x.shape)}: pass a batch of images [N C H W]")
     if is_array(x) and len(x) == 0:
         return x[:0]
+    if isinstance(attack, list):
+        raise InputError('perturb takes one attack: name one, such as attack="autoattack", or call benchmark')
     if options.keys() & {"images", "image_list", "save"}:
         raise InputError("perturb returns every image: remove images=, image_list= and save=, or slice x")
 
     keywords = {"steps": steps, "targeted": targeted, "surrogate": surrogate, "batch_size": batch_size, "seed": seed}
     with start_call("pixels", options, device=device, coordinator=coordinator, quiet=quiet, **keywords) as call:
         path = os.path.join(call.scratch, "adversarial.safetensors")
-        call.options |= _describe_threat(attack, norm, eps) | {"save": path}
+        call.options |= _describe_threat(norm, eps) | {"save": path}
         call.add_data(x if y is None else (x, y))
         assert call.stored is not None
         if call.stored.size is None:
@@ -120,10 +124,9 @@ def benchmark(
         raise InputError("benchmark takes one model: call it for each")
     keywords = {"images": images, "steps": steps, "surrogate": surrogate, "batch_size": batch_size, "seed": seed}
     with start_call("pixels", options, device=device, coordinator=coordinator, quiet=quiet, **keywords) as call:
-        call.options |= _describe_threat(attack, norm, eps)
+        call.options |= _describe_threat(norm, eps)
         call.add_data(dataset)
-        if call.stored and not call.stored.is_labeled:
-            raise InputError("benchmark needs a label for every image: pass (x, y), or a dataset of such pairs")
+        call.require_labels("benchmark", "test")
         if call.stored and call.stored.normalization and call.stored.size is None:
             raise InputError("benchmark needs square images: crop or pad them first")
         result = _run_attack(call, model, attack)
@@ -135,23 +138,20 @@ def benchmark(
     return Accuracies(*(round(percent * count / 100) / count for percent in (rows[0]["clean_top1"], robust)))
 
 
-def _describe_threat(attack: Any, norm: Any, eps: Any) -> dict[str, Any]:
+def _describe_threat(norm: Any, eps: Any) -> dict[str, Any]:
     """Returns the options norm and eps of mp attack."""
     norms = [name.lower() for name in ([norm] if isinstance(norm, str) else norm)]
     if eps is None and norms != ["linf"]:
         raise InputError(f"norm={norm!r} needs eps: typical values for CIFAR-10 are 0.5 in L2 and 12 in L1")
     values = list(eps) if isinstance(eps, (list, tuple)) else [8 / 255 if eps is None else eps]
     texts = [value if isinstance(value, str) else repr(float(value)) for value in values]
-    if "course" in (attack if isinstance(attack, (list, tuple)) else str(attack).split(",")):
-        texts = [text if "/" in text else text + "/1" for text in texts]  # for it, only a fraction is in pixels
     return {"norm": norms, "eps": texts}
 
 
 def _run_attack(call: Call, model: Any, attack: Any) -> Mapping[str, Any]:
     options = call.options
-    if is_module(model) and not call.arguments:
-        raise InputError("a module has no dataset of its own: pass one")
     call.add_models(model)
+    options["strict_threat_model"] = True
     options.setdefault("images", 0)
     options.setdefault("every_step", False)
     if call.stored and call.stored.size:  # eps refers to the caller's pixels, even if the model resizes them

@@ -55,6 +55,10 @@ type Config struct {
 
 	OriginalPixels bool // perturb the images before the networks' resize and crop
 
+	// IsStrict selects the conventions of mp_trainer's perturb and benchmark: every attack must stay in the threat
+	// model, and Save returns the images to the caller instead of storing them for other networks.
+	IsStrict bool
+
 	// For the user's own functions in Attacks and Loss; see parseAttack.
 	Hyperparameters string // NAME=VALUE pairs
 	Teacher         string // a run or checkpoint; empty: none

@@ -41,7 +41,7 @@ func (c *planner) plans() ([]plan, error) {
 	}
 	if c.Universal != "" {
 		p, err := c.universalPlan()
-		return []plan{p}, cmp.Or(err, c.checkFunctions(nil))
+		return []plan{p}, cmp.Or(err, c.checkBound(p), c.checkFunctions(nil))
 	}
 	if c.Attacks == nil {
 		c.selectDefaultAttacks()
@@ -49,7 +49,7 @@ func (c *planner) plans() ([]plan, error) {
 	var plans, points []plan
 	for _, item := range c.Attacks {
 		p, err := c.planAttack(item)
-		if err != nil {
+		if err := cmp.Or(c.checkBound(p), err); err != nil {
 			return nil, err
 		}
 		var curve []plan
@@ -70,6 +70,15 @@ func (c *planner) plans() ([]plan, error) {
 		}
 	}
 	return append(plans, points...), c.checkFunctions(plans)
+}
+
+// checkBound rejects an attack that may leave the threat model, if Config.IsStrict is set.
+func (c *planner) checkBound(p plan) error {
+	if !c.IsStrict || !attack.MayLeavePixelBall(p.name) {
+		return nil
+	}
+	return eval.Invalid("%s may leave the threat model, which is eps around each image and pixels from 0 to 1: "+
+		"use --attack fast, or call mp_trainer.attack to measure it separately", p.name)
 }
 
 // options returns an attack's defaults with the Config's overrides, except Loss.

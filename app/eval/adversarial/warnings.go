@@ -20,7 +20,9 @@ func (ev *evaluation) addDiagnostics(row *Row, p plan, d attack.Diagnostics) {
 		return
 	}
 	row.Warnings = slices.Concat(p.options.Warnings(p.name), d.Warnings(ev.session.ClassName))
-	if attack.StopsAtBoundary(p.name) && (ev.Surrogate != "" || ev.Save != "") {
+	savesForOthers := ev.Save != "" && !ev.IsStrict
+	isForTransfer := ev.Surrogate != "" || savesForOthers
+	if attack.StopsAtBoundary(p.name) && isForTransfer {
 		row.Warnings = append(row.Warnings, "no transfer: this attack stops at the source model's decision boundary "+
 			"and leaves misclassified images unchanged, so other models appear more robust than they are; use pgd or mifgsm")
 	}

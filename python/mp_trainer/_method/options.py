@@ -8,12 +8,13 @@ from __future__ import annotations
 import functools
 import hashlib
 import json
-import os
 import pathlib
 import re
 import tempfile
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Literal
+
+from ..inputs import find_runs
 
 _METHOD_OPTIONS = ("training_method", "hyperparameters", "teacher", "adv_watch_images", "adv_eps", "adv_norm")
 _TRACE_PER_NORM = 'a function that depends on the norm or step size needs a trace per norm: pass it as "FILE.py:NAME"'
@@ -44,11 +45,7 @@ def method_flags(options: Mapping[str, Any], dry_run: Callable[[Mapping[str, Any
         described = describe(method, hyperparameters, known | {"channels": plan["job"]["channels"], "image_size": size})
     warn_of(described)
     text = json.dumps(described | {"warnings": []})
-    folder = pathlib.Path(
-        options.get("runs") or os.environ.get("MP_RUNS") or "runs",
-        ".methods",
-        hashlib.sha256(text.encode()).hexdigest()[:16],
-    )
+    folder = find_runs(options) / ".methods" / hashlib.sha256(text.encode()).hexdigest()[:16]
     folder.mkdir(parents=True, exist_ok=True)
     path = folder / (re.sub(r"\W", "", described["name"]) + ".json")
     path.write_text(json.dumps(described | {"warnings": [], "code_sha256": hash_code(method)}), encoding="utf-8")
@@ -68,6 +65,8 @@ def attack_flags(options: Mapping[str, Any], folder: str, run: Callable[[Mapping
 
     run returns the result of mp attack for options.
     """
+    if options.get("targeted") is False:  # the flag takes a class
+        options = {**options, "targeted": None}
     attack, loss, hyperparameters = options["attack"], options["loss"], options["hyperparameters"] or {}
     attacks = list(attack) if isinstance(attack, Iterable) and not isinstance(attack, str) else [attack]
     parts = [loss, *(item[1] if isinstance(item, tuple) else item for item in attacks)]
