@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -35,6 +36,7 @@ type Env struct {
 	output      outputState
 	appliedVars []string        // NAME=VALUE of each variable that ApplyEnvVars applied
 	fromEnv     map[string]bool // the flags that those set, by name
+	notes       *sync.Map       // the printed ones; nil without DropRepeatedNotes
 }
 
 // NewEnv returns an Env that escapes its output and reads environment variables through lookup.
@@ -156,6 +158,20 @@ func (e *Env) Human() io.Writer {
 		return e.Stderr
 	}
 	return e.Stdout
+}
+
+// DropRepeatedNotes prints each later note or warning on a dataset or a model only once. It is for commands that open
+// the same ones for many runs.
+func (e *Env) DropRepeatedNotes() { e.notes = &sync.Map{} }
+
+// printNote prints a line about a dataset or a model.
+func (e *Env) printNote(w io.Writer, text string) {
+	if e.notes != nil {
+		if _, isRepeated := e.notes.LoadOrStore(text, true); isRepeated {
+			return
+		}
+	}
+	fmt.Fprintln(w, text)
 }
 
 // Progress returns a progress bar for total items. total is 0 if it is unknown.

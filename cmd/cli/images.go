@@ -30,7 +30,7 @@ func OpenDataset(ctx context.Context, e *Env, dir string, o reading.Options) (*l
 // WarnOfDatasetFlags prints a warning for each flag in o that does not have the expected effect on root.
 func WarnOfDatasetFlags(e *Env, root *layout.Root, o reading.Options) {
 	for _, text := range root.ListWarnings(o) {
-		fmt.Fprintln(e.Stderr, "warning:", plain.Escape(text))
+		e.printNote(e.Stderr, "warning: "+plain.Escape(text))
 	}
 }
 

@@ -69,7 +69,7 @@ func FindPacks(ctx context.Context, e *Env, dir string, o launch.PackOptions) (p
 			report, end := TrackProgress(title, e.Progress)
 			return IntProgress(report), end
 		},
-		Log: func(text string) { fmt.Fprintln(e.progressWriter(), plain.EscapeLines(text)) },
+		Log: func(text string) { e.printNote(e.progressWriter(), plain.EscapeLines(text)) },
 	}
 	p.Name = cmp.Or(o.Out, dir)
 	pack.Migrate(p.Name)
@@ -109,7 +109,7 @@ func FindPacks(ctx context.Context, e *Env, dir string, o launch.PackOptions) (p
 	if p.Root, p.RootErr = open(ctx, e, dir, options); p.RootErr == nil {
 		WarnOfDatasetFlags(e, p.Root, options)
 		if text := p.Root.FormatRoundingWarning(); text != "" {
-			fmt.Fprintln(e.Stderr, "warning:", text)
+			e.printNote(e.Stderr, "warning: "+text)
 		}
 	}
 	if o.Orientation == "" {

@@ -83,7 +83,7 @@ func (e *Env) FetchPretrained(ctx context.Context, name string, size int) (hub.M
 		},
 		Note: func(text string) {
 			if !e.Quiet {
-				fmt.Fprintln(e.Stderr, text)
+				e.printNote(e.Stderr, text)
 			}
 		},
 		Python: func(ctx context.Context, packages []string, module string, args ...string) error {

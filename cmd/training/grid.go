@@ -75,6 +75,7 @@ func newGridHost(e *cli.Env) grid.Host {
 	if note := e.EnvVarSummary(); note != "" {
 		fmt.Fprintln(e.Human(), note)
 	}
+	e.DropRepeatedNotes()
 	python, _ := e.Lookup(cli.EnvVarName("python"))
 	return grid.Host{Host: e.LaunchHost(), Progress: e.Progress, AttackEnv: []string{cli.EnvVarName("python") + "=" + python}}
 }

@@ -135,3 +135,13 @@ func TestClusterGridDoesOnlyWhatIsMissing(t *testing.T) {
 	wantStates(t, runs, "done:1 done:1")
 	wantActions(t, log, nil)
 }
+
+func TestGridPrintsEachNoteOnce(t *testing.T) {
+	t.Parallel()
+	_, log := newGridFixture(t).run(t, exitcode.Done, "orientation: stored\ngrid: {seed: [1, 2, 3]}", "--dry-run")
+	for _, note := range []string{"photos keep their stored orientation", "the class order is a guess"} {
+		if got := strings.Count(log, note); got != 1 {
+			t.Errorf("got %q %d times, want once:\n%s", note, got, log)
+		}
+	}
+}
