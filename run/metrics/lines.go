@@ -27,7 +27,7 @@ type Lines struct {
 }
 
 // NewLines reads r from its current position.
-func NewLines(r io.Reader) *Lines { return &Lines{r: bufio.NewReaderSize(r, 1<<16)} }
+func NewLines(r io.Reader) *Lines { return &Lines{r: bufio.NewReaderSize(r, 1<<13)} }
 
 // Next returns the next line without its ending, or nil if there is none. A line longer than MaxLine is returned empty.
 func (l *Lines) Next() ([]byte, error) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"strconv"
+	"strings"
 
 	"mp/internal/lists"
 )
@@ -149,6 +150,8 @@ func (s Settings) Get(name string) (text string) {
 	switch text = string(value); {
 	case text == "", text == "0", text == "false", text == "null":
 		return ""
+	case text[0] == '"' && !strings.Contains(text, `\`):
+		return strings.Trim(text, `"`)
 	case text[0] == '"':
 		_ = json.Unmarshal(value, &text) // it was decoded before
 	case text[0] == '{', text[0] == '[':

@@ -30,8 +30,8 @@ type outputOrigin struct {
 
 // addOutputFolders adds the outputs in the run as its oldest records. An output that repeats a record only
 // completes it.
-func (s *Store) addOutputFolders() {
-	names := listOutputs(s.files)
+func (s *Store) addOutputFolders(listed folderEntries) {
+	names := listOutputs(s.files, listed)
 	if len(names) == 0 {
 		return
 	}
@@ -81,12 +81,11 @@ func (r Record) identifyFigures() string {
 	return Identify(figures...)
 }
 
-func listOutputs(files fs.FS) (names []string) {
+func listOutputs(files fs.FS, listed folderEntries) (names []string) {
 	ofTraining := []string{rundir.CheckpointsFolder, rundir.ClusterFolder, rundir.WorkersFolder, rundir.TensorBoardFolder}
 	folders := []string{"."}
 	for _, parent := range []string{".", rundir.ReportFolder, rundir.AttacksFolder, rundir.ResultsFolder} {
-		entries, _ := fs.ReadDir(files, parent) // most runs lack some of them
-		for _, entry := range entries {
+		for _, entry := range listed[parent] {
 			if folder := path.Join(parent, entry.Name()); !entry.Type().IsRegular() && !slices.Contains(ofTraining, folder) {
 				folders = append(folders, folder)
 			}
@@ -94,14 +93,15 @@ func listOutputs(files fs.FS) (names []string) {
 	}
 	for _, folder := range folders {
 		for _, file := range []string{AttackFile, MeasuredFile, ExplainFile, BenchConvFile} {
-			if name := path.Join(folder, file); hasFile(files, name) {
+			entries, isListed := listed[folder]
+			isAbsent := isListed && !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == file })
+			if name := path.Join(folder, file); !isAbsent && hasFile(files, name) {
 				names = append(names, name)
 			}
 		}
 	}
 
-	entries, _ := fs.ReadDir(files, rundir.ReportFolder)
-	for _, entry := range entries {
+	for _, entry := range listed[rundir.ReportFolder] {
 		if isRedirected, _ := path.Match("attack?*.json", entry.Name()); isRedirected {
 			names = append(names, path.Join(rundir.ReportFolder, entry.Name()))
 		}

@@ -55,9 +55,10 @@ func Read(dir string, files fs.FS) Store {
 	}
 	s := Store{dir: dir, files: files}
 	s.readWeights()
+	folders := s.listFolders()
 
 	isWithdrawn := map[string]bool{}
-	for _, r := range s.readRecords() {
+	for _, r := range s.readRecords(folders) {
 		for _, id := range r.Withdraws {
 			isWithdrawn[id] = true
 		}
@@ -69,7 +70,7 @@ func Read(dir string, files fs.FS) Store {
 			s.Records = append(s.Records, r)
 		}
 	}
-	s.addOutputFolders()
+	s.addOutputFolders(folders)
 	s.assignStates(isWithdrawn)
 	return s
 }
@@ -87,14 +88,26 @@ func (s *Store) readWeights() {
 	}
 }
 
-// readRecords returns the valid records, oldest first.
-func (s *Store) readRecords() (records []Record) {
-	for _, folder := range []string{rundir.ResultsFolder, rundir.AttacksFolder} {
+// folderEntries has the entries of the folders that may contain results, by their path in the run.
+type folderEntries map[string][]fs.DirEntry
+
+func (s *Store) listFolders() folderEntries {
+	folders := folderEntries{}
+	for _, folder := range []string{".", rundir.ReportFolder, rundir.AttacksFolder, rundir.ResultsFolder} {
 		entries, err := fs.ReadDir(s.files, folder)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		hasRecords := folder == rundir.AttacksFolder || folder == rundir.ResultsFolder
+		if hasRecords && err != nil && !errors.Is(err, fs.ErrNotExist) {
 			s.Problems = append(s.Problems, err)
 		}
-		for _, entry := range entries {
+		folders[folder] = entries
+	}
+	return folders
+}
+
+// readRecords returns the valid records, oldest first.
+func (s *Store) readRecords(folders folderEntries) (records []Record) {
+	for _, folder := range []string{rundir.ResultsFolder, rundir.AttacksFolder} {
+		for _, entry := range folders[folder] {
 			name := path.Join(folder, entry.Name())
 			if rundir.KindOf(name) != rundir.ResultRecord {
 				continue

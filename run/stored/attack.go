@@ -37,8 +37,11 @@ const stepSizeKey = "step_size"
 // isAlgorithmSetting reports whether a row's setting describes how the attack searches. A setting that is neither
 // this nor in descriptiveSettings is a condition, so that a new one separates results by default.
 func isAlgorithmSetting(name string) bool {
-	known := strings.Fields("goal step_size restarts loss start eot rivals course surrogate_sha256 shared_sha256")
-	return slices.Contains(known, name) || strings.HasPrefix(name, "function")
+	switch name {
+	case "goal", stepSizeKey, "restarts", "loss", "start", "eot", "rivals", "course", "surrogate_sha256", "shared_sha256":
+		return true
+	}
+	return strings.HasPrefix(name, "function")
 }
 
 // descriptiveSettings returns the settings that differ between comparable results, or that others stand for.
@@ -61,7 +64,7 @@ func NewAttack(row result.Attack, record *result.Record) (Attack, error) {
 
 // classifySettings is NewAttack for any row, such as a point of a curve.
 func classifySettings(row result.Attack, record *result.Record) Attack {
-	all := Values{}
+	all := make(Values, len(row.Settings))
 	for name := range row.Settings {
 		all[name] = row.Settings.Get(name)
 	}

@@ -23,10 +23,18 @@ func (v Values) keyOf(names []string) string {
 	var key []byte
 	for _, name := range names {
 		if v[name] != "" {
-			key = strconv.AppendQuote(append(key, name...), v[name])
+			key = appendQuoted(append(key, name...), v[name])
 		}
 	}
 	return string(key)
+}
+
+// appendQuoted is strconv.AppendQuote, which is slow even if nothing needs escaping.
+func appendQuoted(key []byte, text string) []byte {
+	if strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' || r == '"' || r == '\\' }) {
+		return strconv.AppendQuote(key, text)
+	}
+	return append(append(append(key, '"'), text...), '"')
 }
 
 func (v Values) Without(names ...string) Values {
