@@ -146,6 +146,8 @@ func (s *Store) assignStates(isWithdrawn map[string]bool) {
 			r.State = Superseded
 		default:
 			r.State = Current
+		}
+		if r.State == Current || r.State == Outdated { // training does not undo an edit of the images
 			newestImages[r.Images.Selection] = cmp.Or(newestImages[r.Images.Selection], r.Images.SHA256)
 		}
 		// A withdrawn record counts too, so that its earlier repetitions do not take its place.

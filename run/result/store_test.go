@@ -71,6 +71,8 @@ func (r *testRun) apply(step string) {
 		r.write(words[1], words[2])
 	case "train":
 		r.train(2)
+	case "revert":
+		r.write("checkpoints/best", "best-1")
 	case "withdraw":
 		s := Read(r.dir, nil)
 		r.check(s.Withdraw([]string{s.Records[len(s.Records)-1].ShortID()}))
@@ -86,6 +88,7 @@ func TestStates(t *testing.T) {
 		{"edited images", "measure a val 1; measure b val 2", "[superseded current]"},
 		{"reverted images", "measure a val 1; measure b val 2; measure c val 1", "[current superseded current]"},
 		{"resumed", "measure a val 1; benchmark; train", "[outdated current]"},
+		{"edit found with replaced weights", "measure a val 1; train; measure a val 2; revert", "[superseded outdated]"},
 		{"withdrawn repetition", "measure a val 1; measure a val 1; withdraw", "[repeated withdrawn]"},
 		{"withdrawn edit", "measure a val 1; measure a val 2; withdraw", "[current withdrawn]"},
 		{"measured after a withdrawal", "measure a val 1; withdraw; measure a val 1", "[withdrawn current]"},
