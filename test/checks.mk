@@ -76,6 +76,7 @@ SEQUENCES ?= 3000
 sequences: gpu-pretend ## 3,000 random sequences of cluster commands and faults against a model, four hours (SEQUENCES=, SEED=)
 	go test -count=1 -timeout 0 -parallel $$((2 * $$(nproc))) ./test/sequences -run 'TestSequences|TestStorageFaults|TestDeliveries' -seed $(SEED)00000 -seeds $$((($(SEQUENCES) + 2) / 3)) -shrink
 	go test -count=1 -timeout 0 ./test/sequences -run TestDatasetEdits -seed $(SEED)00000 -seeds $$((($(SEQUENCES) + 19) / 20))
+	go test -count=1 -timeout 0 ./test/sequences -run TestViewsAgree -seed $(SEED)00000 -seeds $$((($(SEQUENCES) + 99) / 100))
 
 TLS ?= off
 drills: all ## every fault of mp drill, 30 minutes; some need root (TLS=on)

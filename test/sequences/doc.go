@@ -13,5 +13,5 @@
 //
 // The package has only tests. Start reading at TestSequences, then at drawSequence and execute. TestStorageFaults and
 // drawStorageSequence add failing disks, damaged files, changes of members and copies. TestDeliveries and drawDeliverySequence add
-// outages, late results, archiving, long runs and slow disks.
+// outages, late results, archiving, long runs and slow disks. TestViewsAgree compares the figures of all views with its own count.
 package sequences

@@ -1,6 +1,7 @@
 package sequences
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -27,7 +28,15 @@ type trackedRun struct {
 	id, name, status string
 	tags             map[string]string
 	params           []keyValue
-	losses           map[int]float64 // of the validations, by update
+	losses           map[int]float64          // of the validations, by update
+	latest           map[string]trackedMetric // by key
+}
+
+type trackedMetric struct {
+	Key       string `json:"key"`
+	Value     any    `json:"value"` // a number, or "NaN"
+	Step      int    `json:"step"`
+	Timestamp int64  `json:"timestamp"`
 }
 
 type keyValue struct {
@@ -41,11 +50,7 @@ type trackerRequest struct {
 	RunName        string `json:"run_name"`
 	Status, Filter string
 	Params, Tags   []keyValue
-	Metrics        []struct {
-		Key   string
-		Value any // a number, or "NaN"
-		Step  int
-	}
+	Metrics        []trackedMetric
 }
 
 type jsonObject = map[string]any
@@ -108,6 +113,7 @@ func (m *tracker) handle(endpoint string, request trackerRequest) jsonObject {
 		return jsonObject{"runs": found}
 	case "runs/create":
 		run := &trackedRun{id: strconv.Itoa(len(m.runs)), name: request.RunName, status: "RUNNING", tags: map[string]string{}, losses: map[int]float64{}}
+		run.latest = map[string]trackedMetric{}
 		run.update(request)
 		m.runs = append(m.runs, run)
 		return jsonObject{"run": run.describe()}
@@ -130,7 +136,8 @@ func (r *trackedRun) describe() jsonObject {
 	for key, value := range r.tags {
 		tags = append(tags, keyValue{Key: key, Value: value})
 	}
-	return jsonObject{"info": jsonObject{"run_id": r.id, "status": r.status}, "data": jsonObject{"tags": tags, "params": r.params}}
+	data := jsonObject{"tags": tags, "params": r.params, "metrics": slices.Collect(maps.Values(r.latest))}
+	return jsonObject{"info": jsonObject{"run_id": r.id, "status": r.status}, "data": data}
 }
 
 func (r *trackedRun) update(request trackerRequest) {
@@ -142,6 +149,10 @@ func (r *trackedRun) update(request trackerRequest) {
 		r.tags[tag.Key] = tag.Value
 	}
 	for _, point := range request.Metrics {
+		earlier := r.latest[point.Key]
+		if cmp.Or(cmp.Compare(point.Step, earlier.Step), cmp.Compare(point.Timestamp, earlier.Timestamp)) >= 0 {
+			r.latest[point.Key] = point
+		}
 		if loss, isNumber := point.Value.(float64); isNumber && point.Key == "val/loss" {
 			r.losses[point.Step] = loss
 		}
@@ -164,4 +175,19 @@ func (m *tracker) checkRun(name, status string, losses map[int]float64) error {
 		return fmt.Errorf("in MLflow, %s has the losses %v, want %v", name, runs[0].losses, losses)
 	}
 	return nil
+}
+
+// listLatest returns the values that MLflow displays for the runs with this name, without those that are NaN.
+func (m *tracker) listLatest(name string) map[string]float64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	values := map[string]float64{}
+	for _, run := range m.runs {
+		for key, point := range run.latest {
+			if value, isNumber := point.Value.(float64); isNumber && run.name == name {
+				values[key] = value
+			}
+		}
+	}
+	return values
 }
