@@ -161,6 +161,7 @@ func (s *Session) openImages(ctx context.Context, o Options) (err error) {
 	default:
 		err = s.openDataset(ctx, o)
 	}
+	s.splitLabels = hashLabels(s.Images)
 	if s.Total = len(s.Images); err == nil && o.ImageList != "" {
 		err = s.selectListed(o.ImageList)
 	}

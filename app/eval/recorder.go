@@ -1,6 +1,7 @@
 package eval
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -71,7 +72,18 @@ func (s *Session) IdentifyImages(o Options, sampling string, limit int) result.I
 		Dataset:   filepath.Base(paths[0]),
 		Selection: result.Identify(paths, s.Split, o.Choices, o.ImageList, o.Logits, sample, isFromPack),
 		SHA256:    s.SHA256,
+		Split:     result.Identify(paths, s.Split, o.Choices, "", o.Logits, "all", isFromPack),
+		Labels:    s.splitLabels,
 	}
+}
+
+// hashLabels returns a digest of the images' names and labels. Unlike Session.Hash, it reads no file.
+func hashLabels(images []Image) string {
+	h := sha256.New()
+	for _, m := range images {
+		fmt.Fprintf(h, "%s\x00%d\n", filepath.Base(m.Name), m.Label)
+	}
+	return fmt.Sprintf("%x", h.Sum(nil))
 }
 
 // TaggedSheet is a result.Picture before it is drawn.

@@ -80,6 +80,7 @@ type Session struct {
 	// OriginalSize, if not 0, is the size of all images, which Read then leaves unresized for the first network.
 	OriginalSize int
 
+	splitLabels   string        // hashLabels before any images are selected
 	imageSizes    []image.Point // before preprocessing; set by Hash
 	isExact       []bool        // by network; set by UseExactPixels
 	wanted        wantedFacts

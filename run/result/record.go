@@ -56,6 +56,10 @@ type ImagesUsed struct {
 	Dataset   string `json:"dataset"`   // the last element of its path
 	Selection string `json:"selection"` // a digest of the dataset's path and the options that chose the images
 	SHA256    string `json:"sha256"`    // of their names, labels and pixels
+
+	// These describe the split from which the images were selected. Records up to a38c6559 lack them.
+	Split  string `json:"split_selection,omitempty"` // the Selection of all its images
+	Labels string `json:"split_labels,omitempty"`    // a digest of their names and labels
 }
 
 // RecordedAttack is the result of one attack.

@@ -126,19 +126,18 @@ func (s *Store) readRecords(folders folderEntries) (records []Record) {
 
 // assignStates compares each record with the run's weights, its grid and the newer records.
 func (s *Store) assignStates(isWithdrawn map[string]bool) {
-	newestImages := map[string]string{} // SHA256 by Selection
-	isAnswered := map[string]bool{}     // by repetitionKey
-	for i, r := range slices.Backward(s.Records) {
-		isOfGrid := s.Plan != nil && r.Request != ""
-		isSuperseded := cmp.Or(newestImages[r.Images.Selection], r.Images.SHA256) != r.Images.SHA256
-		if isOfGrid { // the grid compares the images itself, and reuses this record if an edit is reverted
-			isSuperseded = !slices.Contains(s.Plan.Requests, r.Request)
+	images := s.traceImages()
+	isRepeated := findRepetitions(s.Records)
+	for i, r := range s.Records {
+		isSuperseded := images.hasChanged(r.Images)
+		if s.isOfGrid(r) { // the grid compares the images itself, and reuses this record if an edit is reverted
+			isSuperseded = !s.isPlanned(r)
 		}
 
 		switch {
 		case isWithdrawn[r.ID]:
 			r.State = Withdrawn
-		case isAnswered[r.repetitionKey()]:
+		case isRepeated[i]:
 			r.State = Repeated
 		case !s.hasWeightsOf(r):
 			r.State = Outdated
@@ -147,18 +146,14 @@ func (s *Store) assignStates(isWithdrawn map[string]bool) {
 		default:
 			r.State = Current
 		}
-		if r.State == Current || r.State == Outdated { // training does not undo an edit of the images
-			newestImages[r.Images.Selection] = cmp.Or(newestImages[r.Images.Selection], r.Images.SHA256)
-		}
-		// A withdrawn record counts too, so that its earlier repetitions do not take its place.
-		isAnswered[r.repetitionKey()] = true
 		s.Records[i] = r
 	}
 }
 
-// repetitionKey is equal for records of the same measurement.
-func (r Record) repetitionKey() string {
-	return cmp.Or(r.Request, r.Question, r.ID) + r.Weights + r.Checkpoint + r.Images.SHA256
+func (s Store) isOfGrid(r Record) bool { return s.Plan != nil && r.Request != "" }
+
+func (s Store) isPlanned(r Record) bool {
+	return s.isOfGrid(r) && slices.Contains(s.Plan.Requests, r.Request)
 }
 
 func (s Store) hasWeightsOf(r Record) bool {

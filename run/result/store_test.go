@@ -61,6 +61,11 @@ func (r *testRun) apply(step string) {
 	switch words := strings.Fields(step); words[0] {
 	case "measure":
 		r.add(Record{Question: words[1], Images: ImagesUsed{Selection: words[2], SHA256: words[3]}, Evaluation: &Measured{}})
+	case "select": // selection of val, its digest, the split's labels
+		r.add(Record{Images: ImagesUsed{Selection: words[1], SHA256: words[2], Split: "val", Labels: words[3]}, Evaluation: &Measured{}})
+	case "attack": // steps, every_step
+		row := fmt.Appendf(nil, `{"attack":"pgd","steps":%s,"settings":{"every_step":%s}}`, words[1], words[2])
+		r.add(Record{Question: words[1] + words[2], Attacks: []RecordedAttack{{Row: row}}})
 	case "request":
 		r.add(Record{Request: words[1], Images: ImagesUsed{Selection: "val", SHA256: words[1]}, Evaluation: &Measured{}})
 	case "plan":
@@ -90,7 +95,19 @@ func TestStates(t *testing.T) {
 		{"resumed", "measure a val 1; benchmark; train", "[outdated current]"},
 		{"edit found with replaced weights", "measure a val 1; train; measure a val 2; revert", "[superseded outdated]"},
 		{"withdrawn repetition", "measure a val 1; measure a val 1; withdraw", "[repeated withdrawn]"},
-		{"withdrawn edit", "measure a val 1; measure a val 2; withdraw", "[current withdrawn]"},
+		{"withdrawn edit", "measure a val 1; measure a val 2; withdraw", "[superseded withdrawn]"},
+		{"edit found by a removed entry", "measure a val 1; plan b; request b; plan", "[superseded superseded]"},
+		{"edit reverted for a grid", "request a; measure m val a; request b; plan a", "[current current superseded]"},
+		{"subset", "select few 1 x; select val 2 x", "[current current]"},
+		{"subset before new labels", "select few 1 x; select val 2 y", "[superseded current]"},
+		{"subset finds new labels", "select val 2 x; select few 1 y", "[superseded current]"},
+		{"subset after new labels", "select val 2 x; select few 1 y; select val 3 y", "[superseded current current]"},
+		{"subset before new pixels", "select few 1 x; select val 2 x; select val 3 x", "[superseded superseded current]"},
+		{"subset of a released split", "measure a val 2; select few 1 x; select val 3 x", "[superseded superseded current]"},
+		{"subset measured again", "select few 1 x; select val 2 y; select few 1 y", "[current current current]"},
+		{"edited list of images", "select val 2 x; select few 1 x; select few 3 x", "[current superseded current]"},
+		{"repetition without early stopping", "attack 3 false; attack 3 true; withdraw", "[repeated withdrawn]"},
+		{"other attack without early stopping", "attack 3 false; attack 4 true", "[current current]"},
 		{"measured after a withdrawal", "measure a val 1; withdraw; measure a val 1", "[withdrawn current]"},
 		{"edited grid", "plan a; request a; plan b; request b", "[superseded current]"},
 		{"reverted grid", "request a; plan b; request b; plan a", "[current superseded]"},

@@ -141,9 +141,7 @@ func (w wantedFigures) listWithCombinations() []figure {
 func countFigures(attacks []*countedAttack, checkpoints map[string]string) wantedFigures {
 	knownEdits := 0
 	for _, a := range attacks {
-		if !a.isWithdrawn {
-			knownEdits = a.edits
-		}
+		knownEdits = a.edits
 	}
 
 	want := wantedFigures{states: map[string]string{}}

@@ -1,0 +1,61 @@
+package result
+
+import "cmp"
+
+// imageHistory is what a run's records have found out about their images.
+type imageHistory struct {
+	newest    map[string]ImagesUsed // by Selection
+	labels    map[string]string     // the newest, by Split
+	isSuspect map[string]bool       // by Selection: an edit of its split's pixels was found after its newest record
+}
+
+// traceImages also uses withdrawn and outdated records, because neither state undoes an edit of the images.
+func (s Store) traceImages() imageHistory {
+	isPlanned := map[string]bool{} // by split
+	for _, r := range s.Records {
+		if s.isPlanned(r) {
+			isPlanned[r.Images.identifySplit()] = true
+		}
+	}
+
+	h := imageHistory{newest: map[string]ImagesUsed{}, labels: map[string]string{}, isSuspect: map[string]bool{}}
+	for _, r := range s.Records {
+		// After a reverted edit, a grid returns to an older record without writing a new one.
+		isOverruled := s.isOfGrid(r) && !s.isPlanned(r) && isPlanned[r.Images.identifySplit()]
+		if r.Images.SHA256 != "" && !isOverruled {
+			h.add(r.Images)
+		}
+	}
+	return h
+}
+
+func (u ImagesUsed) identifySplit() string { return cmp.Or(u.Split, u.Selection) }
+
+func (h imageHistory) add(used ImagesUsed) {
+	previous, isKnown := h.newest[used.Selection]
+	hasChanged := isKnown && previous.SHA256 != used.SHA256
+	isExplainedByLabels := previous.Labels != "" && previous.Labels != used.Labels
+	if hasChanged && !isExplainedByLabels {
+		for selection, other := range h.newest {
+			if other.Split == used.Selection {
+				h.isSuspect[selection] = true
+			}
+		}
+	}
+
+	h.newest[used.Selection] = used
+	delete(h.isSuspect, used.Selection)
+	if used.Labels != "" {
+		h.labels[used.Split] = used.Labels
+	}
+}
+
+// hasChanged reports whether the images or their split were found to have changed since they were last measured.
+func (h imageHistory) hasChanged(used ImagesUsed) bool {
+	newest, isKnown := h.newest[used.Selection]
+	if !isKnown {
+		return false
+	}
+	hasOtherLabels := newest.Labels != "" && newest.Labels != h.labels[newest.Split]
+	return newest.SHA256 != used.SHA256 || hasOtherLabels || h.isSuspect[used.Selection]
+}
