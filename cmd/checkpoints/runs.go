@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -124,14 +123,14 @@ func printRuns(e *cli.Env, result prune.RunList, deleted bool) error {
 		return nil
 	}
 
-	var legend robustLegend
+	var legend experiment.Legend
 	rows := [][]string{{"run", "state", "best top-1", "robust", "model", "epochs", "size", "last modified", "", "options that differ"}}
 	for _, r := range result.Runs {
 		r.Name = cmp.Or(r.Label, r.Name)
-		rows = append(rows, formatRunRow(r, legend.format(r.Robust), describeRunState(r)))
+		rows = append(rows, formatRunRow(r, legend.FormatRobust(r.Robust), describeRunState(r)))
 	}
 	for _, r := range result.Removed {
-		rows = append(rows, formatRunRow(r, legend.format(r.Robust), cli.RemovalNote(deleted)))
+		rows = append(rows, formatRunRow(r, legend.FormatRobust(r.Robust), cli.RemovalNote(deleted)))
 	}
 	fmt.Fprint(e.Human(), table.Align("", rows, false, false, true, true, false, true, true))
 
@@ -139,12 +138,8 @@ func printRuns(e *cli.Env, result prune.RunList, deleted bool) error {
 		fmt.Fprintln(e.Human())
 		printSlimming(e, result.Slimmed, deleted)
 	}
-	if len(legend) > 0 {
-		fmt.Fprintln(e.Human(), "\nRobust accuracy is the worst case of these attacks; `mp runs table` has all results.")
-	}
-	for i, c := range legend {
-		text := fmt.Sprintf("[%d] %s: %s; %s weights; images: %s; %s", i+1, c.Threat, c.Attacks, c.Weights, c.Images, c.Evaluation)
-		fmt.Fprintln(e.Human(), plain.Escape(strings.TrimSuffix(text, "; ")))
+	for _, line := range legend.ListLines() {
+		fmt.Fprintln(e.Human(), plain.Escape(line))
 	}
 	return nil
 }
@@ -154,20 +149,6 @@ func describeRunState(r prune.Run) string {
 		return "slimmed"
 	}
 	return cli.InUseNote(r.InUse)
-}
-
-// robustLegend lists the conditions of the printed robust accuracies.
-type robustLegend []experiment.Conditions
-
-// format returns a run's first robust accuracy with the number of its conditions, which it adds to the legend.
-func (l *robustLegend) format(all []experiment.RobustAccuracy) string {
-	if len(all) == 0 {
-		return ""
-	}
-	if !slices.Contains(*l, all[0].Conditions) {
-		*l = append(*l, all[0].Conditions)
-	}
-	return fmt.Sprintf("%.2f %% [%d]", all[0].Top1, slices.Index(*l, all[0].Conditions)+1)
 }
 
 func formatRunRow(r prune.Run, robust, note string) []string {

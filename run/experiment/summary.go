@@ -12,7 +12,7 @@ import (
 // Summary is what a list of runs shows of one run. Its figures are those that a Table averages.
 type Summary struct {
 	Label   string           `json:"label,omitempty"`   // see stored.LabelRuns
-	Robust  []RobustAccuracy `json:"robust,omitempty"`  // first under the conditions that most runs share; of those, a union
+	Robust  []RobustAccuracy `json:"robust,omitempty"`  // in the order of sortForList
 	Options []stored.Option  `json:"options,omitempty"` // the user's choices that differ between the runs
 	Parents []stored.Parent  `json:"parents,omitempty"`
 }
@@ -52,15 +52,51 @@ func listRobustAccuracies(runs []*stored.Run) map[*stored.Run][]RobustAccuracy {
 	all := slices.Concat(lists.Map(runs, b.measure)...)
 	d := newDescriber(all)
 	sets := lists.GroupBy(all, measurement.Key)
-	slices.SortFunc(sets, func(a, b []measurement) int {
-		return cmp.Or(cmp.Compare(len(b), len(a)), cmp.Compare(len(b[0].Threats), len(a[0].Threats)), stored.CompareWords(a[0].Key(), b[0].Key()))
-	})
+	sortForList(sets)
 
 	byRun := map[*stored.Run][]RobustAccuracy{}
 	for _, m := range slices.Concat(sets...) {
 		byRun[m.run] = append(byRun[m.run], RobustAccuracy{Conditions: d.describe(m), Accuracy: m.Summarize()})
 	}
 	return byRun
+}
+
+// sortForList puts first the sets of equal measurements that represent their runs best: those on a complete held-out
+// split, then those that most runs share, and of those a union.
+func sortForList(sets [][]measurement) {
+	all := slices.Concat(sets...)
+	runsByBall := countRuns(all, measurement.DescribeBall)
+	runsByConditions := countRuns(all, func(m measurement) string { return m.Conditions.Key() })
+	slices.SortFunc(sets, func(a, b []measurement) int {
+		x := a[0]
+		y := b[0]
+		return cmp.Or(
+			slices.Compare(rankImages(x.Attacks[0]), rankImages(y.Attacks[0])),
+			cmp.Compare(runsByBall[y.DescribeBall()], runsByBall[x.DescribeBall()]),
+			cmp.Compare(runsByConditions[y.Conditions.Key()], runsByConditions[x.Conditions.Key()]),
+			cmp.Compare(len(y.Threats), len(x.Threats)),
+			cmp.Compare(len(b), len(a)),
+			cmp.Compare(y.Attacks[0].Images, x.Attacks[0].Images),
+			stored.CompareWords(x.Key(), y.Key()))
+	})
+}
+
+// countRuns returns the number of runs that have a measurement with each key.
+func countRuns(all []measurement, key func(measurement) string) map[string]int {
+	counts := map[string]int{}
+	for _, same := range lists.GroupBy(all, key) {
+		counts[key(same[0])] = len(lists.GroupBy(same, func(m measurement) string { return m.run.Name }))
+	}
+	return counts
+}
+
+// rankImages is lowest for a split without training images, and then for a complete one.
+func rankImages(a stored.Attack) []int {
+	training := slices.Index([]string{"all", "train"}, a.Settings.Get("split"))
+	if a.Images < a.Settings.Int("split_images") {
+		return []int{training, 1}
+	}
+	return []int{training, 0}
 }
 
 // hasSeveralSeeds reports whether the seed is among the differences.

@@ -1,0 +1,66 @@
+package experiment
+
+import (
+	"strings"
+	"testing"
+
+	"mp/run/stored"
+)
+
+func readSummaries(t *testing.T, parent string) map[string]Summary {
+	t.Helper()
+	runs, _, err := stored.ReadLocal(parent, nil)
+	check(t, err)
+	return Summarize(runs)
+}
+
+func TestListPrefersTheCompleteValidationSplit(t *testing.T) {
+	for name, changes := range map[string][]string{
+		"training images": {`"val"`, `"train"`, "first", "other"},
+		"sample":          {`"val"`, `"val","split_images":10`, `"images":10`, `"images":9`, "first", "other"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runs := t.TempDir()
+			a := newTestRun(t, runs, "a", "")
+			a.attack(half)
+			a.attack(half, changes...)
+			newTestRun(t, runs, "b", "seed: 1").attack(half, changes...)
+
+			if got := readSummaries(t, runs)[a.dir].Robust[0].Images; got != "10 of val" {
+				t.Errorf("got %s, want 10 of val", got)
+			}
+		})
+	}
+}
+
+func TestListPrefersASharedThreatModelToAUnion(t *testing.T) {
+	runs := t.TempDir()
+	a := newTestRun(t, runs, "a", "")
+	a.requestUnion()
+	a.attack(half)
+	a.attack(half, "linf", "l2")
+	if got := readSummaries(t, runs)[a.dir].Robust[0].Threat; !strings.HasPrefix(got, unionTitle) {
+		t.Errorf("alone: got %s, want the union", got)
+	}
+
+	newTestRun(t, runs, "b", "seed: 1").attack(half, "pgd", "square", "first", "other")
+	if got := readSummaries(t, runs)[a.dir].Robust[0].Threat; !strings.HasPrefix(got, "linf") {
+		t.Errorf("got %s, want linf", got)
+	}
+}
+
+func TestListMarksAFigureWithWarnings(t *testing.T) {
+	for warnings, want := range map[string]bool{`[]`: false, `["weak attack"]`: true} {
+		runs := t.TempDir()
+		a := newTestRun(t, runs, "a", "")
+		a.attack(half, `"diagnostics"`, `"warnings":`+warnings+`,"diagnostics"`)
+
+		var legend Legend
+		cell := legend.FormatRobust(readSummaries(t, runs)[a.dir].Robust)
+		for _, text := range []string{cell, strings.Join(legend.ListLines(), "\n")} {
+			if strings.Contains(text, warningMark) != want {
+				t.Errorf("with the warnings %s: got %q", warnings, text)
+			}
+		}
+	}
+}
