@@ -80,10 +80,7 @@ func newDescriber(all []measurement) describer {
 		}
 	}
 	d := describer{showsImagesHash: !stored.IsDetermined(conditions, stored.ImagesHash, []string{stored.ImagesKey}), settings: map[string][]string{}}
-	others := lists.Map(conditions, func(v stored.Values) stored.Values {
-		return v.Without(stored.ImagesKey, stored.ImagesHash, stored.WeightsKey, stored.EMAKey, stored.ThreatKey, "smoothing")
-	})
-	d.conditions = append(stored.ListDifferences(others...), "smoothing")
+	d.conditions = stored.ListConditionsToName(attacks)
 	for _, same := range lists.GroupBy(attacks, nameAndThreat) {
 		d.settings[nameAndThreat(same[0])] = stored.ListDifferences(lists.Map(same, func(a stored.Attack) stored.Values { return a.Search })...)
 	}

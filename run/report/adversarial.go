@@ -114,10 +114,10 @@ func (b *builder) addTradeoffs(r, baseline *Run) (hasCommonAttack bool) {
 	return hasCommonAttack
 }
 
-// countDifferences ranks the counterparts of a row: by settings, and then best weights with best, last with last.
+// countDifferences ranks the counterparts of a row: by settings, and then by equal weights (best or last) and conditions.
 func (a shownAttack) countDifferences(b shownAttack) int {
 	count := 2 * len(a.differingSettings(b))
-	if a.Settings.Get("weights") != b.Settings.Get("weights") {
+	if a.Settings.Get("weights") != b.Settings.Get("weights") || a.conditions != b.conditions {
 		count++
 	}
 	return count

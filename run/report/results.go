@@ -41,6 +41,7 @@ func (r *Run) readResults() {
 			r.convolutions = append(r.convolutions, *record.Convolution)
 		}
 	}
+	r.nameConditions()
 	nameVariants(r.attacks)
 	r.addTabulatedWorstCases(tabulated)
 	r.warnAboutChangedImages()

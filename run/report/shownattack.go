@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"mp/internal/lists"
 	"mp/run/checkpoint"
 	"mp/run/result"
 )
@@ -17,12 +18,13 @@ import (
 type shownAttack struct {
 	result.Attack
 
-	combined []shownAttack  // the attacks of a worst case; see worstcase.go
-	threats  []shownAttack  // the worst cases in a union, which has no Eps of its own
-	key      string         // stored.Attack.RepetitionKey; empty if no worst case can include it
-	sheet    result.Picture // zero without one
-	dataset  string         // empty for the run's own
-	variant  string         // the settings that distinguish it from similar rows of its run
+	combined   []shownAttack  // the attacks of a worst case; see worstcase.go
+	threats    []shownAttack  // the worst cases in a union, which has no Eps of its own
+	key        string         // stored.Attack.RepetitionKey; empty if no worst case can include it
+	sheet      result.Picture // zero without one
+	dataset    string         // empty for the run's own
+	conditions string         // see stored.Run.SelectConditions
+	variant    string         // the settings that distinguish it from similar rows of its run
 
 	isHeldOut bool // measured during training
 }
@@ -40,6 +42,14 @@ func (r *Run) showAttack(a result.Attack, record result.Record) shownAttack {
 // label identifies the row in a sentence.
 func (a shownAttack) label() string {
 	return fmt.Sprintf("%s, eps %s, %s", a.title(), a.formatEps(), formatCount(a.Steps, "step"))
+}
+
+// nameConditions sets the conditions of the run's attacks.
+func (r *Run) nameConditions() {
+	rows := lists.Map(r.attacks, func(a shownAttack) result.Attack { return a.Attack })
+	for i, settings := range r.source.SelectConditions(rows) {
+		r.attacks[i].conditions = formatSettings(settings)
+	}
 }
 
 // nameVariants sets the variant of the rows that would otherwise look alike.
@@ -126,6 +136,9 @@ func (a shownAttack) title() string {
 	}
 	if a.dataset != "" {
 		text += ", images of " + a.dataset
+	}
+	if a.conditions != "" {
+		text += ", " + a.conditions
 	}
 	if a.variant != "" {
 		text += " (" + a.variant + ")"

@@ -61,7 +61,7 @@ func newWorstCaseRow(combined []shownAttack, top1 float64) shownAttack {
 	slices.SortStableFunc(combined, func(x, y shownAttack) int { return strings.Compare(x.Algorithm(), y.Algorithm()) })
 
 	first := combined[0]
-	row := shownAttack{combined: combined, dataset: first.dataset}
+	row := shownAttack{combined: combined, dataset: first.dataset, conditions: first.conditions}
 	row.Settings = findCommonSettings(combined)
 	row.AttackRow = result.AttackRow{
 		Norm: first.Norm, Unit: first.Unit, Eps: first.Eps,

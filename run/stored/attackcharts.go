@@ -44,7 +44,7 @@ func (r Results) ListAttackCharts() (charts []AttackChart) {
 	sets := lists.GroupBy(r.listAttackPoints(), func(a Attack) string {
 		return a.Conditions.Without(ThreatKey).Key() + a.DescribeThreatWithoutBall() + a.Norm + a.Checkpoint
 	})
-	differing := ListDifferences(lists.Map(sets, func(set []Attack) Values { return set[0].ListOtherConditions() })...)
+	differing := ListConditionsToName(slices.Concat(sets...))
 	for _, axis := range []string{AxisEps, AxisSteps} {
 		for _, set := range sets {
 			if chart := newAttackChart(set, axis, differing); len(chart.Curves) > 0 {
@@ -53,11 +53,6 @@ func (r Results) ListAttackCharts() (charts []AttackChart) {
 		}
 	}
 	return charts
-}
-
-// ListOtherConditions returns the conditions that have no column of their own.
-func (a Attack) ListOtherConditions() Values {
-	return a.Conditions.Without(ImagesKey, ImagesHash, WeightsKey, EMAKey, ThreatKey)
 }
 
 // listAttackPoints returns the current attacks and the points of their curves, except the clean accuracy.

@@ -46,8 +46,7 @@ func newAttacksView(results stored.Results) attacksView {
 		// Descending names give the customary order: linf, l2, l1.
 		return cmp.Or(cmp.Compare(b.Attacks[0].Norm, a.Attacks[0].Norm), stored.CompareWords(a.DescribeBall(), b.DescribeBall()))
 	})
-	others := lists.Map(all, func(w stored.WorstCase) stored.Values { return w.Attacks[0].ListOtherConditions() })
-	differing := append(stored.ListDifferences(others...), "smoothing")
+	differing := stored.ListConditionsToName(lists.Map(all, func(w stored.WorstCase) stored.Attack { return w.Attacks[0] }))
 
 	view := attacksView{WorstCases: []worstCaseView{}, Charts: cloneNonNil(results.ListAttackCharts())}
 	for _, w := range all {
@@ -72,7 +71,7 @@ func describeConditions(w stored.WorstCase, others []string) string {
 		weights += " of epoch " + epoch
 	}
 	images := fmt.Sprintf("%d %s images of %s", first.Images, first.Settings.Get("split"), cmp.Or(first.Record.Images.Dataset, "the dataset"))
-	parts := []string{images, weights, w.Conditions.Describe(slices.Compact(slices.Sorted(slices.Values(others))))}
+	parts := []string{images, weights, w.Conditions.Describe(others)}
 	return strings.TrimSuffix(strings.Join(parts, ", "), ", ")
 }
 
