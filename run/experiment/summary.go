@@ -61,8 +61,8 @@ func listRobustAccuracies(runs []*stored.Run) map[*stored.Run][]RobustAccuracy {
 	return byRun
 }
 
-// sortForList puts first the sets of equal measurements that represent their runs best: those on a complete held-out
-// split, then those that most runs share, and of those a union.
+// sortForList puts first the sets of equal measurements that represent their runs best: those on enough held-out
+// images, then those that most runs share, and of those a union. The stronger attack wins a tie.
 func sortForList(sets [][]measurement) {
 	all := slices.Concat(sets...)
 	runsByBall := countRuns(all, measurement.DescribeBall)
@@ -76,6 +76,7 @@ func sortForList(sets [][]measurement) {
 			cmp.Compare(runsByConditions[y.Conditions.Key()], runsByConditions[x.Conditions.Key()]),
 			cmp.Compare(len(y.Threats), len(x.Threats)),
 			cmp.Compare(len(b), len(a)),
+			cmp.Compare(x.Robust, y.Robust),
 			cmp.Compare(y.Attacks[0].Images, x.Attacks[0].Images),
 			stored.CompareWords(x.Key(), y.Key()))
 	})
@@ -90,10 +91,11 @@ func countRuns(all []measurement, key func(measurement) string) map[string]int {
 	return counts
 }
 
-// rankImages is lowest for a split without training images, and then for a complete one.
+// rankImages is lowest for a split without training images, and then for a complete one or a large sample.
 func rankImages(a stored.Attack) []int {
+	const largeSample = 500 // expensive attacks rarely get a complete split
 	training := slices.Index([]string{"all", "train"}, a.Settings.Get("split"))
-	if a.Images < a.Settings.Int("split_images") {
+	if a.Images < min(largeSample, a.Settings.Int("split_images")) {
 		return []int{training, 1}
 	}
 	return []int{training, 0}

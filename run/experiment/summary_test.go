@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"mp/run/result"
 	"mp/run/stored"
 )
 
@@ -30,6 +31,20 @@ func TestListPrefersTheCompleteValidationSplit(t *testing.T) {
 				t.Errorf("got %s, want 10 of val", got)
 			}
 		})
+	}
+}
+
+func TestListPrefersAStrongAttackOnALargeSample(t *testing.T) {
+	measure := func(images int, robust float64) []measurement {
+		var a stored.Attack
+		a.Images = images
+		a.Settings = result.Settings{"split": []byte(`"val"`), "split_images": []byte("5000")}
+		return []measurement{{WorstCase: stored.WorstCase{Robust: robust, Attacks: []stored.Attack{a}}, run: &stored.Run{}}}
+	}
+	sets := [][]measurement{measure(12, 0), measure(5000, 50), measure(1000, 10)}
+	sortForList(sets)
+	if got := sets[0][0].Attacks[0].Images; got != 1000 {
+		t.Errorf("got the attack on %d images, want 1000", got)
 	}
 }
 
