@@ -39,7 +39,7 @@ func (v *viewRun) reportNetworkWait() {
 	})
 }
 
-// paceUpload follows each step, whose sum was active for the time busy.
+// paceUpload reports a step's use of the link to the pacer. busy is the time in which the sum was active.
 func (v *viewRun) paceUpload(step, busy time.Duration) {
 	if !v.canJudgeNetwork() {
 		return

@@ -36,7 +36,7 @@ func (r resolver) findUnfinishedRun(ctx context.Context, runs string) (string, e
 	return r.findUnfinishedRunOf(runs, wanted, r.resolveLegacy(ctx, wanted))
 }
 
-// noteInterruptedRun tells the user who repeats a command how to continue its run instead.
+// noteInterruptedRun suggests --resume if the command repeats an unfinished run.
 func (b *builder) noteInterruptedRun(r resolver) {
 	isNewLocalRun := b.Request.Local != nil && b.Spec.Resume == "" && b.Request.Flags.Values.Resume == ""
 	if !isNewLocalRun || b.Request.ListGridJobs != nil { // a grid continues its runs itself

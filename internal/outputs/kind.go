@@ -160,7 +160,7 @@ func hasPageMargin(c Content) bool {
 	return true
 }
 
-// hasOtherEncoding reports whether mp's encoder would give other bytes for the pixels of c.
+// hasOtherEncoding reports whether mp's encoder would give another size or head for the pixels of c.
 func hasOtherEncoding(c Content) bool {
 	m, err := png.Decode(c)
 	if err != nil {

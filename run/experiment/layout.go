@@ -127,7 +127,7 @@ func (t *Table) ListWarnings() (lines []string) {
 
 var seedLabel = regexp.MustCompile(`(^|_)seed\d+`)
 
-// labelRun returns the run's --name or else its directory. A grid's run has the labels that its file gives it today,
+// labelRun returns the run's --name or else its directory. A grid's run has the labels of its grid's current plan,
 // without the seed and the ID.
 func labelRun(r *stored.Run) string {
 	name := r.Spec.Name

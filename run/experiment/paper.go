@@ -14,7 +14,7 @@ import (
 // maxPaperOptions is the number of options that get their own columns on a printed page.
 const maxPaperOptions = 3
 
-// layOutForPaper returns Layout with the norms as symbols, and without the columns that tell a reader nothing.
+// layOutForPaper returns Layout with the norms as symbols, and without redundant columns.
 func (t *Table) layOutForPaper() table.Layout {
 	l := t.layOut(len(t.Options) > maxPaperOptions)
 	if !slices.ContainsFunc(t.Rows, func(r Row) bool { return r.Count != 1 }) {

@@ -67,7 +67,7 @@ type Attack struct {
 	// The images that are classified correctly; nil for the points of a curve, and for some output folders.
 	CorrectBefore ImageSet `json:"-"`
 	CorrectAfter  ImageSet `json:"-"`
-	IsRandom      bool     `json:"-"` // the network's predictions are
+	IsRandom      bool     `json:"-"` // the network's predictions are random
 }
 
 // HasOutcomes reports whether the attack has a result for each image.

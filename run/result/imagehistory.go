@@ -2,7 +2,7 @@ package result
 
 import "cmp"
 
-// imageHistory is what a run's records have found out about their images.
+// imageHistory tracks the changes of the images between a run's records.
 type imageHistory struct {
 	newest    map[string]ImagesUsed // by Selection
 	labels    map[string]string     // the newest, by Split

@@ -117,7 +117,7 @@ func (r *Run) ListChosen() []Option {
 	return lists.Map(chosen.listOptionNames(), func(name string) Option { return NewOption(name, chosen[name]) })
 }
 
-// IsInternalOption reports whether only mp sets an option. A view shows it only if nothing else tells runs apart.
+// IsInternalOption reports whether only mp sets an option. A view shows it only if nothing else distinguishes the runs.
 func IsInternalOption(name string) bool {
 	_, name = splitPrefix(name)
 	o, _ := job.FindOption(name)

@@ -26,7 +26,7 @@ func (g Group) findStage(prefix string) (stage, bool) {
 	return g.stages[i], true
 }
 
-// isChosen reports whether the user set one of g.options.
+// isChosen reports whether the user set one of g.Options.
 func (g Group) isChosen(name string) bool { return g.findOrigin(name) == originUser }
 
 func (g Group) findOrigin(name string) origin {

@@ -114,7 +114,7 @@ func (s stage) isUnmarked(o job.Option) bool {
 	return marked.IsExplicit(o.Name)
 }
 
-// ListChosen returns the options that the user set, with the last elements of their paths.
+// listChosen returns the options that the user set, with the last elements of their paths.
 func (s stage) listChosen() Values {
 	chosen := Values{}
 	for name, value := range s.Options {

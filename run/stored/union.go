@@ -25,7 +25,7 @@ func (w WorstCase) KeyWithoutBall() string {
 }
 
 // listUnions combines a run's worst cases of single threat models. It adds rows only for the unions that a command
-// has asked for, because scripts read the rows of other attacks in several norms.
+// has requested, because scripts read the rows of other attacks in several norms.
 func (r Results) listUnions(f Filter, singles []WorstCase) (unions []WorstCase) {
 	requested := r.listRequestedUnions(f)
 	singles = slices.DeleteFunc(slices.Clone(singles), func(w WorstCase) bool { return w.Attacks[0].IsRandom })

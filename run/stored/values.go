@@ -18,7 +18,7 @@ type Values map[string]string
 // Key returns a string that is equal for equal values.
 func (v Values) Key() string { return v.keyOf(slices.Sorted(maps.Keys(v))) }
 
-// keyOf is key for only the given names.
+// keyOf is Key for only the given names.
 func (v Values) keyOf(names []string) string {
 	var key []byte
 	for _, name := range names {
