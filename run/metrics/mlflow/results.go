@@ -48,8 +48,12 @@ func listResults(dir string) map[string]number {
 	worstCases, _ := stored.ReadResults(stored.Source{Dir: dir}).ListWorstCases(stored.Filter{})
 	all := map[string]number{}
 	add := func(w stored.WorstCase, attacks string, figures map[string]float64) {
+		weights := w.Conditions[stored.WeightsKey]
+		if smoothing := w.Conditions.Format(stored.SmoothingKey); smoothing != "" {
+			weights += " smoothed " + smoothing
+		}
 		key := resultPrefix
-		for _, part := range []string{w.Conditions[stored.ThreatKey], w.Conditions[stored.ImagesKey], w.Conditions[stored.WeightsKey], attacks} {
+		for _, part := range []string{w.Conditions[stored.ThreatKey], w.Conditions[stored.ImagesKey], weights, attacks} {
 			key += fmt.Sprintf("%.60s/", unsafeInKey.ReplaceAllString(part, "_"))
 		}
 		if _, isTaken := all[key+"robust_top1"]; isTaken { // they differ in another setting

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -16,10 +17,10 @@ import (
 )
 
 // recordAttack stores an attack on eight images, of which the first six are correct before it.
-func recordAttack(t *testing.T, dir, name string, attacked byte) {
+func recordAttack(t *testing.T, dir, name string, attacked byte, settings ...string) {
 	t.Helper()
 	row := fmt.Sprintf(`{"attack": %q, "norm": "linf", "unit": "pixel", "eps": %v, "steps": 7, "images": 8, "clean_top1": 75,
-		"settings": {"images_sha256": "a", "checkpoint_sha256": "b", "weights": "best", "split": "val", "size": 32}}`, name, 8./255)
+		"settings": {%s"images_sha256": "a", "checkpoint_sha256": "b", "weights": "best", "split": "val", "size": 32}}`, name, 8./255, strings.Join(settings, ""))
 	header, err := checkpoint.ReadHeader(os.DirFS(dir), checkpoint.WeightsBest)
 	if err != nil {
 		t.Fatal(err)
@@ -62,6 +63,9 @@ func TestCurrentAttackResultsAreSent(t *testing.T) {
 	}
 	remaining := map[string]string{"pgd-7/robust_top1": "NaN", "square-7/robust_top1": "50", "worst of pgd-7 square-7/robust_top1": "NaN"}
 	check(remaining)
+
+	recordAttack(t, dir, "pgd", 0b10000000, `"smoothing": {"sigma": 0.25}, `)
+	check(remaining) // a smoothed classifier has keys of its own
 
 	sent := server.points
 	check(remaining)
