@@ -17,6 +17,7 @@ import (
 	"mp/data/container"
 	"mp/data/layout/filetree"
 	"mp/data/layout/naming"
+	"mp/internal/badinput"
 	"mp/internal/fspath"
 	"mp/internal/outputs"
 	"mp/internal/plain"
@@ -215,13 +216,23 @@ func isInDataset(dir string, inputs []string) bool {
 	return false
 }
 
-// IsDatasetFolder reports whether dir is the top of a dataset, a split or a class, and not a run.
-func IsDatasetFolder(dir string) bool {
+// CheckRunDestination refuses to make a dataset that mp has packed, or a split or class of it, a run directory. Other
+// folders with images may be anything, so it only warns of those.
+func (e *Env) CheckRunDestination(dir string) error {
 	if rundir.Is(dir) {
-		return false
+		return nil
 	}
-	dir = outputs.Follow(dir)
-	return isOrHasClassFolder(dir) || hasClassFolders(filepath.Join(dir, string(data.Train))) || hasPacks(dir)
+	folder := outputs.Follow(dir)
+	hasClasses := isOrHasClassFolder(folder) || hasClassFolders(filepath.Join(folder, string(data.Train)))
+	parent := filepath.Dir(folder)
+	isPartOfPacked := hasClasses && (hasPacks(parent) || hasPacks(filepath.Dir(parent)))
+	if hasPacks(folder) || isPartOfPacked {
+		return badinput.New(dir + " has a dataset, which a run's files would make unreadable: choose a new folder for --out")
+	}
+	if hasClasses {
+		fmt.Fprintf(e.Stderr, "warning: %s has folders of images, and cannot be used as a dataset once it has a run's files\n", dir)
+	}
+	return nil
 }
 
 func isOrHasClassFolder(dir string) bool {

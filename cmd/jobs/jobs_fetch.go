@@ -8,7 +8,6 @@ import (
 
 	"mp/app/admin/fetch"
 	"mp/cmd/cli"
-	"mp/internal/badinput"
 )
 
 // newFetchCommand returns `mp jobs fetch`.
@@ -31,8 +30,8 @@ func newFetchCommand(e *cli.Env) *cobra.Command {
 		}
 		if out == "" {
 			e.WarnOfFolderInDataset(cli.DefaultRuns, "--out")
-		} else if cli.IsDatasetFolder(out) {
-			return badinput.New(fmt.Sprintf("%s has a dataset, which a run's files would make unreadable: choose a new folder for --out", out))
+		} else if err := e.CheckRunDestination(out); err != nil {
+			return err
 		}
 		warn := sync.OnceFunc(func() {
 			fmt.Fprintln(e.Stderr, "warning: no leader is reachable, so these files may be outdated: fetch them again when `mp jobs` works")

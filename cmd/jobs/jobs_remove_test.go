@@ -76,12 +76,16 @@ func TestFetchAndRemoveKeepUserFiles(t *testing.T) {
 
 	dataset := t.TempDir()
 	cmdtest.NoiseFolder(t, filepath.Join(dataset, "train"), 0, 8, png.DefaultCompression)
+	datatest.WriteFile(t, dataset, "train.pack.made", nil)
 	for _, folder := range []string{dataset, filepath.Join(dataset, "train")} {
 		if code, _, stderr := cmdtest.Run("jobs", "fetch", "1", "--out", folder, "--coordinator", address); code != exitcode.BadInput {
 			t.Errorf("fetching into %s exited with %d, want %d: %s", folder, code, exitcode.BadInput, stderr)
 		}
 	}
-	datatest.WantDirEntries(t, dataset, "train")
+	datatest.WantDirEntries(t, dataset, "train", "train.pack.made")
+	project := t.TempDir()
+	cmdtest.NoiseFolder(t, project, 0, 8, png.DefaultCompression)
+	cmdtest.WantAll(t, mustRun("jobs", "fetch", "1", "--out", project), "has folders of images")
 
 	datatest.WriteFile(t, dir, "report/notes.txt", []byte("mine"))
 	for _, flag := range []string{"--yes=false", "--yes"} {
