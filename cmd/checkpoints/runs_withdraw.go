@@ -51,6 +51,9 @@ func newWithdrawCommand(e *cli.Env) *cobra.Command {
 				tracking.SendResults(c.Context(), records.Dir, e.Stderr)
 				err = tensorboard.ShowResults(records.Dir)
 			} else {
+				if tracking.URL != "" {
+					fmt.Fprintln(e.Stderr, "note: --mlflow is for local runs; the coordinator updates its own MLflow server")
+				}
 				err = records.Upload(c.Context(), source.cluster.Target)
 			}
 			if err != nil {

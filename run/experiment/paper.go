@@ -36,7 +36,7 @@ func (t *Table) layOutForPaper() table.Layout {
 			} else if hasNorms {
 				row[i] = typesetNorms(row[i])
 			} else if title == "options" {
-				row[i] = strings.ReplaceAll(strings.TrimPrefix(row[i], "--"), " --", ", ")
+				row[i] = strings.NewReplacer(", --", ", ", " --", ", ").Replace(strings.TrimPrefix(row[i], "--"))
 			}
 		}
 	}

@@ -2,6 +2,7 @@ package report
 
 import (
 	"bytes"
+	"strings"
 	"testing"
 
 	"mp/run/checkpoint"
@@ -23,8 +24,9 @@ func TestAttacksNameTheirConditions(t *testing.T) {
 
 			page, _ := readEverything(t, dir)
 			wantText(t, page, "\nbim, "+want+" | 0.3")
-			if want == "mean [0 0 0]" { // a random classifier has no worst case
-				wantText(t, page, "bim + square, "+want)
+			isDeterministic := want == "mean [0 0 0]" // a random classifier has no worst case
+			if got := strings.Contains(page, "bim + square, "+want); got != isDeterministic {
+				t.Errorf("the page has a worst case: %t, want %t", got, isDeterministic)
 			}
 		})
 	}

@@ -21,7 +21,7 @@ func (s Store) traceImages() imageHistory {
 	h := imageHistory{newest: map[string]ImagesUsed{}, labels: map[string]string{}, isSuspect: map[string]bool{}}
 	for _, r := range s.Records {
 		// After a reverted edit, a grid returns to an older record without writing a new one.
-		isOverruled := s.isOfGrid(r) && !s.isPlanned(r) && isPlanned[r.Images.identifySplit()]
+		isOverruled := s.IsOfGrid(r) && !s.isPlanned(r) && isPlanned[r.Images.identifySplit()]
 		if r.Images.SHA256 != "" && !isOverruled {
 			h.add(r.Images)
 		}

@@ -130,7 +130,7 @@ func (s *Store) assignStates(isWithdrawn map[string]bool) {
 	isRepeated := findRepetitions(s.Records)
 	for i, r := range s.Records {
 		isSuperseded := images.hasChanged(r.Images)
-		if s.isOfGrid(r) { // the grid compares the images itself, and reuses this record if an edit is reverted
+		if s.IsOfGrid(r) { // the grid compares the images itself, and reuses this record if an edit is reverted
 			isSuperseded = !s.isPlanned(r)
 		}
 
@@ -150,10 +150,11 @@ func (s *Store) assignStates(isWithdrawn map[string]bool) {
 	}
 }
 
-func (s Store) isOfGrid(r Record) bool { return s.Plan != nil && r.Request != "" }
+// IsOfGrid reports whether a grid has requested the record.
+func (s Store) IsOfGrid(r Record) bool { return s.Plan != nil && r.Request != "" }
 
 func (s Store) isPlanned(r Record) bool {
-	return s.isOfGrid(r) && slices.Contains(s.Plan.Requests, r.Request)
+	return s.IsOfGrid(r) && slices.Contains(s.Plan.Requests, r.Request)
 }
 
 func (s Store) hasWeightsOf(r Record) bool {

@@ -22,8 +22,7 @@ func ReadResults(s Source) Results {
 	r := Results{Store: result.Read(s.Dir, s.Files)}
 	problems := slices.Clone(r.Problems)
 	for _, record := range r.Records {
-		isOfGrid := r.Plan != nil && record.Request != "" // a table lists those itself
-		if record.State == result.Superseded && len(record.Attacks) > 0 && !isOfGrid {
+		if record.State == result.Superseded && len(record.Attacks) > 0 && !r.IsOfGrid(record) { // a table lists those itself
 			r.Notes = append(r.Notes, "an earlier attack is superseded, because its images or labels have changed; `mp runs results` lists it")
 		}
 		if record.State != result.Current && record.State != result.Outdated {
