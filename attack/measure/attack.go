@@ -166,15 +166,17 @@ func (f *Result) keepImages(adversarial []float32, labels []int64, want ImageSel
 		return
 	}
 
+	var selected []int
 	for i, label := range labels {
 		if want.All || f.Clean[i][0] == int(label) {
-			f.Kept = append(f.Kept, i)
+			selected = append(selected, i)
 		}
 	}
 	if !want.All {
-		f.Kept = lists.ChooseVaried(f.Kept, want.First, func(i int) int64 { return labels[i] })
+		selected = lists.ChooseVaried(selected, want.First, func(i int) int64 { return labels[i] })
 	}
-	for _, i := range f.Kept {
+	for _, i := range selected {
+		f.Kept = append(f.Kept, i)
 		f.Images = append(f.Images, adversarial[i*size:(i+1)*size]...)
 	}
 }
