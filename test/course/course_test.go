@@ -67,7 +67,7 @@ func checkSections(t *testing.T, page string) {
 		"own-design":  {"mynet compared with resnet", "training top-1", "Loss by epoch", "resnet was initialized from"},
 		"looking":     {"Maps from mp explain"},
 		"attacks":     {"Images of cnn before and after course", "under attack of cnn by steps", "under attack of cnn by eps"},
-		"robustness":  {"<td>pgd</td><td>4/255</td><td>cnn</td>", "<td>pgd</td><td>4/255</td><td>robust</td>", "pgd at eps 4/255"},
+		"robustness":  {"<td>4/255 at 128 px</td><td>cnn</td>", "<td>4/255 at 128 px</td><td>robust</td>", "pgd at eps 4/255"},
 	} {
 		t.Run(id, func(t *testing.T) {
 			_, section, _ := strings.Cut(page, `<h2 id="`+id+`"`)
