@@ -34,8 +34,11 @@ func (p *Pack) Skipped() []Skipped { return p.manifest.skipped }
 
 // limitError returns the error for more bad files than --skip-bad allows.
 func (b *badFiles) limitError(root *layout.Root, split data.Split, total int) error {
-	const advice = "replace these files, delete their lines from the list, or skip them with --skip-bad %d"
-	return b.err(fmt.Sprintf("pack %s images of %s", split, root.Dir()), fmt.Sprintf(advice, b.count), total)
+	advice := fmt.Sprintf("replace these files, delete their lines from the list, or skip them with --skip-bad %d", b.count)
+	if b.count == total { // a split cannot be skipped entirely
+		advice = "replace these files, or delete their lines from the list"
+	}
+	return b.err(fmt.Sprintf("pack %s images of %s", split, root.Dir()), advice, total)
 }
 
 // skipLimitError is like limitError, for an existing pack that was built with a higher limit.

@@ -46,12 +46,22 @@ func (d *dataset) checkRuns(ctx context.Context, dir string, c command, root *la
 	}
 	if err == nil {
 		d.hasSecondRun = true
+		if lacksAllFiles(root, data.Val) { // the held-out images are drawn from the table's rows
+			return nil
+		}
 		err = d.checkBatches(ctx, dir, root)
 	}
 	if err != nil {
 		return fmt.Errorf("after deleting images: %w", err)
 	}
 	return nil
+}
+
+func lacksAllFiles(root *layout.Root, split data.Split) bool {
+	return !slices.ContainsFunc(root.Sources(split), func(s layout.Source) bool {
+		_, err := s.Read()
+		return err == nil
+	})
 }
 
 // deleteImages sometimes deletes about a fifth of the image files. It returns a function for each that writes it again.

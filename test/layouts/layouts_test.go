@@ -96,6 +96,16 @@ func TestRareDistractors(t *testing.T) {
 	}
 }
 
+// In these seeds, no offered answer gave the truth.
+func TestRareQuestions(t *testing.T) {
+	scratch := scratchDir(t)
+	for _, seed := range []uint64{2027010501488, 2027010504456, 2027010503131, 2027010504366, 2027010603161} {
+		if result, explanation := run(t, generate(seed, nil), scratch); result.isFailure() {
+			t.Errorf("seed %d: %s\n%s", seed, result, explanation)
+		}
+	}
+}
+
 func TestShardsWithoutAReadingOfferNoAnswer(t *testing.T) {
 	for want, names := range map[string]string{
 		"1.jpg twice":           "0.cls 0.jpg 1.cls 1.jpg 1.cls 1.jpg",

@@ -152,6 +152,9 @@ func (g *detector) providesLabels(t *tables.Table, p filetree.Node, train *readi
 	}
 	useFolders := reading.Choose("labels", reading.ByFolders, "the classes are "+plain.JoinTruncated(names, naming.MaxListedNames))
 	reason := fmt.Sprintf("both the folders and %s may provide the labels", t.Name)
+	if i := t.EmptyLabelColumn(); i >= 0 {
+		reason = fmt.Sprintf("the column %s of %s is empty; fill it in, unless the folders or another column provide the labels", t.ColumnName(i), t.Name)
+	}
 	return false, g.AmbiguityError(reason, slices.Concat([]reading.Alternative{useFolders}, options, dataset.SuggestLevels(p)))
 }
 

@@ -190,7 +190,14 @@ func (g *detector) isClassNameTable(t *tables.Table) bool {
 	if !hasUniqueNames {
 		return false
 	}
-	return isNamedLikeClassFile || isShort && !(mayLabelImages && g.AppliesRevisedRule())
+	if isNamedLikeClassFile {
+		return true
+	}
+	if !isShort || mayLabelImages && g.AppliesRevisedRule() {
+		return false
+	}
+	listsFiles := t.HasImageTitle() && slices.ContainsFunc(others, repeats)
+	return !(listsFiles && t.ResolvesColumns())
 }
 
 // coverage counts the rows of a table whose image is only in p, both in p and elsewhere, and only elsewhere.

@@ -181,3 +181,21 @@ func TestColumnOfMasksIsNotOffered(t *testing.T) {
 	dir := writeNumbered(t, "mask_name,scan,label", "{row}.png,{image}.png,{class}")
 	layouttest.WantStrings(t, "first image", openLabels(t, dir, reading.Options{})[:1], "cat: images/1.png")
 }
+
+func TestLikeliestColumnsAreOfferedFirst(t *testing.T) {
+	for _, c := range []struct{ header, row, want string }{
+		{"source,file,label", "/home/me/{image}.png,{row}.png,{class}", "--image-column file"},
+		{"file,sex,level", "{image}.png,x{class},{class}", "--label-column level"},
+	} {
+		t.Run(c.header, func(t *testing.T) {
+			_, err := layout.Open(t.Context(), writeNumbered(t, c.header, c.row), reading.Options{})
+			question, ok := errors.AsType[*reading.AmbiguityError](err)
+			if !ok {
+				t.Fatalf("got %v, want a question", err)
+			}
+			if got := question.Alternatives[0].String(); got != c.want {
+				t.Errorf("got %s first, want %s", got, c.want)
+			}
+		})
+	}
+}

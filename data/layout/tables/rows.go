@@ -61,7 +61,7 @@ func (t *Table) RowLabel(cells []string, columns []int, pattern *regexp.Regexp) 
 	}
 	if len(columns) > 1 {
 		set, err := decodeOneHot(cells, columns)
-		return t.ColumnName(set), err
+		return t.nameOneHotClass(set, columns), err
 	}
 
 	text := CellAt(cells, columns[0])
@@ -75,6 +75,22 @@ func (t *Table) RowLabel(cells []string, columns []int, pattern *regexp.Regexp) 
 		return value, nil
 	}
 	return "", fmt.Errorf("%q does not match the label pattern %s", text, pattern)
+}
+
+// nameOneHotClass returns the class of column i, which is one of the one-hot columns. Its title may
+// repeat that of a column that is not among them, as "no" does for a row number.
+func (t *Table) nameOneHotClass(i int, columns []int) string {
+	title := CellAt(t.Header, i)
+	name := t.ColumnName(i)
+	if title == "" || name == title {
+		return name
+	}
+
+	isNamesake := func(other int) bool { return other != i && CellAt(t.Header, other) == title }
+	if slices.ContainsFunc(columns, isNamesake) || !t.ResolvesColumns() {
+		return name
+	}
+	return title
 }
 
 // IsCategorical reports whether a column contains a few repeated words.

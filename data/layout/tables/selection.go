@@ -13,11 +13,9 @@ import (
 )
 
 // ColumnAlternatives returns, for an ambiguity error, the value of flag that selects each choice of
-// columns, with example cells. Columns with few distinct values come first.
+// columns, with example cells. The likeliest come first, because a long list is cut.
 func (t *Table) ColumnAlternatives(flag string, choices [][]int) (alternatives []reading.Alternative) {
-	slices.SortStableFunc(choices, func(a, b []int) int {
-		return min(1, 2*len(t.ValueCounts(a[0]))/(len(t.Sample)+1)) - min(1, 2*len(t.ValueCounts(b[0]))/(len(t.Sample)+1))
-	})
+	slices.SortStableFunc(choices, func(a, b []int) int { return t.rankColumn(a[0]) - t.rankColumn(b[0]) })
 	for _, columns := range choices {
 		var values []string
 		for _, row := range t.Sample {
@@ -30,6 +28,26 @@ func (t *Table) ColumnAlternatives(flag string, choices [][]int) (alternatives [
 		alternatives = append(alternatives, reading.Choose(flag, strings.Join(t.ColumnNames(columns), ","), text))
 	}
 	return alternatives
+}
+
+// rankColumn orders the answers to a question: file names, then few distinct values, then metadata, then the rest.
+func (t *Table) rankColumn(i int) int {
+	switch {
+	case isFileTitle(t.Title(i)) && slices.Contains(t.ImageCandidates, i):
+		return 0
+	case 2*len(t.ValueCounts(i)) > len(t.Sample):
+		return 3
+	case naming.IsMetadataTitle(t.Title(i)):
+		return 2
+	}
+	return 1
+}
+
+// HasImageTitle reports whether the title of a candidate for the image column mentions images or files.
+func (t *Table) HasImageTitle() bool {
+	return slices.ContainsFunc(t.ImageCandidates, func(i int) bool {
+		return fileTitle.MatchString(t.Title(i)) || imageKeyTitle.MatchString(t.Title(i))
+	})
 }
 
 func (t *Table) ColumnNames(columns []int) (names []string) {
