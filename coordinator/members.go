@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"google.golang.org/grpc/codes"
@@ -16,6 +17,7 @@ import (
 	"mp/coordinator/membership"
 	"mp/coordinator/rpc"
 	"mp/coordinator/runfiles"
+	"mp/internal/ctxtime"
 	"mp/internal/shell"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
@@ -299,26 +301,14 @@ func (m *memberService) Remove(ctx context.Context, req *mppb.Coordinator) (*mpp
 		return nil, status.Errorf(codes.NotFound, "unknown coordinator %s; the members are %s", req.Id, formatServerIDs(all))
 	}
 
-	m.conns.Reconnect(ctx)
-	voters := 0
-	reachableVoters := 0
-	reachable := m.reachablePeers(ctx)
-	for i, s := range all {
-		if i != index && s.Suffrage == raft.Voter {
-			voters++
-			if reachable[string(s.ID)] {
-				reachableVoters++
-			}
-		}
-	}
-	if reachableVoters <= voters/2 {
-		return nil, status.Errorf(codes.FailedPrecondition,
-			"removing coordinator %s would lose quorum (%d of %d voters reachable); start the others first",
-			req.Id, reachableVoters, voters)
+	voters := slices.DeleteFunc(slices.Clone(all), func(s raft.Server) bool { return s == all[index] || s.Suffrage != raft.Voter })
+	reachable, err := m.awaitQuorum(ctx, req.Id, voters)
+	if err != nil {
+		return nil, err
 	}
 
 	if !req.Force {
-		departure := runfiles.Departure{IsRunning: reachable[req.Id], Quorum: voters/2 + 1}
+		departure := runfiles.Departure{IsRunning: reachable[req.Id], Quorum: len(voters)/2 + 1}
 		for _, p := range m.peers() {
 			if p.ID == req.Id {
 				departure.Leaving = p
@@ -342,6 +332,38 @@ func (m *memberService) Remove(ctx context.Context, req *mppb.Coordinator) (*mpp
 	}
 	m.recordChange(ctx, loop, false, "coordinator %s was removed by %s", req.Id, client.DescribeCaller(ctx))
 	return m.List(ctx, nil)
+}
+
+// quorumWait is how long a removal waits for nodes that do not answer. A stalled disk delays a running node for seconds.
+const quorumWait = 10 * time.Second
+
+// awaitQuorum returns the reachable nodes once they include a majority of the voters that stay.
+func (m *memberService) awaitQuorum(ctx context.Context, leaving string, voters []raft.Server) (map[string]bool, error) {
+	wait := quorumWait
+	if deadline, ok := ctx.Deadline(); ok {
+		wait = min(wait, time.Until(deadline)/3) // so that the caller gets the reason
+	}
+
+	start := time.Now()
+	for {
+		m.conns.Reconnect(ctx)
+		reachable := m.reachablePeers(ctx)
+		count := 0
+		for _, s := range voters {
+			if reachable[string(s.ID)] {
+				count++
+			}
+		}
+		if count > len(voters)/2 {
+			return reachable, nil
+		}
+
+		if time.Since(start) >= wait || ctx.Err() != nil {
+			return nil, status.Errorf(codes.FailedPrecondition,
+				"removing coordinator %s would lose quorum (%d of %d voters reachable); start the others first", leaving, count, len(voters))
+		}
+		ctxtime.Sleep(ctx, wait/20)
+	}
 }
 
 // formatServerIDs returns the sorted IDs as a comma-separated list.

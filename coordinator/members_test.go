@@ -61,6 +61,32 @@ func (c *testCluster) callMemberService(f func(context.Context, mppb.Coordinator
 	return list, err
 }
 
+func TestRemovalWaitsForStalledNode(t *testing.T) {
+	simulated(t, func(t *testing.T, nw network) {
+		c := nw.newCluster(t, 3, nil)
+		leader := c.leader()
+		c.waitForVoters("abc")
+		followers := slices.DeleteFunc(slices.Clone(c.nodes), func(n *testNode) bool { return n == leader })
+		stalled, leaving := followers[0], followers[1]
+
+		c.stopNode(stalled, nil)
+		stalled.cfg.Listener = nw.reopen(stalled.cfg.Listen) // it listens, but does not answer yet
+		removed := make(chan error, 1)
+		go func() {
+			_, err := c.callMemberService(func(ctx context.Context, m mppb.CoordinatorsClient) (*mppb.CoordinatorList, error) {
+				return m.Remove(ctx, &mppb.Coordinator{Id: leaving.cfg.ID})
+			})
+			removed <- err
+		}()
+		time.Sleep(4 * time.Second)
+		c.startNode(stalled)
+
+		if err := <-removed; err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 func TestRemovalCountsNodeThatJustRestarted(t *testing.T) {
 	simulated(t, func(t *testing.T, nw network) {
 		c := nw.newCluster(t, 3, nil)
