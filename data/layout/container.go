@@ -303,6 +303,7 @@ func (r *opener) nameContainerClasses(given []string, d *reading.Description) (c
 // loadClassNames replaces the numeric classes of containers with the names in a file.
 func (r *opener) loadClassNames(classes []string, file string) (err error) {
 	t := &tables.Table{Name: file, File: r.Path(file)}
+	t.ResolvesColumns = func() bool { return r.AppliesRevision(reading.ResolvedColumns) }
 	if filepath.Ext(file) == ".json" {
 		t.Delimiter = "json"
 	}
@@ -329,6 +330,7 @@ func (r *opener) loadClassNames(classes []string, file string) (err error) {
 
 	r.MarkUsed(t)
 	r.Summary.AddNote("class names are from %s", file)
+	r.NoteDoubtfulTitle(t)
 	return nil
 }
 

@@ -95,6 +95,9 @@ func (s Packs) Open(ctx context.Context, split data.Split) (*Pack, error) {
 			p.Close()
 			return nil, s.RootErr
 		}
+		if err == nil && s.RootErr != nil && split == data.Train {
+			s.noteNewerTables(p)
+		}
 		return p, err
 	}
 

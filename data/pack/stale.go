@@ -3,6 +3,7 @@ package pack
 import (
 	"context"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -11,6 +12,8 @@ import (
 
 	"mp/data"
 	"mp/data/layout"
+	"mp/data/layout/naming"
+	"mp/data/layout/tables"
 )
 
 // datasetDiff counts the differences between a dataset and a pack built from it.
@@ -274,4 +277,21 @@ func (p *Pack) describeOtherEntries(classes []string, images layout.List) string
 	c.removed += len(before)
 	c.missing = max(c.missing-len(before), 0) // a table's row can get another name when its file is deleted
 	return c.String()
+}
+
+// noteNewerTables reports the tables next to p that were edited after it was built. Without the images, they are not read.
+func (s Packs) noteNewerTables(p *Pack) {
+	built, err := os.Stat(p.path)
+	if err != nil {
+		return
+	}
+
+	folder := filepath.Dir(p.path)
+	entries, _ := os.ReadDir(folder) // the pack has been opened in it
+	for _, e := range entries {
+		mayHaveLabels := naming.KindOfExtension(e.Name()) == naming.TextFile && tables.IsImageListName(e.Name())
+		if info, err := e.Info(); err == nil && mayHaveLabels && info.ModTime().After(built.ModTime()) {
+			s.logf("%s is newer than %s, but has no effect: without the images, the pack's labels are used.", filepath.Join(folder, e.Name()), p.path)
+		}
+	}
 }

@@ -193,3 +193,18 @@ func TestUnfinishedComparisonIsReported(t *testing.T) {
 		t.Errorf("got the changes %q, want 1 image removed", got)
 	}
 }
+
+func TestTableThatIsNewerThanAPackWithoutImagesIsReported(t *testing.T) {
+	dir := datatest.MiniPlaces(t, 10, 0)
+	s := newTestPacks(t, dir)
+	s.open(t, dir)
+	s.Root = nil
+	s.RootErr = data.Errorf("no images found")
+	s.open(t, dir)
+
+	later := time.Now().Add(time.Hour)
+	if err := os.Chtimes(filepath.Join(dir, "train.txt"), later, later); err != nil {
+		t.Fatal(err)
+	}
+	s.open(t, dir, "train.txt is newer than")
+}

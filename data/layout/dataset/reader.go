@@ -82,6 +82,14 @@ func (r *Reader) AreModelClasses(names []string) bool {
 
 func (r *Reader) RootNode() filetree.Node { return filetree.Node{Folder: r.Tree.Top, RelPath: ""} }
 
+// NoteDoubtfulTitle warns if the first line of a file of class names may be a title, which would shift all names.
+func (r *Reader) NoteDoubtfulTitle(t *tables.Table) {
+	if t.DoubtfulTitle != "" {
+		r.Summary.AddNote("the last class in %s has no images; if its first line, %s, is a column title, delete that line, or all names are wrong",
+			t.Name, t.DoubtfulTitle)
+	}
+}
+
 // MarkUsed records that t contributes to the dataset, and notes a guessed encoding once.
 func (r *Reader) MarkUsed(t *tables.Table) {
 	if t.IsWindows1252 && !r.Used[t.File] {

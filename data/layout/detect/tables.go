@@ -448,7 +448,12 @@ func (g *detector) chooseTable(located []*tables.Table, split data.Split) (*tabl
 		}
 		options = append(options, reading.Choose("ignore", reading.JoinEscaped(ignored), "ignore the lists, and use all images"))
 	}
-	return nil, g.AmbiguityError(fmt.Sprintf("%s and %s both list %s images", located[0].Name, located[1].Name, split), options)
+
+	reason := fmt.Sprintf("%s and %s both list %s images", located[0].Name, located[1].Name, split)
+	if slices.Equal(located[0].Header, located[1].Header) && !hasFirstImageOf(located[0], g.Reader, located[1]) {
+		reason += " (to use both, merge their rows into one file)"
+	}
+	return nil, g.AmbiguityError(reason, options)
 }
 
 // chooseList returns the alternative that ignores the other training lists than t, and the lists of

@@ -29,6 +29,10 @@ func (m *Labeler) BuildClasses() (classes []string, classOfLabel []int32, err er
 		return m.buildContainerClasses()
 	}
 
+	if err := m.renumberSplits(); err != nil {
+		return nil, nil, err
+	}
+
 	// If the training labels are indices with names, another split's table may use the names.
 	namesIndices := len(m.Description.Classes) > 0 && !slices.ContainsFunc(m.Labels, func(l label) bool {
 		_, isIndex := textfile.ParseIndex(l.Text)
@@ -223,13 +227,14 @@ func (m *Labeler) namesForIndices(numbers []int) (names []string, index map[int]
 		named, err = tables.NumberLines(m.Description.Classes, numbers)
 	} else {
 		var t *tables.Table
-		if t, err = m.ReadTable(m.Description.Classes[0]); err != nil {
+		if t, err = m.readClassFile(m.Description.Classes[0]); err != nil {
 			return nil, nil, err
 		}
 		m.MarkUsed(t)
 		m.Summary.AddNote("class names are from %s", t.Name)
 		origin = t.File
 		named, err = t.ParseClassNames(numbers)
+		m.NoteDoubtfulTitle(t)
 	}
 	if err != nil {
 		return nil, nil, data.Errorf("read class names %s: %w", origin, err)
@@ -245,4 +250,12 @@ func (m *Labeler) namesForIndices(numbers []int) (names []string, index map[int]
 		index[n] = int32(i)
 	}
 	return names, index, nil
+}
+
+func (m *Labeler) readClassFile(name string) (*tables.Table, error) {
+	t, err := m.ReadTable(name)
+	if columns := m.Description.Primary().LabelColumn; err == nil && len(columns) == 1 && !naming.IsDigits(columns[0]) {
+		t.LabelTitle = columns[0]
+	}
+	return t, err
 }

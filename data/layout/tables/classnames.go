@@ -77,6 +77,7 @@ func (t *Table) ParseClassNames(labels []int) (map[int]string, error) {
 			continue
 		}
 		hasColumns := len(header) > 1 || t.Delimiter == "\t" && len(rows[0]) > 1
+		t.hasTitleRow = header != nil
 		switch {
 		case len(rows) == 1 && len(rows[0]) > 1:
 			names = rows[0]
@@ -87,7 +88,29 @@ func (t *Table) ParseClassNames(labels []int) (map[int]string, error) {
 		}
 	}
 
-	return NumberLines(names, labels)
+	return NumberLines(t.dropTitle(names, labels), labels)
+}
+
+// dropTitle removes the first of a column's names if it is spare and is certainly a title. If it only may be
+// one, it sets t.DoubtfulTitle.
+func (t *Table) dropTitle(names []string, labels []int) []string {
+	used := slices.Max(labels) + 1 - min(1, slices.Min(labels))
+	if len(names) <= used || t.hasTitleRow {
+		return names
+	}
+
+	title := naming.NormalizeTitle(names[0])
+	isSeriesTitle := names[0] == "0" && !slices.ContainsFunc(names[1:], naming.IsDigits) // pandas' default
+	isLabelTitle := title == naming.NormalizeTitle(t.LabelTitle) || slices.Contains(LabelTitles(), title)
+	mayBeClass := slices.Contains([]string{"", "target", "y"}, title)
+	if (isSeriesTitle || isLabelTitle && !mayBeClass) && t.ResolvesColumns() {
+		return names[1:]
+	}
+
+	if len(names) == used+1 {
+		t.DoubtfulTitle = names[0]
+	}
+	return names
 }
 
 // nameColumn returns the column of row that holds the class name, other than the column number. It

@@ -97,8 +97,15 @@ func (t *Table) detectExport() exportFormat {
 	return noExport
 }
 
-// readExport sets t.records if t is an export with nested labels.
+// readExport sets t.records if t is an export with nested labels, or has pandas' columns.
 func (t *Table) readExport() (err error) {
+	if t.Delimiter == "json" {
+		if records := readPandasColumns(t.Text); records != nil && t.ResolvesColumns() {
+			t.records = records
+			return nil
+		}
+	}
+
 	switch format := t.detectExport(); {
 	case format == labelStudioTasks && t.ResolvesColumns():
 		t.records, err = readTasks(t.Text)

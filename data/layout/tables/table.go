@@ -50,6 +50,11 @@ type Table struct {
 	ImageCandidates []int      // columns that may name the images
 	ListsExisting   bool       // at least one listed image exists
 
+	// Only for a file of class names.
+	LabelTitle    string // of the column whose numbers it names; may be empty
+	DoubtfulTitle string // its first name, if ParseClassNames finds that this may be a column title
+	hasTitleRow   bool
+
 	styles        map[int]*pathStyle // of the columns whose paths Query does not describe
 	isResolved    bool               // resolveColumns has chosen ImageCandidates
 	records       []record           // the rows of an export, which replace those of Text

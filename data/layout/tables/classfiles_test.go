@@ -1,0 +1,110 @@
+package tables_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"mp/data"
+	"mp/data/datatest"
+	"mp/data/layout"
+	"mp/data/layout/layouttest"
+	"mp/data/layout/reading"
+)
+
+// writeExport writes an image for each label into a folder of dir, with a table and, unless empty, class names.
+func writeExport(t *testing.T, dir, folder, classes string, labels ...string) {
+	text := "image,animal\n"
+	for i, label := range labels {
+		datatest.WriteFile(t, dir, fmt.Sprintf("%s/%s_%d.png", folder, folder, i), nil)
+		text += fmt.Sprintf("%s_%d.png,%s\n", folder, i, label)
+	}
+	datatest.WriteFile(t, dir, folder+"/labels.csv", []byte(text))
+	if classes != "" {
+		datatest.WriteFile(t, dir, folder+"/classes.txt", []byte(classes))
+	}
+}
+
+func TestValidationNumbersReferToTheirOwnClassFile(t *testing.T) {
+	for name, c := range map[string]struct {
+		classes string
+		without reading.Revisions
+		want    string
+	}{
+		"another order": {classes: "frog\ndog\ncat\n", want: "frog"},
+		"fewer classes": {classes: "Dog\nFrog\n", want: "dog"},
+		"a translation": {classes: "Katze\nHund\nFrosch\n", want: "cat"},
+		"no file":       {want: "cat"},
+		"released run":  {classes: "frog\ndog\ncat\n", without: reading.LatestRevisions, want: "cat"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			writeExport(t, dir, "train", "cat\ndog\nfrog\n", "0", "1", "2")
+			writeExport(t, dir, "val", c.classes, "0", "1")
+			r, err := layout.Open(t.Context(), dir, reading.Options{Without: c.without})
+			if err != nil {
+				t.Fatal(err)
+			}
+			layouttest.WantStrings(t, "first image", layouttest.LabeledNames(t, r, data.Val)[:1], c.want+": val/val_0.png")
+		})
+	}
+}
+
+func TestValidationClassThatTrainingLacksIsRefused(t *testing.T) {
+	dir := t.TempDir()
+	writeExport(t, dir, "train", "cat\ndog\nfrog\n", "0", "1", "2")
+	writeExport(t, dir, "val", "cat\nowl\n", "0", "1")
+	_, err := layout.Open(t.Context(), dir, reading.Options{})
+	datatest.WantError(t, err, "is owl in val/classes.txt", "train/classes.txt has no such class")
+}
+
+func TestTitleOfClassFile(t *testing.T) {
+	for title, want := range map[string]string{"Animal": "classes 3", "Pet": "if its first line, Pet, is a column title"} {
+		t.Run(title, func(t *testing.T) {
+			dir := t.TempDir()
+			writeExport(t, dir, "images", title+"\ncat\ndog\nfrog\n", "0", "1", "2")
+			summary := strings.Join(layouttest.MustOpen(t, dir, "none").Summary(), " ")
+			if !strings.Contains(strings.Join(strings.Fields(summary), " "), want) {
+				t.Errorf("got %q, want it to contain %q", summary, want)
+			}
+		})
+	}
+}
+
+func TestMarkersOfMissingLabelsAreAQuestion(t *testing.T) {
+	for _, marker := range []string{"NA", `\N`, "[]"} {
+		t.Run(marker, func(t *testing.T) {
+			dir := t.TempDir()
+			writeExport(t, dir, "images", "", "cat", "dog", marker, "cat", "dog", marker)
+			_, err := layout.Open(t.Context(), dir, reading.Options{})
+			datatest.WantError(t, err, "seems to mark images without a label")
+		})
+	}
+}
+
+func TestNAAmongAbbreviationsIsAClass(t *testing.T) {
+	dir := t.TempDir()
+	writeExport(t, dir, "images", "", "EU", "NA", "SA", "EU", "NA", "SA")
+	layouttest.WantStrings(t, "classes", layouttest.MustOpen(t, dir, "none").Classes(), "EU", "NA", "SA")
+}
+
+func TestDefaultJSONOfPandas(t *testing.T) {
+	for name, text := range map[string]string{
+		"file names": `{"image":{"0":"a.png","10":"c.png","2":"b.png"},"label":{"0":"cat","2":"dog","10":null}}`,
+		"stems":      `{"labels":{"0":"cat","1":"dog"},"image_id":{"0":"a","1":"b"}}`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := layouttest.WriteEmptyFiles(t, "a.png", "b.png", "c.png")
+			datatest.WriteFile(t, dir, "labels.json", []byte(text))
+			layouttest.WantStrings(t, "labels", openLabels(t, dir, reading.Options{}), "cat: a.png", "dog: b.png")
+		})
+	}
+}
+
+func TestTablesOfDifferentImagesMayBeMerged(t *testing.T) {
+	dir := layouttest.WriteEmptyFiles(t, "a.png", "b.png", "c.png", "d.png")
+	datatest.WriteFile(t, dir, "week0.csv", []byte("image,label\na.png,cat\nb.png,dog\n"))
+	datatest.WriteFile(t, dir, "week1.csv", []byte("image,label\nc.png,cat\nd.png,dog\n"))
+	_, err := layout.Open(t.Context(), dir, reading.Options{})
+	datatest.WantError(t, err, "merge their rows into one file")
+}
