@@ -51,7 +51,7 @@ func (s *Session) chooseSplit(ctx context.Context, split data.Split, explicit re
 			root = s.inferAutomaticSplit(ctx, root, n, explicit)
 		}
 
-		c.isTrainingData = c.isTrainingData || s.isCopyOfTrainingData(ctx, root, n, spec)
+		c.isTrainingData = c.isTrainingData || s.isCopyOfTrainingData(ctx, root, n, split)
 		if c.isTrainingData {
 			c.root = root
 			if err := s.restoreHeldOut(ctx, n); err != nil {
@@ -254,9 +254,10 @@ func sameFile(a, b string) bool {
 
 // isCopyOfTrainingData reports whether root is the dataset of n's run at another path. It compares
 // a sample of the images or, if the original is unknown or missing, the classes and the number of
-// training images. It reports a match to the user.
-func (s *Session) isCopyOfTrainingData(ctx context.Context, root *layout.Root, n Network, spec job.Spec) (same bool) {
+// training images. The number may differ if split is val, which asks for the held-out images. It reports a match to the user.
+func (s *Session) isCopyOfTrainingData(ctx context.Context, root *layout.Root, n Network, split data.Split) (same bool) {
 	const sampled = 256
+	spec, _ := n.Job()
 	if n.Classes != nil && !slices.Equal(root.FolderNames().ToNumbers(n.Classes), root.Classes()) {
 		return false
 	}
@@ -269,7 +270,8 @@ func (s *Session) isCopyOfTrainingData(ctx context.Context, root *layout.Root, n
 
 	if records := s.readSplitRecords(n); records != nil {
 		found, err := records[0].Duplicates(ctx, sample)
-		same = err == nil && records[0].Listed == len(files) && 2*found > len(sample)
+		hasMostImages := 2*found*len(files) > records[0].Listed*len(sample)
+		same = err == nil && hasMostImages && (records[0].Listed == len(files) || split == data.Val)
 	} else if original := s.findTrainingSet(ctx, n, spec); original.Len() > 0 {
 		found, err := original.Duplicates(ctx, sample)
 		same = err == nil && original.Len() == len(files) && 2*found > len(sample)

@@ -114,6 +114,14 @@ func TestEvaluationFindsTheRunsSplitByContent(t *testing.T) {
 			if after := wantEvaluation(t, 4, "", run); math.Abs(after.Loss-before.Loss) > 1e-4 {
 				t.Errorf("after renaming, the loss is %v, want %v", after.Loss, before.Loss)
 			}
+
+			moved := filepath.Join(t.TempDir(), "moved")
+			if err := os.Rename(dir, moved); err != nil {
+				t.Fatal(err)
+			}
+			if after := wantEvaluation(t, 4, "", run, moved, "--split", "val"); math.Abs(after.Loss-before.Loss) > 1e-4 {
+				t.Errorf("after moving, the loss is %v, want %v", after.Loss, before.Loss)
+			}
 		})
 	}
 }
