@@ -20,10 +20,13 @@ import mp_trainer
 import numpy as np
 import torch
 from mp_trainer._hints import translate_error, translate_message
+from mp_trainer.export import export
+from mp_trainer.transform import Transform
 from PIL import Image
 from torch import nn
-from torch.utils.data import DataLoader, Dataset, TensorDataset
-from torchvision import datasets, transforms
+from torch.utils.data import ConcatDataset, DataLoader, Dataset, TensorDataset
+from torchvision import datasets, models, transforms
+from torchvision.transforms import v2
 
 SMALL = {"epochs": 2, "workers": 1, "http": "none", "pictures": False, "precision": "fp32", "fail_after": "60s"}
 
@@ -157,6 +160,13 @@ class Robustness(unittest.TestCase):
             with self.subTest(options), self.assertRaisesRegex(mp_trainer.Error, 'threat model.*attack="fast"'):
                 function(net, (x, y), **options)
 
+    def test_a_model_file_does_not_crop_images_of_its_input_size(self):
+        net, x, y = make_problem()
+        export(net, "cropping.safetensors", size=16, resize=20, mean=0, std=1)
+        self.assertEqual(mp_trainer.benchmark("cropping.safetensors", (x, y), attack="pgd", quiet=True).clean, 1)
+        with self.assertWarnsRegex(UserWarning, 'enlarges them to 20 px.*scale="none"'):
+            mp_trainer.evaluate("cropping.safetensors", (x, y), quiet=True)
+
     def test_perturb_takes_one_attack(self):
         with self.assertRaisesRegex(mp_trainer.Error, "perturb takes one attack"):
             mp_trainer.perturb(*make_problem(), attack=["fast", "pgd"])
@@ -250,6 +260,37 @@ class Data(unittest.TestCase):
                 self.assertAlmostEqual(mp_trainer.evaluate(net, data, **options)["loss"], want, places=4)
             self.assertEqual(warned, [])
         self.assertEqual(normalized.reads, len(x))
+
+    def test_common_normalising_datasets_give_the_loss_of_pytorch(self):
+        net, x, y = make_problem()
+        preset = models.ResNet18_Weights.DEFAULT.transforms(crop_size=16, resize_size=18)
+        steps = [v2.ToImage(), v2.ToDtype(torch.float32, scale=True), v2.Normalize([0.5], [0.25]), v2.ToPureTensor()]
+        for name, data in {
+            "preset": Pictures(x, y, preset),
+            "of load": Pictures(x, y, Transform({}, 16)),
+            "concatenated": ConcatDataset([Pictures(x, y, v2.Compose(steps))] * 2),
+        }.items():
+            with self.subTest(name):
+                images, labels = next(iter(DataLoader(data, len(data))))
+                want = nn.functional.cross_entropy(net(images), labels).item()
+                self.assertAlmostEqual(mp_trainer.evaluate(net, data, quiet=True)["loss"], want, places=4)
+
+        with self.assertRaisesRegex(ValueError, "normalised differently"):
+            mp_trainer.evaluate(net, Pictures(x, y, preset) + Pictures(x, y, transforms.ToTensor()))
+
+    def test_a_recorded_input_that_replaces_the_datasets_gets_warnings(self):
+        _, x, y = make_problem()
+        net = nn.Sequential(nn.Conv2d(3, 5, 3), nn.AdaptiveAvgPool2d(1), nn.Flatten()).eval()
+        net.pretrained_cfg = {"input_size": (3, 32, 32), "mean": (0.4, 0.4, 0.4), "std": (0.2, 0.2, 0.2)}
+        data = Pictures(x, y, transforms.Compose([transforms.ToTensor(), transforms.Normalize(0.5, 0.25)]))
+        with recording() as warned:
+            mp_trainer.evaluate(net, data, quiet=True)
+        for advice in r"pass mean=\[0.5\], std=\[0.25\]", "pass val_size=16":
+            self.assertRegex("\n".join(warned), advice)
+
+        images, labels = next(iter(DataLoader(data, len(data))))
+        got = mp_trainer.evaluate(net, data, mean=[0.5], std=[0.25], val_size=16, quiet=True)
+        self.assertAlmostEqual(got["loss"], nn.functional.cross_entropy(net(images), labels).item(), places=4)
 
     def test_shifted_labels_get_a_warning(self):
         net, images, _, y = make_pillow_problem()
@@ -345,6 +386,24 @@ class Training(unittest.TestCase):
         want = nn.functional.cross_entropy(for_pixels(x[:8]), y[:8]).item()
         self.assertAlmostEqual(mp_trainer.evaluate(run)["loss"], want, places=4)
         self.assertAlmostEqual(mp_trainer.evaluate(plain, (x[:8], y[:8]))["loss"], want, places=4)
+
+    def test_class_weights_may_be_a_tensor(self):
+        net, x, y = make_problem()
+        options = {**SMALL, "epochs": 1, "quiet": True, "runs": tempfile.mkdtemp(dir=".")}
+        with recording():
+            runs = [
+                mp_trainer.train((x, y), net, class_weights=weights, **options)
+                for weights in (torch.arange(1.0, 6.0), {i: i + 1 for i in range(5)})
+            ]
+        torch.testing.assert_close(*(mp_trainer.load(run).state_dict() for run in runs), rtol=0, atol=0)
+
+    def test_an_initial_module_keeps_the_normalisation_without_a_warning(self):
+        net, x, y = make_problem()
+        data = Pictures(x, y, transforms.Compose([transforms.ToTensor(), transforms.Normalize(0.5, 0.25)]))
+        with recording() as warned:
+            run = mp_trainer.train(data, init=net, quiet=True, runs=tempfile.mkdtemp(dir="."), **SMALL)
+        self.assertNotRegex("\n".join(warned), "Normalize")
+        self.assertEqual(mp_trainer.load(run).transform.spec["std"], [0.25] * 3)
 
     def test_a_killed_caller_leaves_a_checkpoint_and_no_process(self):
         _, x, y = make_problem()

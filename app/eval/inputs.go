@@ -183,8 +183,12 @@ func (s *Session) completeInputs(o Options, d input.DatasetInfo) error {
 		in.Interpolation = cmp.Or(o.Interpolation, in.Interpolation)
 		in.Conversion = o.Conversion.WithDefaults(in.Conversion)
 		in = in.WithDefaults(input.Default(in.Size))
-		if o.Scale == job.ScaleNone {
+		cropsAgain := o.Scale == "" && d.Uniform && d.ImageSize == in.Size && in.ShortSide() > in.Size
+		if o.Scale == job.ScaleNone || cropsAgain && o.TakesPreparedImages {
 			in.Resize = 0
+		} else if cropsAgain && !s.dataset.isTrainingData {
+			s.warn("the images already have the input size of %s, %d px, but it enlarges them to %d px and crops them: if they are cropped already, pass --scale none",
+				n.Path, in.Size, in.ShortSide())
 		} else if o.Scale != "" {
 			var err error
 			if in.Resize, err = strconv.Atoi(o.Scale); err != nil {

@@ -37,6 +37,8 @@ type Options struct {
 	Size          int    // of the networks' input in pixels; the crop ratio is kept
 	Scale         string // short side before the centre crop in pixels, or job.ScaleNone
 	Interpolation string // one of input.Interpolations
+	// Images that all have a network's input size are its input, so it neither resizes nor crops them.
+	TakesPreparedImages bool
 	// normalisation; with several networks, for those whose files have none, or else for those that
 	// mp did not train
 	Mean, Std []float64

@@ -209,6 +209,7 @@ class Call:
         if keywords and (self._purpose == "pixels" or not has_own):
             self._has_used_normalization = True
         if self._purpose != "pixels":
+            self._warn_of_own_input(module, own)
             return {}, keywords or (self.stored and self.stored.normalization)
 
         if has_own and not keywords and (set(own["mean"]), set(own["std"])) != ({0}, {1}):
@@ -218,6 +219,33 @@ class Call:
             )
         mean, std = keywords or IDENTITY
         return {"mean": mean, "std": std}, None
+
+    def _warn_of_own_input(self, module: nn.Module, own: Mapping[str, Any]) -> None:
+        """Warns if a module's recorded input replaces that of a dataset which normalises its images itself."""
+        import numpy as np
+
+        from ._samples import IDENTITY
+
+        stored = self.stored
+        if stored is None or stored.normalization is None or stored.normalization == IDENTITY:
+            return
+
+        name = type(module).__name__
+        mean, std = stored.normalization
+        if own.get("mean") is not None and "mean" not in self.options:
+            is_same = np.allclose(own["mean"], mean, atol=1e-4) and np.allclose(own["std"], std, atol=1e-4)
+            if not is_same:
+                warn(
+                    f"the dataset's Normalize is replaced by the one that {name} records: "
+                    f"pass mean={mean}, std={std} to keep it"
+                )
+
+        is_resized = stored.size is not None and own["size"] not in (None, stored.size)
+        if is_resized and self._purpose == "inference" and "val_size" not in self.options:
+            warn(
+                f"the images are resized to the {own['size']} px that {name} records: "
+                f"pass val_size={stored.size} to keep their size"
+            )
 
     def _read_normalization(self) -> Normalization | None:
         from ._modules import specify_input

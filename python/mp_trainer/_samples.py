@@ -18,6 +18,8 @@ NO_LABEL = -1
 _SPLITS = {"train": "train", "val": "val", "valid": "val", "validation": "val", "test": "test"}
 _IMAGE_COLUMNS = ("image", "img", "pixel_values", "images", "x")
 _LABEL_COLUMNS = ("label", "labels", "target", "y")
+_NORMALIZING_STEPS = ("Normalize", "ImageClassification")  # the latter is torchvision's weights.transforms()
+_STEPS_AFTER_NORMALIZE = ("ToPureTensor", "RandomErasing")
 _FORMS = "pass a path, a pair (images, labels), a Dataset of such pairs, or a Hugging Face dataset"
 
 Normalization = tuple[list[float], list[float]]  # mean and std
@@ -66,19 +68,13 @@ class Samples:
         self._label_column = label_column
         self._is_loader = hasattr(data, "batch_sampler")
 
-        self._dataset = data
-        while hasattr(self._dataset, "dataset") and not hasattr(self._dataset, "transform"):  # a Subset or DataLoader
-            self._dataset = self._dataset.dataset
+        self._dataset = _unwrap(data)
         self._steps = _list_steps(getattr(self._dataset, "transform", None))
 
     @property
     def normalization(self) -> Normalization | None:
-        """The mean and std of a Normalize at the end of the dataset's transform."""
-        if not self._steps or type(self._steps[-1]).__name__ != "Normalize":
-            return None
-        last = self._steps[-1]
-        mean, std = ([float(f"{v:.7g}") for v in to_numpy(values).reshape(-1)] for values in (last.mean, last.std))
-        return mean, std
+        """The mean and std with which the dataset's transform ends."""
+        return _find_normalization(self._dataset)
 
     @property
     def classes(self) -> list[str] | None:
@@ -146,6 +142,39 @@ class Samples:
         if isinstance(sample, (tuple, list)) and sample:
             return sample[0], sample[1] if len(sample) > 1 else None
         return sample, None
+
+
+def _unwrap(data: Any) -> Any:
+    """Returns the dataset in a Subset or DataLoader."""
+    while hasattr(data, "dataset") and not hasattr(data, "transform"):
+        data = data.dataset
+    return data
+
+
+def _find_normalization(dataset: Any) -> Normalization | None:
+    if type(dataset).__name__ == "ConcatDataset":
+        first, *others = (_find_normalization(_unwrap(part)) for part in dataset.datasets)
+        if any(other != first for other in others):
+            raise InputError("the parts of the ConcatDataset are normalised differently: give them the same transform")
+        return first
+
+    steps = _list_steps(getattr(dataset, "transform", None))
+    while steps and type(steps[-1]).__name__ in _STEPS_AFTER_NORMALIZE:
+        steps.pop()
+    if not steps:
+        return None
+
+    last = steps[-1]
+    if type(last).__name__ in _NORMALIZING_STEPS:
+        return _list_decimals(last.mean), _list_decimals(last.std)
+    if type(last).__module__ == "mp_trainer.transform" and (any(last.spec["mean"]) or set(last.spec["std"]) != {1}):
+        return _list_decimals(last.spec["mean"]), _list_decimals(last.spec["std"])
+    return None
+
+
+def _list_decimals(values: Any) -> list[float]:
+    """Returns float32 values as the short decimals that they stand for."""
+    return [float(f"{value:.7g}") for value in to_numpy(values).reshape(-1)]
 
 
 def _list_steps(transform: Any) -> list[Any]:

@@ -26,7 +26,9 @@ from .inputs import encode_png, is_pillow
 
 _HEADER_BYTES = 128  # of an .npy file; it is written last
 _MAX_CLASSES = 100_000  # mp's limit
-_REMEDY = "pass pixel values from 0 to 1: divide bytes by 255, and move any normalisation into the model"
+_REMEDY = (
+    "pass pixel values from 0 to 1: divide bytes by 255, and move any normalisation into the model or to mean= and std="
+)
 
 
 @dataclass

@@ -39,6 +39,7 @@ def add_training_inputs(call: Call, data: Any, model: Any) -> None:
         if model is not None:
             options["model"] = call.add_model(model)
         model_classes = call.module_classes
+        starts_from_module = is_module(model) or model is None and is_module(options.get("init"))
         for name in "teacher", "init":
             if is_module(options.get(name)):
                 options[name] = call.add_model(options[name])
@@ -49,12 +50,27 @@ def add_training_inputs(call: Call, data: Any, model: Any) -> None:
             if not stored.names and model_classes and len(model_classes) == stored.classes:
                 stored.name_classes(model_classes)
             is_normalized = stored.normalization not in (None, IDENTITY)
-            if is_normalized and not is_module(model) and "mean" not in options:
+            if is_normalized and not starts_from_module and "mean" not in options:
                 warn("the dataset's Normalize is replaced by the model's normalisation: pass mean= and std= to keep it")
             call.arguments = [_keep(call, stored)]
     _add_other_data(call)
     if call.stored:
         call.remove_columns()
+
+
+def name_class_weights(call: Call, weights: Any) -> Mapping[Any, float]:
+    """Returns weights as a dict. Only data in memory has an order of classes that the caller knows."""
+    if isinstance(weights, Mapping):
+        return weights
+    if hasattr(weights, "keys"):  # a pandas Series
+        return dict(weights)
+    if call.stored is None:
+        raise InputError('class_weights has no class names: pass a dict, such as {"cat": 1, "dog": 2}')
+
+    names = call.stored.written_names
+    if len(weights) != len(names):
+        raise InputError(f"class_weights has {len(weights)} values, but the data has {len(names)} classes")
+    return dict(zip(names, weights, strict=True))
 
 
 def _is_in_memory(data: object) -> bool:

@@ -14,7 +14,7 @@ from ._call import find_path, is_module, start_call
 from ._display import shorten_tracebacks, warn
 from ._method.options import attack_flags, method_flags
 from ._process import Error, InputError  # noqa: F401
-from ._training import add_training_inputs
+from ._training import add_training_inputs, name_class_weights
 from .inputs import ImageArguments, is_path, list_files_and_pillow_images, write_class_weights
 from .resulttypes import (  # noqa: F401 - releases had all types in this module
     Attack,
@@ -63,7 +63,7 @@ def train(
     seed: int | None = None,
     init: Model | nn.Module | None = None,
     resume: Model | None = None,
-    class_weights: Path | Mapping[Any, float] | None = None,
+    class_weights: Path | Mapping[Any, float] | Sequence[float] | Tensor | None = None,
     training_method: Path | Callable[..., Tensor] | None = None,
     hyperparameters: Mapping[str, Any] | str | None = None,
     teacher: Model | nn.Module | None = None,
@@ -75,7 +75,7 @@ def train(
     load returns the trained module, and history its curves. data is a path, a pair (images, labels), a Dataset or a
     Hugging Face dataset; data in memory is stored next to the runs.
 
-    class_weights is "balanced", a file, or a dict by class name or index.
+    class_weights is "balanced", a file, a dict by class name or index, or for data in memory a list or tensor.
     training_method is a function of a Shard, or a value of --training-method.
 
     On KeyboardInterrupt the run saves a checkpoint before the exception propagates; train(resume=RUN) continues it.
@@ -88,8 +88,9 @@ def train(
     options |= {"training_method": training_method, "hyperparameters": hyperparameters}
     with start_call("training", options, val_data=val_data, quiet=quiet) as call:
         add_training_inputs(call, data, model)
-        if isinstance(class_weights, Mapping):
-            class_weights = write_class_weights(class_weights, pathlib.Path(call.scratch, "class_weights.json"))
+        if class_weights is not None and not is_path(class_weights):
+            by_class = name_class_weights(call, class_weights)
+            class_weights = write_class_weights(by_class, pathlib.Path(call.scratch, "class_weights.json"))
         given = call.options | {"class_weights": class_weights}
         flags = method_flags(given, lambda flags: call.run("train", {**flags, "dry_run": True}))
         result: Run = call.run("train", flags)
