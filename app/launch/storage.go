@@ -23,6 +23,8 @@ func (b *builder) chooseStorage(found *pack.Packs) {
 	case isNew && found.HasPhotos(), earlier == job.StoreWhole:
 		s.Store = job.StoreWhole
 		found.Store = pack.StoreWhole
+	case b.previous != nil && b.previous.spec.Augment != s.Augment && found.HasPhotos():
+		b.host.warn("the run keeps its pack, so random crops come from the center square of each photo; --store whole crops as a new run does")
 	}
 
 	if cluster != nil && !needsPlainPacks && b.Explicit.ValFrom != job.ValFromPack && !keepsValPixels(*found) {

@@ -78,6 +78,11 @@ func TestTrainingOnWholePhotos(t *testing.T) {
 		d := cluster.Submitted.GetData()
 		cmdtest.WantAll(t, mustRun(t, "data", "pack", photos, "--json"), d.TrainSha256, d.ValSha256)
 	})
+	t.Run("a resumed run that starts to crop is warned of its squares", func(t *testing.T) {
+		flipping := cmdtest.Train(t, append(train, "--augment", "flip", "--epochs", "1", "--workers", "1", "--runs", t.TempDir())...)
+		_, _, stderr := cmdtest.Run("train", "--resume", flipping.Directory, "--augment", "crop", "--epochs", "2", "--dry-run")
+		cmdtest.WantAll(t, stderr, "--store whole crops as a new run does")
+	})
 	t.Run("options that need squares are refused", func(t *testing.T) {
 		if code, _, stderr := cmdtest.Run(append(train, "--store", "whole", "--fit", "pad", "--dry-run")...); code != exitcode.BadInput {
 			t.Errorf("exit code %d: %s", code, stderr)

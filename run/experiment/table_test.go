@@ -45,6 +45,10 @@ func TestOnlyComparableResultsAreAveraged(t *testing.T) {
 			r.write(rundir.EventsFile, "")
 			r.trainSpec(0, spec)
 		}), "[2]", "different shards"},
+		{"validation from a cluster's pack", then(func(r *testRun) {
+			r.write(rundir.EventsFile, "")
+			r.train(0, "seed: 2, val-from: pack")
+		}), "[2]", "different val-from"},
 		{"explicit shards", then(func(r *testRun) { r.write(rundir.EventsFile, ""); r.train(0, "seed: 2, shards: 3") }), "[1 1]", "shards"},
 
 		{"images", attack("first", "second"), "[1 1]", "10 of val (second)"},

@@ -131,16 +131,20 @@ func (s Spec) ForData(d input.DatasetInfo) Spec {
 		s.Interpolation = input.Bilinear
 	}
 
-	stored, err := strconv.Atoi(s.StoreSize)
-	if err != nil {
-		sizes, _ := ParseSizes(s.ImageSize)
-		stored = max(input.MiniPlacesSize, sizes.Max())
-	}
 	// Earlier versions reject this key, so it is omitted unless validation may shrink the images.
 	// Workers check the pack's actual size.
 	isRequested := s.Antialias && s.IsExplicit("antialias")
-	s.Antialias = s.Antialiases(stored) || isRequested
+	s.Antialias = s.Antialiases(s.estimateStoredSize()) || isRequested
 	return s
+}
+
+// estimateStoredSize returns the largest size that the images in the job's pack can have.
+func (s Spec) estimateStoredSize() int {
+	if stored, err := strconv.Atoi(s.StoreSize); err == nil {
+		return stored
+	}
+	sizes, _ := ParseSizes(s.ImageSize)
+	return max(input.MiniPlacesSize, sizes.Max())
 }
 
 // Antialiases reports whether training uses an antialiasing filter. It does if Antialias is set and validation

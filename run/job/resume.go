@@ -67,6 +67,7 @@ func (s Spec) Reconfigure(next Spec, done int) (Spec, error) {
 	if err != nil {
 		return s, err
 	}
+	antialiasesByDefault := newDefaults.Antialias
 	oldDefaults = oldDefaults.WithSizesOf(s)
 	newDefaults = newDefaults.WithSizesOf(s)
 
@@ -113,7 +114,16 @@ func (s Spec) Reconfigure(next Spec, done int) (Spec, error) {
 
 	out.updateStore(s)
 	out.updateDerivedSizes(s, next.ImageSize != s.ImageSize)
+	if antialiasesByDefault && out.ValSize != s.ValSize && s.omitsAntialiasAsNeedless() && !out.IsExplicit("antialias") {
+		out.Antialias = true // ForData turns it off again if validation still shrinks nothing
+	}
 	return out, nil
+}
+
+// omitsAntialiasAsNeedless reports whether the sizes of s would turn Antialias off.
+func (s Spec) omitsAntialiasAsNeedless() bool {
+	s.Antialias = true
+	return !s.Antialiases(s.estimateStoredSize())
 }
 
 // updateDerivedSizes updates val-size after a change of image-size, and scale after a change of val-size, unless

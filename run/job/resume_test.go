@@ -60,6 +60,8 @@ func TestReconfigureMatchesNewJob(t *testing.T) {
 		{"epochs: 5", "epochs: 40", ""},
 		{"epochs: 5, warmup: 1", "epochs: 40", "warmup: 1"},
 		{"", "image-size: 64", ""},
+		{"image-size: 128", "image-size: 16", ""},
+		{"image-size: 128, antialias: false", "image-size: 16", "antialias: false"},
 		{"val-size: 32", "image-size: 64", "val-size: 32"},
 		{"", "val-size: 64", ""},
 		{"recipe: course", "val-size: 64", "recipe: course, interpolation: bilinear"}, // chosen from the data at the first start

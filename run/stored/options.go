@@ -44,7 +44,7 @@ func incidentalOptions() []string {
 }
 
 // machineOptions returns the options that mp chooses for the available workers, which may change between seeds.
-func machineOptions() []string { return []string{"shards", "reshard-after"} }
+func machineOptions() []string { return []string{"shards", "reshard-after", "val-from"} }
 
 // inputOptions returns the options that are read from the job file, because workers log their own paths, and
 // no initial weights after a resume.
