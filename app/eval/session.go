@@ -14,6 +14,7 @@ import (
 	"mp/data/pack"
 	"mp/internal/fastpath"
 	"mp/model/network"
+	"mp/run/metrics"
 )
 
 // Options select the images and override the networks' preprocessing. A zero field keeps the
@@ -111,6 +112,10 @@ func Open(ctx context.Context, host Host, o Options, files []network.File) (*Ses
 	}
 	s.Note = s.messages.delay(host.Note)
 	s.Warn = s.messages.delay(host.Warn)
+	s.Progress = func(title string, total int64) *metrics.Progress {
+		s.messages.flush() // they would continue the bar's line
+		return host.Progress(title, total)
+	}
 
 	err := s.readNetworks(o, files)
 	if err == nil {

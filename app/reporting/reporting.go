@@ -89,6 +89,9 @@ func Write(ctx context.Context, o Options) (Result, error) {
 	}
 
 	out := o.outputDir(request.Created)
+	if unreadable != nil && o.lacksRun() && o.replacesFiles(out) {
+		return Result{}, fmt.Errorf("%w; the earlier report is unchanged", unreadable)
+	}
 	if err := rundir.MkdirAll(out); err != nil {
 		return Result{}, fmt.Errorf("create the report directory: %w; choose another with --out", err)
 	}
@@ -122,6 +125,16 @@ func Write(ctx context.Context, o Options) (Result, error) {
 	return result, err
 }
 
+// lacksRun reports whether a path in o.Runs does not exist, as after a typing error.
+func (o Options) lacksRun() bool {
+	return slices.ContainsFunc(o.Runs, func(dir string) bool { return !fspath.Exists(dir) })
+}
+
+// replacesFiles reports whether the bundle, or a report in out, exists.
+func (o Options) replacesFiles(out string) bool {
+	return fspath.Exists(filepath.Join(out, pdfFile)) || o.Bundle != "" && fspath.Exists(o.Bundle)
+}
+
 // validate rejects invalid options before anything is opened.
 func (o Options) validate() error {
 	switch {
@@ -132,6 +145,8 @@ func (o Options) validate() error {
 			o.Images, o.Batch, o.Threads)
 	case o.Bundle != "" && !strings.HasSuffix(o.Bundle, ".zip"):
 		return eval.Invalid("--bundle %s: the name must end in .zip", o.Bundle)
+	case o.Bundle != "" && o.Code != "" && !fspath.Exists(o.Code):
+		return eval.Invalid("--code %s: no such directory", o.Code)
 	case o.Bundle != "" && o.Code != "" && !report.HasSource(os.DirFS(o.Code)):
 		return eval.Invalid("--code %s contains no source files: pass the directory of your program or model, or remove --code", o.Code)
 	case !slices.Contains([]string{"", checkpoint.WeightsBest, checkpoint.WeightsLast}, o.Weights):

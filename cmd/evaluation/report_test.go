@@ -155,6 +155,10 @@ func TestReportIsWrittenDespiteErrors(t *testing.T) {
 	if _, err := os.Stat(got.PDF); err != nil {
 		t.Error(err)
 	}
+	if code, _, stderr := cmdtest.Run("report", run, "mistyped", "--no-compute", "--out", out); code != exitcode.BadInput ||
+		!strings.Contains(stderr, "the earlier report is unchanged") {
+		t.Errorf("with a mistyped run and an earlier report: exit code %d, %s", code, stderr)
+	}
 	moved := images + "-moved"
 	if code, _, stderr := cmdtest.Run("report", run, "--data", moved); code != exitcode.Done || !strings.Contains(stderr, "warning: --data "+moved+" not found") {
 		t.Errorf("with a mistyped --data: exit code %d, %s", code, stderr)
@@ -186,6 +190,7 @@ func TestReportRejectsInvalidInput(t *testing.T) {
 		{[]string{dir, "--images", "-1"}, "no value may be negative"},
 		{[]string{dir, "--bundle", "x.tar"}, "must end in .zip"},
 		{[]string{dir, "--bundle", "x.zip", "--code", dir}, "contains no source"},
+		{[]string{dir, "--bundle", "x.zip", "--code", "none"}, "--code none: no such directory"},
 		{[]string{dir, "--text", "none.md"}, "--text: open none.md"},
 		{[]string{dir, "--out", "report.go"}, "is a file"},
 	} {

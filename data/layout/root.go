@@ -85,6 +85,8 @@ func checkIsFolder(dir string) error {
 		return data.Errorf("open dataset: no folder %s; specify a folder of images, or create one: %s", dir, detect.SuggestSource(dir))
 	case err != nil:
 		return data.Errorf("open dataset: %w", err)
+	case !info.IsDir() && info.Name() == "job.yaml":
+		return data.Errorf("open dataset: %s is a job file; --job takes one, so a pattern after it must match only one run", dir)
 	case !info.IsDir():
 		return data.Errorf("open dataset: %s is a file; specify the folder that contains the images, "+
 			"or an archive of it (.zip, .tar, .tar.gz, .tar.xz, .tar.zst)", dir)

@@ -98,6 +98,8 @@ func TestOpenMiniPlacesRejectsInvalidFolders(t *testing.T) {
 	datatest.WriteFile(t, dir, "data.tar.gz", nil)
 	wantRejected(dir, "mp data unpack "+dir)
 	wantRejected(filepath.Join(dir, "data.tar.gz"), "is a file")
+	datatest.WriteFile(t, dir, "job.yaml", nil)
+	wantRejected(filepath.Join(dir, "job.yaml"), "must match only one run")
 	datatest.WriteFile(t, dir, "categories.txt", []byte("/a/abbey 0\n"))
 	wantRejected(dir, "neither train.txt nor val.txt")
 	datatest.WriteFile(t, dir, "categories.txt", []byte("/a/abbey zero\n"))

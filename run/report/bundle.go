@@ -24,7 +24,7 @@ type Bundle struct {
 	Runs     []*Run
 	Created  time.Time // modification time of all files
 
-	// Skipped, if not nil, is called for each source file that is left out of code/.
+	// Skipped, if not nil, is called for each source file, or folder with source files, that is left out of code/.
 	Skipped func(name, reason string)
 }
 
@@ -32,6 +32,7 @@ type Bundle struct {
 func sourceSuffixes() []string {
 	return []string{".go", ".mod", ".sum", ".c", ".cc", ".h", ".cu", ".cuh", ".mk", ".proto", ".py", ".ipynb", ".cpp", ".sh", ".md",
 		".yaml", ".yml", ".html", ".css", ".js", ".svg", ".txt", ".json", ".service",
+		".hpp", ".pyx", ".m", ".R", ".jl", ".rs", ".java", ".ts", ".tex", ".toml", ".cfg", ".ini", ".cmake", ".sbatch",
 		"Makefile", "Dockerfile", "LICENSE", ".gitignore", ".dockerignore"}
 }
 
@@ -89,8 +90,8 @@ func HasSource(folder fs.FS) bool {
 	return errors.Is(walkSources(folder, nil, func(string) error { return found }), found)
 }
 
-// walkSources calls use for each source file. For a file that is too large or not regular, it calls skipped
-// instead, if that is not nil.
+// walkSources calls use for each source file. For a file that is too large or not regular, and for a folder
+// of source files that is excluded by its name, it calls skipped instead, if that is not nil.
 func walkSources(folder fs.FS, skipped func(name, reason string), use func(name string) error) error {
 	return fs.WalkDir(folder, ".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -99,10 +100,13 @@ func walkSources(folder fs.FS, skipped func(name, reason string), use func(name 
 
 		base := path.Base(name)
 		if d.IsDir() {
-			if name != "." && isExcludedDir(folder, name) {
-				return fs.SkipDir
+			if name == "." || !isExcludedDir(folder, name) {
+				return nil
 			}
-			return nil
+			if skipped != nil && hidesSource(folder, name) {
+				skipped(name, "folders of this name are taken for data or build output; rename it if it has your code")
+			}
+			return fs.SkipDir
 		}
 
 		info, err := d.Info()
@@ -135,6 +139,26 @@ func isExcludedDir(folder fs.FS, dir string) bool {
 	isRun := rundir.HasTrainedIn(folder, dir) && !strings.Contains(dir, "testdata")
 	isExcludedName := slices.Contains(excludedDirs(), base) && !isPackage
 	return isExcludedName || isRun
+}
+
+// hidesSource reports whether an excluded folder has programs that may be the user's.
+func hidesSource(folder fs.FS, dir string) bool {
+	base := path.Base(dir)
+	if !slices.Contains(excludedDirs(), base) || base == "venv" || base == "node_modules" {
+		return false
+	}
+
+	inner, err := fs.Sub(folder, dir)
+	if err != nil {
+		return false
+	}
+	found := errors.New("found")
+	return errors.Is(walkSources(inner, nil, func(name string) error {
+		if slices.Contains([]string{".txt", ".json", ".yaml", ".svg", ".html", ".md"}, path.Ext(name)) { // also among data and results
+			return nil
+		}
+		return found
+	}), found)
 }
 
 // isSource reports whether the file with the given base name and path belongs in code/.

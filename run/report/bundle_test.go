@@ -78,6 +78,21 @@ func TestBundle(t *testing.T) {
 }
 
 // A run of a built-in model has no source to bundle.
+func TestExcludedFoldersWithProgramsAreReported(t *testing.T) {
+	code := fstest.MapFS{"runs/sweep.py": {}, "checkpoints/best.json": {}, "venv/site.py": {}, "plots.m": {}}
+	var used, skipped []string
+	err := walkSources(code, func(name, _ string) { skipped = append(skipped, name) }, func(name string) error {
+		used = append(used, name)
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, want := strings.Join(used, " ")+"; "+strings.Join(skipped, " "), "plots.m; runs"; got != want {
+		t.Errorf("used; skipped: got %q, want %q", got, want)
+	}
+}
+
 func TestBundleWithoutSource(t *testing.T) {
 	d, runs, err := Make(Request{Runs: []Input{{Directory: copyTestRun(t)}}, Created: testTime()})
 	if err != nil {
