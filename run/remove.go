@@ -1,7 +1,6 @@
 package run
 
 import (
-	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -84,13 +83,10 @@ func UserFiles(dir string) ([]string, error) {
 }
 
 // Remove deletes a run, except for its UserFiles and the directories that hold them. It deletes nothing if
-// CheckOrigin fails or the run is in use.
+// CheckOrigin fails or the run is locked. The caller must rule out a coordinator on another machine; see InUse.
 func Remove(dir string) error {
 	if err := CheckOrigin(dir); err != nil {
 		return err
-	}
-	if InUse(dir) {
-		return fmt.Errorf("%s %w", dir, checkpoint.ErrInUse)
 	}
 
 	lock, err := checkpoint.Lock(dir) // so that it is not resumed meanwhile

@@ -2,6 +2,7 @@ package checkpoints
 
 import (
 	"encoding/json"
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"mp/app/admin/prune"
+	"mp/coordinator/files"
 	"mp/internal/rundir"
 	"mp/test/cmdtest"
 )
@@ -90,6 +92,28 @@ func TestRunsAreRemovedOnlyWithYes(t *testing.T) {
 	checkEntries("photos trains")
 	if _, stdout, _ := cmdtest.Run("runs", "--runs", runs); !strings.Contains(stdout, "trains") || !strings.Contains(stdout, "in use") {
 		t.Errorf("the table is %q", stdout)
+	}
+}
+
+func TestRemovalOfAClustersRuns(t *testing.T) {
+	runs := t.TempDir()
+	fetched := cmdtest.Train(t, append(cmdtest.TinyTrainArgs(t), "--epochs", "1", "--runs", runs)...).Directory
+	if err := os.RemoveAll(filepath.Join(fetched, rundir.ClusterFolder)); err != nil {
+		t.Fatal(err)
+	}
+	if code, _, stderr := cmdtest.Run("runs", "--runs", runs, "--remove", fetched, "--yes"); code != 0 {
+		t.Errorf("removing the new copy of a finished job exited with %d: %s", code, stderr)
+	}
+
+	writeRunDir(t, runs, "kept", 48*time.Hour)
+	kept := filepath.Join(runs, "kept")
+	if err := errors.Join(os.Remove(filepath.Join(kept, rundir.ClusterFolder)), os.Mkdir(files.SharedDir(runs), 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	_, _, stderr := cmdtest.Run("runs", "--runs", runs, "--older-than", "24h", "--yes")
+	cmdtest.WantAll(t, stderr, "a coordinator keeps it")
+	if _, err := os.Stat(kept); err != nil {
+		t.Error(err)
 	}
 }
 

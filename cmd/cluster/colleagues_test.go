@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"image/png"
 	"io/fs"
 	"os"
@@ -9,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"mp/coordinator/server"
 	"mp/internal/exitcode"
 	"mp/internal/process"
 	"mp/internal/rundir"
@@ -86,6 +88,33 @@ func TestColleaguesShareRuns(t *testing.T) {
 	cmdtest.WantAll(t, s.runInLab(bob, "002", exitcode.Done, "runs", "--slim=finished", "--yes"), "nothing to slim", "permission denied")
 	cmdtest.WantAll(t, s.runInLab(bob, "002", exitcode.Done, "runs", "--slim=shared", "--yes"), "removed")
 
+	s.runInLab(ann, "002", exitcode.Done, append(train, "--name=visited")...)
+	s.runInLab(bob, "022", exitcode.Done, "report", "visited", "--threads=1")
+	s.runInLab(ann, "002", exitcode.Done, "runs", "--remove=visited", "--yes")
+
+	s.runInLab(0, "022", exitcode.Done, append([]string{"train", "--resume=private", "--epochs=2"}, machine...)...)
+	s.runInLab(ann, "077", exitcode.Done, append([]string{"train", "--resume=private", "--epochs=3"}, machine...)...)
+	s.runInLab(ann, "077", exitcode.Done, "runs", "--remove=private", "--yes")
+
 	check(os.Chmod(shared, 0o755))
 	s.runInLab(bob, "002", exitcode.BadInput, "runs", "--remove=shared", "--yes")
+}
+
+func TestRootKeepsTheOwnerOfAChangedSecret(t *testing.T) {
+	t.Parallel()
+	const service = 4714
+	s := newOtherUser(t)
+	secret := filepath.Join(s.home, server.SecretFile)
+	if err := errors.Join(server.WriteSecret(secret, "the first secret of a cluster"), os.Chown(secret, service, service)); err != nil {
+		t.Fatal(err)
+	}
+
+	s.runInLab(0, "022", exitcode.Done, "token", "change-secret", "--data-dir", s.home)
+	info, err := os.Stat(secret)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if owner := info.Sys().(*syscall.Stat_t).Uid; owner != service {
+		t.Errorf("got the owner %d, want %d", owner, service)
+	}
 }

@@ -43,7 +43,19 @@ func WriteSecret(path, secret string) error {
 	if err := os.MkdirAll(filepath.Dir(path), perm.PrivateDir); err != nil {
 		return fmt.Errorf("store the cluster secret: %w", err)
 	}
-	if err := atomicfile.Write(path, []byte(secret), perm.PrivateFile); err != nil {
+	f, err := atomicfile.New(path, perm.PrivateFile)
+	if err != nil {
+		return fmt.Errorf("store the cluster secret: %w", err)
+	}
+	defer f.Cleanup()
+
+	if replaced, err := os.Lstat(path); err == nil {
+		perm.KeepOwner(f.File, replaced) // root may change the secret of a service account
+	}
+	if _, err = f.WriteString(secret); err == nil {
+		err = f.Commit()
+	}
+	if err != nil {
 		return fmt.Errorf("store the cluster secret: %w", err)
 	}
 	return nil

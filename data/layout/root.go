@@ -13,6 +13,7 @@ import (
 	"mp/data/layout/detect"
 	"mp/data/layout/miniplaces"
 	"mp/data/layout/reading"
+	"mp/internal/rundir"
 )
 
 // Root is an opened dataset: its classes and the labelled images of each split. It is immutable.
@@ -85,7 +86,7 @@ func checkIsFolder(dir string) error {
 		return data.Errorf("open dataset: no folder %s; specify a folder of images, or create one: %s", dir, detect.SuggestSource(dir))
 	case err != nil:
 		return data.Errorf("open dataset: %w", err)
-	case !info.IsDir() && info.Name() == "job.yaml":
+	case !info.IsDir() && info.Name() == rundir.JobFile:
 		return data.Errorf("open dataset: %s is a job file; --job takes one, so a pattern after it must match only one run", dir)
 	case !info.IsDir():
 		return data.Errorf("open dataset: %s is a file; specify the folder that contains the images, "+

@@ -49,12 +49,14 @@ func Protect(dir string) {
 }
 
 // Inherit gives this user's files below dir the permissions of dir. It is for ordinary files of libraries that choose
-// their own modes.
+// their own modes. Root also gives them to the owner of dir.
 func Inherit(dir string) {
 	parent, err := os.Stat(dir)
 	if err != nil {
 		return
 	}
+	defer transferOwnership(dir, parent)
+
 	_ = filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil {
 			return nil // the other entries may be accessible
@@ -71,9 +73,35 @@ func Inherit(dir string) {
 	})
 }
 
-// HandOver gives a new folder the mode, group and owner of its parent, as KeepAccess does, if that is another user's.
-func HandOver(dir string) {
-	parent, err := os.Stat(filepath.Dir(dir))
+// transferOwnership gives root's files below dir the owner and group of dir, which info describes.
+func transferOwnership(dir string, info fs.FileInfo) {
+	owner, ok := info.Sys().(*syscall.Stat_t)
+	if !ok || os.Geteuid() != 0 || IsOwnFile(info) {
+		return
+	}
+	root, err := os.OpenRoot(dir) // the owner could replace a folder by a link
+	if err != nil {
+		return
+	}
+	defer root.Close()
+
+	_ = fs.WalkDir(root.FS(), ".", func(path string, _ fs.DirEntry, _ error) error {
+		entry, err := root.Lstat(path)
+		if err != nil || !IsOwnFile(entry) {
+			return nil
+		}
+		stat, ok := entry.Sys().(*syscall.Stat_t)
+		hasOneName := ok && stat.Nlink == 1 // a hard link may be to a file outside
+		if entry.IsDir() || hasOneName {
+			_ = root.Lchown(path, int(owner.Uid), int(owner.Gid)) // some file systems have no owners
+		}
+		return nil
+	})
+}
+
+// HandOver gives a new folder the mode, group and owner of an enclosing one, as KeepAccess does, if that is another user's.
+func HandOver(dir, enclosing string) {
+	parent, err := os.Stat(enclosing)
 	if err != nil || IsOwnFile(parent) {
 		return
 	}
@@ -87,8 +115,15 @@ func HandOver(dir string) {
 
 // CanWriteAll is CanWrite for dir and everything in it. It is true if dir does not exist.
 func CanWriteAll(dir string) bool {
+	return canWriteEach(dir, func(entry fs.DirEntry) bool { return entry.Type()&fs.ModeSymlink == 0 })
+}
+
+// CanRemoveAll reports whether this user may delete everything in dir, which depends only on its folders.
+func CanRemoveAll(dir string) bool { return canWriteEach(dir, fs.DirEntry.IsDir) }
+
+func canWriteEach(dir string, isChecked func(fs.DirEntry) bool) bool {
 	return filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
-		if err == nil && entry.Type()&fs.ModeSymlink == 0 {
+		if err == nil && isChecked(entry) {
 			err = unix.Access(path, unix.R_OK|unix.W_OK)
 		}
 		if os.IsPermission(err) {
@@ -110,10 +145,7 @@ func AvoidForeign(dir string) string {
 // KeepAccess gives the new file f the mode, group and owner of the file that it replaces, whatever the umask. Only root
 // can keep another user as the owner. If the group cannot be kept, the new one gets no more access than all users.
 func KeepAccess(f *os.File, replaced fs.FileInfo) {
-	const (
-		unchanged  = -1
-		groupShift = 3
-	)
+	const groupShift = 3
 
 	mode := replaced.Mode().Perm()
 	if replaced.IsDir() {
@@ -125,7 +157,15 @@ func KeepAccess(f *os.File, replaced fs.FileInfo) {
 	}
 
 	_ = f.Chmod(mode) // some file systems have no permissions
-	if hasOwner {
+	KeepOwner(f, replaced)
+}
+
+// unchanged is the user or group that chown leaves as it is.
+const unchanged = -1
+
+// KeepOwner gives the new file f the owner of the file that it replaces, which only root can do.
+func KeepOwner(f *os.File, replaced fs.FileInfo) {
+	if stat, ok := replaced.Sys().(*syscall.Stat_t); ok {
 		_ = f.Chown(int(stat.Uid), unchanged)
 	}
 }

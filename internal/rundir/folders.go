@@ -22,22 +22,25 @@ func MkdirAll(dir string) error {
 		return err
 	}
 
-	if len(missing) == 0 || !isWithinRun(parent) {
+	if len(missing) == 0 {
 		return nil
 	}
-	for _, folder := range slices.Backward(missing) {
-		perm.HandOver(folder)
+	if run := findEnclosingRun(parent); run != "" {
+		for _, folder := range slices.Backward(missing) {
+			perm.HandOver(folder, run)
+		}
 	}
 	return nil
 }
 
-func isWithinRun(dir string) bool {
+// findEnclosingRun returns the run that is or contains dir, or "".
+func findEnclosingRun(dir string) string {
 	const maxDepth = 2 // as of report/attack
 	for range maxDepth + 1 {
 		if Is(dir) {
-			return true
+			return dir
 		}
 		dir = filepath.Join(dir, "..")
 	}
-	return false
+	return ""
 }

@@ -119,7 +119,7 @@ func (r Record) Write(dir string) error {
 	// Unlike MkdirAll, this does not recreate a run that was removed during the measurement.
 	folder := filepath.Join(dir, rundir.ResultsFolder)
 	if err := os.Mkdir(folder, perm.Dir); err == nil {
-		perm.HandOver(folder)
+		perm.HandOver(folder, filepath.Dir(folder))
 	} else if !errors.Is(err, fs.ErrExist) {
 		return err
 	}

@@ -14,7 +14,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"mp/coordinator/files"
 	"mp/internal/fspath"
+	"mp/internal/jobstate"
 	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/run"
@@ -89,12 +91,15 @@ func Runs(o RunOptions) (RunList, error) {
 		}
 
 		err := run.CheckOrigin(path)
-		mayRemove := run.IsLink(path) || perm.CanWriteAll(path)
+		mayRemove := run.IsLink(path) || perm.CanRemoveAll(path)
 		switch {
 		case named && !mayRemove:
 			return RunList{}, fmt.Errorf("%w: run %s was not removed: you may not change all its files", job.ErrConfig, r.Name)
 		case !mayRemove:
 			o.OnIncompatible(path, fs.ErrPermission)
+			result.Runs = append(result.Runs, r)
+		case !named && isKeptByCoordinator(path):
+			o.OnIncompatible(path, errors.New("a coordinator keeps it; use `mp jobs remove`, or --remove if that cluster is gone"))
 			result.Runs = append(result.Runs, r)
 		case named && r.InUse:
 			return RunList{}, fmt.Errorf("%w: run %s is still active; stop it first", job.ErrConfig, r.Name)
@@ -233,6 +238,19 @@ func measureRun(dir string) (Run, error) {
 		}
 		return nil
 	})
-	r.InUse = run.InUse(dir)
+	r.InUse = isActive(dir)
 	return r, err
+}
+
+// isKeptByCoordinator reports whether dir is a cluster's run in a coordinator's --runs.
+func isKeptByCoordinator(dir string) bool {
+	return !run.IsLocal(dir) && fspath.Exists(files.SharedDir(filepath.Dir(dir)))
+}
+
+// isActive is run.InUse, except for the fetched copy of a finished job, whose log is merely new.
+func isActive(dir string) bool {
+	if !run.InUse(dir) {
+		return false
+	}
+	return checkpoint.IsLocked(dir) || isKeptByCoordinator(dir) || stored.ReadLoggedState(dir).State != jobstate.Done
 }

@@ -6,9 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"mp/coordinator/files"
 	"mp/internal/diskfull"
-	"mp/internal/fspath"
 	"mp/internal/jobstate"
 	"mp/internal/perm"
 	"mp/internal/rundir"
@@ -52,7 +50,7 @@ func (o RunOptions) planSlimming(runs []Run) (all []Slimming, err error) {
 
 // PlanSlim returns what slimming removes from the run in dir, or why it must not be slimmed.
 func PlanSlim(dir string) (checkpoint.SlimPlan, error) {
-	if run.InUse(dir) {
+	if isActive(dir) {
 		return checkpoint.SlimPlan{}, errors.New("it is still active")
 	}
 	if err := checkSlimmable(dir); err != nil {
@@ -65,10 +63,9 @@ func checkSlimmable(dir string) error {
 	if err := run.CheckOrigin(dir); err != nil {
 		return err
 	}
-	isLocal := fspath.Exists(filepath.Join(dir, rundir.ClusterFolder))
 	checkpoints := filepath.Join(dir, rundir.CheckpointsFolder)
 	switch {
-	case !isLocal && fspath.Exists(files.SharedDir(filepath.Dir(dir))):
+	case isKeptByCoordinator(dir):
 		return errors.New("a coordinator keeps it, and would report it as damaged; slim a copy from `mp jobs fetch`")
 	case stored.ReadLoggedState(dir).State != jobstate.Done:
 		return errors.New("it has not finished; resume or remove it")

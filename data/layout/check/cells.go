@@ -27,8 +27,7 @@ func (c *checker) findPlaceholderLabels(p *profile) *dataset.Question {
 
 	for _, l := range c.Labels {
 		isPlaceholder := naming.PlaceholderLabel.MatchString(l.Text) || l.Text == "-1" && c.classes["0"]
-		isCode := l.Text == "NA" && c.hasOnlyCodes() // as for continents
-		if isPlaceholder && !isCode && c.DefinesClass(l) && len(c.classes) > 2 {
+		if isPlaceholder && c.DefinesClass(l) && len(c.classes) > 2 && !c.hasOnlyCodes() {
 			return &dataset.Question{Reason: fmt.Sprintf("the label %s in %s seems to mark images without a label", l.Text, l.FirstUse), Alternatives: []reading.Alternative{
 				c.ChooseFilter(reading.Clause{Field: p.Name, Values: []string{l.Text}, Excludes: true}, "leave out these images"),
 				reading.Choose("label-column", p.Name, "it is a class"),
@@ -38,7 +37,7 @@ func (c *checker) findPlaceholderLabels(p *profile) *dataset.Question {
 	return nil
 }
 
-// hasOnlyCodes reports whether all classes are abbreviations in capitals.
+// hasOnlyCodes reports whether all classes are short abbreviations in capitals, as with NA among continents.
 func (c *checker) hasOnlyCodes() bool {
 	for _, l := range c.Labels {
 		if !naming.Abbreviation.MatchString(l.Text) {

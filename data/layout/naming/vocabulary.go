@@ -31,8 +31,8 @@ var (
 	CopyMark = regexp.MustCompile(`(?i)^(augmented|augmentation|copy|duplicate)$`)
 	// PlaceholderLabel: stands for a label that is not known.
 	PlaceholderLabel = regexp.MustCompile(`(?i)^(\?+|-+|unlabell?ed|not[ _]labell?ed|no[ _]label|tbd|todo|(?-i:NA|\\N)|\[\])$`)
-	// Abbreviation: class names such as EU or AKIEC.
-	Abbreviation = regexp.MustCompile(`^[A-Z]{1,5}$`)
+	// Abbreviation: class names such as EU.
+	Abbreviation = regexp.MustCompile(`^[A-Z]{2}$`)
 	// DocumentationName: folders with illustrations of a dataset.
 	DocumentationName = regexp.MustCompile(`(?i)^(docs?|documentation|assets|figures?|figs|examples?|samples?|previews?|screenshots|plots|media|static|readme|runs|logs|outputs?|checkpoints|wandb|venv)$`)
 	// UnlabeledName: folders of images that have no class yet.

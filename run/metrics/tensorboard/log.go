@@ -12,6 +12,7 @@ import (
 
 	"mp/internal/glob"
 	"mp/internal/perm"
+	"mp/internal/rundir"
 	"mp/run/metrics"
 )
 
@@ -156,7 +157,7 @@ func (l *eventLog) append(m tfEvent) error {
 // create starts a new file that is named after the Unix time of its first event, or the next unused
 // second.
 func (l *eventLog) create(at time.Time) error {
-	if err := os.MkdirAll(l.dir, perm.Dir); err != nil {
+	if err := rundir.MkdirAll(l.dir); err != nil {
 		return err
 	}
 	for second := at.Unix(); ; second++ {
