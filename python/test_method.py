@@ -391,6 +391,7 @@ class Eager(unittest.TestCase):
         self.assertEqual(s.rows("r", -torch.ones(6)).tolist(), [-1] * 6)
         s.commit()
         self.assertEqual(s.rows("r", -torch.ones(6)).tolist(), [1, 2, 3, 5, -1, 9])
+        self.assertEqual(s.rows("r", 0.5).tolist(), [1, 2, 3, 5, 0.5, 9])
         self.assertEqual(s.table("t", -1.0).tolist(), [-1] * 4)
         state.end_epoch()
         self.assertEqual(s.table("t", -1.0).tolist(), [3, 2, 6, -1])

@@ -57,6 +57,15 @@ class Version(unittest.TestCase):
         self.git("tag", "v3.0.0")  # of the repository around it
         self.assertEqual(self.run_script(self.root / "unpacked").stdout.strip(), want)
 
+    def test_embedded_files_change_the_version(self) -> None:
+        (self.root / "job/recipes").mkdir(parents=True)
+        (self.root / "job/job.go").write_text("//go:embed recipes *.md\n")
+        for name, counts in (("recipes/fast.yaml", True), ("recipes/.swap", False), ("help.md", False)):
+            with self.subTest(name):
+                before = version.version(self.root)
+                (self.root / "job" / name).write_text("text")
+                self.assertEqual(version.version(self.root) != before, counts)
+
     def test_sdist_keeps_its_release(self) -> None:
         (self.root / "PKG-INFO").write_text("Metadata-Version: 2.4\nVersion: 2.1.0+s0\n")
         self.assertEqual(version.find_release(self.root), "2.1.0")

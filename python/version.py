@@ -23,6 +23,7 @@ TAG = re.compile(r"v(\d+(?:\.\d+)*)(?:[-.]?(a|alpha|b|beta|rc)[-.]?(\d*))?")
 
 ROOT = pathlib.Path(__file__).resolve().parents[1]
 COMPILED = (".go", ".c", ".cc", ".cu", ".cuh", ".h")
+EMBED = re.compile(r"^//go:embed (.*)$", re.MULTILINE)
 PINNED = ("go.mod", "go.sum", "scripts/wheels/libtorch.txt")  # others' code
 
 
@@ -88,9 +89,21 @@ def sources(root: pathlib.Path) -> list[str]:
     return sorted(found)
 
 
+def list_embedded(root: pathlib.Path, source: str) -> list[str]:
+    """Returns the files that a Go source embeds, such as recipes and the Python package, but not the manual."""
+    path = root / source
+    patterns = " ".join(EMBED.findall(path.read_text(encoding="utf-8"))).split() if path.suffix == ".go" else []
+    matches = [match for pattern in patterns for match in path.parent.glob(pattern)]
+    # Go skips these names inside an embedded folder.
+    inner = [file for match in matches for file in match.rglob("[!._]*")]
+    return sorted(str(file.relative_to(root)) for file in matches + inner if file.is_file() and file.suffix != ".md")
+
+
 def version(root: pathlib.Path = ROOT) -> str:
     digest = hashlib.sha256()
-    for name in (*PINNED, *sources(root)):
+    compiled = sources(root)
+    embedded = [name for source in compiled for name in list_embedded(root, source)]
+    for name in (*PINNED, *compiled, *embedded):
         text = (root / name).read_bytes()
         digest.update(f"{name} {len(text)}\n".encode() + text)
     # a letter first: a part of digits only would lose its zeros

@@ -166,13 +166,13 @@ def _find_normalization(dataset: Any) -> Normalization | None:
 
     last = steps[-1]
     if type(last).__name__ in _NORMALIZING_STEPS:
-        return _list_decimals(last.mean), _list_decimals(last.std)
+        return list_decimals(last.mean), list_decimals(last.std)
     if type(last).__module__ == "mp_trainer.transform" and (any(last.spec["mean"]) or set(last.spec["std"]) != {1}):
-        return _list_decimals(last.spec["mean"]), _list_decimals(last.spec["std"])
+        return list_decimals(last.spec["mean"]), list_decimals(last.spec["std"])
     return None
 
 
-def _list_decimals(values: Any) -> list[float]:
+def list_decimals(values: Any) -> list[float]:
     """Returns float32 values as the short decimals that they stand for."""
     return [float(f"{value:.7g}") for value in to_numpy(values).reshape(-1)]
 

@@ -11,6 +11,7 @@ from typing import Any
 from torch import nn
 
 from ._export.graph import ExportError
+from ._samples import list_decimals
 
 MIN_SIZE, MAX_SIZE = 16, 1024
 INTERPOLATIONS = ("nearest", "bilinear", "bicubic")
@@ -71,8 +72,8 @@ def checked(
 def _values(name: str, given: Any, least: float) -> list[float] | None:
     if given is None:
         return None
-    if hasattr(given, "tolist"):  # a tensor or array, whose float32 values are meant as short decimals
-        given = [float(f"{v:.7g}") for v in given.reshape(-1).tolist()]
+    if hasattr(given, "tolist"):  # a tensor or array
+        given = list_decimals(given)
     values = [float(given)] if isinstance(given, (int, float)) else [float(v) for v in given]
     if len(values) not in (1, 3) or not all(least <= v <= 1 for v in values):
         raise ExportError(

@@ -289,8 +289,12 @@ class Shard:
         """
         self._write("mean_by_class", "table", name, values)
 
-    def rows(self, name: str, initial: Tensor) -> Tensor:
-        """Returns each sample's row [N ...] from its last store, or its row of initial if there was none."""
+    def rows(self, name: str, initial: float | Tensor) -> Tensor:
+        """Returns each sample's row [N ...] from its last store, or its row of initial if there was none.
+
+        A scalar initial stands for [N].
+        """
+        initial = self._expand_scalar(initial)
         self._check_per_sample("rows", initial)
         return self._run(
             "rows", initial.detach(), name, self._declare("rows", name, initial.shape[1:]), shape=lambda: initial.shape
@@ -336,13 +340,16 @@ class Shard:
         # unlike a constant, in the engine's precision
         return value if isinstance(value, Tensor) else (self.eps if self._norm else self.progress) * 0 + value
 
+    def _expand_scalar(self, value: float | Tensor) -> Tensor:
+        values = self._tensor(value)
+        return values.expand(self.x.shape[0]) if values.dim() == 0 else values
+
     # Metrics
 
     def log(self, name: str, values: float | Tensor) -> None:
         """Reports the mean of values, [N] or a scalar, in the metrics. It omits non-finite values."""
         _check_name("log", name)
-        values = self._tensor(values)
-        values = values.expand(self.x.shape[0]) if values.dim() == 0 else values
+        values = self._expand_scalar(values)
         self._check_per_sample("log", values)
         if values.dim() != 1:
             raise ValueError(f"s.log takes one number per sample, not {_describe(values)}")
