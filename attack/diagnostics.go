@@ -21,7 +21,7 @@ type Diagnostics struct {
 	ZeroGradient int `json:"zero_gradient"`       // all input gradients were zero
 	Unperturbed  int `json:"unmoved"`             // the perturbation is zero, although the attack returns its last iterate
 	Missed       int `json:"missed"`              // the attack failed, but a single step on the logit margin succeeded
-	Masked       int `json:"masked,omitempty"`    // fast: random searches got much further than gradient ascent
+	Masked       int `json:"masked,omitempty"`    // fast: noise had much more effect than the gradient predicts
 
 	Randomized    bool `json:"randomised"`         // two passes of the same images gave different logits
 	UsedEOT       bool `json:"used_eot,omitempty"` // the attack averaged gradients over several passes
@@ -119,8 +119,8 @@ func (d Diagnostics) Warnings(class func(int) string) []string {
 	warn(float64(d.FooledBy[blackBoxStage]) > maskingThreshold*float64(d.Images),
 		"gradient masking: square, which uses no gradient, fooled %d images that resisted the gradient attacks", d.FooledBy[blackBoxStage])
 	warn(d.Masked >= minEvidence && float64(d.Masked) > maskedThreshold*float64(d.Correct),
-		"gradient masking: on %d of %d images, random search reduced the margin much more than gradient ascent, so the accuracy may be too high; "+
-			"measure with --attack fast,autoattack", d.Masked, d.Images)
+		"gradient masking: on %d of %d images, random perturbations changed the margin much more than the gradient predicts, so the accuracy may be too high; "+
+			"measure with --attack fast,autoattack, and with a differentiable copy of the network as --surrogate", d.Masked, d.Images)
 	return out
 }
 

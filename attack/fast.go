@@ -80,7 +80,7 @@ func extendForL1(rounds []round) []round {
 
 func fastCost(o Options) Cost {
 	a := fastFromOptions(o)
-	cost := Cost{Forwards: 2 + a.queries}
+	cost := Cost{Forwards: 4 + a.queries, Gradients: 1}
 	for _, r := range slices.Concat(a.ascents, a.annealing) {
 		searches := max(r.targets, 1)
 		if r.anneals {
@@ -99,7 +99,7 @@ func (a fast) Perturb(ctx context.Context, s *ops.Scope, v Victim, b Batch) (Res
 
 	out, err := runOnBatch(ctx, s, v, b, Untargeted, st.run)
 	for _, sample := range st.samples {
-		out.Masked += boolToInt(sample.isMasked(a.ball.norm))
+		out.Masked += boolToInt(sample.isMasked(a.ball.norm) || sample.hasMaskedValues)
 	}
 	return out, err
 }
@@ -130,6 +130,7 @@ func (st *fastState) run(s *ops.Scope, bs *batchState) torch.Tensor {
 		}
 	}
 	st.runSquare(s)
+	st.checkZeroGradients(s)
 	return st.result.release(s, bs)
 }
 
@@ -215,6 +216,8 @@ type fastSample struct {
 	best      float64   // the largest gap of a wrong class in any search
 	noiseGain float64   // how much random searches have added to best
 	isDone    bool
+
+	hasMaskedValues bool // see checkZeroGradients
 }
 
 func newFastSample(logits []float64, label int64) fastSample {

@@ -59,9 +59,9 @@ func TestFastSpendsMostOnNearlyFooledImages(t *testing.T) {
 		m := newLinearModel(2, 1, 1, 8, 8)
 		distance := m.distance(attack.Linf, 0, 1-int(m.labels[0]))
 		const (
-			fooled = 1 + 11                    // the clean image and the first search
-			far    = fooled + 4 + 11 + 21 + 31 // the rounds for all images, and Square
-			long   = 15 + 41 + 71 + 101        // the selective rounds
+			fooled = 1 + 11                        // the clean image and the first search
+			far    = fooled + 4 + 11 + 21 + 31 + 1 // the rounds for all images, Square, and the check for zero gradients
+			long   = 15 + 41 + 71 + 101            // the selective rounds
 		)
 		for _, test := range []struct {
 			eps      float64 // in units of distance
@@ -167,6 +167,28 @@ func TestFastWarnsOfMisleadingGradients(t *testing.T) {
 			_, warnings := diagnose(t, s, v, m.batch(s), defaultCase(t, "fast", norm, m.radius(norm, 10)))
 			if !strings.Contains(warnings, "gradient masking") {
 				t.Errorf("%s: warnings = %q, want gradient masking", norm, warnings)
+			}
+		}
+		return s.Err()
+	})
+}
+
+// A network may ignore a part of the image, as after a crop. It must not use a part that has no gradient.
+func TestFastWarnsOfPartialMasking(t *testing.T) {
+	attacktest.WithDevice(t, func(s *ops.Scope) error {
+		m := newLinearModel(2, 20, 1, 8, 8)
+		honest := m.net(s, 1)
+		for _, weight := range []float64{0, 1} {
+			v := &attack.Net{Forward: func(s *ops.Scope, x torch.Tensor) torch.Tensor {
+				isTop := ops.From(s, slices.Concat(slices.Repeat([]float32{1}, 16), make([]float32, 48)), 1, 1, 8, 8)
+				top := s.Mul(x, isTop)
+				return honest.Forward(s, s.Add(s.Sub(x, top), s.Scale(s.Call("detach", top), weight)))
+			}}
+			for _, norm := range []attack.Norm{attack.Linf, attack.L2, attack.L1} {
+				_, warnings := diagnose(t, s, v, m.batch(s), defaultCase(t, "fast", norm, 1e-3))
+				if got, want := strings.Contains(warnings, "gradient masking"), weight > 0; got != want {
+					t.Errorf("%s, weight %g: warnings = %q, want gradient masking: %t", norm, weight, warnings, want)
+				}
 			}
 		}
 		return s.Err()

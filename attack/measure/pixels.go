@@ -92,19 +92,28 @@ func netInMode(m *model.Model, mode model.Mode, in input.Spec, channels int, pre
 	return n
 }
 
+// epsInLevels returns the largest norm of a perturbation in 8-bit levels, which may be infinite.
+func (o Config) epsInLevels() float64 {
+	if attack.MayLeavePixelBall(o.Attack) || o.Options.Eps == 0 {
+		return math.Inf(1)
+	}
+	const slack = 1e-4 // because eps is rounded too
+	return 255*o.Options.Eps + slack
+}
+
+// MaxLevels returns by how many 8-bit levels Quantize can change a value.
+func (o Config) MaxLevels() float64 { return min(math.Floor(o.epsInLevels()), 255) }
+
 // Quantize rounds an adversarial image [C S S] to the 256 levels of an image file. clean is the
 // original, as RGB bytes [S S 3]. If rounding would leave the eps ball, it scales the perturbation
 // down until the result fits.
 func (o Config) Quantize(clean []byte, adversarial []float32) []float32 {
 	pixels := len(clean) / 3
 	out := make([]float32, len(adversarial))
-	const slack = 1e-4 // in 8-bit levels, because eps is rounded too
-	budget := 255*o.Options.Eps + slack
+	budget := o.epsInLevels()
 	limit := 255.
-	if attack.MayLeavePixelBall(o.Attack) || o.Options.Eps == 0 {
-		budget = math.Inf(1)
-	} else if o.Options.Norm == attack.Linf {
-		limit = math.Floor(budget)
+	if o.Options.Norm == attack.Linf {
+		limit = o.MaxLevels()
 	}
 
 	// fits writes the image with its perturbation multiplied by scale to out, and reports whether

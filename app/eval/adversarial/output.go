@@ -22,6 +22,7 @@ func (ev *evaluation) writeOutputs(r *Result) error {
 	if strings.HasSuffix(ev.Save, safetensors) {
 		err = ev.saveTensors()
 	} else if ev.Save != "" {
+		ev.warnOfUndoneImages()
 		err = ev.savePNGs()
 	}
 	if err != nil || ev.Out == "" {

@@ -98,6 +98,26 @@ func (ev *evaluation) savePNGs() (err error) {
 	return atomicfile.Rename(tmp, path)
 }
 
+// warnOfUndoneImages reports the PNG files that are classified correctly, although the attack had fooled the network.
+func (ev *evaluation) warnOfUndoneImages() {
+	const advice = "save a .safetensors file to keep them exact"
+	if ev.measureConfig(ev.plans[0]).MaxLevels() == 0 {
+		ev.session.Warn(fmt.Sprintf("the images in %s equal the clean images, because 8 bits cannot store less than 1/255; %s", ev.Save, advice))
+		return
+	}
+
+	o := ev.outcomes[0]
+	undone := 0
+	for i, class := range o.Quantized {
+		if label := int(o.labels[i]); class == label && o.Attacked[i][0] != label {
+			undone++
+		}
+	}
+	if undone > 0 {
+		ev.session.Warn(fmt.Sprintf("rounding to 8 bits undoes the attack on %d of the %d images in %s; %s", undone, len(o.Quantized), ev.Save, advice))
+	}
+}
+
 // encodePNG encodes RGB bytes [S S 3], in greyscale for one channel.
 func encodePNG(rgb []byte, size, channels int) ([]byte, error) {
 	bounds := image.Rect(0, 0, size, size)
