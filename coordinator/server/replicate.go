@@ -75,6 +75,7 @@ func (srv *Server) replicateJob(ctx context.Context, job string) {
 	epochs := 0
 	due := time.Now() // when the metrics of that many epochs are due
 	for ; ctx.Err() == nil && slices.Contains(srv.Coordinator.Files.OpenLogs(), job); ctxtime.Sleep(ctx, replicateInterval) {
+		log.flush()
 		j, err := srv.Coordinator.Job(job)
 		if err != nil || log.Err() != nil {
 			srv.Coordinator.ReportWriteError(log.Err())

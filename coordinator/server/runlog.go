@@ -6,6 +6,7 @@ import (
 
 	"mp/protocol/mppb"
 	"mp/run/metrics"
+	"mp/run/metrics/tensorboard"
 )
 
 // runLog is the reference-counted set of a run's log files. It receives the events that arrive at
@@ -20,11 +21,12 @@ type runLog struct {
 	mayHaveLostEvents atomic.Bool
 
 	mu       sync.Mutex
-	files    metrics.Tee      // the sinks that write the logs and the run's other files
-	tail     metrics.Tail     // reads the events that were appended to the files
-	seen     map[uint64]bool  // events in the files, by their hash (Event.Identity)
-	coverage metrics.Coverage // finds the epochs and events that the files lack
-	jobFile  *jobFile         // one of files
+	files    metrics.Tee       // the sinks that write the logs and the run's other files
+	tail     metrics.Tail      // reads the events that were appended to the files
+	seen     map[uint64]bool   // events in the files, by their hash (Event.Identity)
+	coverage metrics.Coverage  // finds the epochs and events that the files lack
+	jobFile  *jobFile          // one of files
+	curves   *tensorboard.Sink // another
 	refs     int
 }
 
@@ -51,6 +53,13 @@ func (l *runLog) Emit(e metrics.Event) {
 func (l *runLog) merge(e metrics.Event) {
 	l.catchUp()
 	l.Emit(e)
+}
+
+// flush completes the files after merges.
+func (l *runLog) flush() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.curves.Flush()
 }
 
 // markSeen records e and reports whether it is new.
@@ -123,6 +132,7 @@ func (l *runLog) Close() error {
 	defer l.mu.Unlock()
 	l.refs--
 	if l.refs > 0 {
+		l.curves.Flush()
 		return nil
 	}
 	l.release()

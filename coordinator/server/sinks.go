@@ -120,6 +120,7 @@ func (r *runSinks) open(job string) (*runLog, error) {
 		all = append(all, r.webSink(run)) // after the files, because it makes the page read them
 	}
 	l.files = all
+	l.curves = curves
 	l.release = func() {
 		r.logs.CompareAndDelete(job, l)
 		r.hideOutdatedResults(dir)

@@ -95,7 +95,7 @@ func (m tfEvent) encode() []byte {
 	return b
 }
 
-// decodeEvent decodes the step, writer and restart fields of an encoded event. It skips the values.
+// decodeEvent decodes the time, step, writer and restart fields of an encoded event. It skips the values.
 func decodeEvent(b []byte) (tfEvent, error) {
 	m := tfEvent{}
 	for len(b) > 0 {
@@ -106,6 +106,11 @@ func decodeEvent(b []byte) (tfEvent, error) {
 		b = b[n:]
 
 		switch {
+		case number == eventWallTime && kind == protowire.Fixed64Type:
+			var bits uint64
+			if bits, n = protowire.ConsumeFixed64(b); n >= 0 {
+				m.time = time.UnixMicro(int64(math.Round(math.Float64frombits(bits) * 1e6)))
+			}
 		case number == eventStep && kind == protowire.VarintType:
 			var v uint64
 			if v, n = protowire.ConsumeVarint(b); n >= 0 {

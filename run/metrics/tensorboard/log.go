@@ -20,9 +20,11 @@ import (
 // directory in name order, and follows them as they grow.
 type eventLog struct {
 	dir, writer string
-	file        *os.File       // nil until the first write
-	last        metrics.Origin // of the newest record that has an origin
-	lastUpdate  map[string]int // update of the newest record, by time series
+	file        *os.File             // nil until the first write
+	last        metrics.Origin       // of the newest record that has an origin
+	lastUpdate  map[string]int       // update of the newest record, by time series
+	newest      map[string]time.Time // time of that record
+	late        []record             // see insertLate
 }
 
 // formatSource encodes an event's origin and time series. The result is stored as the record's source
@@ -55,17 +57,26 @@ func (l *eventLog) fileName(second int64) string {
 	return filepath.Join(l.dir, fmt.Sprintf("events.out.tfevents.%010d.%s", second, l.writer))
 }
 
+// listFiles returns the writer's files, oldest first.
+func (l *eventLog) listFiles() ([]string, error) {
+	files, err := glob.In(l.dir, "events.out.tfevents.*."+glob.Quote(l.writer))
+	if err != nil {
+		return nil, fmt.Errorf("find TensorBoard event files: %w", err)
+	}
+	slices.Sort(files)
+	return files, nil
+}
+
 // openLog reads the writer's existing files and opens the newest one for appending. It truncates
 // an incomplete last record. If the file is otherwise corrupt, it is left unchanged, and the next
 // write starts a new file.
 func openLog(dir, writer string) (*eventLog, error) {
-	l := &eventLog{dir: dir, writer: writer, lastUpdate: map[string]int{}}
-	files, err := glob.In(dir, "events.out.tfevents.*."+glob.Quote(writer))
+	l := &eventLog{dir: dir, writer: writer, lastUpdate: map[string]int{}, newest: map[string]time.Time{}}
+	files, err := l.listFiles()
 	if err != nil {
-		return nil, fmt.Errorf("find TensorBoard event files: %w", err)
+		return nil, err
 	}
 
-	slices.Sort(files)
 	for i, path := range files {
 		f, err := os.OpenFile(path, os.O_RDWR|os.O_APPEND, 0)
 		if err != nil {
@@ -96,12 +107,18 @@ func (l *eventLog) loadRecord(record []byte) error {
 		l.rollBack(m.step)
 	}
 	if origin, series, ok := parseSource(m.writer); ok {
-		if origin.Sequence > 0 {
+		if origin.Sequence > 0 && !l.hasPassed(&origin) {
 			l.last = origin
 		}
 		l.lastUpdate[series] = m.step
+		l.newest[series] = m.time
 	}
 	return nil
+}
+
+// hasPassed reports whether a record at or after o in the same stream has been written.
+func (l *eventLog) hasPassed(o *metrics.Origin) bool {
+	return o != nil && o.Stream.Equal(l.last.Stream) && o.Sequence <= l.last.Sequence
 }
 
 // rollBack forgets the records at update and later, so that they can be written again.
@@ -117,25 +134,35 @@ func (l *eventLog) write(e metrics.Event, item entry) error {
 	if len(item.values) == 0 {
 		return nil
 	}
-	redelivered := e.Origin != nil && e.Origin.Stream.Equal(l.last.Stream) && e.Origin.Sequence <= l.last.Sequence
-	if redelivered {
+	encoded := tfEvent{time: e.Time, step: item.update, writer: formatSource(e.Origin, item.timeSeries), values: item.values}.encode()
+	last, hasSeries := l.lastUpdate[item.timeSeries]
+	goesBack := hasSeries && item.timeSeries != "" && item.update <= last
+
+	// Clocks may differ between workers, so they decide only between streams.
+	isSameStream := e.Origin != nil && e.Origin.Stream.Equal(l.last.Stream)
+	isOlder := !isSameStream && e.Time.Before(l.newest[item.timeSeries])
+	if l.hasPassed(e.Origin) || goesBack && isOlder {
+		if item.timeSeries != "" {
+			l.late = append(l.late, record{position{item.timeSeries, item.update}, encoded})
+		}
 		return nil
 	}
 
-	if last, ok := l.lastUpdate[item.timeSeries]; ok && item.timeSeries != "" && item.update <= last {
+	if goesBack {
 		// Only a repeated step or validation marks a rollback.
 		if !item.signalsRollback() { // a recomputed update is bit-identical; see worker/DESIGN.md
 			return nil
 		}
-		if err := l.append(tfEvent{time: e.Time, step: item.update, restart: true}); err != nil {
+		if err := l.append(tfEvent{time: e.Time, step: item.update, restart: true}.encode()); err != nil {
 			return err
 		}
 		l.rollBack(item.update)
 	}
 
-	if err := l.append(tfEvent{time: e.Time, step: item.update, writer: formatSource(e.Origin, item.timeSeries), values: item.values}); err != nil {
+	if err := l.append(encoded); err != nil {
 		return err
 	}
+	l.newest[item.timeSeries] = e.Time
 	l.lastUpdate[item.timeSeries] = item.update
 	if e.Origin != nil {
 		l.last = *e.Origin
@@ -144,13 +171,14 @@ func (l *eventLog) write(e metrics.Event, item entry) error {
 }
 
 // append writes one record with a single system call.
-func (l *eventLog) append(m tfEvent) error {
+func (l *eventLog) append(encoded []byte) error {
 	if l.file == nil {
+		m, _ := decodeEvent(encoded) // it is ours
 		if err := l.create(m.time); err != nil {
 			return err
 		}
 	}
-	_, err := l.file.Write(encodeRecord(m.encode()))
+	_, err := l.file.Write(encodeRecord(encoded))
 	return err
 }
 

@@ -33,7 +33,7 @@ func (c Config) Validate() error {
 }
 
 // Sink is a metrics.Sink that writes TensorBoard event files. Like metrics.JSONL, it writes each
-// event without buffering and drops redelivered ones by their NATS sequence number (Origin). If a run rolls back to an
+// event without buffering, except for late ones (see Flush), and drops duplicates. If a run rolls back to an
 // earlier update, the sink writes a restart marker, which makes TensorBoard discard the later data.
 type Sink struct {
 	logs    map[string]*eventLog // by TensorBoard run
@@ -87,11 +87,25 @@ func (s *Sink) Emit(e metrics.Event) {
 	}
 }
 
+// Flush writes the events that arrived after newer ones. Call it after a batch of those, because it repeats the
+// later records.
+func (s *Sink) Flush() {
+	for _, l := range s.logs {
+		if s.err != nil {
+			return
+		}
+		if err := l.insertLate(); err != nil {
+			s.err = fmt.Errorf("write TensorBoard events: %w", err)
+		}
+	}
+}
+
 // Err returns the first error since New. The event that caused it and all later ones may be lost.
 func (s *Sink) Err() error { return s.err }
 
-// Close syncs and closes the files, and returns any error since New.
+// Close flushes, syncs and closes the files, and returns any error since New.
 func (s *Sink) Close() error {
+	s.Flush()
 	errs := []error{s.err}
 	for _, run := range []string{hparamsRun, trainRun, valRun} {
 		if l := s.logs[run]; l != nil {
