@@ -22,7 +22,8 @@ func (m *Labeler) renumberSplits() error {
 		return nil
 	}
 	for _, s := range m.Description.Sources() {
-		if s != m.Description.Primary() && reading.IsTable(s.Labels) {
+		hasOwnTable := reading.IsTable(s.Labels) && s.Labels != m.Description.Primary().Labels
+		if hasOwnTable {
 			if err := m.renumberSplit(s); err != nil {
 				return err
 			}
@@ -46,27 +47,29 @@ func (m *Labeler) renumberSplit(s *reading.Source) error {
 	if own == nil || !own.ResolvesColumns() {
 		return nil
 	}
+	// dataset.yaml has replaced the class files of both splits, which agree with each other.
+	if primary := m.findOwnClassFile(m.Description.Primary(), shared); primary != nil && primary.Text == own.Text {
+		return nil
+	}
 
 	sharedNames, err := shared.ParseClassNames(primaryNumbers)
 	if err != nil {
 		return nil // namesForIndices reports it
 	}
-	ownNames, err := own.ParseClassNames(numbers)
+	ownNames, err := parseOwnNames(own, numbers, primaryNumbers)
 	if err != nil {
-		m.Summary.AddNote("%s is not used for the labels in %s: %v", own.Name, s.Labels, err)
+		m.Summary.AddWarning("the labels in %s are named from %s, because %s cannot be used: %v", s.Labels, shared.Name, own.Name, err)
 		return nil
 	}
 
-	numberOf := map[string]int{}
-	for n, name := range sharedNames {
-		numberOf[foldName(name)] = n
+	matches := map[int][]int{} // by own number
+	for n, name := range ownNames {
+		matches[n] = matchClassName(sharedNames, name, n)
 	}
-	isShared := func(n int) bool {
-		_, ok := numberOf[foldName(ownNames[n])]
-		return ok
-	}
+	isShared := func(n int) bool { return len(matches[n]) > 0 }
 	if !slices.ContainsFunc(numbers, isShared) { // as in a translation
-		m.Summary.AddNote("%s is not used for the labels in %s, because %s has none of its names", own.Name, s.Labels, shared.Name)
+		m.Summary.AddWarning("%s has none of the names in %s, so the labels in %s are right only if both list the classes in the same order",
+			shared.Name, own.Name, s.Labels)
 		return nil
 	}
 
@@ -81,9 +84,52 @@ func (m *Labeler) renumberSplit(s *reading.Source) error {
 			return data.Errorf("open dataset %s: the label %d in %s is %s in %s, but %s has no such class",
 				m.Dir, n, l.FirstUse, ownNames[n], own.Name, shared.Name)
 		}
-		m.Labels[i].Text = strconv.Itoa(numberOf[foldName(ownNames[n])])
+		if len(matches[n]) > 1 {
+			return data.Errorf("open dataset %s: the label %d in %s is %s in %s, but %s has several classes of that name; rename them",
+				m.Dir, n, l.FirstUse, ownNames[n], own.Name, shared.Name)
+		}
+		m.Labels[i].Text = strconv.Itoa(matches[n][0])
 	}
 	return nil
+}
+
+// parseOwnNames reads the class file of a split. If the split lacks the first or last class, only the primary
+// split's labels show whether they count from 0 or from 1.
+func parseOwnNames(own *tables.Table, numbers, primaryNumbers []int) (map[int]string, error) {
+	unparsed := *own // parsing selects a delimiter
+	if slices.Min(primaryNumbers) == 0 && slices.Min(numbers) > 0 {
+		return own.ParseClassNames(append(slices.Clone(numbers), 0))
+	}
+
+	names, err := own.ParseClassNames(numbers)
+	if err == nil {
+		return names, nil
+	}
+	if names, otherErr := unparsed.ParseClassNames(slices.Concat(numbers, primaryNumbers)); otherErr == nil {
+		return names, nil
+	}
+	return nil, err
+}
+
+// matchClassName returns the numbers of the classes that may be meant by name, which has the given number in another file.
+func matchClassName(classes map[int]string, name string, number int) []int {
+	if classes[number] == name {
+		return []int{number}
+	}
+
+	var exact, folded []int
+	for n, class := range classes {
+		if class == name {
+			exact = append(exact, n)
+		}
+		if foldName(class) == foldName(name) {
+			folded = append(folded, n)
+		}
+	}
+	if len(exact) > 0 {
+		return exact
+	}
+	return folded
 }
 
 func foldName(name string) string { return textfile.Fold(naming.NormalizeName(name)) }

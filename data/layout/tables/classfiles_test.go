@@ -108,3 +108,33 @@ func TestTablesOfDifferentImagesMayBeMerged(t *testing.T) {
 	_, err := layout.Open(t.Context(), dir, reading.Options{})
 	datatest.WantError(t, err, "merge their rows into one file")
 }
+
+func TestClassNamesThatDifferInCaseKeepTheirImages(t *testing.T) {
+	dir := t.TempDir()
+	writeExport(t, dir, "train", "a\nA\nb\n", "0", "1", "2")
+	writeExport(t, dir, "val", "b\nA\na\n", "2", "1")
+	got := layouttest.LabeledNames(t, layouttest.MustOpen(t, dir, ""), data.Val)
+	layouttest.WantStrings(t, "images", got, "a: val/val_0.png", "A: val/val_1.png")
+}
+
+func TestClassFileOfDescriptionAppliesToBothSplits(t *testing.T) {
+	dir := t.TempDir()
+	writeExport(t, dir, "train", "dog\ncat\n", "0", "1")
+	writeExport(t, dir, "val", "dog\ncat\n", "0", "1")
+	datatest.WriteFile(t, dir, "corrected.txt", []byte("cat\ndog\n"))
+	datatest.WriteFile(t, dir, "dataset.yaml", []byte(`
+classes: corrected.txt
+train: {images: train, labels: train/labels.csv}
+val: {images: val, labels: val/labels.csv}
+`))
+	got := layouttest.LabeledNames(t, layouttest.MustOpen(t, dir, ""), data.Val)
+	layouttest.WantStrings(t, "images", got, "cat: val/val_0.png", "dog: val/val_1.png")
+}
+
+func TestValidationCountsFromOneLikeTraining(t *testing.T) {
+	dir := t.TempDir()
+	writeExport(t, dir, "train", "cat\ndog\nfrog\n", "1", "2", "3")
+	writeExport(t, dir, "val", "frog\ndog\ncat\n", "1", "2")
+	got := layouttest.LabeledNames(t, layouttest.MustOpen(t, dir, ""), data.Val)
+	layouttest.WantStrings(t, "images", got, "frog: val/val_0.png", "dog: val/val_1.png")
+}

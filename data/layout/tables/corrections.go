@@ -10,8 +10,8 @@ import (
 	"mp/internal/textfile"
 )
 
-// correctInspection returns t, or another reading of it if its rows show that the cells which name
-// existing images have misled inspect.
+// correctInspection inspects t again if its image column matched file names only by coincidence, or if its
+// labels end in split names. Otherwise it returns t.
 func (t *Table) correctInspection(r Resolver) (*Table, error) {
 	other := *t
 	other.Start = 0

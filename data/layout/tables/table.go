@@ -40,7 +40,7 @@ type Table struct {
 	Ignored       []string          // the fields that the description ignores
 
 	ChosenImageColumn  string      // as the user has named it; may be meant for another table
-	AppliesRevisedRule func() bool // that of its reader
+	AppliesRevisedRule func() bool // see Reader.AppliesRevisedRule; it records its use, so call it last in a condition
 	ResolvesColumns    func() bool // like AppliesRevisedRule, for reading.ResolvedColumns
 
 	Header          []string   // nil if there is none
