@@ -54,7 +54,8 @@ func suggestCorrection(c *cobra.Command, err error) string {
 	words := slices.Clone(c.Flags().Args())
 	choices := flagChoices()
 	c.Flags().Visit(func(f *pflag.Flag) {
-		if hasChoices := findCompletion(c, f, choices) != nil; !hasChoices || takesPath(f) {
+		isText := f.Name == "name" || findCompletion(c, f, choices) != nil
+		if !isText || takesPath(f) {
 			for _, value := range cli.FlagValues(f) {
 				words = append(words, job.SplitPaths(value)...)
 			}

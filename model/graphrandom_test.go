@@ -32,14 +32,23 @@ func noiseLogits(t *testing.T, s *ops.Scope, args string) func(n int64, train bo
 	}
 }
 
-// Rows and passes are uncorrelated, and have their law's mean and variance.
-func TestRandomNodesFollowTheirLaws(t *testing.T) {
-	for args, want := range map[string][2]float64{
-		`"normal",true`: {0, 1}, `"uniform",true`: {.5, 1. / 12}, `"bernoulli",true`: {.25, .1875}, `"integer",true,-2,3`: {0, 2},
+// Rows and passes are uncorrelated, and have their distribution's mean, variance and kurtosis.
+func TestRandomNodeDistributions(t *testing.T) {
+	for args, want := range map[string][3]float64{
+		`"normal",true`: {0, 1, 3}, `"uniform",true`: {.5, 1. / 12, 1.8}, `"bernoulli",true`: {.25, .1875, 7. / 3}, `"integer",true,-2,3`: {0, 2, 1.7},
 	} {
 		withCPUScope(t, func(s *ops.Scope) error {
 			logits := noiseLogits(t, s, args)
 			rows := slices.Collect(slices.Chunk(append(logits(2, false), logits(2, false)...), noiseClasses))
+			all := slices.Concat(rows...)
+			var kurtosis float64
+			for _, v := range all {
+				kurtosis += math.Pow(v-want[0], 4) / (want[1] * want[1]) / float64(len(all))
+			}
+			if !(math.Abs(kurtosis-want[2]) < .4) {
+				t.Errorf("%s: kurtosis %.2f, want %.2f", args, kurtosis, want[2])
+			}
+
 			for i, a := range rows {
 				for j, b := range rows {
 					var mean, correlation float64

@@ -63,8 +63,8 @@ func (s *Scope) guardWideHeads(call operationCall) replacement {
 	return a.unfused
 }
 
-// guardSharedKeys uses matrix products where the kernel, without autograd, takes a last block of one query for a step of
-// decoding. It then reads the wrong row of the mask, and drops the causal one.
+// guardSharedKeys uses matrix products where the kernel, without autograd, mistakes a final block of one query for a
+// decoding step. It then reads the wrong row of the mask, and drops the causal one.
 func (s *Scope) guardSharedKeys(call operationCall) replacement {
 	const blockSize = 32 // or a multiple of it
 	a, ok := s.parseGPUAttention(call)

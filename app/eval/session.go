@@ -39,7 +39,7 @@ type Options struct {
 	Scale         string // short side before the centre crop in pixels, or job.ScaleNone
 	Interpolation string // one of input.Interpolations
 	// Images that all have a network's input size are its input, so it neither resizes nor crops them.
-	TakesPreparedImages bool
+	SkipsResizeAtInputSize bool
 	// normalisation; with several networks, for those whose files have none, or else for those that
 	// mp did not train
 	Mean, Std []float64

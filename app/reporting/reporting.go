@@ -176,7 +176,10 @@ func (o Options) buildRequest(ctx context.Context) (report.Request, error) {
 		}
 	}
 
-	for _, dir := range slices.Compact(slices.Clone(o.Runs)) {
+	for i, dir := range o.Runs {
+		if slices.ContainsFunc(o.Runs[:i], func(earlier string) bool { return fspath.Resolve(earlier) == fspath.Resolve(dir) }) {
+			continue
+		}
 		in := report.Input{Directory: filepath.Clean(dir)}
 		if err := o.evaluateRun(ctx, &in); err != nil {
 			return report.Request{}, err

@@ -35,6 +35,7 @@ func newBenchRingCommand(e *cli.Env) *cobra.Command {
 	f := c.Flags()
 	f.IntSliceVar(&o.Workers, "workers", []int{2, 4}, "numbers of processes, comma-separated")
 	f.Float64SliceVar(&o.Sizes, "size", []float64{1.4, 8, 44, 87}, "sizes of the vector in MB, comma-separated")
+	f.Lookup("size").DefValue = "[1.4,8,44,87]" // pflag prints six decimals
 	f.StringSliceVar(&o.Reductions, "what", []string{bench.RingSum, bench.RingShards}, "sums, comma-separated")
 	f.IntVar(&o.Rounds, "rounds", 15, "sums per measurement; 5 with --replay")
 	f.IntVar(&o.Repetitions, "repetitions", 5, "pairs of measurements")

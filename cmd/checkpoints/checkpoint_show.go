@@ -149,7 +149,7 @@ func writeMetadata(out io.Writer, s *checkpoint.State, summary checkpointSummary
 	addRow(true, "checkpoint", "%s (%s)", summary.Checkpoint, summary.Format)
 	// Entry is the key of the weights in a PyTorch file.
 	addRow(s.Entry != "", "weights", "entry %s of the file", quoteIfUnsafe(s.Entry))
-	addRow(len(s.Entries) > 1, "sets of weights", "%s; --weights selects one", quoteIfUnsafe(strings.Join(s.Entries, ", ")))
+	addRow(len(s.Entries) > 1, "sets of weights", "%s; select one with `mp checkpoint convert --weights`", quoteIfUnsafe(strings.Join(s.Entries, ", ")))
 	addRow(m.Arch != "", "architecture", "%s", quoteIfUnsafe(m.Arch))
 	addRow(true, "tensors", "%d, %s parameters, %s bytes", len(s.Model), quantity.Thousands(summary.Parameters), quantity.Thousands(summary.Bytes))
 	addRow(m.Epoch > 0 || m.Step > 0, "epochs completed", "%d", m.Epoch)

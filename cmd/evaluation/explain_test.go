@@ -60,8 +60,12 @@ func TestExplainDrawsAndScores(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	if m, err := png.Decode(f); err != nil || m.Bounds().Dx() < 9*128 {
-		t.Errorf("the sheet cannot be read: %v", err)
+	sheet, err := png.Decode(f)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if width := sheet.Bounds().Dx(); width < 9*128 {
+		t.Errorf("the sheet is %d px wide, want at least nine tiles", width)
 	}
 	state, err := checkpoint.Read(maps)
 	if err != nil {

@@ -179,6 +179,16 @@ func TestReportIsWrittenDespiteErrors(t *testing.T) {
 	}
 }
 
+func TestReportShowsARepeatedRunOnce(t *testing.T) {
+	t.Parallel()
+	first, _ := newUntrainedRun(t)
+	second, _ := newUntrainedRun(t)
+	got, _ := runReport(t, exitcode.Done, first, second, first+"/", "--no-compute", "--out", filepath.Join(t.TempDir(), "out"))
+	if len(got.Runs) != 2 {
+		t.Errorf("got the runs %v, want two", got.Runs)
+	}
+}
+
 func TestReportRejectsInvalidInput(t *testing.T) {
 	dir := t.TempDir()
 	for _, c := range []struct {

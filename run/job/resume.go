@@ -114,14 +114,14 @@ func (s Spec) Reconfigure(next Spec, done int) (Spec, error) {
 
 	out.updateStore(s)
 	out.updateDerivedSizes(s, next.ImageSize != s.ImageSize)
-	if antialiasesByDefault && out.ValSize != s.ValSize && s.omitsAntialiasAsNeedless() && !out.IsExplicit("antialias") {
+	if antialiasesByDefault && out.ValSize != s.ValSize && s.shrinksNothing() && !out.IsExplicit("antialias") {
 		out.Antialias = true // ForData turns it off again if validation still shrinks nothing
 	}
 	return out, nil
 }
 
-// omitsAntialiasAsNeedless reports whether the sizes of s would turn Antialias off.
-func (s Spec) omitsAntialiasAsNeedless() bool {
+// shrinksNothing reports whether s downscales no image, in which case ForData turns Antialias off.
+func (s Spec) shrinksNothing() bool {
 	s.Antialias = true
 	return !s.Antialiases(s.estimateStoredSize())
 }

@@ -85,9 +85,18 @@ func (b Bundle) writeCode(z *zipWriter) error {
 }
 
 // HasSource reports whether folder contains any file for code/.
-func HasSource(folder fs.FS) bool {
+func HasSource(folder fs.FS) bool { return hasSourceExcept(folder) }
+
+// hasSourceExcept is HasSource without the files that have one of the extensions.
+func hasSourceExcept(folder fs.FS, extensions ...string) bool {
 	found := errors.New("found")
-	return errors.Is(walkSources(folder, nil, func(string) error { return found }), found)
+	err := walkSources(folder, nil, func(name string) error {
+		if slices.Contains(extensions, path.Ext(name)) {
+			return nil
+		}
+		return found
+	})
+	return errors.Is(err, found)
 }
 
 // walkSources calls use for each source file. For a file that is too large or not regular, and for a folder
@@ -103,8 +112,8 @@ func walkSources(folder fs.FS, skipped func(name, reason string), use func(name 
 			if name == "." || !isExcludedDir(folder, name) {
 				return nil
 			}
-			if skipped != nil && hidesSource(folder, name) {
-				skipped(name, "folders of this name are taken for data or build output; rename it if it has your code")
+			if skipped != nil && mayHaveUserCode(folder, name) {
+				skipped(name, "folders of this name usually contain data or build output; rename it if it has your code")
 			}
 			return fs.SkipDir
 		}
@@ -141,8 +150,8 @@ func isExcludedDir(folder fs.FS, dir string) bool {
 	return isExcludedName || isRun
 }
 
-// hidesSource reports whether an excluded folder has programs that may be the user's.
-func hidesSource(folder fs.FS, dir string) bool {
+// mayHaveUserCode reports whether an excluded folder has programs that may be the user's.
+func mayHaveUserCode(folder fs.FS, dir string) bool {
 	base := path.Base(dir)
 	if !slices.Contains(excludedDirs(), base) || base == "venv" || base == "node_modules" {
 		return false
@@ -152,13 +161,7 @@ func hidesSource(folder fs.FS, dir string) bool {
 	if err != nil {
 		return false
 	}
-	found := errors.New("found")
-	return errors.Is(walkSources(inner, nil, func(name string) error {
-		if slices.Contains([]string{".txt", ".json", ".yaml", ".svg", ".html", ".md"}, path.Ext(name)) { // also among data and results
-			return nil
-		}
-		return found
-	}), found)
+	return hasSourceExcept(inner, ".txt", ".json", ".yaml", ".svg", ".html", ".md") // these also occur among data and results
 }
 
 // isSource reports whether the file with the given base name and path belongs in code/.

@@ -21,4 +21,5 @@ done
 image=$(find images -name '*.jpg' -print -quit)
 mp predict smoke "$image" >run.txt
 mp predict "$image" --checkpoint model.safetensors >exported.txt
+test -s run.txt
 diff run.txt exported.txt

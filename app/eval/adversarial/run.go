@@ -42,7 +42,7 @@ func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
 	if c.Surrogate != "" {
 		files = append(files, network.File{Path: c.Surrogate, Arch: c.Arch})
 	}
-	c.TakesPreparedImages = c.IsStrict && c.OriginalPixels
+	c.SkipsResizeAtInputSize = c.IsStrict && c.OriginalPixels
 	s, err := eval.Open(ctx, host, c.Options, files)
 	if err != nil {
 		return nil, err
