@@ -20,11 +20,24 @@ import mp_trainer
 import numpy as np
 import torch
 from mp_trainer._hints import translate_error, translate_message
-from mp_trainer.export import export
+from mp_trainer._samples import Samples
+from mp_trainer.export import ExportError, export
 from mp_trainer.transform import Transform
 from PIL import Image
 from torch import nn
-from torch.utils.data import ConcatDataset, DataLoader, Dataset, TensorDataset
+from torch.utils.data import (
+    BatchSampler,
+    ConcatDataset,
+    DataLoader,
+    Dataset,
+    DistributedSampler,
+    IterableDataset,
+    RandomSampler,
+    SubsetRandomSampler,
+    TensorDataset,
+    WeightedRandomSampler,
+    default_collate,
+)
 from torchvision import datasets, models, transforms
 from torchvision.transforms import v2
 
@@ -135,7 +148,7 @@ class Robustness(unittest.TestCase):
         net, x, y = make_problem()
         for images, labels, want in [
             (x * 255, y, "divide bytes by 255"),
-            (x - 0.5, y, "normalisation into the model"),
+            (x - 0.5, y, "remove any normalisation from the data"),
             (x * torch.nan, y, "values from nan"),
             (x.half(), y, r"x\.float\(\)"),
             ((x * 255).byte(), y, r"x\.float\(\) / 255"),
@@ -343,6 +356,23 @@ class Data(unittest.TestCase):
             with self.subTest(name), self.assertRaisesRegex(mp_trainer.Error, f"{name} needs a label for every image"):
                 getattr(mp_trainer, name)(*((images, net) if name == "train" else (net, images)))
 
+    def test_messages_name_the_fault_of_the_data(self):
+        net, x, y = make_problem()
+        normalized = Pictures(x, y, transforms.Compose([transforms.ToTensor(), transforms.Normalize(0.5, 0.25)]))
+        for name, (data, want) in {
+            "Normalize": (normalized, "remove Normalize from the dataset"),
+            "flattened": ((x.flatten(1), y), "vector of 768 values: reshape"),
+            "flattened, with a list": ((x.flatten(1).numpy(), y.tolist()), "vector of 768 values: reshape"),
+            "flattened, with a column": ((x.flatten(1), y[:, None]), "vector of 768 values: reshape"),
+            "one -1": ((x, y.index_fill(0, torch.tensor(3), -1)), "image 3 has -1.*remove such images"),
+            "only -1": ((x, torch.full_like(y, -1)), "image 0 has -1"),
+            "no labels": (x, r"pass \(x, y\)"),
+            "bool": ((x > 0.5, y), "image 0 has the dtype bool"),
+            "int": ([1, 2, 3], "image 0 has the type int"),
+        }.items():
+            with self.subTest(name), self.assertRaisesRegex(mp_trainer.Error, want):
+                mp_trainer.benchmark(net, data, mean=0.5, std=0.25)
+
     def test_results_name_images_by_position(self):
         net, x, y = make_problem()
         self.assertEqual([row["labels"][0] for row in mp_trainer.predict(net, x)], y.tolist())
@@ -361,7 +391,115 @@ class Data(unittest.TestCase):
             self.assertRegex("\n".join(warned), want)
 
 
+class Loaders(unittest.TestCase):
+    def setUp(self):
+        self.net, self.x, self.y = make_problem()
+        self.data = TensorDataset(self.x, torch.arange(24))  # the labels are the indices
+
+    def read(self, loader):
+        """Returns the indices that are stored, and the warnings."""
+        with recording() as warned:
+            indices = [label for _, label in Samples(loader)]
+        return indices, "\n".join(warned)
+
+    def test_known_samplers_are_read_completely_in_a_fixed_order(self):
+        def collate(samples):
+            images, labels = default_collate(samples)
+            return images, labels + 1
+
+        every = list(range(24))
+        for name, (options, want) in {
+            "drop_last": ({"batch_size": 7, "drop_last": True}, every),
+            "shuffle": ({"batch_size": 7, "shuffle": True}, every),
+            "workers": ({"batch_size": 7, "shuffle": True, "num_workers": 1}, every),
+            "no batches": ({"batch_size": None, "shuffle": True}, every),
+            "replacement": ({"sampler": RandomSampler(self.data, replacement=True)}, every),
+            "BatchSampler": ({"batch_sampler": BatchSampler(RandomSampler(self.data), 7, True)}, every),
+            "collate_fn": ({"shuffle": True, "collate_fn": collate}, list(range(1, 25))),
+            "subset": ({"sampler": SubsetRandomSampler(torch.tensor([9, 2, 20, 5, 2]))}, [2, 5, 9, 20]),
+            "list": ({"sampler": [9, 2, 5], "batch_size": 2, "drop_last": True}, [9, 2, 5]),
+            "range": ({"sampler": range(6, 1, -2), "batch_size": 2, "drop_last": True}, [6, 4, 2]),
+        }.items():
+            with self.subTest(name):
+                self.assertEqual(self.read(DataLoader(self.data, **options)), (want, ""))
+
+    def test_weights_only_select(self):
+        indices, warned = self.read(DataLoader(self.data, 5, sampler=WeightedRandomSampler([0, 9, 1] * 8, 24)))
+        self.assertEqual(indices, [i for i in range(24) if i % 3])
+        self.assertRegex(warned, 'weights .* are ignored.* 16 images.*sampling="balanced"')
+
+    def test_other_loaders_keep_one_pass_and_warn_of_its_faults(self):
+        class Subclass(DataLoader):
+            pass
+
+        class Stream(IterableDataset):
+            def __iter__(_):
+                return iter(self.data)
+
+        half = DistributedSampler(self.data, num_replicas=2, rank=0)
+        for name, (loader, count, want) in {
+            "distributed": (DataLoader(self.data, 5, sampler=half), 12, "12 distinct ones of the 24"),
+            "num_samples": (DataLoader(self.data, sampler=RandomSampler(self.data, num_samples=5)), 5, "5 distinct"),
+            "repeats": (DataLoader(self.data, batch_sampler=[[0, 1]] * 12), 24, "24 images, with only 2 distinct"),
+            "subclass": (Subclass(self.data, 7, drop_last=True), 21, "21 distinct ones of the 24"),
+            "shuffled subclass": (Subclass(self.data, 7, shuffle=True), 24, "is shuffled"),
+            "complete subclass": (Subclass(self.data, 7), 24, "^$"),
+            "stream": (DataLoader(Stream(), 7), 24, "^$"),
+            "stream with drop_last": (DataLoader(Stream(), 7, drop_last=True), 21, "21 images, and drop_last"),
+            "stream in each worker": (DataLoader(Stream(), 7, num_workers=2), 48, "48 images, with only 24 distinct"),
+        }.items():
+            with self.subTest(name):
+                indices, warned = self.read(loader)
+                self.assertEqual(len(indices), count)
+                self.assertRegex(warned, want)
+
+    def test_results_of_a_shuffled_loader_have_the_order_of_the_dataset(self):
+        loader = DataLoader(TensorDataset(self.x, self.y), 7, shuffle=True, drop_last=True)
+        self.assertEqual([row["labels"][0] for row in mp_trainer.predict(self.net, loader)], self.y.tolist())
+        self.assertLess((mp_trainer.perturb(self.net, loader, eps=0.01, attack="fgsm") - self.x).abs().max(), 0.0101)
+
+    def test_shuffling_does_not_change_a_run(self):
+        loader = DataLoader(TensorDataset(self.x, self.y), 7, shuffle=True)
+        runs = tempfile.mkdtemp(dir=".")
+        with recording():
+            first, second = (mp_trainer.train(loader, self.net, runs=runs, quiet=True, **SMALL) for _ in range(2))
+        self.assertEqual(first["sha256"], second["sha256"])
+        self.assertEqual(len(os.listdir(f"{runs}/.datasets")), 1)
+
+
 class Training(unittest.TestCase):
+    def test_a_cumulative_batch_norm_is_refused_only_for_training(self):
+        net, x, y = make_problem()
+        net = nn.Sequential(nn.BatchNorm2d(3, momentum=None), net)
+        with self.assertRaisesRegex(ExportError, r"layer 0 \(BatchNorm2d\).*momentum=None.*such as 0.1"):
+            mp_trainer.train((x, y), net, runs=tempfile.mkdtemp(dir="."), **SMALL)
+        self.assertEqual(mp_trainer.evaluate(net, (x, y))["top1"], 100)
+        self.assertEqual(mp_trainer.benchmark(net, (x, y), attack="fgsm").clean, 1)
+
+    def test_a_result_works_in_another_directory(self):
+        def distill(s):
+            return (s.net(s.x) - s.teacher(s.x)).square().mean(1)
+
+        net, x, y = make_problem()
+        self.addCleanup(os.chdir, os.getcwd())
+        os.chdir(tempfile.mkdtemp(dir="."))
+        pathlib.Path("grid.yaml").write_text("name: seeds\ngrid:\n  seed: [1]\n")
+        np.savez("own.npz", x_train=(x * 255).byte().numpy(), y_train=y.numpy())
+        with recording():
+            run = mp_trainer.train((x, y), net, training_method=distill, teacher=net, quiet=True, **SMALL)
+            of_files = mp_trainer.train("own.npz", net, val_data=(x[:12], y[:12]), quiet=True, **SMALL)
+            [cell] = mp_trainer.train((x, y), net, job="grid.yaml", quiet=True, **SMALL)["runs"]
+
+        os.chdir(tempfile.mkdtemp(dir="."))
+        for name, model in {"run": run, "run on files": of_files, "run of a grid": cell}.items():
+            with self.subTest(name):
+                best = max(row["val_top1"] for row in mp_trainer.history(model))
+                self.assertEqual(mp_trainer.evaluate(model)["top1"], best)
+        with self.subTest("checkpoint"):
+            self.assertTrue(os.path.exists(run["checkpoint"]))
+        with self.subTest("resume"), recording():
+            self.assertEqual(mp_trainer.train(resume=run, **SMALL | {"epochs": 3})["epochs"], 3)
+
     def test_a_run_keeps_its_data_and_its_normalisation(self):
         class Lit(nn.Sequential):
             def training_step(self, batch, index): ...

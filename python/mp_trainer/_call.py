@@ -43,7 +43,9 @@ def find_path(model: Any) -> Path:
     if isinstance(model, Mapping) and "directory" in model:
         return model["directory"]
     if not is_path(model):
-        raise TypeError(f"got a {type(model).__name__}: pass a run, a path or, where a model is expected, an nn.Module")
+        raise TypeError(
+            f"got the type {type(model).__name__}: pass a run, a path or, where a model is expected, an nn.Module"
+        )
     return model
 
 
@@ -120,8 +122,16 @@ class Call:
 
     def require_labels(self, function: str, *splits: str) -> None:
         """Refuses data in memory if an image of the splits has no label. add_data stores the split test."""
-        if self.stored and self.stored.unlabeled.intersection(splits):
-            raise InputError(f"{function} needs a label for every image: pass (x, y), or a dataset of such pairs")
+        for split in splits:
+            if self.stored is None or split not in self.stored.unlabeled:
+                continue
+            problem = f"{function} needs a label for every image" + (f" of split {split}" if len(splits) > 1 else "")
+            if split not in self.stored.with_labels:
+                raise InputError(f"{problem}: pass (x, y), or a dataset of such pairs")
+            raise InputError(
+                f"{problem}, but image {self.stored.unlabeled[split]} has -1 or None, which means no label: "
+                "remove such images, or number the classes from 0"
+            )
 
     def note(self, text: str) -> None:
         if not is_quiet(self.options):

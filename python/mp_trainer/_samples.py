@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import pickle
 import random
 import sys
@@ -11,6 +12,7 @@ from typing import Any
 import numpy as np
 
 from ._display import warn
+from ._loaders import order_loader, warn_of_single_pass
 from ._process import InputError
 from .inputs import is_path, is_pillow
 
@@ -60,13 +62,16 @@ class Samples:
     """The images and labels of one split. Iterating reads each sample once."""
 
     def __init__(self, data: Any, image_column: str | None = None, label_column: str | None = None) -> None:
+        self.has_labels = False  # whether any sample so far had a label, even NO_LABEL
         self._labels = None  # if they are separate from the images
         if _is_pair_of_columns(data):
             data, self._labels = data
-        self._data = data
         self._image_column = image_column
         self._label_column = label_column
         self._is_loader = hasattr(data, "batch_sampler")
+        ordered = order_loader(data) if self._is_loader else None
+        self._is_single_pass = self._is_loader and ordered is None  # of a loader whose selection is not known
+        self._data = data if ordered is None else ordered
 
         self._dataset = _unwrap(data)
         self._steps = _list_steps(getattr(self._dataset, "transform", None))
@@ -94,11 +99,19 @@ class Samples:
     def __iter__(self) -> Iterator[tuple[Any, int]]:
         before = _read_generators()
         pairs = self._read_pairs() if self._labels is None else self._join_labels()
-        for index, (image, label) in enumerate(pairs):
-            yield image, _convert_label(label, index)
+        digests = []
+        for index, (image, given) in enumerate(pairs):
+            self.has_labels |= given is not None
+            label = _convert_label(given, index)
+            yield image, label
+            if self._is_single_pass:  # its indices are hidden, so repeats are found by content
+                digests.append(hashlib.sha256(b"%d " % label + to_numpy(image).tobytes()).digest())
+
+        if self._is_single_pass and digests:
+            warn_of_single_pass(self._data, len(digests), len(set(digests)))
 
         random_steps = [name for step in self._steps if (name := type(step).__name__).startswith("Rand")]
-        has_drawn = not self._is_loader and _read_generators() != before  # a DataLoader always draws a seed
+        has_drawn = not self._is_single_pass and _read_generators() != before  # such a loader draws a seed
         if random_steps or has_drawn:
             warn(
                 f"the dataset's transform is random{''.join(f' ({name})' for name in random_steps[:1])}, "
@@ -108,7 +121,7 @@ class Samples:
     def _join_labels(self) -> Iterator[tuple[Any, Any]]:
         if self._is_loader or not hasattr(self._data, "__len__"):  # their order may be random
             raise InputError(
-                f"separate labels cannot be matched to the images of a {type(self._data).__name__}: "
+                f"separate labels cannot be matched to the images of this {type(self._data).__name__}: "
                 "make it yield pairs (image, label)"
             )
         labels = _check_labels(self._labels, len(self._data))
@@ -129,7 +142,7 @@ class Samples:
         elif hasattr(data, "__getitem__") and hasattr(data, "__len__"):
             yield from (self._split_sample(data[i]) for i in range(len(data)))
         else:
-            raise InputError(f"the data is a {type(data).__name__}: {_FORMS}")
+            raise InputError(f"the data has the type {type(data).__name__}: {_FORMS}")
 
     def _split_sample(self, sample: Any) -> tuple[Any, Any]:
         if isinstance(sample, Mapping):
@@ -199,6 +212,8 @@ def _is_pair_of_columns(data: Any) -> bool:
     if not isinstance(data, (tuple, list)) or len(data) != 2:
         return False
     images, labels = data
+    if is_array(images) and images.ndim == 2:  # flattened images, unless labels is a second image
+        return getattr(labels, "ndim", 1) == 1 or getattr(labels, "shape", None) == (len(images), 1)
     if is_array(images):
         return images.ndim >= 3 and getattr(labels, "ndim", 1) < 3
     if isinstance(images, (tuple, list)):

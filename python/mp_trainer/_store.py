@@ -27,7 +27,8 @@ from .inputs import encode_png, is_pillow
 _HEADER_BYTES = 128  # of an .npy file; it is written last
 _MAX_CLASSES = 100_000  # mp's limit
 _REMEDY = (
-    "pass pixel values from 0 to 1: divide bytes by 255, and move any normalisation into the model or to mean= and std="
+    "pass pixel values from 0 to 1: divide bytes by 255, and remove any normalisation from the data, "
+    "which leaves it to the model or to mean= and std="
 )
 
 
@@ -40,7 +41,8 @@ class Stored:
     channels: int = 1
     count: int = 0
     max_label: int = NO_LABEL
-    unlabeled: set[str] = field(default_factory=set)  # the splits in which an image has no label
+    unlabeled: dict[str, int] = field(default_factory=dict)  # by split, the first image without a label
+    with_labels: set[str] = field(default_factory=set)  # the splits that were given labels, even if all are NO_LABEL
     names: list[str] | None = None  # the dataset's own
     written_names: list[str] = field(default_factory=list)
     # What turns pixel values into the floating-point tensors that were given, or None for other images.
@@ -96,7 +98,10 @@ def store_splits(splits: Mapping[str, Samples], folder: pathlib.Path, *, is_stri
             if first is None:
                 raise InputError("the data has no images")
             if is_strict and samples.normalization:
-                raise InputError(f"the dataset's transform ends with Normalize: {_REMEDY}")
+                raise InputError(
+                    "the dataset's transform ends with Normalize, but the attack needs pixel values from 0 to 1: "
+                    "remove Normalize from the dataset, which leaves it to the model or to mean= and std="
+                )
             pairs = _count_samples(itertools.chain([first], pairs), stored, split)
             kinds.add(is_pillow(first[0]))
             if len(kinds) > 1:
@@ -109,6 +114,8 @@ def store_splits(splits: Mapping[str, Samples], folder: pathlib.Path, *, is_stri
                 converter = _Converter(stored, samples.normalization, is_strict)
                 _write_arrays(pairs, converter, arrays[-1], folder / f"y_{split}.npy")
             stored.names = _merge_names(stored.names, samples.classes, split)
+            if samples.has_labels:
+                stored.with_labels.add(split)
 
         has_floats = any(file.dtype == np.float32 for file in arrays)
         for file in arrays:
@@ -139,7 +146,7 @@ def _count_samples(pairs: Iterator[tuple[Any, int]], stored: Stored, split: str)
             raise InputError(f"image {index} has the label {label}: a label must be a class index below {_MAX_CLASSES}")
         stored.count += 1
         if label == NO_LABEL:
-            stored.unlabeled.add(split)
+            stored.unlabeled.setdefault(split, index)
         stored.max_label = max(stored.max_label, label)
         yield image, label
 
@@ -148,7 +155,7 @@ def _write_archive(pairs: Iterator[tuple[Any, int]], path: pathlib.Path, stored:
     with tarfile.open(path, "w") as archive:
         for index, (image, label) in enumerate(pairs):
             if not is_pillow(image):
-                raise InputError(f"image {index} is a {type(image).__name__}, but the first is a Pillow image")
+                raise InputError(f"image {index} has the type {type(image).__name__}, but the first is a Pillow image")
             try:
                 members = {"png": encode_png(image, keeps_exif=keeps_exif), "cls": str(label).encode()}
             except (OSError, ValueError) as error:
@@ -194,8 +201,13 @@ class _Converter:
     def convert(self, image: Any, index: int) -> np.ndarray:
         values = to_numpy(image) if is_array(image) or isinstance(image, list) else None
         if values is None or values.dtype.kind not in "iuf":
-            kind = type(image).__name__ if values is None else f"array of {values.dtype}"
-            raise InputError(f"image {index} is a {kind}: pass tensors, arrays of numbers or Pillow images")
+            kind = f"type {type(image).__name__}" if values is None else f"dtype {values.dtype}"
+            raise InputError(f"image {index} has the {kind}: pass tensors or arrays of numbers, or Pillow images")
+        if values.ndim == 1:
+            raise InputError(
+                f"image {index} is a vector of {len(values)} values: reshape flattened images to [N C H W], "
+                "and flatten them in the model"
+            )
         pixels = move_channels_first(values)
         if pixels is None:
             raise InputError(

@@ -15,7 +15,7 @@ from ._display import shorten_tracebacks, warn
 from ._method.options import attack_flags, method_flags
 from ._process import Error, InputError  # noqa: F401
 from ._training import add_training_inputs, name_class_weights
-from .inputs import ImageArguments, is_path, list_files_and_pillow_images, write_class_weights
+from .inputs import ImageArguments, is_path, list_files_and_pillow_images, make_absolute, write_class_weights
 from .resulttypes import (  # noqa: F401 - releases had all types in this module
     Attack,
     Attacks,
@@ -73,7 +73,7 @@ def train(
     """Trains a built-in model, a Hugging Face model or a copy of a module, and shows progress.
 
     load returns the trained module, and history its curves. data is a path, a pair (images, labels), a Dataset or a
-    Hugging Face dataset; data in memory is stored next to the runs.
+    Hugging Face dataset; data in memory is stored next to the runs. The result's local paths are absolute.
 
     class_weights is "balanced", a file, a dict by class name or index, or for data in memory a list or tensor.
     training_method is a function of a Shard, or a value of --training-method.
@@ -93,7 +93,11 @@ def train(
             class_weights = write_class_weights(by_class, pathlib.Path(call.scratch, "class_weights.json"))
         given = call.options | {"class_weights": class_weights}
         flags = method_flags(given, lambda flags: call.run("train", {**flags, "dry_run": True}))
-        result: Run = call.run("train", flags)
+        printed = call.run("train", flags)
+
+    for run in printed.get("runs") or [printed]:  # a grid has several
+        run.update({field: make_absolute(run[field]) for field in ("directory", "checkpoint") if field in run})
+    result: Run = printed
     return result
 
 

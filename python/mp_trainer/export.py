@@ -402,6 +402,13 @@ def _trace(
         except Exception as error:  # noqa: BLE001 - torch raises errors of many types
             problem = problem or error
     assert problem is not None
+    for path, layer in net.named_modules():
+        is_updated = isinstance(layer, nn.modules.batchnorm._BatchNorm) and layer.training and layer.track_running_stats
+        if is_updated and layer.momentum is None:  # its forward reads num_batches_tracked
+            raise ExportError(
+                f"layer {path.removeprefix('net.')} ({type(layer).__name__}) of {name} has momentum=None, "
+                "a cumulative average that mp cannot train: set the momentum of such layers to a number, such as 0.1"
+            ) from problem
     raise ExportError(
         f"{_own_line(problem)}torch.export cannot follow {name}: {_first_line(problem)}. "
         "The usual cause is a forward that chooses what to do by "

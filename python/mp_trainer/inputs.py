@@ -27,6 +27,11 @@ def is_pillow(value: object) -> bool:
     return hasattr(value, "getexif")
 
 
+def make_absolute(value: Any) -> Any:
+    """Returns a local path in a form that survives os.chdir. Other values, such as a cluster's paths, are unchanged."""
+    return os.path.abspath(value) if is_path(value) and os.path.exists(value) else value
+
+
 def find_runs(options: Mapping[str, Any]) -> pathlib.Path:
     """Returns the folder of the runs for a command's options."""
     return pathlib.Path(options.get("runs") or os.environ.get("MP_RUNS") or "runs")
@@ -59,7 +64,8 @@ class ImageArguments:
         for index, image in images:
             if not is_pillow(image):
                 raise TypeError(
-                    f"image {index} is a {type(image).__name__}: pass either paths and Pillow images, or only arrays"
+                    f"image {index} has the type {type(image).__name__}: "
+                    "pass either paths and Pillow images, or only arrays"
                 )
             name = os.fsdecode(getattr(image, "filename", "") or f"<image {index}>")
             try:
