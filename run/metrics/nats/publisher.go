@@ -108,7 +108,7 @@ func (p *publisher) publish(ctx context.Context) error {
 		}
 		if p.stream == nil {
 			requestCtx, cancel := context.WithTimeout(ctx, requestTimeout)
-			stream, err := getOrCreateStream(requestCtx, p.js)
+			stream, err := getOrCreateStream(requestCtx, p.js, p.sink.log)
 			cancel()
 			if err != nil {
 				return p.ignoreIfDisconnected(err)

@@ -108,7 +108,7 @@ func (r *Recorder) Sync(ctx context.Context) error {
 	}
 }
 
-// CheckJetStream returns an error that matches ErrNoJetStream if the server was last found without JetStream.
+// CheckJetStream returns an error that matches ErrNoJetStream if the server was last found unable to store events.
 func (r *Recorder) CheckJetStream() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -245,7 +245,7 @@ type recorderSession struct {
 func (r *Recorder) openSession(ctx context.Context, js jetstream.JetStream) (*recorderSession, error) {
 	requestCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	stream, err := getOrCreateStream(requestCtx, js)
+	stream, err := getOrCreateStream(requestCtx, js, r.log)
 	r.mu.Lock()
 	r.refusal = err
 	r.mu.Unlock()

@@ -46,6 +46,7 @@ func TestMissingJetStreamIsNamed(t *testing.T) {
 	const account = "accounts { plain { users [{user: u, password: p}] } }\n"
 	tests := map[string]struct{ config, user, remedy string }{
 		"default server": {remedy: "--jetstream"},
+		"no storage":     {config: fmt.Sprintf("jetstream { store_dir: %q, max_file: 1MB }", t.TempDir()), remedy: "raise max_file"},
 		"account":        {config: account + fmt.Sprintf("jetstream { store_dir: %q }", t.TempDir()), user: "u:p@", remedy: "NATS account"},
 	}
 	for name, test := range tests {
@@ -70,6 +71,9 @@ func TestMissingJetStreamIsNamed(t *testing.T) {
 				}
 			})
 			t.Run("follower", func(t *testing.T) {
+				if name == "no storage" {
+					t.Skip("a follower does not create the stream")
+				}
 				var log logBuffer
 				f, err := NewFollower(FollowConfig{URL: url, Job: "job-1", Kinds: []metrics.Kind{metrics.KindStep}, Logger: log.logger()})
 				if err != nil {
@@ -83,6 +87,38 @@ func TestMissingJetStreamIsNamed(t *testing.T) {
 				cancel()
 				<-done
 			})
+		})
+	}
+}
+
+func TestStreamFitsTheServersStorage(t *testing.T) {
+	t.Parallel()
+	const account = "accounts { a { jetstream { %s }, users [{user: u, password: p}] } }\nno_auth_user: u\n"
+	tests := map[string]struct {
+		server, account string
+		wantMiB         int64
+	}{
+		"server":      {server: "max_file: 1GB", wantMiB: 768},
+		"account":     {server: "max_file: 8GB", account: fmt.Sprintf(account, "max_file: 64MB"), wantMiB: 48},
+		"each stream": {server: "max_file: 8GB", account: fmt.Sprintf(account, "disk_max_stream_bytes: 100MB"), wantMiB: 96},
+	}
+	for name, test := range tests {
+		t.Run(name, func(t *testing.T) {
+			url := "nats://" + startExternalServer(t, test.account+fmt.Sprintf("jetstream { store_dir: %q, %s }", t.TempDir(), test.server))
+			var log logBuffer
+			c := testSinkConfig(url, "job-1", "1")
+			c.Logger = log.logger()
+			sink := newSink(t, c)
+			sink.Emit(stepEvent(1))
+
+			testutil.WaitUntil(t, "a warning", func() bool { return strings.Contains(log.String(), "WARN") })
+			if got, want := log.String(), fmt.Sprintf("newest %d MiB", test.wantMiB); !strings.Contains(got, want) {
+				t.Fatalf("got the log %q, want %q", got, want)
+			}
+			sink.Flush()
+			if got := streamState(t, url).Msgs; got != 1 {
+				t.Errorf("got %d stored events, want 1", got)
+			}
 		})
 	}
 }
