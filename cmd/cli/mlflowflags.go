@@ -14,7 +14,8 @@ import (
 func AddMLflowFlags(f *pflag.FlagSet, t *server.Tracking) {
 	f.StringVar(&t.URL, "mlflow", "",
 		"log parameters, metrics and attack results to this MLflow server, such as http://127.0.0.1:5000; logging never blocks training; default: none")
-	f.StringVar(&t.Experiment, "mlflow-experiment", "mp", "MLflow experiment name; created if missing")
+	f.StringVar(&t.Experiment, "mlflow-experiment", "", "MLflow experiment name; created if missing")
+	f.Lookup("mlflow-experiment").DefValue = mlflow.DefaultExperiment // only for new runs, so the value stays empty
 }
 
 // CompleteTracking validates the MLflow server's URL in t, applies the variables of MLflow's client, and warns of

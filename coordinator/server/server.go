@@ -55,7 +55,7 @@ type Config struct {
 // Tracking configures the export of runs to an MLflow server.
 type Tracking struct {
 	URL        string // empty disables the export
-	Experiment string
+	Experiment string // see mlflow.Config
 	Auth       mlflow.Auth
 	Connection mlflow.Connection
 	Warn       func(text string) // also gets the warning at shutdown, for a terminal; may be nil

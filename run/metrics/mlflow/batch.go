@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -15,6 +16,7 @@ import (
 const (
 	maxPerRequest  = 1000 // metrics, parameters and tags together
 	maxParams      = 100
+	maxTags        = 100
 	maxParamLen    = 500 // of a parameter's value; newer servers allow more
 	tagsPerRequest = 2
 )
@@ -37,7 +39,8 @@ type keyValue struct {
 type batch struct {
 	params  []keyValue
 	metrics []metric
-	starts  []int64 // timestamps of the start and of each resume
+	starts  []int64  // timestamps of the start and of each resume
+	dirs    []string // names of the run directory at these times
 }
 
 // add appends the parameters or metrics of e. It ignores other kinds of events. updates maps an update to MLflow's
@@ -52,6 +55,9 @@ func (b *batch) add(e metrics.Event, updates *metrics.UpdateOffset) {
 	switch {
 	case e.Start != nil:
 		b.starts = append(b.starts, e.Time.UnixMilli())
+		if e.Start.Directory != "" {
+			b.dirs = append(b.dirs, filepath.Base(e.Start.Directory))
+		}
 		if b.params == nil { // the server keeps the first ones, whenever it gets them
 			b.params = jobParams(e.Start.Job)
 		}
@@ -80,6 +86,15 @@ func (b *batch) add(e metrics.Event, updates *metrics.UpdateOffset) {
 
 func (b *batch) hasStartAfter(timestamp int64) bool {
 	return len(b.starts) > 0 && slices.Max(b.starts) > timestamp
+}
+
+// hasEventAfter reports whether b has a later start or metric.
+func (b *batch) hasEventAfter(timestamp int64) bool {
+	return b.hasStartAfter(timestamp) || slices.ContainsFunc(b.metrics, func(m metric) bool { return m.Timestamp > timestamp })
+}
+
+func (b *batch) hasMetricAt(timestamp int64) bool {
+	return slices.ContainsFunc(b.metrics, func(m metric) bool { return m.Timestamp == timestamp })
 }
 
 // jobParams converts a job's options to parameters, in order. It omits empty values and those that

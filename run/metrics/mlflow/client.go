@@ -2,6 +2,7 @@ package mlflow
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -92,8 +93,54 @@ func (c *client) call(ctx context.Context, method, endpoint, query string, reque
 	return parseAPIError(resp.StatusCode, body).classify(c.baseURL.Host, advice)
 }
 
-// getOrCreateExperiment returns the ID of the configured experiment, which it creates if needed.
+// experiments are those that may have the run.
+type experiments struct {
+	ids       []string
+	preferred string // ID of the configured or default one; empty if it does not exist yet
+}
+
+// listExperiments returns the configured experiment, or without one all that the user can read.
+func (c *client) listExperiments(ctx context.Context) (experiments, error) {
+	if c.Experiment == "" {
+		all, err := c.searchExperiments(ctx)
+		if !errors.Is(err, ErrRefused) { // an old server or a gateway may refuse only the search
+			return all, err
+		}
+	}
+	id, err := c.getOrCreateExperiment(ctx)
+	return experiments{ids: []string{id}, preferred: id}, err
+}
+
+func (c *client) searchExperiments(ctx context.Context) (all experiments, err error) {
+	search := map[string]any{"max_results": 1000}
+	for {
+		var page struct {
+			Experiments []struct {
+				ID   string `json:"experiment_id"`
+				Name string `json:"name"`
+			} `json:"experiments"`
+			Next string `json:"next_page_token"`
+		}
+		if err := c.post(ctx, "experiments/search", search, &page); err != nil {
+			return experiments{}, err
+		}
+
+		for _, e := range page.Experiments {
+			all.ids = append(all.ids, e.ID)
+			if e.Name == DefaultExperiment {
+				all.preferred = e.ID
+			}
+		}
+		if page.Next == "" {
+			return all, nil
+		}
+		search["page_token"] = page.Next
+	}
+}
+
+// getOrCreateExperiment returns the ID of the configured or default experiment, which it creates if needed.
 func (c *client) getOrCreateExperiment(ctx context.Context) (id string, err error) {
+	name := cmp.Or(c.Experiment, DefaultExperiment)
 	for range 2 { // another process may create it concurrently
 		var found struct {
 			Experiment struct {
@@ -101,11 +148,11 @@ func (c *client) getOrCreateExperiment(ctx context.Context) (id string, err erro
 				Stage string `json:"lifecycle_stage"`
 			} `json:"experiment"`
 		}
-		query := url.Values{"experiment_name": {c.Experiment}}.Encode()
+		query := url.Values{"experiment_name": {name}}.Encode()
 		err = c.call(ctx, http.MethodGet, "experiments/get-by-name", query, nil, &found)
 		switch {
 		case err == nil && found.Experiment.Stage == "deleted":
-			return "", fmt.Errorf("%w: experiment %q was deleted on the server; restore it or choose another name", ErrRefused, c.Experiment)
+			return "", fmt.Errorf("%w: experiment %q was deleted on the server; restore it or choose another name", ErrRefused, name)
 		case err == nil:
 			return found.Experiment.ID, nil
 		case errorCode(err) != "RESOURCE_DOES_NOT_EXIST":
@@ -115,7 +162,7 @@ func (c *client) getOrCreateExperiment(ctx context.Context) (id string, err erro
 		var created struct {
 			ID string `json:"experiment_id"`
 		}
-		if err = c.post(ctx, "experiments/create", map[string]any{"name": c.Experiment}, &created); err == nil {
+		if err = c.post(ctx, "experiments/create", map[string]any{"name": name}, &created); err == nil {
 			return created.ID, nil
 		}
 		if errorCode(err) != "RESOURCE_ALREADY_EXISTS" {

@@ -64,8 +64,8 @@ func (c *Config) ReadEnvironment(lookup func(name string) (string, bool)) (warni
 	}
 	c.Connection = env.readConnection()
 
-	if env.get("MLFLOW_EXPERIMENT_NAME") != c.Experiment {
-		env.ignore("MLFLOW_EXPERIMENT_NAME", fmt.Sprintf("the experiment is %q; choose another with --mlflow-experiment", c.Experiment))
+	if experiment := cmp.Or(c.Experiment, DefaultExperiment); env.get("MLFLOW_EXPERIMENT_NAME") != experiment {
+		env.ignore("MLFLOW_EXPERIMENT_NAME", fmt.Sprintf("the experiment is %q; choose another with --mlflow-experiment", experiment))
 	}
 	if env.getBool("MLFLOW_TRACKING_AWS_SIGV4", false) {
 		env.ignore("MLFLOW_TRACKING_AWS_SIGV4", "pass a proxy that signs the requests as --mlflow")

@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"time"
 
 	"mp/internal/transfer"
+	"mp/run/checkpoint"
 	"mp/run/metrics"
 )
 
@@ -34,20 +36,29 @@ type Exporter struct {
 
 // export is the progress of an Exporter. All of it can be rebuilt from the logs and the server.
 type export struct {
-	experiment string            // its ID
-	runID      string            // empty until the logs have something to send
-	isDeleted  bool              // a user has deleted the run on the server, so nothing is sent
-	status     string            // the last one sent
-	params     map[string]bool   // the names of those on the server, where they are immutable
-	sent       int               // value of countTag
-	lastSent   int64             // value of lastSentTag
-	results    map[string]number // those that count on the server, by key
-	resultTime int64             // timestamp of the newest result on the server
+	experiments experiments
+	runID       string                   // empty until the logs have something to send
+	isDeleted   bool                     // a user has deleted the run on the server, so nothing is sent
+	isOldCopy   bool                     // another copy of the directory has continued the run, so only results are sent
+	hasUID      bool                     // see remoteRun.hasUID
+	status      string                   // the last one sent
+	params      map[string]string        // those on the server, where they are immutable
+	tags        map[string]string        // those on the server, other than countTag and lastSentTag
+	sent        int                      // value of countTag
+	lastSent    int64                    // value of lastSentTag
+	results     map[string]*remoteResult // by resultNamer's key
+	resultTime  int64                    // timestamp of the newest result on the server
 
-	tail    metrics.Tail
-	seen    map[uint64]bool // by Event.Identity, because a log that was replaced is read again
-	updates metrics.UpdateOffset
+	options    map[string]string // of the last start or resume in the logs
+	lastLogged int64             // timestamp of the newest metric in the logs
+	trained    map[string]int64  // when the logs last show new weights, by checkpoint.WeightsBest and WeightsLast
+	tail       metrics.Tail
+	seen       map[uint64]bool // by Event.Identity, because a log that was replaced is read again
+	updates    metrics.UpdateOffset
 }
+
+// isBehind reports whether the server has training that the logs lack.
+func (x *export) isBehind() bool { return x.isOldCopy || x.lastLogged < x.lastSent }
 
 // New returns an Exporter. It does not connect to the server.
 func New(c Config) (*Exporter, error) {
@@ -73,11 +84,11 @@ func (e *Exporter) sendChanges(ctx context.Context, end End) error {
 		if err := e.server.connect(); err != nil {
 			return err
 		}
-		experiment, err := e.server.getOrCreateExperiment(ctx)
+		experiments, err := e.server.listExperiments(ctx)
 		if err != nil {
 			return err
 		}
-		e.export = &export{experiment: experiment, tail: metrics.Tail{Dir: e.server.Dir}, seen: map[uint64]bool{}, params: map[string]bool{}}
+		e.export = &export{experiments: experiments, tail: metrics.Tail{Dir: e.server.Dir}, seen: map[uint64]bool{}, trained: map[string]int64{}}
 	}
 
 	b, err := e.export.readLogs(ctx)
@@ -92,15 +103,23 @@ func (e *Exporter) sendChanges(ctx context.Context, end End) error {
 			return err
 		}
 	}
-	if e.export.isDeleted && b.hasStartAfter(e.export.lastSent) { // a resumed run is exported again
+	isRevived := e.export.isDeleted && b.hasStartAfter(e.export.lastSent)
+	hasBranched := e.export.isOldCopy && b.hasEventAfter(e.export.lastSent)
+	if isRevived || hasBranched { // it is exported again, as a new run
 		e.export = nil
 		return e.sendChanges(ctx, end)
 	}
 	if e.export.isDeleted {
 		return nil
 	}
+	if e.export.isOldCopy {
+		return e.sendResults(ctx)
+	}
 
 	if err := e.sendBatch(ctx, b); err != nil {
+		return err
+	}
+	if err := e.sendTags(ctx); err != nil {
 		return err
 	}
 	if err := e.sendResults(ctx); err != nil {
@@ -113,39 +132,68 @@ func (e *Exporter) sendChanges(ctx context.Context, end End) error {
 func (x *export) readLogs(ctx context.Context) (*batch, error) {
 	defer transfer.KeepAlive(ctx)()
 	b := &batch{}
+	hasParams := len(x.options) > 0
 	err := x.tail.Read(func(event metrics.Event) error {
 		if id := event.Identity(); !x.seen[id] {
 			x.seen[id] = true
 			x.updates.Add(event)
+			x.noteEvent(event)
 			b.add(event, &x.updates)
 		}
 		return ctx.Err()
 	})
+	if hasParams { // they are those of the first start, even for options that it left empty
+		b.params = nil
+	}
+
 	slices.SortStableFunc(b.metrics, func(a, b metric) int { return cmp.Compare(a.Timestamp, b.Timestamp) })
+	if len(b.metrics) > 0 {
+		x.lastLogged = max(x.lastLogged, b.metrics[len(b.metrics)-1].Timestamp)
+	}
 	return b, err
+}
+
+// noteEvent records the current options, and when the weights changed.
+func (x *export) noteEvent(event metrics.Event) {
+	switch {
+	case event.Start != nil:
+		x.options = indexByKey(jobParams(event.Start.Job))
+	case event.Step != nil:
+		x.trained[checkpoint.WeightsLast] = event.Time.UnixMilli()
+	case event.Validation != nil && event.Validation.Best:
+		x.trained[checkpoint.WeightsBest] = event.Time.UnixMilli()
+	}
 }
 
 // openRun finds or creates the run on the server, and removes from b, the complete logs, what it already has.
 func (e *Exporter) openRun(ctx context.Context, b *batch) error {
 	x := e.export
-	remote, err := e.server.findRun(ctx, x.experiment, b)
+	remote, err := e.server.findRun(ctx, x.experiments, b)
 	if err != nil {
 		return err
 	}
 	startsAfresh := remote != nil && remote.isDeleted() && b.hasStartAfter(remote.lastSent())
 	if remote == nil || startsAfresh {
+		experiment := x.experiments.preferred
+		if startsAfresh {
+			experiment = remote.Info.Experiment
+		}
+		created, err := e.server.createRun(ctx, experiment, b)
+		if err != nil {
+			return err
+		}
+		remote = &match{remoteRun: created}
 		x.status = running
-		x.runID, err = e.server.createRun(ctx, x.experiment, b)
-		return err
 	}
 
 	x.runID = remote.Info.ID
 	x.isDeleted = remote.isDeleted()
+	x.isOldCopy = remote.isAhead
+	x.hasUID = remote.hasUID()
 	x.lastSent = remote.lastSent()
+	x.params = indexByKey(remote.Data.Params)
+	x.tags = indexByKey(remote.Data.Tags)
 	x.noteRemoteResults(remote.Data.Metrics)
-	for _, p := range remote.Data.Params {
-		x.params[p.Key] = true
-	}
 
 	older, _ := slices.BinarySearchFunc(b.metrics, x.lastSent+1, func(m metric, t int64) int { return cmp.Compare(m.Timestamp, t) })
 	// An event may have reached the logs late. Then everything is sent again, and the server drops the duplicates.
@@ -159,10 +207,8 @@ func (e *Exporter) openRun(ctx context.Context, b *batch) error {
 
 func (e *Exporter) sendBatch(ctx context.Context, b *batch) error {
 	x := e.export
-	b.params = slices.DeleteFunc(b.params, func(p keyValue) bool { return x.params[p.Key] })
-	for _, p := range b.params {
-		x.params[p.Key] = true
-	}
+	b.params = slices.DeleteFunc(b.params, func(p keyValue) bool { return x.params[p.Key] != "" })
+	maps.Copy(x.params, indexByKey(b.params))
 
 	for _, part := range b.split() {
 		x.sent += len(part.metrics)
@@ -188,7 +234,8 @@ func (e *Exporter) sendBatch(ctx context.Context, b *batch) error {
 func (e *Exporter) sendStatus(ctx context.Context, end End) error {
 	x := e.export
 	status := cmp.Or(end.Status, x.status, running)
-	if status == x.status {
+	isObsolete := end.Status == "" && x.isBehind() // as in a copy that was made during training
+	if status == x.status || isObsolete {
 		return nil
 	}
 	x.status = status

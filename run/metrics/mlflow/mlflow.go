@@ -11,10 +11,13 @@ import (
 	"mp/internal/userinfo"
 )
 
+// DefaultExperiment gets the new runs unless Config names an experiment.
+const DefaultExperiment = "mp"
+
 // Config configures an Exporter.
 type Config struct {
 	URL        string // HTTP or HTTPS URL of the server; may contain a user and password
-	Experiment string // created if it does not exist
+	Experiment string // created if it does not exist; empty: the one that has the run, or else DefaultExperiment
 	Auth       Auth
 	Connection Connection
 	Dir        string   // the run directory

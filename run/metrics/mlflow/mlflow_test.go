@@ -1,6 +1,7 @@
 package mlflow
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -23,19 +24,21 @@ import (
 	"mp/test/testutil"
 )
 
-// fakeServer implements the documented MLflow API for a single experiment.
+// fakeServer implements the documented MLflow API.
 type fakeServer struct {
-	mu            sync.Mutex
-	failRequest   int  // number of the request that fails with 503
-	unauthorized  bool // all requests fail with 401
-	hasExperiment bool // the experiment exists
-	runs          []*fakeRun
-	requests      int
-	points        int // received, including duplicates
+	mu           sync.Mutex
+	failRequest  int      // number of the request that fails with 503
+	unauthorized bool     // all requests fail with 401
+	experiments  []string // their names, which are also their IDs
+	runs         []*fakeRun
+	requests     int
+	points       int // received, including duplicates
 }
 
 type fakeRun struct {
 	name, status, stage string
+	experiment          string
+	times               map[string]int64 // of points
 	params              map[string]string
 	points              map[string]float64 // by name and step
 	tags                map[string]string
@@ -58,14 +61,16 @@ func (s *fakeServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	var q struct {
-		Name    string     `json:"name"`
-		RunName string     `json:"run_name"`
-		RunID   string     `json:"run_id"`
-		Status  string     `json:"status"`
-		Filter  string     `json:"filter"`
-		Params  []keyValue `json:"params"`
-		Metrics []metric   `json:"metrics"`
-		Tags    []keyValue `json:"tags"`
+		Name        string     `json:"name"`
+		Experiment  string     `json:"experiment_id"`
+		Experiments []string   `json:"experiment_ids"`
+		RunName     string     `json:"run_name"`
+		RunID       string     `json:"run_id"`
+		Status      string     `json:"status"`
+		Filter      string     `json:"filter"`
+		Params      []keyValue `json:"params"`
+		Metrics     []metric   `json:"metrics"`
+		Tags        []keyValue `json:"tags"`
 	}
 	text, err := io.ReadAll(r.Body)
 	if r.Method == http.MethodGet && (len(text) > 0 || r.Header.Get("Content-Type") != "") { // as gateways do
@@ -99,42 +104,52 @@ func (s *fakeServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		var latest []metric
 		for name, value := range s.runs[i].points {
 			if key, isAtZero := strings.CutSuffix(name, " 0"); isAtZero {
-				latest = append(latest, metric{Key: key, Value: number(value)})
+				latest = append(latest, metric{Key: key, Value: number(value), Timestamp: s.runs[i].times[name]})
 			}
 		}
 		return map[string]any{
-			"info": map[string]any{"run_id": fmt.Sprint("run-", i), "lifecycle_stage": s.runs[i].stage},
+			"info": map[string]any{"run_id": fmt.Sprint("run-", i), "lifecycle_stage": s.runs[i].stage, "experiment_id": s.runs[i].experiment},
 			"data": map[string]any{"tags": tags, "params": params, "metrics": latest},
 		}
 	}
 	response := map[string]any{}
 	switch strings.TrimPrefix(r.URL.Path, "/api/2.0/mlflow/") {
 	case "experiments/get-by-name":
-		if !s.hasExperiment {
+		name := r.URL.Query().Get("experiment_name")
+		if !slices.Contains(s.experiments, name) {
 			fail(http.StatusNotFound, "RESOURCE_DOES_NOT_EXIST")
 			return
 		}
-		response["experiment"] = map[string]any{"experiment_id": "1"}
+		response["experiment"] = map[string]any{"experiment_id": name}
+	case "experiments/search":
+		var all []any
+		for _, name := range s.experiments {
+			all = append(all, map[string]string{"experiment_id": name, "name": name})
+		}
+		response["experiments"] = all
 	case "experiments/create":
-		s.hasExperiment = true
-		response["experiment_id"] = "1"
+		s.experiments = append(s.experiments, q.Name)
+		response["experiment_id"] = q.Name
 	case "runs/search":
 		var runs []any
 		for i, run := range s.runs {
-			if strings.Contains(q.Filter, "'"+run.tags[nameTag]+"'") {
+			hasTag := func(tag string) bool { return q.Filter == fmt.Sprintf("tags.`%s` = '%s'", tag, run.tags[tag]) }
+			if slices.Contains(q.Experiments, run.experiment) && slices.ContainsFunc([]string{nameTag, uidTag}, hasTag) {
 				runs = append(runs, info(i))
 			}
 		}
 		response["runs"] = runs
 	case "runs/create":
 		k := &fakeRun{name: q.RunName, status: "RUNNING", params: map[string]string{}, points: map[string]float64{}, tags: map[string]string{}}
+		k.experiment = q.Experiment
+		k.times = map[string]int64{}
 		for _, t := range q.Tags {
 			k.tags[t.Key] = t.Value
 		}
 		s.runs = append(s.runs, k)
 		response["run"] = info(len(s.runs) - 1)
 	case "runs/log-batch":
-		if len(q.Params) > 100 || len(q.Metrics) > 1000 || len(q.Params)+len(q.Metrics)+len(q.Tags) > 1000 {
+		if len(q.Params) > 100 || len(q.Tags) > 100 || len(q.Metrics) > 1000 || len(q.Params)+len(q.Metrics)+len(q.Tags) > 1000 {
 			fail(http.StatusBadRequest, "INVALID_PARAMETER_VALUE")
 			return
 		}
@@ -149,12 +164,15 @@ func (s *fakeServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		s.points += len(q.Metrics)
 		for _, m := range q.Metrics {
 			k.points[fmt.Sprint(m.Key, " ", m.Step)] = float64(m.Value)
+			k.times[fmt.Sprint(m.Key, " ", m.Step)] = m.Timestamp
 		}
 		for _, t := range q.Tags {
 			k.tags[t.Key] = t.Value
 		}
 	case "runs/update":
-		find().status = q.Status
+		k := find()
+		k.status = cmp.Or(q.Status, k.status)
+		k.name = cmp.Or(q.RunName, k.name)
 	default:
 		fail(http.StatusNotFound, "ENDPOINT_NOT_FOUND")
 		return
@@ -263,7 +281,7 @@ func TestResumedRunIsLoggedCompletely(t *testing.T) {
 func TestSyncAfterAnyFailedRequestSendsEachPointOnce(t *testing.T) {
 	t.Parallel()
 	dir := logEvents(t, runEvents("1", 500))
-	for request := 1; request <= 8; request++ {
+	for request := 1; request <= 9; request++ {
 		s, url := startFake(t)
 		s.failRequest = request
 		e := newExporter(t, Config{URL: url, Dir: dir})
@@ -305,6 +323,7 @@ func TestRunsOfOneNameAreToldApart(t *testing.T) {
 	asReleased := func(r *fakeRun) {
 		delete(r.tags, uidTag)
 		delete(r.tags, countTag)
+		delete(r.tags, jobsTag)
 	}
 	remove := func(r *fakeRun) { r.stage = "deleted" }
 	for name, c := range map[string]struct {

@@ -1,6 +1,7 @@
 package mlflow
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
@@ -12,6 +13,9 @@ import (
 
 // resultPrefix starts the keys of the results of attacks.
 const resultPrefix = "attack/"
+
+// worstCasePrefix starts the list of attacks in the key of a worst case.
+const worstCasePrefix = "worst of "
 
 // unsafeInKey matches what MLflow rejects in a key, and its separator.
 var unsafeInKey = regexp.MustCompile(`[^A-Za-z0-9_. -]+`)
@@ -61,9 +65,43 @@ func (n resultNamer) formatKey(w stored.WorstCase, attacks string) string {
 	}
 	digest := sha256.Sum256([]byte(strings.Join(identity, "\n")))
 
-	clean := func(part string) string { return unsafeInKey.ReplaceAllString(part, "_") }
 	return fmt.Sprintf("%s%.60s/%.30s/%.60s/%.60s %.4x/", resultPrefix,
-		clean(conditions[stored.ThreatKey]), clean(conditions[stored.ImagesKey]), clean(weights), clean(attacks), digest)
+		cleanKeyPart(conditions[stored.ThreatKey]), cleanKeyPart(conditions[stored.ImagesKey]), cleanKeyPart(weights), cleanKeyPart(attacks), digest)
+}
+
+func cleanKeyPart(part string) string { return unsafeInKey.ReplaceAllString(part, "_") }
+
+// keyParts are the parts of a result's key. Earlier versions wrote no digest, or another in a part of its own.
+type keyParts struct{ threat, images, weights, attacks, digest string }
+
+var keyPattern = regexp.MustCompile(`^` + resultPrefix + `([^/]*)/([^/]*)/([^/]*)/([^/]*?)( [0-9a-f]{8})?/(?:[0-9a-f]{8}/)?$`)
+
+// parseKey returns the zero value for a key that mp has not written.
+func parseKey(key string) keyParts {
+	m := keyPattern.FindStringSubmatch(key)
+	if m == nil {
+		return keyParts{}
+	}
+	return keyParts{threat: m[1], images: m[2], weights: m[3], attacks: m[4], digest: m[5]}
+}
+
+// checkpoint returns checkpoint.WeightsBest or WeightsLast.
+func (k keyParts) checkpoint() string {
+	name, _, _ := strings.Cut(k.weights, " ")
+	return name
+}
+
+// includes reports whether the result k depends on a single attack with the given ball, such as "linf 8/255".
+func (k keyParts) includes(single keyParts, ball string) bool {
+	names, isWorstCase := strings.CutPrefix(k.attacks, worstCasePrefix)
+	if !isWorstCase {
+		k.digest = cmp.Or(k.digest, single.digest)
+		return k == single
+	}
+	isInUnion := strings.Contains(k.threat, " "+cleanKeyPart(ball)) // other threat models start with their ball
+	hasThreat := k.threat == single.threat || isInUnion
+	hasAttack := strings.Contains(" "+names+" ", " "+single.attacks+" ")
+	return hasThreat && hasAttack && k.images == single.images && k.weights == single.weights
 }
 
 // nameAttack returns text such as "pgd-20", with the settings that change most what an attack measures.

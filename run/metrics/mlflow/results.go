@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"maps"
 	"math"
+	"path"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -33,82 +35,125 @@ func (n *number) UnmarshalJSON(text []byte) error {
 	return err
 }
 
-// listResults returns the current accuracies of each attack and worst case of a run.
-func listResults(dir string) map[string]number {
-	worstCases, _ := stored.ReadResults(stored.Source{Dir: dir}).ListWorstCases(stored.Filter{})
-	if len(worstCases) == 0 { // as during training, when the logs must not be read again
-		return nil
+// figures are the accuracies of one attack or worst case.
+type figures struct {
+	values map[string]number // by name, such as robust_top1; without NaN
+	origin origin
+}
+
+// remoteResult is a result on the server.
+type remoteResult struct {
+	figures
+	sent int64 // timestamp of its newest value, when the run was opened
+}
+
+// listResults returns the current attacks and worst cases of a run, by key.
+func (c *runCopy) listResults() map[string]figures {
+	all := map[string]figures{}
+	add := func(w stored.WorstCase, attacks string, values map[string]number) {
+		all[c.namer().formatKey(w, attacks)] = figures{values: values, origin: c.describeOrigin(w)}
 	}
 
-	namer := newResultNamer(dir)
-	all := map[string]number{}
-	add := func(w stored.WorstCase, attacks string, figures map[string]float64) {
-		key := namer.formatKey(w, attacks)
-		for name, value := range figures {
-			all[key+name] = number(value)
-		}
-	}
-
+	worstCases, _ := c.results.ListWorstCases(stored.Filter{})
 	for _, w := range worstCases {
 		algorithms := lists.GroupBy(w.Attacks, stored.Attack.Key)
 		if len(algorithms) > 1 || w.IsUnion() {
 			names := lists.Map(algorithms, func(same []stored.Attack) string { return nameAttack(same[0]) })
-			add(w, "worst of "+strings.Join(names, " "), map[string]float64{"clean_top1": w.Clean, "robust_top1": w.Robust})
+			add(w, worstCasePrefix+strings.Join(names, " "), map[string]number{"clean_top1": number(w.Clean), "robust_top1": number(w.Robust)})
 		}
 		if w.IsUnion() {
 			continue
 		}
 		for _, seeds := range algorithms {
 			one := stored.WorstCase{Conditions: w.Conditions, Attacks: seeds}
-			figures := map[string]float64{"clean_top1": seeds[0].Clean1, "robust_top1": stored.ComputeRobust(seeds)}
+			values := map[string]number{"clean_top1": number(seeds[0].Clean1), "robust_top1": number(stored.ComputeRobust(seeds))}
 			if len(seeds) == 1 {
-				figures["attacked_top1"] = seeds[0].Attacked
+				values["attacked_top1"] = number(seeds[0].Attacked)
 			}
-			add(one, nameAttack(seeds[0]), figures)
+			add(one, nameAttack(seeds[0]), values)
 		}
 	}
 	return all
+}
+
+// listChanges returns the results that the server must get, by key. One that no longer counts has no values.
+// Those that only another copy of the run can judge are left alone.
+func (x *export) listChanges(c *runCopy) map[string]figures {
+	current := c.listResults()
+	changes := map[string]figures{}
+	for key, own := range current {
+		remote := x.results[key]
+		if remote == nil {
+			changes[key] = own
+			continue
+		}
+		isSent := maps.Equal(own.values, remote.values) && own.origin.encode() == remote.origin.encode()
+		if !isSent && c.mayReplace(remote, own.origin) {
+			changes[key] = own
+		}
+	}
+
+	for key, remote := range x.results {
+		if _, isCurrent := current[key]; isCurrent || len(remote.values) == 0 {
+			continue
+		}
+		if c.isObsolete(key, remote) {
+			changes[key] = figures{origin: c.describeRemoval(key, remote.origin)}
+		}
+	}
+	return changes
 }
 
 // sendResults sends the results that have changed. MLflow cannot delete a metric, and shows the newest value of its
 // highest step. So all have step 0, and one that no longer counts becomes NaN.
 func (e *Exporter) sendResults(ctx context.Context) error {
 	x := e.export
-	current := listResults(e.server.Dir)
-	var changed []metric
+	changes := x.listChanges(x.readCopy(e.server.Dir))
 	now := max(time.Now().UnixMilli(), x.resultTime+1)
-	for key := range x.results {
-		if _, ok := current[key]; !ok {
-			changed = append(changed, metric{Key: key, Value: number(math.NaN()), Timestamp: now})
-		}
-	}
-	for key, value := range current {
-		if sent, ok := x.results[key]; !ok || sent != value {
-			changed = append(changed, metric{Key: key, Value: value, Timestamp: now})
-		}
-	}
 
-	for part := range slices.Chunk(changed, maxPerRequest) {
-		if err := e.server.post(ctx, "runs/log-batch", map[string]any{"run_id": x.runID, "metrics": part}, &struct{}{}); err != nil {
+	for keys := range slices.Chunk(slices.Sorted(maps.Keys(changes)), maxTags) {
+		var tags []keyValue
+		var points []metric
+		for _, key := range keys {
+			next := changes[key]
+			tags = append(tags, keyValue{formatOriginTag(key), next.origin.encode()})
+			for name, value := range next.values {
+				points = append(points, metric{Key: key + name, Value: value, Timestamp: now})
+			}
+			for name := range cmp.Or(x.results[key], &remoteResult{}).values {
+				if _, ok := next.values[name]; !ok {
+					points = append(points, metric{Key: key + name, Value: number(math.NaN()), Timestamp: now})
+				}
+			}
+			x.results[key] = &remoteResult{figures: next}
+		}
+
+		x.resultTime = now
+		if err := e.server.post(ctx, "runs/log-batch", map[string]any{"run_id": x.runID, "metrics": points, "tags": tags}, &struct{}{}); err != nil {
 			return err
 		}
-		x.resultTime = now
 	}
-	x.results = current
 	return nil
 }
 
-// noteRemoteResults records the results that the server has.
+// noteRemoteResults records the results that the server has. x.tags must be set.
 func (x *export) noteRemoteResults(latest []remoteMetric) {
-	x.results = map[string]number{}
+	x.results = map[string]*remoteResult{}
 	for _, m := range latest {
 		if !strings.HasPrefix(m.Key, resultPrefix) {
 			continue
 		}
+		key, name := path.Split(m.Key)
+		if x.results[key] == nil {
+			x.results[key] = &remoteResult{figures: figures{values: map[string]number{}, origin: decodeOrigin(x.tags[formatOriginTag(key)])}}
+		}
+
+		r := x.results[key]
 		timestamp, _ := m.Timestamp.Int64() // without one, the clock decides
+		r.sent = max(r.sent, timestamp)
 		x.resultTime = max(x.resultTime, timestamp)
 		if !math.IsNaN(float64(m.Value)) {
-			x.results[m.Key] = m.Value
+			r.values[name] = m.Value
 		}
 	}
 }

@@ -54,7 +54,7 @@ func TestKeysDependOnAllSettings(t *testing.T) {
 		dir := writeFinishedRun(t, `, "mean": "`+trainedMean+`", "std": "1"`)
 		writeTestFile(t, filepath.Join(dir, rundir.JobFile), "model: simplenet\n")
 		recordAttack(t, dir, "pgd", 0b11100011, settings+`, "std": [1, 1, 1], `)
-		return slices.Sorted(maps.Keys(listResults(dir)))
+		return slices.Sorted(maps.Keys(new(export).readCopy(dir).listResults()))
 	}
 	const half = `"mean": [0.5, 0.5, 0.5]`
 	usual := listKeys("0.5", half)
