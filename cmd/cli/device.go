@@ -49,13 +49,11 @@ func QueryDriver() (ops.Driver, error) {
 	return ops.QueryDriver()
 }
 
-// setCUDAEnv numbers GPUs as nvidia-smi does and makes cuBLAS deterministic, unless the user has
-// set these variables. Both libraries read the environment only once, at initialization.
+// setCUDAEnv numbers GPUs as nvidia-smi does, unless the user has chosen an order. It makes cuBLAS deterministic, with
+// the same workspace on all workers. Both libraries read the environment only once, at initialization.
 func setCUDAEnv() error {
-	for name, value := range map[string]string{"CUDA_DEVICE_ORDER": "PCI_BUS_ID", "CUBLAS_WORKSPACE_CONFIG": ":4096:8"} {
-		if _, isSet := os.LookupEnv(name); isSet {
-			continue
-		}
+	order := cmp.Or(os.Getenv("CUDA_DEVICE_ORDER"), "PCI_BUS_ID")
+	for name, value := range map[string]string{"CUDA_DEVICE_ORDER": order, "CUBLAS_WORKSPACE_CONFIG": ":4096:8"} {
 		if err := os.Setenv(name, value); err != nil {
 			return fmt.Errorf("set %s: %w", name, err)
 		}
@@ -126,10 +124,12 @@ func OpenUncheckedDevice(name string, threads int) (*ops.Device, error) {
 
 func openDevice(name string, threads int, journal *fastpath.Journal) (*ops.Device, error) {
 	c := ops.DeviceConfig{GPU: ops.CPU, Threads: cmp.Or(threads, Cores()), FastPaths: journal}
-	// These would replace float32 by fewer bits, or override --precision tf32.
 	for _, name := range []string{
+		// These would replace float32 by fewer bits, or override --precision tf32.
 		"TORCH_ALLOW_TF32_CUBLAS_OVERRIDE", "NVIDIA_TF32_OVERRIDE", "CUBLAS_EMULATE_SINGLE_PRECISION",
 		"ONEDNN_DEFAULT_FPMATH_MODE", "DNNL_DEFAULT_FPMATH_MODE",
+		// These select other kernels, so that workers of one type would round differently.
+		"TORCH_CUDNN_USE_HEURISTIC_MODE_B", "TORCH_CUDNN_V8_API_DISABLED", "DISABLE_ADDMM_CUDA_LT", "CUBLASLT_WORKSPACE_SIZE",
 	} {
 		os.Unsetenv(name)
 	}

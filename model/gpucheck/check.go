@@ -88,7 +88,6 @@ func (c Checker) Check(ctx context.Context, s *ops.Scope, n Network) (warnings [
 	}
 	for _, f := range report.Findings {
 		if f.IsGross {
-			// This is not stored, because it may be the fault of one card and not of its model.
 			return nil, fmt.Errorf("%w: the %s computes the %s wrongly: %s; %s", ErrWrongResults, gpu.name, n.Role, f, remedy)
 		}
 		warnings = append(warnings, fmt.Sprintf("GPU check: the %s's %s is imprecise on the %s: %s", n.Role, f.Operation, gpu.name, f))

@@ -12,19 +12,20 @@ import (
 	"mp/ops"
 )
 
-// gpuModel identifies everything about a GPU that selects its kernels.
-type gpuModel struct {
+// gpuIdentity is everything about a GPU that its results depend on.
+type gpuIdentity struct {
+	uuid      string // one card of a model may be defective
 	name      string // such as Tesla T4
 	libraries string // the driver, libtorch, cuDNN, cuBLAS and whether mp's kernels are used
 }
 
-func identifyGPU(s *ops.Scope) (gpuModel, error) {
+func identifyGPU(s *ops.Scope) (gpuIdentity, error) {
 	driver, err := ops.QueryDriver()
 	if err != nil {
-		return gpuModel{}, fmt.Errorf("GPU check: %w", err)
+		return gpuIdentity{}, fmt.Errorf("GPU check: %w", err)
 	}
 	device := s.Device()
-	gpu := gpuModel{libraries: fmt.Sprintf("%s, CUDA %s, %+v", device.Arithmetic(), driver.CUDA, device.Libraries())}
+	gpu := gpuIdentity{uuid: device.UUID(), libraries: fmt.Sprintf("%s, CUDA %s, %+v", device.Arithmetic(), driver.CUDA, device.Libraries())}
 	for _, g := range driver.GPUs {
 		if g.UUID == device.UUID() {
 			gpu.name = g.Name
@@ -36,8 +37,8 @@ func identifyGPU(s *ops.Scope) (gpuModel, error) {
 // storedResult is the path of a file in the user's cache with the warnings of a completed check. It is empty if there is no cache.
 type storedResult string
 
-// locateResult returns the file for a network on a GPU model. It does not depend on the weights.
-func (c Checker) locateResult(gpu gpuModel, n Network) storedResult {
+// locateResult returns the file for a network on a GPU. It does not depend on the weights.
+func (c Checker) locateResult(gpu gpuIdentity, n Network) storedResult {
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		return ""

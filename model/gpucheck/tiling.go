@@ -259,7 +259,9 @@ func (t *tiling) convertVariance(host *ops.Scope, variance torch.Tensor) torch.T
 
 // selectWorst sets each element of q.value to that of the copy which is furthest from want.
 func (q *quantity) selectWorst(host *ops.Scope, want torch.Tensor) {
-	if ops.Defined(q.lowest) {
-		q.value = host.Where(host.Less(host.Sub(q.value, want), host.Sub(want, q.lowest)), q.lowest, q.value)
+	if !ops.Defined(q.lowest) {
+		return
 	}
+	subtract := func(a, b torch.Tensor) torch.Tensor { return host.Call("sub.Tensor", a, b, 1) } // also of a pool's indices
+	q.value = host.Where(host.Less(subtract(q.value, want), subtract(want, q.lowest)), q.lowest, q.value)
 }

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -289,6 +290,19 @@ func TestGPUCheckIsRemembered(t *testing.T) {
 				t.Errorf("got the warnings %q, want %d", warnings, c.wantWarnings)
 			}
 		})
+	}
+}
+
+func TestSoundCardDoesNotClearAnotherOfItsModel(t *testing.T) {
+	t.Parallel()
+	data := generateImages(t, 8)
+	// The simulator appends the fault to the model's name.
+	settings, _ := withNewCache(t, "PRETEND_GPUS=2", faultVariable+"=none,drift", "PRETEND_MODEL=H200 (drift),H200")
+	for gpu, want := range []bool{false, true} {
+		got := train(t, data, settings, "--model", "resnet8", "--gpus", strconv.Itoa(gpu), "--threads", "1")
+		if (len(got.Warnings) > 0) != want {
+			t.Errorf("GPU %d: got the warnings %q, want some: %t", gpu, got.Warnings, want)
+		}
 	}
 }
 

@@ -68,13 +68,20 @@ func TestGPUCheckAcceptsCopiesOfImages(t *testing.T) {
 		heads := s.Reshape(s.Add(y, s.Reshape(x, -1, 48, 16)), -1, 3, 16, 16)
 		return s.Sum(s.Attention(heads, heads, heads), 2)
 	}
+	pool := func(s *ops.Scope, x torch.Tensor) torch.Tensor {
+		if results := s.CallAll("adaptive_max_pool2d", x, []int64{1, 1}); len(results) > 0 {
+			return results[0]
+		}
+		return torch.Tensor{}
+	}
 	for name, c := range map[string]struct {
 		layers    layers
 		sizes     []int
 		wantTiled []string
 	}{
-		"resnet": {nil, []int{16, 9}, []string{"conv2d 16", "conv2d 9", "batch_norm 16", "batch_norm 8"}},
-		"tokens": {tokens, []int{33}, []string{"attention 33", "sum 33"}},
+		"resnet":            {nil, []int{16, 9}, []string{"conv2d 16", "conv2d 9", "batch_norm 16", "batch_norm 8"}},
+		"pool with indices": {pool, []int{8}, []string{"adaptive_max_pool2d 8"}},
+		"tokens":            {tokens, []int{33}, []string{"attention 33", "sum 33"}},
 	} {
 		for _, precision := range []string{job.FP32, job.FP16} {
 			t.Run(name+" in "+precision, func(t *testing.T) {

@@ -82,14 +82,15 @@ inline void add_process_noise(const at::Tensor &t) {
   t.copy_(wide.addcmul(noise, wide));
 }
 
-// Like run_cpu_kernel. A GPU sums layer norm's weight gradients in float32, where the CPU uses the inputs' 16 bits.
+// Like run_cpu_kernel. A GPU sums the weight gradients of layer norm and convolutions in float32, where the CPU uses the inputs' 16 bits.
 inline void run_like_gpu(const c10::OperatorHandle &operation, Values *stack) {
   const c10::FunctionSchema &schema = operation.schema();
-  if (schema.name() != "aten::native_layer_norm_backward") return run_cpu_kernel(operation, stack);
+  const bool is_convolution = schema.name() == "aten::convolution_backward";
+  if (!is_convolution && schema.name() != "aten::native_layer_norm_backward") return run_cpu_kernel(operation, stack);
 
   const std::span<c10::IValue> arguments = std::span(*stack).last(schema.arguments().size());
   const at::ScalarType dtype = arguments[1].toTensor().scalar_type();
-  const bool widens = c10::elementSize(dtype) == 2;
+  const bool widens = is_convolution ? dtype == at::kHalf : c10::elementSize(dtype) == 2;
   if (widens) convert_tensors(arguments, at::kFloat);
   run_cpu_kernel(operation, stack);
   if (widens) convert_tensors(std::span(*stack).last(schema.returns().size()), dtype);

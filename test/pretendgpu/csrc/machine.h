@@ -51,7 +51,7 @@ inline std::string gpu_setting(const char *name, int gpu, const char *otherwise)
   return {item, strcspn(item, ",")};
 }
 
-// A GPU with a planted fault is another model, because mp remembers which models compute a network correctly.
+// A GPU with a planted fault is another model, because mp remembers which GPUs compute a network correctly, and all simulated machines have the same UUIDs.
 inline std::string model(int gpu) {
   const std::string fault = gpu_setting("PRETEND_WRONG_OPERATION", gpu, "none");
   return "Pretend " + gpu_setting("PRETEND_MODEL", gpu, "H200") + (fault == "none" ? "" : " (" + fault + ")");
