@@ -30,7 +30,7 @@ func newRevokeCommand(e *cli.Env) *cobra.Command {
 		Short: "Revoke join tokens and disconnect their holders",
 		Long: "Revoke the tokens created with --name NAME, or all existing tokens with --all. Their holders are disconnected within a second, and rejected by all coordinators and workers. " +
 			"Tokens that are created afterwards work, also with the same name.\n" +
-			"\nNAME can also be the name of a worker or client, but the holder of an unnamed token can rejoin under another name; --all prevents that. " +
+			"\nA named token stands for its name. NAME can also be the name of a worker or client, but the holder of an unnamed token can rejoin under another name; --all prevents that. " +
 			"Any user who has already used a coordinator token has the cluster secret, which cannot be revoked: see `mp token change-secret`.",
 		Example: "  mp token revoke bob\n  mp token revoke --all --coordinator 10.0.0.1:7070",
 		Args:    cli.AtMostOneArg("NAME"),
@@ -46,7 +46,10 @@ func newRevokeCommand(e *cli.Env) *cobra.Command {
 		}
 		request := &mppb.RevokeRequest{All: all}
 		if len(args) == 1 {
-			request.Name = args[0]
+			var err error
+			if request.Name, err = findHolder(args[0]); err != nil {
+				return err
+			}
 		}
 		if err := loadClusterSecret(&cluster, dir); err != nil {
 			return err
@@ -79,6 +82,18 @@ func newRevokeCommand(e *cli.Env) *cobra.Command {
 		return nil
 	}
 	return c
+}
+
+// findHolder returns a name unchanged, or the name of a token. The token itself must not enter the list, which others can read.
+func findHolder(nameOrToken string) (string, error) {
+	if !trust.IsToken(nameOrToken) {
+		return nameOrToken, nil
+	}
+	token, err := trust.ParseToken(nameOrToken)
+	if err == nil && token.Holder == "" {
+		err = fmt.Errorf("%w: this token has no name: pass the --name with which it was created, or --all", job.ErrConfig)
+	}
+	return token.Holder, err
 }
 
 // loadClusterSecret sets the credentials, cluster.Trust, to the cluster secret in the coordinator

@@ -197,3 +197,26 @@ func TestPeersObtainClusterSecret(t *testing.T) {
 		t.Errorf("jobs: %d, %s%s", code, out, stderr)
 	}
 }
+
+func TestTokenStandsForItsNameInARevocation(t *testing.T) {
+	named := trust.Token{Role: trust.Worker, Holder: "bob"}.Text()
+	if got, err := findHolder(named); got != "bob" || err != nil {
+		t.Errorf("got %q, %v, want bob", got, err)
+	}
+	code, _, stderr := cmdtest.Run("token", "revoke", trust.Token{Role: trust.Worker}.Text())
+	if code != exitcode.BadInput || !strings.Contains(stderr, "has no name") {
+		t.Errorf("with an unnamed token: %d, %s", code, stderr)
+	}
+}
+
+func TestSecretIsNotChangedToItself(t *testing.T) {
+	dir := t.TempDir()
+	secret := trust.NewSecret()
+	if err := server.WriteSecret(filepath.Join(dir, server.SecretFile), secret); err != nil {
+		t.Fatal(err)
+	}
+	code, _, stderr := cmdtest.Run("token", "change-secret", "--data-dir", dir, "--token", secret)
+	if code != exitcode.BadInput || !strings.Contains(stderr, "already has the secret") {
+		t.Errorf("exit code %d: %s", code, stderr)
+	}
+}

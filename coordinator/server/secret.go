@@ -74,12 +74,16 @@ func ReadSecretIfExists(dir string) (string, error) {
 // generates one.
 func RotateSecret(dir, secret string) error {
 	path := filepath.Join(dir, SecretFile)
-	if _, err := ReadSecret(path); errors.Is(err, fs.ErrNotExist) {
+	current, err := ReadSecret(path)
+	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%w: no cluster secret in %s: if the coordinators are started with --token, change that value instead",
 			job.ErrConfig, dir)
 	}
 	if secret == "" {
 		secret = trust.NewSecret()
+	}
+	if secret == current {
+		return fmt.Errorf("%w: %s already has the secret of --token: pass a new one, or unset MP_TOKEN and MP_TOKEN_FILE to generate one", job.ErrConfig, dir)
 	}
 	if trust.IsToken(secret) {
 		return fmt.Errorf("%w: --token looks like a join token: a cluster secret must not start with the same prefix", job.ErrConfig)

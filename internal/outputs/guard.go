@@ -9,6 +9,8 @@ import (
 	"slices"
 	"syscall"
 
+	"golang.org/x/sys/unix"
+
 	"mp/internal/badinput"
 )
 
@@ -35,6 +37,9 @@ func Check(ctx context.Context, option, path string, kind Kind) error {
 			relation = "is an input of this command"
 		}
 		return badinput.New(fmt.Sprintf("%s %s, and would be overwritten: choose another %s", path, relation, option))
+	}
+	if unix.Access(path, unix.R_OK) != nil {
+		return badinput.New(fmt.Sprintf("%s would be overwritten, but you may not read it: choose another %s, or delete that file first", path, option))
 	}
 	if !kind.Describes(path) {
 		return badinput.New(fmt.Sprintf("%s is not %s, and would be overwritten: choose another %s, or delete that file first",

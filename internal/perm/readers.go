@@ -76,7 +76,7 @@ func (r *Readers) addFolder(folder string) {
 
 // require excludes those who lack their bit of wanted.
 func (r *Readers) require(path string, info fs.FileInfo, wanted fs.FileMode) {
-	if info.Mode()&wanted == wanted {
+	if info.Mode()&wanted == wanted && !isDeniedByACL(path, wanted&othersBits) {
 		return
 	}
 	group := int64(statOf(info).Gid)
@@ -90,8 +90,30 @@ func (r *Readers) require(path string, info fs.FileInfo, wanted fs.FileMode) {
 
 // hasACL reports whether a file has an access control list, whose mask replaces the group's bits.
 func hasACL(path string) bool {
-	size, err := syscall.Getxattr(path, "system.posix_acl_access", nil)
+	size, err := syscall.Getxattr(path, aclAttribute, nil)
 	return err == nil && size > 0
+}
+
+const aclAttribute = "system.posix_acl_access"
+
+// isDeniedByACL reports whether an entry of a file's access control list lacks the permission, such as 4 for reading.
+func isDeniedByACL(path string, permission fs.FileMode) bool {
+	size, err := syscall.Getxattr(path, aclAttribute, nil)
+	if err != nil {
+		return false
+	}
+	acl := make([]byte, size)
+	if size, err = syscall.Getxattr(path, aclAttribute, acl); err != nil {
+		return true
+	}
+
+	const headerSize, entrySize, permissionOffset = 4, 8, 2 // see linux/posix_acl_xattr.h
+	for at := headerSize; at+entrySize <= size; at += entrySize {
+		if fs.FileMode(acl[at+permissionOffset])&permission == 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // IsLimited reports whether any user is excluded.
