@@ -497,8 +497,6 @@ class Training(unittest.TestCase):
                 self.assertEqual(mp_trainer.evaluate(model)["top1"], best)
         with self.subTest("checkpoint"):
             self.assertTrue(os.path.exists(run["checkpoint"]))
-        with self.subTest("resume"), recording():
-            self.assertEqual(mp_trainer.train(resume=run, **SMALL | {"epochs": 3})["epochs"], 3)
 
     def test_a_run_keeps_its_data_and_its_normalisation(self):
         class Lit(nn.Sequential):

@@ -1,13 +1,16 @@
 package eval
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
 
 	"mp/data/imagenet"
+	"mp/data/layout"
 	"mp/data/layout/naming"
+	"mp/run/job"
 )
 
 // ClassName returns the name of an output for display.
@@ -140,4 +143,42 @@ func (c *sourceDataset) relabel(images []Image) (kept []Image) {
 		}
 	}
 	return kept
+}
+
+// findTrainingNumbers returns the names that the job's dataset gives to numeric labels, if root has such labels and they
+// are not the positions of the outputs. Otherwise, or if that dataset is gone, it returns nil.
+func (s *Session) findTrainingNumbers(ctx context.Context, spec job.Spec, root *layout.Root) map[int]string {
+	classes := s.Networks[0].Classes
+	namesNumbers := classes != nil && naming.ParseIndices(classes) == nil && naming.ParseIndices(root.Classes()) != nil
+	if !namesNumbers || spec.Data == "" {
+		return nil
+	}
+	if counts, err := root.CountTrainingClasses(); err == nil && root.Classes()[0] == "0" && counts[0] > 0 {
+		return nil
+	}
+
+	o := recordedOptions(spec)
+	o.ReadOnly = true
+	trained, err := layout.Open(ctx, spec.Data, o)
+	if err != nil || !trained.SkipsNumbers() || !slices.Equal(trained.Classes(), classes) {
+		return nil
+	}
+	return trained.ClassOfNumber()
+}
+
+// nameNumberedClasses returns a network's classes with the names that the dataset gives to their numbers, if the network
+// was trained before it had any. Otherwise it returns them unchanged.
+func (c *sourceDataset) nameNumberedClasses(classes []string) []string {
+	if c.root == nil || naming.ParseIndices(c.root.Classes()) != nil {
+		return classes
+	}
+	var names []string
+	for _, n := range naming.ParseIndices(classes) {
+		names = append(names, c.root.ClassOfNumber()[n])
+	}
+	isDistinct := len(slices.Compact(slices.Sorted(slices.Values(names)))) == len(classes)
+	if !isDistinct || slices.Contains(names, "") {
+		return classes
+	}
+	return names
 }

@@ -14,6 +14,8 @@ import (
 	"mp/data/pack"
 	"mp/internal/fastpath"
 	"mp/model/network"
+	"mp/run"
+	"mp/run/job"
 	"mp/run/metrics"
 )
 
@@ -64,6 +66,15 @@ type Network struct {
 	network.Network
 	Transform augment.EvalTransform // its preprocessing, with a complete Input
 	SHA256    string                // of the weights as stored in the file
+}
+
+// Job is network.Network.Job with a dataset path that is valid in the working directory.
+func (n Network) Job() (spec job.Spec, ok bool) {
+	spec, ok = n.Network.Job()
+	if dir := n.findRun(); ok && dir != "" {
+		spec.Data = run.LocateDataset(dir, spec.Data)
+	}
+	return spec, ok
 }
 
 // Session holds networks and the images that they are evaluated on. It is not safe for concurrent
@@ -231,6 +242,7 @@ func (s *Session) Subset(indices ...int) (*Session, error) {
 		}
 
 		if len(classes) > 0 {
+			n.Classes = s.dataset.nameNumberedClasses(n.Classes)
 			n.Network, classes = n.MatchClasses(classes)
 		} else {
 			n.Network = n.RespellClasses(g.Classes)

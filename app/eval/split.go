@@ -179,6 +179,11 @@ func (s *Session) openWithJobChoices(ctx context.Context, spec job.Spec, explici
 	for _, c := range slices.Compact(candidates) {
 		o.Choices = explicit.WithDefaults(c)
 		root, openErr := s.OpenRoot(ctx, s.dataset.dir, o)
+		if openErr == nil && !isOwn {
+			if o.ClassOfNumber = s.findTrainingNumbers(ctx, spec, root); o.ClassOfNumber != nil {
+				return s.OpenRoot(ctx, s.dataset.dir, o)
+			}
+		}
 		if openErr == nil {
 			return root, nil
 		} else if err == nil || c == (reading.Choices{}) {

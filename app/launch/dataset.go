@@ -83,6 +83,9 @@ func (b *builder) openPacks(ctx context.Context) (*layout.Root, error) {
 	if b.resumesOnOtherPath() {
 		found, findErr = b.rereadOtherDataset(ctx, requested, found, findErr)
 	}
+	if found.Root != nil && found.Root.SkipsNumbers() {
+		b.classOfNumber = found.Root.ClassOfNumber()
+	}
 	if b.keepsImages() { // a resumed run may have its packs even if the dataset is unusable
 		isOpen, err := b.openRecordedPacks(ctx, found, requested)
 		if err != nil {
@@ -91,6 +94,9 @@ func (b *builder) openPacks(ctx context.Context) (*layout.Root, error) {
 		if isOpen {
 			return nil, cmp.Or(ctx.Err(), b.Spec.Validate())
 		}
+	}
+	if findErr != nil && b.usesResumedDataset() && !fspath.Exists(b.Spec.Data) {
+		return nil, data.Errorf("the run's dataset %s does not exist: resume in the directory in which you trained, or pass its new path as DATA", b.Spec.Data)
 	}
 	if findErr != nil {
 		return nil, findErr

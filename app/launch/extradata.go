@@ -138,6 +138,7 @@ func (b *builder) extraPackOptions(keepsReading bool) (PackOptions, error) {
 		o.Without |= b.chooseWithheldRevisions() & reading.ResolvedColumns
 	}
 	o.ForPackingOnly = true
+	o.ClassOfNumber = b.classOfNumber
 	o.ComparesInBackground = b.comparesInBackground()
 	if keepsReading {
 		o.Mode = reading.RecordedMode(b.previous.spec.RevisedReading)

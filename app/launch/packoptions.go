@@ -30,7 +30,8 @@ type PackOptions struct {
 	Without reading.Revisions
 	// KeepsPackedSplit reads the dataset as an earlier release did, if it has that release's packs.
 	KeepsPackedSplit bool
-	ForPackingOnly   bool // see reading.Options
+	ForPackingOnly   bool           // see reading.Options
+	ClassOfNumber    map[int]string // likewise
 	// ComparesInBackground lets the caller use a pack before all files have been compared with it, which
 	// takes long on a slow disk or with millions of images.
 	ComparesInBackground bool

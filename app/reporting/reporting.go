@@ -215,7 +215,7 @@ func (o Options) evaluateRun(ctx context.Context, in *report.Input) error {
 	if err != nil {
 		return err
 	}
-	o.Data = []string{cmp.Or(o.Dataset, spec.Data)}
+	o.Data = []string{cmp.Or(o.Dataset, run.LocateDataset(in.Directory, spec.Data))}
 	err = analysis.Update(ctx, host, analysis.Config{Options: o.Options, Run: in.Directory, Images: o.Images, Batch: o.Batch})
 	if err != nil && !errors.Is(err, checkpoint.ErrFormat) {
 		if errors.Is(err, data.ErrData) || !fspath.Exists(o.Data[0]) {

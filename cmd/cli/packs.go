@@ -110,6 +110,7 @@ func FindPacks(ctx context.Context, e *Env, dir string, o launch.PackOptions) (p
 		ValSplit: o.ValSplit, Choices: o.Choices, Mode: o.Mode, Without: o.Without, IndexFolders: p.Folders, SaveIndex: true, Reindex: o.Force,
 	}
 	options.ForPackingOnly = o.ForPackingOnly
+	options.ClassOfNumber = o.ClassOfNumber
 	open := OpenDataset
 	if o.KeepsPackedSplit {
 		open = OpenDatasetAsPacked

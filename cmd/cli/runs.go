@@ -126,12 +126,13 @@ func newSeveralRunsError(paths []string) error {
 // RunDataset returns the path of a run's dataset, as recorded in its job file.
 func RunDataset(dir string) (string, error) {
 	spec, err := run.Spec(dir)
-	if err == nil && !fspath.Exists(spec.Data) {
+	path := run.LocateDataset(dir, spec.Data)
+	if err == nil && !fspath.Exists(path) {
 		err = errors.New("not found")
 	}
 	if err != nil {
 		return "", fmt.Errorf("%w: dataset of run %s (its %s has %q): %w; pass its path as another argument",
 			job.ErrConfig, dir, rundir.JobFile, spec.Data, err)
 	}
-	return spec.Data, nil
+	return path, nil
 }

@@ -114,6 +114,19 @@ func (r *Root) Rules() []string { return r.summary.Rules }
 // gives the same dataset.
 func (r *Root) DiffersFromLegacy() bool { return r.differsFromLegacy }
 
+// SkipsNumbers reports whether the keys of ClassOfNumber differ from the positions of the classes, as if they count from 1.
+func (r *Root) SkipsNumbers() bool {
+	for n := range r.ClassOfNumber() {
+		if n >= len(r.classes) {
+			return true
+		}
+	}
+	return false
+}
+
+// ClassOfNumber returns the names of the numeric labels, or nil if the dataset has no such names.
+func (r *Root) ClassOfNumber() map[int]string { return r.summary.ClassOfNumber }
+
 // Classes returns the name of each class, such as abbey. The caller must not change it.
 func (r *Root) Classes() []string { return r.classes }
 

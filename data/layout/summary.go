@@ -9,6 +9,7 @@ import (
 
 	"mp/data"
 	"mp/data/archive"
+	"mp/data/imagenet"
 	"mp/data/layout/dataset"
 	"mp/data/layout/detect"
 	"mp/data/layout/filetree"
@@ -24,19 +25,25 @@ import (
 func noteSimilarClasses(s *dataset.Summary, classes []string) {
 	seen := make(map[string]string, len(classes))
 	separators := strings.NewReplacer("_", " ", "-", " ")
-	var pairs []string
+	var pairs, repeated []string
 	for _, name := range classes {
 		folded := separators.Replace(strings.Trim(textfile.Fold(name), ".,;:!? "))
 		if len(folded) > 3 {
 			folded = strings.TrimSuffix(folded, "s")
 		}
-		if first, twice := seen[folded]; twice {
+		if first, twice := seen[folded]; twice && first == name {
+			repeated = append(repeated, name)
+		} else if twice {
 			pairs = append(pairs, first+" and "+name)
 		} else {
 			seen[folded] = name
 		}
 	}
 
+	if len(repeated) > 0 && !imagenet.IsStandardList(classes) {
+		s.AddWarning("several classes are named %s, so a trained model will have no class names: rename one, or give their images the same label",
+			plain.JoinTruncated(slices.Compact(repeated), naming.MaxListedNames))
+	}
 	if len(pairs) > 0 {
 		s.AddNote("%s are two classes; if they are one class, give them the same name", pairs[0])
 	}

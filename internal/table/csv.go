@@ -43,6 +43,15 @@ func EscapeName(name string) string {
 	return name
 }
 
+// UnescapeName removes an apostrophe that a class name has gained in CSV.
+func UnescapeName(text string) string {
+	name, _ := strings.CutPrefix(text, "'")
+	if escapeFormula(EscapeName(name)) == text {
+		return name
+	}
+	return text
+}
+
 // EscapeNames applies EscapeName to a copy of names.
 func EscapeNames(names []string) []string {
 	escaped := make([]string, len(names))

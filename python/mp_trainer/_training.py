@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from ._call import Call, avoid_foreign, is_module
 from ._display import warn
 from ._process import InputError
-from .inputs import is_path, make_absolute
+from .inputs import is_path
 
 if TYPE_CHECKING:
     from ._store import Stored
@@ -53,7 +53,6 @@ def add_training_inputs(call: Call, data: Any, model: Any) -> None:
             if is_normalized and not starts_from_module and "mean" not in options:
                 warn("the dataset's Normalize is replaced by the model's normalisation: pass mean= and std= to keep it")
             call.arguments = [_keep(call, stored)]
-    call.arguments = [make_absolute(path) for path in call.arguments]  # the run records them as they are given
     _add_other_data(call)
     if call.stored:
         call.remove_columns()
@@ -97,11 +96,11 @@ def _add_other_data(call: Call) -> None:
 
     def store(data: Any) -> Any:
         if not _is_in_memory(data):
-            return make_absolute(data)
+            return data
         with _store(call, {"train": data}) as stored:
             if call.stored and not stored.names and stored.classes <= len(call.stored.written_names):
                 stored.name_classes(call.stored.written_names)
-            return make_absolute(_keep(call, stored))
+            return _keep(call, stored)
 
     for name in call.options.keys() & {"val_data", "extra_data"}:
         value = call.options[name]

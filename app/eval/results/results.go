@@ -9,18 +9,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"runtime"
 	"slices"
 
 	"mp/app/eval"
 	"mp/data"
 	"mp/data/container"
+	"mp/internal/fspath"
 	"mp/internal/shell"
 	"mp/run"
 	"mp/run/checkpoint"
-	"mp/run/job"
 	"mp/run/metrics/classification"
 	"mp/run/result"
 	"mp/run/web"
@@ -48,7 +46,8 @@ func (v Evaluator) Evaluate(ctx context.Context, r web.ResultsRequest) (*web.Res
 	if err != nil {
 		return nil, err
 	}
-	dataset, found := v.findDataset(r.Dir, spec)
+	dataset := cmp.Or(v.Dataset, run.LocateDataset(r.Dir, spec.Data))
+	found := fspath.Exists(dataset)
 	if !found {
 		return recallWithoutImages(r, dataset)
 	}
@@ -81,21 +80,6 @@ func (v Evaluator) Evaluate(ctx context.Context, r web.ResultsRequest) (*web.Res
 	results.HasTest = opened.HasTestSplit()
 	results.Warnings = slices.Concat(v.describeChanges(r, dataset, source, &results), results.Warnings)
 	return &results, nil
-}
-
-// findDataset returns the path of a run's dataset, and whether it exists. A job's relative path refers to the
-// directory in which it was trained, which is usually the current one or the parent of runs/.
-func (v Evaluator) findDataset(run string, spec job.Spec) (path string, found bool) {
-	candidates := []string{cmp.Or(v.Dataset, spec.Data)}
-	if v.Dataset == "" && !filepath.IsAbs(spec.Data) {
-		candidates = append(candidates, filepath.Join(run, "..", "..", spec.Data))
-	}
-	for _, path := range candidates {
-		if _, err := os.Stat(path); err == nil {
-			return path, true
-		}
-	}
-	return candidates[0], false
 }
 
 // commandWithData returns the command that shows a run with its dataset in another place.

@@ -18,6 +18,8 @@ type Summary struct {
 	Rules      []string          // the names of the rules that matched
 	Revisions  reading.Revisions // those that have applied
 	Withheld   reading.Revisions // those that would have applied with other options
+
+	ClassOfNumber map[int]string // nil unless the labels are numbers that a file or list names
 }
 
 func (s *Summary) AddNote(format string, args ...any) {

@@ -63,8 +63,19 @@ func (m *Labeler) BuildClasses() (classes []string, classOfLabel []int32, err er
 		if classes, byNumber, err = m.namesForIndices(numbers); err != nil {
 			return nil, nil, err
 		}
+		m.Summary.ClassOfNumber = map[int]string{}
+		for n, class := range byNumber {
+			m.Summary.ClassOfNumber[n] = classes[class]
+		}
 	case len(names) > 1:
 		classes = names
+	case numbers != nil && !slices.ContainsFunc(numbers, func(n int) bool { return m.Options.ClassOfNumber[n] == "" }):
+		for i, n := range slices.Sorted(maps.Keys(m.Options.ClassOfNumber)) {
+			classes = append(classes, m.Options.ClassOfNumber[n])
+			byNumber[n] = int32(i)
+		}
+		first := slices.Min(numbers)
+		m.Summary.AddNote("numeric labels are named as in the training dataset: %d is %s", first, m.Options.ClassOfNumber[first])
 	case numbers == nil || m.Description.Primary().Labels == reading.ByFolders:
 		classes = texts
 	case slices.Max(numbers) < 2*len(texts): // dense indices keep their gaps
@@ -84,12 +95,13 @@ func (m *Labeler) BuildClasses() (classes []string, classOfLabel []int32, err er
 		})
 	}
 
+	hasNumbers := len(m.Description.Classes) > 0 || len(byNumber) > 0
 	exact := map[string]int32{}
 	folded := map[string]int32{}
 	for i, name := range slices.Backward(classes) {
 		exact[name] = int32(i)
 		folded[textfile.Fold(name)] = int32(i)
-		if n, ok := textfile.ParseIndex(name); ok && len(m.Description.Classes) == 0 {
+		if n, ok := textfile.ParseIndex(name); ok && !hasNumbers {
 			byNumber[n] = int32(i)
 		}
 	}
@@ -104,7 +116,7 @@ func (m *Labeler) BuildClasses() (classes []string, classOfLabel []int32, err er
 		n, isNumber := textfile.ParseIndex(l.Text)
 		class, ok := exact[l.Text]
 		numbered, hasIndex := byNumber[n]
-		preferIndex := !ok || numbers != nil && len(m.Description.Classes) > 0
+		preferIndex := !ok || numbers != nil && hasNumbers
 		if isNumber && hasIndex && preferIndex {
 			class = numbered
 			ok = true

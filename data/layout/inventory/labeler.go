@@ -16,6 +16,7 @@ import (
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
 	"mp/data/layout/tables"
+	"mp/internal/table"
 )
 
 // Values of Assignment.Label other than an index into Labeler.Labels.
@@ -250,6 +251,9 @@ func (m *Labeler) internLabel(s *reading.Source, text string, line int) int32 {
 	id, ok := ids[text]
 	if !ok {
 		name := strings.Clone(naming.NormalizeName(text))
+		if plain := table.UnescapeName(name); plain != name && line > 0 && m.AppliesRevision(reading.ResolvedColumns) {
+			name = plain // as in the predictions of mp
+		}
 		if id, ok = ids[name]; !ok {
 			id = int32(len(m.Labels))
 			ids[name] = id

@@ -41,6 +41,9 @@ type Options struct {
 	// IsModelClass is set if a model is evaluated on the dataset, which then need not be fit for training.
 	IsModelClass func(name string) bool
 
+	// ClassOfNumber names numeric labels, unless the dataset names them itself or has other numbers.
+	ClassOfNumber map[int]string
+
 	// ForPackingOnly means that the caller uses only Root.List of the training split, and holds out nothing.
 	// Arrays then take four bytes of memory per image.
 	ForPackingOnly bool

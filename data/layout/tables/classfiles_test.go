@@ -88,9 +88,11 @@ func TestNAAmongAbbreviationsIsAClass(t *testing.T) {
 	layouttest.WantStrings(t, "classes", layouttest.MustOpen(t, dir, "none").Classes(), "EU", "NA", "SA")
 }
 
-func TestDefaultJSONOfPandas(t *testing.T) {
+func TestJSONOfPandas(t *testing.T) {
 	for name, text := range map[string]string{
 		"file names": `{"image":{"0":"a.png","10":"c.png","2":"b.png"},"label":{"0":"cat","2":"dog","10":null}}`,
+		"split":      `{"columns":["image","label"],"index":[0,1],"data":[["a.png","cat"],["b.png","dog"]]}`,
+		"table":      `{"schema":{"fields":[]},"data":[{"index":0,"image":"a.png","label":"cat"},{"index":1,"image":"b.png","label":"dog"}]}`,
 		"stems":      `{"labels":{"0":"cat","1":"dog"},"image_id":{"0":"a","1":"b"}}`,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -137,4 +139,23 @@ func TestValidationCountsFromOneLikeTraining(t *testing.T) {
 	writeExport(t, dir, "val", "frog\ndog\ncat\n", "1", "2")
 	got := layouttest.LabeledNames(t, layouttest.MustOpen(t, dir, ""), data.Val)
 	layouttest.WantStrings(t, "images", got, "frog: val/val_0.png", "dog: val/val_1.png")
+}
+
+func TestDecorationsOfClassNamesAreRemoved(t *testing.T) {
+	dir := t.TempDir()
+	writeExport(t, dir, "images", "0 - cat\n1 - dog\n", "0", "1")
+	layouttest.WantStrings(t, "with dashes", layouttest.MustOpen(t, dir, "none").Classes(), "cat", "dog")
+
+	dir = t.TempDir()
+	writeExport(t, dir, "images", "", "'+ve", "'1-2", "'tis")
+	layouttest.WantStrings(t, "from mp predict", layouttest.MustOpen(t, dir, "none").Classes(), "'tis", "+ve", "1-2")
+}
+
+func TestRepeatedClassNameIsAWarning(t *testing.T) {
+	dir := t.TempDir()
+	writeExport(t, dir, "images", "healthy\nsick\nsick\n", "0", "1", "2")
+	got := strings.Join(layouttest.MustOpen(t, dir, "none").ListWarnings(reading.Options{}), " ")
+	if !strings.Contains(got, "several classes are named sick") {
+		t.Errorf("got the warnings %q", got)
+	}
 }

@@ -159,6 +159,9 @@ func (t *Table) parseNumberedNames(header []string, rows [][]string, lines, labe
 			for i, row := range rows {
 				n, ok := textfile.ParseIndex(strings.TrimRight(strings.TrimLeft(CellAt(row, number), "{"), ".)"))
 				name := CellAt(row, nameColumn(header, row, number))
+				if rest, hasDash := strings.CutPrefix(name, "- "); hasDash && spaced && t.ResolvesColumns() { // as in "0 - cat"
+					name = rest
+				}
 				isHeaderlessCSV := t.Delimiter == "," && header == nil && number == 0
 				hasOtherWidth := func(other []string) bool { return len(other) != len(row) }
 				if isHeaderlessCSV && slices.ContainsFunc(rows[:min(len(rows), SniffRows)], hasOtherWidth) {

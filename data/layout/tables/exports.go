@@ -97,10 +97,10 @@ func (t *Table) detectExport() exportFormat {
 	return noExport
 }
 
-// readExport sets t.records if t is an export with nested labels, or has pandas' columns.
+// readExport sets t.records if t is an export with nested labels, or is from pandas.
 func (t *Table) readExport() (err error) {
 	if t.Delimiter == "json" {
-		if records := readPandasColumns(t.Text); records != nil && t.ResolvesColumns() {
+		if records := readPandas(t.Text); records != nil && t.ResolvesColumns() {
 			t.records = records
 			return nil
 		}

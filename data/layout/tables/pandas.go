@@ -10,6 +10,36 @@ import (
 	"mp/data/layout/naming"
 )
 
+// readPandas returns the rows of JSON from DataFrame.to_json in the orientations columns, split and table, or else nil.
+func readPandas(text string) (records []record) {
+	d := newDecoder(text)
+	_, _ = d.Token() // the brace
+	if firstKey, _ := d.Token(); firstKey != "columns" && firstKey != "schema" {
+		return readPandasColumns(text)
+	}
+
+	var frame struct {
+		Columns []any
+		Data    []any
+	}
+	if err := newDecoder(text).Decode(&frame); err != nil {
+		return nil
+	}
+	for _, row := range frame.Data {
+		values, isObject := row.(map[string]any)
+		if cells, ok := row.([]any); ok && len(cells) == len(frame.Columns) {
+			values = map[string]any{}
+			for i, cell := range cells {
+				values[fmt.Sprint(frame.Columns[i])] = cell
+			}
+		} else if !isObject {
+			return nil
+		}
+		records = append(records, record{line: 1, values: values})
+	}
+	return records
+}
+
 // readPandasColumns returns the rows of JSON that has an object for each column, whose keys are the row
 // numbers, as DataFrame.to_json writes by default. It returns nil for any other text, or if no column names images.
 func readPandasColumns(text string) []record {
