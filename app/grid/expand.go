@@ -193,6 +193,9 @@ func parseValue(key string, n *node) (settings []setting, err error) {
 }
 
 func newUnknownKeyError(key string, n *node) error {
+	if key == "<<" {
+		return n.errorf("merge keys are not supported: put shared options at the top of the file, or repeat them")
+	}
 	names := []string{fromEpochKey}
 	for _, o := range job.Options() {
 		if !o.Hidden {

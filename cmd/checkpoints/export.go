@@ -38,7 +38,7 @@ func NewExportCommand(e *cli.Env) *cobra.Command {
 		Long: "Export a run's best weights with their class names and preprocessing. MODEL is a checkpoint or a Hugging Face name.\n\n" +
 			"The name OUT selects the format: .onnx, .pt2 (torch.export), .safetensors (for mp_trainer.load), or no extension for a folder that timm or " +
 			"transformers loads, if the model came from them. OUT must not exist. .onnx needs the Python packages torch, onnx and onnxscript, and .pt2 needs torch.\n\n" +
-			"If the library that loads OUT is installed, its results are compared with those of `mp predict`, and OUT is removed if they differ.",
+			"If the library that loads OUT is installed, its results are compared with those of `mp predict --precision fp32`, and OUT is removed if they differ.",
 		Example: "  mp export runs/*-first model.onnx\n  mp export runs/*-dinov2-small my-dinov2",
 		Args:    cli.ExactArgs("MODEL", "OUT"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -90,7 +90,7 @@ func printExported(e *cli.Env, r export.Result) error {
 		b.WriteString("composite transparent images on a white background first: timm and transformers' pipelines drop the alpha channel\n")
 	}
 	if r.Check != nil {
-		fmt.Fprintf(&b, "checked with %s: its %s differ from those of mp predict by at most %.1e\n", r.Check.Library, r.Output, r.Check.Difference)
+		fmt.Fprintf(&b, "checked with %s: its %s differ from those of mp predict in fp32 by at most %.1e\n", r.Check.Library, r.Output, r.Check.Difference)
 	}
 	fmt.Fprintf(&b, "load it with %s\n", r.Load)
 	_, err := io.WriteString(e.Human(), b.String())

@@ -147,6 +147,11 @@ func printRuns(e *cli.Env, result prune.RunList, deleted bool) error {
 	for _, line := range legend.ListLines() {
 		fmt.Fprintln(e.Human(), plain.Escape(line))
 	}
+	for _, r := range result.Runs {
+		if r.UnreadableResults > 0 {
+			fmt.Fprintf(e.Stderr, "warning: %s has unreadable results, so its robust accuracy may be too high; see `mp runs results`\n", plain.Escape(r.Name))
+		}
+	}
 	return nil
 }
 

@@ -14,7 +14,7 @@ import (
 func AddMLflowFlags(f *pflag.FlagSet, t *server.Tracking) {
 	f.StringVar(&t.URL, "mlflow", "",
 		"log parameters, metrics and attack results to this MLflow server, such as http://127.0.0.1:5000; logging never blocks training; default: none")
-	f.StringVar(&t.Experiment, "mlflow-experiment", "", "MLflow experiment name; created if missing")
+	f.StringVar(&t.Experiment, "mlflow-experiment", "", "MLflow experiment of a new run, created if missing; a run that was logged before stays in its own unless you set this")
 	f.Lookup("mlflow-experiment").DefValue = mlflow.DefaultExperiment // only for new runs, so the value stays empty
 }
 

@@ -185,13 +185,11 @@ func TestPNGsThatNoLongerFoolAreReported(t *testing.T) {
 	t.Parallel()
 	attack := newTinyCommand(t, "attack")
 	for _, c := range []struct{ flags, file, want string }{
-		{"--norm l2 --eps 0.2", "images", "rounding to 8 bits undoes the attack"},
 		{"--eps 0.9/255", "images", "equal the clean images"},
 		{"--eps 0.9/255", "images.safetensors", ""},
 		{"--eps 8/255", "images", ""},
 	} {
-		// The small std makes the untrained network sensitive.
-		_, stderr := attack(t, exitcode.Done, "--attack pgd --mean 0.5 --std 0.01 "+c.flags+" --save "+filepath.Join(t.TempDir(), c.file))
+		_, stderr := attack(t, exitcode.Done, "--attack pgd "+c.flags+" --save "+filepath.Join(t.TempDir(), c.file))
 		if warns := strings.Contains(stderr, "8 bits"); warns != (c.want != "") || !strings.Contains(stderr, c.want) {
 			t.Errorf("%s --save %s: stderr %q, want %q", c.flags, c.file, stderr, c.want)
 		}

@@ -15,6 +15,8 @@ type Summary struct {
 	Robust  []RobustAccuracy `json:"robust,omitempty"`  // in the order of sortForList
 	Options []stored.Option  `json:"options,omitempty"` // the user's choices that differ between the runs
 	Parents []stored.Parent  `json:"parents,omitempty"`
+
+	UnreadableResults int `json:"unreadable_results,omitempty"` // Robust omits them
 }
 
 // RobustAccuracy is a run's worst case under one set of conditions.
@@ -37,7 +39,7 @@ func Summarize(runs []*stored.Run) map[string]Summary {
 	for _, g := range groups {
 		chosen := slices.Clip(options.ListChosen(g))
 		for _, r := range g.Runs {
-			s := Summary{Label: labels[r], Robust: robust[r], Options: chosen, Parents: r.Parents()}
+			s := Summary{Label: labels[r], Robust: robust[r], Options: chosen, Parents: r.Parents(), UnreadableResults: len(r.Results.Problems)}
 			if showsSeeds && r.Spec.Seed != 0 {
 				s.Options = append(s.Options, stored.NewOption("seed", strconv.FormatUint(r.Spec.Seed, 10)))
 			}

@@ -1,6 +1,8 @@
 package experiment
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -90,5 +92,18 @@ func TestListMarksAFigureWithWarnings(t *testing.T) {
 				t.Errorf("with the warnings %s: got %q", warnings, text)
 			}
 		}
+	}
+}
+
+func TestListCountsUnreadableResults(t *testing.T) {
+	runs := t.TempDir()
+	a := newTestRun(t, runs, "a", "")
+	a.attack(half)
+	records, _ := filepath.Glob(filepath.Join(a.dir, "*", "*.json"))
+	if err := os.WriteFile(records[0], []byte("{"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	if got := readSummaries(t, runs)[a.dir].UnreadableResults; got != 1 {
+		t.Errorf("got %d unreadable results, want 1", got)
 	}
 }

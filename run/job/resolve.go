@@ -197,7 +197,7 @@ func (e UnknownKeyError) Error() string {
 	if e.nearest != "" {
 		return fmt.Sprintf("unknown key %q: did you mean %q?", e.Key, e.nearest)
 	}
-	return fmt.Sprintf("unknown key %q: valid keys are the flags of `mp train` without the leading dashes", e.Key)
+	return fmt.Sprintf("unknown key %q: valid keys are the flags of `mp train` without the leading dashes, except those for this machine, such as --workers", e.Key)
 }
 
 // listText returns the items of a list as one value: paths, or else words separated by commas.

@@ -40,6 +40,9 @@ func (r *Run) showAttack(a result.Attack, record result.Record) shownAttack {
 	a.Warnings = slices.Concat(a.Settings.ListWarnings(), a.Warnings)
 	a.Settings = maps.Clone(a.Settings)
 	delete(a.Settings, "warnings")
+	if a.Settings.Get("step_size") == "" { // 0 stands for the default
+		delete(a.Settings, "step_size")
+	}
 	return shownAttack{Attack: a, dataset: r.nameOtherDataset(record)}
 }
 
@@ -64,11 +67,7 @@ func nameVariants(rows []shownAttack) {
 		similar[identify(row)] = append(similar[identify(row)], row)
 	}
 	for i, row := range rows {
-		omitted := findCommonSettings(similar[identify(row)])
-		if row.Settings.Get("step_size") == "" && omitted != nil { // 0 stands for the default
-			omitted["step_size"] = nil
-		}
-		rows[i].variant = row.formatSettingsExcept(omitted)
+		rows[i].variant = row.formatSettingsExcept(findCommonSettings(similar[identify(row)]))
 	}
 }
 

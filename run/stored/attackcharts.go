@@ -175,6 +175,10 @@ func listCurveWarnings(curve []Attack, axis string) []string {
 	kinds := lists.GroupBy(all, func(w warning) string { return result.AttackWarningKind(w.text) })
 	return lists.Map(kinds, func(same []warning) string {
 		places := slices.Compact(lists.Map(same, func(w warning) string { return w.place }))
-		return fmt.Sprintf("%s at %s %s: %s", curve[0].Algorithm(), axis, strings.Join(places, ", "), same[0].text)
+		text := same[0].text
+		if slices.ContainsFunc(same, func(w warning) bool { return w.text != text }) {
+			text += fmt.Sprintf(" (the figures are for %s)", same[0].place)
+		}
+		return fmt.Sprintf("%s at %s %s: %s", curve[0].Algorithm(), axis, strings.Join(places, ", "), text)
 	})
 }

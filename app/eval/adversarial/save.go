@@ -107,15 +107,19 @@ func (ev *evaluation) warnOfUndoneImages() {
 	}
 
 	o := ev.outcomes[0]
-	undone := 0
+	if undone := o.countUndone(); undone > 0 {
+		ev.session.Warn(fmt.Sprintf("rounding to 8 bits undoes the attack on %d of the %d images in %s; %s", undone, len(o.Quantized), ev.Save, advice))
+	}
+}
+
+// countUndone returns the number of images that fool the network only before rounding.
+func (o *outcome) countUndone() (undone int) {
 	for i, class := range o.Quantized {
 		if label := int(o.labels[i]); class == label && o.Attacked[i][0] != label {
 			undone++
 		}
 	}
-	if undone > 0 {
-		ev.session.Warn(fmt.Sprintf("rounding to 8 bits undoes the attack on %d of the %d images in %s; %s", undone, len(o.Quantized), ev.Save, advice))
-	}
+	return undone
 }
 
 // encodePNG encodes RGB bytes [S S 3], in greyscale for one channel.

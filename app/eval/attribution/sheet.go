@@ -73,12 +73,8 @@ func (w *sheetWriter) add(b eval.Batch, explanations []Explanation) error {
 		if len(w.tiles) == 0 {
 			w.first = image.Name
 		}
-		class := image.Label
-		if class < 0 {
-			class = int(explanations[0].Predicted[i])
-		}
 		w.tiles = append(w.tiles, preview.Tile{
-			Pixels: b.Image(0, i), Size: s.Networks[0].Transform.Input.Size, Title: s.ClassName(class),
+			Pixels: b.Image(0, i), Size: s.Networks[0].Transform.Input.Size, Title: nameTrueClass(s, image),
 			Note: path.Base(image.Name),
 		})
 
@@ -118,6 +114,13 @@ func (w *sheetWriter) add(b eval.Batch, explanations []Explanation) error {
 		}
 	}
 	return nil
+}
+
+func nameTrueClass(s *eval.Session, image eval.Image) string {
+	if image.Label < 0 {
+		return "no label"
+	}
+	return s.ClassName(image.Label)
 }
 
 // flush writes the collected tiles, if there are any.
