@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"encoding/binary"
 	"errors"
 	"image/png"
 	"io/fs"
@@ -117,4 +118,28 @@ func TestRootKeepsTheOwnerOfAChangedSecret(t *testing.T) {
 	if owner := info.Sys().(*syscall.Stat_t).Uid; owner != service {
 		t.Errorf("got the owner %d, want %d", owner, service)
 	}
+}
+
+func TestColleaguesShareRunsThroughADefaultACL(t *testing.T) {
+	t.Parallel()
+	const ann, bob = 4712, 4713
+	s := newOtherUser(t)
+	type entry struct {
+		Tag, Permission uint16
+		ID              uint32
+	}
+	const owner, user, group, mask, others = 1, 2, 4, 16, 32
+	entries := []entry{{owner, 7, 0}, {user, 7, ann}, {user, 7, bob}, {group, 0, 0}, {mask, 7, 0}, {others, 0, 0}}
+	acl, _ := binary.Append([]byte{2, 0, 0, 0}, binary.LittleEndian, entries)
+	for _, name := range []string{"system.posix_acl_access", "system.posix_acl_default"} {
+		if err := syscall.Setxattr(s.home, name, acl, 0); err != nil {
+			t.Skip("no access control lists:", err)
+		}
+	}
+
+	s.runInLab(ann, "077", exitcode.Done, "data", "synth", "images", "--classes=2", "--train-images=8", "--val-images=4")
+	s.runInLab(ann, "077", exitcode.Done, "train", "images", "--model=resnet8", "--image-size=16", "--batch-size=4", "--epochs=1",
+		"--cpu", "--workers=1", "--threads=1", "--http=none", "--fail-after=60s", "--name=shared")
+	s.runInLab(bob, "077", exitcode.Done, "report", "shared", "--no-compute")
+	s.runInLab(ann, "077", exitcode.Done, "report", "shared", "--no-compute")
 }

@@ -61,6 +61,10 @@ func printRestored(e *cli.Env, r backup.Restored, runsDir string) error {
 	fmt.Fprintf(e.Stderr, "warning: tokens that were revoked after %s UTC are valid again, until a coordinator is running whose --runs (here %s) "+
 		"still has the cluster's .revoked-*.json; "+
 		"to be sure, repeat mp token revoke after the start, or run mp token change-secret before it\n", r.BackupTime.UTC().Format(time.DateTime), runsDir)
+	if r.Secret {
+		fmt.Fprintln(e.Stderr, "warning: the backup has the secret of that time; if you have changed it since, run mp token change-secret before the start, "+
+			"or the old secret and all its tokens are valid again")
+	}
 
 	if e.JSON {
 		return e.PrintJSON(r)

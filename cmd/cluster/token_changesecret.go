@@ -27,7 +27,7 @@ func newChangeSecretCommand(e *cli.Env) *cobra.Command {
 		if err := server.RotateSecret(dir, secret); err != nil {
 			return err
 		}
-		fmt.Fprintf(e.Human(), "replaced the secret in %s. Next: restart every coordinator, then the workers, each with a new token from mp token\n", dir)
+		fmt.Fprintf(e.Human(), "replaced the secret in %s. Next: restart every coordinator and mp ui, then the workers, each with a new token from mp token\n", dir)
 		return nil
 	}
 	return c

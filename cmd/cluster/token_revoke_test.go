@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -53,9 +54,12 @@ func TestRevocationsOutliveARestore(t *testing.T) {
 			t.Fatal(failure)
 		}
 	})
-	reissued, restored := newToken(), t.TempDir()
+	reissued, restored := newToken(), filepath.Join(t.TempDir(), "new")
 	_, _, stderr := cmdtest.Run("coordinator", "restore", backup, "--data-dir", restored, "--runs", runs)
 	cmdtest.WantAll(t, stderr, "warning: tokens that were revoked after", "mp token revoke")
+	if info, err := os.Stat(restored); err != nil || info.Mode().Perm() != 0o700 {
+		t.Errorf("the restored directory is %v (%v), want a private one", info, err)
+	}
 
 	// The second start lacks the copy in --runs, and so depends on what the first one has replicated.
 	for _, runs := range []string{runs, t.TempDir()} {

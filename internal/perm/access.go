@@ -152,7 +152,8 @@ func KeepAccess(f *os.File, replaced fs.FileInfo) {
 		mode |= replaced.Mode() & fs.ModeSetgid
 	}
 	stat, hasOwner := replaced.Sys().(*syscall.Stat_t)
-	if hasOwner && f.Chown(unchanged, int(stat.Gid)) != nil {
+	losesGroup := hasOwner && f.Chown(unchanged, int(stat.Gid)) != nil
+	if losesGroup && !hasACL(f.Name()) { // with a default ACL, these bits limit the users that it names
 		mode = mode&^groupBits | (mode&othersBits)<<groupShift
 	}
 

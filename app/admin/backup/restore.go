@@ -68,13 +68,17 @@ func Restore(o RestoreOptions) (Restored, error) {
 	}, nil
 }
 
-// openBackup opens the backup, which is read twice. So standard input is first copied to a nameless file in DataDir.
+// openBackup creates a private DataDir, and opens the backup. That is read twice, so standard input is first copied to a
+// nameless file there.
 func (o RestoreOptions) openBackup() (*os.File, error) {
-	if o.File != "-" {
-		return os.Open(o.File)
+	if _, err := os.Stat(o.File); err != nil && o.File != "-" {
+		return nil, err
 	}
 	if err := os.MkdirAll(o.DataDir, perm.PrivateDir); err != nil {
 		return nil, err
+	}
+	if o.File != "-" {
+		return os.Open(o.File)
 	}
 	f, err := os.CreateTemp(o.DataDir, ".backup-")
 	if err != nil {
