@@ -40,6 +40,7 @@ from torch.utils.data import (
 )
 from torchvision import datasets, models, transforms
 from torchvision.transforms import v2
+from tqdm import tqdm
 
 SMALL = {"epochs": 2, "workers": 1, "http": "none", "pictures": False, "precision": "fp32", "fail_after": "60s"}
 
@@ -452,6 +453,37 @@ class Loaders(unittest.TestCase):
                 indices, warned = self.read(loader)
                 self.assertEqual(len(indices), count)
                 self.assertRegex(warned, want)
+
+    def test_batches_are_recognised_by_their_shape(self):
+        class Wrapper:
+            def __init__(self, loader):
+                self.loader = loader
+
+            def __len__(self):
+                return len(self.loader)
+
+            def __iter__(self):
+                return iter(self.loader)
+
+        every = list(range(24))
+        loader = DataLoader(self.data, 23)  # the last batch has one image
+        batches = BatchSampler(range(24), 7, False)
+        for name, (data, want) in {
+            "wrapper": (Wrapper(loader), every),
+            "tqdm": (tqdm(loader, disable=True), every),
+            "list": (list(DataLoader(self.data, 5)), every),
+            "list of two": (list(loader), every),
+            "dicts": (({"image": x, "label": y} for x, y in loader), every),
+            "no labels": (Wrapper(DataLoader(self.x, 7)), [-1] * 24),
+            "BatchSampler": (DataLoader(self.data, None, sampler=batches), every),
+        }.items():
+            with self.subTest(name):
+                self.assertEqual(self.read(data), (want, ""))
+
+        self.assertRegex(self.read(Wrapper(list(loader) * 2))[1], "48 images, with only 24 distinct")
+        self.assertRegex(self.read(tqdm(DataLoader(self.data, 7, drop_last=True), disable=True))[1], "21 distinct")
+        with self.assertRaisesRegex(mp_trainer.Error, "cannot be matched to batches"):
+            self.read((Wrapper(DataLoader(self.x, 1)), self.y))
 
     def test_results_of_a_shuffled_loader_have_the_order_of_the_dataset(self):
         loader = DataLoader(TensorDataset(self.x, self.y), 7, shuffle=True, drop_last=True)

@@ -66,7 +66,8 @@ def warn_of_single_pass(loader: Any, count: int, distinct: int) -> None:
     total = None
     with contextlib.suppress(AttributeError, TypeError, NotImplementedError):  # a stream may have no length
         total = len(loader.dataset)
-    sampler = getattr(loader.batch_sampler, "sampler", getattr(loader, "sampler", None))
+    sampler = getattr(getattr(loader, "batch_sampler", None), "sampler", getattr(loader, "sampler", None))
+    sampler = getattr(sampler, "sampler", sampler)  # with batch_size=None, it may be a BatchSampler
 
     if total is not None and distinct < total:
         problem = f"has {count} images, with only {distinct} distinct ones of the {total} in its dataset"

@@ -72,6 +72,7 @@ class Samples:
         ordered = order_loader(data) if self._is_loader else None
         self._is_single_pass = self._is_loader and ordered is None  # of a loader whose selection is not known
         self._data = data if ordered is None else ordered
+        self._has_batches = getattr(data, "batch_sampler", None) is not None  # or else _read_pairs finds out
 
         self._dataset = _unwrap(data)
         self._steps = _list_steps(getattr(self._dataset, "transform", None))
@@ -108,7 +109,7 @@ class Samples:
                 digests.append(hashlib.sha256(b"%d " % label + to_numpy(image).tobytes()).digest())
 
         if self._is_single_pass and digests:
-            warn_of_single_pass(self._data, len(digests), len(set(digests)))
+            warn_of_single_pass(_unwrap_progress_bar(self._data), len(digests), len(set(digests)))
 
         random_steps = [name for step in self._steps if (name := type(step).__name__).startswith("Rand")]
         has_drawn = not self._is_single_pass and _read_generators() != before  # such a loader draws a seed
@@ -126,17 +127,27 @@ class Samples:
             )
         labels = _check_labels(self._labels, len(self._data))
         for (image, own), label in zip(self._read_pairs(), labels, strict=True):
+            if self._has_batches:
+                raise InputError("separate labels cannot be matched to batches: make them pairs (images, labels)")
             if _convert_label(own, 0) != NO_LABEL:
                 raise InputError("the dataset has labels of its own: pass it without separate labels")
             yield image, label
 
     def _read_pairs(self) -> Iterator[tuple[Any, Any]]:
+        for images, labels in self._read_items():
+            if not self._has_batches and not is_array(self._data) and _is_batch(images, labels):
+                self._has_batches = True
+                self._is_single_pass |= not self._is_loader  # such as a wrapper of a loader
+            if self._has_batches:
+                yield from _zip_columns(images, labels)
+            else:
+                yield images, labels
+
+    def _read_items(self) -> Iterator[tuple[Any, Any]]:
+        """Yields samples or batches, as the data has them."""
         data = self._data
         if is_array(data):
             yield from ((image, None) for image in data)
-        elif self._is_loader and data.batch_sampler is not None:
-            for batch in data:
-                yield from _zip_columns(*self._split_sample(batch))
         elif isinstance(data, Iterable):
             yield from map(self._split_sample, data)
         elif hasattr(data, "__getitem__") and hasattr(data, "__len__"):
@@ -157,8 +168,13 @@ class Samples:
         return sample, None
 
 
+def _unwrap_progress_bar(data: Any) -> Any:
+    return data.iterable if type(data).__module__.startswith("tqdm.") else data
+
+
 def _unwrap(data: Any) -> Any:
     """Returns the dataset in a Subset or DataLoader."""
+    data = _unwrap_progress_bar(data)
     while hasattr(data, "dataset") and not hasattr(data, "transform"):
         data = data.dataset
     return data
@@ -204,7 +220,7 @@ def _read_generators() -> bytes:
 
 
 def _is_pair_of_columns(data: Any) -> bool:
-    """Whether data is (images, labels), and not two samples."""
+    """Whether data is (images, labels), and not two samples or batches."""
 
     def is_image(value: Any) -> bool:
         return is_pillow(value) or is_array(value) and value.ndim >= 2
@@ -217,10 +233,19 @@ def _is_pair_of_columns(data: Any) -> bool:
     if is_array(images):
         return images.ndim >= 3 and getattr(labels, "ndim", 1) < 3
     if isinstance(images, (tuple, list)):
+        if images and getattr(images[0], "ndim", 0) == 4:  # the first of two batches
+            return False
         has_samples = bool(images) and isinstance(images[0], (tuple, Mapping))
         return has_samples or all(map(is_image, images))
     is_sample = is_pillow(images) or is_path(images) or isinstance(images, Mapping)
     return not is_sample and (isinstance(images, Iterable) or hasattr(images, "__getitem__"))
+
+
+def _is_batch(images: Any, labels: Any) -> bool:
+    """Whether an item has images [N C H W] or [N H W C], and N labels or none."""
+    if not is_array(images) or images.ndim != 4:
+        return False
+    return labels is None or to_numpy(labels).shape[:1] == (len(images),)
 
 
 def _zip_columns(images: Any, labels: Any) -> Iterator[tuple[Any, Any]]:
