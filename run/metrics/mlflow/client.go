@@ -90,7 +90,7 @@ func (c *client) call(ctx context.Context, method, endpoint, query string, reque
 		}
 		return nil
 	}
-	return parseAPIError(resp.StatusCode, body).classify(c.baseURL.Host, advice)
+	return c.classify(parseAPIError(resp.StatusCode, body), advice)
 }
 
 // experiments are those that may have the run.

@@ -134,6 +134,21 @@ func TestRefusalHasTheServersReason(t *testing.T) {
 	}
 }
 
+func TestForbiddenNamesTheExperiment(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) }))
+	defer server.Close()
+	for experiment, want := range map[string]string{"": `(by default "mp")`, "team": `experiment "team"`} {
+		e, err := New(Config{URL: server.URL, Experiment: experiment})
+		if err != nil {
+			t.Fatal(err)
+		}
+		want += ", choose another with --mlflow-experiment"
+		if err := e.Sync(t.Context(), End{}); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
 func writeTestFile(t *testing.T, path, text string) {
 	t.Helper()
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {

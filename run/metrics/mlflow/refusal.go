@@ -44,16 +44,26 @@ func (e *apiError) Error() string {
 }
 
 // classify wraps ErrRefused around an error that is not transient, and adds its remedy.
-func (e *apiError) classify(host, credentialsAdvice string) error {
+func (c *client) classify(e *apiError, credentialsAdvice string) error {
 	switch {
 	case e.status == http.StatusTooManyRequests, e.status == http.StatusRequestTimeout, e.status >= 500:
 		return e
 	case strings.Contains(e.Message, "Invalid Host header"):
-		return fmt.Errorf("%w: %w; add %s to --allowed-hosts of `mlflow server`", ErrRefused, e, host)
-	case e.status == http.StatusUnauthorized, e.status == http.StatusForbidden:
+		return fmt.Errorf("%w: %w; add %s to --allowed-hosts of `mlflow server`", ErrRefused, e, c.baseURL.Host)
+	case e.status == http.StatusForbidden: // valid credentials may lack a permission
+		return fmt.Errorf("%w: %w; get permission to edit %s, choose another with --mlflow-experiment, or %s",
+			ErrRefused, e, c.describeExperiment(), credentialsAdvice)
+	case e.status == http.StatusUnauthorized:
 		return fmt.Errorf("%w: %w; %s", ErrRefused, e, credentialsAdvice)
 	}
 	return fmt.Errorf("%w: %w", ErrRefused, e)
+}
+
+func (c *client) describeExperiment() string {
+	if c.Experiment == "" { // a run that was logged before stays in its own
+		return fmt.Sprintf("the run's experiment (by default %q)", DefaultExperiment)
+	}
+	return fmt.Sprintf("the experiment %q", c.Experiment)
 }
 
 // errorCode returns the MLflow error code in err, or "".
