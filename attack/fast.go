@@ -80,7 +80,7 @@ func extendForL1(rounds []round) []round {
 
 func fastCost(o Options) Cost {
 	a := fastFromOptions(o)
-	cost := Cost{Forwards: 4 + a.queries, Gradients: 1}
+	cost := Cost{Forwards: 4 + a.queries, Gradients: 2}
 	for _, r := range slices.Concat(a.ascents, a.annealing) {
 		searches := max(r.targets, 1)
 		if r.anneals {

@@ -195,6 +195,25 @@ func TestFastWarnsOfPartialMasking(t *testing.T) {
 	})
 }
 
+// On a flat image, a max pool gives its gradient to only one of four equal values.
+func TestFastAcceptsTiesInPooling(t *testing.T) {
+	attacktest.WithDevice(t, func(s *ops.Scope) error {
+		m := newLinearModel(2, 20, 1, 8, 8)
+		honest := m.net(s, 1)
+		b := m.batch(s)
+		images := b.X
+		b.X = s.Zeros(ops.Float32, 20, 1, 16, 16)
+		v := &attack.Net{Forward: func(s *ops.Scope, x torch.Tensor) torch.Tensor {
+			return honest.Forward(s, s.Add(s.MaxPool2d(x, 2, 2, 0), s.Narrow(images, 0, 0, 1)))
+		}}
+		b.Labels = slices.Repeat(b.Labels[:1], 20)
+		if _, warnings := diagnose(t, s, v, b, defaultCase(t, "fast", attack.Linf, 1e-3)); strings.Contains(warnings, "gradient masking") {
+			t.Errorf("got the warnings %q", warnings)
+		}
+		return s.Err()
+	})
+}
+
 // Ascent spends all of eps on the first value, which adds 1 to the gap. Every eighth value adds 2.5, but has no
 // gradient below 0.5. Ordinary networks have such local optima in l1, so they are no sign of gradient masking.
 func TestFastLeavesLocalOptimaInL1WithoutAWarning(t *testing.T) {

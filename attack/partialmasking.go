@@ -53,6 +53,10 @@ func (st *fastState) checkZeroGradients(s *ops.Scope) {
 	noisy := c.Clamp(c.Add(probed.x, c.Mul(noise, selectRows(c, isZero, suspects))), 0, 1)
 	before := probed.forward(c, probed.x) // in a batch of the same size, so that only the noise differs
 	after := probed.forward(c, noisy)
+
+	// On a flat background, ties in max pooling and ReLUs at 0 have zero gradients too, but only until the noise is added.
+	noisyGrad := probed.lossAndGrad(c, noisy, logitGap(classTensor(c, probed.labels), classTensor(c, gather(runnersUp, suspects)))).grad
+	explained := ops.Values[float64](c, c.Sum(c.Abs(c.Mul(noisyGrad, c.Sub(noisy, probed.x))), 1, 2, 3))
 	if c.Err() != nil {
 		return
 	}
@@ -60,6 +64,7 @@ func (st *fastState) checkZeroGradients(s *ops.Scope) {
 	for k, i := range suspects {
 		gap := func(logits []float64) float64 { return logits[runnersUp[i]] - logits[sub.labels[i]] }
 		linearEffect := amplitude * math.Sqrt(squaredNorms[i]/3) // the standard deviation for uniform noise
-		st.samples[rows[i]].hasMaskedValues = math.Abs(gap(after[k])-gap(before[k])) > maskedEffect*linearEffect
+		effect := math.Abs(gap(after[k]) - gap(before[k]))
+		st.samples[rows[i]].hasMaskedValues = effect > max(maskedEffect*linearEffect, 2*explained[k])
 	}
 }
