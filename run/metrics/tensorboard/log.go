@@ -20,11 +20,11 @@ import (
 // directory in name order, and follows them as they grow.
 type eventLog struct {
 	dir, writer string
-	file        *os.File             // nil until the first write
-	last        metrics.Origin       // of the newest record that has an origin
-	lastUpdate  map[string]int       // update of the newest record, by time series
-	newest      map[string]time.Time // time of that record
-	late        []record             // see insertLate
+	file        *os.File                 // nil until the first write
+	last        metrics.Origin           // of the newest record that has an origin
+	lastUpdate  map[string]int           // update of the newest record, by time series
+	newest      map[string]metrics.Event // time and origin of that record
+	late        []record                 // see insertLate
 }
 
 // formatSource encodes an event's origin and time series. The result is stored as the record's source
@@ -71,7 +71,7 @@ func (l *eventLog) listFiles() ([]string, error) {
 // an incomplete last record. If the file is otherwise corrupt, it is left unchanged, and the next
 // write starts a new file.
 func openLog(dir, writer string) (*eventLog, error) {
-	l := &eventLog{dir: dir, writer: writer, lastUpdate: map[string]int{}, newest: map[string]time.Time{}}
+	l := &eventLog{dir: dir, writer: writer, lastUpdate: map[string]int{}, newest: map[string]metrics.Event{}}
 	files, err := l.listFiles()
 	if err != nil {
 		return nil, err
@@ -111,7 +111,7 @@ func (l *eventLog) loadRecord(record []byte) error {
 			l.last = origin
 		}
 		l.lastUpdate[series] = m.step
-		l.newest[series] = m.time
+		l.newest[series] = metrics.Event{Time: m.time, Origin: &origin}
 	}
 	return nil
 }
@@ -137,11 +137,8 @@ func (l *eventLog) write(e metrics.Event, item entry) error {
 	encoded := tfEvent{time: e.Time, step: item.update, writer: formatSource(e.Origin, item.timeSeries), values: item.values}.encode()
 	last, hasSeries := l.lastUpdate[item.timeSeries]
 	goesBack := hasSeries && item.timeSeries != "" && item.update <= last
-
-	// Clocks may differ between workers, so they decide only between streams.
-	isSameStream := e.Origin != nil && e.Origin.Stream.Equal(l.last.Stream)
-	isOlder := !isSameStream && e.Time.Before(l.newest[item.timeSeries])
-	if l.hasPassed(e.Origin) || goesBack && isOlder {
+	isLate := goesBack && e.Precedes(l.newest[item.timeSeries])
+	if isLate || l.hasPassed(e.Origin) {
 		if item.timeSeries != "" {
 			l.late = append(l.late, record{position{item.timeSeries, item.update}, encoded})
 		}
@@ -162,7 +159,7 @@ func (l *eventLog) write(e metrics.Event, item entry) error {
 	if err := l.append(encoded); err != nil {
 		return err
 	}
-	l.newest[item.timeSeries] = e.Time
+	l.newest[item.timeSeries] = metrics.Event{Time: e.Time, Origin: e.Origin}
 	l.lastUpdate[item.timeSeries] = item.update
 	if e.Origin != nil {
 		l.last = *e.Origin

@@ -44,7 +44,7 @@ type Sink struct {
 
 // New returns a Sink that appends to the files in c.Dir, or creates them on the first event. It
 // removes a last TFRecord that a crash has truncated. history holds the run's earlier events, which
-// count towards goodput; it may be nil.
+// count towards goodput, and are written if the files are missing, as in the copy of a running job. It may be nil.
 func New(c Config, history iter.Seq[metrics.Event]) (*Sink, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
@@ -62,9 +62,14 @@ func New(c Config, history iter.Seq[metrics.Event]) (*Sink, error) {
 	if history == nil {
 		return s, nil
 	}
+	hasCurves := len(s.logs[trainRun].lastUpdate)+len(s.logs[valRun].lastUpdate) > 0
 	for e := range history {
-		s.goodput.Add(e)
-		s.updates.Add(e)
+		if hasCurves || e.SampleImage != nil { // the logs lack its pixels
+			s.goodput.Add(e)
+			s.updates.Add(e)
+		} else {
+			s.Emit(e)
+		}
 	}
 	return s, nil
 }
