@@ -6,6 +6,7 @@ import "C"
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"unsafe"
@@ -47,7 +48,9 @@ func (d *Device) initializeGPU(message *[C.MP_ERR]C.char) error {
 		return err
 	}
 
-	d.tryKernels(driver, message)
+	if err := d.tryKernels(driver, message); err != nil {
+		return err
+	}
 	var cudnn, cublas C.int64_t
 	C.mp_cuda_versions(&cudnn, &cublas)
 	d.libraries.CuDNN = formatVersion(int64(cudnn))
@@ -58,19 +61,25 @@ func (d *Device) initializeGPU(message *[C.MP_ERR]C.char) error {
 }
 
 // tryKernels runs a kernel of mp's CUDA library, and disables the library if that fails or has failed before.
-func (d *Device) tryKernels(driver Driver, message *[C.MP_ERR]C.char) {
+// It returns only a lack of memory, which says nothing about the library.
+func (d *Device) tryKernels(driver Driver, message *[C.MP_ERR]C.char) error {
 	if d.config.CustomCUDALib == "" {
 		d.DisableKernels("mp's own CUDA library libmpcuda.so is missing, which makes steps much slower; " + rebuildAdvice(driver.major))
-		return
+		return nil
 	}
 	if reason := d.FastPaths().Reason(fastpath.Kernels); reason != "" {
 		d.DisableKernels(reason)
-		return
+		return nil
 	}
 	defer d.FastPaths().Enter(fastpath.Kernels, "the first of mp's CUDA kernels", fastpath.KernelDeadline)()
-	if err := statusError(C.mp_try_own_cuda(C.int(d.config.GPU), &message[0]), "try "+d.config.CustomCUDALib, message); err != nil {
+	err := statusError(C.mp_try_own_cuda(C.int(d.config.GPU), &message[0]), "try "+d.config.CustomCUDALib, message)
+	if errors.Is(err, ErrOutOfMemory) {
+		return fmt.Errorf("GPU %d is full: check its other processes with nvidia-smi: %w", d.config.GPU, err)
+	}
+	if err != nil {
 		d.DisableKernels(fmt.Sprintf("mp's own CUDA library does not run on this GPU, which makes steps slower: %v; %s", err, rebuildAdvice(driver.major)))
 	}
+	return nil
 }
 
 // WarmUp runs a few small operations on a GPU. This loads its libraries, which can take many

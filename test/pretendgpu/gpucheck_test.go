@@ -370,3 +370,11 @@ func TestGPUCheckSetsWorkerAside(t *testing.T) {
 	c.mp("attack", data, "--checkpoint", run, "--attack", "fgsm", "--images", "4", "--batch-size", "2", "--threads", "1")
 	requireText(t, "the log of the wrong worker", c.outputOf("a"), "remote attack failed")
 }
+
+func TestFullGPUDoesNotDisableTheKernels(t *testing.T) {
+	t.Parallel()
+	data := generateImages(t, 8)
+	net := trainOnCPU(t, data, strings.Fields("--model resnet8 --epochs 1 --image-size 16 --threads 1 --pictures=false --http none"))
+	_, _, stderr := runChild(t, "mp", []string{"PRETEND_MEMORY=0.000001"}, "evaluate", data, "--checkpoint", net, "--device", "0")
+	requireText(t, "the output", stderr, "GPU 0 is full")
+}
