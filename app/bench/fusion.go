@@ -7,7 +7,7 @@ import (
 	"mp/run/job"
 )
 
-// validateFusion is validate, and rejects the settings in which no layer is fused.
+// validateFusion validates the options, and rejects those with which no layer is fused.
 func (o *StepOptions) validateFusion(h Host) error {
 	if err := o.validateChannelsLast(h); err != nil {
 		return err

@@ -42,7 +42,7 @@ func parseJob(t *testing.T, env map[string]string, args ...string) (job.Spec, er
 
 func TestOptionPrecedence(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "job.yaml")
-	if err := os.WriteFile(file, []byte("recipe: course\nmodel: simplenet\nbatch-size: 1\nlr: 0.3\nmomentum: 0.5\nweight-decay: 0.25\n"), 0o644); err != nil {
+	if err := os.WriteFile(file, []byte("recipe: course\nmodel: resnet8\nbatch-size: 1\nlr: 0.3\nmomentum: 0.5\nweight-decay: 0.25\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	env := map[string]string{"MP_JOB": file, "MP_BATCH_SIZE": "2", "MP_LR": "0.2", "MP_NESTEROV": "true", "MP_MODEL": ""}
@@ -52,6 +52,9 @@ func TestOptionPrecedence(t *testing.T) {
 	}
 	if s.BatchSize != 4 || s.LR != 0.2 || s.Momentum != 0.5 || s.WeightDecay != 0.25 || !s.Nesterov || !s.InitPartial || s.Data != "places" {
 		t.Errorf("got %+v", s)
+	}
+	if s.Model != "resnet8" {
+		t.Errorf("got the model %q, want resnet8: an empty MP_MODEL must not override the job file", s.Model)
 	}
 	if s.Recipe != "course" || s.Epochs != 60 || s.Warmup != 5 {
 		t.Errorf("defaults are not the course's: %+v", s)

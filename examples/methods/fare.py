@@ -5,7 +5,9 @@ Keeps the features of attacked images close to those that the original network h
 and does not train the head. The paper's networks have no batch norm; --freeze-stats keeps its statistics those of the
 teacher.
 
-mp train DATA --init RUN --teacher RUN --training-method fare.py:fare --freeze-stats
+mp train DATA --init BEST --teacher BEST --training-method fare.py:fare --freeze fc --freeze-stats --lr 0.001
+
+BEST is a run's best checkpoint, and fc is its head, which weight decay would otherwise shrink.
 """
 
 from mp_trainer import Shard, pgd
