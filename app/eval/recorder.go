@@ -24,7 +24,7 @@ type Recorder struct {
 
 // NewRecorder must be called before the measurement, during which training may replace the checkpoint.
 func NewRecorder(n Network) Recorder {
-	dir := filepath.Join(n.Selected.Path, "..", "..")
+	dir := n.locateRun()
 	if n.Selected.Weights == "" || !rundir.Is(dir) {
 		return Recorder{}
 	}
@@ -34,6 +34,9 @@ func NewRecorder(n Network) Recorder {
 	}
 	return Recorder{Dir: dir, weights: n.Selected.Weights, checkpoint: header.ID}
 }
+
+// locateRun returns the directory that is the network's run, if it has one.
+func (n Network) locateRun() string { return filepath.Join(n.Selected.Path, "..", "..") }
 
 // Write adds the record of a session to the run, and shows it in the run's TensorBoard.
 func (r Recorder) Write(s *Session, record result.Record) error {
@@ -58,9 +61,16 @@ func (s *Session) WarnIfUnrecorded(err error) {
 // IdentifyImages describes the hashed images of a session that was opened with o. sampling names the command's
 // rule for choosing limit images.
 func (s *Session) IdentifyImages(o Options, sampling string, limit int) result.ImagesUsed {
-	var paths []string
+	run := fspath.Resolve(s.Networks[0].locateRun())
+	var paths, relativePaths []string
 	for _, path := range o.Data {
-		paths = append(paths, fspath.Resolve(path))
+		path = fspath.Resolve(path)
+		relative, err := filepath.Rel(run, path)
+		if err != nil { // the working directory is unknown
+			relative = path
+		}
+		paths = append(paths, path)
+		relativePaths = append(relativePaths, relative)
 	}
 	sample := "all"
 	if 0 < limit && limit < s.Total {
@@ -68,12 +78,17 @@ func (s *Session) IdentifyImages(o Options, sampling string, limit int) result.I
 	}
 	isFromPack := len(s.Images) > 0 && s.Images[0].Path == "" // its pixels may be resized
 
+	identify := func(paths []string, imageList, sample string) string {
+		return result.Identify(paths, s.Split, o.Choices, imageList, o.Logits, sample, isFromPack)
+	}
 	return result.ImagesUsed{
-		Dataset:   filepath.Base(paths[0]),
-		Selection: result.Identify(paths, s.Split, o.Choices, o.ImageList, o.Logits, sample, isFromPack),
-		SHA256:    s.SHA256,
-		Split:     result.Identify(paths, s.Split, o.Choices, "", o.Logits, "all", isFromPack),
-		Labels:    s.splitLabels,
+		Dataset:           filepath.Base(paths[0]),
+		Selection:         identify(paths, o.ImageList, sample),
+		SHA256:            s.SHA256,
+		Split:             identify(paths, "", "all"),
+		Labels:            s.splitLabels,
+		RelativeSelection: identify(relativePaths, o.ImageList, sample),
+		RelativeSplit:     identify(relativePaths, "", "all"),
 	}
 }
 

@@ -1,12 +1,38 @@
 package result
 
-import "cmp"
+import (
+	"cmp"
+	"slices"
+)
 
 // imageHistory tracks the changes of the images between a run's records.
 type imageHistory struct {
 	newest    map[string]ImagesUsed // by Selection
 	labels    map[string]string     // the newest, by Split
 	isSuspect map[string]bool       // by Selection: an edit of its split's pixels was found after its newest record
+}
+
+// followMoves gives the records of a dataset that was moved or copied with the run the Selection and Split of its
+// newest location.
+func (s *Store) followMoves() {
+	newest := map[string]string{} // by relative selection
+	moved := map[string]string{}  // by earlier selection
+	follow := func(selection, relative string) string {
+		if current, isKnown := newest[relative]; isKnown {
+			moved[selection] = current
+		}
+		selection = cmp.Or(moved[selection], selection)
+		if relative != "" {
+			newest[relative] = selection
+		}
+		return selection
+	}
+
+	for i := range slices.Backward(s.Records) {
+		used := &s.Records[i].Images
+		used.Selection = follow(used.Selection, used.RelativeSelection)
+		used.Split = follow(used.Split, used.RelativeSplit)
+	}
 }
 
 // traceImages also uses withdrawn and outdated records, because neither state undoes an edit of the images.

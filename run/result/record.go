@@ -60,6 +60,11 @@ type ImagesUsed struct {
 	// These describe the split from which the images were selected. Records up to a38c6559 lack them.
 	Split  string `json:"split_selection,omitempty"` // the Selection of all its images
 	Labels string `json:"split_labels,omitempty"`    // a digest of their names and labels
+
+	// These are Selection and Split with the dataset's path relative to the run, which a copy of the project keeps.
+	// Records of earlier releases lack them.
+	RelativeSelection string `json:"relative_selection,omitempty"`
+	RelativeSplit     string `json:"relative_split_selection,omitempty"`
 }
 
 // RecordedAttack is the result of one attack.

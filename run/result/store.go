@@ -71,6 +71,7 @@ func Read(dir string, files fs.FS) Store {
 		}
 	}
 	s.addOutputFolders(folders)
+	s.followMoves()
 	s.assignStates(isWithdrawn)
 	return s
 }

@@ -63,6 +63,11 @@ func (r *testRun) apply(step string) {
 		r.add(Record{Question: words[1], Images: ImagesUsed{Selection: words[2], SHA256: words[3]}, Evaluation: &Measured{}})
 	case "select": // selection of val, its digest, the split's labels
 		r.add(Record{Images: ImagesUsed{Selection: words[1], SHA256: words[2], Split: "val", Labels: words[3]}, Evaluation: &Measured{}})
+	case "at": // the dataset's path, its path from the run, the selection, the labels
+		r.add(Record{Evaluation: &Measured{}, Images: ImagesUsed{
+			Selection: words[1] + words[3], Split: words[1] + "all", SHA256: words[3] + words[4], Labels: words[4],
+			RelativeSelection: words[2] + words[3], RelativeSplit: words[2] + "all",
+		}})
 	case "attack": // steps, every_step
 		row := fmt.Appendf(nil, `{"attack":"pgd","steps":%s,"settings":{"every_step":%s}}`, words[1], words[2])
 		r.add(Record{Question: words[1] + words[2], Attacks: []RecordedAttack{{Row: row}}})
@@ -109,6 +114,13 @@ func TestStates(t *testing.T) {
 		{"subset of a released split", "measure a val 2; select few 1 x; select val 3 x", "[superseded superseded current]"},
 		{"subset measured again", "select few 1 x; select val 2 y; select few 1 y", "[current current current]"},
 		{"edited list of images", "select val 2 x; select few 1 x; select few 3 x", "[current superseded current]"},
+		{"copied project", "at /p/d d all x; at /q/d d all x", "[current current]"},
+		{"new labels in a copy", "at /p/d d all x; at /q/d d all y", "[superseded current]"},
+		{"subset before new labels in a copy", "at /p/d d few x; at /q/d d all y", "[superseded current]"},
+		{"new labels after the run moved", "at /p/d d all x; at /p/d ../d all y", "[superseded current]"},
+		{"released record in a copy", "measure a /p/dall allx; at /p/d d all x; at /q/d d all y", "[superseded superseded current]"},
+		{"original dataset from a copy", "at /p/d d all x; at /p/d ../p/d all x; at /q/d d all y", "[superseded current current]"},
+		{"other dataset with the same name", "at /p/a/d a/d all x; at /p/b/d b/d all y", "[current current]"},
 		{"repetition without early stopping", "attack 3 false; attack 3 true; withdraw", "[repeated withdrawn]"},
 		{"repetition with a search in TF32", "attack 3 true; tf32", "[repeated current]"},
 		{"other attack without early stopping", "attack 3 false; attack 4 true", "[current current]"},
