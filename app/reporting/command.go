@@ -1,12 +1,14 @@
 package reporting
 
 import (
+	"reflect"
 	"slices"
 
 	"mp/data/imagenet"
 	"mp/internal/shell"
 	"mp/run/checkpoint"
 	"mp/run/job"
+	"mp/run/report"
 )
 
 // TrainCommand returns a command line that reproduces a job. It omits most options that have their default. It returns ""
@@ -55,6 +57,28 @@ func TrainCommand(s job.Spec) string {
 		}
 	}
 	return shell.Command("mp train {} {...}", s.Data, flags)
+}
+
+// listFlags returns the flags that are set and that select the weights, the images or their labels.
+func (o Options) listFlags() []report.Flag {
+	all := []report.Flag{
+		{Name: "split", Value: string(o.Split)},
+		{Name: "weights", Value: o.Weights},
+		{Name: "val-size", Value: o.Size},
+		{Name: "val-data", Value: o.Choices.ValData},
+		{Name: "labels", Value: o.Choices.Labels},
+		{Name: "label-column", Value: o.Choices.LabelColumn},
+		{Name: "image-column", Value: o.Choices.ImageColumn},
+		{Name: "split-column", Value: o.Choices.SplitColumn},
+		{Name: "group-column", Value: o.Choices.GroupColumn},
+		{Name: "split-values", Value: o.Choices.SplitValues},
+		{Name: "filter", Value: o.Choices.Filter},
+		{Name: "ignore", Value: o.Choices.Ignore},
+		{Name: "indexed-labels", Value: o.IndexedLabels},
+		{Name: "images", Value: o.Images, ReportOnly: true},
+		{Name: "no-compute", Value: o.NoCompute, ReportOnly: true},
+	}
+	return slices.DeleteFunc(all, func(f report.Flag) bool { return reflect.ValueOf(f.Value).IsZero() })
 }
 
 // findImplicitOrientation returns the orientation of a run whose job file has none, or "" if that is the default

@@ -168,7 +168,7 @@ func (o Options) buildRequest(ctx context.Context) (report.Request, error) {
 			return report.Request{}, err
 		}
 	}
-	r := report.Request{Created: time.Now(), Machine: o.Machine}
+	r := report.Request{Created: time.Now(), Machine: o.Machine, Dataset: o.Dataset, Flags: o.listFlags()}
 	if o.Text != "" {
 		var err error
 		if r.Text, err = report.ReadText(o.Text); err != nil {

@@ -16,6 +16,7 @@ type builder struct {
 	machine  []Fact   // the program and machine that generate the report
 	warnings []string // about the request
 	text     Text
+	commands commands
 }
 
 // build adds all sections: results and comparisons first, and details in the appendix.

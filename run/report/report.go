@@ -25,6 +25,11 @@ type Request struct {
 	Created time.Time // date of the report
 	Machine []Fact    // the program and machine that generate it
 	Text    Text
+
+	// The commands that reproduce the report repeat these.
+	Dataset string // on which the runs were evaluated; empty: each run's own
+	Flags   []Flag // of mp report
+
 	// Portable omits this machine's paths to runs and datasets. Commands use relative paths
 	// instead.
 	Portable bool
@@ -37,6 +42,13 @@ type Input struct {
 	Warnings  []string // warnings from computing the results, one sentence each
 }
 
+// Flag is a command-line flag, named without its dashes.
+type Flag struct {
+	Name       string
+	Value      any
+	ReportOnly bool // mp evaluate lacks it, or gives it another meaning
+}
+
 // Fact is a name and value for display.
 type Fact struct{ Name, Value string }
 
@@ -47,7 +59,7 @@ func Make(r Request) (*Document, []*Run, error) {
 		return nil, nil, fmt.Errorf("%w: specify at least one run directory", ErrConfig)
 	}
 
-	b := &builder{created: r.Created, machine: r.Machine, text: r.Text}
+	b := &builder{created: r.Created, machine: r.Machine, text: r.Text, commands: newCommands(r)}
 	var bad []error
 	for _, in := range r.Runs {
 		in.Warnings = slices.Clone(in.Warnings) // do not append to the caller's slice

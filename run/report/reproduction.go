@@ -83,6 +83,36 @@ func formatTimes(n int) string {
 	return fmt.Sprintf("%d times", n)
 }
 
+// commands holds the arguments that repeat the evaluation of a report.
+type commands struct {
+	dataset          string // empty: each run's own
+	evaluate, report shell.Flags
+}
+
+func newCommands(r Request) commands {
+	display := func(value string) string {
+		if r.Portable && filepath.IsAbs(value) {
+			return filepath.Base(value)
+		}
+		return value
+	}
+
+	c := commands{dataset: display(r.Dataset)}
+	if c.dataset != "" {
+		c.report.Add("data", c.dataset)
+	}
+	for _, f := range r.Flags {
+		if text, isText := f.Value.(string); isText {
+			f.Value = display(text)
+		}
+		c.report.Add(f.Name, f.Value)
+		if !f.ReportOnly {
+			c.evaluate.Add(f.Name, f.Value)
+		}
+	}
+	return c
+}
+
 // addReproductionSection adds the environment and the commands that reproduce the runs.
 func (b *builder) addReproductionSection() {
 	b.startSection(2, "repeat", "Environment and reproduction")
@@ -132,14 +162,15 @@ func (b *builder) addReproductionSection() {
 		} else {
 			lines = append(lines, shell.Command("mp train {} --job {}", r.displayData(), filepath.Join(r.displayDir(), rundir.JobFile)))
 		}
-		lines = append(lines, shell.Command("mp evaluate {} --checkpoint {}", r.displayData(), r.displayDir()))
+		lines = append(lines,
+			shell.Command("mp evaluate {} --checkpoint {} {...}", cmp.Or(b.commands.dataset, r.displayData()), r.displayDir(), b.commands.evaluate))
 	}
 
 	var directories []string
 	for _, r := range b.runs {
 		directories = append(directories, r.displayDir())
 	}
-	lines = append(lines, "", "# the generated parts of this report", shell.Command("mp report {...}", directories))
+	lines = append(lines, "", "# the generated parts of this report", shell.Command("mp report {...} {...}", directories, b.commands.report))
 	b.add(Code{strings.Join(lines, "\n")})
 	for _, r := range b.runs {
 		if earlier := r.source.DescribeEarlierTraining(); earlier != "" {
