@@ -2,7 +2,7 @@
 
 import { createExample } from './attacked.js';
 import { Chart, join, styleOf } from './chart.js';
-import { interval, percent } from './format.js';
+import { fixed, interval, percent } from './format.js';
 import { $, ask, el, put, text } from './page.js';
 import { createWarnings } from './warnings.js';
 
@@ -46,7 +46,7 @@ function showCharts(charts) {
     const chart = new Chart($('attack-charts'), {
       title: `Accuracy against ${axis}`, xLabel: label, yLabel: 'top-1, %', series: [], from: [0, 0], last: 'last point',
       whole: isBySteps, logX: isBySteps && curves.every(c => c.points[0].x > 0),
-      tick: format, x: v => `${label}: ${format(v)}`, value: v => v.toFixed(1),
+      tick: format, x: v => `${label}: ${format(v)}`, value: v => fixed(v, 1),
     });
     chart.figure.append(el('p', { class: 'soft small' }, `${conditions}. Bands are 95 % intervals.`), ...createWarnings(warnings));
     chart.set(join(curves.map(c => [c.points.map(p => p.x), c.points.map(p => p.top1)])),

@@ -3,7 +3,7 @@
 
 import uPlot from './vendor/uplot/uPlot.esm.js';
 import { el, say, text } from './page.js';
-import { count, dash, figure } from './format.js';
+import { count, dash, figure, fixed } from './format.js';
 import { formatLogTick, logRange, logTicks, withoutNonPositive } from './scales.js';
 
 const colour = name => getComputedStyle(document.documentElement).getPropertyValue(`--${name}`).trim();
@@ -170,7 +170,7 @@ const wholes = [0, 1, 2, 3, 4, 5, 6, 7, 8].flatMap(p => [1, 2, 5].map(n => n * 1
 function ticks(all, step) {
   let digits = 0;
   while (digits < 8 && Math.abs(step * 10 ** digits - Math.round(step * 10 ** digits)) > 1e-6) digits++;
-  return all.map(v => v == null ? null : Math.abs(v) >= 1000 && digits === 0 ? count(v) : v.toFixed(digits));
+  return all.map(v => v == null ? null : Math.abs(v) >= 1000 && digits === 0 ? count(v) : fixed(v, digits));
 }
 
 // range leaves a little room; from widens it to what must be seen.

@@ -1,6 +1,6 @@
 // The table of per-class metrics in the Results tab.
 
-import { count, dash, percent } from './format.js';
+import { count, dash, fixed, percent } from './format.js';
 import { $, el, text } from './page.js';
 import { matches, SortOrder } from './sorting.js';
 
@@ -52,7 +52,7 @@ export class ClassTable {
     const isWeakest = c.label === this.weakest && c.recall < 100;
     const cells = [
       percent(measured('recall')(c), 1), c.predicted > 0 ? percent(c.precision, 1) : dash, percent(measured('f1')(c), 1),
-      count(c.support), c.auc?.toFixed(3) ?? dash,
+      count(c.support), c.auc == null ? dash : fixed(c.auc, 3),
     ];
     return el('tr', {}, el('th', { scope: 'row' }, button, isWeakest && [' ', el('span', { class: 'pill stopped' }, 'weakest')]),
       cells.map(value => el('td', { class: 'num' }, value)));

@@ -1,11 +1,11 @@
 // Any logged curve of the compared runs, along epochs, updates or time.
 
 import { Chart, join } from './chart.js';
-import { count, figure, span } from './format.js';
+import { count, figure, fixed, span } from './format.js';
 import { $, el, put } from './page.js';
 import { smooth, watchSmoothing } from './scales.js';
 
-const percentAxis = { yLabel: '%', value: v => v.toFixed(1) };
+const percentAxis = { yLabel: '%', value: v => fixed(v, 1) };
 const lossAxis = { yLabel: 'loss', canLog: true };
 const speedAxis = { yLabel: 'images/s', from: [0, 0] };
 const timeAxis = { yLabel: 'seconds', from: [0, 0] };
@@ -60,7 +60,7 @@ function findMinutes(s, update) {
 }
 
 const axes = {
-  epoch: { place: (s, p) => p.epoch ?? findEpoch(s, p.update), xLabel: 'epoch', whole: true, tick: count, x: v => `epoch ${Number(v.toFixed(2))}` },
+  epoch: { place: (s, p) => p.epoch ?? findEpoch(s, p.update), xLabel: 'epoch', whole: true, tick: count, x: v => `epoch ${Number(fixed(v, 2))}` },
   update: { place: (_, p) => p.update, xLabel: 'update', whole: true, tick: count, x: v => `update ${count(v)}` },
   time: { place: (s, p) => findMinutes(s, p.update), xLabel: 'time since the start', whole: false, tick: v => `${figure(v)} min`, x: v => `after ${span(60 * v)}` },
 };

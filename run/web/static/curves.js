@@ -4,9 +4,9 @@ import { Chart, join } from './chart.js';
 import { EpochCharts } from './epochcharts.js';
 import { smooth, watchSmoothing } from './scales.js';
 import { $, el, put, text } from './page.js';
-import { count, dash, figure, percent, span } from './format.js';
+import { count, dash, figure, fixed, percent, span } from './format.js';
 
-const percentAxis = { value: v => v.toFixed(1) };
+const percentAxis = { value: v => fixed(v, 1) };
 
 export class Curves {
   constructor(box) {
@@ -33,7 +33,7 @@ export class Curves {
     this.run = run;
     const s = run.steps, v = run.validations, e = run.epoch_list;
     const perEpoch = run.step?.steps || e[0]?.update;
-    const x = u => perEpoch ? `update ${count(u)}, epoch ${(u / perEpoch).toFixed(1)}` : `update ${count(u)}`;
+    const x = u => perEpoch ? `update ${count(u)}, epoch ${fixed(u / perEpoch, 1)}` : `update ${count(u)}`;
     for (const { chart } of this.steps) chart.options.x = x;
     text($('curves-note'), s.each > 1 ? `Downsampled: each point is the mean of ${s.each} reported steps.` : s.update.length === 0 ? 'No step reported yet.' : '');
     $('smoothing-box').hidden = s.update.length === 0;

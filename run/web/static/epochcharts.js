@@ -1,6 +1,7 @@
 // The charts of a run's accuracy by epoch. Held-out images have their own chart, because they are not the validation images.
 
 import { Chart, join } from './chart.js';
+import { fixed } from './format.js';
 
 const training = { label: 'training', colour: 'train' };
 const validation = { label: 'validation', colour: 'val', dash: [8, 4] };
@@ -11,7 +12,7 @@ export const hasTop5 = run => !run.few_classes && [...run.epoch_list, ...run.val
 export class EpochCharts {
   constructor(box) {
     const create = (title, yLabel) => new Chart(box, {
-      title, yLabel, xLabel: 'epoch', series: [], value: v => v.toFixed(1), x: v => `epoch ${v}`,
+      title, yLabel, xLabel: 'epoch', series: [], value: v => fixed(v, 1), x: v => `epoch ${v}`,
     });
     this.top1 = create('Accuracy', 'top-1, %');
     this.means = create('Mean over the classes, on validation images', '%');

@@ -2,14 +2,22 @@
 
 export const dash = '–';
 
-const whole = new Intl.NumberFormat('en', { maximumFractionDigits: 0 });
+const whole = new Intl.NumberFormat('en', { maximumFractionDigits: 0, roundingMode: 'halfEven' });
 
 export const count = n => whole.format(n);
 
-export const percent = (v, digits = 2) => v == null ? dash : `${v.toFixed(digits)} %`;
+// fixed is toFixed, but rounds ties to even, as the terminal and the report do. Intl's halfEven would also take 2.675
+// for a tie, whose binary value is lower.
+export function fixed(v, digits) {
+  const text = v.toFixed(digits);
+  const isTie = Math.abs(v * 2 ** (digits + 1)) % 2 === 1;
+  return isTie && text.at(-1) % 2 === 1 ? v.toFixed(digits + 1).replace(/\.?5$/, '') : text;
+}
+
+export const percent = (v, digits = 2) => v == null ? dash : `${fixed(v, digits)} %`;
 
 // interval writes a confidence interval of an accuracy.
-export const interval = ({ low, high }) => `${low.toFixed(1)}–${high.toFixed(1)}`;
+export const interval = ({ low, high }) => `${fixed(low, 1)}–${fixed(high, 1)}`;
 
 // figure writes a number with about four digits.
 export function figure(v) {
@@ -17,16 +25,16 @@ export function figure(v) {
   const a = Math.abs(v);
   if (a === 0) return '0';
   if (a >= 1000) return count(v);
-  if (a >= 100) return v.toFixed(0);
-  if (a >= 10) return v.toFixed(1);
-  if (a >= 0.01) return v.toFixed(a >= 1 ? 3 : 4);
+  if (a >= 100) return fixed(v, 0);
+  if (a >= 10) return fixed(v, 1);
+  if (a >= 0.01) return fixed(v, a >= 1 ? 3 : 4);
   return v.toExponential(2);
 }
 
 // span writes seconds with their two largest units.
 export function span(s) {
   if (s == null || !Number.isFinite(s)) return dash;
-  if (s > 0 && s < 9.95) return s < 0.095 ? `${Math.round(s * 1000)} ms` : `${s.toFixed(1)} s`;
+  if (s > 0 && s < 9.95) return s < 0.095 ? `${Math.round(s * 1000)} ms` : `${fixed(s, 1)} s`;
   s = Math.round(Math.max(s, 0));
   if (s < 60) return `${s} s`;
   if (s < 3600) return `${Math.floor(s / 60)} min ${s % 60} s`;
@@ -39,12 +47,12 @@ export const milliseconds = s => s == null ? dash : s >= 9.95 ? span(s) : `${fig
 function figure3(v) {
   if (v === 0) return '0';
   if (v >= 100) return count(v);
-  return v >= 10 ? v.toFixed(0) : v.toFixed(v >= 1 ? 1 : 2);
+  return v >= 10 ? fixed(v, 0) : fixed(v, v >= 1 ? 1 : 2);
 }
 
 export function bytes(n) {
   if (!n) return dash;
-  return n < 2 ** 30 ? `${Math.round(n / 2 ** 20)} MiB` : `${(n / 2 ** 30).toFixed(1)} GiB`;
+  return n < 2 ** 30 ? `${Math.round(n / 2 ** 20)} MiB` : `${fixed(n / 2 ** 30, 1)} GiB`;
 }
 
 const clockOnly = new Intl.DateTimeFormat('en-GB', { hour: '2-digit', minute: '2-digit', second: '2-digit' });

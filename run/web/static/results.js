@@ -3,7 +3,7 @@
 import { showAttacked } from './attacked.js';
 import { ClassTable } from './classes.js';
 import { ConfusionMatrix } from './confusion.js';
-import { count, percent, times } from './format.js';
+import { count, fixed, percent, times } from './format.js';
 import { ImageList } from './images.js';
 import { $, ask, el, put, text } from './page.js';
 
@@ -134,7 +134,7 @@ function showFigures(results) {
     item('Top-1 accuracy', percent((100 * results.correct) / results.images), `${count(results.correct)} of ${times(results.images, results.noun)}`),
     item('Balanced accuracy', percent(results.balanced_accuracy), 'mean recall of the classes'),
     item('Macro F1', percent(results.macro_f1), 'mean F1 of the classes'),
-    results.auc != null && item('AUC', results.auc.toFixed(3), 'mean of one-vs-rest'),
+    results.auc != null && item('AUC', fixed(results.auc, 3), 'mean of one-vs-rest'),
     item('Calibration error', percent(results.calibration_error), 'confidence vs. accuracy'));
   text($('results-description'), sentence(results.description));
 }

@@ -1,14 +1,14 @@
 // The table of `mp runs table`, and each group's curves with a band over its seeds.
 
 import { Chart, dashes, join } from './chart.js';
-import { count } from './format.js';
+import { count, fixed } from './format.js';
 import { $, ask, el, follow, foot, notes, put, root } from './page.js';
 
 const refreshMilliseconds = 5000; // no event announces the result of an attack
 const query = new URLSearchParams(location.search);
 
 const newChart = (title, options) => new Chart($('charts'), { title, series: [], xLabel: 'epoch', x: v => `epoch ${count(v)}`, ...options });
-const accuracy = { yLabel: 'top-1, %', value: v => v.toFixed(1) };
+const accuracy = { yLabel: 'top-1, %', value: v => fixed(v, 1) };
 const charts = {
   val_top1: newChart('Validation accuracy', accuracy),
   robust_top1: newChart('Robust accuracy on held-out images, at the eps of training', accuracy),

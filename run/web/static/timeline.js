@@ -1,7 +1,7 @@
 // What happened: who computed when, drawn, and every view, fault and story in words.
 
 import { $, el, put, svg } from './page.js';
-import { clockNear, count, moment, span, times, worker } from './format.js';
+import { clockNear, count, fixed, moment, span, times, worker } from './format.js';
 
 const listed = 12; // entries before somebody asks for all
 
@@ -36,7 +36,7 @@ export class Timeline {
   // lanes draws a lane a worker: where it computed, where it was idle, where it was lost; validations and checkpoints below.
   lanes() {
     const box = $('lanes');
-    const views = this.run.story.filter(e => e.view && (e.view.members ?? []).length > 0);
+    const views = this.run.story.filter(e => e.view?.members); // null is unknown; [] ends every bar
     if (views.length === 0) {
       put(box);
       return;
@@ -124,7 +124,7 @@ function entry(e) {
   } else if (e.start) {
     Object.assign(out, { kind: 'start', text: e.start.update > 0 ? `resumes from update ${count(e.start.update)} on ${e.start.device}` : `starts on ${e.start.device}, ${count(e.start.updates)} updates` });
   } else if (e.summary) {
-    Object.assign(out, { kind: 'summary', text: `${e.summary.title}: ${e.summary.headline ? `${e.summary.headline}; ` : ''}${e.summary.robust ? `robust top-1 ${e.summary.robust.top1.toFixed(2)} % under ${e.summary.robust.attack ?? 'PGD-10'} on held-out training images. The ` : ''}best validation top-1 is ${e.summary.best_top1.toFixed(2)} % in epoch ${e.summary.best_epoch}` });
+    Object.assign(out, { kind: 'summary', text: `${e.summary.title}: ${e.summary.headline ? `${e.summary.headline}; ` : ''}${e.summary.robust ? `robust top-1 ${fixed(e.summary.robust.top1, 2)} % under ${e.summary.robust.attack ?? 'PGD-10'} on held-out training images; ` : ''}best validation top-1 is ${fixed(e.summary.best_top1, 2)} % in epoch ${e.summary.best_epoch}` });
   } else if (e.story) {
     Object.assign(out, { kind: e.story.topic, text: e.story.text, advice: e.story.advice, level: e.story.warning && e.story.topic !== 'leave' ? 'warn' : '' /* the view that follows tells of who left */ });
   }

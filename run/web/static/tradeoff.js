@@ -1,6 +1,6 @@
 // Clean against robust accuracy of the compared runs, under one threat model at a time.
 
-import { interval, percent } from './format.js';
+import { fixed, interval, percent } from './format.js';
 import { $, el, put, text } from './page.js';
 import { drawScatter } from './scatter.js';
 import { createWarnings } from './warnings.js';
@@ -66,7 +66,7 @@ function draw() {
 
 function createRows(point, usualMethod) {
   const warnings = [...(point.method === usualMethod ? [] : [`attacked differently: ${point.method}`]), ...(point.warnings ?? [])];
-  const figures = [point.clean_top1.toFixed(1), point.top1.toFixed(1), point.interval && interval(point.interval)];
+  const figures = [fixed(point.clean_top1, 1), fixed(point.top1, 1), point.interval && interval(point.interval)];
   return [
     el('tr', {}, el('th', { scope: 'row' }, `${point.number}. ${point.label}`), figures.map(figure => el('td', { class: 'num' }, figure))),
     warnings.length > 0 && el('tr', { class: 'warnings' }, el('td', { colspan: 4 }, createWarnings(warnings))),
