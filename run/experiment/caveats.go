@@ -57,6 +57,13 @@ func (b *builder) noteMachineOptions(row []*stored.Run) {
 	}
 }
 
+// noteValidationNoise reports that a row's validation accuracy is not that of clean images.
+func (b *builder) noteValidationNoise(row []*stored.Run) {
+	if note := row[0].DescribeValidationNoise(); note != "" {
+		b.addNoteToAll(row, note)
+	}
+}
+
 func (b *builder) addNoteToAll(runs []*stored.Run, text string) {
 	for _, r := range runs {
 		b.addNotes(r, text)

@@ -153,3 +153,19 @@ func TestTableNotesTheGPUWarningOfATraining(t *testing.T) {
 		t.Errorf("got the warning %d times, want once:\n%s", got, notes)
 	}
 }
+
+func TestNoisyValidationIsLabelled(t *testing.T) {
+	runs := t.TempDir()
+	newTestRun(t, runs, "plain", "")
+	newTestRun(t, runs, "noisy", "noise: 0.25")
+	table := readTable(t, runs, Config{})
+	checkRows(t, table, "[1 1]", "val with noise 0.25")
+
+	i := slices.IndexFunc(table.Notes, func(n Note) bool { return strings.Contains(n.Text, "Gaussian noise 0.25") })
+	if i < 0 {
+		t.Fatalf("got the notes %v, want one on the noise", table.Notes)
+	}
+	if got := table.Notes[i].Runs; len(got) != 1 {
+		t.Errorf("got a note on %v, want only the noisy run", got)
+	}
+}

@@ -39,7 +39,8 @@ func (b *builder) measure(r *stored.Run) []measurement {
 func (b *builder) measureUnattacked(r *stored.Run) (measurement, bool) {
 	weights := cmp.Or(b.Weights, checkpoint.WeightsBest)
 	v, ok := r.FindValidation(weights)
-	m := newMeasurement(r, stored.WorstCase{Conditions: stored.Values{stored.WeightsKey: weights, stored.ImagesKey: stored.DescribeImages(v.Images, "val")}})
+	images := r.LabelValidation(stored.DescribeImages(v.Images, "val"))
+	m := newMeasurement(r, stored.WorstCase{Conditions: stored.Values{stored.WeightsKey: weights, stored.ImagesKey: images}})
 	if r.Options["ema"] != "0" {
 		m.Conditions[stored.EMAKey] = "true"
 	}

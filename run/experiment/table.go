@@ -39,7 +39,7 @@ type Row struct {
 	Count      int           `json:"count"`
 	Clean      *Statistic    `json:"clean"`      // on Images
 	Robust     *Statistic    `json:"robust"`     // on Images, under the worst of Attacks for each
-	Validation *Statistic    `json:"validation"` // clean, on all validation images
+	Validation *Statistic    `json:"validation"` // as logged, on all validation images
 	Runs       []RunResult   `json:"runs"`
 	Excluded   []ExcludedRun `json:"excluded"` // the runs with these options that are in no row
 
@@ -234,6 +234,7 @@ func (b *builder) fillRow(row *Row, entries []entry, d describer) {
 	runs := lists.Map(entries, entry.run)
 	b.noteMachineOptions(runs)
 	b.noteSharedStart(runs)
+	b.noteValidationNoise(runs)
 	row.label = labelRuns(runs)
 	row.Selection = b.noteSelection(entries)
 	row.Conditions = b.describeEntry(entries[0], d)

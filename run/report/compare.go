@@ -193,8 +193,9 @@ func (b *builder) addComparison(x, y *Run) {
 
 // describeGap states the difference in top-1 between two validated runs, with a verdict if it is significant.
 func describeGap(x, y *Run) Paragraph {
-	text := fmt.Sprintf("%s reaches %s %% and %s %s %%, a difference of %s points.",
-		x.Name, formatPercent(x.bestTop1()), y.Name, formatPercent(y.bestTop1()), formatSigned(x.bestTop1()-y.bestTop1(), 2))
+	describeBest := func(r *Run) string { return r.source.LabelValidation(formatPercent(r.bestTop1()) + " %") }
+	text := fmt.Sprintf("%s reaches %s and %s %s, a difference of %s points.",
+		x.Name, describeBest(x), y.Name, describeBest(y), formatSigned(x.bestTop1()-y.bestTop1(), 2))
 	if x.hasValidationImagesOf(y) {
 		text += stateIfHigher(x.bestAccuracy(), y.bestAccuracy(), x.Name+" is more accurate")
 		text += stateIfHigher(y.bestAccuracy(), x.bestAccuracy(), y.Name+" is more accurate")
@@ -216,6 +217,8 @@ func (r *Run) hasValidationImagesOf(other *Run) bool {
 	hasDigest := func(r *Run) bool { return r.start != nil && r.start.ValSHA256 != "" }
 	switch {
 	case r.bestAccuracy().images != other.bestAccuracy().images:
+		return false
+	case r.source.Spec.Noise != other.source.Spec.Noise: // the digests are of the images without noise
 		return false
 	case hasDigest(r) && hasDigest(other):
 		return r.start.ValSHA256 == other.start.ValSHA256

@@ -85,7 +85,7 @@ func (d *draft) addKeyMetrics(r *Run) {
 	if v.Robust != nil {
 		add(formatPercent(v.Robust.Top1), "%", "held-out top-1 under "+v.Robust.Threat())
 	}
-	add(formatPercent(v.Top1), "%", "best validation top-1")
+	add(formatPercent(v.Top1), "%", r.source.LabelValidation("best validation top-1"))
 	if r.showsTop5() {
 		add(formatPercent(v.Top5), "%", "top-5 at that epoch")
 	}
@@ -132,7 +132,10 @@ func (b *builder) findings(r *Run) [][]Span {
 	out = append(out, r.robustFindings(v)...)
 	if !b.runs.isComparison() { // otherwise the table has it
 		add(fmt.Sprintf("%s on %s after epoch %d of %d (95 %% interval of top-1: %s).", describeAccuracy(v.Top1, v.Top5, r.showsTop5()),
-			formatCount(v.Images, "validation image"), v.Epoch, v.Epochs, r.bestAccuracy().formatInterval()))
+			r.source.LabelValidation(formatCount(v.Images, "validation image")), v.Epoch, v.Epochs, r.bestAccuracy().formatInterval()))
+	}
+	if note := r.source.DescribeValidationNoise(); note != "" {
+		add(note + ".")
 	}
 	if last := r.validations[len(r.validations)-1]; last.Epoch < last.Epochs {
 		add(fmt.Sprintf("the run has completed %d of %d epochs.", r.epochsDone, last.Epochs))
@@ -201,7 +204,7 @@ func (b *builder) addRunTable() {
 			duration = formatSeconds(s)
 		}
 		cost := []string{formatRate(r.throughput()), formatMiB(r.peakMemory()), duration}
-		t.Rows = append(t.Rows, slices.Concat([]string{r.Name}, r.formatBestEpoch(), cost))
+		t.Rows = append(t.Rows, slices.Concat([]string{r.source.LabelValidation(r.Name)}, r.formatBestEpoch(), cost))
 		if b.runs.isMostAccurate(r) {
 			t.Best = i + 1
 			t.Caption += " By Fisher's exact test, the marked run is more accurate than each of the others."

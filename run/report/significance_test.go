@@ -94,3 +94,21 @@ func TestRunsOnOtherImagesGetNoVerdict(t *testing.T) {
 	y.start = &metrics.Start{ValSHA256: "second"}
 	wantNoText(t, joinSpans(describeGap(x, y).Spans), "more accurate")
 }
+
+func TestNoisyValidationIsLabelledAndGetsNoVerdict(t *testing.T) {
+	plain := newValidatedRun("plain", accuracy{90, 100})
+	noisy := newValidatedRun("noisy", accuracy{10, 100})
+	noisy.source.Spec.Noise = 0.25
+
+	gap := joinSpans(describeGap(plain, noisy).Spans)
+	wantText(t, gap, "90.00 % and noisy 10.00 % with noise 0.25")
+	wantNoText(t, gap, "more accurate")
+
+	b := builder{runs: runSet{plain, noisy}}
+	if b.runs.isMostAccurate(plain) {
+		t.Error("the run without noise is marked as the most accurate")
+	}
+	wantText(t, joinSpans(b.findings(noisy)[0]), "Gaussian noise 0.25")
+	b.addKeyMetrics(noisy)
+	wantText(t, b.doc.Keys[0].Label, "with noise 0.25")
+}

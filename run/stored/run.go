@@ -2,6 +2,7 @@ package stored
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"time"
@@ -55,6 +56,22 @@ type Run struct {
 
 // IsDone reports whether the run has finished training.
 func (r *Run) IsDone() bool { return r.State == jobstate.Done }
+
+// DescribeValidationNoise returns a caveat about the logged accuracies of a run with --noise, or else "".
+func (r *Run) DescribeValidationNoise() string {
+	if r.Spec.Noise == 0 {
+		return ""
+	}
+	return fmt.Sprintf("validation during training used images with Gaussian noise %g; mp evaluate measures the accuracy without noise", r.Spec.Noise)
+}
+
+// LabelValidation returns label, which names the logged validation or its images, with the noise that was added to them.
+func (r *Run) LabelValidation(label string) string {
+	if r.Spec.Noise == 0 {
+		return label
+	}
+	return fmt.Sprintf("%s with noise %g", label, r.Spec.Noise)
+}
 
 // NewUnreadableRun returns a run whose directory cannot be opened.
 func NewUnreadableRun(name string, err error) *Run {
