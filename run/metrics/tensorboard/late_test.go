@@ -26,12 +26,11 @@ func TestLateEventsCompleteTheCurves(t *testing.T) {
 			view.Origin.Sequence = 0 // it precedes the steps
 			dir := t.TempDir()
 			writeEvents(t, dir, slices.Concat(s.events[:1], s.events[4:6]))
-			writeEvents(t, dir, slices.Concat([]metrics.Event{view}, s.events[:4], s.events[6:]))
-			writeEvents(t, dir, s.events)
-
-			got := readSteps(t, dir)
-			if want := []int{1, 2, 3, 4, 5, 6, 7}; !slices.Equal(got, want) {
-				t.Errorf("got the steps %v, want %v", got, want)
+			for _, batch := range [][]metrics.Event{slices.Concat([]metrics.Event{view}, s.events[:4], s.events[6:]), s.events} {
+				writeEvents(t, dir, batch)
+				if got, want := readSteps(t, dir), []int{1, 2, 3, 4, 5, 6, 7}; !slices.Equal(got, want) {
+					t.Errorf("got the steps %v, want %v", got, want)
+				}
 			}
 		})
 	}
