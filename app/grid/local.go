@@ -17,6 +17,7 @@ import (
 	"mp/internal/jobstate"
 	"mp/protocol/health"
 	"mp/run"
+	"mp/run/checkpoint"
 	"mp/run/job"
 	"mp/run/metrics"
 	"mp/run/metrics/tensorboard"
@@ -28,6 +29,7 @@ import (
 type LocalConfig struct {
 	Host
 	Services localcluster.Config // of every run; Train replaces its output
+	Copies   checkpoint.Store    // the destination of Services.Copying; nil without one
 	Level    metrics.Level       // of the runs' output
 }
 
@@ -83,13 +85,16 @@ func (g *Grid) Train(ctx context.Context, c LocalConfig) (*Result, error) {
 
 	g.plans = g.newPlanWriter(runs, addLocalRecord)
 	g.writePlans(ctx, c.Host, runs)
-	for _, r := range runs { // the new plan may have superseded results
-		if r.isDone && len(r.results.Records) > 0 {
-			c.Services.Track.SendResults(ctx, r.dir, c.Warnings)
+	var finished []string
+	for _, r := range runs {
+		if r.isDone {
+			finished = append(finished, r.dir)
 		}
 	}
+	copyErr := c.deliver(ctx, finished, c.Warnings) // their new plans, and what earlier commands could not deliver
+
 	g.completeCells(ctx, c, groups)
-	return g.buildResult(), g.summarizeErrors(ctx)
+	return g.buildResult(), errors.Join(g.summarizeErrors(ctx), copyErr)
 }
 
 func addLocalRecord(_ context.Context, r *storedRun, record result.Record) error {
@@ -221,10 +226,10 @@ func (s slot) complete(ctx context.Context, c *cell, out io.Writer) (err error) 
 
 	placement := []string{"--device=" + s.listDevices(c.plan)[0], fmt.Sprintf("--cuda-graphs=%t", !s.Services.NoGraphs)}
 	err = s.grid.runMissingAttacks(ctx, trainedRun{cell: c, dir: c.run.dir, out: out}, placement)
-	if len(c.attacks) > 0 {
-		s.Services.Track.SendResults(ctx, c.run.dir, out)
+	if len(c.attacks) == 0 { // only the plan is new, which MLflow does not show
+		s.Services.Track = server.Tracking{}
 	}
-	return err
+	return errors.Join(err, s.deliver(ctx, []string{c.run.dir}, out))
 }
 
 // listDevices returns the slot's devices for a plan of the first slot, whose GPUs are of the same type.

@@ -12,6 +12,7 @@ import (
 
 	"mp/app/grid"
 	"mp/cmd/cli"
+	"mp/coordinator/server"
 	"mp/internal/exitcode"
 	"mp/internal/shell"
 	"mp/protocol/health"
@@ -27,6 +28,11 @@ func trainGrid(ctx context.Context, e *cli.Env, o trainOptions, g *grid.Grid, mo
 	c := grid.LocalConfig{Host: newGridHost(e)}
 	if c.Services, err = o.newClusterConfig(e, monitor); err != nil {
 		return err
+	}
+	if o.copies != "" {
+		if c.Copies, err = server.OpenStore(e.Lookup, o.copies); err != nil {
+			return err
+		}
 	}
 	if e.Verbose {
 		c.Level = metrics.Verbose
