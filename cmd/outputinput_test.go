@@ -153,7 +153,8 @@ func TestReportCommandsResolveToTheSameJob(t *testing.T) {
 			train := parseReportCommands(t, dir)
 			cmdtest.RunJSON(t, &got, append(train, "--dry-run")...)
 			for _, o := range job.Options() {
-				if a, b := o.Value(got.Job), o.Value(want.Job); a != b && o.Name != "given" {
+				recordsSpelling := o.Name == "given" || o.Name == "relative-val-data"
+				if a, b := o.Value(got.Job), o.Value(want.Job); a != b && !recordsSpelling {
 					t.Errorf("%q: --%s is %.80q, want %.80q", train, o.Name, a, b)
 				}
 			}

@@ -2,8 +2,10 @@ package run
 
 import (
 	"path/filepath"
+	"strings"
 
 	"mp/internal/fspath"
+	"mp/run/job"
 )
 
 // LocateDataset returns the path of the dataset that the job of the run in dir names. A relative path refers to the
@@ -24,4 +26,23 @@ func LocateDataset(dir, path string) string {
 		return nearRuns
 	}
 	return path
+}
+
+// LocateValData returns the value of --val-data for s, the job of the run in dir. If the user specified a relative path,
+// it is located like the dataset and made absolute. If nothing is there, the recorded path applies.
+func LocateValData(dir string, s job.Spec) string {
+	if !HasRelativeValData(s) {
+		return s.ValData
+	}
+	path, err := filepath.Abs(LocateDataset(dir, s.RelativeValData))
+	if err != nil || !fspath.Exists(path) || fspath.Resolve(path) == fspath.Resolve(s.ValData) {
+		return s.ValData
+	}
+	return path
+}
+
+// HasRelativeValData reports whether s.RelativeValData is a form of s.ValData. It is not if a job file was edited.
+func HasRelativeValData(s job.Spec) bool {
+	withoutParents := filepath.Join("/", s.RelativeValData)
+	return s.RelativeValData != "" && filepath.IsAbs(s.ValData) && strings.HasSuffix(s.ValData, withoutParents)
 }

@@ -145,25 +145,53 @@ func (c *sourceDataset) relabel(images []Image) (kept []Image) {
 	return kept
 }
 
-// findTrainingNumbers returns the names that the job's dataset gives to numeric labels, if root has such labels and they
-// are not the positions of the outputs. Otherwise, or if that dataset is gone, it returns nil.
-func (s *Session) findTrainingNumbers(ctx context.Context, spec job.Spec, root *layout.Root) map[int]string {
+// findTrainingNumbers returns the class that each numeric label stood for when the first network was trained, or nil.
+func (s *Session) findTrainingNumbers() map[int]string {
+	classes := s.Networks[0].Classes
+	if naming.ParseIndices(classes) != nil {
+		return nil
+	}
+	for _, n := range s.Networks { // the first may be an export of a later one
+		if spec, _ := n.Network.Job(); spec.ClassNumbers != "" && slices.Equal(n.Classes, classes) {
+			return spec.ClassOfNumber(classes)
+		}
+	}
+	return nil
+}
+
+// rereadTrainingNumbers is findTrainingNumbers for a job without ClassNumbers, whose dataset must be unchanged.
+// It returns nil without opening that dataset unless root has numeric labels that may not be the positions of all outputs.
+func (s *Session) rereadTrainingNumbers(ctx context.Context, spec job.Spec, root *layout.Root) map[int]string {
 	classes := s.Networks[0].Classes
 	namesNumbers := classes != nil && naming.ParseIndices(classes) == nil && naming.ParseIndices(root.Classes()) != nil
 	if !namesNumbers || spec.Data == "" {
 		return nil
 	}
-	if counts, err := root.CountTrainingClasses(); err == nil && root.Classes()[0] == "0" && counts[0] > 0 {
+	counts, err := root.CountTrainingClasses()
+	usesZero := err == nil && root.Classes()[0] == "0" && counts[0] > 0
+	if usesZero && len(root.Classes()) == len(classes) {
 		return nil
 	}
 
 	o := recordedOptions(spec)
 	o.ReadOnly = true
 	trained, err := layout.Open(ctx, spec.Data, o)
-	if err != nil || !trained.SkipsNumbers() || !slices.Equal(trained.Classes(), classes) {
+	if err != nil || !slices.Equal(trained.Classes(), classes) {
 		return nil
 	}
 	return trained.ClassOfNumber()
+}
+
+// reportAssumedNames reports if the dataset's numeric labels got their names from the training dataset.
+func (s *Session) reportAssumedNames() {
+	text, unusedFile := s.dataset.root.DescribeAssumedNames()
+	switch {
+	case unusedFile != "":
+		s.warn("%s: %s, but %s may name them differently: if so, set classes in %s to a file of numbers and names",
+			s.dataset.dir, text, unusedFile, naming.DescriptionFile)
+	case text != "":
+		s.Note(s.dataset.dir + ": " + text)
+	}
 }
 
 // nameNumberedClasses returns a network's classes with the names that the dataset gives to their numbers, if the network

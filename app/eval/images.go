@@ -271,6 +271,7 @@ func (s *Session) openDataset(ctx context.Context, o Options) error {
 			return err
 		}
 		s.noteSkipped(c.root)
+		s.reportAssumedNames()
 		return s.completeInputs(o, s.sampleSizes(o, c.root, entries))
 	}
 

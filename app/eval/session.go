@@ -68,11 +68,12 @@ type Network struct {
 	SHA256    string                // of the weights as stored in the file
 }
 
-// Job is network.Network.Job with a dataset path that is valid in the working directory.
+// Job is network.Network.Job with paths of the dataset and the validation images that are valid in the working directory.
 func (n Network) Job() (spec job.Spec, ok bool) {
 	spec, ok = n.Network.Job()
 	if dir := n.findRun(); ok && dir != "" {
 		spec.Data = run.LocateDataset(dir, spec.Data)
+		spec.ValData = run.LocateValData(dir, spec)
 	}
 	return spec, ok
 }

@@ -162,6 +162,7 @@ func (s *Session) openWithJobChoices(ctx context.Context, spec job.Spec, explici
 	}
 	if !isOwn {
 		o.Without &^= reading.ImageNetParts
+		o.ClassOfNumber = s.findTrainingNumbers()
 	}
 	// For any other model, numeric labels may be the positions of its outputs.
 	if o.IsModelClass = s.newClassMatcher(); o.IsModelClass("1") && !o.IsModelClass("0") {
@@ -179,8 +180,8 @@ func (s *Session) openWithJobChoices(ctx context.Context, spec job.Spec, explici
 	for _, c := range slices.Compact(candidates) {
 		o.Choices = explicit.WithDefaults(c)
 		root, openErr := s.OpenRoot(ctx, s.dataset.dir, o)
-		if openErr == nil && !isOwn {
-			if o.ClassOfNumber = s.findTrainingNumbers(ctx, spec, root); o.ClassOfNumber != nil {
+		if openErr == nil && !isOwn && o.ClassOfNumber == nil {
+			if o.ClassOfNumber = s.rereadTrainingNumbers(ctx, spec, root); o.ClassOfNumber != nil {
 				return s.OpenRoot(ctx, s.dataset.dir, o)
 			}
 		}

@@ -74,6 +74,7 @@ func (r resolver) findUnfinishedRunOf(runs string, wanted, legacy job.Spec) (str
 		if err != nil {
 			continue
 		}
+		spec.ValData = run.LocateValData(dir, spec)
 		matches := isSameJob(spec, wanted, explicit) || isSameJob(spec, legacy, explicit)
 		if matches && !isFinished(dir, spec) {
 			newest = dir

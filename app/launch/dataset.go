@@ -32,6 +32,7 @@ func (b *builder) openDataset(ctx context.Context) error {
 	dataExists := b.Spec.Data != WorkersDataset && fspath.Exists(b.Spec.Data)
 	isLocal := b.Request.Local != nil || b.Request.Data != "" || dataExists
 	if !isLocal {
+		b.forgetClassNumbers()
 		return b.identifyRemoteDataset()
 	}
 
@@ -42,6 +43,7 @@ func (b *builder) openDataset(ctx context.Context) error {
 	}
 
 	b.PacksOnly = root == nil
+	b.recordClassNumbers(root)
 	b.noteSkippedImages()
 	b.fitToDataset()
 	b.chooseHoldOutVersions()
@@ -82,9 +84,6 @@ func (b *builder) openPacks(ctx context.Context) (*layout.Root, error) {
 	}
 	if b.resumesOnOtherPath() {
 		found, findErr = b.rereadOtherDataset(ctx, requested, found, findErr)
-	}
-	if found.Root != nil && found.Root.SkipsNumbers() {
-		b.classOfNumber = found.Root.ClassOfNumber()
 	}
 	if b.keepsImages() { // a resumed run may have its packs even if the dataset is unusable
 		isOpen, err := b.openRecordedPacks(ctx, found, requested)
@@ -140,6 +139,22 @@ func (b *builder) openPacks(ctx context.Context) (*layout.Root, error) {
 		b.warnOfSecondResize(found)
 	}
 	return found.Root, nil
+}
+
+// recordClassNumbers sets Spec.ClassNumbers. root is nil if the images come from packs, which lack the numbers.
+func (b *builder) recordClassNumbers(root *layout.Root) {
+	if root == nil {
+		b.forgetClassNumbers()
+		return
+	}
+	b.Spec.ClassNumbers = job.FormatClassNumbers(root.ClassOfNumber(), b.trainImages().Classes())
+}
+
+// forgetClassNumbers clears Spec.ClassNumbers, unless it comes from a run on the same dataset.
+func (b *builder) forgetClassNumbers() {
+	if _, isRepeated := b.findEarlierJob(); !isRepeated || b.hasOtherDataset {
+		b.Spec.ClassNumbers = ""
+	}
 }
 
 // readingMode returns the mode in which the job's datasets are read. A resumed run keeps its reading

@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -138,7 +139,6 @@ func (b *builder) extraPackOptions(keepsReading bool) (PackOptions, error) {
 		o.Without |= b.chooseWithheldRevisions() & reading.ResolvedColumns
 	}
 	o.ForPackingOnly = true
-	o.ClassOfNumber = b.classOfNumber
 	o.ComparesInBackground = b.comparesInBackground()
 	if keepsReading {
 		o.Mode = reading.RecordedMode(b.previous.spec.RevisedReading)
@@ -152,7 +152,7 @@ func (b *builder) findExtraSource(ctx context.Context, path string, o PackOption
 		p, err = pack.Open(path)
 		return packs, p, err
 	}
-	if packs, err = b.host.FindPacks(ctx, path, o); err != nil {
+	if packs, err = b.findExtraPacks(ctx, path, o); err != nil {
 		return packs, nil, err
 	}
 	if question, ok := errors.AsType[*reading.AmbiguityError](packs.RootErr); ok {
@@ -170,6 +170,28 @@ func (b *builder) findExtraSource(ctx context.Context, path string, o PackOption
 	}
 	p, err = packs.Open(ctx, data.Train)
 	return packs, p, err
+}
+
+// findExtraPacks lists the images in path, and names their numeric labels as the dataset does. If its numbers
+// are the positions of its classes, a source that matches by position keeps its numbers, and so the hash of its pack.
+func (b *builder) findExtraPacks(ctx context.Context, path string, o PackOptions) (pack.Packs, error) {
+	classes := b.Data.Train.Classes()
+	named := b.Spec.ClassOfNumber(classes)
+	skipsNumbers := named != nil && slices.Max(slices.Collect(maps.Keys(named))) >= len(classes)
+	if !skipsNumbers {
+		packs, err := b.host.FindPacks(ctx, path, o)
+		if err != nil || named == nil {
+			return packs, err
+		}
+		if packs.Root != nil {
+			if _, _, err := pack.MatchClasses(classes, packs.Root.Classes()); err == nil {
+				return packs, nil
+			}
+		}
+	}
+
+	o.ClassOfNumber = named
+	return b.host.FindPacks(ctx, path, o)
 }
 
 // packExtraData packs the extra images in path, and returns the open pack.

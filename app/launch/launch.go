@@ -165,8 +165,6 @@ type builder struct {
 
 	hasOtherDataset bool // the job resumes a run on other images than its own
 
-	classOfNumber map[int]string // the dataset's numeric labels, if they are not the positions of its classes
-
 	named            map[string]bool // the options of flags, variables and job files, except those that a run wrote
 	repeatedFile     string          // the last of the job files that a run wrote; may be empty
 	hasLegacySumFile bool            // --job names a run with the earlier rounding of the sum

@@ -98,15 +98,17 @@ type resolver struct {
 	flags            Flags
 	findRun          func(option, value string) (string, error)
 	data             string // the argument DATA
+	valData          string // the flag --val-data, before it is made absolute
 	forbidFastRecipe bool   // the default recipe must be `best`, not `fast`
 	ignoreInitRecipe bool   // the recipe of --init is not the default
 }
 
 func newResolver(host Host, r Request) resolver {
+	valData := r.Flags.Values.ValData
 	r.Flags.Values.DatasetOverrides = job.DatasetOverrides(reading.Choices(r.Flags.Values.DatasetOverrides).WithAbsolutePaths())
 	// The recipe `fast` uses the Muon optimizer, which cannot run on GPUs of different types.
 	forbidsMuon := r.Cluster != nil && r.Cluster.MixedDevices
-	return resolver{host: host, jobFiles: r.JobFiles, flags: r.Flags, findRun: r.FindRun, data: r.Data, forbidFastRecipe: forbidsMuon}
+	return resolver{host: host, jobFiles: r.JobFiles, flags: r.Flags, findRun: r.FindRun, data: r.Data, valData: valData, forbidFastRecipe: forbidsMuon}
 }
 
 // resolve returns the valid job that the sources describe. It downloads a pretrained model, if one
@@ -153,8 +155,7 @@ func (r resolver) resolveLayers(ctx context.Context, layers []job.Layer) (job.Sp
 		return job.Spec{}, err
 	}
 
-	// The job stores the paths of the overrides relative to the dataset.
-	s.DatasetOverrides = job.DatasetOverrides(reading.Choices(s.DatasetOverrides).RelativeTo(s.Data))
+	r.resolveOverridePaths(&s)
 	if err := inlineClassWeights(&s); err != nil {
 		return job.Spec{}, err
 	}
@@ -164,6 +165,21 @@ func (r resolver) resolveLayers(ctx context.Context, layers []job.Layer) (job.Sp
 	}
 	err = r.locateMethodFiles(ctx, &s)
 	return s, err
+}
+
+// resolveOverridePaths makes the paths of the dataset overrides relative to the dataset, or absolute if they are
+// outside it. It records a relative --val-data too, so that the run finds it after its project has moved.
+func (r resolver) resolveOverridePaths(s *job.Spec) {
+	specified := cmp.Or(r.valData, s.ValData)
+	s.DatasetOverrides = job.DatasetOverrides(reading.Choices(s.DatasetOverrides).RelativeTo(s.Data))
+	if !filepath.IsAbs(specified) {
+		s.RelativeValData = filepath.Clean(specified)
+	} else if r.valData != "" {
+		s.RelativeValData = ""
+	}
+	if !run.HasRelativeValData(*s) {
+		s.RelativeValData = ""
+	}
 }
 
 // mayDefaultToFast reports whether the default recipe may be `fast`. It is false for job files and
@@ -263,9 +279,10 @@ func (r resolver) applyFlags(s *job.Spec) error {
 }
 
 // locateInputs returns a layer that takes --init, --resume and --teacher from the run that contains
-// jobFile, if they were uploaded with its job or no longer exist elsewhere.
+// jobFile, if they were uploaded with its job or no longer exist elsewhere. It also locates a run's --val-data.
 func locateInputs(jobFile string) job.Layer {
 	return func(s *job.Spec) error {
+		s.ValData = run.LocateValData(filepath.Dir(jobFile), *s)
 		stored := run.LocateInputs(filepath.Dir(jobFile), *s)
 		for path, inRun := range map[*string]string{&s.Init: stored.Init, &s.Resume: stored.Resume, &s.Teacher: stored.Teacher} {
 			if rundir.KindOf(*path) == rundir.Input || !fspath.Exists(*path) {

@@ -139,6 +139,7 @@ func readPreviousRun(dir string) (*previousRun, error) {
 		p.spec.Orientation = saved.Orientation
 	}
 
+	p.spec.ValData = run.LocateValData(dir, p.spec)
 	p.localSpec = run.LocateInputs(dir, p.spec)
 	return p, nil
 }

@@ -71,6 +71,7 @@ func (b *builder) findEarlierJob() (job.Spec, bool) {
 	for _, path := range slices.Backward(b.Request.JobFiles) {
 		if content, err := run.ReadJobFile(path); err == nil && job.IsRunFile(content) {
 			s, err := job.Resolve(job.RunFile(path, content))
+			s.ValData = run.LocateValData(filepath.Dir(path), s)
 			return s, err == nil && isSamePath(s.Data, b.Spec.Data) && hasSameSplitFlags(s, b.Spec)
 		}
 	}

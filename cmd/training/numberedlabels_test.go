@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"mp/app/localcluster"
 	"mp/data/datatest"
 	"mp/internal/exitcode"
 	"mp/test/cmdtest"
@@ -73,4 +74,93 @@ func TestDatasetIsNamedAndMovedAfterTraining(t *testing.T) {
 		t.Errorf("got the exit code %d, want %d", code, exitcode.BadInput)
 	}
 	cmdtest.WantAll(t, stderr, "pass its new path")
+}
+
+const flowers = "rose\nlily\ntulip\niris\n"
+
+// writeFlowers is writeLabeled with a file of four class names.
+func writeFlowers(t *testing.T, seed uint64, labels ...string) (dir string) {
+	dir = writeLabeled(t, seed, labels...)
+	datatest.WriteFile(t, dir, "classes.txt", []byte(flowers))
+	return dir
+}
+
+func TestModelRemembersItsNumbering(t *testing.T) {
+	t.Parallel()
+	data := writeFlowers(t, 0, "1", "2", "3", "4")
+	run := cmdtest.Train(t, listTinyArgs(t, data)...).Directory
+	if err := os.RemoveAll(data); err != nil {
+		t.Fatal(err)
+	}
+
+	batch := writeLabeled(t, 100, "1", "2", "3")
+	want := cmdtest.Evaluate(t, run, writeLabeled(t, 100, "rose", "lily", "tulip"))
+	if got := cmdtest.Evaluate(t, run, batch); got.Loss != want.Loss {
+		t.Errorf("the loss is %v with numbers, and %v with names", got.Loss, want.Loss)
+	}
+
+	datatest.WriteFile(t, batch, "README.txt", []byte("Taken in May.\n"))
+	_, _, stderr := cmdtest.Run("evaluate", run, batch)
+	cmdtest.WantAll(t, stderr, "named as in the training dataset: 1 is rose\n")
+
+	datatest.WriteFile(t, batch, "classes.names", []byte("tulip\nlily\nrose\n"))
+	cmdtest.WantAll(t, fmt.Sprint(cmdtest.Evaluate(t, run, batch).Warnings), "classes.names may name them differently")
+}
+
+func TestLabelsFromZeroMayLackClasses(t *testing.T) {
+	t.Parallel()
+	data := writeFlowers(t, 0, "0", "1", "2", "3")
+	train := func(extra string) localcluster.Result {
+		return cmdtest.Train(t, listTinyArgs(t, data, "--extra-data", extra, "--extra-fraction", "0.5")...)
+	}
+
+	for _, c := range []struct{ numbered, named string }{
+		{writeLabeled(t, 100, "0", "1"), writeLabeled(t, 100, "rose", "lily")},
+		{writeFlowers(t, 100, "1", "2"), writeLabeled(t, 100, "lily", "tulip")},
+	} {
+		got := train(c.numbered)
+		if want := train(c.named); got.SHA256 != want.SHA256 {
+			t.Errorf("numbered extra data gives the weights %s, and the same with names %s", got.SHA256, want.SHA256)
+		}
+		if a, b := cmdtest.Evaluate(t, got.Directory, c.numbered), cmdtest.Evaluate(t, got.Directory, c.named); a.Loss != b.Loss {
+			t.Errorf("the loss is %v with numbers, and %v with names", a.Loss, b.Loss)
+		}
+	}
+
+	// A source with all numbers is packed without names.
+	complete := writeLabeled(t, 100, "0", "1", "2", "3")
+	_, stdout, stderr := cmdtest.Run(listTinyArgs(t, data, "--extra-data", complete, "--extra-fraction", "0.5")...)
+	cmdtest.WantAll(t, stdout+stderr, "label 0 is rose, 3 is iris")
+}
+
+func TestValDataMovesWithTheProject(t *testing.T) {
+	project := t.TempDir()
+	t.Chdir(project)
+	for name, dir := range map[string]string{"photos": writeLabeled(t, 0, "a", "b"), "week2": writeLabeled(t, 100, "a", "b")} {
+		if err := os.Rename(dir, name); err != nil {
+			t.Fatal(err)
+		}
+	}
+	trained := cmdtest.Train(t, listTinyArgs(t, "photos", "--val-data", "week2", "--runs", "runs")...)
+	run := filepath.Join("runs", filepath.Base(trained.Directory))
+	want := cmdtest.Evaluate(t, run)
+
+	moved := filepath.Join(t.TempDir(), "moved")
+	if err := os.Rename(project, moved); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.CopyFS(filepath.Join(project, "week2"), os.DirFS(writeLabeled(t, 200, "a", "b"))); err != nil {
+		t.Fatal(err)
+	}
+	t.Chdir(t.TempDir())
+	if got := cmdtest.Evaluate(t, filepath.Join(moved, run)); got.Loss != want.Loss {
+		t.Errorf("the loss is %v after the move, and was %v", got.Loss, want.Loss)
+	}
+
+	if err := os.RemoveAll(filepath.Join(project, "week2")); err != nil {
+		t.Fatal(err)
+	}
+	t.Chdir(moved)
+	cmdtest.Train(t, "train", "--job", filepath.Join(run, "job.yaml"), "--http", "none", "--json")
+	cmdtest.Train(t, "train", "--resume", run, "--epochs", "2", "--http", "none", "--json")
 }

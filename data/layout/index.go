@@ -216,6 +216,9 @@ func (x *index) save(root *Root, r *opener) {
 	if x == nil || !x.options.SaveIndex || len(r.Finder.Images) < minIndexedImages || len(l.Outside) > 0 {
 		return
 	}
+	if root.summary.AssumedNames != "" { // they belong to another dataset, which the index does not identify
+		return
+	}
 
 	s := savedRoot{
 		ID: rand.Text(), Stamp: x.stamp, Validation: r.validationSource,

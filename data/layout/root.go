@@ -114,14 +114,10 @@ func (r *Root) Rules() []string { return r.summary.Rules }
 // gives the same dataset.
 func (r *Root) DiffersFromLegacy() bool { return r.differsFromLegacy }
 
-// SkipsNumbers reports whether the keys of ClassOfNumber differ from the positions of the classes, as if they count from 1.
-func (r *Root) SkipsNumbers() bool {
-	for n := range r.ClassOfNumber() {
-		if n >= len(r.classes) {
-			return true
-		}
-	}
-	return false
+// DescribeAssumedNames reports that Options.ClassOfNumber has named the labels; otherwise text is empty.
+// unusedFile is a file that was not read and may name them differently, or empty.
+func (r *Root) DescribeAssumedNames() (text, unusedFile string) {
+	return r.summary.AssumedNames, r.summary.PossibleClassFile
 }
 
 // ClassOfNumber returns the names of the numeric labels, or nil if the dataset has no such names.

@@ -16,6 +16,7 @@ import (
 	"mp/data/layout/inventory"
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
+	"mp/data/layout/tables"
 	"mp/internal/plain"
 	"mp/internal/textfile"
 )
@@ -150,6 +151,9 @@ func summarize(m *inventory.Labeler, classes []string, unassigned []int) {
 
 	countUnused(m.Reader, m.RootNode())
 	addSkippedFiles(s, m.Tree.Skipped)
+	if s.AssumedNames != "" {
+		s.PossibleClassFile = findPossibleClassFile(m.Tree.Skipped)
+	}
 	noteSimilarClasses(s, classes)
 }
 
@@ -214,6 +218,21 @@ func countUnused(r *dataset.Reader, p filetree.Node) {
 	for _, f := range p.Folders {
 		countUnused(r, p.Child(f))
 	}
+}
+
+// findPossibleClassFile returns an unused file that may have class names, or "". Such files have too many
+// names and formats to recognize, so only a lone document, such as a README, is ruled out.
+func findPossibleClassFile(skipped [naming.NumFileKinds]filetree.SkippedFiles) string {
+	for _, kind := range []naming.FileKind{naming.TextFile, naming.OtherFile} {
+		l := skipped[kind]
+		if l.Files > 1 {
+			return fmt.Sprintf("%s or another skipped file", l.Example)
+		}
+		if l.Files == 1 && !tables.IsDocument(l.Example) {
+			return l.Example
+		}
+	}
+	return ""
 }
 
 // addSkippedFiles reports the files that are not used, by kind.

@@ -95,6 +95,10 @@ type Spec struct {
 	HoldOutVersions bool `yaml:"hold-out-versions,omitempty" json:"hold-out-versions,omitempty"`
 	// ReadingRevisions lists the later corrections that apply to the dataset; see reading.Revisions.
 	ReadingRevisions string `yaml:"reading-revisions,omitempty" json:"reading-revisions,omitempty"`
+	// ClassNumbers lists the numeric label of each class, as in 1-4,7. It is empty unless the dataset names numeric labels.
+	ClassNumbers string `yaml:"class-numbers,omitempty" json:"class-numbers,omitempty"`
+	// RelativeValData is the relative path that the user specified, if ValData is its absolute form.
+	RelativeValData string `yaml:"relative-val-data,omitempty" json:"relative-val-data,omitempty"`
 
 	Channels int    `yaml:"channels" json:"channels"`
 	Mean     string `yaml:"mean" json:"mean"`

@@ -140,6 +140,9 @@ const (
 	InSummary
 	InDeviceSummary
 	InInputLine
+
+	// DescribesInput marks a record about the job's input that has no effect on training. Spec.ListValues omits it.
+	DescribesInput
 )
 
 // Has reports whether the option has any of the traits.

@@ -74,6 +74,16 @@ func imageOptions() []Option {
 			traits: NotInFingerprint | NotAChange | AffectsPacking | SafeToIgnore,
 		},
 		{
+			Name: "class-numbers", Field: func(s *Spec) any { return &s.ClassNumbers }, Hidden: true, Optional: true,
+			Help:   "the numeric labels that stand for the dataset's classes",
+			traits: NotInFingerprint | NotAChange | SafeToIgnore | DescribesInput,
+		},
+		{
+			Name: "relative-val-data", Field: func(s *Spec) any { return &s.RelativeValData }, Hidden: true, Optional: true,
+			Help:   "--val-data relative to the directory in which the run was trained",
+			traits: NotInFingerprint | NotAChange | SafeToIgnore | DescribesInput,
+		},
+		{
 			Name: "hold-out-versions", Field: func(s *Spec) any { return &s.HoldOutVersions }, Hidden: true, Optional: true,
 			Help:   "--adv-watch-images holds out the versions of a photo together",
 			traits: NotInFingerprint | NotAChange,

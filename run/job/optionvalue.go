@@ -21,9 +21,13 @@ func (o Option) IsZero(s Spec) bool { return reflect.ValueOf(o.Field(&s)).Elem()
 func (o Option) Value(s Spec) string { return o.valueIn(&s) }
 
 // ListValues returns the Value of each option in s by name, without the options that are zero and that isOmitted selects.
+// It also omits those with the trait DescribesInput, by which runs must not be compared.
 func (s Spec) ListValues(isOmitted func(Option) bool) map[string]string {
 	values := make(map[string]string, len(Options()))
 	for _, o := range Options() {
+		if o.Has(DescribesInput) {
+			continue
+		}
 		if !reflect.ValueOf(o.Field(&s)).Elem().IsZero() || !isOmitted(o) {
 			values[o.Name] = o.valueIn(&s)
 		}

@@ -20,6 +20,9 @@ type Summary struct {
 	Withheld   reading.Revisions // those that would have applied with other options
 
 	ClassOfNumber map[int]string // nil unless the labels are numbers that a file or list names
+
+	AssumedNames      string // the note that Options.ClassOfNumber has named the labels, or empty
+	PossibleClassFile string // an unused file that may contradict AssumedNames, or empty
 }
 
 func (s *Summary) AddNote(format string, args ...any) {

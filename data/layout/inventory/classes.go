@@ -1,6 +1,7 @@
 package inventory
 
 import (
+	"fmt"
 	"maps"
 	"path"
 	"slices"
@@ -69,13 +70,12 @@ func (m *Labeler) BuildClasses() (classes []string, classOfLabel []int32, err er
 		}
 	case len(names) > 1:
 		classes = names
-	case numbers != nil && !slices.ContainsFunc(numbers, func(n int) bool { return m.Options.ClassOfNumber[n] == "" }):
+	case m.areKnownNumbers(numbers):
 		for i, n := range slices.Sorted(maps.Keys(m.Options.ClassOfNumber)) {
 			classes = append(classes, m.Options.ClassOfNumber[n])
 			byNumber[n] = int32(i)
 		}
-		first := slices.Min(numbers)
-		m.Summary.AddNote("numeric labels are named as in the training dataset: %d is %s", first, m.Options.ClassOfNumber[first])
+		m.noteAssumedNames(numbers)
 	case numbers == nil || m.Description.Primary().Labels == reading.ByFolders:
 		classes = texts
 	case slices.Max(numbers) < 2*len(texts): // dense indices keep their gaps
@@ -245,7 +245,7 @@ func (m *Labeler) namesForIndices(numbers []int) (names []string, index map[int]
 		m.MarkUsed(t)
 		m.Summary.AddNote("class names are from %s", t.Name)
 		origin = t.File
-		named, err = t.ParseClassNames(numbers)
+		named, err = m.parseClassFile(t, numbers)
 		m.NoteDoubtfulTitle(t)
 	}
 	if err != nil {
@@ -262,6 +262,34 @@ func (m *Labeler) namesForIndices(numbers []int) (names []string, index map[int]
 		index[n] = int32(i)
 	}
 	return names, index, nil
+}
+
+// parseClassFile returns the names in t by number. The labels of a few classes may leave open whether its
+// lines count from 0 or from 1. Options.ClassOfNumber then decides, if it has the same names.
+func (m *Labeler) parseClassFile(t *tables.Table, numbers []int) (map[int]string, error) {
+	named, err := t.ParseClassNames(numbers)
+	known := m.Options.ClassOfNumber
+	if err == nil || !m.areKnownNumbers(numbers) {
+		return named, err
+	}
+
+	named, _ = t.ParseClassNames(slices.Sorted(maps.Keys(known))) // the first error describes the dataset's labels
+	if !maps.EqualFunc(named, known, func(name, class string) bool { return naming.NormalizeName(name) == class }) {
+		return nil, err
+	}
+	m.noteAssumedNames(numbers)
+	return named, nil
+}
+
+// areKnownNumbers reports whether there are numbers, and Options.ClassOfNumber names them all.
+func (m *Labeler) areKnownNumbers(numbers []int) bool {
+	return numbers != nil && !slices.ContainsFunc(numbers, func(n int) bool { return m.Options.ClassOfNumber[n] == "" })
+}
+
+func (m *Labeler) noteAssumedNames(numbers []int) {
+	first := slices.Min(numbers)
+	m.Summary.AssumedNames = fmt.Sprintf("numeric labels are named as in the training dataset: %d is %s", first, m.Options.ClassOfNumber[first])
+	m.Summary.AddNote("%s", m.Summary.AssumedNames)
 }
 
 func (m *Labeler) readClassFile(name string) (*tables.Table, error) {
