@@ -204,24 +204,45 @@ func (m *Labeler) ambiguousRowError(t *tables.Table, line int, cells []string, i
 		t.Name, line, tables.CellAt(cells, image), matches[0], matches[1])
 
 	var alternatives []reading.Alternative
+	for _, clauses := range m.listSeparatingFilters(matches) {
+		var leftOut []string
+		for _, c := range clauses {
+			leftOut = append(leftOut, c.Values...)
+		}
+		filter := reading.FormatFilter(slices.Concat(m.Filter, clauses))
+		alternatives = append(alternatives, reading.Choose("filter", filter, "leave out "+plain.JoinTruncated(leftOut, naming.MaxListedNames)))
+	}
+	return m.AmbiguityError(reason, alternatives)
+}
+
+// listSeparatingFilters returns filters that keep a part of the named images, by the first field in which their
+// paths differ. If that part has copies in subfolders, the filter excludes those too.
+func (m *Labeler) listSeparatingFilters(names []string) (filters [][]reading.Clause) {
 	for _, f := range m.Fields {
-		if !reading.IsPathField(f.Name) || alternatives != nil {
+		if !reading.IsPathField(f.Name) || filters != nil {
 			continue
 		}
 		var values []string
-		for _, name := range matches {
+		for _, name := range names {
 			values = append(values, reading.PathValue(f.Name, name))
 		}
 		slices.Sort(values)
 		values = slices.Compact(values)
+
 		for i := 0; i < len(values) && len(values) > 1; i++ {
 			others := slices.Delete(slices.Clone(values), i, i+1)
-			if !slices.Contains(others, "") {
-				alternatives = append(alternatives, m.ChooseFilter(reading.Clause{Field: f.Name, Values: others, Excludes: true}, "leave out "+plain.JoinTruncated(others, naming.MaxListedNames)))
+			if slices.Contains(others, "") {
+				continue
 			}
+			filter := []reading.Clause{{Field: f.Name, Values: others, Excludes: true}}
+			kept := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return reading.PathValue(f.Name, name) != values[i] })
+			if inner := m.listSeparatingFilters(kept); len(inner) == 1 {
+				filter = append(filter, inner[0]...)
+			}
+			filters = append(filters, filter)
 		}
 	}
-	return m.AmbiguityError(reason, alternatives)
+	return filters
 }
 
 // SuggestAnnotators returns a filter for each annotator of the table of labels, which resolves their disagreements.
