@@ -12,6 +12,7 @@ import (
 
 	"mp/coordinator"
 	"mp/coordinator/server"
+	"mp/internal/fspath"
 	"mp/internal/perm"
 	"mp/internal/rundir"
 )
@@ -41,6 +42,7 @@ type Restored struct {
 // Restore verifies a backup and recreates a coordinator's directories from it. It writes the
 // backup's cluster secret, unless DataDir already has one.
 func Restore(o RestoreOptions) (Restored, error) {
+	isNewDir := !fspath.Exists(o.DataDir)
 	f, err := o.openBackup()
 	if err != nil {
 		return Restored{}, fmt.Errorf("restore: %w", err)
@@ -53,6 +55,9 @@ func Restore(o RestoreOptions) (Restored, error) {
 		return Restored{}, fmt.Errorf("restore %s: %w", o.File, err)
 	}
 
+	if isNewDir { // as at a coordinator's first start
+		_ = os.Chmod(o.DataDir, perm.PrivateDir) // some file systems have no permissions
+	}
 	_ = server.HideDataDirFromGit(o.DataDir) // the restored log is valid without it
 	secretFile := filepath.Join(o.DataDir, server.SecretFile)
 	if _, err := os.Stat(secretFile); err != nil && out.Secret != "" {
@@ -68,17 +73,13 @@ func Restore(o RestoreOptions) (Restored, error) {
 	}, nil
 }
 
-// openBackup creates a private DataDir, and opens the backup. That is read twice, so standard input is first copied to a
-// nameless file there.
+// openBackup opens the backup, which is read twice. So standard input is first copied to a nameless file in DataDir.
 func (o RestoreOptions) openBackup() (*os.File, error) {
-	if _, err := os.Stat(o.File); err != nil && o.File != "-" {
-		return nil, err
+	if o.File != "-" {
+		return os.Open(o.File)
 	}
 	if err := os.MkdirAll(o.DataDir, perm.PrivateDir); err != nil {
 		return nil, err
-	}
-	if o.File != "-" {
-		return os.Open(o.File)
 	}
 	f, err := os.CreateTemp(o.DataDir, ".backup-")
 	if err != nil {
