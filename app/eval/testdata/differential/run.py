@@ -170,7 +170,7 @@ def check(case, program, folder):
     for row, probabilities in zip(predicted, logits.softmax(1), strict=True):
         want = probabilities[[int(name.removeprefix("class")) for name in row["classes"]]]
         expect(
-            torch.allclose(torch.tensor(row["probabilities"]), want, atol=5e-5),
+            torch.allclose(torch.tensor(row["probabilities"]).to(want), want, atol=5e-5),
             f"predict {row}, PyTorch has {want.tolist()}",
         )
 
