@@ -48,6 +48,11 @@ func Protect(dir string) {
 	}
 }
 
+// MakePrivate closes a new folder to all other users, including those of a default ACL.
+func MakePrivate(dir string) {
+	_ = os.Chmod(dir, PrivateDir) // some file systems have no permissions
+}
+
 // Inherit gives this user's files below dir the permissions of dir. It is for ordinary files of libraries that choose
 // their own modes. Root also gives them to the owner of dir.
 func Inherit(dir string) {

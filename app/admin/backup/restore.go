@@ -56,7 +56,7 @@ func Restore(o RestoreOptions) (Restored, error) {
 	}
 
 	if isNewDir { // as at a coordinator's first start
-		_ = os.Chmod(o.DataDir, perm.PrivateDir) // some file systems have no permissions
+		perm.MakePrivate(o.DataDir)
 	}
 	_ = server.HideDataDirFromGit(o.DataDir) // the restored log is valid without it
 	secretFile := filepath.Join(o.DataDir, server.SecretFile)
