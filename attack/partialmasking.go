@@ -7,11 +7,11 @@ import (
 )
 
 // This file detects values that change the logits although their gradient is zero, as when a defence quantises a part
-// of the image. No search notices them: ascent still makes progress on the other values, and random search is weaker.
+// of the image. The searches do not detect this, because ascent still makes progress on the other values.
 
 const (
 	minZeroFraction = .05      // of an image's values; fewer zeros may be underflow
-	maxProbeNoise   = 4. / 255 // larger noise would reach the flat regions' edges in ordinary networks
+	maxProbeNoise   = 4. / 255 // larger noise would activate inactive ReLUs in ordinary networks
 	maskedEffect    = .25      // of the effect that the same noise has on the values with a gradient
 )
 

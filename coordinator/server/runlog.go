@@ -26,7 +26,7 @@ type runLog struct {
 	seen     map[uint64]bool   // events in the files, by their hash (Event.Identity)
 	coverage metrics.Coverage  // finds the epochs and events that the files lack
 	jobFile  *jobFile          // one of files
-	curves   *tensorboard.Sink // another
+	curves   *tensorboard.Sink // one of files
 	refs     int
 }
 

@@ -16,6 +16,7 @@ type record struct {
 	encoded []byte
 }
 
+// position identifies a record among those of one TensorBoard run.
 type position struct {
 	series string
 	step   int
@@ -54,7 +55,7 @@ func (l *eventLog) insertLate() error {
 
 	records = slices.DeleteFunc(records, func(r record) bool { return r.step < from })
 	slices.SortStableFunc(records, func(a, b record) int { return a.step - b.step })
-	first, _ := decodeEvent(records[0].encoded) // it is ours
+	first, _ := decodeEvent(records[0].encoded) // it was encoded or validated before
 	if err := l.append(tfEvent{time: first.time, step: from, restart: true}.encode()); err != nil {
 		return err
 	}

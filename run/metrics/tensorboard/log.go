@@ -170,7 +170,7 @@ func (l *eventLog) write(e metrics.Event, item entry) error {
 // append writes one record with a single system call.
 func (l *eventLog) append(encoded []byte) error {
 	if l.file == nil {
-		m, _ := decodeEvent(encoded) // it is ours
+		m, _ := decodeEvent(encoded) // it was encoded or validated before
 		if err := l.create(m.time); err != nil {
 			return err
 		}
