@@ -14,6 +14,7 @@ import (
 
 	"mp/attack/measure"
 	"mp/data"
+	"mp/data/input"
 	"mp/ops"
 	"mp/run/checkpoint"
 	"mp/run/job"
@@ -29,6 +30,8 @@ type AdversarialSet struct {
 	Clean          []byte    // [N S S C]; not read back
 	IDs            []int64   // positions in the split; not read back
 	Labels         []int64
+
+	sha256 string // of the labels and images in the file that was read
 }
 
 // AdversarialSetMeta describes the attack that produced an AdversarialSet.
@@ -71,9 +74,8 @@ func Int64Tensor(name string, values []int64) checkpoint.Tensor {
 	return t
 }
 
-// readAdversarialSet reads the file at path, maps its labels to the session's outputs, and sets the
-// session's SHA256.
-func (s *Session) readAdversarialSet(path string) (*AdversarialSet, error) {
+// readAdversarialSet reads the file at path.
+func readAdversarialSet(path string) (*AdversarialSet, error) {
 	state, err := checkpoint.Read(path)
 	if err != nil {
 		return nil, err
@@ -91,30 +93,45 @@ func (s *Session) readAdversarialSet(path string) (*AdversarialSet, error) {
 	v := &AdversarialSet{Size: int(shape[2]), Channels: int(shape[1]), Images: images.Float32s()}
 	_ = json.Unmarshal(state.Meta.Job, &v.Meta) // files from other programs have no metadata
 
-	output := make(map[string]int64, len(s.Classes))
-	for i, name := range s.Classes {
-		output[name] = int64(i)
-	}
 	for i := range int(shape[0]) {
-		label := int64(binary.LittleEndian.Uint64(labels.Data[8*i:]))
-		if s.Classes != nil && label >= 0 && label < int64(len(v.Meta.Classes)) {
-			name := v.Meta.Classes[label]
-			var known bool
-			if label, known = output[name]; !known {
-				return nil, fmt.Errorf("%w: %s: image %d has class %s, which the model does not have", data.ErrData, path, i, name)
-			}
-		}
-		if label < 0 || label >= int64(s.Outputs()) {
-			return nil, fmt.Errorf("%w: %s: image %d has label %d, but the model has %d classes", data.ErrData, path, i, label, s.Outputs())
-		}
-		v.Labels = append(v.Labels, label)
+		v.Labels = append(v.Labels, int64(binary.LittleEndian.Uint64(labels.Data[8*i:])))
 	}
 
 	hash := sha256.New()
 	hash.Write(labels.Data)
 	hash.Write(images.Data)
-	s.SHA256 = hex.EncodeToString(hash.Sum(nil))
+	v.sha256 = hex.EncodeToString(hash.Sum(nil))
 	return v, nil
+}
+
+// openAdversarialSet takes the classes and the image size from o.saved, for a session without a dataset.
+func (s *Session) openAdversarialSet(o Options) error {
+	s.dataset.classes = o.saved.Meta.Classes
+	s.Split = string(data.All)
+	o.SkipsResizeAtInputSize = !o.saved.Meta.OriginalPixels
+	return s.completeInputs(o, input.DatasetInfo{ImageSize: o.saved.Size, Uniform: !o.saved.Meta.OriginalPixels})
+}
+
+// mapSavedLabels replaces the labels of v with the session's outputs.
+func (s *Session) mapSavedLabels(v *AdversarialSet) error {
+	output := make(map[string]int64, len(s.Classes))
+	for i, name := range s.Classes {
+		output[name] = int64(i)
+	}
+	for i, label := range v.Labels {
+		if s.Classes != nil && label >= 0 && label < int64(len(v.Meta.Classes)) {
+			name := v.Meta.Classes[label]
+			var known bool
+			if label, known = output[name]; !known {
+				return fmt.Errorf("image %d has class %s, which the model does not have", i, name)
+			}
+		}
+		if label < 0 || label >= int64(s.Outputs()) {
+			return fmt.Errorf("image %d has label %d, but the model has %d classes", i, label, s.Outputs())
+		}
+		v.Labels[i] = label
+	}
+	return nil
 }
 
 // isImageBatchShape reports whether shape is [N C S S] for a non-empty batch of grey or RGB images that are square.
@@ -126,11 +143,16 @@ func isImageBatchShape(shape []int64) bool {
 	return validChannels && shape[2] == shape[3] && shape[2] > 0
 }
 
-// evaluateAdversarialSet evaluates saved adversarial images. The dataset only supplies class names.
+// evaluateAdversarialSet evaluates saved adversarial images. A dataset is optional, and only supplies class names.
 func evaluateAdversarialSet(ctx context.Context, host Host, c Config) (*Result, error) {
 	// The defaults are the same as for attacks.
 	c.Precision = cmp.Or(c.Precision, job.FP32)
 	c.Labels = PreferLabels
+	saved, err := readAdversarialSet(c.AdversarialFile)
+	if err != nil {
+		return nil, err
+	}
+	c.saved = saved
 	s, err := openEnsemble(ctx, host, c.Options, c.Checkpoints)
 	if err != nil {
 		return nil, err
@@ -138,10 +160,10 @@ func evaluateAdversarialSet(ctx context.Context, host Host, c Config) (*Result, 
 	defer s.Close()
 	recorder := NewRecorder(s.Networks[0])
 
-	saved, err := s.readAdversarialSet(c.AdversarialFile)
-	if err != nil {
-		return nil, err
+	if err := s.mapSavedLabels(saved); err != nil {
+		return nil, fmt.Errorf("%w: %s: %w", data.ErrData, c.AdversarialFile, err)
 	}
+	s.SHA256 = saved.sha256
 	if rescales := c.Scale != "" && c.Scale != job.ScaleNone; rescales && !saved.Meta.OriginalPixels {
 		return nil, Invalid("--on evaluates the saved images unchanged: remove --scale")
 	}

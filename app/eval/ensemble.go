@@ -129,6 +129,7 @@ func (s *Session) LoadEnsemble(ctx context.Context, c Inference) (*Ensemble, err
 
 	s.UseExactPixels(len(s.Networks))
 	e := &Ensemble{Models: models, networks: s.Networks, inference: c}
+	s.precision = e.precision(0)
 	if err := e.prepareChunks(ctx); err != nil {
 		e.Close()
 		return nil, err

@@ -32,6 +32,8 @@ type Options struct {
 	ImageList string // a file that lists the images of the split to use; default: all
 	Logits    string // for a dataset with only some of the networks' classes; default: AllLogits
 
+	saved *AdversarialSet // replaces Data if that is empty
+
 	IndexedLabels bool // label i stands for the first network's output i, whatever the classes are called
 	AllowHeadless bool // accept feature extractors and regression models
 	keepsSigmoid  bool // the caller scores one-logit and multi-label networks itself
@@ -104,6 +106,7 @@ type Session struct {
 	keepsSigmoid bool              // as in Options
 	logits       string            // as in Options
 	imageList    string            // as in Options
+	precision    string            // of the first network; set by LoadEnsemble
 	classSubset  *ClassSubset      // set by Subset; nil if the dataset has all classes
 	messages     *messageBuffer    // shared with subsets
 }
@@ -366,6 +369,7 @@ type Measurement struct {
 	SHA256   string   `json:"images_sha256,omitempty"`
 	Warnings []string `json:"warnings,omitempty"`
 	NetworkInfo
+	Precision string `json:"precision,omitempty"`
 
 	ImageList   string       `json:"image_list,omitempty"` // the file that selected the images
 	ClassSubset *ClassSubset `json:"class_subset,omitempty"`
@@ -374,7 +378,24 @@ type Measurement struct {
 // Measurement describes the session for its result.
 func (s *Session) Measurement() Measurement {
 	s.warnOfFallbacks()
-	return Measurement{s.Split, s.Total, s.SHA256, s.Warnings, s.Networks[0].Info(), s.imageList, s.classSubset}
+	return Measurement{
+		Split:       s.Split,
+		Total:       s.Total,
+		SHA256:      s.SHA256,
+		Warnings:    s.Warnings,
+		NetworkInfo: s.Networks[0].Info(),
+		Precision:   s.precision,
+		ImageList:   s.imageList,
+		ClassSubset: s.classSubset,
+	}
+}
+
+// WeightsText describes the weights, and the precision unless it is fp32.
+func (m Measurement) WeightsText() string {
+	if m.Precision == "" || m.Precision == job.FP32 {
+		return m.NetworkInfo.WeightsText()
+	}
+	return m.NetworkInfo.WeightsText() + ", computed in " + m.Precision
 }
 
 // SplitText describes n measured images, as in "split val, 500 of 1000 images".

@@ -244,6 +244,9 @@ func (e *Env) moveRunToCheckpoint(c *cobra.Command, args []string) ([]string, er
 			return nil, nil // the command reports the missing argument
 		}
 		dataset, err := RunDataset(run)
+		if err != nil && c.Flags().Changed("on") { // saved images need no dataset
+			return nil, nil
+		}
 		if err != nil {
 			return nil, err
 		}

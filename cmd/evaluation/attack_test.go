@@ -156,6 +156,11 @@ func TestSavedAdversarialSetReproducesAccuracy(t *testing.T) {
 	if again.Images != 6 || math.Abs(again.Top1-first.Rows[0].Top1) > 1e-9 {
 		t.Errorf("the saved set gives %+v, the attack gave %+v", again, first.Rows[0])
 	}
+	var withoutData eval.Result
+	cmdtest.RunJSON(t, &withoutData, "evaluate", "--checkpoint", weights, "--on", set, "--threads", "1")
+	if withoutData.Score != again.Score {
+		t.Errorf("got %+v without the dataset, want %+v", withoutData.Score, again.Score)
+	}
 	if code, _, stderr := cmdtest.Run("evaluate", dir, "--checkpoint", weights, "--on", weights); code != exitcode.BadInput || !strings.Contains(stderr, "no adversarial images") {
 		t.Errorf("--on with a weights file: code %d, %q", code, stderr)
 	}

@@ -38,7 +38,12 @@ func NewEvaluateCommand(e *cli.Env) *cobra.Command {
 		Example: "  mp evaluate runs/*-first\n  mp evaluate photos --checkpoint RUN --mirror\n" +
 			"  mp evaluate photos --checkpoint RUN --corruptions all --out corrupted\n" +
 			"  mp evaluate photos --checkpoint RUN --smoothing 0.25 --images 100\n  mp evaluate photos --checkpoint model.pth --val-size 224 --scale 256",
-		Args: cli.ExactArgs("RUN or DATA"),
+		Args: func(c *cobra.Command, args []string) error {
+			if len(args) == 0 && config.AdversarialFile != "" {
+				return nil
+			}
+			return cli.ExactArgs("RUN or DATA")(c, args)
+		},
 	}
 
 	f := c.Flags()
