@@ -139,9 +139,21 @@ func readPreviousRun(dir string) (*previousRun, error) {
 		p.spec.Orientation = saved.Orientation
 	}
 
-	p.spec.ValData = run.LocateValData(dir, p.spec)
-	p.localSpec = run.LocateInputs(dir, p.spec)
+	p.locateFiles()
 	return p, nil
+}
+
+// locateFiles makes the paths of the job's datasets valid in the working directory, and sets p.localSpec.
+func (p *previousRun) locateFiles() {
+	if rundir.Is(p.dir) {
+		located := run.LocateDataset(p.dir, p.spec.Data)
+		// The path is recorded, and a relative one would be valid only in this directory.
+		if absolute, err := filepath.Abs(located); err == nil && located != p.spec.Data {
+			p.spec.Data = absolute
+		}
+		p.spec.ValData = run.LocateValData(p.dir, p.spec)
+	}
+	p.localSpec = run.LocateInputs(p.dir, p.spec)
 }
 
 // readCheckpointJob returns the job in a run's newest checkpoint.

@@ -7,7 +7,6 @@ import (
 
 	"mp/internal/fspath"
 	"mp/internal/rundir"
-	"mp/run"
 	"mp/run/checkpoint"
 	"mp/run/job"
 )
@@ -29,7 +28,7 @@ func readResumedCheckpoint(path string) *previousRun {
 	p.spec.Name = ""
 	p.spec.Series = 0
 	p.spec.Replay = ""
-	p.localSpec = run.LocateInputs(p.dir, p.spec)
+	p.locateFiles()
 	return p
 }
 

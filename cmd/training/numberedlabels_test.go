@@ -6,6 +6,7 @@ import (
 	"image/png"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"mp/app/localcluster"
@@ -163,4 +164,40 @@ func TestValDataMovesWithTheProject(t *testing.T) {
 	t.Chdir(moved)
 	cmdtest.Train(t, "train", "--job", filepath.Join(run, "job.yaml"), "--http", "none", "--json")
 	cmdtest.Train(t, "train", "--resume", run, "--epochs", "2", "--http", "none", "--json")
+}
+
+func TestResumeFindsItsDatasetFromAnotherDirectory(t *testing.T) {
+	t.Chdir(t.TempDir())
+	if err := os.Rename(writeLabeled(t, 0, "a", "b"), "photos"); err != nil {
+		t.Fatal(err)
+	}
+	var runs []string
+	for _, name := range []string{"here", "elsewhere"} {
+		run, err := filepath.Abs(cmdtest.Train(t, listTinyArgs(t, "photos", "--runs", "runs", "--name", name)...).Directory)
+		if err != nil {
+			t.Fatal(err)
+		}
+		runs = append(runs, run)
+	}
+	want := cmdtest.Train(t, "train", "--resume", runs[0], "--epochs", "2", "--http", "none", "--json")
+
+	t.Chdir(t.TempDir())
+	if err := os.Rename(writeLabeled(t, 100, "a", "b"), "photos"); err != nil { // another dataset of the same name
+		t.Fatal(err)
+	}
+	got := cmdtest.Train(t, "train", "--resume", runs[1], "--epochs", "2", "--http", "none", "--json")
+	if got.SHA256 != want.SHA256 {
+		t.Errorf("got the weights %s, want %s", got.SHA256, want.SHA256)
+	}
+}
+
+func TestEvaluationNamesTheRunsPrecision(t *testing.T) {
+	t.Parallel()
+	run := cmdtest.Train(t, listTinyArgs(t, writeLabeled(t, 0, "a", "b"), "--precision", "bf16")...).Directory
+	for flags, want := range map[string]bool{"--threads=1": true, "--precision=fp32": false} {
+		_, stdout, _ := cmdtest.Run("evaluate", run, flags)
+		if strings.Contains(stdout, "computed in bf16") != want {
+			t.Errorf("%s: got\n%s\nwant bf16 named: %v", flags, stdout, want)
+		}
+	}
 }
