@@ -35,6 +35,7 @@ type Findings struct {
 	headline    string             // the latest non-empty Message.Headline
 	validations map[int]Validation // the latest of each epoch
 	gpuWarnings []string           // of all workers
+	lastStep    Step
 }
 
 // Add records the next event.
@@ -44,6 +45,9 @@ func (f *Findings) Add(e Event) {
 	}
 	if w := e.GPUCheckWarning(); w != "" {
 		f.gpuWarnings = append(f.gpuWarnings, w)
+	}
+	if e.Step != nil {
+		f.lastStep = *e.Step
 	}
 	if v := e.Validation; v != nil {
 		if f.validations == nil {
@@ -57,13 +61,16 @@ func (f *Findings) Add(e Event) {
 func (f *Findings) Merge(later Findings) {
 	f.headline = cmp.Or(later.headline, f.headline)
 	f.gpuWarnings = append(f.gpuWarnings, later.gpuWarnings...)
+	if later.lastStep.Update > 0 {
+		f.lastStep = later.lastStep
+	}
 	for _, v := range later.validations {
 		f.Add(Event{Validation: &v})
 	}
 }
 
 // Fill sets the headline of a summary, the robust accuracy and class metric of its best epoch, and the warnings of
-// the GPU check and of its best and last epochs. It keeps one warning of each kind.
+// the GPU check, of skipped updates, and of its best and last epochs. It keeps one warning of each kind.
 func (f Findings) Fill(s *Summary) {
 	s.Headline = f.headline
 	s.Robust = f.validations[s.BestEpoch].Robust
@@ -81,9 +88,18 @@ func (f Findings) Fill(s *Summary) {
 	}
 
 	add("", f.gpuWarnings)
+	add("", f.lastStep.warnOfSkippedUpdates())
 	for _, epoch := range []int{s.BestEpoch, s.Epochs} {
 		add(fmt.Sprintf("epoch %d, ", epoch), f.validations[epoch].Warnings)
 	}
+}
+
+// warnOfSkippedUpdates returns a warning if over a quarter of the updates up to s were skipped. Loss scaling always skips a few.
+func (s Step) warnOfSkippedUpdates() []string {
+	if 4*s.SkippedSteps <= s.Update {
+		return nil
+	}
+	return []string{fmt.Sprintf("fp16: %d of %d updates were skipped: values overflowed; use --precision fp32", s.SkippedSteps, s.Update)}
 }
 
 // SelectionLoss returns the validation loss of a run's best epoch if the loss selected it, and otherwise 0.

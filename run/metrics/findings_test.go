@@ -64,3 +64,17 @@ func TestSummaryNamesSelectionByLoss(t *testing.T) {
 		})
 	}
 }
+
+func TestManySkippedUpdatesAreAWarning(t *testing.T) {
+	for skipped, want := range map[int]int{0: 0, 25: 0, 26: 1, 100: 1} {
+		var earlier, later Findings
+		earlier.Add(Event{Step: &Step{Update: 4, SkippedSteps: min(skipped, 4)}})
+		later.Add(Event{Step: &Step{Update: 100, SkippedSteps: skipped}})
+		earlier.Merge(later)
+		var s Summary
+		earlier.Fill(&s)
+		if len(s.Warnings) != want {
+			t.Errorf("%d of 100 skipped: got the warnings %q, want %d", skipped, s.Warnings, want)
+		}
+	}
+}

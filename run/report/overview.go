@@ -169,8 +169,7 @@ func describeAccuracy(top1, top5 float64, withTop5 bool) string {
 	return text
 }
 
-// robustFindings returns the robust accuracy of a run's best validation, and the warnings of the GPU check and of its
-// best and last validations.
+// robustFindings returns the robust accuracy of a run's best validation, and the warnings of its summary.
 func (r *Run) robustFindings(best *metrics.Validation) (out [][]Span) {
 	var findings metrics.Findings
 	s := metrics.Summary{BestEpoch: best.Epoch}
@@ -180,6 +179,9 @@ func (r *Run) robustFindings(best *metrics.Validation) (out [][]Span) {
 	for _, v := range r.validations {
 		findings.Add(metrics.Event{Validation: &v})
 		s.Epochs = v.Epoch
+	}
+	if len(r.steps) > 0 {
+		findings.Add(metrics.Event{Step: &r.steps[len(r.steps)-1]})
 	}
 	findings.Fill(&s) // sets s.Warnings, one of each kind
 	if v := best.Robust; v != nil {
