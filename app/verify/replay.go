@@ -86,7 +86,7 @@ func (r *recording) rerun(ctx context.Context, x *span, o Options, dir string, p
 
 		rerunLog = all[0]
 		if rerunLog.startEvent.Arithmetic != x.startEvent.Arithmetic {
-			return nil, fmt.Errorf("%w: the run was computed on %s, but this machine has %s; verify it on the same type of hardware",
+			return nil, fmt.Errorf("%w: the run was computed on %s, but this machine has %s; verify it on the same type of hardware, which --gpus selects",
 				job.ErrConfig, x.startEvent.Arithmetic, rerunLog.startEvent.Arithmetic)
 		}
 		if err := compareLibraries(rerunLog.startEvent.Versions, x.startEvent.Versions); err != nil {
