@@ -12,7 +12,7 @@ func newFetchCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "fetch COPIES/RUN [DIR]",
 		Short: "Restore a run from its checkpoint copies",
-		Long: "Restore a run directory from the copies that --checkpoints made: the newest valid checkpoint, the best checkpoint and the job file. COPIES is the value of --checkpoints.\n" +
+		Long: "Restore a run directory from the copies that --checkpoints made: the newest valid checkpoint, the best checkpoint, the job file, inputs, logs, results, sample images and TensorBoard files. COPIES is the value of --checkpoints.\n" +
 			"\nAll checksums are verified. DIR must not exist, and is created atomically.",
 		Example: "  mp checkpoint fetch s3://bucket/prefix/20260102-030405-first\n  mp train --resume runs/20260102-030405-first",
 		Args:    cobra.RangeArgs(1, 2),

@@ -21,10 +21,7 @@ func (e *Env) LaunchHost() launch.Host {
 		FindPacks: func(ctx context.Context, dir string, o launch.PackOptions) (pack.Packs, error) {
 			return FindPacks(ctx, e, dir, o)
 		},
-		RestoreRun: func(ctx context.Context, url, runs string) (string, error) {
-			restored, err := RestoreRun(ctx, e, url, "", runs)
-			return restored.Directory, err
-		},
+		RestoreRun: e.restoreResumedRun,
 	}
 }
 

@@ -146,7 +146,7 @@ func (c *copier) Forget(job string) {
 	delete(c.directories, job)
 }
 
-// copyRun copies the checkpoints and logs of a run and, if it is at rest, its other files.
+// copyRun copies a run if it has a new checkpoint or is at rest.
 func (c *copier) copyRun(ctx context.Context, j *mppb.Job, a delivery.Attempt) error {
 	dir := filepath.Join(c.config.Coordinator.RunsDir, j.Directory)
 	hasLostOwner := fspath.Exists(dir) && !fspath.Exists(filepath.Join(dir, rundir.RunFile))

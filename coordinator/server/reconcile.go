@@ -151,7 +151,7 @@ func (c *copier) mergeDownloadedLogs(job, dir string) error {
 				return nil
 			}
 			png, err := bounded.ReadFile(filepath.Join(dir, image.File), metrics.MaxSampleImageBytes)
-			if err != nil { // images are copied only when a job stops
+			if err != nil { // earlier releases copied images only when a job stopped
 				return nil
 			}
 			image.PNG = png

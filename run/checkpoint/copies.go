@@ -56,7 +56,7 @@ const (
 	maxJob      = 1 << 20
 )
 
-// Sync uploads the run's job and inputs, its best and latest checkpoints, and then its logs, as far
+// Sync uploads the run's job and inputs, its best and latest checkpoints, and then its other files, as far
 // as the store lacks them. It removes old copies except the keep newest resumable ones and the
 // pointers' targets. Corrupt local checkpoints are not uploaded. It returns the names of the uploaded
 // checkpoints, and does not access the store if the local pointers are unchanged.
@@ -74,9 +74,9 @@ func (c *Copies) Sync(ctx context.Context, runDir string, keep int) (copied []st
 	}
 
 	if len(copied) > 0 {
-		logsErr := c.syncFiles(ctx, runDir, rundir.Log)
+		filesErr := c.SyncRest(ctx, runDir)
 		pruneErr := c.prune(ctx, filepath.Base(runDir), keep) // also after an error, since the store may be full
-		err = errors.Join(err, logsErr, pruneErr)
+		err = errors.Join(err, filesErr, pruneErr)
 	}
 	if err != nil {
 		err = fmt.Errorf("copy %s: %w", strings.Join(c.listPending(runDir), ", "), err)
@@ -226,7 +226,8 @@ func (c *Copies) prepareRun(ctx context.Context, run, runDir string) error {
 		c.runs[run] = &runCopy{index: index, synced: map[string]fs.FileInfo{}}
 	}
 
-	if err := c.syncFiles(ctx, runDir, rundir.Input); !errors.Is(err, ErrFormat) { // Sync reports damage after the checkpoints
+	isNeeded := func(k rundir.Kind) bool { return k <= rundir.Input }
+	if err := c.syncFiles(ctx, runDir, isNeeded); !errors.Is(err, ErrFormat) { // Sync reports damage after the checkpoints
 		return err
 	}
 	return nil

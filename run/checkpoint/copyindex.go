@@ -34,6 +34,7 @@ type runCopy struct {
 	latestDigest string                 // of the weights in the last checkpoint that LatestFile was set to
 	isIndexStale bool                   // the store has an older index
 	synced       map[string]fs.FileInfo // of each local file, when it was last compared with its copy
+	replaced     []string               // paths that have left index, and are still in the store
 }
 
 // readIndex returns the index of a run's copies. It is empty if there is none, and after an error.
@@ -52,25 +53,26 @@ func (c *Copies) readIndex(ctx context.Context, run string) (copyIndex, error) {
 	return index, nil
 }
 
-// SyncRest uploads the changed files that Sync leaves until a run has stopped: the end of its logs,
-// TensorBoard's files and sample images. It does nothing before Sync has found a checkpoint.
+// SyncRest uploads the changes to all files of rundir.List. Sync does so only with a new checkpoint, so call it when
+// a run has stopped. It does nothing before Sync has found a checkpoint.
 func (c *Copies) SyncRest(ctx context.Context, runDir string) error {
 	if c.runs[filepath.Base(runDir)] == nil {
 		return nil
 	}
-	return c.syncFiles(ctx, runDir, rundir.SampleImage)
+	return c.syncFiles(ctx, runDir, func(rundir.Kind) bool { return true })
 }
 
-// syncFiles uploads the changed files up to the given kind, and then the index.
-func (c *Copies) syncFiles(ctx context.Context, runDir string, last rundir.Kind) (damage error) {
+// syncFiles uploads the changed files of the wanted kinds, and then the index.
+func (c *Copies) syncFiles(ctx context.Context, runDir string, isWanted func(rundir.Kind) bool) (damage error) {
 	run := filepath.Base(runDir)
 	paths, err := rundir.List(os.DirFS(runDir))
 	if err != nil {
 		return fmt.Errorf("list %s: %w", runDir, err)
 	}
 
+	paths = slices.DeleteFunc(paths, func(p string) bool { return !isWanted(rundir.KindOf(p)) })
 	for _, p := range paths {
-		if rundir.KindOf(p) > last || p == rundir.RunFile { // claimRun writes that
+		if p == rundir.RunFile { // claimRun writes that
 			continue
 		}
 		err := c.syncFile(ctx, runDir, p)
@@ -81,16 +83,54 @@ func (c *Copies) syncFiles(ctx context.Context, runDir string, last rundir.Kind)
 		}
 	}
 
+	if damage == nil {
+		c.runs[run].dropReplacedCurves(paths)
+	}
+	return cmp.Or(c.writeIndex(ctx, run), damage)
+}
+
+// dropReplacedCurves removes the TensorBoard files from the index whose folder has other files in the run, which
+// consists of paths. A coordinator that rebuilds the curves may name them differently, and TensorBoard would show both.
+func (r *runCopy) dropReplacedCurves(paths []string) {
+	curves := slices.DeleteFunc(slices.Clone(paths), func(p string) bool {
+		return rundir.KindOf(p) != rundir.TensorBoard || r.index[p].Size == 0
+	})
+	for p := range r.index {
+		isReplacement := func(other string) bool { return path.Dir(other) == path.Dir(p) }
+		if rundir.KindOf(p) != rundir.TensorBoard || slices.Contains(curves, p) || !slices.ContainsFunc(curves, isReplacement) {
+			continue
+		}
+		delete(r.index, p)
+		delete(r.synced, p)
+		r.replaced = append(r.replaced, p)
+		r.isIndexStale = true
+	}
+}
+
+// writeIndex uploads a run's index if it has changed, and then removes the objects that it no longer lists.
+func (c *Copies) writeIndex(ctx context.Context, run string) error {
 	known := c.runs[run]
-	if !known.isIndexStale {
-		return damage
+	if known.isIndexStale {
+		text, err := json.Marshal(known.index)
+		if err != nil {
+			return err
+		}
+		if err := c.putBytes(ctx, path.Join(run, indexFile), text); err != nil {
+			return err
+		}
+		known.isIndexStale = false
 	}
-	text, err := json.Marshal(known.index)
-	if err == nil {
-		err = c.putBytes(ctx, path.Join(run, indexFile), text)
+
+	for _, p := range known.replaced {
+		if _, hasReturned := known.index[p]; hasReturned {
+			continue
+		}
+		if err := c.store.Remove(ctx, path.Join(run, p)); err != nil {
+			return fmt.Errorf("remove %s: %w", path.Join(run, p), err)
+		}
 	}
-	known.isIndexStale = err != nil
-	return cmp.Or(err, damage)
+	known.replaced = nil
+	return nil
 }
 
 // syncFile uploads the file p unless the store has it.

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -110,5 +111,79 @@ func TestRestoreCreatesNoRunAfterAFailedSync(t *testing.T) {
 
 	if _, _, err := NewCopies(store).Restore(t.Context(), "run", restored); err != nil {
 		t.Errorf("second attempt: %v", err)
+	}
+}
+
+// putFiles writes files whose content is their path.
+func putFiles(t *testing.T, dir string, paths ...string) {
+	t.Helper()
+	for _, p := range paths {
+		if err := NewFolder(dir).Put(t.Context(), p, strings.NewReader(p), int64(len(p))); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// wantFiles checks that a run's copy in the folder copies, and its restore, consist of the given files.
+func wantFiles(t *testing.T, copies string, want []string) {
+	t.Helper()
+	restored := filepath.Join(t.TempDir(), "restored")
+	if _, skipped, err := NewCopies(NewFolder(copies)).Restore(t.Context(), "run", restored); err != nil || len(skipped) > 0 {
+		t.Fatal(skipped, err)
+	}
+	for _, dir := range []string{filepath.Join(copies, "run"), restored} {
+		if got, _ := rundir.List(os.DirFS(dir)); !slices.Equal(got, want) {
+			t.Errorf("%s: got %q, want %q", dir, got, want)
+		}
+	}
+}
+
+func TestEachCheckpointCopiesTheCompleteRun(t *testing.T) {
+	dir := newRunAtUpdate(t, RunInfo{UID: "a"}, 20)
+	others := []string{rundir.MetricsFile, rundir.RecordPath(strings.Repeat("0", 64)), "tb/val/events.1", "pictures/1.png"}
+	putFiles(t, dir, others...)
+
+	copies := t.TempDir()
+	if _, err := NewCopies(NewFolder(copies)).Sync(t.Context(), dir, 1); err != nil {
+		t.Fatal(err)
+	}
+	wantFiles(t, copies, append([]string{rundir.RunFile}, others...))
+}
+
+func TestRebuiltCurvesReplaceTheirCopy(t *testing.T) {
+	copies := t.TempDir()
+	for _, curves := range [][]string{{"tb/train/events.1", "tb/val/events.1"}, {"tb/val/events.2", "tb/val/events.3"}} {
+		dir := newRunAtUpdate(t, RunInfo{UID: "a"}, 20)
+		putFiles(t, dir, curves...)
+		c := NewCopies(NewFolder(copies))
+		if _, err := c.Sync(t.Context(), dir, 1); err != nil {
+			t.Fatal(err)
+		}
+		if err := c.SyncRest(t.Context(), dir); err != nil {
+			t.Fatal(err)
+		}
+	}
+	// The second coordinator has nothing to replace the training curves with.
+	wantFiles(t, copies, []string{rundir.RunFile, "tb/train/events.1", "tb/val/events.2", "tb/val/events.3"})
+}
+
+func TestOnlyTheLatestStateOfTheSameJobIsRestored(t *testing.T) {
+	c := NewCopies(NewFolder(t.TempDir()))
+	dir := newRunAtUpdate(t, RunInfo{UID: "a"}, 20)
+	if _, err := c.Sync(t.Context(), dir, 1); err != nil {
+		t.Fatal(err)
+	}
+	if !c.IsRestored(t.Context(), "run", dir) {
+		t.Error("the copied run does not count as restored")
+	}
+	for name, other := range map[string]string{
+		"older":     newRunAtUpdate(t, RunInfo{UID: "a"}, 10),
+		"newer":     newRunAtUpdate(t, RunInfo{UID: "a"}, 30),
+		"other job": newRunAtUpdate(t, RunInfo{UID: "b"}, 20),
+		"no run":    t.TempDir(),
+	} {
+		if c.IsRestored(t.Context(), "run", other) {
+			t.Errorf("%s: counts as restored", name)
+		}
 	}
 }

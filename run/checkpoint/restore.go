@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path"
 	"path/filepath"
@@ -150,4 +151,26 @@ func (c *Copies) downloadCheckpoint(ctx context.Context, run string, o remoteChe
 	checksumErr := verifyChecksums(to)
 	syncErr := atomicfile.SyncDir(to)
 	return errors.Join(checksumErr, syncErr)
+}
+
+// IsRestored reports whether runDir has the owner and the latest checkpoint that Restore would give it.
+func (c *Copies) IsRestored(ctx context.Context, run, runDir string) bool {
+	owner, err := ReadRunInfo(runDir)
+	if err != nil || !c.IsOwnedBy(ctx, run, owner.UID) {
+		return false
+	}
+	latest, err := readPointer(checkpointsDir(runDir), LatestFile)
+	if err != nil {
+		return false
+	}
+	local, err := readManifest(latest)
+	if err != nil {
+		return false
+	}
+
+	all, _, err := c.listCheckpoints(ctx, run)
+	if err != nil || len(all) == 0 {
+		return false
+	}
+	return all[0].name == filepath.Base(latest) && maps.Equal(all[0].manifest.Files, local.Files)
 }

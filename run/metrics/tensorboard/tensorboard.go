@@ -44,7 +44,7 @@ type Sink struct {
 
 // New returns a Sink that appends to the files in c.Dir, or creates them on the first event. It
 // removes a last TFRecord that a crash has truncated. history holds the run's earlier events, which
-// count towards goodput, and are written if the files are missing, as in the copy of a running job. It may be nil.
+// count towards goodput, and are written if the files are missing, as after a fetch of a running job. It may be nil.
 func New(c Config, history iter.Seq[metrics.Event]) (*Sink, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
