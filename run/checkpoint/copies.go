@@ -61,6 +61,26 @@ const (
 // pointers' targets. Corrupt local checkpoints are not uploaded. It returns the names of the uploaded
 // checkpoints, and does not access the store if the local pointers are unchanged.
 func (c *Copies) Sync(ctx context.Context, runDir string, keep int) (copied []string, err error) {
+	copied, err = c.syncPointers(ctx, runDir)
+	if err == nil && len(copied) > 0 { // the upload of the latest checkpoint may have found that the store has lost the best one
+		var again []string
+		again, err = c.syncPointers(ctx, runDir)
+		copied = append(copied, again...)
+	}
+
+	if len(copied) > 0 {
+		filesErr := c.SyncRest(ctx, runDir)
+		pruneErr := c.prune(ctx, filepath.Base(runDir), keep) // also after an error, since the store may be full
+		err = errors.Join(err, filesErr, pruneErr)
+	}
+	if err != nil {
+		err = fmt.Errorf("copy %s: %w", strings.Join(c.listPending(runDir), ", "), err)
+	}
+	return copied, err
+}
+
+// syncPointers copies the best and the latest checkpoint, and returns the names of those that it uploaded.
+func (c *Copies) syncPointers(ctx context.Context, runDir string) (copied []string, err error) {
 	for _, pointer := range []string{BestFile, LatestFile} {
 		name, failure := c.syncPointer(ctx, runDir, pointer)
 		if name != "" {
@@ -71,15 +91,6 @@ func (c *Copies) Sync(ctx context.Context, runDir string, keep int) (copied []st
 		if failure != nil && !errors.Is(failure, ErrFormat) {
 			break
 		}
-	}
-
-	if len(copied) > 0 {
-		filesErr := c.SyncRest(ctx, runDir)
-		pruneErr := c.prune(ctx, filepath.Base(runDir), keep) // also after an error, since the store may be full
-		err = errors.Join(err, filesErr, pruneErr)
-	}
-	if err != nil {
-		err = fmt.Errorf("copy %s: %w", strings.Join(c.listPending(runDir), ", "), err)
 	}
 	return copied, err
 }
@@ -156,6 +167,11 @@ func (c *Copies) claimRun(ctx context.Context, run, runDir string) error {
 	stored, isDamaged, err := c.readOwner(ctx, run)
 	if err != nil {
 		return err
+	}
+
+	hasVanished := c.runs[run] != nil && local.UID != "" && stored.UID == "" && !isDamaged
+	if hasVanished { // as when a disk is replaced
+		c.Forget(run)
 	}
 
 	if !local.canOverwrite(stored) {

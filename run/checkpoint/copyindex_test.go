@@ -187,3 +187,33 @@ func TestOnlyTheLatestStateOfTheSameJobIsRestored(t *testing.T) {
 		}
 	}
 }
+
+func TestEmptiedStoreGetsTheCompleteRunAgain(t *testing.T) {
+	dir := newRunAtUpdate(t, RunInfo{UID: "a"}, 20)
+	putFiles(t, dir, "inputs/split", rundir.EventsFile)
+	checkpoints := filepath.Join(dir, rundir.CheckpointsFolder)
+	if err := SetBest(checkpoints, "update-00000020"); err != nil {
+		t.Fatal(err)
+	}
+	folder := t.TempDir()
+	copies := NewCopies(NewFolder(folder))
+	if _, err := copies.Sync(t.Context(), dir, 1); err != nil {
+		t.Fatal(err)
+	}
+
+	later := sampleState(2)
+	later.Meta.Step = 30
+	later.Meta.JobUID = "a"
+	mustWrite(t, checkpoints, "update-00000030", later)
+	if err := errors.Join(SetLatest(checkpoints, "update-00000030"), os.RemoveAll(filepath.Join(folder, "run"))); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := copies.Sync(t.Context(), dir, 1); err != nil {
+		t.Fatal(err)
+	}
+	want, _ := rundir.List(os.DirFS(dir))
+	wantFiles(t, folder, want)
+	if _, err := FindBestOf(filepath.Join(folder, "run")); err != nil {
+		t.Errorf("the copy lacks the best checkpoint: %v", err)
+	}
+}
