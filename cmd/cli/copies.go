@@ -37,7 +37,7 @@ func openCopiedRun(e *Env, location string) (copiedRun, error) {
 	slash := strings.LastIndex(strings.TrimRight(location, "/"), "/")
 	store := location[:max(slash, 0)]
 	run := strings.TrimRight(location[slash+1:], "/")
-	if run == "" || strings.HasSuffix(store, "/") {
+	if lacksBucket := strings.HasSuffix(store, ":/"); run == "" || lacksBucket {
 		return copiedRun{}, fmt.Errorf("%w: invalid location %q: expected s3://BUCKET/PREFIX/RUN or FOLDER/RUN", job.ErrConfig, location)
 	}
 	if store == "" {

@@ -111,7 +111,7 @@ func New(c Config) (*Store, error) {
 	} else if c.Region == "" {
 		c.Region = defaultRegion
 	}
-	c.Prefix = strings.Trim(c.Prefix, "/")
+	c.Prefix = strings.Trim(path.Clean("/"+c.Prefix), "/") // objectName cleans it too, and listed keys must start with it
 
 	u, err := url.Parse(c.Endpoint)
 	if err != nil {

@@ -27,7 +27,7 @@ func TestStore(t *testing.T) {
 		discard := gofakes3.WithLogger(gofakes3.StdLog(log.New(io.Discard, "", 0)))
 		server := httptest.NewServer(storetest.DecodeChunked(t, gofakes3.New(backend, discard).Server()))
 		t.Cleanup(server.Close)
-		return newTestStore(t, Config{Endpoint: server.URL, Bucket: "bucket", Prefix: "some/where"})
+		return newTestStore(t, Config{Endpoint: server.URL, Bucket: "bucket", Prefix: "./some//where"}) // as $BASE/$NAME may give
 	})
 }
 
