@@ -55,6 +55,7 @@ type Coordinator struct {
 	events   chan membership.Event // queue for dispatchEvents
 	counters counters              // worker losses and leader changes, for metrics
 	startup  startupState          // what a node without a raft log knows while it waits to join
+	callers  callerNames           // for Revoke
 	// rejectionLimiter rate-limits the logging of rejected calls, per address.
 	rejectionLimiter *trust.Limiter
 

@@ -49,7 +49,14 @@ func (c *clusterService) Revoke(ctx context.Context, req *mppb.RevokeRequest) (*
 	_ = c.syncRevocations() // followRevocations reports and retries a failed write
 	// Tokens record their creation in seconds. One that the caller creates next must be later than the revocation.
 	ctxtime.Sleep(ctx, time.Until(time.Now().Truncate(time.Second).Add(time.Second)))
-	return c.revocations(), nil
+
+	reply := c.revocations()
+	if !req.All {
+		isKnown, similar := c.callers.find(req.Name)
+		reply.IsUnknown = !isKnown
+		reply.Similar = similar
+	}
+	return reply, nil
 }
 
 // revocations returns the list that this node enforces. Config.Trust must be set.

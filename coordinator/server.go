@@ -122,6 +122,7 @@ func hasCallerHungUp(ctx context.Context) bool {
 // authorizeCall checks the certificate or token and the protocol version of a call.
 func (c *Coordinator) authorizeCall(ctx context.Context, method string) error {
 	if c.cfg.Trust != nil {
+		c.callers.add(client.CallerFromContext(ctx))
 		if err := checkRole(ctx, method); err != nil {
 			return err
 		}

@@ -49,13 +49,32 @@ func readTokenFile(c *cobra.Command) error {
 		return fmt.Errorf("%w: --token (or MP_TOKEN) and --token-file %s cannot be used together", job.ErrConfig, path)
 	}
 
+	token, err := readToken(path)
+	if err != nil {
+		return err
+	}
+	return c.Flags().Set("token", token)
+}
+
+// readToken returns the first line of a --token-file.
+func readToken(path string) (string, error) {
 	text, err := bounded.ReadFile(path, 1<<20)
 	if err != nil {
-		return fmt.Errorf("%w: read --token-file: %w", job.ErrConfig, err)
+		return "", fmt.Errorf("%w: read --token-file: %w", job.ErrConfig, err)
 	}
 	line, _, _ := strings.Cut(string(text), "\n")
 	if line = strings.TrimSpace(line); line == "" {
-		return fmt.Errorf("%w: --token-file %s: the first line is empty", job.ErrConfig, path)
+		return "", fmt.Errorf("%w: --token-file %s: the first line is empty", job.ErrConfig, path)
 	}
-	return c.Flags().Set("token", line)
+	return line, nil
+}
+
+// LookupToken returns the token that MP_TOKEN or MP_TOKEN_FILE provides, or "". It is for commands without --token.
+func (e *Env) LookupToken() string {
+	if token, _ := e.Lookup(EnvVarName("token")); token != "" {
+		return strings.TrimRight(token, "\r\n")
+	}
+	path, _ := e.Lookup(EnvVarName(tokenFileFlag))
+	token, _ := readToken(path) // the file may be the secret that a restore is about to write
+	return token
 }

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/cmd/cli"
+	"mp/coordinator/server"
 	"mp/internal/ctxtime"
 	"mp/internal/shell"
 	"mp/protocol/client"
@@ -143,7 +144,7 @@ func configureMembersCommand(e *cli.Env, c *cobra.Command, call membersRPC, role
 			return err
 		})
 		if err != nil {
-			return client.TranslateError(err)
+			return server.ExplainPendingSecret(client.TranslateError(err), dir, cluster.Trust.Token)
 		}
 		return printMembers(e, reply.Coordinators)
 	}

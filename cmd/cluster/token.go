@@ -45,7 +45,7 @@ func NewTokenCommand(e *cli.Env) *cobra.Command {
 	f.StringVar(&name, "name", "", "name of the token's holder, for events and mp token revoke; default: unnamed")
 	addDataDirFlag(c, &dir, secretDirHelp)
 	cli.AddTokenFlags(&secret, f, "cluster secret; default: read from --data-dir")
-	f.BoolVar(&ca, "ca", false, "print the CA certificate (PEM) instead of a token; it is public, and lets browsers and curl --cacert trust the cluster's web pages")
+	f.BoolVar(&ca, "ca", false, "print the CA certificate (PEM, also with --json) instead of a token; it is public, and lets browsers and curl --cacert trust the cluster's web pages")
 	f.StringSliceVar(&hosts, "hosts", nil, "with --ca, the comma-separated host names and addresses that it is valid for; default: this machine's")
 
 	c.RunE = func(*cobra.Command, []string) error {
@@ -80,7 +80,7 @@ func NewTokenCommand(e *cli.Env) *cobra.Command {
 const secretDirHelp = "coordinator directory that contains the cluster secret"
 
 // printCA prints the CA certificate for the cluster's web pages on the given hosts. The hosts
-// default to this machine's names and addresses.
+// default to this machine's names and addresses. It ignores --json, because programs read the PEM of released versions.
 func printCA(e *cli.Env, a *trust.Authority, hosts []string) (err error) {
 	if len(hosts) == 0 {
 		if hosts, err = server.PageHosts(); err != nil {

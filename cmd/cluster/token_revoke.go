@@ -62,7 +62,10 @@ func newRevokeCommand(e *cli.Env) *cobra.Command {
 			return err
 		})
 		if err != nil {
-			return err
+			return server.ExplainPendingSecret(err, dir, cluster.Trust.Token)
+		}
+		if !all && reply.IsUnknown && !trust.IsToken(args[0]) { // a token's own name cannot be mistyped
+			warnOfUnknownName(e, request.Name, reply.Similar)
 		}
 
 		list := make([]revokedToken, 0, len(reply.Revoked))
@@ -82,6 +85,15 @@ func newRevokeCommand(e *cli.Env) *cobra.Command {
 		return nil
 	}
 	return c
+}
+
+// warnOfUnknownName reports a revocation that may have missed. It is no error, because the token may not have been used yet.
+func warnOfUnknownName(e *cli.Env, name, similar string) {
+	advice := "check its spelling and case"
+	if similar != "" {
+		advice = fmt.Sprintf("if you meant %q, repeat the command with that name", similar)
+	}
+	fmt.Fprintf(e.Stderr, "warning: the name %q is revoked, but no worker or client has used it since the leader's process started; %s\n", name, advice)
 }
 
 // findHolder returns a name unchanged, or the name of a token. The token itself must not enter the list, which others can read.

@@ -129,9 +129,11 @@ func TestTokenPrintsCACertificate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	code, stdout, stderr := cmdtest.Run("token", "--ca", "--token", secret)
-	if code != exitcode.Done || string(parsePublicKey(t, []byte(stdout))) != string(parsePublicKey(t, want)) {
-		t.Errorf("exit code %d, printed %q, want a certificate with the key of %q; %s", code, stdout, want, stderr)
+	for _, format := range []string{"--json=false", "--json"} { // as in released versions
+		code, stdout, stderr := cmdtest.Run("token", "--ca", "--token", secret, format)
+		if code != exitcode.Done || string(parsePublicKey(t, []byte(stdout))) != string(parsePublicKey(t, want)) {
+			t.Errorf("%s: exit code %d, printed %q, want a certificate with the key of %q; %s", format, code, stdout, want, stderr)
+		}
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"strings"
 	"time"
@@ -85,15 +86,13 @@ func SetUpCA(ctx context.Context, cfg *CAConfig, log *slog.Logger) (CA, error) {
 	}
 	ca := CA{storedSecret: cfg.Trust.Token == "" || trust.IsToken(cfg.Trust.Token), dataDir: cfg.DataDir}
 	secret := cfg.Trust.Token
-	if stored, err := ReadSecret(filepath.Join(cfg.DataDir, SecretFile)); !ca.storedSecret && err == nil && stored != secret {
-		return none, fmt.Errorf(
-			"%w: --token differs from the cluster secret stored in %s, and would lock out all existing members. Omit --token (the web page "+
-				"accepts tokens from `mp token`), or rotate the secret with `mp token change-secret`", job.ErrConfig, cfg.DataDir)
-	}
 	if ca.storedSecret {
-		if secret, err = loadOrCreateSecret(ctx, cfg, others, log); err != nil {
-			return none, err
-		}
+		secret, err = loadOrCreateSecret(ctx, cfg, others, log)
+	} else {
+		err = cfg.checkExplicitSecret(log)
+	}
+	if err != nil {
+		return none, err
 	}
 	if ca.Authority, err = trust.NewAuthority(secret, time.Now); err != nil {
 		return none, fmt.Errorf("%w: --token: %w", job.ErrConfig, err)
@@ -102,7 +101,34 @@ func SetUpCA(ctx context.Context, cfg *CAConfig, log *slog.Logger) (CA, error) {
 		return none, err
 	}
 	cfg.Coordinator.Signer = trust.NewSigner(ca.Authority, &cfg.Coordinator.Trust.Revoked)
+	if err := cfg.secretDirs().recordUse(ca.Authority.ID()); err != nil {
+		log.Warn("cannot record the change of the cluster secret in --runs; an older backup would restore the previous one", "error", err)
+	}
 	return ca, nil
+}
+
+func (cfg *CAConfig) secretDirs() SecretDirs {
+	return SecretDirs{Data: cfg.DataDir, Runs: cfg.Coordinator.RunsDir}
+}
+
+// checkExplicitSecret returns an error if --token differs from a stored secret. It removes one that --token overrides.
+func (cfg *CAConfig) checkExplicitSecret(log *slog.Logger) error {
+	path := filepath.Join(cfg.DataDir, SecretFile)
+	stored, err := ReadSecret(path)
+	if err != nil || stored == cfg.Trust.Token {
+		return nil
+	}
+	if !cfg.secretDirs().yieldsTo(stored, cfg.Trust.Token) {
+		return fmt.Errorf(
+			"%w: --token differs from the cluster secret stored in %s, and would lock out all existing members. Omit --token (the web page "+
+				"accepts tokens from `mp token`), or rotate the secret with `mp token change-secret`", job.ErrConfig, cfg.DataDir)
+	}
+
+	if err := os.Remove(path); err != nil {
+		return fmt.Errorf("remove the secret of the restored backup: %w", err)
+	}
+	log.Warn("--token replaces the secret of the restored backup, whose tokens are no longer valid")
+	return nil
 }
 
 // loadOrCreateSecret reads the cluster secret from the data directory. If there is none, it fetches

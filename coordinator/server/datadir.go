@@ -33,7 +33,7 @@ const (
 // statePatterns match what a coordinator, a restore and a recovery write to a data directory.
 func statePatterns() []string {
 	return []string{
-		SecretFile, rundir.RaftFolder, rundir.NATSFolder,
+		SecretFile, secretUseFile, rundir.RaftFolder, rundir.NATSFolder,
 		rundir.RaftFolder + "-before-*", ".restoring-*", ".backup-*", atomicfile.TempPrefix + "*",
 	}
 }

@@ -4311,7 +4311,9 @@ func (x *RevokeRequest) GetAll() bool {
 
 type RevokeReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Revoked       []*Revocation          `protobuf:"bytes,1,rep,name=revoked,proto3" json:"revoked,omitempty"` // all that are
+	Revoked       []*Revocation          `protobuf:"bytes,1,rep,name=revoked,proto3" json:"revoked,omitempty"`                       // all that are
+	IsUnknown     bool                   `protobuf:"varint,2,opt,name=is_unknown,json=isUnknown,proto3" json:"is_unknown,omitempty"` // no caller with the requested name has connected since this node started
+	Similar       string                 `protobuf:"bytes,3,opt,name=similar,proto3" json:"similar,omitempty"`                       // with is_unknown, the name of a caller that may be meant
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4351,6 +4353,20 @@ func (x *RevokeReply) GetRevoked() []*Revocation {
 		return x.Revoked
 	}
 	return nil
+}
+
+func (x *RevokeReply) GetIsUnknown() bool {
+	if x != nil {
+		return x.IsUnknown
+	}
+	return false
+}
+
+func (x *RevokeReply) GetSimilar() string {
+	if x != nil {
+		return x.Similar
+	}
+	return ""
 }
 
 // Revocation shuts out who joined with some tokens.
@@ -5141,9 +5157,12 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\bfinished\x18\x01 \x01(\bR\bfinished\"5\n" +
 	"\rRevokeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
-	"\x03all\x18\x02 \x01(\bR\x03all\":\n" +
+	"\x03all\x18\x02 \x01(\bR\x03all\"s\n" +
 	"\vRevokeReply\x12+\n" +
-	"\arevoked\x18\x01 \x03(\v2\x11.mp.v1.RevocationR\arevoked\"H\n" +
+	"\arevoked\x18\x01 \x03(\v2\x11.mp.v1.RevocationR\arevoked\x12\x1d\n" +
+	"\n" +
+	"is_unknown\x18\x02 \x01(\bR\tisUnknown\x12\x18\n" +
+	"\asimilar\x18\x03 \x01(\tR\asimilar\"H\n" +
 	"\n" +
 	"Revocation\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +

@@ -106,6 +106,12 @@ func (a *Authority) String() string { return fmt.Sprintf("authority %x", a.finge
 // GoString keeps %#v from revealing the secret.
 func (a *Authority) GoString() string { return a.String() }
 
+// ID identifies the CA, and so its secret, in files that others can read.
+func (a *Authority) ID() string {
+	sum := a.fingerprint()
+	return fmt.Sprintf("%x", sum[:8])
+}
+
 func (a *Authority) fingerprint() [sha256.Size]byte { return sha256.Sum256(a.root.Raw) }
 
 func (a *Authority) rootPool() *x509.CertPool {

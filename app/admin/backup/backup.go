@@ -98,7 +98,7 @@ func Create(ctx context.Context, o Options) (Result, error) {
 		return err
 	})
 	if err != nil {
-		return Result{}, fmt.Errorf("back up: %w", client.TranslateError(err))
+		return Result{}, fmt.Errorf("back up: %w", server.ExplainPendingSecret(client.TranslateError(err), o.DataDir, o.Cluster.Trust.Token))
 	}
 
 	r.Bytes = out.bytes

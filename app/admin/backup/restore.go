@@ -24,6 +24,7 @@ type RestoreOptions struct {
 	DataDir string
 	RunsDir string
 	Nodes   []string // IDs of the new coordinators; nil: those in the backup
+	Token   string   // the user's secret or join token, if any
 }
 
 // Restored describes a restored coordinator.
@@ -37,10 +38,12 @@ type Restored struct {
 	MissingPacks []string `json:"-"`               // jobs whose dataset is not in the backup
 
 	BackupTime time.Time `json:"backup_time"` // later jobs and revocations are not in the backup
+
+	SecretOutcome server.SecretOutcome `json:"-"` // meaningful with Secret
 }
 
 // Restore verifies a backup and recreates a coordinator's directories from it. It writes the
-// backup's cluster secret, unless DataDir already has one.
+// backup's cluster secret, unless another may be newer.
 func Restore(o RestoreOptions) (Restored, error) {
 	isNewDir := !fspath.Exists(o.DataDir)
 	f, err := o.openBackup()
@@ -59,9 +62,10 @@ func Restore(o RestoreOptions) (Restored, error) {
 		perm.MakePrivate(o.DataDir)
 	}
 	_ = server.HideDataDirFromGit(o.DataDir) // the restored log is valid without it
-	secretFile := filepath.Join(o.DataDir, server.SecretFile)
-	if _, err := os.Stat(secretFile); err != nil && out.Secret != "" {
-		if err := server.WriteSecret(secretFile, out.Secret); err != nil {
+	var outcome server.SecretOutcome
+	if out.Secret != "" {
+		dirs := server.SecretDirs{Data: o.DataDir, Runs: o.RunsDir}
+		if outcome, err = dirs.RestoreSecret(out.Secret, o.Token); err != nil {
 			return Restored{}, err
 		}
 	}
@@ -70,6 +74,7 @@ func Restore(o RestoreOptions) (Restored, error) {
 	return Restored{
 		DataDir: o.DataDir, Jobs: out.Jobs, Files: out.Files, Secret: out.Secret != "",
 		Coordinators: out.Nodes, Newer: out.Newer, MissingPacks: out.MissingPacks, BackupTime: out.Time,
+		SecretOutcome: outcome,
 	}, nil
 }
 
