@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"mp/data"
 	"mp/data/container"
@@ -14,6 +15,7 @@ import (
 	"mp/data/layout/miniplaces"
 	"mp/data/layout/reading"
 	"mp/internal/rundir"
+	"mp/internal/userinfo"
 )
 
 // Root is an opened dataset: its classes and the labelled images of each split. It is immutable.
@@ -82,6 +84,9 @@ func OpenMiniPlaces(dir string) (*Root, error) {
 func checkIsFolder(dir string) error {
 	info, err := os.Stat(dir)
 	switch {
+	case errors.Is(err, fs.ErrNotExist) && strings.Contains(dir, "://"):
+		return data.Errorf("open dataset: %s is a URL; download the dataset and specify its folder or archive. "+
+			"Only `mp worker --data` and `--data-store` read from S3, and only the packs that `mp data push` has uploaded", userinfo.Remove(dir))
 	case errors.Is(err, fs.ErrNotExist):
 		return data.Errorf("open dataset: no folder %s; specify a folder of images, or create one: %s", dir, detect.SuggestSource(dir))
 	case err != nil:

@@ -94,6 +94,7 @@ func TestOpenMiniPlacesRejectsInvalidFolders(t *testing.T) {
 	}
 	dir := t.TempDir()
 	wantRejected(filepath.Join(dir, "miniplaces"), "no folder", "mp data fetch", "mp data synth")
+	wantRejected("s3://bucket/photos", "is a URL", "mp data push")
 	wantRejected(dir, "no categories.txt", "mp data fetch")
 	datatest.WriteFile(t, dir, "data.tar.gz", nil)
 	wantRejected(dir, "mp data unpack "+dir)
