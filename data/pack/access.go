@@ -81,17 +81,15 @@ func removeManifest(path string) {
 
 // replaceCompanion atomically writes a file that describes a pack, with the readers of that pack.
 func replaceCompanion(pack, path string, fill func(io.Writer) error) error {
-	info, err := os.Stat(pack)
-	if err != nil {
-		return err
-	}
 	f, err := atomicfile.New(path, perm.PrivateFile)
 	if err != nil {
 		return err
 	}
 	defer f.Cleanup()
 
-	perm.CopyAccess(f.File, info)
+	if err := perm.CopyAccess(f.File, pack); err != nil {
+		return err
+	}
 	if err := fill(f); err != nil {
 		return err
 	}

@@ -81,13 +81,6 @@ func preserveFile(from, to string) error {
 	return atomicfile.Rename(from, to)
 }
 
-// hasReadersOf is perm.HasReadersOf for paths. It is false if a file is missing.
-func hasReadersOf(path, other string) bool {
-	info, err := os.Stat(path)
-	otherInfo, otherErr := os.Stat(other)
-	return err == nil && otherErr == nil && perm.HasReadersOf(info, otherInfo)
-}
-
 // keepReplaced preserves the pack at path, which the file next with a hash is about to replace. It returns the pack's new
 // path, or "" if there was nothing to keep.
 func keepReplaced(path, next string, hash [sha256.Size]byte) (kept string, err error) {
@@ -100,12 +93,12 @@ func keepReplaced(path, next string, hash [sha256.Size]byte) (kept string, err e
 	} else if err != nil {
 		return "", err
 	}
-	if old.Hash == hash && hasReadersOf(next, path) {
+	if old.Hash == hash && perm.HasReadersOf(next, path) {
 		return "", nil
 	}
 
 	kept = locateReplaced(path, old.Hash)
-	if fspath.Exists(kept) && !hasReadersOf(path, kept) { // a colleague's copy of the same images
+	if fspath.Exists(kept) && !perm.HasReadersOf(path, kept) { // a colleague's copy of the same images
 		return kept, nil
 	}
 	if err := preserveFile(manifestPath(path), manifestPath(kept)); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -139,7 +132,7 @@ func shrinkReplaced(ctx context.Context, path, replaced string, isUnused bool) {
 		return
 	}
 	if twin := locateReplaced(path, current.Hash); fspath.Exists(twin) { // an edit was undone, or the pack was built again
-		if !hasReadersOf(path, twin) {
+		if !perm.HasReadersOf(path, twin) {
 			return
 		}
 		if anchorPack(current) != nil && removeFiles(twin) != nil {
@@ -232,7 +225,7 @@ func isBrokenAnchor(path string) bool {
 	if path != locateReplaced(current, info.Hash) {
 		return isSameFile(path, current)
 	}
-	return !isSameFile(path, current) && hasReadersOf(current, path)
+	return !isSameFile(path, current) && perm.HasReadersOf(current, path)
 }
 
 var errNotShared = errors.New("the packs cannot share their images")
@@ -244,7 +237,7 @@ func shareImages(ctx context.Context, path string, base Info) error {
 		return err
 	}
 	_, notLinkErr := os.Readlink(path)
-	if notLinkErr == nil || max(info.Images, base.Images) > maxDeltaImages || !hasReadersOf(base.Path, path) {
+	if notLinkErr == nil || max(info.Images, base.Images) > maxDeltaImages || !perm.HasReadersOf(base.Path, path) {
 		return errNotShared
 	}
 
@@ -309,10 +302,6 @@ func rewriteFile(path string, fill func(*os.File) error) error {
 
 // writeFileLike atomically writes a file with the readers of the file model.
 func writeFileLike(path, model string, fill func(*os.File) error) error {
-	old, err := os.Stat(model)
-	if err != nil {
-		return err
-	}
 	f, err := os.OpenFile(clearTemp(filepath.Dir(path)), os.O_RDWR|os.O_CREATE|os.O_EXCL, perm.PrivateFile)
 	if err != nil {
 		return err
@@ -320,8 +309,10 @@ func writeFileLike(path, model string, fill func(*os.File) error) error {
 	defer os.Remove(f.Name())
 	defer f.Close()
 
-	perm.CopyAccess(f, old)
-	if !hasReadersOf(f.Name(), model) {
+	if err := perm.CopyAccess(f, model); err != nil {
+		return err
+	}
+	if !perm.HasReadersOf(f.Name(), model) {
 		return fmt.Errorf("rewrite %s for its readers: %w", path, fs.ErrPermission)
 	}
 	if err := fill(f); err != nil {

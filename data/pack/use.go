@@ -125,22 +125,20 @@ func (p *Pack) keepCopy(folder string) error {
 	if _, err := ReadInfo(kept); err == nil {
 		return nil
 	}
-	info, err := p.file.Stat()
-	if err != nil {
-		return err
-	}
 	if err := os.MkdirAll(folder, perm.Dir); err != nil {
 		return err
 	}
 
-	mode := perm.PrivateFile // the folders above the pack may have protected it
-	if folder == filepath.Dir(p.path) {
-		mode = info.Mode().Perm()
-	}
-	err = atomicfile.Replace(kept, mode, func(w io.Writer) error {
+	fill := func(w io.Writer) error {
 		_, err := io.Copy(w, io.NewSectionReader(p.file, 0, p.Size()))
 		return err
-	})
+	}
+	var err error
+	if folder == filepath.Dir(p.path) {
+		err = replaceCompanion(fmt.Sprintf("/proc/self/fd/%d", p.file.Fd()), kept, fill) // p.path may be another pack by now
+	} else {
+		err = atomicfile.Replace(kept, perm.PrivateFile, fill) // the folders above the pack may have protected it
+	}
 	if err == nil && p.Len() <= maxDeltaImages {
 		_ = p.listVersion().writeManifest(kept) // a pack works without it
 	}

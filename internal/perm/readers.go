@@ -4,33 +4,36 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 
 	"mp/internal/fspath"
 )
 
-const (
-	readAll  fs.FileMode = 0o044 // the group and all others may read
-	enterAll fs.FileMode = 0o011 // the group and all others may enter
-)
+const readAll fs.FileMode = 0o044 // the group and all others may read
 
 // Readers finds the users who can read all of some files, so that a copy is readable by no others. Its methods are
 // safe for concurrent use.
 type Readers struct {
-	mu        sync.Mutex
-	visited   map[string]bool // folders without symbolic links
-	resolved  map[string]string
-	isLimited bool
-	group     int64 // the one that can read the files if isLimited is set, or noGroup
+	mu       sync.Mutex
+	visited  map[string]bool // folders without symbolic links
+	resolved map[string]string
+	limits   map[limit]audience // of the files and folders that exclude some users
 }
 
-const noGroup = -1
+// limit identifies an audience.
+type limit struct {
+	acl        string
+	permission uint16
+}
 
 // NewReaders starts with all users, for a copy in folder. That folder and those above it protect the copy as they do the
 // files, so they do not count.
 func NewReaders(folder string) *Readers {
-	r := &Readers{visited: map[string]bool{}, resolved: map[string]string{}}
+	r := &Readers{visited: map[string]bool{}, resolved: map[string]string{}, limits: map[limit]audience{}}
 	for dir := fspath.Resolve(folder); !r.visited[dir]; dir = filepath.Dir(dir) {
 		r.visited[dir] = true
 	}
@@ -55,9 +58,10 @@ func (r *Readers) Add(path string) {
 		r.addFolder(filepath.Dir(path))
 	}
 
+	list := readACL(path, info)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.require(path, info, readAll)
+	r.require(list, mayRead)
 }
 
 func (r *Readers) addFolder(folder string) {
@@ -69,58 +73,30 @@ func (r *Readers) addFolder(folder string) {
 	for dir := r.resolved[folder]; !r.visited[dir]; dir = filepath.Dir(dir) {
 		r.visited[dir] = true
 		if info, err := os.Stat(dir); err == nil {
-			r.require(dir, info, enterAll)
+			r.require(readACL(dir, info), mayEnter)
 		}
 	}
 }
 
-// require excludes those who lack their bit of wanted.
-func (r *Readers) require(path string, info fs.FileInfo, wanted fs.FileMode) {
-	if info.Mode()&wanted == wanted && !isDeniedByACL(path, wanted&othersBits) {
+// require excludes those to whom list denies a permission.
+func (r *Readers) require(list acl, permission uint16) {
+	if !slices.ContainsFunc(list, func(e aclEntry) bool { return e.Permission&permission == 0 }) {
+		return // spares most files the allocations
+	}
+	key := limit{string(list.encode()), permission}
+	if _, isKnown := r.limits[key]; isKnown {
 		return
 	}
-	group := int64(statOf(info).Gid)
-	isOtherGroup := r.isLimited && r.group != group
-	if isOtherGroup || info.Mode()&wanted&groupBits == 0 || hasACL(path) {
-		group = noGroup
+	if a := list.findAudience(permission); !a.admitsAll() {
+		r.limits[key] = a
 	}
-	r.isLimited = true
-	r.group = group
-}
-
-// hasACL reports whether a file has an access control list, whose mask replaces the group's bits.
-func hasACL(path string) bool {
-	size, err := syscall.Getxattr(path, aclAttribute, nil)
-	return err == nil && size > 0
-}
-
-const aclAttribute = "system.posix_acl_access"
-
-// isDeniedByACL reports whether an entry of a file's access control list lacks the permission, such as 4 for reading.
-func isDeniedByACL(path string, permission fs.FileMode) bool {
-	size, err := syscall.Getxattr(path, aclAttribute, nil)
-	if err != nil {
-		return false
-	}
-	acl := make([]byte, size)
-	if size, err = syscall.Getxattr(path, aclAttribute, acl); err != nil {
-		return true
-	}
-
-	const headerSize, entrySize, permissionOffset = 4, 8, 2 // see linux/posix_acl_xattr.h
-	for at := headerSize; at+entrySize <= size; at += entrySize {
-		if fs.FileMode(acl[at+permissionOffset])&permission == 0 {
-			return true
-		}
-	}
-	return false
 }
 
 // IsLimited reports whether any user is excluded.
 func (r *Readers) IsLimited() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.isLimited
+	return len(r.limits) > 0
 }
 
 // Restrict takes all access to the file or folder at path from those who are excluded. It does not follow a symbolic link.
@@ -128,43 +104,119 @@ func (r *Readers) Restrict(path string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	info, err := os.Lstat(path)
-	if err != nil || !r.isLimited || info.Mode()&fs.ModeSymlink != 0 {
+	if err != nil || len(r.limits) == 0 || info.Mode()&fs.ModeSymlink != 0 {
 		return err
 	}
 
-	mode := info.Mode() &^ othersBits
-	if int64(statOf(info).Gid) != r.group || hasACL(path) {
-		mode &^= groupBits
-	}
-	if mode == info.Mode() {
+	list := readACL(path, info)
+	restricted := r.restrictACL(list)
+	if slices.Equal(restricted, list) {
 		return nil
+	}
+	if list.isExtended() && syscall.Setxattr(path, aclAttribute, restricted.encode(), 0) == nil {
+		return nil
+	}
+
+	mode := info.Mode() &^ othersBits
+	if list.isExtended() || restricted[1].Permission == 0 {
+		mode &^= groupBits
 	}
 	return os.Chmod(path, mode)
 }
 
-// CopyAccess gives an empty file the group and mode of another, as far as that is possible and admits no further user.
-func CopyAccess(f *os.File, from fs.FileInfo) {
-	mode := from.Mode().Perm()
-	if f.Chown(-1, int(statOf(from).Gid)) != nil && !IsReadableByAll(mode) {
+// restrictACL returns list without the permissions of the entries that may admit an excluded user.
+func (r *Readers) restrictACL(list acl) acl {
+	restricted := slices.Clone(list)
+	own := list.findAudience(mayRead)
+	var granted uint16
+	for i := range restricted {
+		e := &restricted[i]
+		switch e.Tag {
+		case userTag, owningGroupTag, groupTag:
+			if !r.admitsEntry(*e, own) {
+				e.Permission = 0
+			}
+			granted |= e.Permission
+		case maskTag:
+			e.Permission &= granted
+		case othersTag:
+			e.Permission = 0
+		}
+	}
+	return restricted
+}
+
+// admitsEntry reports whether all to whom an entry of a file applies are readers. own is the audience of that file.
+func (r *Readers) admitsEntry(e aclEntry, own audience) bool {
+	if e.ID == noID { // unknown in this user namespace
+		return false
+	}
+	for _, a := range r.limits {
+		if e.Tag == userTag && !a.admitsUser(e.ID) {
+			return false
+		}
+		if e.Tag != userTag && !a.admitsGroup(e.ID, own) {
+			return false
+		}
+	}
+	return true
+}
+
+// CopyAccess gives the empty, private file f the group, mode and access control list of the file from, as far as that is
+// possible and admits no further user.
+func CopyAccess(f *os.File, from string) error {
+	info, err := os.Stat(from)
+	if err != nil {
+		return err
+	}
+
+	list := readACL(from, info)
+	mode := info.Mode().Perm()
+	losesGroup := f.Chown(unchanged, int(statOf(info).Gid)) != nil && !list.findAudience(mayRead).admitsAll()
+	if losesGroup && list.isExtended() {
+		list = list.moveOwningGroup()
+	} else if losesGroup {
+		_ = f.Chmod(mode & PrivateFile) // some file systems have no permissions
+		return nil
+	}
+
+	// A mode alone would admit all users that the folder's default ACL names.
+	if unix.Fsetxattr(int(f.Fd()), aclAttribute, list.encode(), 0) != nil && (list.isExtended() || hasACL(f.Name())) {
 		mode &= PrivateFile
 	}
-	_ = f.Chmod(mode) // some file systems have no permissions
+	_ = f.Chmod(mode) // likewise
+	return nil
 }
 
 // HasReadersOf reports whether all who can read the file other can also read file. It assumes that an owner is in
-// the group of their file.
-func HasReadersOf(file, other fs.FileInfo) bool {
-	const groupRead = readAll & groupBits
-	hasSameGroup := statOf(file).Gid == statOf(other).Gid
-	switch {
-	case IsReadableByAll(file.Mode()):
-		return true
-	case IsPublic(other.Mode()):
+// the group of their file. It is false if a file is missing.
+func HasReadersOf(file, other string) bool {
+	info, err := os.Stat(file)
+	otherInfo, otherErr := os.Stat(other)
+	if err != nil || otherErr != nil {
 		return false
-	case other.Mode()&groupRead != 0:
-		return hasSameGroup && file.Mode()&groupRead != 0
 	}
-	return statOf(file).Uid == statOf(other).Uid
+
+	list := readACL(file, info)
+	otherList := readACL(other, otherInfo)
+	readers := list.findAudience(mayRead)
+	wanted := otherList.findAudience(mayRead)
+	if readers.admitsAll() || slices.Equal(list, otherList) {
+		return true
+	}
+
+	for id, isGranted := range wanted.groups {
+		if isGranted && !readers.admitsGroup(id, wanted) {
+			return false
+		}
+	}
+	for id, isGranted := range wanted.users {
+		isInGroup := id == wanted.owner && wanted.groups[statOf(otherInfo).Gid]
+		if isGranted && !isInGroup && !readers.admitsUser(id) {
+			return false
+		}
+	}
+	return !wanted.others
 }
 
 func statOf(info fs.FileInfo) *syscall.Stat_t { return info.Sys().(*syscall.Stat_t) }
