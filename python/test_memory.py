@@ -33,6 +33,7 @@ from torch.utils.data import (
     DistributedSampler,
     IterableDataset,
     RandomSampler,
+    Subset,
     SubsetRandomSampler,
     TensorDataset,
     WeightedRandomSampler,
@@ -92,6 +93,18 @@ class Pictures(Dataset):
     def __getitem__(self, i):
         self.reads += 1
         return self.transform(self.images[i]) if self.transform else self.images[i], self.labels[i]
+
+
+class Wrapper(Dataset):
+    def __init__(self, subset):
+        self.subset = subset
+        self.transform = None
+
+    def __len__(self):
+        return len(self.subset)
+
+    def __getitem__(self, i):
+        return self.subset[i]
 
 
 def make_pillow_problem():
@@ -283,6 +296,7 @@ class Data(unittest.TestCase):
             "preset": Pictures(x, y, preset),
             "of load": Pictures(x, y, Transform({}, 16)),
             "concatenated": ConcatDataset([Pictures(x, y, v2.Compose(steps))] * 2),
+            "wrapped with transform=None": Wrapper(Subset(Pictures(x, y, preset), range(12))),
         }.items():
             with self.subTest(name):
                 images, labels = next(iter(DataLoader(data, len(data))))

@@ -75,7 +75,7 @@ class Samples:
         self._has_batches = getattr(data, "batch_sampler", None) is not None  # or else _read_pairs finds out
 
         self._dataset = _unwrap(data)
-        self._steps = _list_steps(getattr(self._dataset, "transform", None))
+        self._steps = _list_steps(getattr(_find_transformed(self._dataset), "transform", None))
 
     @property
     def normalization(self) -> Normalization | None:
@@ -180,7 +180,21 @@ def _unwrap(data: Any) -> Any:
     return data
 
 
+def _find_transformed(dataset: Any) -> Any:
+    """Returns the dataset whose transform is applied last. A wrapper without one passes on the images that it wraps."""
+    data = sys.modules.get("torch.utils.data")
+    seen = set()
+    while data is not None and getattr(dataset, "transform", None) is None and id(dataset) not in seen:
+        seen.add(id(dataset))
+        wrapped = [value for value in getattr(dataset, "__dict__", {}).values() if isinstance(value, data.Dataset)]
+        if len(wrapped) != 1:
+            break
+        dataset = _unwrap(wrapped[0])
+    return dataset
+
+
 def _find_normalization(dataset: Any) -> Normalization | None:
+    dataset = _find_transformed(dataset)
     if type(dataset).__name__ == "ConcatDataset":
         first, *others = (_find_normalization(_unwrap(part)) for part in dataset.datasets)
         if any(other != first for other in others):
