@@ -105,7 +105,14 @@ func TestModelRemembersItsNumbering(t *testing.T) {
 	cmdtest.WantAll(t, stderr, "named as in the training dataset: 1 is rose\n")
 
 	datatest.WriteFile(t, batch, "classes.names", []byte("tulip\nlily\nrose\n"))
-	cmdtest.WantAll(t, fmt.Sprint(cmdtest.Evaluate(t, run, batch).Warnings), "classes.names may name them differently")
+	want = cmdtest.Evaluate(t, run, writeLabeled(t, 100, "tulip", "lily", "rose"))
+	if got := cmdtest.Evaluate(t, run, batch); got.Loss != want.Loss {
+		t.Errorf("the loss is %v with classes.names, and %v with names", got.Loss, want.Loss)
+	}
+
+	unclear := writeLabeled(t, 100, "1", "2", "3")
+	datatest.WriteFile(t, unclear, "notes.txt", []byte("Numbered by the new tool.\n"))
+	cmdtest.WantAll(t, fmt.Sprint(cmdtest.Evaluate(t, run, unclear).Warnings), "notes.txt may name them differently")
 }
 
 func TestLabelsFromZeroMayLackClasses(t *testing.T) {
@@ -199,5 +206,23 @@ func TestEvaluationNamesTheRunsPrecision(t *testing.T) {
 		if strings.Contains(stdout, "computed in bf16") != want {
 			t.Errorf("%s: got\n%s\nwant bf16 named: %v", flags, stdout, want)
 		}
+	}
+}
+
+func TestRenamedRunResumes(t *testing.T) {
+	t.Parallel()
+	data := writeLabeled(t, 0, "a", "b")
+	original := cmdtest.Train(t, listTinyArgs(t, data)...).Directory
+	run := filepath.Join(filepath.Dir(original), "first try é+#1")
+	if err := os.CopyFS(run, os.DirFS(original)); err != nil {
+		t.Fatal(err)
+	}
+	want := cmdtest.Train(t, "train", "--resume", original, "--epochs", "2", "--http", "none", "--json")
+	got := cmdtest.Train(t, "train", "--resume", run, "--epochs", "2", "--http", "none", "--json")
+	if got.SHA256 != want.SHA256 {
+		t.Errorf("got the weights %s, want %s", got.SHA256, want.SHA256)
+	}
+	if code, _, stderr := cmdtest.Run("verify", run); code != exitcode.Done {
+		t.Errorf("mp verify: got the exit code %d: %s", code, stderr)
 	}
 }

@@ -9,7 +9,6 @@ import (
 
 	"mp/data"
 	"mp/data/archive"
-	"mp/data/imagenet"
 	"mp/data/layout/dataset"
 	"mp/data/layout/detect"
 	"mp/data/layout/filetree"
@@ -26,25 +25,19 @@ import (
 func noteSimilarClasses(s *dataset.Summary, classes []string) {
 	seen := make(map[string]string, len(classes))
 	separators := strings.NewReplacer("_", " ", "-", " ")
-	var pairs, repeated []string
+	var pairs []string
 	for _, name := range classes {
 		folded := separators.Replace(strings.Trim(textfile.Fold(name), ".,;:!? "))
 		if len(folded) > 3 {
 			folded = strings.TrimSuffix(folded, "s")
 		}
-		if first, twice := seen[folded]; twice && first == name {
-			repeated = append(repeated, name)
-		} else if twice {
-			pairs = append(pairs, first+" and "+name)
-		} else {
+		if first, twice := seen[folded]; !twice {
 			seen[folded] = name
+		} else if first != name {
+			pairs = append(pairs, first+" and "+name)
 		}
 	}
 
-	if len(repeated) > 0 && !imagenet.IsStandardList(classes) {
-		s.AddWarning("several classes are named %s, so a trained model will have no class names: rename one, or give their images the same label",
-			plain.JoinTruncated(slices.Compact(repeated), naming.MaxListedNames))
-	}
 	if len(pairs) > 0 {
 		s.AddNote("%s are two classes; if they are one class, give them the same name", pairs[0])
 	}
@@ -150,9 +143,10 @@ func summarize(m *inventory.Labeler, classes []string, unassigned []int) {
 	}
 
 	countUnused(m.Reader, m.RootNode())
+	discountClassFile(m)
 	addSkippedFiles(s, m.Tree.Skipped)
 	if s.AssumedNames != "" {
-		s.PossibleClassFile = findPossibleClassFile(m.Tree.Skipped)
+		s.PossibleClassFile = findPossibleClassFile(m.Reader)
 	}
 	noteSimilarClasses(s, classes)
 }
@@ -220,15 +214,29 @@ func countUnused(r *dataset.Reader, p filetree.Node) {
 	}
 }
 
+// discountClassFile keeps a class file that the scan has skipped for its extension, such as obj.names, from being
+// reported as skipped. It must stay if it is the only example of several files.
+func discountClassFile(m *inventory.Labeler) {
+	if len(m.Description.Classes) != 1 {
+		return
+	}
+	name := m.Description.Classes[0]
+	skipped := &m.Tree.Skipped[naming.OtherFile]
+	wasSkipped := filepath.IsLocal(name) && naming.KindOf(path.Base(name)) == naming.OtherFile && m.Used[m.Path(name)]
+	if wasSkipped && skipped.Files > 0 && (skipped.Files == 1 || skipped.Example != name) {
+		skipped.Files--
+	}
+}
+
 // findPossibleClassFile returns an unused file that may have class names, or "". Such files have too many
-// names and formats to recognize, so only a lone document, such as a README, is ruled out.
-func findPossibleClassFile(skipped [naming.NumFileKinds]filetree.SkippedFiles) string {
+// names and formats to recognize, so only a lone file that is ignored, or a document such as a README, is ruled out.
+func findPossibleClassFile(r *dataset.Reader) string {
 	for _, kind := range []naming.FileKind{naming.TextFile, naming.OtherFile} {
-		l := skipped[kind]
+		l := r.Tree.Skipped[kind]
 		if l.Files > 1 {
 			return fmt.Sprintf("%s or another skipped file", l.Example)
 		}
-		if l.Files == 1 && !tables.IsDocument(l.Example) {
+		if l.Files == 1 && !tables.IsDocument(l.Example) && !r.IsIgnored(l.Example) {
 			return l.Example
 		}
 	}

@@ -9,9 +9,11 @@ import (
 	"strings"
 
 	"mp/data"
+	"mp/data/imagenet"
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
 	"mp/data/layout/tables"
+	"mp/internal/plain"
 	"mp/internal/textfile"
 )
 
@@ -30,6 +32,9 @@ func (m *Labeler) BuildClasses() (classes []string, classOfLabel []int32, err er
 		return m.buildContainerClasses()
 	}
 
+	if err := m.adoptClassFile(); err != nil {
+		return nil, nil, err
+	}
 	if err := m.renumberSplits(); err != nil {
 		return nil, nil, err
 	}
@@ -64,12 +69,13 @@ func (m *Labeler) BuildClasses() (classes []string, classOfLabel []int32, err er
 		if classes, byNumber, err = m.namesForIndices(numbers); err != nil {
 			return nil, nil, err
 		}
+		classes = m.distinguishClasses(classes)
 		m.Summary.ClassOfNumber = map[int]string{}
 		for n, class := range byNumber {
 			m.Summary.ClassOfNumber[n] = classes[class]
 		}
 	case len(names) > 1:
-		classes = names
+		classes = m.distinguishClasses(names)
 	case m.areKnownNumbers(numbers):
 		for i, n := range slices.Sorted(maps.Keys(m.Options.ClassOfNumber)) {
 			classes = append(classes, m.Options.ClassOfNumber[n])
@@ -133,6 +139,26 @@ func (m *Labeler) BuildClasses() (classes []string, classOfLabel []int32, err er
 		classOfLabel = append(classOfLabel, class)
 	}
 	return classes, classOfLabel, nil
+}
+
+// distinguishClasses renames the classes that repeat a name, because a model needs a distinct one for each output.
+func (m *Labeler) distinguishClasses(classes []string) []string {
+	distinct := naming.DistinguishClasses(classes)
+	if slices.Equal(distinct, classes) || !m.AppliesRevision(reading.ResolvedColumns) {
+		return classes
+	}
+
+	var renamed []string
+	for i, name := range distinct {
+		if name != classes[i] {
+			renamed = append(renamed, name)
+		}
+	}
+	if !imagenet.IsStandardList(classes) { // it has two cranes
+		m.Summary.AddWarning("classes that repeat a name stay separate, as %s; to merge classes, give their images the same label",
+			plain.JoinTruncated(renamed, naming.MaxListedNames))
+	}
+	return distinct
 }
 
 // CheckExtraWords rejects a row with an extra word in a list without delimiters.
@@ -274,11 +300,26 @@ func (m *Labeler) parseClassFile(t *tables.Table, numbers []int) (map[int]string
 	}
 
 	named, _ = t.ParseClassNames(slices.Sorted(maps.Keys(known))) // the first error describes the dataset's labels
-	if !maps.EqualFunc(named, known, func(name, class string) bool { return naming.NormalizeName(name) == class }) {
+	if !maps.Equal(normalizeNames(named), known) {
 		return nil, err
 	}
 	m.noteAssumedNames(numbers)
 	return named, nil
+}
+
+// normalizeNames returns the names in a class file as a model has them.
+func normalizeNames(named map[int]string) map[int]string {
+	numbers := slices.Sorted(maps.Keys(named))
+	var names []string
+	for _, n := range numbers {
+		names = append(names, naming.NormalizeName(named[n]))
+	}
+
+	normalized := map[int]string{}
+	for i, name := range naming.DistinguishClasses(names) {
+		normalized[numbers[i]] = name
+	}
+	return normalized
 }
 
 // areKnownNumbers reports whether there are numbers, and Options.ClassOfNumber names them all.

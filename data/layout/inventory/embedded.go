@@ -60,9 +60,13 @@ func (m *Labeler) buildContainerClasses() (classes []string, classOfLabel []int3
 	for i, name := range declared {
 		if isKept[i] {
 			position[i] = int32(len(classes))
-			byName[name] = int32(len(classes))
 			classes = append(classes, name)
 		}
+	}
+
+	classes = m.distinguishClasses(classes)
+	for i, name := range classes {
+		byName[name] = int32(i)
 	}
 
 	if naming.ParseIndices(classes) == nil {

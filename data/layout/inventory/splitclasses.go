@@ -1,6 +1,7 @@
 package inventory
 
 import (
+	"maps"
 	"os"
 	"path"
 	"path/filepath"
@@ -44,6 +45,11 @@ func (m *Labeler) renumberSplit(s *reading.Source) error {
 		return err
 	}
 	own := m.findOwnClassFile(s, shared)
+	if own == nil {
+		if own, err = m.findUnusualSplitFile(s, shared); err != nil {
+			return err
+		}
+	}
 	if own == nil || !own.ResolvesColumns() {
 		return nil
 	}
@@ -93,6 +99,37 @@ func (m *Labeler) renumberSplit(s *reading.Source) error {
 	return nil
 }
 
+// findUnusualSplitFile is findOwnClassFile for a file with any name.
+func (m *Labeler) findUnusualSplitFile(s *reading.Source, shared *tables.Table) (*tables.Table, error) {
+	primaryNumbers := m.listNumbers(m.Description.Primary())
+	unparsed := *shared // parsing selects a delimiter
+	named, err := unparsed.ParseClassNames(primaryNumbers)
+	if err != nil || path.Dir(s.Labels) == path.Dir(shared.Name) {
+		return nil, nil // namesForIndices reports the error
+	}
+
+	var files []string
+	for _, name := range m.listUnusedFiles(path.Dir(s.Labels)) {
+		t, err := m.ReadTable(name)
+		if err == nil && t.Text == shared.Text {
+			return nil, nil
+		}
+		// A file that the primary split has too is no sign of another numbering.
+		twin, twinErr := m.ReadTable(path.Join(path.Dir(m.Description.Primary().Labels), path.Base(name)))
+		if err != nil || twinErr != nil || twin.Text != t.Text {
+			files = append(files, name)
+		}
+	}
+
+	named = normalizeNames(named)
+	return m.findUnusualClassFile(classFileSearch{
+		files: files, numbers: m.listNumbers(s), isClass: newClassMatcher(maps.Values(named)), assumed: named,
+		parse: func(t *tables.Table) (map[int]string, error) {
+			return parseOwnNames(t, m.listNumbers(s), primaryNumbers)
+		},
+	})
+}
+
 // parseOwnNames reads the class file of a split. If the split lacks the first or last class, only the primary
 // split's labels show whether they count from 0 or from 1.
 func parseOwnNames(own *tables.Table, numbers, primaryNumbers []int) (map[int]string, error) {
@@ -135,14 +172,15 @@ func matchClassName(classes map[int]string, name string, number int) []int {
 func foldName(name string) string { return textfile.Fold(naming.NormalizeName(name)) }
 
 // listNumbers returns the labels of s, or nil unless all are numbers.
-func (m *Labeler) listNumbers(s *reading.Source) []int {
-	var texts []string
+func (m *Labeler) listNumbers(s *reading.Source) []int { return naming.ParseIndices(m.listTexts(s)) }
+
+func (m *Labeler) listTexts(s *reading.Source) (texts []string) {
 	for _, l := range m.Labels {
 		if l.From == s {
 			texts = append(texts, l.Text)
 		}
 	}
-	return naming.ParseIndices(texts)
+	return texts
 }
 
 // findOwnClassFile returns a file of class names next to the table of s that differs from shared, or nil.

@@ -1,6 +1,7 @@
 package naming
 
 import (
+	"fmt"
 	"strings"
 
 	"mp/internal/textfile"
@@ -29,4 +30,18 @@ func ClassName(category string) string {
 		return name[2:]
 	}
 	return name
+}
+
+// DistinguishClasses returns classes with distinct names. A name that repeats an earlier one gets its index
+// appended, as in "crane (517)".
+func DistinguishClasses(classes []string) (distinct []string) {
+	seen := make(map[string]bool, len(classes))
+	for i, name := range classes {
+		for seen[name] {
+			name = fmt.Sprintf("%s (%d)", name, i)
+		}
+		distinct = append(distinct, name)
+		seen[name] = true
+	}
+	return distinct
 }

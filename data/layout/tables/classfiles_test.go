@@ -151,11 +151,99 @@ func TestDecorationsOfClassNamesAreRemoved(t *testing.T) {
 	layouttest.WantStrings(t, "from mp predict", layouttest.MustOpen(t, dir, "none").Classes(), "'tis", "+ve", "1-2")
 }
 
+func TestRepeatedClassNameGetsItsIndex(t *testing.T) {
+	for name, c := range map[string]struct {
+		classes string
+		without reading.Revisions
+		want    string
+	}{
+		"lines":        {classes: "healthy\nsick\nsick\n", want: "sick (2)"},
+		"numbered":     {classes: "2,sick\n1,sick\n0,healthy\n", want: "sick (2)"},
+		"released run": {classes: "healthy\nsick\nsick\n", without: reading.LatestRevisions, want: "sick"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			writeExport(t, dir, "images", c.classes, "0", "1", "2")
+			layouttest.WantStrings(t, "labels", openLabels(t, dir, reading.Options{Without: c.without}),
+				"healthy: images/images_0.png", "sick: images/images_1.png", c.want+": images/images_2.png")
+		})
+	}
+}
+
 func TestRepeatedClassNameIsAWarning(t *testing.T) {
 	dir := t.TempDir()
 	writeExport(t, dir, "images", "healthy\nsick\nsick\n", "0", "1", "2")
 	got := strings.Join(layouttest.MustOpen(t, dir, "none").ListWarnings(reading.Options{}), " ")
-	if !strings.Contains(got, "several classes are named sick") {
+	if !strings.Contains(got, "stay separate, as sick (2)") {
 		t.Errorf("got the warnings %q", got)
 	}
+}
+
+func TestUnusualClassFileOfALaterBatch(t *testing.T) {
+	const mapping = `{"frog": 1, "dog": 2, "cat": 3}`
+	type files map[string]string
+	for name, c := range map[string]struct {
+		files    files
+		options  reading.Options
+		want     string // the class of the label 1
+		question string
+	}{
+		"mapping":           {files: files{"class_to_idx.json": mapping}, want: "frog"},
+		"Darknet":           {files: files{"obj.names": "frog\ndog\ncat\n"}, want: "frog"},
+		"any numbered file": {files: files{"key.txt": "1 frog\n2 dog\n3 cat\n"}, want: "frog"},
+		"counts":            {files: files{"class_counts.csv": "name,count\nfrog,9\ndog,8\ncat,7\n"}, want: "cat"},
+		"notes":             {files: files{"notes.txt": "The frog and the dog are blurred.\n"}, want: "cat"},
+		"the same order":    {files: files{"seen.txt": "cat\ndog\nfrog\n"}, want: "cat"},
+		"a plain list":      {files: files{"seen.txt": "frog\ndog\ncat\n"}, question: "--ignore seen.txt"},
+		"a translation":     {files: files{"obj.names": "Frosch\nHund\nKatze\n"}, question: "--ignore obj.names"},
+		"two files":         {files: files{"class_to_idx.json": mapping, "obj.names": "dog\ncat\nfrog\n"}, question: "name the numeric labels differently"},
+		"ignored":           {files: files{"seen.txt": "frog\ndog\ncat\n"}, options: reading.Options{Choices: reading.Choices{Ignore: "seen.txt"}}, want: "cat"},
+		"released run":      {files: files{"class_to_idx.json": mapping}, options: reading.Options{Without: reading.LatestRevisions}, want: "cat"},
+		"recorded run":      {files: files{"seen.txt": "frog\ndog\ncat\n"}, options: reading.Options{Mode: reading.Recorded}, want: "cat"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			writeExport(t, dir, "images", "", "1", "2", "3")
+			for file, text := range c.files {
+				datatest.WriteFile(t, dir, file, []byte(text))
+			}
+
+			c.options.ClassOfNumber = map[int]string{1: "cat", 2: "dog", 3: "frog"}
+			if c.question != "" {
+				_, err := layout.Open(t.Context(), dir, c.options)
+				datatest.WantError(t, err, c.question)
+				return
+			}
+			layouttest.WantStrings(t, "first image", openLabels(t, dir, c.options)[:1], c.want+": images/images_0.png")
+		})
+	}
+}
+
+func TestUnusualClassFileOfValidation(t *testing.T) {
+	for _, training := range []string{"numbers", "folders"} {
+		t.Run(training, func(t *testing.T) {
+			var dir string
+			if training == "folders" {
+				dir = layouttest.WriteEmptyFiles(t, "train/cat/a.png", "train/dog/b.png", "train/frog/c.png")
+			} else {
+				dir = t.TempDir()
+				writeExport(t, dir, "train", "cat\ndog\nfrog\n", "0", "1", "2")
+			}
+			writeExport(t, dir, "val", "", "0", "1")
+			datatest.WriteFile(t, dir, "val/id2label.json", []byte(`{"0": "frog", "1": "dog", "2": "cat"}`))
+			got := layouttest.LabeledNames(t, layouttest.MustOpen(t, dir, ""), data.Val)
+			layouttest.WantStrings(t, "images", got, "frog: val/val_0.png", "dog: val/val_1.png")
+		})
+	}
+}
+
+func TestUnusualClassFileOfBothSplitsRenumbersNeither(t *testing.T) {
+	dir := t.TempDir()
+	writeExport(t, dir, "train", "cat\ndog\n", "0", "1")
+	writeExport(t, dir, "val", "", "0", "1")
+	for _, name := range []string{"train/old.names", "val/old.names"} {
+		datatest.WriteFile(t, dir, name, []byte("dog\ncat\n"))
+	}
+	got := layouttest.LabeledNames(t, layouttest.MustOpen(t, dir, ""), data.Val)
+	layouttest.WantStrings(t, "images", got, "cat: val/val_0.png", "dog: val/val_1.png")
 }

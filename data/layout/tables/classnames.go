@@ -177,13 +177,19 @@ func (t *Table) parseNumberedNames(header []string, rows [][]string, lines, labe
 				}
 			}
 
-			if 2*len(found) <= len(rows) || 10*len(distinct) < 9*len(found) {
+			if 2*len(found) <= len(rows) {
 				continue
 			}
 
 			all := slices.Sorted(maps.Keys(found))
 			consecutive := all[0] <= 1 && all[len(all)-1]-all[0] < len(rows)
 			isComplete := consecutive && bad < 0 && len(found) == len(rows)
+			repeatsNames := 10*len(distinct) < 9*len(found)
+			isPlainList := isComplete && !spaced && 2*len(distinct) > len(found)
+			if repeatsNames && !(isPlainList && t.ResolvesColumns()) {
+				continue
+			}
+
 			labelsAreZeroBased := slices.Min(labels) == 0 && slices.Max(labels) < len(found)
 			if isComplete && all[0] == 1 && labelsAreZeroBased { // only the file counts from 1
 				shifted := map[int]string{}

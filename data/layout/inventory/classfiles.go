@@ -1,0 +1,238 @@
+package inventory
+
+import (
+	"fmt"
+	"iter"
+	"maps"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"mp/data/layout/naming"
+	"mp/data/layout/reading"
+	"mp/data/layout/tables"
+	"mp/internal/textfile"
+)
+
+// This file finds class files that detection does not know by name, such as class_to_idx.json. They are recognized by
+// their content, so the classes must be known from a model or from the training split.
+
+const maxClassFileBytes = 4 << 20
+
+// classFileName matches a name in lower case, without separators other than dots, that is meant for a class file.
+var classFileName = regexp.MustCompile(`\.names$|^(` +
+	`(class(es)?|labels?|category|categories|names?)(to|2)(ids?|idx|index)|` +
+	`(ids?|idx|index)(to|2)(class(es)?|labels?|category|categories|names?)|` +
+	`(class|label|category)(names|map|mapping|indices)|classes|categories)\.`)
+
+// classFileSearch describes the numeric labels for which a class file is sought.
+type classFileSearch struct {
+	files   []string
+	numbers []int
+	isClass func(name string) bool
+	assumed map[int]string // the names that apply without a file; if nil, a doubtful file is no question
+	parse   func(*tables.Table) (map[int]string, error)
+}
+
+// adoptClassFile sets the description's class file, if it has none although the numbers of a split stand for known classes.
+func (m *Labeler) adoptClassFile() error {
+	if m.Description.Classes != nil {
+		return nil
+	}
+
+	primary := m.Description.Primary()
+	isNumbered := func(s *reading.Source) bool {
+		return (s == primary || reading.IsTable(s.Labels)) && m.listNumbers(s) != nil
+	}
+	i := slices.IndexFunc(m.Description.Sources(), isNumbered)
+	if i < 0 {
+		return nil
+	}
+	s := m.Description.Sources()[i]
+
+	search := classFileSearch{numbers: m.listNumbers(s), isClass: m.Options.IsModelClass}
+	search.parse = func(t *tables.Table) (map[int]string, error) { return t.ParseClassNames(search.numbers) }
+	if s != primary {
+		search.isClass = newClassMatcher(slices.Values(m.listTexts(primary)))
+	} else if m.Options.ClassOfNumber != nil {
+		search.isClass = newClassMatcher(maps.Values(m.Options.ClassOfNumber))
+	}
+	if search.isClass == nil {
+		return nil
+	}
+	if s == primary && m.areKnownNumbers(search.numbers) {
+		search.assumed = m.Options.ClassOfNumber
+	}
+
+	var folders []string
+	if reading.IsTable(s.Labels) {
+		folders = []string{path.Dir(s.Labels)}
+	}
+	for _, p := range m.EnclosingFolders() {
+		folders = append(folders, path.Clean(p.RelPath))
+	}
+	search.files = m.listUnusedFiles(folders...)
+
+	t, err := m.findUnusualClassFile(search)
+	if t != nil && t.ResolvesColumns() {
+		m.Description.Classes = []string{t.Name}
+	}
+	return err
+}
+
+func newClassMatcher(classes iter.Seq[string]) func(name string) bool {
+	known := map[string]bool{}
+	for name := range classes {
+		known[foldName(name)] = true
+	}
+	return func(name string) bool { return known[foldName(name)] }
+}
+
+// findUnusualClassFile returns the file that certainly names the labels, or nil. It asks about a file that may
+// contradict the assumed names, and about files that contradict each other.
+func (m *Labeler) findUnusualClassFile(s classFileSearch) (*tables.Table, error) {
+	var found *tables.Table
+	var foundNames map[int]string
+	for _, name := range s.files {
+		t, err := m.readClassFile(name)
+		if err != nil {
+			t = &tables.Table{Name: name} // such as a spreadsheet, which only its name describes
+		}
+
+		names, isCandidate := s.judgeFile(t)
+		switch {
+		case !isCandidate:
+		case names == nil && s.assumed != nil && !s.listsAssumedNames(t):
+			reason := fmt.Sprintf("%s may name the numeric labels, but it does not clearly give each number a known class; "+
+				"if it names them, set classes in %s to a file of numbers and names", name, naming.DescriptionFile)
+			first := slices.Min(s.numbers)
+			if err := m.askAboutClassFile(reason, m.ChooseIgnore(name, fmt.Sprintf("name them as in training: %d is %s", first, s.assumed[first]))); err != nil {
+				return nil, err
+			}
+		case names == nil:
+		case found == nil:
+			found = t
+			foundNames = names
+		case !s.areSameNames(names, foundNames):
+			return nil, m.askAboutClassFile(fmt.Sprintf("%s and %s name the numeric labels differently", found.Name, name),
+				m.ChooseIgnore(name, "use "+found.Name), m.ChooseIgnore(found.Name, "use "+name))
+		}
+	}
+	return found, nil
+}
+
+// askAboutClassFile returns nil for the reading of an existing run.
+func (m *Labeler) askAboutClassFile(reason string, alternatives ...reading.Alternative) error {
+	if !m.AsksQuestions() || !m.AppliesRevision(reading.ResolvedColumns) {
+		return nil
+	}
+	return m.AmbiguityError(reason, alternatives)
+}
+
+// listUnusedFiles returns the small files in folders that may have class names. Among many files, which are
+// annotations, only those that are named like a class file count.
+func (m *Labeler) listUnusedFiles(folders ...string) (names []string) {
+	if m.Containers != nil || m.Summary.FromFile { // an index or dataset.yaml stands as it is
+		return nil
+	}
+
+	for _, folder := range slices.Compact(slices.Sorted(slices.Values(folders))) {
+		entries, _ := os.ReadDir(m.Path(folder)) // the scan has reported errors
+		entries = slices.DeleteFunc(entries, func(e os.DirEntry) bool {
+			kind := naming.KindOf(e.Name())
+			return e.IsDir() || kind != naming.TextFile && kind != naming.OtherFile
+		})
+
+		for _, e := range entries {
+			name := path.Join(folder, e.Name())
+			isAnnotation := len(entries) > tables.MaxTextFiles && !isNamedLikeClassFile(name)
+			if isAnnotation || m.Used[m.Path(name)] || m.IsIgnored(name) || tables.IsDocument(name) {
+				continue
+			}
+			if info, err := os.Stat(m.Path(name)); err == nil && info.Mode().IsRegular() && info.Size() > 0 && info.Size() <= maxClassFileBytes {
+				names = append(names, name)
+			}
+		}
+	}
+	return names
+}
+
+func isNamedLikeClassFile(name string) bool {
+	return classFileName.MatchString(strings.NewReplacer("_", "", "-", "", " ", "").Replace(strings.ToLower(path.Base(name))))
+}
+
+// judgeFile reports whether t may be a class file, and returns its names if it certainly is one.
+func (s classFileSearch) judgeFile(t *tables.Table) (names map[int]string, isCandidate bool) {
+	classes := map[string]bool{}
+	var numbers []int
+	for _, cell := range s.splitCells(t.Text) {
+		if n, ok := textfile.ParseIndex(cell); ok {
+			numbers = append(numbers, n)
+		} else if naming.IsImageName(cell) {
+			return nil, false
+		} else if s.isClass(cell) {
+			classes[cell] = true
+		}
+	}
+
+	isNamed := isNamedLikeClassFile(t.Name)
+	if len(classes) < 2 {
+		return nil, isNamed
+	}
+
+	// Other numbers than the labels, as in a table of counts, make it something else.
+	isNumbered := len(numbers) >= len(classes)
+	slices.Sort(numbers)
+	hasLabels := !slices.ContainsFunc(s.numbers, func(n int) bool {
+		_, ok := slices.BinarySearch(numbers, n)
+		return !ok
+	})
+	if isNumbered && !hasLabels && !isNamed {
+		return nil, false
+	}
+
+	unparsed := *t // parsing selects a delimiter
+	names, err := s.parse(&unparsed)
+	isUnknown := func(n int) bool { return !s.isClass(naming.NormalizeName(names[n])) }
+	isStray := func(n int) bool { return names[n] == "" }
+	hasOnlyNumbering := isNumbered && !slices.ContainsFunc(numbers, isStray)
+	if err != nil || slices.ContainsFunc(s.numbers, isUnknown) || !isNamed && !hasOnlyNumbering {
+		return nil, true
+	}
+	return names, true
+}
+
+// splitCells returns the values in a list, a table, JSON or YAML. A space separates only a number or an image from the rest.
+func (s classFileSearch) splitCells(text string) (cells []string) {
+	isKey := func(word string) bool { return naming.IsDigits(word) || naming.IsImageName(word) }
+	for _, cell := range strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune("\r\n\t,;:|=\"[]{}", r) }) {
+		words := strings.Fields(strings.Trim(cell, " '-"))
+		switch last := len(words) - 1; {
+		case s.isClass(strings.Join(words, " ")): // such as "stage 1"
+			cells = append(cells, strings.Join(words, " "))
+		case last > 0 && isKey(words[0]):
+			cells = append(cells, words[0], strings.Join(words[1:], " "))
+		case last > 0 && isKey(words[last]):
+			cells = append(cells, strings.Join(words[:last], " "), words[last])
+		default:
+			cells = append(cells, strings.Join(words, " "))
+		}
+	}
+	return cells
+}
+
+// listsAssumedNames reports whether t, a doubtful file, changes nothing if it is a class file.
+func (s classFileSearch) listsAssumedNames(t *tables.Table) bool {
+	if t.Text == "" {
+		return false
+	}
+	unparsed := *t
+	names, err := unparsed.ParseClassNames(slices.Sorted(maps.Keys(s.assumed)))
+	return err == nil && s.areSameNames(normalizeNames(names), s.assumed)
+}
+
+func (s classFileSearch) areSameNames(a, b map[int]string) bool {
+	return !slices.ContainsFunc(s.numbers, func(n int) bool { return foldName(a[n]) != foldName(b[n]) })
+}
