@@ -56,7 +56,7 @@ func (c *clusterService) Submit(ctx context.Context, req *mppb.SubmitRequest) (*
 
 	submit := &membership.Submit{
 		Spec: req.Spec, Directory: req.Directory, Data: toDataset(req.Data), MinWorkers: req.MinWorkers, Key: req.Key,
-		AutoShards: req.OpenShards, AutoOptions: req.Open, Inputs: inputs,
+		AutoShards: req.OpenShards, AutoOptions: req.Open, Inputs: inputs, IsLocal: c.cfg.Embedded,
 		Sharing:  membership.Sharing{MaxWorkers: req.MaxWorkers, Priority: req.Priority, MixedDevices: req.MixedDevices},
 		Identity: membership.Identity{Fingerprint: req.Fingerprint, Explicit: req.Explicit},
 	}

@@ -182,6 +182,7 @@ type Submit struct {
 	Inputs      []FileState     `json:"inputs,omitempty"`     // files that Spec refers to; the job waits for their upload
 	By          string          `json:"by,omitempty"`         // the submitter, if authenticated by a certificate
 	Attack      *Attack         `json:"attack,omitempty"`     // set for an attack job: its number of parts
+	IsLocal     bool            `json:"local,omitempty"`      // from mp train, whose user may have given Directory any name
 	Sharing                     // its priority, its maximum number of workers, and whether it may mix GPU models
 	Identity                    // its unique ID, a hash of its options, and the names of the options that the user set
 }

@@ -95,7 +95,7 @@ func (a *applier) applySubmit(c *Submit) Result {
 	if dir == "" {
 		dir = a.FreeDirectory(c.Spec, a.time, func(string) bool { return false })
 	}
-	if err := checkDirectory(dir); err != nil {
+	if err := checkDirectory(dir); err != nil && !c.IsLocal {
 		return Result{Err: fmt.Errorf("submit: %w", err)}
 	}
 	// A new job may continue the run of an ended one.
