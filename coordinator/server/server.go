@@ -229,6 +229,9 @@ func (srv *Server) startNATS(ctx context.Context, c Config, onFailure func()) (*
 			return nil, fmt.Errorf("%w: --nats-listen %s applies only to the embedded NATS server; remove it or --nats none",
 				job.ErrConfig, c.NATSListen)
 		}
+		if c.NATS == NATSNone {
+			c.Log.Warn("--nats none discards all metrics: runs get no curves or validation results, cannot be verified, and do not reach MLflow")
+		}
 		return nil, nil
 	}
 	if c.NATS != NATSEmbedded {

@@ -17,7 +17,8 @@ func (w *Watcher) warnOfMissingEpochs(j *mppb.Job) {
 	if missing == "" {
 		return
 	}
-	w.log.Warn(fmt.Sprintf("NATS did not deliver the metrics of %s, so the summary may omit results; mp jobs fetch downloads the run's logs", missing))
+	w.log.Warn(fmt.Sprintf("NATS did not deliver the metrics of %s, so the summary may omit results; "+
+		"mp jobs fetch downloads the run's logs, unless the coordinator has --nats none", missing))
 }
 
 // summaryEvent returns the summary event of a finished job.
