@@ -204,7 +204,9 @@ func TestMistakesGetTheNearestPathRunOrModel(t *testing.T) {
 	cmdtest.NoiseFolder(t, "tab", 0, 4, png.NoCompression)
 	datatest.WriteFile(t, "tab", "labels.csv", nil)
 	datatest.WriteFile(t, ".", "mine.json", nil)
+	datatest.WriteFile(t, ".", "notes.csv", []byte("a,b\n"))
 	for line, want := range map[string]string{
+		"predict first photos --out notes.csv":                 "", // the message has the word "first"
 		"train photos --name mine --training-method mine.json": "",
 		"ui firstz": `(did you mean the run "first"?)`, "train --resume firstz": `(did you mean the run "first"?)`,
 		"train firstz":           `(did you mean "firsts"?)`,

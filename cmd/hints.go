@@ -66,6 +66,9 @@ func suggestCorrection(c *cobra.Command, err error) string {
 		if word == "" || fspath.Exists(word) || !namesPath(message, filepath.Clean(word)) {
 			continue
 		}
+		if cli.TakesRun(c) && len(run.Find(cli.RunsDir(c), word)) > 0 {
+			continue
+		}
 		if near := nearestPath(word); near != "" && cli.CanReplace(c, word, near) {
 			return fmt.Sprintf(" (did you mean %q?)", near)
 		}
