@@ -115,6 +115,14 @@ class Input(unittest.TestCase):
                 images = torch.rand(1, 3, size, size)
                 torch.testing.assert_close(graph(images), net(images.clone()))
 
+    def test_a_branch_for_a_range_of_sizes_is_found(self) -> None:
+        class Ranged(nn.Module):
+            def forward(self, x):
+                return (x.square() if 200 < x.shape[-1] < 230 else x).mean((2, 3))
+
+        graph = exported(nn.Sequential(Ranged(), nn.Linear(3, 3)), size=64)[1]
+        self.assertFalse(graph.described["any_side"])
+
     def test_outputs_that_are_not_for_a_softmax_are_marked(self) -> None:
         one_logit, multi_label, headless = pooled().append(nn.Linear(3, 1)), pooled(), Preprocessed(torch.sin)
         multi_label.config, headless.head = (

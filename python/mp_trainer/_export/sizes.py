@@ -19,6 +19,7 @@ from ..inputspec import MAX_SIZE, MIN_SIZE
 from .check import LOGIT_TOLERANCE, Recorder
 
 _STEP = 32  # the total stride of most networks
+_MAX_LITERAL_SIZE = 512  # larger images are slow to compare
 
 Described = dict[str, Any]
 
@@ -66,6 +67,8 @@ def generalize(
             resizable, graph = padded, candidate
     smallest, largest = MIN_SIZE + (size - MIN_SIZE) % _STEP, MAX_SIZE - (MAX_SIZE - size) % _STEP
     sides = {smallest, 28, *parities}
+    for literal in _list_literal_sizes(net):
+        sides |= {literal, literal + 1, literal + _STEP - (literal - size) % _STEP}
     if _call_names(net, images(size + _STEP).shape) != _call_names(
         net, (*images(smallest).shape[:2], largest, largest)
     ):
@@ -74,6 +77,15 @@ def generalize(
     if any((side - size) % _STEP == 0 for side in wrong):
         return described | {"any_side": False}
     return resizable | {"any_side": True} | ({"side_step": _STEP} if wrong else {})
+
+
+def _list_literal_sizes(net: nn.Module) -> set[int]:
+    """Returns the integers in the code of the forward methods that may be compared with an image size."""
+    methods = [getattr(module, "forward", None) for module in net.modules()]
+    codes = {getattr(method, "__code__", None) for method in methods}
+    constants = [constant for code in codes if code for constant in code.co_consts]
+    numbers = [n for constant in constants for n in (constant if isinstance(constant, tuple) else [constant])]
+    return {n for n in numbers if isinstance(n, int) and MIN_SIZE <= n <= _MAX_LITERAL_SIZE}
 
 
 def _run(net: nn.Module, images: Tensor) -> _Pass | None:
