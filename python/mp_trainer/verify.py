@@ -78,7 +78,7 @@ class Reference:
             raise ValueError(
                 f"{check.library} returns {list(got.shape)} for {len(inputs)} images, and mp {list(want.shape)}"
             )
-        difference, scale = float((got - want).abs().max()), max(float(self.outputs.abs().max()), 1e-3)
+        difference, scale = float((got - want).abs().max()), max(float(want.abs().max()), 1e-3)
         text = f"the outputs of {check.library} differ from those of mp predict by {difference:.2g}"
         if not difference <= _ERROR_LIMIT * scale:
             raise ValueError(text)
