@@ -1,6 +1,7 @@
 package packs
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"os"
@@ -30,6 +31,9 @@ func FuzzStoredIndex(f *testing.F) {
 		if err != nil {
 			if !errors.Is(err, data.ErrData) {
 				t.Fatalf("got %v, want ErrData", err)
+			}
+			if bytes.Equal(text, seed) {
+				t.Fatalf("the valid index is rejected: %v", err)
 			}
 			return
 		}
