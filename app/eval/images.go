@@ -207,25 +207,35 @@ func (s *Session) addPack(p *pack.Pack) {
 // CIFAR batches or Parquet, or all images if it has no test split. It drops their labels.
 func (s *Session) openContainers(ctx context.Context, o Options) error {
 	s.dataset.dir = o.Data[0]
-	root, err := s.openWithJobChoices(ctx, job.Spec{}, o.Choices)
+	root, entries, split, err := s.listContainerImages(ctx, o.Choices)
 	if err != nil {
 		return err
 	}
-	s.Split = string(data.Test)
-	entries, err := root.Select(data.Test)
-	if err != nil {
-		s.Split = string(data.All)
-		entries, err = root.Select(data.All)
-	}
-	if err != nil {
-		return err
-	}
+	s.Split = string(split)
 	s.Note(fmt.Sprintf("%s: using split %s", o.Data[0], s.Split))
 	s.Images = imagesOf(root, entries)
 	for i := range s.Images {
 		s.Images[i].Label = -1
 	}
 	return s.completeInputs(o, s.sampleSizes(o, root, entries))
+}
+
+// listContainerImages lists the images for openContainers. It uses the dataset's splits, unless its labels cannot be read.
+func (s *Session) listContainerImages(ctx context.Context, choices reading.Choices) (*layout.Root, []data.Entry, data.Split, error) {
+	root, err := s.openWithJobChoices(ctx, job.Spec{}, choices)
+	if err != nil {
+		root, entries, split, _ := layout.ListUnlabeled(ctx, s.dataset.dir, choices.ImageColumn) // the first error has more advice
+		if len(entries) == 0 {
+			return nil, nil, "", err
+		}
+		return root, entries, split, nil
+	}
+
+	if entries, err := root.Select(data.Test); err == nil {
+		return root, entries, data.Test, nil
+	}
+	entries, err := root.Select(data.All)
+	return root, entries, data.All, err
 }
 
 // noteSkipped reports the files that the dataset's layout excludes.
