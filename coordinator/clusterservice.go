@@ -263,6 +263,9 @@ func (c *clusterService) Steer(ctx context.Context, req *mppb.SteerRequest) (*mp
 	if loop == nil {
 		return nil, c.notLeader()
 	}
+	if req.Verb == mppb.SteerRequest_CHECK_COPY {
+		return c.checkCopy(ctx, req.Id)
+	}
 	actions := map[mppb.SteerRequest_Verb]membership.JobAction{
 		mppb.SteerRequest_PAUSE: membership.Pause, mppb.SteerRequest_RESUME: membership.Resume,
 		mppb.SteerRequest_DRAIN: membership.Drain, mppb.SteerRequest_CANCEL: membership.Cancel, mppb.SteerRequest_REMOVE: membership.Remove,

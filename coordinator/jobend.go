@@ -2,7 +2,12 @@ package coordinator
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
+	"path"
+	"path/filepath"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -10,6 +15,9 @@ import (
 
 	"mp/coordinator/membership"
 	"mp/internal/ctxtime"
+	"mp/internal/rundir"
+	"mp/protocol/mppb"
+	"mp/run/checkpoint"
 )
 
 // checkResults decides whether a job whose workers have finished is done, and tells the decider.
@@ -78,4 +86,31 @@ func (c *Coordinator) awaitRemovable(ctx context.Context, job string) error {
 		}
 	}
 	return c.notLeader()
+}
+
+// copyCheckTimeout limits checkCopy, which precedes the removal of each job.
+const copyCheckTimeout = 2 * time.Second
+
+// checkCopy returns a job, with a failing delivery if its run was delivered to --checkpoints and is no longer there.
+// An unreachable store does not count. The run is not copied again, because its copy may have been deleted on purpose.
+func (c *Coordinator) checkCopy(ctx context.Context, id string) (*mppb.Job, error) {
+	j, err := c.Job(id)
+	if err != nil {
+		return nil, err
+	}
+	target := string(membership.TargetCheckpoints)
+	isPending := slices.ContainsFunc(j.Deliveries, func(d *mppb.Delivery) bool { return d.Target == target })
+	if isPending || c.cfg.OpenCopy == nil || !checkpoint.HasAny(filepath.Join(c.cfg.RunsDir, j.Directory)) {
+		return j, nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, copyCheckTimeout)
+	defer cancel()
+	pointer, err := c.cfg.OpenCopy(ctx, path.Join(j.Directory, rundir.CheckpointsFolder, checkpoint.LatestFile))
+	if err == nil {
+		pointer.Close()
+	} else if errors.Is(err, fs.ErrNotExist) {
+		j.Deliveries = append(j.Deliveries, &mppb.Delivery{Target: target, Since: j.Ended, Error: "there is no copy of " + j.Directory})
+	}
+	return j, nil
 }

@@ -97,6 +97,19 @@ func TestClusterDeliversCompleteRuns(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	})
+	t.Run("removal by age keeps a job whose copy has vanished", func(t *testing.T) {
+		latest := filepath.Join(copies, first.Directory, "checkpoints/latest")
+		isKept := func() bool {
+			_, _, stderr := cmdtest.Run("jobs", "remove", "--older-than", "1ms", "--coordinator", address)
+			return strings.Contains(stderr, "keeping "+first.ID)
+		}
+		mustSucceed(t, os.Rename(latest, latest+".away"))
+		testutil.WaitUntil(t, "the job is kept", isKept)
+		mustSucceed(t, os.Rename(latest+".away", latest))
+		if isKept() {
+			t.Error("the job is kept although its copy is back")
+		}
+	})
 	t.Run("a removed job is copied and finished in MLflow", func(t *testing.T) {
 		mustRun(t, "jobs", "remove", first.ID, "--yes", "--coordinator", address)
 		mustSucceed(t, checkpoint.CheckResults(filepath.Join(copies, first.Directory), 1, 1))

@@ -265,12 +265,13 @@ func (Job_State) EnumDescriptor() ([]byte, []int) {
 type SteerRequest_Verb int32
 
 const (
-	SteerRequest_NONE   SteerRequest_Verb = 0
-	SteerRequest_PAUSE  SteerRequest_Verb = 1
-	SteerRequest_RESUME SteerRequest_Verb = 2
-	SteerRequest_DRAIN  SteerRequest_Verb = 3
-	SteerRequest_CANCEL SteerRequest_Verb = 4
-	SteerRequest_REMOVE SteerRequest_Verb = 5 // a job that has ended, with its run; the answer is the job as it was
+	SteerRequest_NONE       SteerRequest_Verb = 0
+	SteerRequest_PAUSE      SteerRequest_Verb = 1
+	SteerRequest_RESUME     SteerRequest_Verb = 2
+	SteerRequest_DRAIN      SteerRequest_Verb = 3
+	SteerRequest_CANCEL     SteerRequest_Verb = 4
+	SteerRequest_REMOVE     SteerRequest_Verb = 5 // a job that has ended, with its run; the answer is the job as it was
+	SteerRequest_CHECK_COPY SteerRequest_Verb = 6 // changes nothing; the answer has a failing delivery if --checkpoints has lost the job's run
 )
 
 // Enum value maps for SteerRequest_Verb.
@@ -282,14 +283,16 @@ var (
 		3: "DRAIN",
 		4: "CANCEL",
 		5: "REMOVE",
+		6: "CHECK_COPY",
 	}
 	SteerRequest_Verb_value = map[string]int32{
-		"NONE":   0,
-		"PAUSE":  1,
-		"RESUME": 2,
-		"DRAIN":  3,
-		"CANCEL": 4,
-		"REMOVE": 5,
+		"NONE":       0,
+		"PAUSE":      1,
+		"RESUME":     2,
+		"DRAIN":      3,
+		"CANCEL":     4,
+		"REMOVE":     5,
+		"CHECK_COPY": 6,
 	}
 )
 
@@ -5067,11 +5070,11 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\x06update\x18\x02 \x01(\x04R\x06update\x12\x12\n" +
 	"\x04time\x18\x03 \x01(\x03R\x04time\x12\x12\n" +
 	"\x04best\x18\x04 \x01(\bR\x04best\x12&\n" +
-	"\x05files\x18\x05 \x03(\v2\x10.mp.v1.FileStateR\x05files\"\xa8\x01\n" +
+	"\x05files\x18\x05 \x03(\v2\x10.mp.v1.FileStateR\x05files\"\xb8\x01\n" +
 	"\fSteerRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12,\n" +
 	"\x04verb\x18\x02 \x01(\x0e2\x18.mp.v1.SteerRequest.VerbR\x04verb\x12\x0e\n" +
-	"\x02by\x18\x03 \x01(\tR\x02by\"J\n" +
+	"\x02by\x18\x03 \x01(\tR\x02by\"Z\n" +
 	"\x04Verb\x12\b\n" +
 	"\x04NONE\x10\x00\x12\t\n" +
 	"\x05PAUSE\x10\x01\x12\n" +
@@ -5081,7 +5084,9 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\n" +
 	"\x06CANCEL\x10\x04\x12\n" +
 	"\n" +
-	"\x06REMOVE\x10\x05\"\xdc\x04\n" +
+	"\x06REMOVE\x10\x05\x12\x0e\n" +
+	"\n" +
+	"CHECK_COPY\x10\x06\"\xdc\x04\n" +
 	"\n" +
 	"WorkerInfo\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\x04R\x06worker\x12\x12\n" +

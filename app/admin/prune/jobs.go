@@ -1,6 +1,7 @@
 package prune
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -60,10 +61,19 @@ func Jobs(ctx context.Context, o JobOptions) ([]Job, error) {
 		return client.CallLeader(ctx, leader, call)
 	}
 
+	checkCopy := func(j *mppb.Job) *mppb.Job {
+		_ = callLeader(func(ctx context.Context, c mppb.ClusterClient) error { // earlier releases cannot check it
+			checked, err := c.Steer(ctx, &mppb.SteerRequest{Id: j.Id, Verb: mppb.SteerRequest_CHECK_COPY})
+			j = cmp.Or(checked, j)
+			return err
+		})
+		return j
+	}
+
 	var selected []Job
 	all, err := o.Cluster.Jobs(ctx, leader)
 	if err == nil {
-		selected, err = o.selectJobs(all)
+		selected, err = o.selectJobs(all, checkCopy)
 	}
 	for i := 0; err == nil && i < len(selected); i++ {
 		err = callLeader(selected[i].inspectFiles)
@@ -87,8 +97,8 @@ func Jobs(ctx context.Context, o JobOptions) ([]Job, error) {
 	return selected, nil
 }
 
-// selectJobs selects the jobs to remove. It fails if a named one is unknown or active.
-func (o JobOptions) selectJobs(all []*mppb.Job) ([]Job, error) {
+// selectJobs selects the jobs to remove. It fails if a named one is unknown or active. checkCopy updates a job's deliveries.
+func (o JobOptions) selectJobs(all []*mppb.Job, checkCopy func(*mppb.Job) *mppb.Job) ([]Job, error) {
 	for _, id := range o.IDs {
 		switch i := slices.IndexFunc(all, func(j *mppb.Job) bool { return j.Id == id }); {
 		case i < 0:
@@ -107,7 +117,7 @@ func (o JobOptions) selectJobs(all []*mppb.Job) ([]Job, error) {
 			continue
 		}
 
-		r.Deliveries = slices.DeleteFunc(server.ListDeliveries(j), func(d server.DeliveryInfo) bool {
+		r.Deliveries = slices.DeleteFunc(server.ListDeliveries(checkCopy(j)), func(d server.DeliveryInfo) bool {
 			return d.Error == "" || d.Target == string(membership.TargetReplicas)
 		})
 		isUndelivered := len(r.Deliveries) > 0
