@@ -180,18 +180,38 @@ func (b *builder) findExtraPacks(ctx context.Context, path string, o PackOptions
 	skipsNumbers := named != nil && slices.Max(slices.Collect(maps.Keys(named))) >= len(classes)
 	if !skipsNumbers {
 		packs, err := b.host.FindPacks(ctx, path, o)
-		if err != nil || named == nil {
+		if err != nil {
 			return packs, err
 		}
 		if packs.Root != nil {
-			if _, _, err := pack.MatchClasses(classes, packs.Root.Classes()); err == nil {
+			_, byPosition, err := pack.MatchClasses(classes, packs.Root.Classes())
+			if byPosition && !container.Exists(path) {
+				return b.preferOwnClassFile(ctx, path, o, packs)
+			} else if err == nil {
 				return packs, nil
 			}
+		}
+		if named == nil {
+			return packs, nil
 		}
 	}
 
 	o.ClassOfNumber = named
 	return b.host.FindPacks(ctx, path, o)
+}
+
+// preferOwnClassFile returns numbered, the images in path with their numeric labels, unless a file among them gives
+// the numbers other classes than their positions. Only the dataset's class names identify such a file.
+func (b *builder) preferOwnClassFile(ctx context.Context, path string, o PackOptions, numbered pack.Packs) (pack.Packs, error) {
+	o.ClassOfNumber = maps.Collect(slices.All(b.Data.Train.Classes()))
+	named, err := b.host.FindPacks(ctx, path, o)
+	if err != nil || named.Root == nil {
+		return named, err
+	}
+	if own := named.Root.ClassOfNumber(); own != nil && !maps.Equal(own, o.ClassOfNumber) {
+		return named, nil
+	}
+	return numbered, nil
 }
 
 // packExtraData packs the extra images in path, and returns the open pack.

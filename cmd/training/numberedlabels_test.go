@@ -226,3 +226,18 @@ func TestRenamedRunResumes(t *testing.T) {
 		t.Errorf("mp verify: got the exit code %d: %s", code, stderr)
 	}
 }
+
+func TestExtraDataUsesItsOwnClassFile(t *testing.T) {
+	t.Parallel()
+	data := writeLabeled(t, 0, "lily", "rose", "tulip")
+	train := func(extra string) string {
+		return cmdtest.Train(t, listTinyArgs(t, data, "--extra-data", extra, "--extra-fraction", "0.5")...).SHA256
+	}
+	numbered := writeLabeled(t, 100, "0", "1", "2")
+	datatest.WriteFile(t, numbered, "class_to_idx.json", []byte(`{"tulip": 0, "lily": 1, "rose": 2}`))
+	conventional := writeLabeled(t, 100, "0", "1", "2")
+	datatest.WriteFile(t, conventional, "classes.txt", []byte("tulip\nlily\nrose\n"))
+	if got, want := train(numbered), train(conventional); got != want {
+		t.Errorf("got the weights %s, and %s with classes.txt", got, want)
+	}
+}
