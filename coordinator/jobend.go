@@ -2,11 +2,7 @@ package coordinator
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
-	"path"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -15,9 +11,7 @@ import (
 
 	"mp/coordinator/membership"
 	"mp/internal/ctxtime"
-	"mp/internal/rundir"
 	"mp/protocol/mppb"
-	"mp/run/checkpoint"
 )
 
 // checkResults decides whether a job whose workers have finished is done, and tells the decider.
@@ -88,11 +82,8 @@ func (c *Coordinator) awaitRemovable(ctx context.Context, job string) error {
 	return c.notLeader()
 }
 
-// copyCheckTimeout limits checkCopy, which precedes the removal of each job.
-const copyCheckTimeout = 2 * time.Second
-
 // checkCopy returns a job, with a failing delivery if its run was delivered to --checkpoints and is no longer there.
-// An unreachable store does not count. The run is not copied again, because its copy may have been deleted on purpose.
+// The run is not copied again, because its copy may have been deleted on purpose.
 func (c *Coordinator) checkCopy(ctx context.Context, id string) (*mppb.Job, error) {
 	j, err := c.Job(id)
 	if err != nil {
@@ -100,17 +91,9 @@ func (c *Coordinator) checkCopy(ctx context.Context, id string) (*mppb.Job, erro
 	}
 	target := string(membership.TargetCheckpoints)
 	isPending := slices.ContainsFunc(j.Deliveries, func(d *mppb.Delivery) bool { return d.Target == target })
-	if isPending || c.cfg.OpenCopy == nil || !checkpoint.HasAny(filepath.Join(c.cfg.RunsDir, j.Directory)) {
-		return j, nil
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, copyCheckTimeout)
-	defer cancel()
-	pointer, err := c.cfg.OpenCopy(ctx, path.Join(j.Directory, rundir.CheckpointsFolder, checkpoint.LatestFile))
-	if err == nil {
-		pointer.Close()
-	} else if errors.Is(err, fs.ErrNotExist) {
-		j.Deliveries = append(j.Deliveries, &mppb.Delivery{Target: target, Since: j.Ended, Error: "there is no copy of " + j.Directory})
+	if !isPending && c.Files.MayLackCopy(ctx, j.Directory) {
+		reason := "the copy of " + j.Directory + " is missing, outdated or unreadable"
+		j.Deliveries = append(j.Deliveries, &mppb.Delivery{Target: target, Since: j.Ended, Error: reason})
 	}
 	return j, nil
 }

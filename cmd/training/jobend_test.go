@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"mp/coordinator/server"
+	"mp/data/datatest"
 	"mp/internal/process"
 	"mp/internal/rundir"
 	"mp/protocol/mppb"
@@ -103,9 +104,15 @@ func TestClusterDeliversCompleteRuns(t *testing.T) {
 			_, _, stderr := cmdtest.Run("jobs", "remove", "--older-than", "1ms", "--coordinator", address)
 			return strings.Contains(stderr, "keeping "+first.ID)
 		}
-		mustSucceed(t, os.Rename(latest, latest+".away"))
-		testutil.WaitUntil(t, "the job is kept", isKept)
-		mustSucceed(t, os.Rename(latest+".away", latest))
+		name := datatest.ReadFile(t, latest)
+		for _, file := range []string{latest, filepath.Join(latest, "..", strings.TrimSpace(string(name)), "model.safetensors")} {
+			mustSucceed(t, os.Rename(file, file+".away"))
+			testutil.WaitUntil(t, "the job is kept without "+file, isKept)
+			mustSucceed(t, os.Rename(file+".away", file))
+		}
+		mustSucceed(t, os.WriteFile(latest, []byte("update-00000001\n"), 0o644))
+		testutil.WaitUntil(t, "the job is kept with an older copy", isKept)
+		mustSucceed(t, os.WriteFile(latest, name, 0o644))
 		if isKept() {
 			t.Error("the job is kept although its copy is back")
 		}

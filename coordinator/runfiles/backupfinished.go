@@ -1,17 +1,11 @@
 package runfiles
 
 import (
-	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
-	"io/fs"
 	"maps"
 	"path"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
@@ -63,51 +57,6 @@ func (svc *Service) countUncopied(s *membership.State) (n int) {
 func isUndelivered(s *membership.State, j *membership.Job) bool {
 	isExternal := func(d membership.Delivery) bool { return d.Target != membership.TargetReplicas }
 	return j.Uncopied != "" || slices.ContainsFunc(s.DeliveriesOf(j.ID), isExternal)
-}
-
-// copyProbe looks for runs in --checkpoints. The state does not record that one is older than that flag, or that its
-// copy was deleted or continued.
-type copyProbe struct {
-	runsDir       string
-	open          func(ctx context.Context, key string) (io.ReadCloser, error) // nil: there are no copies
-	isUnreachable bool
-}
-
-// probeTimeout must be below the time that a client waits for the next part of a backup.
-const probeTimeout = 3 * time.Second
-
-// mayLack reports whether the store has no checkpoint of a run, has another run in its place, or cannot be read.
-func (p *copyProbe) mayLack(ctx context.Context, directory string) bool {
-	if p.open == nil || p.isUnreachable {
-		return p.isUnreachable
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	pointer, err := p.open(ctx, path.Join(directory, files.LatestPointer))
-	if err != nil {
-		p.isUnreachable = !errors.Is(err, fs.ErrNotExist)
-		return true
-	}
-	pointer.Close()
-	return p.mayHaveOtherOwner(ctx, directory)
-}
-
-// mayHaveOtherOwner reports whether a run and its copy name different jobs, or that cannot be ruled out.
-func (p *copyProbe) mayHaveOtherOwner(ctx context.Context, directory string) bool {
-	local, _ := checkpoint.ReadRunInfo(filepath.Join(p.runsDir, directory))
-	if local.UID == "" {
-		return false
-	}
-	file, err := p.open(ctx, path.Join(directory, rundir.RunFile))
-	if err != nil {
-		return true
-	}
-	defer file.Close()
-
-	var copied checkpoint.RunInfo
-	err = json.NewDecoder(io.LimitReader(file, files.MaxSmallBytes)).Decode(&copied)
-	return err != nil || copied.UID != local.UID
 }
 
 // sendFinishedRuns adds the runs of the ended jobs in s to a backup, and then names what they lack. Without wantsAll, it
