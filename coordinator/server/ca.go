@@ -94,6 +94,9 @@ func SetUpCA(ctx context.Context, cfg *CAConfig, log *slog.Logger) (CA, error) {
 	if err != nil {
 		return none, err
 	}
+	if cfg.secretDirs().isReplaced(secret) {
+		log.Warn("this cluster secret had been replaced, and its tokens are now valid again; if that is not intended, run mp token change-secret")
+	}
 	if ca.Authority, err = trust.NewAuthority(secret, time.Now); err != nil {
 		return none, fmt.Errorf("%w: --token: %w", job.ErrConfig, err)
 	}
