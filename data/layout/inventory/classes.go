@@ -69,7 +69,7 @@ func (m *Labeler) BuildClasses() (classes []string, classOfLabel []int32, err er
 		if classes, byNumber, err = m.namesForIndices(numbers); err != nil {
 			return nil, nil, err
 		}
-		classes = m.distinguishClasses(classes)
+		classes = m.distinguishClasses(m.adoptDistinctNames(classes, byNumber))
 		m.Summary.ClassOfNumber = map[int]string{}
 		for n, class := range byNumber {
 			m.Summary.ClassOfNumber[n] = classes[class]
@@ -139,6 +139,19 @@ func (m *Labeler) BuildClasses() (classes []string, classOfLabel []int32, err er
 		classOfLabel = append(classOfLabel, class)
 	}
 	return classes, classOfLabel, nil
+}
+
+// adoptDistinctNames returns classes with the names that training has made distinct, since a later batch may have only one
+// of the classes that share a name.
+func (m *Labeler) adoptDistinctNames(classes []string, byNumber map[int]int32) []string {
+	classes = slices.Clone(classes)
+	for n, class := range byNumber {
+		trained := m.Options.ClassOfNumber[n]
+		if index, ok := strings.CutPrefix(trained, classes[class]+" ("); ok && naming.IsDigits(strings.TrimSuffix(index, ")")) {
+			classes[class] = trained
+		}
+	}
+	return classes
 }
 
 // distinguishClasses renames the classes that repeat a name, because a model needs a distinct one for each output.

@@ -27,6 +27,9 @@ var classFileName = regexp.MustCompile(`\.names$|^(` +
 	`(ids?|idx|index)(to|2)(class(es)?|labels?|category|categories|names?)|` +
 	`(class|label|category)(names|map|mapping|indices)|classes|categories)\.`)
 
+// decimalFraction matches a value of a table of metrics, whose row numbers would pass for class numbers.
+var decimalFraction = regexp.MustCompile(`^\d+\.\d+$`)
+
 // classFileSearch describes the numeric labels for which a class file is sought.
 type classFileSearch struct {
 	files   []string
@@ -112,6 +115,13 @@ func (m *Labeler) findUnusualClassFile(s classFileSearch) (*tables.Table, error)
 				return nil, err
 			}
 		case names == nil:
+		case !isNamedLikeClassFile(name) && !s.areExpectedNames(names):
+			first := slices.Min(s.numbers)
+			reason := fmt.Sprintf("%s may name the numeric labels, so that %d is %s; if it does, write `classes: %s` in %s",
+				name, first, names[first], name, naming.DescriptionFile)
+			if err := m.askAboutClassFile(reason, m.ChooseIgnore(name, "it is another table")); err != nil {
+				return nil, err
+			}
 		case found == nil:
 			found = t
 			foundNames = names
@@ -165,19 +175,19 @@ func isNamedLikeClassFile(name string) bool {
 
 // judgeFile reports whether t may be a class file, and returns its names if it certainly is one.
 func (s classFileSearch) judgeFile(t *tables.Table) (names map[int]string, isCandidate bool) {
+	isNamed := isNamedLikeClassFile(t.Name)
 	classes := map[string]bool{}
 	var numbers []int
 	for _, cell := range s.splitCells(t.Text) {
 		if n, ok := textfile.ParseIndex(cell); ok {
 			numbers = append(numbers, n)
-		} else if naming.IsImageName(cell) {
+		} else if naming.IsImageName(cell) || !isNamed && decimalFraction.MatchString(cell) {
 			return nil, false
 		} else if s.isClass(cell) {
 			classes[cell] = true
 		}
 	}
 
-	isNamed := isNamedLikeClassFile(t.Name)
 	if len(classes) < 2 {
 		return nil, isNamed
 	}
@@ -231,6 +241,15 @@ func (s classFileSearch) listsAssumedNames(t *tables.Table) bool {
 	unparsed := *t
 	names, err := unparsed.ParseClassNames(slices.Sorted(maps.Keys(s.assumed)))
 	return err == nil && s.areSameNames(normalizeNames(names), s.assumed)
+}
+
+// areExpectedNames reports whether names are the assumed ones or, without those, in the order of class folders.
+func (s classFileSearch) areExpectedNames(names map[int]string) bool {
+	if s.assumed != nil {
+		return s.areSameNames(names, s.assumed)
+	}
+	numbers := slices.Sorted(maps.Keys(names))
+	return slices.IsSortedFunc(numbers, func(a, b int) int { return strings.Compare(names[a], names[b]) })
 }
 
 func (s classFileSearch) areSameNames(a, b map[int]string) bool {

@@ -190,7 +190,9 @@ func TestUnusualClassFileOfALaterBatch(t *testing.T) {
 	}{
 		"mapping":           {files: files{"class_to_idx.json": mapping}, want: "frog"},
 		"Darknet":           {files: files{"obj.names": "frog\ndog\ncat\n"}, want: "frog"},
-		"any numbered file": {files: files{"key.txt": "1 frog\n2 dog\n3 cat\n"}, want: "frog"},
+		"any numbered file": {files: files{"key.txt": "1 frog\n2 dog\n3 cat\n"}, question: "classes: key.txt"},
+		"numbered counts":   {files: files{"errors.json": mapping}, question: "--ignore errors.json"},
+		"metrics":           {files: files{"results.csv": ",class,f1\n1,frog,0.9\n2,dog,0.8\n3,cat,0.7\n"}, want: "cat"},
 		"counts":            {files: files{"class_counts.csv": "name,count\nfrog,9\ndog,8\ncat,7\n"}, want: "cat"},
 		"notes":             {files: files{"notes.txt": "The frog and the dog are blurred.\n"}, want: "cat"},
 		"the same order":    {files: files{"seen.txt": "cat\ndog\nfrog\n"}, want: "cat"},
@@ -246,4 +248,12 @@ func TestUnusualClassFileOfBothSplitsRenumbersNeither(t *testing.T) {
 	}
 	got := layouttest.LabeledNames(t, layouttest.MustOpen(t, dir, ""), data.Val)
 	layouttest.WantStrings(t, "images", got, "cat: val/val_0.png", "dog: val/val_1.png")
+}
+
+func TestLaterBatchKeepsTheDistinctNameOfARepeatedClass(t *testing.T) {
+	dir := t.TempDir()
+	writeExport(t, dir, "images", "", "2", "3")
+	datatest.WriteFile(t, dir, "classes.csv", []byte("2,crane\n3,frog\n"))
+	options := reading.Options{ClassOfNumber: map[int]string{0: "crane", 1: "dog", 2: "crane (2)", 3: "frog"}}
+	layouttest.WantStrings(t, "first image", openLabels(t, dir, options)[:1], "crane (2): images/images_0.png")
 }
