@@ -184,11 +184,10 @@ func (s *Session) rereadTrainingNumbers(ctx context.Context, spec job.Spec, root
 
 // reportAssumedNames reports if the dataset's numeric labels got their names from the training dataset.
 func (s *Session) reportAssumedNames() {
-	text, unusedFile := s.dataset.root.DescribeAssumedNames()
+	text, isWarning := s.dataset.root.DescribeAssumedNames()
 	switch {
-	case unusedFile != "":
-		s.warn("%s: %s, but %s may name them differently: if so, set classes in %s to a file of numbers and names",
-			s.dataset.dir, text, unusedFile, naming.DescriptionFile)
+	case isWarning:
+		s.warn("%s: %s", s.dataset.dir, text)
 	case text != "":
 		s.Note(s.dataset.dir + ": " + text)
 	}

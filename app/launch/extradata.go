@@ -197,14 +197,25 @@ func (b *builder) findExtraPacks(ctx context.Context, path string, o PackOptions
 	}
 
 	o.ClassOfNumber = named
-	return b.host.FindPacks(ctx, path, o)
+	return b.findNamedExtraPacks(ctx, path, o)
+}
+
+// findNamedExtraPacks lists the images in path with o.ClassOfNumber, and warns of a file that may contradict that.
+func (b *builder) findNamedExtraPacks(ctx context.Context, path string, o PackOptions) (pack.Packs, error) {
+	packs, err := b.host.FindPacks(ctx, path, o)
+	if err == nil && packs.Root != nil {
+		if text, isWarning := packs.Root.DescribeAssumedNames(); isWarning {
+			b.host.warn("--extra-data " + path + ": " + text)
+		}
+	}
+	return packs, err
 }
 
 // preferOwnClassFile returns numbered, the images in path with their numeric labels, unless a file among them gives
 // the numbers other classes than their positions. Only the dataset's class names identify such a file.
 func (b *builder) preferOwnClassFile(ctx context.Context, path string, o PackOptions, numbered pack.Packs) (pack.Packs, error) {
 	o.ClassOfNumber = maps.Collect(slices.All(b.Data.Train.Classes()))
-	named, err := b.host.FindPacks(ctx, path, o)
+	named, err := b.findNamedExtraPacks(ctx, path, o)
 	if err != nil || named.Root == nil {
 		return named, err
 	}

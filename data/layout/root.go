@@ -3,6 +3,7 @@ package layout
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -13,6 +14,7 @@ import (
 	"mp/data/layout/dataset"
 	"mp/data/layout/detect"
 	"mp/data/layout/miniplaces"
+	"mp/data/layout/naming"
 	"mp/data/layout/reading"
 	"mp/internal/rundir"
 	"mp/internal/userinfo"
@@ -120,9 +122,14 @@ func (r *Root) Rules() []string { return r.summary.Rules }
 func (r *Root) DiffersFromLegacy() bool { return r.differsFromLegacy }
 
 // DescribeAssumedNames reports that Options.ClassOfNumber has named the labels; otherwise text is empty.
-// unusedFile is a file that was not read and may name them differently, or empty.
-func (r *Root) DescribeAssumedNames() (text, unusedFile string) {
-	return r.summary.AssumedNames, r.summary.PossibleClassFile
+// isWarning is set if a file that was not read may name them differently.
+func (r *Root) DescribeAssumedNames() (text string, isWarning bool) {
+	text = r.summary.AssumedNames
+	if file := r.summary.PossibleClassFile; file != "" {
+		return fmt.Sprintf("%s, but %s may name them differently: if so, set classes in %s to a file of numbers and names",
+			text, file, naming.DescriptionFile), true
+	}
+	return text, false
 }
 
 // ClassOfNumber returns the names of the numeric labels, or nil if the dataset has no such names.
