@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strconv"
 
 	torch "github.com/wangkuiyi/gotorch"
 
@@ -118,6 +119,12 @@ func (s *Session) mapSavedLabels(v *AdversarialSet) error {
 	for i, name := range s.Classes {
 		output[name] = int64(i)
 	}
+	for number, name := range s.findTrainingNumbers() { // the file's model may have had no class names
+		if _, isName := output[strconv.Itoa(number)]; !isName {
+			output[strconv.Itoa(number)] = output[name]
+		}
+	}
+
 	for i, label := range v.Labels {
 		if s.Classes != nil && label >= 0 && label < int64(len(v.Meta.Classes)) {
 			name := v.Meta.Classes[label]

@@ -224,9 +224,9 @@ func (s *Session) openContainers(ctx context.Context, o Options) error {
 func (s *Session) listContainerImages(ctx context.Context, choices reading.Choices) (*layout.Root, []data.Entry, data.Split, error) {
 	root, err := s.openWithJobChoices(ctx, job.Spec{}, choices)
 	if err != nil {
-		root, entries, split, _ := layout.ListUnlabeled(ctx, s.dataset.dir, choices.ImageColumn) // the first error has more advice
+		root, entries, split, imagesErr := layout.ListUnlabeled(ctx, s.dataset.dir, choices.ImageColumn)
 		if len(entries) == 0 {
-			return nil, nil, "", err
+			return nil, nil, "", cmp.Or(imagesErr, err)
 		}
 		return root, entries, split, nil
 	}
