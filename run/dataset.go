@@ -2,9 +2,11 @@ package run
 
 import (
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"mp/internal/fspath"
+	"mp/internal/lists"
 	"mp/run/job"
 )
 
@@ -45,4 +47,24 @@ func LocateValData(dir string, s job.Spec) string {
 func HasRelativeValData(s job.Spec) bool {
 	withoutParents := filepath.Join("/", s.RelativeValData)
 	return s.RelativeValData != "" && filepath.IsAbs(s.ValData) && strings.HasSuffix(s.ValData, withoutParents)
+}
+
+// LocateDatasets returns s, the job of the run in dir, with paths of its datasets that are valid in the working directory.
+// A path that changes becomes absolute, because the job may be recorded again.
+func LocateDatasets(dir string, s job.Spec) job.Spec {
+	locate := func(path string) string {
+		located := LocateDataset(dir, path)
+		if absolute, err := filepath.Abs(located); err == nil && located != path {
+			return absolute
+		}
+		return path
+	}
+
+	s.ValData = LocateValData(dir, s)
+	s.Data = locate(s.Data)
+	extra := job.SplitPaths(s.ExtraData)
+	if located := lists.Map(extra, locate); !slices.Equal(located, extra) {
+		s.ExtraData = job.JoinPaths(located)
+	}
+	return s
 }

@@ -146,12 +146,7 @@ func readPreviousRun(dir string) (*previousRun, error) {
 // locateFiles makes the paths of the job's datasets valid in the working directory, and sets p.localSpec.
 func (p *previousRun) locateFiles() {
 	if rundir.Is(p.dir) {
-		located := run.LocateDataset(p.dir, p.spec.Data)
-		// The path is recorded, and a relative one would be valid only in this directory.
-		if absolute, err := filepath.Abs(located); err == nil && located != p.spec.Data {
-			p.spec.Data = absolute
-		}
-		p.spec.ValData = run.LocateValData(p.dir, p.spec)
+		p.spec = run.LocateDatasets(p.dir, p.spec)
 	}
 	p.localSpec = run.LocateInputs(p.dir, p.spec)
 }

@@ -147,10 +147,10 @@ func (r *recording) rerunSpec(s *segment, o Options) job.Spec {
 	}
 
 	if s.startEvent.TrainSHA256 == r.lastSegment().startEvent.TrainSHA256 || !fspath.Exists(spec.Data) {
-		spec.Data = r.job.Data
+		spec.Data = r.located.Data
 	}
 	if spec.ExtraData != "" && s.startEvent.ExtraSHA256 == r.lastSegment().startEvent.ExtraSHA256 {
-		spec.ExtraData = cmp.Or(o.ExtraData, r.job.ExtraData)
+		spec.ExtraData = cmp.Or(o.ExtraData, r.located.ExtraData)
 	}
 	if spec.TeacherSHA256 == r.job.TeacherSHA256 { // a later resume may have found it elsewhere
 		spec.Teacher = r.job.Teacher

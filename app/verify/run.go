@@ -22,6 +22,7 @@ import (
 type recording struct {
 	dir         string
 	job         job.Spec   // of job.yaml
+	located     job.Spec   // job, with paths of its datasets that are valid in the working directory
 	segments    []*segment // one per period of training with the same job, in order
 	checkpoints []*savedCheckpoint
 	history     metrics.History // the logged metrics; its Coverage tracks which epochs they cover
@@ -43,7 +44,7 @@ func loadRecording(dir string) (*recording, error) {
 		return nil, err
 	}
 
-	r := &recording{dir: dir, job: spec}
+	r := &recording{dir: dir, job: spec, located: run.LocateDatasets(dir, spec)}
 	if r.segments, err = readSegments(dir, r.history.Add); err != nil {
 		return nil, err
 	}

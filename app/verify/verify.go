@@ -64,13 +64,13 @@ func Run(ctx context.Context, dir string, o Options) (result.VerifyResult, error
 		return result.VerifyResult{}, err
 	}
 
-	if data := cmp.Or(o.Data, r.job.Data); !fspath.Exists(data) {
+	if data := cmp.Or(o.Data, r.located.Data); !fspath.Exists(data) {
 		return result.VerifyResult{}, fmt.Errorf("%w: the run's dataset was not found at %q; pass its directory with --data", job.ErrConfig, data)
 	}
 	if o.ExtraData != "" && r.job.ExtraData == "" {
 		return result.VerifyResult{}, fmt.Errorf("%w: --extra-data: the run has no extra data", job.ErrConfig)
 	}
-	for _, extra := range job.SplitPaths(cmp.Or(o.ExtraData, r.job.ExtraData)) {
+	for _, extra := range job.SplitPaths(cmp.Or(o.ExtraData, r.located.ExtraData)) {
 		if !fspath.Exists(extra) {
 			return result.VerifyResult{}, fmt.Errorf("%w: the run's extra data was not found at %q; pass its path with --extra-data", job.ErrConfig, extra)
 		}

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -10,6 +11,7 @@ import (
 
 	"mp/internal/badinput"
 	"mp/internal/fspath"
+	"mp/internal/plain"
 	"mp/internal/rundir"
 	"mp/internal/shell"
 	"mp/run"
@@ -244,7 +246,8 @@ func (e *Env) moveRunToCheckpoint(c *cobra.Command, args []string) ([]string, er
 			return nil, nil // the command reports the missing argument
 		}
 		dataset, err := RunDataset(run)
-		if err != nil && c.Flags().Changed("on") { // saved images need no dataset
+		hasOneDataset := err == nil && (len(args) == 0 || dataset == args[0])
+		if !hasOneDataset && c.Flags().Changed("on") { // saved images need none
 			return nil, nil
 		}
 		if err != nil {
@@ -254,8 +257,26 @@ func (e *Env) moveRunToCheckpoint(c *cobra.Command, args []string) ([]string, er
 			return nil, badinput.New(fmt.Sprintf("the runs were trained on different datasets, %s and %s: pass the one to use", args[0], dataset))
 		}
 		args = []string{dataset}
+		e.warnOfGuessedDataset(c, run, dataset)
 	}
 	return args, nil
+}
+
+// warnOfGuessedDataset warns if the relative path of a run's dataset was resolved in a working directory that has no
+// relation to the run, and so may be another project.
+func (e *Env) warnOfGuessedDataset(c *cobra.Command, dir, dataset string) {
+	spec, _ := run.Spec(dir) // RunDataset has read it
+	if filepath.IsAbs(dataset) || dataset != spec.Data {
+		return
+	}
+	contains := func(folder string) bool {
+		relative, err := filepath.Rel(fspath.Resolve(folder), fspath.Resolve(dir))
+		return err == nil && filepath.IsLocal(relative)
+	}
+	if !contains(".") && !contains(RunsDir(c)) {
+		e.printNote(e.Stderr, plain.Escape(fmt.Sprintf("warning: using %s as the dataset %s of a run that is stored elsewhere; if it is another, pass the right path",
+			fspath.Resolve(dataset), dataset)))
+	}
 }
 
 // indexOfRun returns the index of the argument that names a run, or -1.

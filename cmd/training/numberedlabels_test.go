@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"image/png"
+	"math"
 	"os"
 	"path/filepath"
 	"strings"
@@ -175,12 +176,10 @@ func TestValDataMovesWithTheProject(t *testing.T) {
 
 func TestResumeFindsItsDatasetFromAnotherDirectory(t *testing.T) {
 	t.Chdir(t.TempDir())
-	if err := os.Rename(writeLabeled(t, 0, "a", "b"), "photos"); err != nil {
-		t.Fatal(err)
-	}
+	mustSucceed(t, os.Rename(writeLabeled(t, 0, "a", "b"), "photos"), os.Rename(writeLabeled(t, 200, "a", "b"), "more"))
 	var runs []string
 	for _, name := range []string{"here", "elsewhere"} {
-		run, err := filepath.Abs(cmdtest.Train(t, listTinyArgs(t, "photos", "--runs", "runs", "--name", name)...).Directory)
+		run, err := filepath.Abs(cmdtest.Train(t, listTinyArgs(t, "photos", "--runs", "runs", "--name", name, "--extra-data", "more", "--extra-fraction", "0.5")...).Directory)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -192,6 +191,14 @@ func TestResumeFindsItsDatasetFromAnotherDirectory(t *testing.T) {
 	if err := os.Rename(writeLabeled(t, 100, "a", "b"), "photos"); err != nil { // another dataset of the same name
 		t.Fatal(err)
 	}
+	if code, _, stderr := cmdtest.Run("verify", runs[1]); code != exitcode.Done {
+		t.Errorf("mp verify: got the exit code %d: %s", code, stderr)
+	}
+	archived := filepath.Join(t.TempDir(), "archived")
+	mustSucceed(t, os.Rename(runs[0], archived))
+	_, _, stderr := cmdtest.Run("evaluate", archived)
+	cmdtest.WantAll(t, stderr, "of a run that is stored elsewhere")
+
 	got := cmdtest.Train(t, "train", "--resume", runs[1], "--epochs", "2", "--http", "none", "--json")
 	if got.SHA256 != want.SHA256 {
 		t.Errorf("got the weights %s, want %s", got.SHA256, want.SHA256)
@@ -240,4 +247,26 @@ func TestExtraDataUsesItsOwnClassFile(t *testing.T) {
 	if got, want := train(numbered), train(conventional); got != want {
 		t.Errorf("got the weights %s, and %s with classes.txt", got, want)
 	}
+
+	unclear := writeLabeled(t, 100, "0", "1", "2")
+	datatest.WriteFile(t, unclear, "meta/classes.txt", []byte("tulip\nlily\nrose\n"))
+	_, _, stderr := cmdtest.Run(listTinyArgs(t, data, "--extra-data", unclear, "--extra-fraction", "0.5")...)
+	cmdtest.WantAll(t, stderr, "meta/classes.txt may name them differently")
+}
+
+func TestSavedImagesWithNumericLabelsNeedNoDataset(t *testing.T) {
+	t.Parallel()
+	named := cmdtest.Train(t, listTinyArgs(t, writeFlowers(t, 0, "1", "2", "3", "4"))...).Directory
+	bare := writeLabeled(t, 100, "1", "2", "3", "4")
+	numbered := cmdtest.Train(t, listTinyArgs(t, bare)...).Directory
+	saved := filepath.Join(t.TempDir(), "saved.safetensors")
+	mustRun(t, "attack", numbered, "--attack", "fgsm", "--eps", "0.0000001", "--split", "all", "--threads", "1", "--save", saved)
+
+	want := cmdtest.Evaluate(t, named, bare, "--split", "all", "--precision", "fp32")
+	got := cmdtest.Evaluate(t, named, "--on", saved)
+	if math.Abs(got.Loss-want.Loss) > 1e-4 {
+		t.Errorf("the loss is %v on the saved images, and %v on their dataset", got.Loss, want.Loss)
+	}
+	other := cmdtest.Train(t, listTinyArgs(t, writeFlowers(t, 200, "1", "2", "3", "4"))...).Directory
+	mustRun(t, "evaluate", "--checkpoint", named, "--checkpoint", other, "--on", saved)
 }

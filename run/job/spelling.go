@@ -100,6 +100,9 @@ func SplitPaths(value string) []string {
 	return strings.FieldsFunc(value, func(r rune) bool { return string(r) == PathSeparator })
 }
 
+// JoinPaths is the inverse of SplitPaths.
+func JoinPaths(paths []string) string { return canonicalPaths(strings.Join(paths, PathSeparator)) }
+
 // canonicalPaths returns one path as it is, and several as a JSON array. A job cannot contain
 // PathSeparator, because coordinators replace control characters.
 func canonicalPaths(value string) string {
