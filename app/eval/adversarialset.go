@@ -9,13 +9,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"strconv"
 
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/attack/measure"
 	"mp/data"
 	"mp/data/input"
+	"mp/data/layout/naming"
 	"mp/ops"
 	"mp/run/checkpoint"
 	"mp/run/job"
@@ -105,6 +105,14 @@ func readAdversarialSet(path string) (*AdversarialSet, error) {
 	return v, nil
 }
 
+// nameSavedClasses gives the classes of v the names that their numbers had in training, if v's model had no names.
+func (s *Session) nameSavedClasses(v *AdversarialSet) {
+	named := s.findTrainingNumbers()
+	for i, number := range naming.ParseIndices(v.Meta.Classes) {
+		v.Meta.Classes[i] = cmp.Or(named[number], v.Meta.Classes[i])
+	}
+}
+
 // openAdversarialSet takes the classes and the image size from o.saved, for a session without a dataset.
 func (s *Session) openAdversarialSet(o Options) error {
 	s.dataset.classes = o.saved.Meta.Classes
@@ -119,12 +127,6 @@ func (s *Session) mapSavedLabels(v *AdversarialSet) error {
 	for i, name := range s.Classes {
 		output[name] = int64(i)
 	}
-	for number, name := range s.findTrainingNumbers() { // the file's model may have had no class names
-		if _, isName := output[strconv.Itoa(number)]; !isName {
-			output[strconv.Itoa(number)] = output[name]
-		}
-	}
-
 	for i, label := range v.Labels {
 		if s.Classes != nil && label >= 0 && label < int64(len(v.Meta.Classes)) {
 			name := v.Meta.Classes[label]

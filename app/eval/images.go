@@ -132,8 +132,11 @@ type sourceDataset struct {
 // packs, whose images may be resized, compressed or outdated. It rejects unlabelled images if
 // labels are required.
 func (s *Session) openImages(ctx context.Context, o Options) (err error) {
-	if len(o.Data) == 0 && o.saved != nil {
-		return s.openAdversarialSet(o)
+	if o.saved != nil {
+		s.nameSavedClasses(o.saved)
+		if len(o.Data) == 0 {
+			return s.openAdversarialSet(o)
+		}
 	}
 	if o.Labels == Unlabeled {
 		if o.Data, err = unpackArchives(ctx, o.Data); err != nil {
