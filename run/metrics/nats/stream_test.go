@@ -111,7 +111,7 @@ func TestStreamFitsTheServersStorage(t *testing.T) {
 			sink := newSink(t, c)
 			sink.Emit(stepEvent(1))
 
-			testutil.WaitUntil(t, "a warning", func() bool { return strings.Contains(log.String(), "WARN") })
+			testutil.WaitUntil(t, "the warning of the size", func() bool { return strings.Contains(log.String(), "newest") })
 			if got, want := log.String(), fmt.Sprintf("newest %d MiB", test.wantMiB); !strings.Contains(got, want) {
 				t.Fatalf("got the log %q, want %q", got, want)
 			}
