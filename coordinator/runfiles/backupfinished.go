@@ -1,6 +1,7 @@
 package runfiles
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"path"
@@ -88,8 +89,8 @@ func (svc *Service) sendFinishedRuns(stream mppb.Cluster_BackupServer, s *member
 		}
 		if needsRun {
 			units = append(units, listRecordedUnits(j)...)
-		} else if f, ok := svc.findIntactJobFile(j); ok { // a run that is resumed from the copy replaces it there
-			units = append(units, backupUnit{f})
+		} else {
+			units = append(units, svc.listUncopiedUnits(stream.Context(), &probe, j)...)
 		}
 
 		unreadable, err := svc.sendUnits(stream, j, units)
@@ -116,6 +117,26 @@ func (svc *Service) describeUnrecorded(directory, p string) backupUnit {
 	return backupUnit{{Path: p, Size: uint64(size), SHA256: sum}}
 }
 
+// listUncopiedUnits returns what a restore cannot take from the copy of a run.
+func (svc *Service) listUncopiedUnits(ctx context.Context, probe *copyProbe, j *membership.Job) (units []backupUnit) {
+	if f, ok := svc.findIntactJobFile(j); ok { // a run that is resumed from the copy replaces it there
+		units = append(units, backupUnit{f})
+	}
+
+	// Only the latest checkpoint is uploaded, so an outage or a slow store skips some.
+	intermediate := listIntermediate(j)
+	for _, saved := range j.Checkpoints {
+		if slices.Contains(intermediate, saved.Name) && probe.mayLackCheckpoint(ctx, j.Directory, saved.Name) {
+			units = append(units, listCheckpointUnit(j, saved.Name))
+		}
+	}
+	return units
+}
+
+func listCheckpointUnit(j *membership.Job, name string) backupUnit {
+	return slices.DeleteFunc(slices.Clone(j.Files), func(f membership.FileState) bool { return files.CheckpointOf(f.Path) != name })
+}
+
 // findIntactJobFile returns the record of a job's JobFile, if this node has that version.
 func (svc *Service) findIntactJobFile(j *membership.Job) (membership.FileState, bool) {
 	for _, f := range j.Files {
@@ -129,7 +150,7 @@ func (svc *Service) findIntactJobFile(j *membership.Job) (membership.FileState, 
 // listRecordedUnits returns the recorded files of an ended job's run.
 func listRecordedUnits(j *membership.Job) (units []backupUnit) {
 	for _, saved := range j.Checkpoints {
-		units = append(units, slices.DeleteFunc(slices.Clone(j.Files), func(f membership.FileState) bool { return files.CheckpointOf(f.Path) != saved.Name }))
+		units = append(units, listCheckpointUnit(j, saved.Name))
 	}
 	for _, f := range j.Files {
 		if rundir.KindOf(f.Path) != rundir.Other && files.CheckpointOf(f.Path) == "" {

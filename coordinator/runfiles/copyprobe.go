@@ -54,6 +54,23 @@ func (p *copyProbe) mayLack(ctx context.Context, directory string) bool {
 	return p.mayHaveOtherOwner(ctx, directory)
 }
 
+// mayLackCheckpoint reports whether there is a store, and it does not return the manifest of the named checkpoint.
+func (p *copyProbe) mayLackCheckpoint(ctx context.Context, directory, name string) bool {
+	if p.open == nil || p.isUnreachable {
+		return p.isUnreachable
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	manifest, err := p.open(ctx, path.Join(directory, rundir.CheckpointsFolder, name, checkpoint.ManifestFile))
+	if err != nil {
+		p.isUnreachable = !errors.Is(err, fs.ErrNotExist)
+		return true
+	}
+	manifest.Close()
+	return false
+}
+
 // findCheckpoint returns an error that matches fs.ErrNotExist unless the store has the run's pointer, and the files of its target.
 func (p *copyProbe) findCheckpoint(ctx context.Context, directory, pointer string) error {
 	folder := path.Join(directory, rundir.CheckpointsFolder)

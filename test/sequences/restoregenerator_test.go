@@ -8,7 +8,7 @@ import (
 )
 
 // fixedRestoreSeeds are the seeds of TestRestores that CI runs. Together they cover restoreSituations.
-var fixedRestoreSeeds = []uint64{1157}
+var fixedRestoreSeeds = []uint64{1157, 2027010600007}
 
 // restoreSituations have each lost a model or a result.
 var restoreSituations = situationTable{
