@@ -50,11 +50,12 @@ func HasRelativeValData(s job.Spec) bool {
 }
 
 // LocateDatasets returns s, the job of the run in dir, with paths of its datasets that are valid in the working directory.
-// A path that changes becomes absolute, because the job may be recorded again.
+// An existing path stays, since callers compare the images with the run's. One that changes becomes absolute, because the
+// job may be recorded again.
 func LocateDatasets(dir string, s job.Spec) job.Spec {
 	locate := func(path string) string {
 		located := LocateDataset(dir, path)
-		if absolute, err := filepath.Abs(located); err == nil && located != path {
+		if absolute, err := filepath.Abs(located); err == nil && located != path && !fspath.Exists(path) {
 			return absolute
 		}
 		return path

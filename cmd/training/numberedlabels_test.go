@@ -188,21 +188,18 @@ func TestResumeFindsItsDatasetFromAnotherDirectory(t *testing.T) {
 	want := cmdtest.Train(t, "train", "--resume", runs[0], "--epochs", "2", "--http", "none", "--json")
 
 	t.Chdir(t.TempDir())
-	if err := os.Rename(writeLabeled(t, 100, "a", "b"), "photos"); err != nil { // another dataset of the same name
-		t.Fatal(err)
-	}
 	if code, _, stderr := cmdtest.Run("verify", runs[1]); code != exitcode.Done {
 		t.Errorf("mp verify: got the exit code %d: %s", code, stderr)
 	}
-	archived := filepath.Join(t.TempDir(), "archived")
-	mustSucceed(t, os.Rename(runs[0], archived))
-	_, _, stderr := cmdtest.Run("evaluate", archived)
-	cmdtest.WantAll(t, stderr, "of a run that is stored elsewhere")
-
 	got := cmdtest.Train(t, "train", "--resume", runs[1], "--epochs", "2", "--http", "none", "--json")
 	if got.SHA256 != want.SHA256 {
 		t.Errorf("got the weights %s, want %s", got.SHA256, want.SHA256)
 	}
+
+	archived := filepath.Join(t.TempDir(), "archived")
+	mustSucceed(t, os.Rename(runs[0], archived), os.Rename(writeLabeled(t, 100, "a", "b"), "photos"))
+	_, _, stderr := cmdtest.Run("evaluate", archived)
+	cmdtest.WantAll(t, stderr, "of a run that is stored elsewhere")
 }
 
 func TestEvaluationNamesTheRunsPrecision(t *testing.T) {
