@@ -51,7 +51,7 @@ func TestAReportHasEveryField(t *testing.T) {
 	}, map[string]string{
 		"step.epochs": axis, "step.step": axis, "step.steps": axis, "epoch.epochs": axis, "epoch.update": axis, "validation.update": axis,
 		"step.top1": byEpoch, "step.top5": byEpoch, "step.images_per_second": byEpoch, "step.eta_seconds": "the run has ended",
-		"step.loss_scale": detail, "step.skipped_steps": detail, "step.gradient_norm": detail,
+		"step.loss_scale": detail, "step.gradient_norm": detail,
 		"validation.images_per_second": detail, "validation.seconds": detail,
 		"validation.robust.loss": detail, "validation.robust.top5": detail,
 		"validation.robust.clean_top1": "it is in the comparison with a run without adversarial training",
