@@ -2,15 +2,22 @@ package jobs
 
 import (
 	"bytes"
+	"context"
 	"image/png"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"mp/data/datatest"
 	"mp/internal/exitcode"
 	"mp/internal/rundir"
+	"mp/protocol/mppb"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )
@@ -96,4 +103,57 @@ func TestFetchAndRemoveKeepUserFiles(t *testing.T) {
 		return len(entries) <= 1
 	})
 	datatest.WantFile(t, dir, "report/notes.txt", "mine")
+}
+
+// uncheckedCluster has one finished job, and answers every check of its copy with an error.
+type uncheckedCluster struct {
+	mppb.UnimplementedClusterServer
+	code    codes.Code
+	removed atomic.Bool
+}
+
+func (*uncheckedCluster) Jobs(context.Context, *mppb.JobsRequest) (*mppb.JobsReply, error) {
+	return &mppb.JobsReply{Jobs: []*mppb.Job{{Id: "job-1", State: mppb.Job_DONE, Directory: "run", Ended: 1}}}, nil
+}
+
+func (*uncheckedCluster) ListFiles(context.Context, *mppb.JobName) (*mppb.FileList, error) {
+	return &mppb.FileList{}, nil
+}
+
+func (c *uncheckedCluster) Steer(_ context.Context, r *mppb.SteerRequest) (*mppb.Job, error) {
+	if r.Verb == mppb.SteerRequest_CHECK_COPY {
+		return nil, status.Error(c.code, "no check")
+	}
+	c.removed.Store(true)
+	return &mppb.Job{}, nil
+}
+
+func TestRemoveStopsIfTheCopyCheckFails(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		code        codes.Code
+		flag        string
+		wantDone    bool
+		wantRemoved bool
+	}{
+		"failure":            {code: codes.Internal, flag: "--yes"},
+		"earlier release":    {code: codes.InvalidArgument, flag: "--yes", wantDone: true, wantRemoved: true},
+		"preview for viewer": {code: codes.PermissionDenied, flag: "--yes=false", wantDone: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			cluster := &uncheckedCluster{code: c.code}
+			listener, server := testutil.Listen(t), grpc.NewServer()
+			mppb.RegisterClusterServer(server, cluster)
+			go server.Serve(listener)
+			defer server.Stop()
+
+			code, _, stderr := cmdtest.Run("jobs", "remove", "--older-than", "1h", c.flag, "--coordinator", listener.Addr().String())
+			if (code == exitcode.Done) != c.wantDone {
+				t.Errorf("exit code %d, want success: %v\n%s", code, c.wantDone, stderr)
+			}
+			if got := cluster.removed.Load(); got != c.wantRemoved {
+				t.Errorf("removed: %v, want %v", got, c.wantRemoved)
+			}
+		})
+	}
 }

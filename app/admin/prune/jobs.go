@@ -1,7 +1,6 @@
 package prune
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -61,13 +60,8 @@ func Jobs(ctx context.Context, o JobOptions) ([]Job, error) {
 		return client.CallLeader(ctx, leader, call)
 	}
 
-	checkCopy := func(j *mppb.Job) *mppb.Job {
-		_ = callLeader(func(ctx context.Context, c mppb.ClusterClient) error { // earlier releases cannot check it
-			checked, err := c.Steer(ctx, &mppb.SteerRequest{Id: j.Id, Verb: mppb.SteerRequest_CHECK_COPY})
-			j = cmp.Or(checked, j)
-			return err
-		})
-		return j
+	checkCopy := func(j *mppb.Job) error {
+		return callLeader(func(ctx context.Context, c mppb.ClusterClient) error { return updateDeliveries(ctx, c, j) })
 	}
 
 	var selected []Job
@@ -98,7 +92,7 @@ func Jobs(ctx context.Context, o JobOptions) ([]Job, error) {
 }
 
 // selectJobs selects the jobs to remove. It fails if a named one is unknown or active. checkCopy updates a job's deliveries.
-func (o JobOptions) selectJobs(all []*mppb.Job, checkCopy func(*mppb.Job) *mppb.Job) ([]Job, error) {
+func (o JobOptions) selectJobs(all []*mppb.Job, checkCopy func(*mppb.Job) error) ([]Job, error) {
 	for _, id := range o.IDs {
 		switch i := slices.IndexFunc(all, func(j *mppb.Job) bool { return j.Id == id }); {
 		case i < 0:
@@ -117,7 +111,10 @@ func (o JobOptions) selectJobs(all []*mppb.Job, checkCopy func(*mppb.Job) *mppb.
 			continue
 		}
 
-		r.Deliveries = slices.DeleteFunc(server.ListDeliveries(checkCopy(j)), func(d server.DeliveryInfo) bool {
+		if err := checkCopy(j); err != nil {
+			return nil, fmt.Errorf("check the copy of %s: %w", j.Id, err)
+		}
+		r.Deliveries = slices.DeleteFunc(server.ListDeliveries(j), func(d server.DeliveryInfo) bool {
 			return d.Error == "" || d.Target == string(membership.TargetReplicas)
 		})
 		isUndelivered := len(r.Deliveries) > 0
@@ -129,6 +126,18 @@ func (o JobOptions) selectJobs(all []*mppb.Job, checkCopy func(*mppb.Job) *mppb.
 		}
 	}
 	return selected, nil
+}
+
+// updateDeliveries asks the leader to look for the job's copy in --checkpoints, and updates j.Deliveries.
+func updateDeliveries(ctx context.Context, c mppb.ClusterClient, j *mppb.Job) error {
+	checked, err := c.Steer(ctx, &mppb.SteerRequest{Id: j.Id, Verb: mppb.SteerRequest_CHECK_COPY})
+	switch status.Code(err) {
+	case codes.OK:
+		j.Deliveries = checked.Deliveries
+	case codes.InvalidArgument, codes.PermissionDenied: // an earlier release, or a viewer, who can only preview
+		return nil
+	}
+	return err
 }
 
 // inspectFiles adds the size of the job's files to j.Bytes, and sets j.UserFiles.
