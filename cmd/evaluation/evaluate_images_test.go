@@ -59,7 +59,9 @@ func TestResultsRecordSplitAndWeights(t *testing.T) {
 	var maps attribution.Result
 	cmdtest.RunJSON(t, &maps, "explain", foreign, "--checkpoint", run.Directory, "--images", "0", "--maps", filepath.Join(dir, "maps.safetensors"), "--threads", "1")
 	row := runAttackRows(t, foreign, "--checkpoint", run.Directory, "--attack", "fgsm")[0]
-	allImages.Precision = "" // the other commands do not use that of the run's validation
+	// Only evaluate uses the precision of the run's validation, which depends on the processor.
+	allImages.Precision = ""
+	maps.Precision = ""
 	if !reflect.DeepEqual(maps.Measurement, allImages.Measurement) || !reflect.DeepEqual(row.Settings.Measurement, allImages.Measurement) || row.Images != 40 {
 		t.Errorf("evaluate measured %+v, explain %+v, attack %+v", allImages.Measurement, maps.Measurement, row.Settings.Measurement)
 	}

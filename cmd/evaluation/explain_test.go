@@ -48,6 +48,9 @@ func TestExplainDrawsAndScores(t *testing.T) {
 	if got.Images != 3 || len(got.Skipped) != 0 || len(got.Sheets) != 1 || len(got.Rows) != 4 {
 		t.Fatalf("got %+v", got)
 	}
+	if got.Precision != "fp32" {
+		t.Errorf("got the precision %q, want fp32", got.Precision)
+	}
 	for _, r := range got.Rows {
 		hasScores := r.Deletion != nil && r.Insertion != nil && r.Infidelity != nil
 		hasRandomization := len(r.Randomized) == 8 && r.Randomized[0].Layer == "fc"

@@ -192,6 +192,7 @@ func runOne(ctx context.Context, s *eval.Session, c Config, out string) (*Result
 	r.Images = len(s.Images)
 	r.Sheets = sheets.files
 	r.Measurement = s.Measurement()
+	r.Precision = c.Precision
 	r.Skipped = s.Skipped()
 	r.Unreadable = s.UnreadableError()
 
