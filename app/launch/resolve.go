@@ -66,6 +66,9 @@ func (b *builder) resolveOptions(ctx context.Context) (err error) {
 	if b.previous != nil && isSameHubModel(b.previous.spec.Graph, b.Spec.Graph) {
 		b.Spec.Graph = b.previous.spec.Graph // a newer conversion may round differently, or freeze other layers
 	}
+	if b.previous != nil && b.previous.isNamesakeOfValData(r.valData) {
+		b.Spec.RelativeValData = "" // it would count as the run's own folder after a move
+	}
 	b.resolveShardChanges()
 
 	b.LegacySpec = r.resolveLegacy(ctx, b.Spec)
@@ -180,6 +183,11 @@ func (r resolver) resolveOverridePaths(s *job.Spec) {
 	if !run.HasRelativeValData(*s) {
 		s.RelativeValData = ""
 	}
+}
+
+// isNamesakeOfValData reports whether path is the run's relative --val-data, but leads elsewhere from the working directory.
+func (p *previousRun) isNamesakeOfValData(path string) bool {
+	return filepath.Clean(path) == p.spec.RelativeValData && !isSamePath(path, p.spec.ValData)
 }
 
 // mayDefaultToFast reports whether the default recipe may be `fast`. It is false for job files and

@@ -171,7 +171,22 @@ func TestValDataMovesWithTheProject(t *testing.T) {
 	}
 	t.Chdir(moved)
 	cmdtest.Train(t, "train", "--job", filepath.Join(run, "job.yaml"), "--http", "none", "--json")
-	cmdtest.Train(t, "train", "--resume", run, "--epochs", "2", "--http", "none", "--json")
+	keepsBest := func(args ...string) bool {
+		code, stdout, stderr := cmdtest.Run(append([]string{"train", "--http", "none", "--resume"}, args...)...)
+		if code != exitcode.Done {
+			t.Fatalf("got the exit code %d: %s", code, stderr)
+		}
+		return !strings.Contains(stdout+stderr, "best checkpoint restarts")
+	}
+	if !keepsBest(run, "--epochs", "2") {
+		t.Error("the move has restarted the selection of the best checkpoint")
+	}
+
+	t.Chdir(t.TempDir())
+	mustSucceed(t, os.Rename(writeLabeled(t, 200, "a", "b"), "week2"))
+	if keepsBest(filepath.Join(moved, run), "--epochs", "3", "--val-data", "week2") {
+		t.Error("the best checkpoint is kept with other validation images of the same name")
+	}
 }
 
 func TestResumeFindsItsDatasetFromAnotherDirectory(t *testing.T) {

@@ -162,6 +162,9 @@ func (s *Spec) updateDerivedSizes(before Spec, resized bool) {
 func (s Spec) MetricChanges(next Spec) []string {
 	before := s.metricOptions()
 	after := next.metricOptions()
+	if s.RelativeValData != "" && s.RelativeValData == next.RelativeValData { // the project may have moved
+		after.ValData = before.ValData
+	}
 	if s.ValFrom == ValFromPack && next.ValFrom == ValFromPack {
 		// The format and size of the images in the pack then affect the metric too.
 		before.Store = s.Store
