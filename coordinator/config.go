@@ -15,6 +15,7 @@ import (
 	"mp/internal/badinput"
 	"mp/protocol/mppb"
 	"mp/protocol/trust"
+	"mp/run/checkpoint"
 )
 
 // ErrConfig is wrapped by the errors of Validate and New if the configuration or the data directory
@@ -116,6 +117,8 @@ type Config struct {
 	// OpenCopy opens the copy of a run file, named RUN/PATH, that no coordinator has any more. Its error
 	// matches fs.ErrNotExist if there is none. It may be nil.
 	OpenCopy func(ctx context.Context, key string) (io.ReadCloser, error)
+	// ListCopy lists the copy of the run in a directory. It needs OpenCopy, and may be nil.
+	ListCopy func(ctx context.Context, directory string) (checkpoint.CopyListing, error)
 
 	hooks hooks // replace the disk and the network in tests
 }

@@ -27,6 +27,7 @@ func newFileService(c *Coordinator) *runfiles.Service {
 		ResumedEpochs: c.cfg.ResumedEpochs,
 		RepairRun:     c.cfg.RepairRun,
 		OpenCopy:      c.cfg.OpenCopy,
+		ListCopy:      c.cfg.ListCopy,
 		OnTakeover:    c.cancelAfterTakeover,
 		Sync:          c.cfg.hooks.sync,
 	})

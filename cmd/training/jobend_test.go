@@ -110,6 +110,17 @@ func TestClusterDeliversCompleteRuns(t *testing.T) {
 			testutil.WaitUntil(t, "the job is kept without "+file, isKept)
 			mustSucceed(t, os.Rename(file+".away", file))
 		}
+		for _, file := range []string{filepath.Join("checkpoints", strings.TrimSpace(string(name)), "model.safetensors"), rundir.EventsFile} {
+			copied := filepath.Join(copies, first.Directory, file)
+			content := datatest.ReadFile(t, copied)
+			mustSucceed(t, os.Truncate(copied, int64(len(content)/2)))
+			testutil.WaitUntil(t, "the job is kept with half of "+file, isKept)
+
+			backup, restored := filepath.Join(t.TempDir(), "backup"), t.TempDir()
+			mustRun(t, "coordinator", "backup", backup, "--finished=false", "--coordinator", address, "--data-dir", t.TempDir())
+			mustRun(t, "coordinator", "restore", backup, "--data-dir", t.TempDir(), "--runs", restored)
+			mustSucceed(t, checkpoint.CheckResults(filepath.Join(restored, first.Directory), 1, 1), os.WriteFile(copied, content, 0o644))
+		}
 		mustSucceed(t, os.WriteFile(latest, []byte("update-00000001\n"), 0o644))
 		testutil.WaitUntil(t, "the job is kept with an older copy", isKept)
 		mustSucceed(t, os.WriteFile(latest, name, 0o644))

@@ -1,7 +1,6 @@
 package runfiles
 
 import (
-	"context"
 	"fmt"
 	"maps"
 	"path"
@@ -65,11 +64,15 @@ func isUndelivered(s *membership.State, j *membership.Job) bool {
 // recorded yet: without their checksums, a restored cluster could not notice their loss.
 func (svc *Service) sendFinishedRuns(stream mppb.Cluster_BackupServer, s *membership.State, wantsAll bool) error {
 	var omissions []byte
-	probe := copyProbe{runsDir: svc.cfg.RunsDir, open: svc.cfg.OpenCopy}
+	probe := copyProbe{Config: &svc.cfg}
 	jobs := listFinished(s)
 	for _, directory := range slices.Sorted(maps.Keys(jobs)) {
 		j := jobs[directory]
-		needsRun := wantsAll || isUndelivered(s, j) || probe.mayLack(stream.Context(), directory)
+		var copied *checkpoint.CopyListing
+		needsRun := wantsAll || isUndelivered(s, j)
+		if !needsRun {
+			copied, needsRun = probe.inspect(stream.Context(), directory)
+		}
 
 		var units []backupUnit
 		if s.Job(j.ID) == nil {
@@ -90,7 +93,7 @@ func (svc *Service) sendFinishedRuns(stream mppb.Cluster_BackupServer, s *member
 		if needsRun {
 			units = append(units, listRecordedUnits(j)...)
 		} else {
-			units = append(units, svc.listUncopiedUnits(stream.Context(), &probe, j)...)
+			units = append(units, svc.listUncopiedUnits(j, copied)...)
 		}
 
 		unreadable, err := svc.sendUnits(stream, j, units)
@@ -117,17 +120,22 @@ func (svc *Service) describeUnrecorded(directory, p string) backupUnit {
 	return backupUnit{{Path: p, Size: uint64(size), SHA256: sum}}
 }
 
-// listUncopiedUnits returns what a restore cannot take from the copy of a run.
-func (svc *Service) listUncopiedUnits(ctx context.Context, probe *copyProbe, j *membership.Job) (units []backupUnit) {
+// listUncopiedUnits returns what a restore cannot take from the copy of a run. copied is nil if there is no store.
+func (svc *Service) listUncopiedUnits(j *membership.Job, copied *checkpoint.CopyListing) (units []backupUnit) {
 	if f, ok := svc.findIntactJobFile(j); ok { // a run that is resumed from the copy replaces it there
 		units = append(units, backupUnit{f})
 	}
+	if copied == nil {
+		return units
+	}
 
 	// Only the latest checkpoint is uploaded, so an outage or a slow store skips some.
+	isLacking := func(f membership.FileState) bool { return lacksCheckpointFile(*copied, f.Path, int64(f.Size)) }
 	intermediate := listIntermediate(j)
 	for _, saved := range j.Checkpoints {
-		if slices.Contains(intermediate, saved.Name) && probe.mayLackCheckpoint(ctx, j.Directory, saved.Name) {
-			units = append(units, listCheckpointUnit(j, saved.Name))
+		unit := listCheckpointUnit(j, saved.Name)
+		if slices.Contains(intermediate, saved.Name) && slices.ContainsFunc(unit, isLacking) {
+			units = append(units, unit)
 		}
 	}
 	return units

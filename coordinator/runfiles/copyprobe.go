@@ -21,65 +21,55 @@ import (
 // copyProbe looks for runs in --checkpoints. The state does not record that one is older than that flag, or that its
 // copy was deleted or continued.
 type copyProbe struct {
-	runsDir       string
-	open          func(ctx context.Context, key string) (io.ReadCloser, error) // nil: there are no copies
+	*Config
 	isUnreachable bool
 }
 
 // probeTimeout must be below the time that a client waits for the next part of a backup.
 const probeTimeout = 3 * time.Second
 
-// MayLackCopy reports whether --checkpoints may lack the final weights of the run in directory. It is false without
+// MayLackCopy reports whether --checkpoints may lack a part of the run in directory. It is false without
 // that flag, and for a run without checkpoints.
 func (svc *Service) MayLackCopy(ctx context.Context, directory string) bool {
-	probe := copyProbe{runsDir: svc.cfg.RunsDir, open: svc.cfg.OpenCopy}
-	return checkpoint.HasAny(filepath.Join(svc.cfg.RunsDir, directory)) && probe.mayLack(ctx, directory)
+	if !checkpoint.HasAny(filepath.Join(svc.cfg.RunsDir, directory)) {
+		return false
+	}
+	probe := copyProbe{Config: &svc.cfg}
+	_, mayLack := probe.inspect(ctx, directory)
+	return mayLack
 }
 
-// mayLack reports whether the store lacks the latest or best checkpoint of a run, has another run in its place, or
-// cannot be read. It does not verify checksums.
-func (p *copyProbe) mayLack(ctx context.Context, directory string) bool {
-	if p.open == nil || p.isUnreachable {
-		return p.isUnreachable
+// inspect lists the copy of a run; the listing is nil if there is no store. mayLack is set if the copy is damaged, lacks
+// the latest or best checkpoint, is that of another run, or cannot be read. It compares sizes, not checksums.
+func (p *copyProbe) inspect(ctx context.Context, directory string) (_ *checkpoint.CopyListing, mayLack bool) {
+	if p.ListCopy == nil || p.isUnreachable {
+		return nil, p.isUnreachable
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
+	listing, err := p.ListCopy(ctx, directory)
 	for _, pointer := range []string{checkpoint.LatestFile, checkpoint.BestFile} {
-		if err := p.findCheckpoint(ctx, directory, pointer); err != nil {
-			p.isUnreachable = !errors.Is(err, fs.ErrNotExist)
-			return true
+		if err == nil {
+			err = p.findCheckpoint(ctx, directory, pointer, listing)
 		}
 	}
-	return p.mayHaveOtherOwner(ctx, directory)
-}
-
-// mayLackCheckpoint reports whether there is a store, and it does not return the manifest of the named checkpoint.
-func (p *copyProbe) mayLackCheckpoint(ctx context.Context, directory, name string) bool {
-	if p.open == nil || p.isUnreachable {
-		return p.isUnreachable
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	manifest, err := p.open(ctx, path.Join(directory, rundir.CheckpointsFolder, name, checkpoint.ManifestFile))
 	if err != nil {
 		p.isUnreachable = !errors.Is(err, fs.ErrNotExist)
-		return true
+		return nil, true
 	}
-	manifest.Close()
-	return false
+	return &listing, listing.IsDamaged || p.mayHaveOtherOwner(ctx, directory)
 }
 
 // findCheckpoint returns an error that matches fs.ErrNotExist unless the store has the run's pointer, and the files of its target.
-func (p *copyProbe) findCheckpoint(ctx context.Context, directory, pointer string) error {
+func (p *copyProbe) findCheckpoint(ctx context.Context, directory, pointer string, listing checkpoint.CopyListing) error {
 	folder := path.Join(directory, rundir.CheckpointsFolder)
-	want, localErr := bounded.ReadFile(filepath.Join(p.runsDir, folder, pointer), files.MaxSmallBytes)
+	want, localErr := bounded.ReadFile(filepath.Join(p.RunsDir, folder, pointer), files.MaxSmallBytes)
 	if localErr != nil && pointer == checkpoint.BestFile { // the run has not validated
 		return nil
 	}
 
-	r, err := p.open(ctx, path.Join(folder, pointer))
+	r, err := p.OpenCopy(ctx, path.Join(folder, pointer))
 	if err != nil {
 		return err
 	}
@@ -93,27 +83,28 @@ func (p *copyProbe) findCheckpoint(ctx context.Context, directory, pointer strin
 		return fs.ErrNotExist
 	}
 
-	entries, _ := os.ReadDir(filepath.Join(p.runsDir, folder, name)) // without them, the run has nothing to lose
+	entries, _ := os.ReadDir(filepath.Join(p.RunsDir, folder, name)) // without them, the run has nothing to lose
 	for _, e := range entries {
-		if isCopied := e.Name() == checkpoint.ManifestFile || path.Ext(e.Name()) == ".safetensors"; !isCopied {
-			continue
+		if info, err := e.Info(); err == nil && lacksCheckpointFile(listing, path.Join(rundir.CheckpointsFolder, name, e.Name()), info.Size()) {
+			return fs.ErrNotExist
 		}
-		file, err := p.open(ctx, path.Join(folder, name, e.Name()))
-		if err != nil {
-			return err
-		}
-		file.Close()
 	}
 	return nil
 }
 
+// lacksCheckpointFile reports whether file is one that a checkpoint's copy should have, and is missing or truncated.
+func lacksCheckpointFile(listing checkpoint.CopyListing, file string, size int64) bool {
+	isCopied := path.Base(file) == checkpoint.ManifestFile || path.Ext(file) == ".safetensors"
+	return isCopied && !listing.Has(file, size)
+}
+
 // mayHaveOtherOwner reports whether a run and its copy name different jobs, or that cannot be ruled out.
 func (p *copyProbe) mayHaveOtherOwner(ctx context.Context, directory string) bool {
-	local, _ := checkpoint.ReadRunInfo(filepath.Join(p.runsDir, directory))
+	local, _ := checkpoint.ReadRunInfo(filepath.Join(p.RunsDir, directory))
 	if local.UID == "" {
 		return false
 	}
-	file, err := p.open(ctx, path.Join(directory, rundir.RunFile))
+	file, err := p.OpenCopy(ctx, path.Join(directory, rundir.RunFile))
 	if err != nil {
 		return true
 	}

@@ -11,6 +11,7 @@ import (
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
 	"mp/coordinator/rpc"
+	"mp/run/checkpoint"
 )
 
 // Config configures a Service.
@@ -27,6 +28,7 @@ type Config struct {
 	ResumedEpochs int
 	RepairRun     func(job string) error
 	OpenCopy      func(ctx context.Context, key string) (io.ReadCloser, error)
+	ListCopy      func(ctx context.Context, directory string) (checkpoint.CopyListing, error)
 
 	// These are required.
 	Address  string // host:port at which others reach this node

@@ -57,6 +57,10 @@ func (c *copier) open(ctx context.Context, key string) (io.ReadCloser, error) {
 	return c.config.Copies.to.Get(ctx, key)
 }
 
+func (c *copier) list(ctx context.Context, directory string) (checkpoint.CopyListing, error) {
+	return checkpoint.ListCopy(ctx, c.config.Copies.to, directory)
+}
+
 // mergeCopiedLogs adds the events in a run's copy to its logs, which have no checksum for a repair until
 // they are final. The caller reports what is still missing.
 func (c *copier) mergeCopiedLogs(ctx context.Context, log *runLog) {

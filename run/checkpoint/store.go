@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -28,6 +29,8 @@ type Store interface {
 	Get(ctx context.Context, key string) (io.ReadCloser, error)
 	// List returns all keys with the prefix dir+"/", sorted.
 	List(ctx context.Context, dir string) ([]string, error)
+	// ListSizes returns the size in bytes of each object that List returns, by key.
+	ListSizes(ctx context.Context, dir string) (map[string]int64, error)
 	// Remove deletes the object at key. A missing object is not an error.
 	Remove(ctx context.Context, key string) error
 	// RemoveIncomplete deletes the incomplete uploads that killed writers left under dir. No upload to dir may
@@ -94,16 +97,29 @@ func (f folderStore) Get(_ context.Context, key string) (io.ReadCloser, error) {
 	return file, err
 }
 
-func (f folderStore) List(ctx context.Context, dir string) (keys []string, err error) {
-	err = f.walkFiles(ctx, dir, func(path, name string) error {
-		key, err := filepath.Rel(f.dir, path)
-		if !strings.HasPrefix(name, ".") {
-			keys = append(keys, filepath.ToSlash(key))
+func (f folderStore) List(ctx context.Context, dir string) ([]string, error) {
+	sizes, err := f.ListSizes(ctx, dir)
+	return slices.Sorted(maps.Keys(sizes)), err
+}
+
+func (f folderStore) ListSizes(ctx context.Context, dir string) (map[string]int64, error) {
+	sizes := map[string]int64{}
+	err := f.walkFiles(ctx, dir, func(path, name string) error {
+		if strings.HasPrefix(name, ".") {
+			return nil
 		}
+		info, err := os.Stat(path)
+		if errors.Is(err, fs.ErrNotExist) { // removed meanwhile
+			return nil
+		} else if err != nil {
+			return err
+		}
+
+		key, err := filepath.Rel(f.dir, path)
+		sizes[filepath.ToSlash(key)] = info.Size()
 		return err
 	})
-	slices.Sort(keys) // WalkDir sorts each directory separately, which is a different order
-	return keys, err
+	return sizes, err
 }
 
 func (f folderStore) Remove(_ context.Context, key string) error {

@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"net/http"
 	"net/url"
 	"path"
@@ -177,22 +178,27 @@ func (s *Store) Get(ctx context.Context, key string) (io.ReadCloser, error) {
 
 // List returns the sorted keys under dir.
 func (s *Store) List(ctx context.Context, dir string) ([]string, error) {
+	sizes, err := s.ListSizes(ctx, dir)
+	return slices.Sorted(maps.Keys(sizes)), err
+}
+
+// ListSizes returns the sizes of the objects under dir, by key.
+func (s *Store) ListSizes(ctx context.Context, dir string) (map[string]int64, error) {
 	ctx, cancel := context.WithCancel(ctx) // stops the listing on an early return
 	defer cancel()
 
-	var keys []string
+	sizes := map[string]int64{}
 	options := minio.ListObjectsOptions{Prefix: strings.TrimPrefix(s.objectName(dir)+"/", "./"), Recursive: true}
 	for o := range s.client.Client.ListObjects(ctx, s.cfg.Bucket, options) {
 		if o.Err != nil {
 			return nil, s.wrapError("list", dir, o.Err)
 		}
-		keys = append(keys, strings.TrimPrefix(strings.TrimPrefix(o.Key, s.cfg.Prefix), "/"))
+		sizes[strings.TrimPrefix(strings.TrimPrefix(o.Key, s.cfg.Prefix), "/")] = o.Size
 	}
 	if err := ctx.Err(); err != nil {
 		return nil, s.wrapError("list", dir, err)
 	}
-	slices.Sort(keys)
-	return keys, nil
+	return sizes, nil
 }
 
 // Remove removes an object.

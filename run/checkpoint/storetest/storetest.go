@@ -96,6 +96,9 @@ func testPutAndGet(t *testing.T, s checkpoint.Store) {
 		if got := get(t, s, "run/a"); !bytes.Equal(got, want) {
 			t.Errorf("stored %d bytes, got %d different bytes", size, len(got))
 		}
+		if sizes, err := s.ListSizes(t.Context(), "run"); sizes["run/a"] != int64(size) {
+			t.Errorf("got the sizes %v (error: %v), want %d bytes", sizes, err, size)
+		}
 	}
 
 	if err := s.RemoveIncomplete(t.Context(), "run"); err != nil {
