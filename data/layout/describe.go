@@ -308,7 +308,7 @@ func (r *opener) applyChoices(ctx context.Context, d *reading.Description) error
 	}
 
 	hasOfficialLabels := train.Labels == reading.ByFolders && isBareImageNetValidation(r.Path(r.Options.ValData))
-	if hasOfficialLabels || r.isEmbeddedSource(ctx, r.Options.ValData) {
+	if hasOfficialLabels || r.isDatasetOfItsOwn(ctx, r.Options.ValData) {
 		d.Splits[data.Val] = &reading.Source{Images: []string{r.Options.ValData}, Labels: reading.Embedded}
 		if !reading.IsTable(train.Labels) {
 			d.Splits[data.Val].LabelColumn = overrides.LabelColumn

@@ -3,6 +3,8 @@ package layout
 import (
 	"context"
 	"errors"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -30,10 +32,50 @@ func (r *opener) isEmbeddedSource(ctx context.Context, name string) bool {
 	return err == nil && container.Exists(dir)
 }
 
+// isDatasetOfItsOwn reports whether the validation images at a path must be opened separately.
+func (r *opener) isDatasetOfItsOwn(ctx context.Context, name string) bool {
+	return r.isEmbeddedSource(ctx, name) || r.hasOwnDescription(ctx, name)
+}
+
+// hasOwnDescription reports whether a folder or archive has a dataset.yaml other than the dataset's.
+func (r *opener) hasOwnDescription(ctx context.Context, name string) bool {
+	if r.Options.IsEmbedded { // two descriptions may refer to each other
+		return false
+	}
+
+	dir := r.Path(name)
+	if naming.KindOfExtension(dir) == naming.ArchiveFile && filetree.IsFile(dir) {
+		var err error
+		if dir, err = dataset.UnpackOnce(ctx, dir, r.Dir, r.Options); err != nil {
+			return false // LocateImages reports it
+		}
+	}
+
+	file := findOuterDescription(dir)
+	if file == "" || r.Used[file] {
+		return false
+	}
+	_, _, err := reading.ReadDescription(file) // embedValidation reports other errors
+	return !errors.Is(err, reading.ErrYOLOFile) && r.AppliesRevision(reading.ResolvedColumns)
+}
+
+// findOuterDescription returns the dataset.yaml in dir or in the folders that are its only content, or "".
+func findOuterDescription(dir string) string {
+	if file := filepath.Join(dir, naming.DescriptionFile); filetree.IsFile(file) {
+		return file
+	}
+	entries, _ := os.ReadDir(dir) // LocateImages reports errors
+	entries = slices.DeleteFunc(entries, func(e os.DirEntry) bool { return naming.IsSystemPath(e.Name()) })
+	if len(entries) != 1 || !entries[0].IsDir() {
+		return ""
+	}
+	return findOuterDescription(filepath.Join(dir, entries[0].Name()))
+}
+
 // needsEmbedding reports whether the validation images must be opened with embedValidation.
 func (r *opener) needsEmbedding(ctx context.Context, val *reading.Source) bool {
 	if val.Labels == reading.Embedded {
-		return isBareImageNetValidation(r.Path(val.Images[0])) || r.isEmbeddedSource(ctx, val.Images[0])
+		return r.isDatasetOfItsOwn(ctx, val.Images[0]) || isBareImageNetValidation(r.Path(val.Images[0]))
 	}
 	return r.Summary.FromFile && r.isEmbeddedSource(ctx, val.Images[0])
 }
@@ -89,6 +131,7 @@ func validationOptions(o reading.Options) reading.Options {
 	o.ValSplit = reading.None
 	o.Unpacked = false
 	o.IsTrial = false
+	o.IsEmbedded = true
 	o.Without |= reading.AllRevisions &^ reading.ResolvedColumns // the main dataset defines the classes and the splits
 	return o
 }

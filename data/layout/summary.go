@@ -236,7 +236,7 @@ func findPossibleClassFile(r *dataset.Reader) string {
 		if l.Files > 1 {
 			return fmt.Sprintf("%s or another skipped file", l.Example)
 		}
-		if l.Files == 1 && !tables.IsDocument(l.Example) && !r.IsIgnored(l.Example) {
+		if l.Files == 1 && !tables.IsUnrelatedToClasses(l.Example) && !r.IsIgnored(l.Example) {
 			return l.Example
 		}
 	}

@@ -38,6 +38,7 @@ func (m *Labeler) BuildClasses() (classes []string, classOfLabel []int32, err er
 	if err := m.renumberSplits(); err != nil {
 		return nil, nil, err
 	}
+	m.warnOfUnreadClassFile()
 
 	// If the training labels are indices with names, another split's table may use the names.
 	namesIndices := len(m.Description.Classes) > 0 && !slices.ContainsFunc(m.Labels, func(l label) bool {

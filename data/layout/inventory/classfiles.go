@@ -37,6 +37,8 @@ type classFileSearch struct {
 	isClass func(name string) bool
 	assumed map[int]string // the names that apply without a file; if nil, a doubtful file is no question
 	parse   func(*tables.Table) (map[int]string, error)
+
+	isForSplit bool // the file would name only one split's labels, so it does not belong in dataset.yaml
 }
 
 // adoptClassFile sets the description's class file, if it has none although the numbers of a split stand for known classes.
@@ -76,7 +78,7 @@ func (m *Labeler) adoptClassFile() error {
 	for _, p := range m.EnclosingFolders() {
 		folders = append(folders, path.Clean(p.RelPath))
 	}
-	search.files = m.listUnusedFiles(folders...)
+	search.files = m.listUnusedFiles(s, folders...)
 
 	t, err := m.findUnusualClassFile(search)
 	if t != nil && t.ResolvesColumns() {
@@ -108,8 +110,11 @@ func (m *Labeler) findUnusualClassFile(s classFileSearch) (*tables.Table, error)
 		switch {
 		case !isCandidate:
 		case names == nil && s.assumed != nil && !s.listsAssumedNames(t):
-			reason := fmt.Sprintf("%s may name the numeric labels, but it does not clearly give each number a known class; "+
-				"if it names them, set classes in %s to a file of numbers and names", name, naming.DescriptionFile)
+			advice := fmt.Sprintf("set classes in %s to a file of numbers and names", naming.DescriptionFile)
+			if s.isForSplit {
+				advice = splitClassFileAdvice
+			}
+			reason := fmt.Sprintf("%s may name the numeric labels, but it does not clearly give each number a known class; if it names them, %s", name, advice)
 			first := slices.Min(s.numbers)
 			if err := m.askAboutClassFile(reason, m.ChooseIgnore(name, fmt.Sprintf("name them as in training: %d is %s", first, s.assumed[first]))); err != nil {
 				return nil, err
@@ -117,8 +122,11 @@ func (m *Labeler) findUnusualClassFile(s classFileSearch) (*tables.Table, error)
 		case names == nil:
 		case !isNamedLikeClassFile(name) && !s.areExpectedNames(names):
 			first := slices.Min(s.numbers)
-			reason := fmt.Sprintf("%s may name the numeric labels, so that %d is %s; if it does, write `classes: %s` in %s",
-				name, first, names[first], name, naming.DescriptionFile)
+			advice := fmt.Sprintf("write `classes: %s` in %s", name, naming.DescriptionFile)
+			if s.isForSplit {
+				advice = "rename it to classes" + path.Ext(name)
+			}
+			reason := fmt.Sprintf("%s may name the numeric labels, so that %d is %s; if it does, %s", name, first, names[first], advice)
 			if err := m.askAboutClassFile(reason, m.ChooseIgnore(name, "it is another table")); err != nil {
 				return nil, err
 			}
@@ -141,10 +149,10 @@ func (m *Labeler) askAboutClassFile(reason string, alternatives ...reading.Alter
 	return m.AmbiguityError(reason, alternatives)
 }
 
-// listUnusedFiles returns the small files in folders that may have class names. Among many files, which are
+// listUnusedFiles returns the small files in folders of s that may have class names. Among many files, which are
 // annotations, only those that are named like a class file count.
-func (m *Labeler) listUnusedFiles(folders ...string) (names []string) {
-	if m.Containers != nil || m.Summary.FromFile { // an index or dataset.yaml stands as it is
+func (m *Labeler) listUnusedFiles(s *reading.Source, folders ...string) (names []string) {
+	if m.Containers != nil || m.Summary.FromFile && !m.isValData(s) { // an index or dataset.yaml stands as it is
 		return nil
 	}
 

@@ -70,6 +70,8 @@ type Labeler struct {
 	inventoried map[string]bool // the tables whose columns are fields, by file
 	keys        keyIndex        // nil until a table needs it
 
+	isValDataRenumbered bool // --val-data has a class file of its own
+
 	UnmatchedLabels string // a table that seems to label most images, but matches none
 	GroupErr        error  // the group column does not exist; reported unless the check has a question
 

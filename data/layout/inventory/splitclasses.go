@@ -9,28 +9,53 @@ import (
 	"strconv"
 
 	"mp/data"
+	"mp/data/layout/filetree"
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
 	"mp/data/layout/tables"
+	"mp/internal/plain"
 	"mp/internal/textfile"
 )
 
 // This file handles splits that were exported separately, each with its own file of class names.
 
+// splitClassFileAdvice explains how to name the labels of one split.
+const splitClassFileAdvice = "save the numbers and names as classes.csv next to the table of labels"
+
 // renumberSplits converts the numeric labels of each table that has its own class file to the numbers of the description's.
 func (m *Labeler) renumberSplits() error {
-	if len(m.Description.Classes) != 1 {
-		return nil
-	}
 	for _, s := range m.Description.Sources() {
 		hasOwnTable := reading.IsTable(s.Labels) && s.Labels != m.Description.Primary().Labels
-		if hasOwnTable {
+		// A list of names in dataset.yaml applies to all splits of that dataset.
+		mayHaveOwnNames := len(m.Description.Classes) == 1 || len(m.Description.Classes) > 1 && m.isValData(s)
+		if hasOwnTable && mayHaveOwnNames {
 			if err := m.renumberSplit(s); err != nil {
 				return err
 			}
 		}
 	}
 	return nil
+}
+
+func (m *Labeler) isValData(s *reading.Source) bool {
+	return m.Options.ValData != "" && s == m.Description.Splits[data.Val]
+}
+
+// readSharedClasses returns the description's class file. For a list of names, it returns dataset.yaml without its text.
+func (m *Labeler) readSharedClasses() (*tables.Table, error) {
+	if len(m.Description.Classes) > 1 {
+		return &tables.Table{Name: naming.DescriptionFile, File: m.Path(naming.DescriptionFile)}, nil
+	}
+	return m.readClassFile(m.Description.Classes[0])
+}
+
+// parseSharedNames returns the names of the primary split's numbers. shared is the result of readSharedClasses.
+func (m *Labeler) parseSharedNames(shared tables.Table) (map[int]string, error) {
+	numbers := m.listNumbers(m.Description.Primary())
+	if len(m.Description.Classes) > 1 {
+		return tables.NumberLines(m.Description.Classes, numbers)
+	}
+	return shared.ParseClassNames(numbers)
 }
 
 func (m *Labeler) renumberSplit(s *reading.Source) error {
@@ -40,7 +65,7 @@ func (m *Labeler) renumberSplit(s *reading.Source) error {
 		return nil
 	}
 
-	shared, err := m.readClassFile(m.Description.Classes[0])
+	shared, err := m.readSharedClasses()
 	if err != nil {
 		return err
 	}
@@ -58,7 +83,7 @@ func (m *Labeler) renumberSplit(s *reading.Source) error {
 		return nil
 	}
 
-	sharedNames, err := shared.ParseClassNames(primaryNumbers)
+	sharedNames, err := m.parseSharedNames(*shared)
 	if err != nil {
 		return nil // namesForIndices reports it
 	}
@@ -80,6 +105,7 @@ func (m *Labeler) renumberSplit(s *reading.Source) error {
 	}
 
 	m.MarkUsed(own)
+	m.isValDataRenumbered = m.isValDataRenumbered || m.isValData(s)
 	m.Summary.AddNote("the numbers in %s refer to %s", s.Labels, own.Name)
 	for i, l := range m.Labels {
 		if l.From != s {
@@ -102,14 +128,13 @@ func (m *Labeler) renumberSplit(s *reading.Source) error {
 // findUnusualSplitFile is findOwnClassFile for a file with any name.
 func (m *Labeler) findUnusualSplitFile(s *reading.Source, shared *tables.Table) (*tables.Table, error) {
 	primaryNumbers := m.listNumbers(m.Description.Primary())
-	unparsed := *shared // parsing selects a delimiter
-	named, err := unparsed.ParseClassNames(primaryNumbers)
+	named, err := m.parseSharedNames(*shared)
 	if err != nil || path.Dir(s.Labels) == path.Dir(shared.Name) {
 		return nil, nil // namesForIndices reports the error
 	}
 
 	var files []string
-	for _, name := range m.listUnusedFiles(path.Dir(s.Labels)) {
+	for _, name := range m.listUnusedFiles(s, path.Dir(s.Labels)) {
 		t, err := m.ReadTable(name)
 		if err == nil && t.Text == shared.Text {
 			return nil, nil
@@ -123,11 +148,71 @@ func (m *Labeler) findUnusualSplitFile(s *reading.Source, shared *tables.Table) 
 
 	named = normalizeNames(named)
 	return m.findUnusualClassFile(classFileSearch{
-		files: files, numbers: m.listNumbers(s), isClass: newClassMatcher(maps.Values(named)), assumed: named,
+		files: files, numbers: m.listNumbers(s), isClass: newClassMatcher(maps.Values(named)), assumed: named, isForSplit: true,
 		parse: func(t *tables.Table) (map[int]string, error) {
 			return parseOwnNames(t, m.listNumbers(s), primaryNumbers)
 		},
 	})
+}
+
+// warnOfUnreadClassFile warns if the numeric labels of --val-data are named as in training, although a file there may contradict that.
+func (m *Labeler) warnOfUnreadClassFile() {
+	val := m.Description.Splits[data.Val]
+	primary := m.Description.Primary()
+	hasOwnNumbers := val != nil && m.isValData(val) && val.Embedded == nil && m.listNumbers(val) != nil
+	hasNames := len(m.Description.Classes) > 0 || m.listNumbers(primary) == nil
+	if !hasOwnNumbers || !hasNames || m.isValDataRenumbered {
+		return
+	}
+
+	folder := val.Images[0]
+	advice := "name the folders after their classes"
+	if reading.IsTable(val.Labels) {
+		folder = path.Dir(val.Labels)
+		advice = splitClassFileAdvice
+	}
+	var shared tables.Table
+	if len(m.Description.Classes) == 1 {
+		t, err := m.readSharedClasses()
+		if err != nil {
+			return // namesForIndices reports it
+		}
+		shared = *t
+	}
+	isDatasetFolder := folder == "." || reading.IsTable(primary.Labels) && folder == path.Dir(primary.Labels)
+	if isDatasetFolder || shared.Name != "" && folder == path.Dir(shared.Name) {
+		return
+	}
+
+	files := m.listPossibleClassFiles(val, folder)
+	isCopy := func(name string) bool {
+		t, err := m.ReadTable(name)
+		return err == nil && t.Text == shared.Text
+	}
+	if len(files) > 0 && !slices.ContainsFunc(files, isCopy) {
+		m.Summary.AddWarning("the numeric labels of --val-data are named as in training, but %s may name them differently: if so, %s",
+			plain.JoinTruncated(files, maxNamedFiles), advice)
+	}
+}
+
+// maxNamedFiles limits the possible class files in a warning.
+const maxNamedFiles = 3
+
+// listPossibleClassFiles returns the unused files of s in folder and its direct subfolders that are not ruled out by their name.
+func (m *Labeler) listPossibleClassFiles(s *reading.Source, folder string) []string {
+	folders := []string{folder}
+	entries, _ := os.ReadDir(m.Path(folder)) // the scan has reported errors
+	for _, e := range entries {
+		if e.IsDir() && !naming.IsSystemPath(e.Name()) {
+			folders = append(folders, path.Join(folder, e.Name()))
+		}
+	}
+
+	files := slices.DeleteFunc(m.listUnusedFiles(s, folders...), tables.IsUnrelatedToClasses)
+	if name := path.Join(folder, naming.DescriptionFile); filetree.IsFile(m.Path(name)) && !m.Used[m.Path(name)] {
+		files = slices.Insert(files, 0, name)
+	}
+	return files
 }
 
 // parseOwnNames reads the class file of a split. If the split lacks the first or last class, only the primary

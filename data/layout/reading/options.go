@@ -55,8 +55,9 @@ type Options struct {
 
 	SpoolBytes int64 // see container.Options
 
-	Unpacked bool // the folder's content comes from archives
-	IsTrial  bool // the choices include a suggestion that the user has not chosen yet
+	Unpacked   bool // the folder's content comes from archives
+	IsTrial    bool // the choices include a suggestion that the user has not chosen yet
+	IsEmbedded bool // the dataset provides the validation images of another
 }
 
 // IsForEvaluation reports whether the requirements of training are waived.

@@ -2,6 +2,7 @@ package tables_test
 
 import (
 	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -256,4 +257,92 @@ func TestLaterBatchKeepsTheDistinctNameOfARepeatedClass(t *testing.T) {
 	datatest.WriteFile(t, dir, "classes.csv", []byte("2,crane\n3,frog\n"))
 	options := reading.Options{ClassOfNumber: map[int]string{0: "crane", 1: "dog", 2: "crane (2)", 3: "frog"}}
 	layouttest.WantStrings(t, "first image", openLabels(t, dir, options)[:1], "crane (2): images/images_0.png")
+}
+
+// Training numbers its classes cat, dog, frog. The first validation image has the label 0, which means frog there.
+func TestValDataNamesItsOwnNumbers(t *testing.T) {
+	const table = "id,animal name\n0,frog\n1,dog\n2,cat\n"
+	trainings := map[string]func(t *testing.T, dir string){
+		"class file": func(t *testing.T, dir string) { writeExport(t, dir, "train", "cat\ndog\nfrog\n", "0", "1", "2") },
+		"list": func(t *testing.T, dir string) {
+			writeExport(t, dir, "train", "", "0", "1", "2")
+			datatest.WriteFile(t, dir, "train/dataset.yaml", []byte("classes: [cat, dog, frog]\n"))
+		},
+		"description": func(t *testing.T, dir string) {
+			writeExport(t, dir, "train", "cat\ndog\nfrog\n", "0", "1", "2")
+			datatest.WriteFile(t, dir, "train/dataset.yaml", []byte("images: .\nlabels: labels.csv\nclasses: classes.txt\n"))
+		},
+		"folders": func(t *testing.T, dir string) {
+			for _, class := range []string{"cat", "dog", "frog"} {
+				datatest.WriteFile(t, dir, "train/"+class+"/a.png", nil)
+			}
+		},
+	}
+	for name, c := range map[string]struct {
+		files       map[string]string
+		valData     string
+		without     reading.Revisions
+		want        string
+		wantWarning string
+	}{
+		"class file":    {files: map[string]string{"classes.txt": "frog\ndog\ncat\n"}, want: "frog"},
+		"as advised":    {files: map[string]string{"classes.csv": table}, want: "frog"},
+		"unusual name":  {files: map[string]string{"class_to_idx.json": `{"frog": 0, "dog": 1, "cat": 2}`}, want: "frog"},
+		"list":          {files: map[string]string{"dataset.yaml": "classes: [frog, dog, cat]\n"}, want: "frog"},
+		"named file":    {files: map[string]string{"dataset.yaml": "classes: meta/a.csv\n", "meta/a.csv": table}, want: "frog"},
+		"subfolder":     {files: map[string]string{"meta/a.csv": table}, want: "cat", wantWarning: "meta/a.csv may name them differently"},
+		"unrelated":     {files: map[string]string{"requirements.txt": "torch\n", "README.txt": "Week 2.\n"}, want: "cat"},
+		"same names":    {files: map[string]string{"classes.txt": "cat\ndog\nfrog\n", "notes.txt": "Week 2.\n"}, want: "cat"},
+		"only a table":  {files: map[string]string{"dataset.yaml": "classes: [frog, dog, cat]\n"}, valData: "labels.csv", want: "cat", wantWarning: "dataset.yaml may name"},
+		"released run":  {files: map[string]string{"dataset.yaml": "classes: [frog, dog, cat]\n"}, without: reading.LatestRevisions, want: "cat", wantWarning: "dataset.yaml may name"},
+		"for detection": {files: map[string]string{"dataset.yaml": "nc: 3\nnames: [frog, dog, cat]\n"}, want: "cat", wantWarning: "dataset.yaml may name"},
+	} {
+		for training, writeTraining := range trainings {
+			t.Run(name+", training with "+training, func(t *testing.T) {
+				dir := t.TempDir()
+				writeTraining(t, dir)
+				writeExport(t, dir, "later", "", "0", "1", "2")
+				for file, text := range c.files {
+					datatest.WriteFile(t, dir, "later/"+file, []byte(text))
+				}
+
+				choices := reading.Choices{ValData: filepath.Join(dir, "later", c.valData)}
+				r, err := layout.Open(t.Context(), filepath.Join(dir, "train"), reading.Options{Choices: choices, Without: c.without})
+				if err != nil {
+					t.Fatal(err)
+				}
+				entries, err := r.Entries(data.Val)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if got := r.Classes()[entries[0].Label]; got != c.want {
+					t.Errorf("got the label %s, want %s", got, c.want)
+				}
+				warnings := strings.Join(r.ListWarnings(reading.Options{}), "\n")
+				if !strings.Contains(warnings, c.wantWarning) || c.wantWarning == "" && warnings != "" {
+					t.Errorf("got the warnings %q, want %q", warnings, c.wantWarning)
+				}
+			})
+		}
+	}
+}
+
+func TestAdviceForValDataLeavesTheTrainingLabels(t *testing.T) {
+	dir := t.TempDir()
+	writeExport(t, dir, "train", "cat\ndog\nfrog\n", "0", "1", "2")
+	writeExport(t, dir, "later", "", "0", "1", "2")
+	datatest.WriteFile(t, dir, "later/species.csv", []byte("id,name\n0,frog\n1,dog\n2,cat\n"))
+	_, err := layout.Open(t.Context(), filepath.Join(dir, "train"), reading.Options{Choices: reading.Choices{ValData: filepath.Join(dir, "later")}})
+	datatest.WantError(t, err, "so that 0 is frog", "rename it to classes.csv")
+}
+
+func TestDescriptionsThatEmbedEachOtherAreRefused(t *testing.T) {
+	dir := t.TempDir()
+	for folder, other := range map[string]string{"a": "b", "b": "a"} {
+		writeExport(t, dir, folder, "", "cat", "dog")
+		text := fmt.Sprintf("train:\n  images: .\n  labels: labels.csv\nval:\n  images: ../%s\n  labels: embedded\n", other)
+		datatest.WriteFile(t, dir, folder+"/dataset.yaml", []byte(text))
+	}
+	_, err := layout.Open(t.Context(), filepath.Join(dir, "a"), reading.Options{})
+	datatest.WantError(t, err, "have no embedded labels")
 }

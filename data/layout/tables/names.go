@@ -56,6 +56,11 @@ func IsDocument(name string) bool {
 	return path.Base(name) == naming.DescriptionFile || naming.HasWord(naming.Stem(name), "submission", "submissions", "predictions", "readme", "license")
 }
 
+// IsUnrelatedToClasses reports whether the name of an unused file rules out that it has class names.
+func IsUnrelatedToClasses(name string) bool {
+	return IsDocument(name) || naming.HasWord(naming.Stem(name), "requirements", "history")
+}
+
 // IsOtherJSON reports whether a JSON file in p that detection ignores may still describe many images.
 func IsOtherJSON(p filetree.Node, name string) bool {
 	base, isJSON := strings.CutSuffix(name, ".json")
