@@ -180,14 +180,25 @@ func (f *Cluster) ActiveWorkers() int {
 	return n
 }
 
-// WaitUntilFinished waits for the job to finish, and returns an error unless it succeeded.
+// WaitUntilFinished waits for the job to finish, and returns an error unless it succeeded. It gives up after limit
+// without a new update, so that a slow machine fails no drill.
 func (f *Cluster) WaitUntilFinished(ctx context.Context, limit time.Duration) (*mppb.Job, error) {
-	err := f.WaitFor(ctx, limit, "the job to finish", func() bool { return !client.IsActive(f.JobStatus().GetState()) })
-	j := f.JobStatus()
-	if err == nil && j.State != mppb.Job_DONE {
-		err = fmt.Errorf("the job is %s: %s", j.State.Name(), j.Reason)
+	for client.IsActive(f.JobStatus().GetState()) {
+		reached := f.JobStatus().GetUpdate()
+		err := f.WaitFor(ctx, limit, "the job to finish", func() bool {
+			j := f.JobStatus()
+			return !client.IsActive(j.GetState()) || j.GetUpdate() > reached
+		})
+		if err != nil {
+			return f.JobStatus(), err
+		}
 	}
-	return j, err
+
+	j := f.JobStatus()
+	if j.State != mppb.Job_DONE {
+		return j, fmt.Errorf("the job is %s: %s", j.State.Name(), j.Reason)
+	}
+	return j, nil
 }
 
 // EventCount returns the number of events received so far.
