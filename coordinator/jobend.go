@@ -91,7 +91,7 @@ func (c *Coordinator) checkCopy(ctx context.Context, id string) (*mppb.Job, erro
 	}
 	target := string(membership.TargetCheckpoints)
 	isPending := slices.ContainsFunc(j.Deliveries, func(d *mppb.Delivery) bool { return d.Target == target })
-	if !isPending && c.Files.MayLackCopy(ctx, j.Directory) {
+	if !isPending && c.Files.MayLackCopy(ctx, id, j.Directory) {
 		reason := "the copy of " + j.Directory + " is missing, outdated or unreadable"
 		j.Deliveries = append(j.Deliveries, &mppb.Delivery{Target: target, Since: j.Ended, Error: reason})
 	}

@@ -105,7 +105,8 @@ func TestClusterDeliversCompleteRuns(t *testing.T) {
 			return strings.Contains(stderr, "keeping "+first.ID)
 		}
 		name := datatest.ReadFile(t, latest)
-		for _, file := range []string{latest, filepath.Join(latest, "..", strings.TrimSpace(string(name)), "model.safetensors")} {
+		index := filepath.Join(copies, first.Directory, "files.json")
+		for _, file := range []string{latest, filepath.Join(latest, "..", strings.TrimSpace(string(name)), "model.safetensors"), index} {
 			mustSucceed(t, os.Rename(file, file+".away"))
 			testutil.WaitUntil(t, "the job is kept without "+file, isKept)
 			mustSucceed(t, os.Rename(file+".away", file))

@@ -68,17 +68,18 @@ func (svc *Service) sendFinishedRuns(stream mppb.Cluster_BackupServer, s *member
 	jobs := listFinished(s)
 	for _, directory := range slices.Sorted(maps.Keys(jobs)) {
 		j := jobs[directory]
-		var copied *checkpoint.CopyListing
 		needsRun := wantsAll || isUndelivered(s, j)
-		if !needsRun {
-			copied, needsRun = probe.inspect(stream.Context(), directory)
-		}
 
 		var units []backupUnit
 		if s.Job(j.ID) == nil {
 			_ = svc.WithJob(j.ID, func(_ *membership.State, full *membership.Job) { j = full }) // or else the record is reported as omitted
 			units = append(units, svc.describeUnrecorded(directory, jobRecordPath(j.ID)))
 		}
+		var copied checkpoint.CopyListing
+		if !needsRun {
+			copied, needsRun = probe.inspect(stream.Context(), directory, j.Files)
+		}
+
 		var omitted []string
 		if needsRun || HasGrowingLogs(j) {
 			paths, err := svc.listUnrecorded(j)
@@ -121,7 +122,7 @@ func (svc *Service) describeUnrecorded(directory, p string) backupUnit {
 }
 
 // listUncopiedUnits returns what a restore cannot take from the copy of a run. copied is nil if there is no store.
-func (svc *Service) listUncopiedUnits(j *membership.Job, copied *checkpoint.CopyListing) (units []backupUnit) {
+func (svc *Service) listUncopiedUnits(j *membership.Job, copied checkpoint.CopyListing) (units []backupUnit) {
 	if f, ok := svc.findIntactJobFile(j); ok { // a run that is resumed from the copy replaces it there
 		units = append(units, backupUnit{f})
 	}
@@ -130,7 +131,7 @@ func (svc *Service) listUncopiedUnits(j *membership.Job, copied *checkpoint.Copy
 	}
 
 	// Only the latest checkpoint is uploaded, so an outage or a slow store skips some.
-	isLacking := func(f membership.FileState) bool { return lacksCheckpointFile(*copied, f.Path, int64(f.Size)) }
+	isLacking := func(f membership.FileState) bool { return lacksCheckpointFile(copied, f.Path, int64(f.Size)) }
 	intermediate := listIntermediate(j)
 	for _, saved := range j.Checkpoints {
 		unit := listCheckpointUnit(j, saved.Name)

@@ -9,10 +9,12 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
 	"mp/coordinator/files"
+	"mp/coordinator/membership"
 	"mp/internal/bounded"
 	"mp/internal/rundir"
 	"mp/run/checkpoint"
@@ -28,20 +30,23 @@ type copyProbe struct {
 // probeTimeout must be below the time that a client waits for the next part of a backup.
 const probeTimeout = 3 * time.Second
 
-// MayLackCopy reports whether --checkpoints may lack a part of the run in directory. It is false without
-// that flag, and for a run without checkpoints.
-func (svc *Service) MayLackCopy(ctx context.Context, directory string) bool {
+// MayLackCopy reports whether --checkpoints may lack a part of a job's run. It is false without that flag, and for a
+// run without checkpoints.
+func (svc *Service) MayLackCopy(ctx context.Context, id, directory string) bool {
 	if !checkpoint.HasAny(filepath.Join(svc.cfg.RunsDir, directory)) {
 		return false
 	}
+	var recorded []membership.FileState
+	_ = svc.WithJob(id, func(_ *membership.State, j *membership.Job) { recorded = slices.Clone(j.Files) }) // or else only checkpoints count
+
 	probe := copyProbe{Config: &svc.cfg}
-	_, mayLack := probe.inspect(ctx, directory)
+	_, mayLack := probe.inspect(ctx, directory, recorded)
 	return mayLack
 }
 
-// inspect lists the copy of a run; the listing is nil if there is no store. mayLack is set if the copy is damaged, lacks
-// the latest or best checkpoint, is that of another run, or cannot be read. It compares sizes, not checksums.
-func (p *copyProbe) inspect(ctx context.Context, directory string) (_ *checkpoint.CopyListing, mayLack bool) {
+// inspect lists the copy of a run; the listing is nil if there is no store. mayLack is set if the copy lacks the latest or best
+// checkpoint, or a recorded input, log or result, if it is that of another run, or if it cannot be read.
+func (p *copyProbe) inspect(ctx context.Context, directory string, recorded []membership.FileState) (_ checkpoint.CopyListing, mayLack bool) {
 	if p.ListCopy == nil || p.isUnreachable {
 		return nil, p.isUnreachable
 	}
@@ -58,7 +63,13 @@ func (p *copyProbe) inspect(ctx context.Context, directory string) (_ *checkpoin
 		p.isUnreachable = !errors.Is(err, fs.ErrNotExist)
 		return nil, true
 	}
-	return &listing, listing.IsDamaged || p.mayHaveOtherOwner(ctx, directory)
+
+	isLacking := func(f membership.FileState) bool {
+		kind := rundir.KindOf(f.Path)
+		isNeeded := kind == rundir.Input || kind == rundir.Log || kind.IsResult()
+		return isNeeded && f.Size > 0 && listing[f.Path] == 0
+	}
+	return listing, slices.ContainsFunc(recorded, isLacking) || p.mayHaveOtherOwner(ctx, directory)
 }
 
 // findCheckpoint returns an error that matches fs.ErrNotExist unless the store has the run's pointer, and the files of its target.
@@ -95,7 +106,7 @@ func (p *copyProbe) findCheckpoint(ctx context.Context, directory, pointer strin
 // lacksCheckpointFile reports whether file is one that a checkpoint's copy should have, and is missing or truncated.
 func lacksCheckpointFile(listing checkpoint.CopyListing, file string, size int64) bool {
 	isCopied := path.Base(file) == checkpoint.ManifestFile || path.Ext(file) == ".safetensors"
-	return isCopied && !listing.Has(file, size)
+	return isCopied && listing[file] < size
 }
 
 // mayHaveOtherOwner reports whether a run and its copy name different jobs, or that cannot be ruled out.

@@ -54,33 +54,31 @@ func (c *Copies) readIndex(ctx context.Context, run string) (copyIndex, error) {
 	return index, nil
 }
 
-// CopyListing describes the copy of a run.
-type CopyListing struct {
-	Sizes     map[string]int64 // in bytes, by path within the run
-	IsDamaged bool             // the index is corrupt, or one of its files is missing or truncated
-}
+// CopyListing has the sizes in bytes of a run's copied files, by path within the run.
+type CopyListing map[string]int64
 
-// Has reports whether the copy has at least size bytes of the file p.
-func (l CopyListing) Has(p string, size int64) bool { return l.Sizes[p] >= size }
-
-// ListCopy lists the copy of a run, which is empty if there is none. It verifies no checksums.
+// ListCopy lists the checkpoints in the copy of a run, and the other files that RestoreFiles would find complete.
+// It verifies no checksums.
 func ListCopy(ctx context.Context, store Store, run string) (CopyListing, error) {
 	index, err := NewCopies(store).readIndex(ctx, run)
-	listing := CopyListing{Sizes: map[string]int64{}, IsDamaged: errors.Is(err, ErrFormat)}
-	if err != nil && !listing.IsDamaged {
-		return listing, err
+	if err != nil && !errors.Is(err, ErrFormat) {
+		return nil, err
+	}
+	sizes, err := store.ListSizes(ctx, run)
+	if err != nil {
+		return nil, err
 	}
 
-	sizes, err := store.ListSizes(ctx, run)
+	listing := CopyListing{}
 	for key, size := range sizes {
-		listing.Sizes[strings.TrimPrefix(key, run+"/")] = size
-	}
-	for p, want := range index {
-		if !listing.Has(p, want.Size) { // a log may be newer than the index
-			listing.IsDamaged = true
+		p := strings.TrimPrefix(key, run+"/")
+		uploaded, isIndexed := index[p]
+		isComplete := isIndexed && size >= uploaded.Size // a log may be newer than the index
+		if isComplete || rundir.KindOf(p).IsCheckpoint() {
+			listing[p] = size
 		}
 	}
-	return listing, err
+	return listing, nil
 }
 
 // SyncRest uploads the changes to all files of rundir.List. Sync does so only with a new checkpoint, so call it when
