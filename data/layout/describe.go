@@ -57,7 +57,7 @@ func openFolder(ctx context.Context, dir string, o reading.Options) (*Root, erro
 	}
 
 	var root *Root
-	d, err := r.describeFolder()
+	d, err := r.describeFolder(ctx)
 	if err == nil {
 		root, err = r.read(ctx, d)
 	}
@@ -85,7 +85,7 @@ func (r *opener) findMiniPlacesRoots() []string {
 
 // describeFolder lists the image files that pass the filter, and returns their description from
 // dataset.yaml or else from the rules.
-func (r *opener) describeFolder() (reading.Description, error) {
+func (r *opener) describeFolder(ctx context.Context) (reading.Description, error) {
 	given, err := r.loadDescriptionFile(r.EnclosingFolders())
 	if err != nil {
 		return given, err
@@ -97,6 +97,10 @@ func (r *opener) describeFolder() (reading.Description, error) {
 	r.FilterPaths(r.RootNode())
 	if r.Tree.Top.Total == 0 && len(r.FilteredOut.Images) > 0 {
 		return given, data.Errorf("open dataset %s: the filter %s leaves no images", r.Dir, reading.FormatFilter(r.Filter))
+	}
+
+	if filepath.IsLocal(r.Options.ValData) && r.hasOwnDescription(ctx, r.Options.ValData) {
+		r.RemoveValData() // embedValidation adds these images under other names
 	}
 
 	r.MarkLetterFolders(r.Tree.Top)
@@ -173,6 +177,10 @@ func (r *opener) read(ctx context.Context, d reading.Description) (*Root, error)
 
 	if d.Classes == nil && !r.Summary.FromFile {
 		d.Classes = detect.FindClassFile(r.Reader, d, r.EnclosingFolders())
+	} else if d.Classes == nil && r.Options.IsEmbedded { // otherwise the other dataset would name the numbers
+		if found := detect.FindClassFile(r.Reader, d, r.EnclosingFolders()); found != nil && r.AppliesRevision(reading.ResolvedColumns) {
+			d.Classes = found
+		}
 	}
 	return r.readDataset(ctx, d)
 }

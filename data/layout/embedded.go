@@ -111,6 +111,10 @@ func (r *opener) embedValidation(ctx context.Context, val, train *reading.Source
 		return err
 	}
 
+	if file := r.validation.summary.PossibleClassFile; file != "" && r.validation.containers == nil {
+		inventory.WarnOfValClassFile(&r.Summary, file, "set classes in "+naming.DescriptionFile+" there to a file of numbers and names")
+	}
+
 	r.validationSource = &validationSource{Dir: dir, LabelColumn: o.LabelColumn}
 	entries, err := r.validation.entriesForValidation()
 	renamed := make([]data.Entry, len(entries))

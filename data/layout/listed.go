@@ -293,6 +293,11 @@ func assignClasses(m *inventory.Labeler, l *listedLayout) ([]string, error) {
 			names := slices.Sorted(maps.Keys(unknownClasses))
 			reason := fmt.Sprintf("%s has %s missing from %s: %s (see %s); each validation class needs training images of the same name",
 				origin, naming.Pluralize(len(names), "class"), filetree.RelativePath(m.Dir, l.origins[data.Train]), plain.JoinTruncated(names, naming.MaxListedNames), dropped.Example)
+			val := m.Description.Splits[split]
+			lacksNames := naming.ParseIndices(names) != nil && naming.ParseIndices(classes) == nil
+			if lacksNames && val != nil && reading.IsTable(val.Labels) {
+				reason += "; if these are class numbers, " + inventory.SplitClassFileAdvice
+			}
 			if name := m.Tree.Top.FindInvalidName(); name != "" {
 				reason += fmt.Sprintf("; the folder name %q is in an unknown encoding, so rename the folders in UTF-8", name)
 			}

@@ -81,8 +81,12 @@ func summarize(m *inventory.Labeler, classes []string, unassigned []int) {
 	}
 
 	var loose, unlisted, outsideSplits, filtered inventory.FaultCounter
+	val := m.Description.Splits[data.Val]
+	embedsVal := val != nil && val.Embedded != nil
 	for _, e := range m.FilteredOut.Images {
-		filtered.Add("%s", e.Name)
+		if !embedsVal || !m.IsInValData(e.Name) {
+			filtered.Add("%s", e.Name)
+		}
 	}
 
 	var tables, folders []*reading.Source
@@ -145,7 +149,8 @@ func summarize(m *inventory.Labeler, classes []string, unassigned []int) {
 	countUnused(m.Reader, m.RootNode())
 	discountClassFile(m)
 	addSkippedFiles(s, m.Tree.Skipped)
-	if s.AssumedNames != "" {
+	lacksOwnNames := m.Options.IsEmbedded && naming.ParseIndices(classes) != nil
+	if s.AssumedNames != "" || lacksOwnNames {
 		s.PossibleClassFile = findPossibleClassFile(m.Reader)
 	}
 	noteSimilarClasses(s, classes)

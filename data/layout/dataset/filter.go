@@ -3,6 +3,7 @@ package dataset
 import (
 	"path"
 	"slices"
+	"strings"
 
 	"mp/data"
 	"mp/data/layout/filetree"
@@ -17,21 +18,34 @@ func (r *Reader) FilterPaths(p filetree.Node) {
 		selectsOutsideLevel := p.RelPath != "" && !c.Excludes && reading.ParseFolderLevel(c.Field) > 0
 		return !reading.IsPathField(c.Field) || selectsOutsideLevel
 	})
-	if len(filter) > 0 {
-		r.removeFiltered(p, filter)
+	if len(filter) == 0 {
+		return
 	}
-}
-
-func (r *Reader) removeFiltered(p filetree.Node, filter []reading.Clause) {
-	p.Images = slices.DeleteFunc(p.Images, func(name string) bool {
-		name = path.Join(p.RelPath, name)
-		rejects := func(c reading.Clause) bool {
+	r.removeImages(p, func(p filetree.Node, name string) bool {
+		return slices.ContainsFunc(filter, func(c reading.Clause) bool {
 			value := reading.PathValue(c.Field, name)
 			// Loose images next to the wanted folders are in none of them.
 			isLoose := p.RelPath == "" || reading.ParseFolderLevel(c.Field) == p.Depth()+1 && p.Subfolder(c.Values[0]) != nil
 			return (value != "" || isLoose) && !c.Keeps(value)
-		}
-		if !slices.ContainsFunc(filter, rejects) {
+		})
+	})
+}
+
+// RemoveValData removes the folder of --val-data from the tree, as a filter would.
+func (r *Reader) RemoveValData() {
+	r.removeImages(r.RootNode(), func(_ filetree.Node, name string) bool { return r.IsInValData(name) })
+}
+
+// IsInValData reports whether a file of the dataset is in the folder of --val-data.
+func (r *Reader) IsInValData(name string) bool {
+	return r.Options.ValData != "" && strings.HasPrefix(name, path.Clean(r.Options.ValData)+"/")
+}
+
+// removeImages moves the rejected images in and below p to r.FilteredOut. isRejected gets an image's folder and path.
+func (r *Reader) removeImages(p filetree.Node, isRejected func(filetree.Node, string) bool) {
+	p.Images = slices.DeleteFunc(p.Images, func(name string) bool {
+		name = path.Join(p.RelPath, name)
+		if !isRejected(p, name) {
 			return false
 		}
 		r.FilteredOut.Images = append(r.FilteredOut.Images, data.Entry{Name: name})
@@ -40,7 +54,7 @@ func (r *Reader) removeFiltered(p filetree.Node, filter []reading.Clause) {
 	p.Total = len(p.Images)
 	p.Folders = slices.DeleteFunc(p.Folders, func(f *filetree.Folder) bool {
 		hadImages := f.Total > 0
-		r.removeFiltered(p.Child(f), filter)
+		r.removeImages(p.Child(f), isRejected)
 		p.Total += f.Total
 		return hadImages && f.Total == 0 // with its tables
 	})

@@ -22,7 +22,7 @@ type Summary struct {
 	ClassOfNumber map[int]string // nil unless the labels are numbers that a file or list names
 
 	AssumedNames      string // the note that Options.ClassOfNumber has named the labels, or empty
-	PossibleClassFile string // an unused file that may contradict AssumedNames, or empty
+	PossibleClassFile string // an unused file that may contradict the names of another dataset, or empty
 }
 
 func (s *Summary) AddNote(format string, args ...any) {

@@ -1,6 +1,7 @@
 package inventory
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"path"
@@ -288,7 +289,9 @@ func (m *Labeler) namesForIndices(numbers []int) (names []string, index map[int]
 		named, err = m.parseClassFile(t, numbers)
 		m.NoteDoubtfulTitle(t)
 	}
-	if err != nil {
+	if errors.Is(err, tables.ErrFirstNumber) && len(m.Description.Classes) > 1 {
+		return nil, nil, data.Errorf("read class names %s: %w, in a file such as classes.txt, and set classes to that file", origin, err)
+	} else if err != nil {
 		return nil, nil, data.Errorf("read class names %s: %w", origin, err)
 	}
 

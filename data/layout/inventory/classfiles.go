@@ -112,7 +112,7 @@ func (m *Labeler) findUnusualClassFile(s classFileSearch) (*tables.Table, error)
 		case names == nil && s.assumed != nil && !s.listsAssumedNames(t):
 			advice := fmt.Sprintf("set classes in %s to a file of numbers and names", naming.DescriptionFile)
 			if s.isForSplit {
-				advice = splitClassFileAdvice
+				advice = SplitClassFileAdvice
 			}
 			reason := fmt.Sprintf("%s may name the numeric labels, but it does not clearly give each number a known class; if it names them, %s", name, advice)
 			first := slices.Min(s.numbers)

@@ -9,6 +9,7 @@ import (
 	"strconv"
 
 	"mp/data"
+	"mp/data/layout/dataset"
 	"mp/data/layout/filetree"
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
@@ -19,12 +20,16 @@ import (
 
 // This file handles splits that were exported separately, each with its own file of class names.
 
-// splitClassFileAdvice explains how to name the labels of one split.
-const splitClassFileAdvice = "save the numbers and names as classes.csv next to the table of labels"
+// SplitClassFileAdvice explains how to name the labels of one split.
+const SplitClassFileAdvice = "save the numbers and names as classes.csv next to the table of labels"
 
 // renumberSplits converts the numeric labels of each table that has its own class file to the numbers of the description's.
 func (m *Labeler) renumberSplits() error {
 	for _, s := range m.Description.Sources() {
+		if err := m.nameSplitNumbers(s); err != nil {
+			return err
+		}
+
 		hasOwnTable := reading.IsTable(s.Labels) && s.Labels != m.Description.Primary().Labels
 		// A list of names in dataset.yaml applies to all splits of that dataset.
 		mayHaveOwnNames := len(m.Description.Classes) == 1 || len(m.Description.Classes) > 1 && m.isValData(s)
@@ -32,6 +37,32 @@ func (m *Labeler) renumberSplits() error {
 			if err := m.renumberSplit(s); err != nil {
 				return err
 			}
+		}
+	}
+	return nil
+}
+
+// nameSplitNumbers replaces the numeric labels of a table by their names in the class file next to it, if the primary table has names.
+func (m *Labeler) nameSplitNumbers(s *reading.Source) error {
+	primary := m.Description.Primary()
+	numbers := m.listNumbers(s)
+	areBothTables := reading.IsTable(s.Labels) && reading.IsTable(primary.Labels)
+	hasOwnFile := len(m.Description.Classes) == 1 && path.Dir(m.Description.Classes[0]) == path.Dir(s.Labels)
+	if !areBothTables || !hasOwnFile || numbers == nil || m.listNumbers(primary) != nil {
+		return nil
+	}
+	isClass := newClassMatcher(slices.Values(m.listTexts(primary)))
+	if slices.ContainsFunc(m.listTexts(s), isClass) || !m.AppliesRevision(reading.ResolvedColumns) {
+		return nil
+	}
+
+	names, index, err := m.namesForIndices(numbers)
+	if err != nil {
+		return err
+	}
+	for i, l := range m.Labels {
+		if n, _ := textfile.ParseIndex(l.Text); l.From == s {
+			m.Labels[i].Text = names[index[n]]
 		}
 	}
 	return nil
@@ -169,7 +200,7 @@ func (m *Labeler) warnOfUnreadClassFile() {
 	advice := "name the folders after their classes"
 	if reading.IsTable(val.Labels) {
 		folder = path.Dir(val.Labels)
-		advice = splitClassFileAdvice
+		advice = SplitClassFileAdvice
 	}
 	var shared tables.Table
 	if len(m.Description.Classes) == 1 {
@@ -190,9 +221,13 @@ func (m *Labeler) warnOfUnreadClassFile() {
 		return err == nil && t.Text == shared.Text
 	}
 	if len(files) > 0 && !slices.ContainsFunc(files, isCopy) {
-		m.Summary.AddWarning("the numeric labels of --val-data are named as in training, but %s may name them differently: if so, %s",
-			plain.JoinTruncated(files, maxNamedFiles), advice)
+		WarnOfValClassFile(&m.Summary, plain.JoinTruncated(files, maxNamedFiles), advice)
 	}
+}
+
+// WarnOfValClassFile adds the warning that files were not read, although they may name the labels of --val-data.
+func WarnOfValClassFile(s *dataset.Summary, files, advice string) {
+	s.AddWarning("the numeric labels of --val-data are named as in training, but %s may name them differently: if so, %s", files, advice)
 }
 
 // maxNamedFiles limits the possible class files in a warning.

@@ -262,6 +262,7 @@ func TestLaterBatchKeepsTheDistinctNameOfARepeatedClass(t *testing.T) {
 // Training numbers its classes cat, dog, frog. The first validation image has the label 0, which means frog there.
 func TestValDataNamesItsOwnNumbers(t *testing.T) {
 	const table = "id,animal name\n0,frog\n1,dog\n2,cat\n"
+	const described = "images: .\nlabels: labels.csv\n"
 	trainings := map[string]func(t *testing.T, dir string){
 		"class file": func(t *testing.T, dir string) { writeExport(t, dir, "train", "cat\ndog\nfrog\n", "0", "1", "2") },
 		"list": func(t *testing.T, dir string) {
@@ -290,6 +291,8 @@ func TestValDataNamesItsOwnNumbers(t *testing.T) {
 		"unusual name":  {files: map[string]string{"class_to_idx.json": `{"frog": 0, "dog": 1, "cat": 2}`}, want: "frog"},
 		"list":          {files: map[string]string{"dataset.yaml": "classes: [frog, dog, cat]\n"}, want: "frog"},
 		"named file":    {files: map[string]string{"dataset.yaml": "classes: meta/a.csv\n", "meta/a.csv": table}, want: "frog"},
+		"no classes":    {files: map[string]string{"dataset.yaml": described, "classes.txt": "frog\ndog\ncat\n"}, want: "frog"},
+		"unread file":   {files: map[string]string{"dataset.yaml": described, "a.csv": table}, want: "cat", wantWarning: "a.csv may name them differently"},
 		"subfolder":     {files: map[string]string{"meta/a.csv": table}, want: "cat", wantWarning: "meta/a.csv may name them differently"},
 		"unrelated":     {files: map[string]string{"requirements.txt": "torch\n", "README.txt": "Week 2.\n"}, want: "cat"},
 		"same names":    {files: map[string]string{"classes.txt": "cat\ndog\nfrog\n", "notes.txt": "Week 2.\n"}, want: "cat"},
@@ -345,4 +348,69 @@ func TestDescriptionsThatEmbedEachOtherAreRefused(t *testing.T) {
 	}
 	_, err := layout.Open(t.Context(), filepath.Join(dir, "a"), reading.Options{})
 	datatest.WantError(t, err, "have no embedded labels")
+}
+
+func TestValidationNumbersAreNamedForATableOfNames(t *testing.T) {
+	for file, text := range map[string]string{"classes.txt": "frog\ndog\ncat\n", "class_to_idx.json": `{"frog": 0, "dog": 1, "cat": 2}`} {
+		dir := t.TempDir()
+		writeExport(t, dir, "train", "", "cat", "dog", "frog")
+		writeExport(t, dir, "val", "", "0", "2")
+		datatest.WriteFile(t, dir, "val/"+file, []byte(text))
+		r, err := layout.Open(t.Context(), dir, reading.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		layouttest.WantStrings(t, file, layouttest.LabeledNames(t, r, data.Val), "frog: val/val_0.png", "cat: val/val_1.png")
+	}
+}
+
+func TestDescribedValDataInsideTheDatasetIsNotTrainedOn(t *testing.T) {
+	for name, table := range map[string]string{
+		"folders":             "",
+		"table":               "image,animal\ncat/a.png,cat\ndog/a.png,dog\n",
+		"table of all images": "image,animal\ncat/a.png,cat\ndog/a.png,dog\nlater/later_0.png,dog\n",
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			datatest.WriteFile(t, dir, "cat/a.png", nil)
+			datatest.WriteFile(t, dir, "dog/a.png", nil)
+			if table != "" {
+				datatest.WriteFile(t, dir, "labels.csv", []byte(table))
+			}
+			writeExport(t, dir, "later", "", "0", "1")
+			datatest.WriteFile(t, dir, "later/dataset.yaml", []byte("classes: [dog, cat]\n"))
+
+			r, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{ValData: "later"}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			layouttest.WantStrings(t, "training images", layouttest.LabeledNames(t, r, data.Train), "cat: cat/a.png", "dog: dog/a.png")
+			layouttest.WantStrings(t, "skipped", r.Skipped())
+		})
+	}
+}
+
+func TestListOfNamesThatMayCountFromOneAsksForAFile(t *testing.T) {
+	dir := t.TempDir()
+	writeExport(t, dir, "train", "", "1", "2")
+	datatest.WriteFile(t, dir, "train/dataset.yaml", []byte("classes: [cat, dog, frog]\n"))
+	_, err := layout.Open(t.Context(), filepath.Join(dir, "train"), reading.Options{})
+	datatest.WantError(t, err, "may count from 0 or from 1", "set classes to that file")
+}
+
+func TestValidationNumbersWithoutZeroNeedAClassFile(t *testing.T) {
+	dir := t.TempDir()
+	for _, class := range []string{"cat", "dog", "frog"} {
+		datatest.WriteFile(t, dir, "train/"+class+"/a.png", nil)
+	}
+	writeExport(t, dir, "val", "", "1", "2")
+	_, err := layout.Open(t.Context(), dir, reading.Options{})
+	datatest.WantError(t, err, "save the numbers and names as classes.csv")
+
+	datatest.WriteFile(t, dir, "val/classes.csv", []byte("1,cat\n2,dog\n3,frog\n"))
+	r, err := layout.Open(t.Context(), dir, reading.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	layouttest.WantStrings(t, "validation images", layouttest.LabeledNames(t, r, data.Val), "cat: val/val_0.png", "dog: val/val_1.png")
 }

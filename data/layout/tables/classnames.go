@@ -7,9 +7,13 @@ import (
 	"strings"
 
 	"mp/data/layout/naming"
+	"mp/internal/badinput"
 	"mp/internal/plain"
 	"mp/internal/textfile"
 )
+
+// ErrFirstNumber is wrapped by the error of NumberLines if the names may count from 0 or from 1.
+var ErrFirstNumber = badinput.New("put each name's number before it")
 
 // IsNameTitle reports whether a cell is a typical column title in a file of class names.
 func IsNameTitle(text string) bool {
@@ -237,8 +241,8 @@ func NumberLines(names []string, labels []int) (map[int]string, error) {
 	case highest >= len(names):
 		return nil, fmt.Errorf("it has %d names, but labels go up to %d", len(names), highest)
 	case lowest > 0 && !naming.HasWord(names[0], "background", "unknown", "none", "other", "unlabeled", "unlabelled"):
-		return nil, fmt.Errorf("labels run from %d to %d, so its %d names (%s) may count from 0 or from 1; put each name's number before it",
-			lowest, highest, len(names), plain.JoinTruncated(names, 3))
+		return nil, fmt.Errorf("labels run from %d to %d, so its %d names (%s) may count from 0 or from 1; %w",
+			lowest, highest, len(names), plain.JoinTruncated(names, 3), ErrFirstNumber)
 	}
 
 	named := map[int]string{}
