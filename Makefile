@@ -58,7 +58,7 @@ image-root: all ## build the container image's root file system in build/image
 	scripts/rootfs.sh $(BUILD)/image
 
 proto: ## regenerate the protocol's Go files; the first run compiles buf for some minutes
-	go run github.com/bufbuild/buf/cmd/buf@v1.75.0 generate protocol --template protocol/mppb/buf.gen.yaml --path protocol/mppb
+	go run github.com/bufbuild/buf/cmd/buf@v1.76.0 generate protocol --template protocol/mppb/buf.gen.yaml --path protocol/mppb
 
 clean: ## remove compiled files, keep downloads
 	rm -rf $(OBJ) $(LIB) mp
@@ -85,7 +85,7 @@ $(OBJ)/modules: go.mod go.sum
 system:
 	@scripts/setup/system.sh
 
-# gotorch passes -Wl,-rpath and its folder as two arguments, which Go 1.26.12 rejects unless they are allowed.
+# gotorch passes -Wl,-rpath and its folder as two arguments, which Go rejects unless they are allowed.
 GOTORCH_RPATH := -Wl,-rpath /.*/$(GOTORCH)@.*/cgotorch(/libtorch/lib)?
 # The user's own pattern is kept. It is read with `value`, because it may contain a dollar sign.
 OWN_LDFLAGS_ALLOW := $(subst $(GOTORCH_RPATH),,$(subst $(GOTORCH_RPATH)|,,$(value CGO_LDFLAGS_ALLOW)))

@@ -204,8 +204,8 @@ func torchVersionIn(dir string) string {
 func (m Machine) checkTools() []Finding {
 	var all []Finding
 	for _, t := range []struct{ program, advice string }{
-		{"go", "install Go 1.26 from https://go.dev/dl"},
-		{"g++", "apt-get install g++"},
+		{"go", "install Go 1.27 from https://go.dev/dl"},
+		{"g++", "install g++ 16, as in docs/install.md"},
 		{"python3", "apt-get install python3 python3-pip (needed only to download libtorch)"},
 		{"make", "apt-get install make"},
 	} {

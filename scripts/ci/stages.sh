@@ -9,7 +9,7 @@ cd "$(dirname "$0")/../.." || exit
 
 # These are pinned here rather than in go.mod, so that mp does not depend on them.
 staticcheck=honnef.co/go/tools/cmd/staticcheck@v0.8.2
-govulncheck=golang.org/x/vuln/cmd/govulncheck@v1.9.0
+govulncheck=golang.org/x/vuln/cmd/govulncheck@v1.11.0
 gotestsum=gotest.tools/gotestsum@v1.13.0
 
 # Several processes compute at once, so idle threads must not spin.
