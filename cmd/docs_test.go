@@ -52,7 +52,7 @@ func findDocCommands(name, page string) []docCommand {
 	for i, line := range strings.Split(page, "\n") {
 		if strings.HasPrefix(line, "    ") {
 			text := regexp.MustCompile(`\s+#.*$`).ReplaceAllString(line, "")
-			for _, one := range strings.Split(text, "&&") {
+			for one := range strings.SplitSeq(text, "&&") {
 				add(i+1, regexp.MustCompile(remark).ReplaceAllString(strings.TrimSpace(one), ""), false)
 			}
 			continue
@@ -276,7 +276,7 @@ func TestHelpPrintsPages(t *testing.T) {
 		if code != 0 || stderr != "" || len(stdout) < 500 || hasMarkup {
 			t.Errorf("mp help %s: exited with %d, %q:\n%s", topic.name, code, stderr, stdout)
 		}
-		for _, line := range strings.Split(stdout, "\n") {
+		for line := range strings.SplitSeq(stdout, "\n") {
 			if !strings.HasPrefix(line, "    ") && len([]rune(line)) > 100 {
 				t.Errorf("mp help %s: a line of %d columns: %s", topic.name, len([]rune(line)), line)
 			}
@@ -358,7 +358,7 @@ func TestDocumentedErrorMessagesExist(t *testing.T) {
 		t.Fatal(err)
 	}
 	words, inTable := 0, false
-	for _, line := range strings.Split(string(page), "\n") {
+	for line := range strings.SplitSeq(string(page), "\n") {
 		cells := strings.Split(line, "|")
 		if len(cells) < 4 {
 			inTable = false

@@ -118,7 +118,7 @@ func parseStrict[T any](c *parsedCluster, text []byte) T {
 func parseCluster(t *testing.T, name string, text []byte) *parsedCluster {
 	t.Helper()
 	c := &parsedCluster{t: t, name: name, resources: map[string]metav1.ObjectMeta{}}
-	for _, doc := range bytes.Split(text, []byte("\n---\n")) {
+	for doc := range bytes.SplitSeq(text, []byte("\n---\n")) {
 		var head struct {
 			metav1.TypeMeta   `json:",inline"`
 			metav1.ObjectMeta `json:"metadata"`

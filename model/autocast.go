@@ -25,7 +25,7 @@ func autocastDTypes() map[string]ops.DType {
 			"expm1 erfinv pow.Tensor_Tensor logsumexp xlogy.Tensor linalg_svdvals scalar random scatter.value " +
 			"instance_norm var.correction std.correction var_mean.correction masked_fill.Scalar", // not on PyTorch's list
 	} {
-		for _, name := range strings.Fields(names) {
+		for name := range strings.FieldsSeq(names) {
 			all[name] = d
 		}
 	}

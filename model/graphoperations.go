@@ -106,7 +106,7 @@ func operations() map[string]operation {
 		"T T i i":                "select_scatter",
 		"T f":                    "dropout feature_dropout drop_path",
 	} {
-		for _, name := range strings.Fields(names) {
+		for name := range strings.FieldsSeq(names) {
 			all[name] = operation{argTypes: strings.Fields(signature)}
 		}
 	}
@@ -122,7 +122,7 @@ func operations() map[string]operation {
 		"T I I= I= I= b=": "max_pool2d_with_indices",
 		"T I?= s?= b=":    "var_mean.correction",
 	} {
-		for _, name := range strings.Fields(names) {
+		for name := range strings.FieldsSeq(names) {
 			all[name] = operation{argTypes: strings.Fields(signature), returnsList: true}
 		}
 	}

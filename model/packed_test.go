@@ -281,7 +281,7 @@ func TestGraphPassesKeepValuesAndGradients(t *testing.T) {
 				for _, train := range []bool{false, true, false} { // training moves the statistics
 					got := runPass(s, packed, x, train)
 					got.compare(t, fmt.Sprintf("%s, %s, training %t", name, variant, train), runPass(s, plain, x, train), 2e-5)
-					for _, op := range strings.Fields(c.gone) {
+					for op := range strings.FieldsSeq(c.gone) {
 						if isFrozen := !train || o.Frozen != nil; isFrozen && got.calls[op] > 0 {
 							t.Errorf("%s, %s: %s is not fused", name, variant, op)
 						}

@@ -31,7 +31,7 @@ func newMockSystem(t *testing.T, files ...string) *mockSystem {
 	}
 
 	s.write("bin/.keep", "")
-	for _, name := range strings.Fields("awk bash chmod cp dirname env find grep ln mkdir mktemp mv realpath rm sed stat tar") {
+	for name := range strings.FieldsSeq("awk bash chmod cp dirname env find grep ln mkdir mktemp mv realpath rm sed stat tar") {
 		path, err := exec.LookPath(name)
 		if err != nil {
 			t.Fatal(err)

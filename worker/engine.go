@@ -287,8 +287,7 @@ func (e *engine) failJob(err error) error {
 // reportFault reports that the view cannot continue, and names the suspected peer if err has one.
 func (e *engine) reportFault(a assignment, err error) {
 	f := &mppb.Fault{View: a.view.Number, Kind: allreduce.KindConnection, Text: err.Error()}
-	var peer *allreduce.PeerError
-	if errors.As(err, &peer) {
+	if peer, ok := errors.AsType[*allreduce.PeerError](err); ok {
 		f.Kind = peer.Kind
 		if peer.Rank >= 0 && peer.Rank < len(a.view.Members) {
 			f.Suspect = a.view.Members[peer.Rank].Worker

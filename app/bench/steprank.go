@@ -8,6 +8,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -234,8 +235,8 @@ func joinGroup(ctx context.Context, h Host, spec stepSpec) (stepper *worker.Work
 	c := worker.Config{Rank: spec.Rank, Size: spec.Workers, Directory: filepath.Join(spec.Dir, fmt.Sprint("rank-", spec.Rank))}
 	var closers []func() error
 	closeAll := func() {
-		for i := len(closers) - 1; i >= 0; i-- {
-			_ = closers[i]() // the measurement has finished
+		for _, closer := range slices.Backward(closers) {
+			_ = closer() // the measurement has finished
 		}
 	}
 	defer func() {

@@ -155,8 +155,7 @@ func runRanks(ranks []*exec.Cmd) ([][]byte, error) {
 
 	for range running {
 		if e := <-results; e.err != nil {
-			var exit *exec.ExitError
-			if errors.As(e.err, &exit) {
+			if exit, ok := errors.AsType[*exec.ExitError](e.err); ok {
 				exit.Stderr = stderr[e.rank].Bytes()
 			}
 			stop(e.rank, wrapExitError(ranks[e.rank], e.err))

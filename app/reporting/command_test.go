@@ -39,8 +39,8 @@ func TestCommandsRepeatTheEvaluation(t *testing.T) {
 func TestEveryDatasetChoiceIsRepeated(t *testing.T) {
 	var o Options
 	choices := reflect.ValueOf(&o.Choices).Elem()
-	for i := range choices.NumField() {
-		choices.Field(i).SetString("x")
+	for _, field := range choices.Fields() {
+		field.SetString("x")
 	}
 	if got := o.listFlags(); len(got) != choices.NumField() {
 		t.Errorf("got the flags %v, want %d", got, choices.NumField())

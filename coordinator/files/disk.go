@@ -15,8 +15,7 @@ const (
 
 // ErrorText returns the text of the underlying errno, if there is one, and otherwise that of err.
 func ErrorText(err error) string {
-	var number syscall.Errno
-	if errors.As(err, &number) {
+	if number, ok := errors.AsType[syscall.Errno](err); ok {
 		return number.Error()
 	}
 	return err.Error()

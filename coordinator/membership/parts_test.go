@@ -49,7 +49,7 @@ func TestPartAssignment(t *testing.T) {
 	} {
 		pt := storedParts(c.parts)
 		var got []string
-		for _, word := range strings.Fields(c.script) {
+		for word := range strings.FieldsSeq(c.script) {
 			worker := uint64(word[1] - '0')
 			switch p := pt.get(pt.assignments[worker].part); word[0] {
 			case '?':

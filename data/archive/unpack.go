@@ -223,8 +223,7 @@ func discardTrailer(r io.Reader) error {
 // readError converts an error from a truncated or corrupt archive to ErrData. File system errors
 // are returned unchanged.
 func readError(err error) error {
-	var pathError *fs.PathError
-	if errors.As(err, &pathError) {
+	if _, ok := errors.AsType[*fs.PathError](err); ok {
 		return err
 	}
 	if errors.Is(err, io.ErrUnexpectedEOF) {

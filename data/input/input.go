@@ -164,7 +164,7 @@ func FormatValues(values []float64) string {
 // tuple. It returns nil for empty text.
 func ParseValues(text string) ([]float64, error) {
 	var values []float64
-	for _, field := range strings.Fields(strings.ReplaceAll(strings.Trim(text, " []()"), ",", " ")) {
+	for field := range strings.FieldsSeq(strings.ReplaceAll(strings.Trim(text, " []()"), ",", " ")) {
 		v, err := strconv.ParseFloat(field, 64)
 		if err != nil {
 			return nil, fmt.Errorf("%q: want one number or three, such as 0.5,0.5,0.5", text)

@@ -22,9 +22,9 @@ func TestParse(t *testing.T) {
 		}
 	}
 	// resnet18 has its own entry in the table of models; resnet152 is 6n+2 too, but means the ImageNet network.
-	invalid := strings.Fields("wrn wrn-28 wrn-32-10 wrn-4-1 wrn-28-0 wrn-028-10 wrn-28-21 wrn-130-1 wrn-28-99999999999999999999 " +
+	invalid := strings.FieldsSeq("wrn wrn-28 wrn-32-10 wrn-4-1 wrn-28-0 wrn-028-10 wrn-28-21 wrn-130-1 wrn-28-99999999999999999999 " +
 		"wrn-28-10-nobn WRN-28-10 resnet18 resnet152 preactresnet34 preactresnet18-silu-nobn dm-preactresnet18-rawskip dm-resnet110")
-	for _, text := range invalid {
+	for text := range invalid {
 		if got, ok := Parse(text); ok {
 			t.Errorf("%s: got %+v, want a rejection", text, got)
 		}

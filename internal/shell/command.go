@@ -24,7 +24,7 @@ func Command(template string, values ...any) string {
 
 	var words []string
 	followsFlag := false
-	for _, word := range strings.Fields(template) {
+	for word := range strings.FieldsSeq(template) {
 		switch {
 		case word == ManyWords:
 			words = append(words, quoteMany(values[0])...)

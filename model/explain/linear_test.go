@@ -184,7 +184,7 @@ func TestRendering(t *testing.T) {
 		values[i] = float32(min(i, 199))
 	}
 	h := explain.Heatmap(values)
-	for i := 0; i < 200; i++ {
+	for i := range 200 {
 		l := .299*float64(h[3*i]) + .587*float64(h[3*i+1]) + .114*float64(h[3*i+2])
 		if l < before-1 { // bytes are rounded
 			t.Fatalf("colour %d is darker than the one before: %g after %g", i, l, before)

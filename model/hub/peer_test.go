@@ -89,7 +89,7 @@ func scenarios() []scenario {
 		"HUGGINGFACE_HUB_CACHE=~/old", "HUGGINGFACE_HUB_CACHE=~/old HF_HUB_CACHE=$HOME/new", "HF_HOME=~/hf", "XDG_CACHE_HOME=~/xdg",
 	} {
 		s := scenario{name: variables, env: map[string]string{}}
-		for _, assignment := range strings.Fields(variables) {
+		for assignment := range strings.FieldsSeq(variables) {
 			name, value, _ := strings.Cut(assignment, "=")
 			s.env[name] = value
 		}

@@ -33,7 +33,7 @@ func TestVariantsWithTheSameTensors(t *testing.T) {
 		{preact, "preactresnet18-rawskip", "", "preactresnet18-rawskip", ""},
 	} {
 		state := &checkpoint.State{Meta: checkpoint.Meta{Arch: c.recorded, Job: []byte("{}")}}
-		for _, layer := range strings.Fields(c.layers) {
+		for layer := range strings.FieldsSeq(c.layers) {
 			state.Model = append(state.Model, checkpoint.FromFloat32s(layer+".weight", []int64{32}, make([]float32, 32)))
 		}
 		path := filepath.Join(t.TempDir(), "net.safetensors")

@@ -81,7 +81,7 @@ func (s *typesetter) columnWidths(t Table, st style) (natural, minimum []float64
 	minimum = make([]float64, len(t.Columns))
 	for i, c := range t.Columns {
 		s.setFont(fontText, bold, st.size, st.color)
-		for _, word := range strings.Fields(c.Title) {
+		for word := range strings.FieldsSeq(c.Title) {
 			minimum[i] = max(minimum[i], stringWidth(s.pdf, stripControl(word)))
 		}
 		natural[i] = minimum[i]
@@ -102,7 +102,7 @@ func (s *typesetter) columnWidths(t Table, st style) (natural, minimum []float64
 				minimum[i] = max(minimum[i], wide)
 				continue
 			}
-			for _, word := range strings.Fields(cell) {
+			for word := range strings.FieldsSeq(cell) {
 				minimum[i] = max(minimum[i], min(stringWidth(s.pdf, word), 110))
 			}
 		}

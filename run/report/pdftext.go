@@ -261,7 +261,7 @@ func (s *typesetter) drawCode(text string, wrap func(line string, fits func(stri
 	var lines []string
 	s.setFont(fontMono, "", monoSize, textColor())
 	fits := func(line string) bool { return stringWidth(s.pdf, line) <= textWidth-s.indent-2*pad }
-	for _, line := range strings.Split(strings.ReplaceAll(text, "\t", "    "), "\n") {
+	for line := range strings.SplitSeq(strings.ReplaceAll(text, "\t", "    "), "\n") {
 		lines = append(lines, wrap(stripControl(line), fits)...)
 	}
 

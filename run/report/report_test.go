@@ -71,7 +71,7 @@ func textOf(t *testing.T, page string) string {
 				t.Fatal(z.Err())
 			}
 			var lines []string
-			for _, line := range strings.Split(b.String(), "\n") {
+			for line := range strings.SplitSeq(b.String(), "\n") {
 				if line = strings.Join(strings.Fields(line), " "); line != "" && line != "|" {
 					lines = append(lines, strings.TrimSuffix(line, " |"))
 				}

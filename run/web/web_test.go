@@ -369,7 +369,7 @@ func TestPagesAndTheirPolicy(t *testing.T) {
 	}
 	// No embedded file loads a resource from another host.
 	for name, f := range pagesOf(t).files {
-		for _, line := range strings.Split(string(f.content), "\n") {
+		for line := range strings.SplitSeq(string(f.content), "\n") {
 			hasPrefix := func(prefix string) bool { return strings.Contains(line, prefix+"http") }
 			isExternal := hasPrefix(`src="`) || hasPrefix(`href="`) || hasPrefix("url(") || hasPrefix("from '")
 			if strings.Contains(line, "//") && isExternal {

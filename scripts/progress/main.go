@@ -98,7 +98,7 @@ func withoutJobserver(all []string) []string {
 	for _, v := range all {
 		if flags, ok := strings.CutPrefix(v, "MAKEFLAGS="); ok {
 			var rest []string
-			for _, f := range strings.Fields(flags) {
+			for f := range strings.FieldsSeq(flags) {
 				if !strings.HasPrefix(f, "-j") && !strings.HasPrefix(f, "--jobserver") {
 					rest = append(rest, f)
 				}

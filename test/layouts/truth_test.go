@@ -103,7 +103,7 @@ func (d *dataset) chooseClasses() {
 
 func (d *dataset) chooseSplits() {
 	d.splits = []data.Split{data.Train}
-	for _, name := range strings.Fields(d.pick("splits", 65, "", "val", "val", "test", "val test", "val test", "unlabelled", "val unlabelled")) {
+	for name := range strings.FieldsSeq(d.pick("splits", 65, "", "val", "val", "test", "val test", "val test", "unlabelled", "val unlabelled")) {
 		d.splits = append(d.splits, data.Split(name))
 	}
 	if len(d.splits) == 1 {

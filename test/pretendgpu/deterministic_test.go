@@ -195,7 +195,7 @@ func TestExportedOperationsAreDeterministic(t *testing.T) {
 	}
 	idle, left := os.Getenv("PRETEND_IDLE") == "1", model.Operations()
 	for args, names := range operationCases() {
-		for _, op := range strings.Fields(names) {
+		for op := range strings.FieldsSeq(names) {
 			left = slices.DeleteFunc(left, func(name string) bool { return name == op })
 			want, err := logitsAndGradients(t, cpu, graphWithOperation(op, args), ops.Float32)
 			if err != nil {

@@ -83,8 +83,8 @@ func TestEveryScopeMethodHasACase(t *testing.T) {
 
 	cases := listCases()
 	methods := reflect.TypeFor[*ops.Scope]()
-	for i := range methods.NumMethod() {
-		if name := methods.Method(i).Name; !slices.Contains(covered, name) && len(cases[forwarded[name]]) == 0 {
+	for method := range methods.Methods() {
+		if name := method.Name; !slices.Contains(covered, name) && len(cases[forwarded[name]]) == 0 {
 			t.Errorf("ops.Scope.%s has no case in scopecases.go", name)
 		}
 	}

@@ -115,7 +115,7 @@ func IsSystemFolder(name string) bool {
 // IsSystemPath reports whether a path in an archive is a system file or is inside a system folder.
 func IsSystemPath(name string) bool {
 	folders, file := path.Split(name)
-	for _, folder := range strings.Split(strings.TrimSuffix(folders, "/"), "/") {
+	for folder := range strings.SplitSeq(strings.TrimSuffix(folders, "/"), "/") {
 		if folder != "" && IsSystemFolder(folder) {
 			return true
 		}

@@ -85,7 +85,7 @@ func checkURL(list string) error {
 	if strings.TrimSpace(list) == "" {
 		return fmt.Errorf("%w: a URL such as nats://host:4222 is required", ErrConfig)
 	}
-	for _, one := range strings.Split(list, ",") {
+	for one := range strings.SplitSeq(list, ",") {
 		u, err := url.Parse(strings.TrimSpace(one))
 		if err != nil || u.Host == "" {
 			return fmt.Errorf("%w: invalid URL %q: expected one such as nats://host:4222", ErrConfig, userinfo.RemoveFromList(list))
