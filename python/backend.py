@@ -4,10 +4,7 @@ Where it can, auditwheel then makes the wheel portable by adding
 the system's libraries. Otherwise the wheel uses them in place, like any other package that pip compiles.
 """
 
-from __future__ import annotations
-
 import contextlib
-import importlib.metadata
 import os
 import pathlib
 import platform
@@ -54,18 +51,8 @@ def check_tools() -> None:
         sys.exit(result.stderr.strip())
 
 
-def add_patchelf_to_path() -> None:
-    """The pip of Ubuntu 22.04 installs the programs of build requirements in a folder that it omits from PATH."""
-    if shutil.which("patchelf"):
-        return
-    for file in importlib.metadata.files("patchelf") or []:
-        if file.name == "patchelf":
-            os.environ["PATH"] += os.pathsep + str(pathlib.Path(file.locate()).resolve().parent)
-
-
 def build_wheel(wheel_directory: str, config_settings: Any = None, metadata_directory: str | None = None) -> str:
     check_tools()  # with --no-build-isolation, pip skips get_requires_for_build_wheel
-    add_patchelf_to_path()
     cuda_failure = compile_program()
     dependencies = find_dependencies()
     # For example a conda environment, whose C++ runtime is newer than the system's.

@@ -18,7 +18,6 @@ from torch import Tensor, nn
 
 torch.set_num_threads(1)
 SIZES: dict[str, Any] = {"classes": 4, "channels": 3, "image_size": 8}
-IS_OLDEST_TORCH = torch.__version__.startswith("2.6.")
 
 
 def export(
@@ -51,6 +50,12 @@ def network() -> nn.Module:
 
 
 class Export(unittest.TestCase):
+    def test_annotations_may_name_what_only_a_type_checker_imports(self) -> None:
+        def annotated(s: Unimported, beta: float = 2.0) -> Tensor:  # type: ignore[name-defined]  # noqa: F821
+            return beta * plain(s)
+
+        self.assertEqual(export(annotated, {"beta": 3.0})[0]["hyperparameters"], {"beta": 3.0})
+
     def test_mistakes_are_explained_with_their_line(self) -> None:
         other = nn.Linear(4, 4)
         mistakes: list[tuple[str, Callable[[Shard], Any]]] = [
@@ -125,7 +130,7 @@ class Export(unittest.TestCase):
             export(method)
 
     def test_wrong_broadcasting_does_not_ask_for_the_datasets_sizes(self) -> None:
-        with self.assertRaisesRegex(ExportError, r"s\.y \* s\.x" if IS_OLDEST_TORCH else r"tensor a \(N\)") as caught:
+        with self.assertRaisesRegex(ExportError, r"tensor a \(N\)") as caught:
             export(lambda s: ce(s.net(s.y * s.x), s.y), image_size=8)
         self.assertNotIn("classes=", str(caught.exception))
 
@@ -213,8 +218,6 @@ class Export(unittest.TestCase):
             return others.sum(1) + torch.norm(logits, "nuc") / s.x.shape[0] + torch.linalg.svdvals(logits).mean()
 
         self.assertEqual(export(method)[1], [])
-        if IS_OLDEST_TORCH:
-            self.skipTest("torch 2.6 cannot trace the nuclear norm for every shard size")
         for classes in (4, 10):  # fewer and more than the shard has samples
             self.assertIn("--shards", export(nuclear, classes=classes, channels=3, image_size=8)[1][0])
 

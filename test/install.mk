@@ -9,7 +9,7 @@ install-conda: ## the same with the newest tools of conda-forge
 install-oldest install-debian install-conda:
 	scripts/ci/installcheck.sh $(@:install-%=%)
 
-torch-oldest: ## the Python side of the installed wheel with the oldest supported torch; needs Python 3.13 or earlier
-torch-newest: ## the same with the newest torch; needs a Python that onnxruntime supports
+torch-oldest: ## the Python side of the installed wheel with the oldest supported torch
+torch-newest: ## the same with the newest torch
 torch-oldest torch-newest: wheel
 	scripts/ci/torchcheck.sh $(@:torch-%=%)

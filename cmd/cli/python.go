@@ -36,7 +36,22 @@ func (e *Env) FindPython(interpreter string, packages []string) (string, error) 
 		return "", fmt.Errorf("%w: this needs Python (%w): run `pip install %s`, and set MP_PYTHON to that interpreter",
 			job.ErrConfig, err, strings.Join(packages, " "))
 	}
-	return interpreter, nil
+	return interpreter, checkPythonVersion(interpreter)
+}
+
+// oldestPythonMinor repeats requires-python of pyproject.toml.
+const oldestPythonMinor = 14
+
+// checkPythonVersion refuses an interpreter in which mp_trainer would fail with a syntax error. One that does not
+// start is left to the caller, which shows its output.
+func checkPythonVersion(interpreter string) error {
+	output, _ := exec.Command(interpreter, "--version").Output()
+	var minor int
+	if _, err := fmt.Sscanf(string(output), "Python 3.%d", &minor); err != nil || minor >= oldestPythonMinor {
+		return nil
+	}
+	return fmt.Errorf("%w: this needs Python 3.%d or later, but %s is 3.%d: set MP_PYTHON to a newer interpreter",
+		job.ErrConfig, oldestPythonMinor, interpreter, minor)
 }
 
 // RunPython runs a module of the embedded mp_trainer package in an interpreter, as for FindPython, that has the given

@@ -8,8 +8,6 @@ export writes a PyTorch module as a file for `mp train --model`. A training meth
 with ce, kl and pgd; train takes it as training_method, and export_method writes it as a file.
 """
 
-from __future__ import annotations
-
 import sys
 from importlib import import_module
 from types import ModuleType

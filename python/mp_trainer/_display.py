@@ -1,7 +1,5 @@
 """Shows what a command prints: warnings as Python's warnings, and progress as one line."""
 
-from __future__ import annotations
-
 import functools
 import os
 import re
@@ -9,7 +7,6 @@ import sys
 import traceback
 import warnings
 from collections.abc import Callable
-from typing import ParamSpec, TypeVar
 
 from ._hints import translate_message
 
@@ -17,19 +14,16 @@ _PACKAGE = os.path.dirname(os.path.abspath(__file__)) + os.sep
 _WARNING = re.compile(r"(?:\d\d:\d\d:\d\d  )?(?:warning: |warn: )+(.*)")  # the second form is that of a log
 _PROGRESS = "progress: "  # see progressbar.Relay in Go
 
-_Parameters = ParamSpec("_Parameters")
-_Result = TypeVar("_Result")
-
 
 class ExplainedError(Exception):
     """An error with a complete message, which a traceback through this package would only obscure."""
 
 
-def shorten_tracebacks(function: Callable[_Parameters, _Result]) -> Callable[_Parameters, _Result]:
+def shorten_tracebacks[**P, R](function: Callable[P, R]) -> Callable[P, R]:
     """Makes the traceback of an ExplainedError end at the call of function."""
 
     @functools.wraps(function)
-    def call(*args: _Parameters.args, **kwargs: _Parameters.kwargs) -> _Result:
+    def call(*args: P.args, **kwargs: P.kwargs) -> R:
         __tracebackhide__ = True  # for IPython and pytest
         try:
             return function(*args, **kwargs)

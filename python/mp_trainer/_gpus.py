@@ -1,7 +1,5 @@
 """Shares an attack among this machine's GPUs, as the workers of a temporary cluster."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pathlib

@@ -1,7 +1,5 @@
 """Rewrites the commands and flags in mp's messages as Python calls and keywords."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

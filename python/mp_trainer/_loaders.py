@@ -3,8 +3,6 @@
 A pass of a loader is a random draw, but the stored copy serves every epoch, and results refer to its positions.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from typing import Any

@@ -1,7 +1,5 @@
 """Exports the modules of a call, with the input that its data and keywords imply."""
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import warnings

@@ -1,7 +1,5 @@
 """The rules for the files that mp_trainer writes for its callers, as those of internal/outputs in Go."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
@@ -23,7 +21,7 @@ def is_network(file: BinaryIO) -> bool:
     try:
         metadata = json.loads(file.read(length))["__metadata__"]
         return METADATA in metadata and "mp.meta" not in metadata
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return False
 
 

@@ -1,7 +1,5 @@
 """Runs one command of mp, and returns its JSON result."""
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import json

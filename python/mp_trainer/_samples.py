@@ -1,7 +1,5 @@
 """Reads tensors, arrays, Datasets, DataLoaders and Hugging Face datasets as a stream of images and labels."""
 
-from __future__ import annotations
-
 import hashlib
 import pickle
 import random

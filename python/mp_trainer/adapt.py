@@ -1,14 +1,12 @@
 """Prepares a user's module for tracing: one tensor of logits, a classifier head, and the layers that the user froze."""
 
-from __future__ import annotations
-
-import inspect
 from collections.abc import Mapping
 from typing import Any
 
 import torch
 from torch import nn
 
+from ._signatures import read_signature
 from .headless import restore_head
 
 
@@ -28,7 +26,7 @@ class Classifier(nn.Module):
         self._returns_hidden_states = False
         self._options = (
             {"interpolate_pos_encoding": True}
-            if "interpolate_pos_encoding" in inspect.signature(net.forward).parameters
+            if "interpolate_pos_encoding" in read_signature(net.forward).parameters
             else {}
         )
         self._in_eval = [m for m in net.modules() if not m.training] if net.training else []

@@ -2,8 +2,6 @@
 and SigLIP, and others.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Follows the references between the values of an exported graph."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -10,8 +10,6 @@ No code of yours is in it, and nothing in it is executed. model/GRAPH.md describ
 can be trained.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json

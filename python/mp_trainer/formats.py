@@ -2,8 +2,6 @@
 OUT.pt2).
 """
 
-from __future__ import annotations
-
 import argparse
 import io
 import json
@@ -106,7 +104,7 @@ def _apply_running_statistics(x: torch.Tensor, *args: Any) -> tuple[torch.Tensor
 
 def _decompose(program: torch.export.ExportedProgram) -> torch.export.ExportedProgram:
     """Replaces the operations that the exporter based on torch.export cannot write."""
-    # torch 2.6 fails on the batch norm of onnxscript 0.7. 2.11 is the oldest version that is known to work.
+    # 2.11 is the oldest version that is known to work with the batch norm of onnxscript 0.7.
     if torch.__version__ < "2.11":  # TorchVersion compares numerically
         return program.run_decompositions(
             {**_DECOMPOSITIONS, torch.ops.aten._native_batch_norm_legit_no_training.default: _apply_running_statistics}

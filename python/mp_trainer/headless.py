@@ -1,7 +1,5 @@
 """Finds the place of the classifier head that was removed from a module, by watching one forward pass."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Removes the placeholder head of a feature extractor for inference."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any

@@ -7,8 +7,6 @@ from the folder. Tensors keep the names that save_pretrained gives them. WEIGHTS
 default model.safetensors or pytorch_model.bin. OUT.safetensors.json gets a Report.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """The input specification that export stores: its arguments first, then timm's pretrained_cfg."""
 
-from __future__ import annotations
-
 import math
 import warnings
 from collections.abc import Mapping, Sequence

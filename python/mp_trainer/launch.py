@@ -1,7 +1,5 @@
 """Starts the program, with libtorch beside it."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

@@ -2,8 +2,6 @@
 own in the user's cache, which pip fetches once. A torch of another version is left alone.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import glob

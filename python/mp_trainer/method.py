@@ -14,8 +14,6 @@ docs/own-functions.md is the guide, also to attacks and their losses, which have
 In shapes, N is the number of samples, K of classes, D of features and C of channels, and S is the image size.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ against the function.
 mp runs this module for FILE.py:NAME. model/GRAPH.md describes the file.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import inspect
 import json
@@ -27,6 +25,7 @@ from ._method.mistakes import SHARD_SIZE_ADVICE, explain, may_depend_on_dataset
 from ._method.trace import Kind, Method, MethodGraph, Sizes, trace
 from ._method.warnings import list_likely_mistakes, read_variables
 from ._outputs import check_output, is_method, write_output
+from ._signatures import read_signature
 from .method import Shard
 
 FORMAT = 2  # A training method without features keeps version 1, which earlier releases read.
@@ -165,7 +164,7 @@ def _vary(sizes: Sizes, key: str) -> Sizes:
 
 def select_arguments(function: Callable[..., Tensor], values: Mapping[str, Any]) -> dict[str, Any]:
     """The values for which a function has arguments."""
-    return {key: value for key, value in values.items() if key in inspect.signature(function).parameters}
+    return {key: value for key, value in values.items() if key in read_signature(function).parameters}
 
 
 def _program(graph: MethodGraph) -> dict[str, Any]:
@@ -183,7 +182,7 @@ def _hyperparameters(
     function: Callable[..., Tensor], name: str, overrides: Mapping[str, Any], kind: Kind
 ) -> dict[str, Any]:
     """The values of the method's named arguments. Text is parsed as the type of the default."""
-    parameters = list(inspect.signature(function).parameters.values())
+    parameters = list(read_signature(function).parameters.values())
     if not parameters:
         raise ExportError(f"{name} must take the shard as its first argument")
     if kind == "loss" and (len(parameters) < 2 or parameters[1].default is not inspect.Parameter.empty):
@@ -237,7 +236,7 @@ def _parse(key: str, text: str, default: Any) -> Any:
             return int(text)
         numerator, slash, denominator = text.partition("/")
         number = float(numerator) / (float(denominator) if slash else 1)
-    except (ValueError, ZeroDivisionError):
+    except ValueError, ZeroDivisionError:
         number = math.nan
     if math.isnan(number):
         raise ExportError(f"hyperparameter {key}={text}: expected a number or a fraction such as 8/255")

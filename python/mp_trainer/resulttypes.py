@@ -1,7 +1,5 @@
 """The types of the arguments and results of mp_trainer's functions."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from typing import Any, TypedDict

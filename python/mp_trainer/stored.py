@@ -1,7 +1,5 @@
 """What a run has stored: its results and its curves."""
 
-from __future__ import annotations
-
 from typing import Any, TypedDict
 
 from ._call import find_path

@@ -1,7 +1,5 @@
 """`mp runs table` as a function."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Mapping
 from typing import Any, TypedDict, overload

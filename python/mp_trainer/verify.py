@@ -6,10 +6,7 @@ REFERENCE is a directory with images N.png, and in reference.safetensors mp's pi
 goes to check.json there.
 """
 
-from __future__ import annotations
-
 import contextlib
-import inspect
 import json
 import os
 import sys
@@ -22,6 +19,7 @@ from typing import Any
 import torch
 from safetensors import safe_open
 
+from ._signatures import read_signature
 from .backbones import attach_head, is_backbone, read_head
 from .tool import explain
 from .transform import Transform
@@ -169,8 +167,8 @@ def _check_transformers(check: Check, folder: str, reference: Reference) -> None
         raise _Unavailable(explain(error)) from error
     try:
         reference.compare_outputs(check, lambda images: net(images)["logits"])
-    except (ValueError, RuntimeError):
-        if "interpolate_pos_encoding" not in inspect.signature(net.forward).parameters:
+    except ValueError, RuntimeError:
+        if "interpolate_pos_encoding" not in read_signature(net.forward).parameters:
             raise
         reference.compare_outputs(check, lambda images: net(images, interpolate_pos_encoding=True)["logits"])
         check.warnings.append(f"at {reference.inputs.shape[-1]} px, call this model with interpolate_pos_encoding=True")

@@ -85,14 +85,13 @@ def pip_environment() -> dict[str, str]:
 
 
 def platform_options() -> list[str]:
-    """Selects wheels for x86-64 Linux, and for this Python if torch supports it; libtorch is the same in all."""
-    python = "{}.{}".format(*sys.version_info[:2]) if (3, 10) <= sys.version_info[:2] <= (3, 14) else "3.12"
+    """Selects wheels for x86-64 Linux, and for the newest Python that torch has one for. libtorch needs no Python."""
     # pip matches only the tags that are named: it does not infer those of an older glibc.
     tags = [f"manylinux_2_{minor}" for minor in range(28, 4, -1)] + ["manylinux2014", "manylinux2010", "manylinux1"]
     return [
         "--only-binary=:all:",
         "--implementation=cp",
-        f"--python-version={python}",
+        "--python-version=3.14",
         *(f"--platform={tag}_x86_64" for tag in tags),
     ]
 

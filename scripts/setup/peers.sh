@@ -8,11 +8,6 @@ dir=build/pretrained
 wanted=$(cat scripts/requirements/peers{,-torch}.txt)
 if [ "$(cat "$dir/packages.txt" 2>/dev/null)" = "$wanted" ]; then exit 0; fi
 
-if python3 -c 'import sys; sys.exit(sys.version_info >= (3, 11))'; then
-	echo "The libraries that tests compare mp with need Python 3.11 or later. Without them, those tests are skipped." >&2
-	exit 1
-fi
-
 rm -rf "$dir"
 mkdir -p "$dir/bin"
 pip=(python3 python/fetch.py pip install --quiet --no-compile --no-warn-conflicts --target "$dir/site")

@@ -24,7 +24,7 @@ fi
 python=$(python3 -c 'import sys; print(sys.executable)')
 tag=$("$python" -c 'import sys; print("cpython-%d%d" % sys.version_info[:2])')
 if ! compgen -G "$site/torch/_C.$tag-*.so" >/dev/null; then
-	echo "scripts/setup/venv.sh: $site/torch was downloaded for another Python than $tag: remove $site and run make again with Python 3.10 to 3.14" >&2
+	echo "scripts/setup/venv.sh: $site/torch has no module for $tag: use the Python of .python-version, and remove $site if an older one downloaded it" >&2
 	exit 3
 fi
 echo "downloading numpy, safetensors and the dependencies of torch"

@@ -1,7 +1,5 @@
 """Runs one wrapped model through mp's commands in the working directory, and compares their results with PyTorch's."""
 
-from __future__ import annotations
-
 import copy
 import json
 import os

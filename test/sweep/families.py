@@ -1,7 +1,5 @@
 """One small model of each family. A family is a source file of a library that defines classifiers."""
 
-from __future__ import annotations
-
 import functools
 import importlib
 import importlib.util

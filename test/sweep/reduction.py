@@ -1,7 +1,5 @@
 """Makes a library's model cheap to trace, and gives it weights with which every layer affects the result."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Callable

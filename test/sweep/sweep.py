@@ -3,8 +3,6 @@
 It fails if a model exports and then differs, or if fewer than 97 % pass. docs/model-families.md describes the checks.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import gc

@@ -1,7 +1,5 @@
 """Writes the sweep's results into the manual."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The ways in which people wrap a library's model."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any

@@ -2,8 +2,6 @@
 from before the export.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import inspect
@@ -17,6 +15,7 @@ from torch import nn
 from torch.autograd.function import BackwardCFunction, Function, _SingleLevelFunction
 from torch.utils.checkpoint import CheckpointFunction
 
+from .._signatures import read_signature
 from .graph import ExportError
 
 # gets the Function, its arguments and the original call
@@ -75,7 +74,7 @@ def _bind_arguments(function: Any, args: Sequence[Any], kwargs: dict[str, Any]) 
     ctx = [None] if function.setup_context is _SingleLevelFunction.setup_context else []
     if ctx and not kwargs:
         return args
-    bound = inspect.signature(function.forward).bind(*ctx, *args, **kwargs)
+    bound = read_signature(function.forward).bind(*ctx, *args, **kwargs)
     bound.apply_defaults()
     return bound.args[len(ctx) :]
 

@@ -3,8 +3,6 @@
 The original Swin Transformer and its many copies compute it as int(windows.shape[0] / windows_per_image).
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Inlines the subgraphs that torch.export makes of torch.no_grad() and torch.autocast() blocks."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import torch

@@ -4,8 +4,6 @@ torch.export traces with tensors that have no values. Branches remembers how tho
 literals were computed, and computes them when the code asks for a value.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass

@@ -2,8 +2,6 @@
 modes.
 """
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import pickle

@@ -4,8 +4,6 @@ Only such calls are decomposed, and one level at a time. ExportedProgram.run_dec
 network again, and also rewrite the operations that mp has kernels for.
 """
 
-from __future__ import annotations
-
 import functools
 import operator
 import warnings

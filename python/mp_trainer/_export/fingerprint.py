@@ -4,8 +4,6 @@ The fingerprint covers the operations of a forward and a backward pass, with the
 read. So it changes with the weights, also through .data, and with attributes, hooks, globals and redefined code.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 from typing import Any

@@ -6,8 +6,6 @@ nor weights is a constant; and dropout, drop path and noise are operations of th
 sample's random key.
 """
 
-from __future__ import annotations
-
 import base64
 import operator
 import zlib

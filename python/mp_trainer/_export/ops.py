@@ -3,8 +3,6 @@
 Each takes the network's input, for its dtype and device, and then its own arguments.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -5,8 +5,6 @@ element describes, or 0 for an element without one, such as padding or a class t
 windows and shifts need no rules.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import Any

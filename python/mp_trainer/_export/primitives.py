@@ -5,8 +5,6 @@ computes from sizes alone becomes a constant. None accumulates with atomic addit
 GPUs too.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from typing import Any

@@ -2,8 +2,6 @@
 sample's key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Builds a network once for each seed, so that one file holds all its initializations."""
 
-from __future__ import annotations
-
 import contextlib
 import operator
 import random

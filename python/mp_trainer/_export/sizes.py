@@ -3,8 +3,7 @@
 A trace fixes whatever the module computes from the size.
 """
 
-from __future__ import annotations
-
+import dis
 import functools
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
@@ -83,7 +82,9 @@ def _list_literal_sizes(net: nn.Module) -> set[int]:
     """Returns the integers in the code of the forward methods that may be compared with an image size."""
     methods = [getattr(module, "forward", None) for module in net.modules()]
     codes = {getattr(method, "__code__", None) for method in methods}
-    constants = [constant for code in codes if code for constant in code.co_consts]
+    # co_consts lacks the integers below 256.
+    steps = [step for code in codes if code for step in dis.get_instructions(code)]
+    constants = [step.argval for step in steps if step.opname in ("LOAD_CONST", "LOAD_SMALL_INT")]
     numbers = [n for constant in constants for n in (constant if isinstance(constant, tuple) else [constant])]
     return {n for n in numbers if isinstance(n, int) and MIN_SIZE <= n <= _MAX_LITERAL_SIZE}
 

@@ -3,8 +3,6 @@
 model/GRAPH.md describes it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Compares the trace of a training method, an attack or a loss with the function, on small networks."""
 
-from __future__ import annotations
-
 import copy
 import functools
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """Identifies the code of a training method, so that a table can tell an edit from a change of hyperparameters."""
 
-from __future__ import annotations
-
 import contextlib
 import dis
 import functools
@@ -18,7 +16,7 @@ import numpy
 import torch
 
 _SCALARS = (type(None), bool, int, float, str)
-_NOT_CODE = ("__doc__", "__module__", "__firstlineno__", "__dict__", "__weakref__")
+_NOT_CODE = ("__doc__", "__module__", "__firstlineno__", "__dict__", "__weakref__", "__annotations_cache__")
 
 
 def hash_code(method: Callable[..., Any]) -> str:

@@ -1,7 +1,5 @@
 """Finds the input of a module's head, for s.features in a function that runs eagerly."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

@@ -6,8 +6,6 @@ Several of the originals cannot be traced for all shard sizes, and others sum th
 GPU. Arguments have PyTorch's names. A function returns NotImplemented for a case that it does not cover.
 """
 
-from __future__ import annotations
-
 import inspect
 import math
 from collections.abc import Callable, Sequence

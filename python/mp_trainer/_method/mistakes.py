@@ -1,7 +1,5 @@
 """Finds what a training method cannot do while it is traced, and explains it with the user's line."""
 
-from __future__ import annotations
-
 import difflib
 import functools
 import linecache

@@ -3,8 +3,6 @@
 Functions and modules become files.
 """
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import json

@@ -3,8 +3,6 @@
 Package attack/method implements the same in Go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 The tensor operations go through _export/graph.py, as those of a network do.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import operator

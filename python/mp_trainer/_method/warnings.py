@@ -1,7 +1,5 @@
 """Finds what is valid in the trace of a training method, but probably not intended."""
 
-from __future__ import annotations
-
 import inspect
 import reprlib
 from collections.abc import Callable, Sequence

@@ -1,0 +1,37 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"mp/run/job"
+)
+
+func TestAnOldPythonIsRefusedWithAdvice(t *testing.T) {
+	for version, isOld := range map[string]bool{"3.9.18": true, "3.13.5": true, "3.14.0": false, "3.15.0rc1": false} {
+		interpreter := filepath.Join(t.TempDir(), "python")
+		if err := os.WriteFile(interpreter, []byte("#!/bin/sh\necho Python "+version), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		e := Env{Lookup: func(string) (string, bool) { return "", false }}
+		_, err := e.FindPython(interpreter, nil)
+		hasAdvice := errors.Is(err, job.ErrConfig) && strings.Contains(err.Error(), "MP_PYTHON")
+		if isOld && !hasAdvice || !isOld && err != nil {
+			t.Errorf("Python %s: got %v", version, err)
+		}
+	}
+}
+
+func TestPipRequiresTheSamePython(t *testing.T) {
+	project, err := os.ReadFile("../../pyproject.toml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if want := fmt.Sprintf(`requires-python = ">=3.%d"`, oldestPythonMinor); !strings.Contains(string(project), want) {
+		t.Errorf("pyproject.toml lacks %s", want)
+	}
+}
