@@ -4,18 +4,21 @@
 #   docker build -f deploy/Dockerfile -t mp:cpu .                     for CPUs
 #   docker build -f deploy/Dockerfile --build-arg GPU=1 -t mp:gpu .   with CUDA 13 and cuDNN, for NVIDIA GPUs
 #
-# Every input is pinned: Go by its tag (or GO=golang:...@sha256:...), Debian's packages by the date of a snapshot, libtorch and CUDA by
-# scripts/wheels/, and Go modules by go.sum.
-ARG GO=golang:1.26.8-bookworm
+# Every input is pinned: Go and GCC by their tags (or GO=golang:...@sha256:...), Debian's packages by the date of a snapshot, libtorch and
+# CUDA by scripts/wheels/, and Go modules by go.sum.
+ARG GO=golang:1.27.5-trixie
+ARG GCC=gcc:16.2.0-trixie
 
-FROM ${GO} AS libtorch
-ARG SNAPSHOT=20261101T000000Z
+FROM ${GO} AS go
+
+FROM ${GCC} AS libtorch
+ARG SNAPSHOT=20270101T000000Z
 RUN if [ -n "$SNAPSHOT" ]; then \
         rm -f /etc/apt/sources.list.d/* && \
-        printf 'deb [check-valid-until=no] http://snapshot.debian.org/archive/debian/%s bookworm main\n' "$SNAPSHOT" >/etc/apt/sources.list; \
+        printf 'deb [check-valid-until=no] http://snapshot.debian.org/archive/debian/%s trixie main\n' "$SNAPSHOT" >/etc/apt/sources.list; \
     fi && \
     apt-get update -qq && \
-    apt-get install -y -qq --no-install-recommends g++ make python3 python3-pip libjpeg62-turbo-dev ca-certificates libibverbs1 ibverbs-providers && \
+    apt-get install -y -qq --no-install-recommends make python3 python3-pip libjpeg62-turbo-dev ca-certificates libibverbs1 ibverbs-providers && \
     rm -rf /var/lib/apt/lists/*
 WORKDIR /opt/mp
 ENV PIP_NO_CACHE_DIR=1
@@ -30,6 +33,8 @@ RUN for part in libtorch ${GPU:+gpu}; do scripts/libtorch.sh build/site $part &&
     scripts/rootfs.sh /libtorch libtorch
 
 FROM libtorch AS build
+COPY --from=go /usr/local/go /usr/local/go
+ENV PATH=/usr/local/go/bin:$PATH
 COPY go.mod go.sum ./
 RUN go mod download
 COPY . .

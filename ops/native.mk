@@ -9,7 +9,7 @@ CXX        := g++
 GOTORCH    := github.com/wangkuiyi/gotorch
 GOTORCH_AT := $(shell sed -n 's|.*$(GOTORCH) ||p' go.mod)
 
-CXXFLAGS   := -std=c++20 -O3 -fPIC -fvisibility=default -MMD -MP
+CXXFLAGS   := -std=c++23 -O3 -fPIC -fvisibility=default -MMD -MP
 # Only CI sets WERROR=1: a new compiler's warnings must not fail a user's build.
 OURS       := -Wall -Wextra $(if $(WERROR),-Werror)
 
@@ -22,6 +22,7 @@ PATCHED    := $(BUILD)/cuda/patched
 NCCL       := $(BUILD)/cuda/nccl.txt
 # Toolkits before 12.8 lack sm_100.
 GENERATIONS ?= 75 80 90a $(if $(CUDA_TOOLKIT),$(shell $(NVCC) --list-gpu-code | sed -n 's/^sm_100$$/100/p'),100)
+# C++20 is the newest standard of nvcc 13.0, and so of the headers that it shares with g++.
 # nvcc refuses any g++ that is newer than itself, although g++ compiles only the code that launches the kernels.
 NVFLAGS    := -std=c++20 -O3 -MMD -MP -allow-unsupported-compiler $(if $(WERROR),-Werror all-warnings) $(addprefix -Xcompiler=,-fPIC $(OURS)) \
               $(foreach sm,$(GENERATIONS),-gencode arch=compute_$(sm),code=sm_$(sm)) \

@@ -31,7 +31,7 @@ shell)
 javascript)
 	mapfile -t files < <(sources '\.[cm]?js$' | grep -v /vendor/)
 	if [ ${#files[@]} = 0 ]; then exit; fi
-	version=2.6.11
+	version=2.6.13
 	dir=build/biome-$version
 	if [ ! -x $dir/node_modules/.bin/biome ]; then
 		npm install --silent --no-audit --no-fund --ignore-scripts --prefix $dir @biomejs/biome@$version || { echo "cannot install Biome with npm" >&2 && exit 75; }

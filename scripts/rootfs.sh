@@ -31,7 +31,8 @@ lay() {
 		case $to in
 		"$lib"/*) to=/usr/lib/mp/lib/${to#"$lib"/} ;;
 		"$site"/*) to=/usr/lib/mp/site/${to#"$site"/} ;;
-		*) to=$(realpath -s "$f") ;;
+		/lib* | /usr/lib*) to=$(realpath -s "$f") ;;
+		*) to=/usr/lib/${f##*/} ;; # the runtime of a compiler that is not the system's
 		esac
 		if [ -e "$dir$to" ]; then continue; fi
 		case $part:$to in

@@ -13,7 +13,7 @@ func newBuildMachine(t *testing.T, uid, manager string, absent ...string) *mockS
 	s := newMockSystem(t, systemScript, "go.mod")
 	s.mock("bin/id", "echo "+uid)
 	s.mock("packages/make", "")
-	s.mock("packages/go", `if [ $1 = version ]; then echo "go version go${GO:-1.26.8} linux/amd64"; else exit ${GO_FAILS:-0}; fi`)
+	s.mock("packages/go", `if [ $1 = version ]; then echo "go version go${GO:-1.27.5} linux/amd64"; else exit ${GO_FAILS:-0}; fi`)
 	s.mock("packages/g++", `if grep -q jpeglib; then command -v jpeg; else exit ${OLD_GXX:-0}; fi`)
 	s.mock("packages/python3", `case $* in *ensurepip) command -v venv ;; *pip*) command -v pip ;; *) exit ${OLD_PYTHON:-0} ;; esac >/dev/null`)
 	for _, name := range []string{"jpeg", "pip", "venv"} {
@@ -49,7 +49,7 @@ func TestOneAttemptNamesAllMissingTools(t *testing.T) {
 			"\n  sudo dnf install -y make && export GOTOOLCHAIN=auto"}},
 		{name: "conda's compiler", manager: "apt-get", env: "CONDA_PREFIX=$ROOT", absent: []string{"go", "jpeg"}, want: []string{
 			"\n  conda install -y -c conda-forge 'go>=1.21' libjpeg-turbo conda-gcc-specs\n"}},
-		{name: "an old compiler", manager: "apt-get", env: "OLD_GXX=1", want: []string{"g++ 11", "\n  conda create", "&& conda activate mp\n"}},
+		{name: "an old compiler", manager: "apt-get", env: "OLD_GXX=1", want: []string{"g++ 16", "\n  conda create", "&& conda activate mp\n"}},
 		{name: "another distribution", manager: "pacman", absent: []string{"go"}, want: []string{"\n  conda create"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -72,7 +72,7 @@ func TestBuildContinuesWithoutWhatOnlyPipNeeds(t *testing.T) {
 		newBuildMachine(t, "1000", "apt-get", "venv").expect(systemScript, 0, "install -y python3-venv\n")
 	})
 	t.Run("an old Python", func(t *testing.T) {
-		newBuildMachine(t, "1000", "dnf").expect("OLD_PYTHON=1 "+systemScript, 0, "Python 3.10", "conda create")
+		newBuildMachine(t, "1000", "dnf").expect("OLD_PYTHON=1 "+systemScript, 0, "Python 3.14", "conda create")
 	})
 }
 

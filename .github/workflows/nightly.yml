@@ -40,8 +40,6 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           reference-files: ${{ secrets.REFERENCE_FILES_URL }}
-      - if: startsWith(matrix.target, 'install-')
-        uses: mamba-org/setup-micromamba@v3
       - if: matrix.target == 'slurm-check'
         run: sudo apt-get install -y -qq slurm-wlm munge
       - if: matrix.target == 'kube-check'

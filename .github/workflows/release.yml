@@ -27,7 +27,7 @@ jobs:
   wheel:
     needs: version
     runs-on: ubuntu-24.04
-    container: ubuntu:22.04 # the wheel needs at least the glibc that it is built with
+    container: debian:forky # a manylinux wheel needs the system's own g++, and this one has version 16
     timeout-minutes: 90
     steps:
       - run: |

@@ -21,13 +21,6 @@
 #error "compile with -fopenmp: without it at::parallel_for is a plain loop, and the BLAS waits for its threads at every chunk"
 #endif
 
-// g++ 11 does not instantiate a function that is named only as the default of a template parameter, as in Engine.
-namespace mp {
-template void gemm(int64_t, int64_t, int64_t, Matrix<float>, Matrix<float>, float, float *, int64_t);
-template void gemm(int64_t, int64_t, int64_t, Matrix<double>, Matrix<double>, double, double *, int64_t);
-template void gemm(int64_t, int64_t, int64_t, Matrix<c10::BFloat16>, Matrix<c10::BFloat16>, float, float *, int64_t);
-}  // namespace mp
-
 namespace mp::conv {
 namespace {
 

@@ -21,7 +21,7 @@ trap 'rm -rf "$work"' EXIT
 
 # check FILE
 check() {
-	local file=$1 language=(-x c++ -std=c++20) overlay=()
+	local file=$1 language=(-x c++ -std=c++23) overlay=()
 	case $file in
 	*.c) language=(-x c) ;;
 	*.cu | *.cuh)

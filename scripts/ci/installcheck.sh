@@ -42,7 +42,7 @@ install_conda() {
 main() {
 	local suite=bookworm debian=() conda=() activate=()
 	case ${1:-} in
-	oldest) conda=(gxx=11 sysroot_linux-64=2.34 go=1.21 python=3.10) ;;
+	oldest) conda=(gxx=16 sysroot_linux-64=2.34 go=1.21 python=3.14) ;;
 	debian) suite=sid debian=(g++ make golang-go python3-pip python3-venv libjpeg-dev) ;;
 	conda) conda=(gxx go python) ;;
 	*) echo "usage: scripts/ci/installcheck.sh oldest|debian|conda" >&2 && exit 64 ;;

@@ -31,8 +31,8 @@ for library in "$@"; do
 	case $real in
 	*/torch/lib/*) keep torch "$(echo "${real%/torch/lib/*}"/torch-*.dist-info)" ;;
 	*/nvidia/*) keep nvidia "${real%%/nvidia/*}" -path '*/nvidia_*.dist-info/*' ;;
-	*)
-		if package=$(dpkg -S "$real" 2>/dev/null || dpkg -S "${real#/usr}" 2>/dev/null); then
+	*) # The runtime of another GCC has the licence of the system's.
+		if package=$(dpkg -S "$real" 2>/dev/null || dpkg -S "${real#/usr}" 2>/dev/null || dpkg -S "*/${library##*/}" 2>/dev/null); then
 			package=${package%%:*}
 			install -D -m 644 "/usr/share/doc/$package/copyright" "$dir/$package/copyright"
 		else

@@ -58,9 +58,9 @@ check_go() {
 
 check_compiler() {
 	if ! has g++; then
-		add_missing "g++ 11 or later" g++ gcc-c++ "'gxx>=11'"
-	elif ! g++ -std=c++20 -fsyntax-only -x c++ - 2>/dev/null <<<$'#include <bit>\nint bits = std::bit_cast<int>(1.f);'; then
-		add_missing "g++ 11 or later (found an older one)" "" "" "'gxx>=11'"
+		add_missing "g++ 16 or later" g++ gcc-c++ "'gxx>=16'"
+	elif ! g++ -fsyntax-only -x c++ - 2>/dev/null <<<'static_assert(__GNUC__ >= 16, "");'; then
+		add_missing "g++ 16 or later (found an older one)" "" "" "'gxx>=16'"
 		is_system_too_old=1
 	fi
 	if ! g++ -E -x c++ - >/dev/null 2>&1 <<<$'#include <stdio.h>\n#include <jpeglib.h>'; then
@@ -70,11 +70,11 @@ check_compiler() {
 
 check_python() {
 	if ! has python3; then
-		add_missing "Python 3.10 or later, with pip and venv" "python3 python3-pip python3-venv" "python3 python3-pip" "python=3.14 pip"
+		add_missing "Python 3.14 or later, with pip and venv" "python3 python3-pip python3-venv" "python3 python3-pip" "python=3.14 pip"
 		return
 	fi
-	if ! python3 -c 'import sys; sys.exit(sys.version_info < (3, 10))' 2>/dev/null; then
-		add_optional "Python 3.10 or later (found an older one)" "" "" "python=3.14"
+	if ! python3 -c 'import sys; sys.exit(sys.version_info < (3, 14))' 2>/dev/null; then
+		add_optional "Python 3.14 or later (found an older one)" "" "" "python=3.14"
 		is_system_too_old=1
 	fi
 
@@ -126,7 +126,7 @@ find_missing() {
 	elif [ -z "$is_system_too_old" ] && { has apt-get || has dnf; }; then
 		add_system_steps
 	else
-		shell_steps=("$conda create -y -n mp -c conda-forge gxx conda-gcc-specs make go python=3.14 pip libjpeg-turbo" "$conda activate mp")
+		shell_steps=("$conda create -y -n mp -c conda-forge 'gxx>=16' conda-gcc-specs make go python=3.14 pip libjpeg-turbo" "$conda activate mp")
 	fi
 
 	printf -v command '%s && ' "${steps[@]}" "${shell_steps[@]}"

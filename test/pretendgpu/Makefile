@@ -9,7 +9,7 @@ DRIVER  := $(OUT)/driver
 REST    := $(OUT)/obj/rest
 CXX     := g++
 CUDA    := -isystem $(BUILD)/cuda/nvidia/cu13/include -isystem $(BUILD)/cuda/nvidia/nccl/include
-FLAGS   := -std=c++20 -O2 -fPIC -Wall -Wextra $(if $(WERROR),-Werror)
+FLAGS   := -std=c++23 -O2 -fPIC -Wall -Wextra $(if $(WERROR),-Werror)
 RUNTIME := $(addprefix $(OUT)/obj/,clock.o devices.o errors.o graphs.o kernels.o memory.o races.o removedwaits.o streams.o)
 KERNELS := $(addprefix $(OUT)/obj/,update.o fixed.o gather.o random.o tally.o fusednorm.o layerscale.o maxpool.o)
 HEADERS := $(wildcard $(SRC)/*.h $(SRC)/language/*.h ops/csrc/*.h ops/csrc/*.cuh ops/pixel/csrc/*.h)

@@ -16,8 +16,15 @@ runs:
         go-version-file: go.mod
     - uses: actions/setup-python@v6
       with:
-        python-version: "3.11"
-    - run: sudo apt-get update -qq && sudo apt-get install -y -qq libjpeg-dev
+        python-version-file: .python-version
+    # The runner's own g++ is too old. clang-tidy reads the system's jpeglib.h.
+    - uses: mamba-org/setup-micromamba@v3
+    - run: |
+        micromamba create -y -q -p "$RUNNER_TEMP/gcc" -c conda-forge gxx=16 conda-gcc-specs libjpeg-turbo
+        mkdir "$RUNNER_TEMP/compilers"
+        ln -s "$RUNNER_TEMP"/gcc/bin/{gcc,g++} "$RUNNER_TEMP/compilers/"
+        echo "$RUNNER_TEMP/compilers" >>"$GITHUB_PATH"
+        sudo apt-get update -qq && sudo apt-get install -y -qq libjpeg-dev
       shell: bash
     - run: |
         if [ -z "$URL" ]; then
