@@ -37,6 +37,7 @@ type mockAWS struct {
 	mu               sync.Mutex
 	lifetime         time.Duration // of the credentials that it issues
 	issued           int
+	expired          string // the last key that was issued with a negative lifetime
 	down             bool   // reject requests for credentials
 	lastScope        string // KEY/DATE/REGION/... of the last S3 request
 	metadataRequests int    // number of IMDS requests
@@ -77,6 +78,9 @@ func (c *mockAWS) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		c.issued++
+		if c.lifetime < 0 && source != "instance" { // see TestInstanceRoleOutlastsMetadataOutage
+			c.expired = fmt.Sprint(source, c.issued)
+		}
 		fmt.Fprintf(w, format, fmt.Sprint(source, c.issued), time.Now().Add(c.lifetime).UTC().Format(time.RFC3339))
 	}
 	const role = `{"Code":"Success","AccessKeyId":%q,"SecretAccessKey":"very-secret","Token":"t","Expiration":%q}`
@@ -106,6 +110,10 @@ func (c *mockAWS) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_, c.lastScope, _ = strings.Cut(r.Header.Get("Authorization"), "Credential=")
 		if strings.HasPrefix(c.lastScope, "revoked/") {
 			w.WriteHeader(http.StatusForbidden)
+			return
+		}
+		if strings.HasPrefix(c.lastScope, c.expired+"/") {
+			w.WriteHeader(http.StatusBadRequest) // ExpiredToken
 			return
 		}
 		w.WriteHeader(http.StatusNoContent)
@@ -201,6 +209,7 @@ func TestKeysWorkWithAMissingProfile(t *testing.T) {
 	}
 }
 
+// After a failed refresh, the SDK keeps the old credentials for a minute. A rejection must end that wait.
 func TestRolesAreRefreshed(t *testing.T) {
 	for source, variables := range map[string]map[string]string{
 		"web":       {"AWS_WEB_IDENTITY_TOKEN_FILE": "jwt", "AWS_ROLE_ARN": "arn:role"},
@@ -218,7 +227,7 @@ func TestRolesAreRefreshed(t *testing.T) {
 			if source != "instance" { // see TestInstanceRoleOutlastsMetadataOutage
 				c.down = true
 				if err := s.Remove(t.Context(), "a"); err == nil {
-					t.Error("a request was sent although the credentials had expired")
+					t.Error("a request succeeded although the credentials had expired")
 				}
 			}
 			c.down, c.lifetime = false, time.Hour
