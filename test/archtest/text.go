@@ -19,7 +19,7 @@ func matchableTexts() map[string][]string {
 	return map[string][]string{
 		"a library, another program or the system writes it": {"parse failed of process output", "autograd::engine::evaluate_function: ",
 			"Error while dialing: ", "message larger than max", "local error", "remote error", "remote error: tls:", "Plaintext passwords", "no space left",
-			"terminate called ", "unable to find an engine", " error: ", "go build", "is up to date.\n", "Invalid Host header"},
+			"terminate called ", "unable to find an engine", " error: ", "go build", "is up to date.\n", "Invalid Host header", "Python 3.%d"},
 		"it is part of a protocol or file format": {"version https://git-lfs", "model name", "oom_kill ", "bytes ", "Bearer ", "INFO {", "mp part\n",
 			"System Volume Information", "\nmodel: "},
 		"it is the name of a command or worker":           {"mp ", "mp worker: ", "worker ", "worker 3"},
