@@ -108,7 +108,7 @@ func TestDoctorReportsInstalledComponents(t *testing.T) {
 		{"libmpops.so", MarkOK, "build/lib/libmpops.so", ""},
 		{"libjpeg", MarkOK, "/somewhere/lib/libjpeg.so.62.3.0, in use", ""},
 		{"go", MarkOK, "/usr/bin/go", ""},
-		{"g++", MarkNote, "not found", "apt-get install g++"},
+		{"g++", MarkNote, "not found", "install g++ 16"},
 		{"MiniPlaces", MarkOK, "2 classes, 1 val", ""},
 		{"pack", MarkMissing, "val.pack", "pack"},
 	} {
