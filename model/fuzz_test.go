@@ -9,15 +9,13 @@ import (
 	"strings"
 	"testing"
 
+	"mp/internal/graphtext"
 	"mp/ops"
 )
 
 // A graph that ReadGraph accepts is the same after compression, and keeps its tensors' names when its head is resized.
 func FuzzGraph(f *testing.F) {
-	constant, err := PackGraph("\x00\x00\x80\x3f")
-	if err != nil {
-		f.Fatal(err)
-	}
+	constant := graphtext.Pack("\x00\x00\x80\x3f")
 	const linear = `{"version":3,"name":"Net","classes":4,"side":16,"layers":{"pool":"%3"},"kept":{"scale":0},"frozen":["fc"],"result":"%4",` +
 		`"constants":[{"type":"float32","shape":[1],"data":"CONSTANT"}],"values":[["parameter","fc.weight",[4,3]],["buffer","fc.bias",[4]],["input"],` +
 		`["mean.dim","%2",[2,3],false],["linear","%3","%0","%1"]]}`
@@ -37,10 +35,7 @@ func FuzzGraph(f *testing.F) {
 			}
 			return
 		}
-		packed, err := PackGraph(g.Text)
-		if err != nil {
-			t.Fatal(err)
-		}
+		packed := graphtext.Pack(g.Text)
 		if again, err := ReadGraph(packed); err != nil || again.Text != g.Text {
 			t.Errorf("the compressed graph differs: %v", err)
 		}

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"mp/internal/graphtext"
 	"mp/ops"
 )
 
@@ -82,17 +83,17 @@ type (
 // Limits on the graphs that ReadGraph accepts.
 const (
 	graphVersion  = 4
-	maxGraphBytes = 64 << 20 // for the JSON, and for all constants together
+	maxGraphBytes = graphtext.MaxBytes // for the JSON, and for all constants together
 	maxValues     = 100_000
 )
 
-// ReadGraph parses and validates a graph, given as JSON or in the compressed form of PackGraph.
+// ReadGraph parses and validates a graph, given as JSON or in the compressed form of graphtext.Pack.
 func ReadGraph(text string) (*Graph, error) {
 	fail := func(err error) (*Graph, error) {
 		return nil, fmt.Errorf("read the network's graph: %w: %w", err, ErrConfig)
 	}
 	if !strings.HasPrefix(text, "{") {
-		plain, err := unpackGraph(text)
+		plain, err := graphtext.Unpack(text)
 		if err != nil {
 			return fail(err)
 		}
@@ -121,41 +122,6 @@ func ReadGraph(text string) (*Graph, error) {
 		return fail(err)
 	}
 	return g, nil
-}
-
-// PackGraph compresses a graph's JSON with zlib and encodes it in base64, for storage in a job. It is unrelated to
-// image packs.
-func PackGraph(text string) (string, error) {
-	var b bytes.Buffer
-	w, err := zlib.NewWriterLevel(&b, zlib.BestCompression)
-	if err == nil {
-		_, err = io.WriteString(w, text)
-	}
-	if err == nil {
-		err = w.Close()
-	}
-	if err != nil {
-		return "", fmt.Errorf("pack the network's graph: %w", err)
-	}
-	return base64.StdEncoding.EncodeToString(b.Bytes()), nil
-}
-
-// unpackGraph reverses PackGraph. It fails if the JSON exceeds maxGraphBytes.
-func unpackGraph(packed string) ([]byte, error) {
-	raw, err := base64.StdEncoding.DecodeString(packed)
-	if err != nil {
-		return nil, err
-	}
-	r, err := zlib.NewReader(bytes.NewReader(raw))
-	if err != nil {
-		return nil, err
-	}
-	defer r.Close()
-	text, err := io.ReadAll(io.LimitReader(r, maxGraphBytes+1))
-	if err == nil && len(text) > maxGraphBytes {
-		err = fmt.Errorf("more than %d bytes", maxGraphBytes)
-	}
-	return text, err
 }
 
 // validate parses the constants, nodes and layers of g, and rejects invalid ones.

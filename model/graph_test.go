@@ -16,6 +16,7 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
+	"mp/internal/graphtext"
 	"mp/model"
 	"mp/model/modeltest"
 	"mp/ops"
@@ -254,10 +255,7 @@ func TestInvalidGraphsAreRejected(t *testing.T) {
 }
 
 func TestGraphHeadIsResized(t *testing.T) {
-	packed, err := model.PackGraph(graphJSON())
-	if err != nil {
-		t.Fatal(err)
-	}
+	packed := graphtext.Pack(graphJSON())
 	g, err := model.ReadGraph(packed)
 	if err != nil {
 		t.Fatal(err)

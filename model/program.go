@@ -52,9 +52,6 @@ func ReadProgram(constants []Constant, values [][]any, external map[string]strin
 	return p, nil
 }
 
-// UnpackGraph reverses PackGraph.
-func UnpackGraph(packed string) ([]byte, error) { return unpackGraph(packed) }
-
 // plainArgument converts an argument to the types of ProgramNode.Args.
 func plainArgument(a any) any {
 	switch a := a.(type) {

@@ -3,7 +3,7 @@ package worker
 import (
 	"testing"
 
-	"mp/model"
+	"mp/internal/graphtext"
 	"mp/test/testjob"
 )
 
@@ -18,10 +18,7 @@ func TestExportedModelIsIndependentOfWorkerCount(t *testing.T) {
 	t.Parallel()
 	p := testjob.Images(t)
 	s := testjob.Short(t, "net.safetensors", 4)
-	var err error
-	if s.Graph, err = model.PackGraph(graphText); err != nil {
-		t.Fatal(err)
-	}
+	s.Graph = graphtext.Pack(graphText)
 	w := standaloneResult(t, s, p)
 	c := newTestCluster(t, s, p)
 	for range 3 {

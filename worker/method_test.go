@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"mp/attack/method"
-	"mp/model"
+	"mp/internal/graphtext"
 	"mp/model/network"
 	"mp/run/checkpoint"
 	"mp/run/job"
@@ -112,7 +112,7 @@ func TestTrainingMethodGivesEachImageItsOwnDropout(t *testing.T) {
 		err = train.EmbedMethod(&s, m)
 	}
 	if err == nil {
-		s.Graph, err = model.PackGraph(`{"version":1,"name":"Net","classes":4,"side":16,"constants":[],"result":"%4","values":[
+		s.Graph = graphtext.Pack(`{"version":1,"name":"Net","classes":4,"side":16,"constants":[],"result":"%4","values":[
 			["parameter","head.weight",[4,768]],["input"],["flatten.using_ints","%1",1],["dropout","%2",0.5],["linear","%3","%0"]]}`)
 	}
 	if err == nil {

@@ -17,8 +17,8 @@ import (
 	"mp/data/input"
 	"mp/data/pack"
 	"mp/internal/atomicfile"
+	"mp/internal/graphtext"
 	"mp/internal/perm"
-	"mp/model"
 	"mp/ops"
 	"mp/run/job"
 	"mp/worker"
@@ -78,9 +78,7 @@ func (s stepSpec) jobSpec() (job.Spec, error) {
 		if err := job.ForModel(input.Spec{Channels: s.Channels}, j)(&j); err != nil {
 			return j, err
 		}
-		if j.Graph, err = model.PackGraph(g.Text); err != nil {
-			return j, err
-		}
+		j.Graph = graphtext.Pack(g.Text)
 	}
 
 	if s.Strategy != "" {

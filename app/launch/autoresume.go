@@ -12,6 +12,7 @@ import (
 	"slices"
 	"time"
 
+	"mp/internal/graphtext"
 	"mp/internal/plain"
 	"mp/internal/rundir"
 	"mp/internal/shell"
@@ -109,7 +110,7 @@ func DifferingOptions(stored, wanted, explicit job.Spec) (names []string) {
 		}
 		a := o.Value(stored)
 		b := o.Value(wanted)
-		if o.Name == "graph" && a != b && isSameHubModel(stored.Graph, wanted.Graph) {
+		if o.Name == "graph" && isSameNetwork(stored.Graph, wanted.Graph) {
 			continue
 		}
 		if o.Name == "hyperparameters" && a != b && hasSameHyperparameters(stored, wanted) {
@@ -122,6 +123,9 @@ func DifferingOptions(stored, wanted, explicit job.Spec) (names []string) {
 	}
 	return names
 }
+
+// isSameNetwork reports whether the graphs of two jobs describe one network.
+func isSameNetwork(a, b string) bool { return graphtext.Equal(a, b) || isSameHubModel(a, b) }
 
 // isSameHubModel reports whether two graphs are conversions of one Hugging Face configuration, which versions of mp write differently.
 func isSameHubModel(first, second string) bool {

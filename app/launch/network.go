@@ -12,6 +12,7 @@ import (
 
 	"mp/data/input"
 	"mp/internal/fspath"
+	"mp/internal/graphtext"
 	"mp/internal/median"
 	"mp/internal/rundir"
 	"mp/model"
@@ -104,11 +105,6 @@ func (n networkSource) resolveExported() (job.Spec, error) {
 		in = in.WithSize(n.graph.ImageSize)
 	}
 	in.Channels = n.graph.Channels()
-	// PackGraph compresses the graph for storage in a job; it is unrelated to image packs.
-	packed, err := model.PackGraph(n.graph.Text)
-	if err != nil {
-		return job.Spec{}, err
-	}
 
 	freezeAsExported := func(s *job.Spec) error {
 		// Only a checkpoint of a run has a job, so this is a file straight from the exporter.
@@ -122,7 +118,7 @@ func (n networkSource) resolveExported() (job.Spec, error) {
 	}
 	embedGraph := func(s *job.Spec) error {
 		s.Model = exportedModelName(n.path, n.state, n.graph)
-		s.Graph = packed
+		s.Graph = graphtext.Pack(n.graph.Text)
 		s.Channels = in.Channels
 		if s.Init == "" && s.Resume == "" {
 			s.Init = n.path
@@ -269,4 +265,26 @@ func exportedModelName(path string, state *checkpoint.State, graph *model.Graph)
 		name = "network"
 	}
 	return name[:min(len(name), 64)] + ".safetensors"
+}
+
+// adoptStoredGraph keeps the graph of the resumed run, or the stored form of it that the grid's runs have.
+func (b *builder) adoptStoredGraph() error {
+	if b.previous != nil && isSameNetwork(b.previous.spec.Graph, b.Spec.Graph) {
+		b.Spec.Graph = b.previous.spec.Graph // a newer conversion may round differently, or freeze other layers
+	}
+	if b.Spec.Graph == "" || b.Request.ListGridJobs == nil {
+		return nil
+	}
+
+	// The IDs of a grid's runs hash that form.
+	jobs, err := b.Request.ListGridJobs()
+	compared := map[string]bool{}
+	for _, j := range jobs {
+		if !compared[j.Graph] && graphtext.Equal(j.Graph, b.Spec.Graph) {
+			b.Spec.Graph = j.Graph
+			break
+		}
+		compared[j.Graph] = true
+	}
+	return err
 }

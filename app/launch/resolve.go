@@ -63,8 +63,8 @@ func (b *builder) resolveOptions(ctx context.Context) (err error) {
 	if b.Spec, err = r.resolve(ctx); err != nil {
 		return err
 	}
-	if b.previous != nil && isSameHubModel(b.previous.spec.Graph, b.Spec.Graph) {
-		b.Spec.Graph = b.previous.spec.Graph // a newer conversion may round differently, or freeze other layers
+	if err := b.adoptStoredGraph(); err != nil {
+		return err
 	}
 	if b.previous != nil && b.previous.isNamesakeOfValData(r.valData) {
 		b.Spec.RelativeValData = "" // it would count as the run's own folder after a move

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"mp/app/launch"
+	"mp/internal/graphtext"
 	"mp/internal/rundir"
 	"mp/model"
 	"mp/run/checkpoint"
@@ -87,9 +88,9 @@ func TestOversizedGraphTrainsAndResumes(t *testing.T) {
 	}
 	noise := make([]byte, launch.MaxJobBytes)
 	rand.NewChaCha8([32]byte{}).Read(noise)
-	long, err := model.PackGraph(strings.Replace(graph.Text, `"torch":`, `"note":"`+hex.EncodeToString(noise)+`","torch":`, 1))
-	if err != nil || len(long) <= launch.MaxJobBytes {
-		t.Fatalf("a network of %d bytes, %v", len(long), err)
+	long := graphtext.Pack(strings.Replace(graph.Text, `"torch":`, `"note":"`+hex.EncodeToString(noise)+`","torch":`, 1))
+	if len(long) <= launch.MaxJobBytes {
+		t.Fatalf("a network of %d bytes", len(long))
 	}
 	state.Meta.Network = long
 	file := filepath.Join(t.TempDir(), "long.safetensors")

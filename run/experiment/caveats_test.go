@@ -15,13 +15,31 @@ import (
 // formatMethodOptions returns the options of a method with one operation. code is empty in released runs.
 func formatMethodOptions(t *testing.T, code, beta, operation string) string {
 	text := fmt.Sprintf(`{"name":"f","hyperparameters":{"beta":%q},"values":[[%s]]}`, beta, operation)
+	return fmt.Sprintf("training-method: 'm.py:f', hyperparameters: beta=%s, method-code: %q, method-sha256: %q, method-graph: %q",
+		beta, code, hashText(text), compressGraph(t, text, zlib.DefaultCompression))
+}
+
+func compressGraph(t *testing.T, text string, level int) string {
 	var packed bytes.Buffer
-	w := zlib.NewWriter(&packed)
-	_, err := w.Write([]byte(text))
+	w, err := zlib.NewWriterLevel(&packed, level)
+	check(t, err)
+	_, err = w.Write([]byte(text))
 	check(t, err)
 	check(t, w.Close())
-	return fmt.Sprintf("training-method: 'm.py:f', hyperparameters: beta=%s, method-code: %q, method-sha256: %q, method-graph: %q",
-		beta, code, hashText(text), base64.StdEncoding.EncodeToString(packed.Bytes()))
+	return base64.StdEncoding.EncodeToString(packed.Bytes())
+}
+
+func TestNetworksAreComparedBeforeCompression(t *testing.T) {
+	const options = "model: net.safetensors, seed: %d, graph: %q"
+	first := `{"values":[` + strings.Repeat(`["relu"],`, 50) + `]}`
+	for second, want := range map[string]string{first: "[]", strings.Replace(first, "relu", "gelu", 1): "[model-sha256]"} {
+		runs := t.TempDir()
+		newTestRun(t, runs, "a", fmt.Sprintf(options, 0, compressGraph(t, first, zlib.BestCompression)))
+		newTestRun(t, runs, "b", fmt.Sprintf(options, 1, compressGraph(t, second, zlib.NoCompression)))
+		if got := fmt.Sprint(readTable(t, runs, Config{}).Options); got != want {
+			t.Errorf("got the columns %s, want %s", got, want)
+		}
+	}
 }
 
 func TestEditedMethodIsNoAblation(t *testing.T) {

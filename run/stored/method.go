@@ -1,15 +1,14 @@
 package stored
 
 import (
-	"compress/zlib"
-	"encoding/base64"
+	"bytes"
 	"encoding/json"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
 	"strings"
 
+	"mp/internal/graphtext"
 	"mp/internal/lists"
 	"mp/run/job"
 )
@@ -25,13 +24,12 @@ type methodFile struct {
 // readMethodFile decodes the job's method, because the options lack default values, and all values of a function
 // that was passed through the Python API.
 func readMethodFile(spec job.Spec) methodFile {
-	const maxMethodBytes = 64 << 20
 	m := methodFile{Name: spec.TrainingMethod}
 	m.Hyperparameters, _ = job.ParseHyperparameters(spec.Hyperparameters) // validated before training
 
-	text, err := zlib.NewReader(base64.NewDecoder(base64.StdEncoding, strings.NewReader(spec.MethodGraph)))
+	text, err := graphtext.Unpack(spec.MethodGraph)
 	if err == nil {
-		decoder := json.NewDecoder(io.LimitReader(text, maxMethodBytes))
+		decoder := json.NewDecoder(bytes.NewReader(text))
 		decoder.UseNumber()
 		_ = decoder.Decode(&m) // the method's hash still separates runs
 	}

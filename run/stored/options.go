@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 
+	"mp/internal/graphtext"
 	"mp/internal/lists"
 	"mp/internal/rundir"
 	"mp/run"
@@ -101,7 +102,7 @@ func listOptions(spec job.Spec) Values {
 		return o.Optional || isInapplicable
 	})
 	if spec.Graph != "" {
-		v[modelHash] = hashText(spec.Graph)
+		v[modelHash] = graphtext.Hash(spec.Graph)
 	}
 	for _, name := range ignoredOptions() {
 		delete(v, name)

@@ -13,7 +13,7 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/cmd/cli"
-	"mp/model"
+	"mp/internal/graphtext"
 	"mp/ops"
 	"mp/test/testenv"
 )
@@ -75,10 +75,7 @@ const dropoutNet = `{"version":1,"name":"Net","torch":"2.11.0","classes":4,"side
 // withDropoutNet returns the arguments that train dropoutNet.
 func withDropoutNet(t *testing.T) []string {
 	t.Helper()
-	graph, err := model.PackGraph(dropoutNet)
-	if err != nil {
-		t.Fatal(err)
-	}
+	graph := graphtext.Pack(dropoutNet)
 	file := filepath.Join(t.TempDir(), "job.yaml")
 	if err := os.WriteFile(file, fmt.Appendf(nil, "model: net.safetensors\ngraph: %q\n", graph), 0o600); err != nil {
 		t.Fatal(err)

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"mp/internal/exitcode"
-	"mp/model"
+	"mp/internal/graphtext"
 	"mp/test/testenv"
 	"mp/test/testutil"
 )
@@ -21,10 +21,7 @@ const hierarchyIsActive = "within machines, and over gRPC rings between them"
 func withWideNet(t *testing.T, width int, flags string) (args []string, elements int) {
 	t.Helper()
 	wide := strings.NewReplacer("[8,8,", fmt.Sprintf("[%d,%[1]d,", width), "[8", fmt.Sprint("[", width), ",8]", fmt.Sprint(",", width, "]"))
-	graph, err := model.PackGraph(wide.Replace(dropoutNet))
-	if err != nil {
-		t.Fatal(err)
-	}
+	graph := graphtext.Pack(wide.Replace(dropoutNet))
 	file := filepath.Join(t.TempDir(), "job.yaml")
 	if err := os.WriteFile(file, fmt.Appendf(nil, "model: net.safetensors\ngraph: %q\n", graph), 0o600); err != nil {
 		t.Fatal(err)

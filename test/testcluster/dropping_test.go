@@ -3,7 +3,7 @@ package testcluster
 import (
 	"testing"
 
-	"mp/model"
+	"mp/internal/graphtext"
 	"mp/run/job"
 )
 
@@ -15,10 +15,7 @@ const residualGraph = `{"version":3,"name":"Residual","classes":2,"side":32,"any
 func TestDropLastAndDropPathSurviveACrash(t *testing.T) {
 	t.Parallel()
 	s := Spec(t, job.ModelSimpleNet, 3)
-	var err error
-	if s.Graph, err = model.PackGraph(residualGraph); err != nil {
-		t.Fatal(err)
-	}
+	s.Graph = graphtext.Pack(residualGraph)
 	s.Model, s.DropLast = "residual.safetensors", true
 	alone := New(t, Config{})
 	alone.StartWorker("1")

@@ -8,7 +8,7 @@ import (
 	"hash/crc64"
 	"path/filepath"
 
-	"mp/model"
+	"mp/internal/graphtext"
 	"mp/model/network"
 	"mp/ops"
 	"mp/run/checkpoint"
@@ -140,8 +140,8 @@ func loadExportedGraph(ctx context.Context, env *Env, spec *job.Spec) error {
 	if err != nil || graph == nil { // Spec.Validate reports a missing graph.
 		return err
 	}
-	spec.Graph, err = model.PackGraph(graph.Text)
-	return err
+	spec.Graph = graphtext.Pack(graph.Text)
+	return nil
 }
 
 // describeEnlargement reports that the packed images are smaller than the training size, with a remedy if there is one.

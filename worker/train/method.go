@@ -11,6 +11,7 @@ import (
 	"mp/attack"
 	"mp/attack/method"
 	"mp/data/loader"
+	"mp/internal/graphtext"
 	"mp/model"
 	"mp/ops"
 	"mp/run/checkpoint"
@@ -24,10 +25,8 @@ import (
 const maxMethodBytes = 48 << 10
 
 // EmbedMethod stores a method in the job whose --training-method it was made from.
-func EmbedMethod(spec *job.Spec, m *method.Method) (err error) {
-	if spec.MethodGraph, err = model.PackGraph(m.Text); err != nil {
-		return err
-	}
+func EmbedMethod(spec *job.Spec, m *method.Method) error {
+	spec.MethodGraph = graphtext.Pack(m.Text)
 	if len(spec.MethodGraph) > maxMethodBytes {
 		return fmt.Errorf("%w: --training-method %s has %d KiB compressed, and the limit is %d KiB: use fewer loop iterations or smaller constant tensors",
 			job.ErrConfig, spec.TrainingMethod, len(spec.MethodGraph)>>10, maxMethodBytes>>10)
@@ -47,7 +46,7 @@ func ReadMethod(spec job.Spec, classes int) (*method.Method, error) {
 	if spec.MethodGraph == "" {
 		return nil, fmt.Errorf("%w: --training-method %s: the job does not include the method: submit it with mp submit", job.ErrConfig, spec.TrainingMethod)
 	}
-	text, err := model.UnpackGraph(spec.MethodGraph)
+	text, err := graphtext.Unpack(spec.MethodGraph)
 	if err != nil || method.Digest(string(text)) != spec.MethodSHA256 {
 		return nil, fmt.Errorf("%w: the job's copy of its training method is corrupt: pass --training-method again", job.ErrConfig)
 	}

@@ -11,6 +11,7 @@ import (
 	"mp/app/launch"
 	"mp/coordinator/files"
 	"mp/coordinator/server"
+	"mp/internal/graphtext"
 	"mp/internal/rundir"
 	"mp/internal/shell"
 	"mp/protocol/mppb"
@@ -77,6 +78,8 @@ func (s *submission) compareOptions(existing *mppb.Job, stored job.Spec) (differ
 			continue // auto meant squares when the job was submitted
 		case o.Name == "orientation" && before == "" && !s.plan.Explicit.Conversion().IgnoresExif():
 			continue // exif was the default when the job was submitted
+		case o.Name == "graph" && graphtext.Equal(before, now):
+			continue
 		case o.Name == "method-sha256": // follows from a file's content, not from the explicit options
 		case slices.Contains(s.open, o.Name):
 			now = "automatic"
