@@ -152,7 +152,7 @@ func TestTyposGetSuggestions(t *testing.T) {
 		"train photos --learning-rate 0.1": "(did you mean --lr?)",
 		"predict a.png --verbsoe":          "(did you mean --verbose?)",
 		"train photos --epochs many":       `mp train: --epochs "many": expected an integer;`,
-		"train photos --workers 1.5":       `mp train: --workers "1.5": expected an integer;`,
+		"train photos --workers 1.5":       `mp train: --workers "1.5": must be an integer;`,
 		"train photos --stop-after 5":      `--stop-after "5": expected a duration with a unit`,
 	} {
 		if code, _, stderr := cmdtest.Run(strings.Fields(line)...); code != 64 || !strings.Contains(stderr, want) {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -77,22 +76,12 @@ func UnknownCommand(c *cobra.Command, word string, more ...string) error {
 	return fmt.Errorf("unknown command %q", word)
 }
 
-// ValueError replaces the parse error of a flag with a built-in type by a description of the
-// expected value.
+// ValueError replaces the parse error of a duration, which does not mention days.
 func ValueError(f *pflag.Flag, err error) error {
-	switch kind := f.Value.Type(); {
-	case kind == "duration":
+	if f.Value.Type() == "duration" {
 		return errors.New("expected a duration with a unit, such as 30s, 5m, 11h or 7d")
-	case !errors.Is(err, strconv.ErrSyntax):
-		return err
-	case kind == "bool":
-		return errors.New("expected true or false")
-	case strings.HasPrefix(kind, "float"):
-		return errors.New("expected a number")
-	case strings.HasPrefix(kind, "uint"):
-		return errors.New("expected a non-negative integer")
 	}
-	return errors.New("expected an integer")
+	return err
 }
 
 // ShowHelp is the RunE of a command that only prints its help.
