@@ -426,7 +426,7 @@ class Loaders(unittest.TestCase):
         for name, (options, want) in {
             "drop_last": ({"batch_size": 7, "drop_last": True}, every),
             "shuffle": ({"batch_size": 7, "shuffle": True}, every),
-            "workers": ({"batch_size": 7, "shuffle": True, "num_workers": 1}, every),
+            "workers": ({"batch_size": 7, "shuffle": True, "num_workers": 1, "multiprocessing_context": "fork"}, every),
             "no batches": ({"batch_size": None, "shuffle": True}, every),
             "replacement": ({"sampler": RandomSampler(self.data, replacement=True)}, every),
             "BatchSampler": ({"batch_sampler": BatchSampler(RandomSampler(self.data), 7, True)}, every),
@@ -461,7 +461,11 @@ class Loaders(unittest.TestCase):
             "complete subclass": (Subclass(self.data, 7), 24, "^$"),
             "stream": (DataLoader(Stream(), 7), 24, "^$"),
             "stream with drop_last": (DataLoader(Stream(), 7, drop_last=True), 21, "21 images, and drop_last"),
-            "stream in each worker": (DataLoader(Stream(), 7, num_workers=2), 48, "48 images, with only 24 distinct"),
+            "stream in each worker": (
+                DataLoader(Stream(), 7, num_workers=2, multiprocessing_context="fork"),
+                48,
+                "48 images, with only 24 distinct",
+            ),
         }.items():
             with self.subTest(name):
                 indices, warned = self.read(loader)

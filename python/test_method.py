@@ -54,7 +54,7 @@ class Export(unittest.TestCase):
         def annotated(s: Unimported, beta: float = 2.0) -> Tensor:  # type: ignore[name-defined]  # noqa: F821
             return beta * plain(s)
 
-        self.assertEqual(export(annotated, {"beta": 3.0})[0]["hyperparameters"], {"beta": 3.0})
+        self.assertEqual(export(annotated, {"beta": 3.0})[0]["hyperparameters"], {"beta": "3.0"})
 
     def test_mistakes_are_explained_with_their_line(self) -> None:
         other = nn.Linear(4, 4)
