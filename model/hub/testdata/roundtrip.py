@@ -97,6 +97,8 @@ PROCESSORS = {
 # libraries already.
 FORWARDER = """#!{python} -IS
 import json, socket, sys
+if sys.argv[1] == "--version":
+    sys.exit(print("Python", sys.version))
 with socket.socket(socket.AF_UNIX) as s:
     s.connect({address!r})
     s.sendall(json.dumps(sys.argv[2:]).encode() + b"\\n")
