@@ -25,6 +25,8 @@ if [ ! -x mp ]; then
 	fi
 	make --no-print-directory LIBTORCH="$libtorch" "${sources[@]}" "$tree/build/lib/libmpops.so" "$tree/build/lib/libmppixel.so" >&2
 	eval "$(make -s --no-print-directory LIBTORCH="$libtorch" env)"
-	go build -buildvcs=true -o mp . >&2
+	# With its own Go, because that decides what the standard library writes, such as compressed bytes.
+	toolchain=$(sed -n 's/^toolchain //p' go.mod)
+	GOTOOLCHAIN=${toolchain:-auto} go build -buildvcs=true -o mp . >&2
 fi
 echo "$tree/mp"
