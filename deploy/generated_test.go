@@ -9,6 +9,7 @@ import (
 
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"sigs.k8s.io/yaml"
@@ -79,7 +80,7 @@ func checkManifestNames(t *testing.T, c Config, manifest string) {
 		problems = validation.IsDNS1123Label(o.Metadata.Name + "-999")
 	}
 	for _, value := range o.Metadata.Labels {
-		problems = append(problems, validation.IsValidLabelValue(value)...)
+		problems = append(problems, content.IsLabelValue(value)...)
 	}
 	if len(problems) > 0 {
 		t.Errorf("%s %s: %v", o.Kind, o.Metadata.Name, problems)
