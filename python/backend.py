@@ -55,8 +55,7 @@ def build_wheel(wheel_directory: str, config_settings: Any = None, metadata_dire
     check_tools()  # with --no-build-isolation, pip skips get_requires_for_build_wheel
     cuda_failure = compile_program()
     dependencies = find_dependencies()
-    # For example a conda environment, whose C++ runtime is newer than the system's.
-    private_folders = sorted({os.path.dirname(path) for path in dependencies if not path.startswith(SYSTEM_FOLDERS)})
+    private_folders = list_private_folders(dependencies)
     stage_files(private_folders, cuda_failure)
     os.makedirs(wheel_directory, exist_ok=True)
     if private_folders:
@@ -78,8 +77,27 @@ def build_portable_wheel(wheel_directory: str, config_settings: Any, dependencie
         excluded = ["--exclude", "libtorch_cpu.so", "--exclude", "libc10.so"]
         run(sys.executable, "-m", "auditwheel", "repair", *excluded, "--wheel-dir", repaired, os.path.join(raw, name))
         (name,) = os.listdir(repaired)  # auditwheel chooses the platform tag
-        shutil.move(os.path.join(repaired, name), os.path.join(wheel_directory, name))
-    return name
+        installable = allow_this_machine(name)
+        shutil.move(os.path.join(repaired, name), os.path.join(wheel_directory, installable))
+    return installable
+
+
+def list_private_folders(dependencies: list[str]) -> list[str]:
+    """Returns the folders that other programs do not load libraries from, such as that of a conda environment."""
+    cache = subprocess.run(["/sbin/ldconfig", "-p"], check=False, capture_output=True, text=True).stdout
+    registered = {os.path.realpath(path) for path in re.findall(r"=> (/\S+)", cache)}
+    private = [path for path in dependencies if not path.startswith(SYSTEM_FOLDERS) and path not in registered]
+    return sorted({os.path.dirname(path) for path in private})
+
+
+def allow_this_machine(name: str) -> str:
+    """Adds a tag to a wheel's name if pip would refuse it here.
+
+    A manylinux tag also stands for a C++ runtime, but pip compares only glibc, which is older if GCC was added later.
+    """
+    needed = min(int(minor) for minor in re.findall(r"manylinux_2_(\d+)", name))
+    installed = int(platform.libc_ver()[1].split(".")[1])
+    return name if needed <= installed else name.removesuffix(".whl") + ".linux_x86_64.whl"
 
 
 def compile_program() -> str | None:
