@@ -76,6 +76,7 @@ def recording():
     texts = []
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
+        warnings.filterwarnings("ignore", ".*use of fork", DeprecationWarning)  # of the loaders with workers
         yield texts
     texts += [str(w.message) for w in caught]
 
