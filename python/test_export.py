@@ -123,6 +123,37 @@ class Input(unittest.TestCase):
         graph = exported(nn.Sequential(Ranged(), nn.Linear(3, 3)), size=64)[1]
         self.assertFalse(graph.described["any_side"])
 
+    def test_a_size_is_found_wherever_the_forward_pass_names_it(self) -> None:
+        class Plain(nn.Module):
+            def forward(self, x):
+                return (x.square() if x.shape[-1] == 72 else x).mean((2, 3))
+
+        class InSet(nn.Module):
+            def forward(self, x):
+                return (x.square() if x.shape[-1] in {72, 600} else x).mean((2, 3))
+
+        class Decorated(nn.Module):
+            forward = torch.autocast("cpu", enabled=False)(Plain.forward)
+
+        class Nested(nn.Module):
+            def forward(self, x):
+                return (x.square() if all(n == 72 for n in x.shape[2:]) else x).mean((2, 3))
+
+        class Inherited(Plain):
+            def forward(self, x):
+                return super().forward(x)
+
+        class Helped(nn.Module):
+            pool = Plain.forward
+
+            def forward(self, x):
+                return self.pool(x)
+
+        for kind in InSet, Decorated, Nested, Inherited, Helped:
+            with self.subTest(kind.__name__):
+                described = exported(nn.Sequential(kind(), nn.Linear(3, 3)), size=32)[1].described
+                self.assertEqual((described["any_side"], described.get("side_step")), (True, 32))
+
     def test_outputs_that_are_not_for_a_softmax_are_marked(self) -> None:
         one_logit, multi_label, headless = pooled().append(nn.Linear(3, 1)), pooled(), Preprocessed(torch.sin)
         multi_label.config, headless.head = (

@@ -5,7 +5,9 @@ A trace fixes whatever the module computes from the size.
 
 import dis
 import functools
+import inspect
 from collections.abc import Callable, Mapping, Sequence
+from types import CodeType
 from typing import Any, NamedTuple
 
 import torch
@@ -79,14 +81,31 @@ def generalize(
 
 
 def _list_literal_sizes(net: nn.Module) -> set[int]:
-    """Returns the integers in the code of the forward methods that may be compared with an image size."""
-    methods = [getattr(module, "forward", None) for module in net.modules()]
-    codes = {getattr(method, "__code__", None) for method in methods}
+    """Returns the integers in the code of the forward pass that may be compared with an image size."""
+    codes = {code for module in net.modules() for code in _list_forward_code(module)}
     # co_consts lacks the integers below 256.
-    steps = [step for code in codes if code for step in dis.get_instructions(code)]
+    steps = [step for code in codes for step in dis.get_instructions(code)]
     constants = [step.argval for step in steps if step.opname in ("LOAD_CONST", "LOAD_SMALL_INT")]
-    numbers = [n for constant in constants for n in (constant if isinstance(constant, tuple) else [constant])]
+    numbers = [n for value in constants for n in (value if isinstance(value, (tuple, frozenset)) else [value])]
     return {n for n in numbers if isinstance(n, int) and MIN_SIZE <= n <= _MAX_LITERAL_SIZE}
+
+
+def _list_forward_code(module: nn.Module) -> set[CodeType]:
+    """Returns the code of forward, of the methods that it names, and of what is nested in them."""
+    scopes = [vars(module), *(vars(base) for base in type(module).__mro__ if base is not nn.Module)]
+
+    def find_code(name: str) -> list[Any]:
+        return [getattr(inspect.unwrap(scope[name]), "__code__", None) for scope in scopes if callable(scope.get(name))]
+
+    found: set[CodeType] = set()
+    pending = find_code("forward")
+    while pending:
+        code = pending.pop()
+        if isinstance(code, CodeType) and code not in found:
+            found.add(code)
+            pending += code.co_consts
+            pending += [inner for name in code.co_names for inner in find_code(name)]
+    return found
 
 
 def _run(net: nn.Module, images: Tensor) -> _Pass | None:
