@@ -1,6 +1,7 @@
 package experiment
 
 import (
+	"compress/zlib"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -10,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"mp/internal/graphtext"
 	"mp/internal/lists"
 	"mp/internal/rundir"
 	"mp/run"
@@ -172,4 +174,33 @@ func TestParentRecord(t *testing.T) {
 			t.Errorf("got the parent's lr %s, want the checkpoint's 0.25", got)
 		}
 	})
+}
+
+func TestReleasedHashOfAParentsNetworkIsRecognized(t *testing.T) {
+	const network = "model: net.safetensors, graph: %q, "
+	for name, start := range map[string]string{
+		"same network":  "resume: %[1]s, model: net.safetensors, graph: %[2]q",
+		"other network": "init-partial: true, init: %[1]s",
+		"teacher":       "training-method: 'm.py:f', method-sha256: a, teacher-sha256: t, teacher: %[1]s",
+	} {
+		t.Run(name, func(t *testing.T) {
+			runs := t.TempDir()
+			for seed, level := range []int{zlib.BestCompression, zlib.NoCompression} {
+				graph := compressGraph(t, strings.Repeat("{}", 50), level)
+				parent := newTestRun(t, t.TempDir(), "parent", fmt.Sprintf(network+"seed: %d", graph, seed))
+				child := newChild(t, filepath.Join(runs, fmt.Sprint(seed)), fmt.Sprintf(start, parent.saveAt("latest", 5), graph), false)
+				spec, err := run.Spec(child.dir)
+				check(t, err)
+				if spec.Teacher != "" {
+					_, err = run.StoreTeacher(child.dir, spec)
+					check(t, err)
+				}
+				record, err := stored.EncodeParentRecord(spec)
+				check(t, err)
+				released := strings.ReplaceAll(string(record), graphtext.Hash(graph), hashText(graph))
+				child.write(rundir.ParentRecordPath([]byte(released)), released)
+			}
+			checkRows(t, readTable(t, runs, Config{}), "[2]", "70.00 ± 0.00")
+		})
+	}
 }

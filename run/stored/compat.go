@@ -1,11 +1,18 @@
 package stored
 
 import (
+	"encoding/json"
 	"maps"
+	"path/filepath"
 	"slices"
 	"strings"
 
+	"mp/internal/graphtext"
 	"mp/internal/lists"
+	"mp/internal/rundir"
+	"mp/run"
+	"mp/run/checkpoint"
+	"mp/run/job"
 )
 
 // completeLineages gives a run without a parent record the lineage that another run has recorded for the same
@@ -36,4 +43,40 @@ func completeLineages(runs []*Run) []*Run {
 		}
 		return &r
 	})
+}
+
+// rehashModels replaces the hashes of compressed graphs that release a38c6559 recorded for a run's ancestors. It can do
+// so for the networks of the run, of its initial checkpoint and of its teacher.
+func rehashModels(ancestors []ancestor, s Source, spec job.Spec) {
+	if !slices.ContainsFunc(ancestors, func(a ancestor) bool { return a.Training.Options[modelHash] != "" }) {
+		return
+	}
+
+	graphs := []string{spec.Graph}
+	inputs := run.LocateInputs(s.Dir, spec)
+	for _, path := range []string{inputs.Resume, inputs.Init, inputs.Teacher} {
+		graphs = append(graphs, readInputGraph(s, path))
+	}
+	for _, graph := range graphs {
+		released := hashText(graph)
+		for _, a := range ancestors {
+			if a.Training.Options[modelHash] == released {
+				a.Training.Options[modelHash] = graphtext.Hash(graph)
+			}
+		}
+	}
+}
+
+// readInputGraph returns the graph in the run's copy of a checkpoint, or "".
+func readInputGraph(s Source, path string) string {
+	name, err := filepath.Rel(s.Dir, path)
+	if err != nil || rundir.KindOf(name) != rundir.Input {
+		return ""
+	}
+	saved, err := checkpoint.ReadInputMeta(s.Files, name)
+	var trained job.Spec
+	if err != nil || json.Unmarshal(saved.Job, &trained) != nil {
+		return ""
+	}
+	return trained.Graph
 }

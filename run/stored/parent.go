@@ -130,6 +130,7 @@ func (r *Run) readAncestors(s Source, spec job.Spec) {
 		r.Notes = append(r.Notes, "the record of its parent is not used: "+err.Error())
 	}
 
+	rehashModels(record.Ancestors, s, spec)
 	r.ancestors = selectBranch(record.Ancestors, parentPath)
 	if len(r.ancestors) == 0 {
 		r.ancestors = r.deriveAncestors(s, spec)
