@@ -192,9 +192,11 @@ def check(bench: Bench, page: str, pattern: str) -> int:
         }
         if not stated:
             continue
-        got = ratios(measure(bench, select_models(tables(bf16)[table], {name.split()[0] for name in stated})))
+        measured = measure(bench, select_models(tables(bf16)[table], {name.split()[0] for name in stated}))
+        # Without its fastest peer, a ratio would hide a slowdown.
+        got = ratios("\n".join(row for row in measured.splitlines() if " failed" not in row))
         for name, want in stated.items():
-            ratio = got.get(name, 0.0)  # a row has none if its peers have failed
+            ratio = got.get(name, 0.0)  # a row has none if a peer has failed
             failures.append(ratio < 0.9 * want)
             print(f"{table + ': ' + name:48} {ratio:.2f}, documented {want:.2f}{': FAILED' if failures[-1] else ''}")
     if not failures:

@@ -23,7 +23,7 @@ assert all(os.path.exists(m) for m in models if m.endswith(".safetensors"))
 def row(name, value, ratio, peer): return {"name": name, "value": value, "unit": "images/s", "ratio": ratio, "peer": peer}
 ratio, rows = float(os.environ["RATIO"]) if sys.argv[2] == os.environ["COMMAND"] else 20, []
 for m in models:
-    rows.append(row(m + " fp32", 1234.5, ratio, "PyTorch 61.728"))
+    rows.append(row(m + " fp32", 1234.5, ratio, "PyTorch 61.728" + os.environ.get("FAILURE", "")))
     if sys.argv[2] == "step" and "--compile" in sys.argv:
         rows += [row(m + " fp32, fastest peer", 1234.5, ratio / 2, "torch.compile 123.45"), row(m + " fp32, of the peak", 50, .25, "matrix multiplication 200")]
 print(json.dumps({"rows": rows}))`
@@ -63,5 +63,9 @@ cd "$2" && shift 2 && for name; do touch "$name.safetensors"; done`
 	}
 	if out, err := run("step", "20", "--check", "nothing"); err == nil {
 		t.Errorf("a pattern without a match passed: %s", out)
+	}
+	t.Setenv("FAILURE", "; torch.compile failed: no compiler")
+	if out, err := run("step", "20", "--check", "^scenenet"); err == nil || !strings.Contains(out, "FAILED") {
+		t.Errorf("a row with a failed peer passed: %s", out)
 	}
 }

@@ -15,7 +15,7 @@ dir=$1
 site=$(realpath "$2")
 torch=2.11.0 triton=3.6.0 # which torch's metadata requires
 missing=$(ldd "$site/torch/lib/libtorch_python.so" | awk '/not found/ { print $1 }' | sort -u)
-works="import numpy, safetensors, torch; assert torch.__version__.split('+')[0] == '$torch'"
+works="import numpy, safetensors, setuptools, torch; assert torch.__version__.split('+')[0] == '$torch'"
 if [ -z "$missing" ]; then works="import triton; $works"; fi
 if "$dir/bin/python" -c "$works" 2>/dev/null; then
 	echo "$dir has torch $torch, numpy and safetensors"
