@@ -42,7 +42,9 @@ func (svc *Service) OpenLogs() (jobs []string) {
 	svc.node.ReadState(func(s *membership.State) {
 		for _, j := range s.Jobs {
 			isNeededHere := j.Started != 0 || node.IsLeader
-			if s.Index >= node.ReplayIndex && isNeededHere && HasGrowingLogs(j) {
+			// A leader has applied all entries. s.Index may still be lower, because it counts only commands.
+			isCurrent := node.IsLeader || s.Index >= node.ReplayIndex
+			if isCurrent && isNeededHere && HasGrowingLogs(j) {
 				jobs = append(jobs, j.ID)
 			}
 		}

@@ -9,12 +9,15 @@ import (
 
 // fixedNode is a Node that only reports its role and its jobs.
 type fixedNode struct {
+	replayIndex uint64
 	Node
 	isLeader bool
 	jobs     []*membership.Job
 }
 
-func (n fixedNode) Status() NodeStatus { return NodeStatus{IsLeader: n.isLeader} }
+func (n fixedNode) Status() NodeStatus {
+	return NodeStatus{IsLeader: n.isLeader, ReplayIndex: n.replayIndex}
+}
 
 func (n fixedNode) ReadState(fn func(*membership.State)) { fn(&membership.State{Jobs: n.jobs}) }
 
@@ -26,6 +29,16 @@ func TestFollowersStreamOnlyLogsOfStartedJobs(t *testing.T) {
 	}
 	for isLeader, want := range map[bool][]string{true: {"job-1", "job-2"}, false: {"job-1"}} {
 		svc := &Service{node: fixedNode{isLeader: isLeader, jobs: jobs}}
+		if got := svc.OpenLogs(); !slices.Equal(got, want) {
+			t.Errorf("leader %t: got %q, want %q", isLeader, got, want)
+		}
+	}
+}
+
+func TestLeaderHasOpenLogsBeforeItsFirstCommand(t *testing.T) {
+	jobs := []*membership.Job{{ID: "job-1", State: membership.JobRunning, Started: 1}}
+	for isLeader, want := range map[bool][]string{true: {"job-1"}, false: nil} {
+		svc := &Service{node: fixedNode{isLeader: isLeader, jobs: jobs, replayIndex: 1}}
 		if got := svc.OpenLogs(); !slices.Equal(got, want) {
 			t.Errorf("leader %t: got %q, want %q", isLeader, got, want)
 		}
