@@ -58,5 +58,6 @@ func (svc *Service) commit(ctx context.Context, command membership.Command) erro
 func (svc *Service) isReplaying() (replaying bool) {
 	node := svc.node.Status()
 	svc.node.ReadState(func(s *membership.State) { replaying = s.Index < node.ReplayIndex })
+	// A leader has applied all entries. Its state's index may still be lower, because that counts only commands.
 	return replaying && !node.IsLeader
 }

@@ -124,14 +124,15 @@ func (svc *Service) lockActiveRuns(ctx context.Context) {
 }
 
 // unfinishedRuns maps the directories of unfinished jobs to their IDs. It is empty while the raft
-// log is reapplied at startup (up to replayIndex), when finished jobs temporarily appear
-// unfinished.
+// log is reapplied at startup, when finished jobs temporarily appear unfinished.
 func (svc *Service) unfinishedRuns() map[string]string {
-	replayIndex := svc.node.Status().ReplayIndex
 	jobs := map[string]string{}
+	if svc.isReplaying() {
+		return jobs
+	}
 	svc.node.ReadState(func(s *membership.State) {
 		for _, j := range s.Jobs {
-			if s.Index >= replayIndex && !j.State.Ended() {
+			if !j.State.Ended() {
 				jobs[j.Directory] = j.ID
 			}
 		}

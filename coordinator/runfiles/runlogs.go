@@ -33,18 +33,19 @@ func HasGrowingLogs(j *membership.Job) bool {
 }
 
 // OpenLogs lists the jobs whose logs may still grow. It is empty while the raft log is reapplied at
-// startup (up to replayIndex), when removed jobs reappear temporarily.
+// startup, when removed jobs reappear temporarily.
 //
 // Only the leader lists a job that never started, whose events are all in the replicated state. Otherwise the
 // streams for a cancelled grid could keep the nodes too busy to elect a leader, without which they never end.
 func (svc *Service) OpenLogs() (jobs []string) {
+	if svc.isReplaying() {
+		return nil
+	}
 	node := svc.node.Status()
 	svc.node.ReadState(func(s *membership.State) {
 		for _, j := range s.Jobs {
 			isNeededHere := j.Started != 0 || node.IsLeader
-			// A leader has applied all entries. s.Index may still be lower, because it counts only commands.
-			isCurrent := node.IsLeader || s.Index >= node.ReplayIndex
-			if isCurrent && isNeededHere && HasGrowingLogs(j) {
+			if isNeededHere && HasGrowingLogs(j) {
 				jobs = append(jobs, j.ID)
 			}
 		}

@@ -9,10 +9,10 @@ import (
 
 // fixedNode is a Node that only reports its role and its jobs.
 type fixedNode struct {
-	replayIndex uint64
 	Node
-	isLeader bool
-	jobs     []*membership.Job
+	replayIndex uint64
+	isLeader    bool
+	jobs        []*membership.Job
 }
 
 func (n fixedNode) Status() NodeStatus {
@@ -35,12 +35,15 @@ func TestFollowersStreamOnlyLogsOfStartedJobs(t *testing.T) {
 	}
 }
 
-func TestLeaderHasOpenLogsBeforeItsFirstCommand(t *testing.T) {
+func TestLeaderListsJobsBeforeItsFirstCommand(t *testing.T) {
 	jobs := []*membership.Job{{ID: "job-1", State: membership.JobRunning, Started: 1}}
 	for isLeader, want := range map[bool][]string{true: {"job-1"}, false: nil} {
 		svc := &Service{node: fixedNode{isLeader: isLeader, jobs: jobs, replayIndex: 1}}
 		if got := svc.OpenLogs(); !slices.Equal(got, want) {
 			t.Errorf("leader %t: got %q, want %q", isLeader, got, want)
+		}
+		if got := svc.unfinishedRuns(); len(got) != len(want) {
+			t.Errorf("leader %t: got the unfinished runs %q, want %q", isLeader, got, want)
 		}
 	}
 }
