@@ -8,7 +8,6 @@ import (
 	"image/color"
 	"image/jpeg"
 	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -19,6 +18,7 @@ import (
 	"time"
 
 	"mp/test/testenv"
+	"mp/test/testutil"
 )
 
 // defaultAddress is the coordinator's address in the pages. The test replaces it with a free port.
@@ -56,7 +56,7 @@ func TestExamplesRun(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			dir, address := t.TempDir(), findFreeAddress(t)
+			dir, address := t.TempDir(), testutil.FreeAddress(t)
 			writeInputs(t, dir)
 			script := strings.ReplaceAll(extractCommands(string(page)), defaultAddress, address)
 			python := filepath.Join(repository, "build/pretrained/bin")
@@ -125,15 +125,6 @@ func runScript(t *testing.T, dir, script string, env []string) string {
 	}
 	t.Logf("%s", output)
 	return string(output)
-}
-
-func findFreeAddress(t *testing.T) string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
 }
 
 // writeInputs writes the wrapper and the files that the pages name. Classes differ in their colour.

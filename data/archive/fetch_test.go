@@ -18,6 +18,7 @@ import (
 
 	"mp/data"
 	"mp/data/datatest"
+	"mp/test/testutil"
 )
 
 // mirror is an HTTP server for one file, with injectable faults.
@@ -288,9 +289,8 @@ func TestFetchTriesEveryAddress(t *testing.T) {
 	good := &mirror{faults: faults{content: content, etag: `"1"`, cutAfter: 30_000}}
 	gone := &mirror{faults: faults{status: http.StatusNotFound}}
 	page := &mirror{faults: faults{content: []byte("<html>The data has moved</html>")}}
-	closed := httptest.NewServer(page)
-	closed.Close()
-	urls := []string{closed.URL + "/data.tar.gz", startMirror(t, gone), startMirror(t, page), startMirror(t, good)}
+	closed := "http://" + testutil.FreeAddress(t) + "/data.tar.gz"
+	urls := []string{closed, startMirror(t, gone), startMirror(t, page), startMirror(t, good)}
 
 	// An interrupted download resumes from its own URL, without contacting the others.
 	dir := t.TempDir()
@@ -311,7 +311,7 @@ func TestFetchTriesEveryAddress(t *testing.T) {
 	}
 	_, err = fetchInto(t, t.TempDir(), FetchConfig{URLs: urls[:3], Archive: true}, nil)
 	datatest.WantError(t, err, "2 consecutive attempts failed", "connection refused", "404", "is not an archive", "--url")
-	if n := strings.Count(err.Error(), "--url"); n != 1 {
+	if n := strings.Count(fmt.Sprint(err), "--url"); n != 1 {
 		t.Errorf("the advice occurs %d times: %v", n, err)
 	}
 }

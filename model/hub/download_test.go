@@ -16,6 +16,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"mp/test/testutil"
 )
 
 const (
@@ -58,7 +60,7 @@ func newMockHub(t *testing.T) (*mockHub, Client) {
 		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(content))
 	}))
 	t.Cleanup(storage.Close)
-	h.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	h.Server = httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		rest, ok := strings.CutPrefix(r.URL.Path, "/owner/model/resolve/")
@@ -84,6 +86,10 @@ func newMockHub(t *testing.T) (*mockHub, Client) {
 			w.Write(content)
 		}
 	}))
+	// A test closes the hub, and no other server may then take its port.
+	h.Listener.Close()
+	h.Listener = testutil.Listen(t)
+	h.Start()
 	t.Cleanup(h.Close)
 	return h, newTestClient(t, Settings{Endpoint: h.URL + "/", Cache: t.TempDir()})
 }
