@@ -2,14 +2,16 @@
 
 import os
 import pathlib
+import socket
 import sys
+import tempfile
 import unittest
 from unittest import mock
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
 import mp_trainer
 import torch
-from mp_trainer import robustness
+from mp_trainer import _gpus, robustness
 from torch import nn
 
 
@@ -28,6 +30,17 @@ class SeveralGPUs(unittest.TestCase):
         self.assertAlmostEqual((shared - x).abs().max().item(), 0.01, places=6)
         with self.assertRaises(ChildProcessError):  # the cluster has exited
             os.waitpid(-1, os.WNOHANG)
+
+    def test_the_port_is_reserved_before_the_coordinator_listens(self):
+        with (
+            tempfile.TemporaryDirectory() as scratch,
+            mock.patch.object(_gpus, "start_program"),
+            _gpus.start_cluster(scratch) as address,
+            socket.socket() as other,
+        ):
+            host, port = address.split(":")
+            with self.assertRaisesRegex(OSError, "in use"):
+                other.bind((host, int(port)))
 
 
 if __name__ == "__main__":

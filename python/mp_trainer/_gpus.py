@@ -27,15 +27,20 @@ def count_gpus() -> int:
 
 
 @contextlib.contextmanager
+def _reserve_address() -> Iterator[str]:
+    """Yields a local address that a server can bind, but that the kernel assigns to no other process."""
+    with socket.socket() as reservation:
+        # Go's listeners set this too, and Linux lets such sockets share a port if only one listens.
+        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        reservation.bind(("127.0.0.1", 0))
+        yield f"127.0.0.1:{reservation.getsockname()[1]}"
+
+
+@contextlib.contextmanager
 def start_cluster(scratch: str) -> Iterator[str]:
     """Yields the address of a coordinator with a worker on each GPU. Only this user can connect to it."""
     folder = pathlib.Path(scratch, "cluster")
     folder.mkdir()
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        address = f"127.0.0.1:{probe.getsockname()[1]}"
-    coordinator = ["coordinator", "--listen", address, "--http", "none", "--nats", "none", "--fail-after", "30s"]
-    worker = ["worker", "--coordinator", address, "--all-gpus", "--cache", "cache", "--scratch", "."]
     # The attack uses the same credentials. Other variables are meant for other clusters.
     environment = {
         name: value
@@ -44,6 +49,9 @@ def start_cluster(scratch: str) -> Iterator[str]:
     }
 
     with contextlib.ExitStack() as stack:
+        address = stack.enter_context(_reserve_address())
+        coordinator = ["coordinator", "--listen", address, "--http", "none", "--nats", "none", "--fail-after", "30s"]
+        worker = ["worker", "--coordinator", address, "--all-gpus", "--cache", "cache", "--scratch", "."]
         log = stack.enter_context(open(folder / "log", "w"))
         streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL, "stderr": log, "cwd": folder}
         processes = [
