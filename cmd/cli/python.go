@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 
 	"mp/internal/exitcode"
 	"mp/internal/fspath"
@@ -28,7 +29,12 @@ func (e *Env) getenv(name string) string {
 // MPTRAINER_PYTHON, which mp's pip package sets to the interpreter that it is installed in, then
 // python3. An error advises to install packages.
 func (e *Env) FindPython(interpreter string, packages []string) (string, error) {
-	interpreter, err := exec.LookPath(cmp.Or(interpreter, e.getenv("MP_PYTHON"), e.getenv("MPTRAINER_PYTHON"), "python3"))
+	name := cmp.Or(interpreter, e.getenv("MP_PYTHON"), e.getenv("MPTRAINER_PYTHON"), "python3")
+	interpreter, err := exec.LookPath(name)
+	if errors.Is(err, syscall.EISDIR) {
+		return "", fmt.Errorf("%w: %s is a folder: name the Python interpreter itself, such as %s",
+			job.ErrConfig, name, filepath.Join(name, "bin", "python"))
+	}
 	if err == nil {
 		interpreter, err = filepath.Abs(interpreter)
 	}

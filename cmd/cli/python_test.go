@@ -26,6 +26,18 @@ func TestAnOldPythonIsRefusedWithAdvice(t *testing.T) {
 	}
 }
 
+func TestEnvironmentFolderGetsItsInterpreterAsAdvice(t *testing.T) {
+	folder := t.TempDir()
+	e := Env{Lookup: func(name string) (string, bool) { return folder, name == "MP_PYTHON" }}
+	_, err := e.FindPython("", []string{"torch"})
+	if !errors.Is(err, job.ErrConfig) {
+		t.Fatalf("got %v, want ErrConfig", err)
+	}
+	if want := folder + "/bin/python"; !strings.Contains(err.Error(), want) {
+		t.Errorf("got %q, want it to name %s", err, want)
+	}
+}
+
 func TestPipRequiresTheSamePython(t *testing.T) {
 	project, err := os.ReadFile("../../pyproject.toml")
 	if err != nil {
