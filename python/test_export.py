@@ -4,12 +4,13 @@ import sys
 import tempfile
 import types
 import unittest
+import warnings
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
 import torch
 import torch.nn.functional as F
 from mp_trainer.export import ExportError, export
-from mp_trainer.exported import load
+from mp_trainer.exported import SizeWarning, load
 from safetensors import safe_open
 from torch import nn
 
@@ -115,6 +116,28 @@ class Input(unittest.TestCase):
                 images = torch.rand(1, 3, size, size)
                 torch.testing.assert_close(graph(images), net(images.clone()))
 
+    def test_a_loaded_network_keeps_its_sizes(self) -> None:
+        for name, f, accepted, other in (
+            ("one size", lambda x: x / x.shape[-1] * 64, 64, 96),
+            ("steps", lambda x: F.pad(x, [0, -x.shape[-1] % 8] * 2), 96, 50),
+        ):
+            graph = exported(Preprocessed(f), size=64, mean=0, std=1)[1]
+            with self.subTest(name):
+                with self.assertWarnsRegex(SizeWarning, f"exported for 64 px.* for {other} px may be wrong"):
+                    graph(torch.rand(1, 3, accepted, other))
+                with warnings.catch_warnings(action="error", category=SizeWarning):
+                    graph(torch.rand(1, 3, accepted, accepted))
+                    again = exported(nn.Sequential(graph), size=64, mean=0, std=1)[1]
+                for key in "any_side", "side_step":
+                    self.assertEqual(again.described.get(key), graph.described.get(key))
+
+    def test_a_transformer_has_the_size_that_it_was_built_for(self) -> None:
+        net = pooled(input_size=(3, 224, 224), crop_pct=0.9, interpolation="bicubic")
+        net.patch_embed = types.SimpleNamespace(img_size=(32, 32), strict_img_size=True)
+        self.assertEqual(exported(net)[0], {"side": 32, "channels": 3})
+        net.patch_embed.img_size = (224, 224)
+        self.assertEqual(exported(net)[0]["scale"], "248")
+
     def test_a_branch_for_a_range_of_sizes_is_found(self) -> None:
         class Ranged(nn.Module):
             def forward(self, x):
@@ -204,6 +227,7 @@ class Export(unittest.TestCase):
             (Linear, ["not a class"]),
             (torch.jit._trace.trace(pooled(), torch.zeros(1, 3, 32, 32)), ["TorchScript"]),
             (Unknown(), ["lgamma(): calls lgamma"]),
+            (pooled().append(nn.utils.parametrizations.spectral_norm(nn.Linear(3, 3))), ["layer 4.", "SpectralNorm"]),
             (ByValue(), ["in forward: return y if y.sum() > 0 else -y: ", "cannot follow ByValue"]),
             (Noise(), ["torch.randperm(4): draws random numbers"]),
         ):

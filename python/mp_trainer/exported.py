@@ -11,6 +11,7 @@ import base64
 import functools
 import json
 import os
+import warnings
 import zlib
 from collections.abc import Mapping, Sequence
 from typing import Any, NoReturn
@@ -29,6 +30,10 @@ _NO_HOOKS = (
     "the layers of a loaded network only hold its tensors and are never called, so a hook on one would not run: "
     "register it on the network itself, or load the state_dict into your own module"
 )
+
+
+class SizeWarning(UserWarning):
+    """A network runs at an image size at which it may differ from the module that was exported."""
 
 
 def load(path: str | os.PathLike[str]) -> Exported:
@@ -125,6 +130,7 @@ class Exported(nn.Module):
         # on a layer that was replaced
         if not torch.compiler.is_compiling() and any(_has_hooks(m) for m in self.modules() if m is not self):
             raise RuntimeError(_NO_HOOKS)
+        self._check_size(images)
         if self._normalization:
             mean, std = (torch.tensor(numbers).view(-1, 1, 1).to(images) for numbers in self._normalization)
             images = (images - mean) / std
@@ -134,6 +140,28 @@ class Exported(nn.Module):
             for j in self._dead.get(i, ()):
                 values[j] = None
         return values[find_result(self.described)]
+
+    def _check_size(self, images: torch.Tensor) -> None:
+        """Warns of the sizes that mp refuses, as in Graph.checkSize of the Go package model."""
+        traced = self.described["side"]
+        step = self.described.get("side_step")
+        is_fixed = self.described.get("any_side") is False  # absent while the export tries other sizes
+        if not is_fixed and not step:
+            return
+
+        for size in images.shape[2:]:
+            if not isinstance(size, int):  # a tracer's placeholder
+                continue
+            is_checked = (size - traced) % step == 0 if step else size == traced
+            if not is_checked:
+                sizes = f"{traced} px" + (f" and steps of {step} from it" if step else "")
+                warnings.warn(
+                    f"{self.described['name']} was exported for {sizes}, so its results for {size} px may be wrong: "
+                    "resize the images, or load its state_dict into the original module",
+                    SizeWarning,
+                    stacklevel=2,
+                )
+                return
 
     def compute_value(
         self, i: int, values: Sequence[Any] | Mapping[int, Any], images: torch.Tensor, *, may_overwrite: bool = False

@@ -91,8 +91,10 @@ def pretrained_cfg(net: Any) -> Mapping[str, Any]:
     if isinstance(net, Exported):
         return _convert_transform(net.transform.spec)
     found = getattr(net, "pretrained_cfg", None) or getattr(net, "default_cfg", None)
-    if found or not hasattr(net, "name_or_path"):
-        return vars(found) if found and not isinstance(found, Mapping) else found or {}
+    if found:
+        return _with_built_size(found if isinstance(found, Mapping) else vars(found), net)
+    if not hasattr(net, "name_or_path"):
+        return {}
     from .verify import load_processor
 
     try:
@@ -130,6 +132,15 @@ def pretrained_cfg(net: Any) -> Mapping[str, Any]:
             stacklevel=4,
         )
     return cfg
+
+
+def _with_built_size(cfg: Mapping[str, Any], net: Any) -> Mapping[str, Any]:
+    """timm keeps the published input in pretrained_cfg, even if img_size= has fixed a transformer to another size."""
+    patches = getattr(net, "patch_embed", None)
+    size = getattr(patches, "img_size", None) if getattr(patches, "strict_img_size", False) else None
+    if not size or list(size) == list(cfg.get("input_size") or size)[-2:]:
+        return cfg
+    return {**cfg, "input_size": list(size), "crop_pct": 1, "interpolation": None}
 
 
 def _convert_transform(spec: Mapping[str, Any]) -> dict[str, Any]:

@@ -701,12 +701,16 @@ def _replaced(a: Any, place: dict[str, str]) -> Any:
 
 
 def _line(node: Node) -> str:
-    """The line of the user's source that a node is of, as the beginning of a sentence."""
+    """The line of the user's source that a node is of, or else its layer, as the beginning of a sentence."""
     frames = [line.strip() for line in (node.stack_trace or "").splitlines()]
     places = [i for i, line in enumerate(frames) if line.startswith("File ")]
-    own = [i for i in places if "/torch/" not in frames[i]] or places
+    own = [i for i in places if "/torch/" not in frames[i] and "/mp_trainer/" not in frames[i]]
     if not own:
-        return ""
+        layers = list(node.meta.get("nn_module_stack", {}).values())
+        if not layers:
+            return ""
+        path, kind = layers[-1]
+        return f"layer {path.removeprefix('net.')} ({kind.rpartition('.')[2]}): "
     at = own[-1]
     code = frames[at + 1] if at + 1 < len(frames) else ""
     return f"{frames[at]}: {code}: " if code else f"{frames[at]}: "

@@ -6,6 +6,7 @@ A trace fixes whatever the module computes from the size.
 import dis
 import functools
 import inspect
+import warnings
 from collections.abc import Callable, Mapping, Sequence
 from types import CodeType
 from typing import Any, NamedTuple
@@ -15,7 +16,7 @@ from torch import Tensor, nn
 from torch._subclasses.fake_tensor import FakeTensorMode
 from torch.overrides import TorchFunctionMode
 
-from ..exported import Exported
+from ..exported import Exported, SizeWarning
 from ..inputspec import MAX_SIZE, MIN_SIZE
 from .check import LOGIT_TOLERANCE, Recorder
 
@@ -29,6 +30,7 @@ class _Pass(NamedTuple):
     logits: Tensor
     paddings: list[list[int]]
     reads_sizes: bool
+    is_reliable: bool  # false if the network contains a loaded one that was not exported for this size
 
 
 def generalize(
@@ -44,6 +46,8 @@ def generalize(
     def compare(graph: nn.Module, side: int) -> bool | None:
         """None if the module or the graph fails at that size, so that there is no result to be wrong."""
         want = wanted(side)
+        if want and not want.is_reliable:
+            return False
         got = want and _run(graph, images(side))
         if not want or not got or got.logits.shape != want.logits.shape or want.logits.shape[1] != described["classes"]:
             return None
@@ -111,12 +115,14 @@ def _list_forward_code(module: nn.Module) -> set[CodeType]:
 def _run(net: nn.Module, images: Tensor) -> _Pass | None:
     """None if the network does not take the images."""
     try:
-        with torch.no_grad(), Recorder() as recorder, _Calls() as calls:
+        with warnings.catch_warnings(record=True) as caught, torch.no_grad(), Recorder() as recorder, _Calls() as calls:
+            warnings.simplefilter("always", SizeWarning)
             logits = net.eval()(images)
     except Exception:  # noqa: BLE001 - the user's code may raise anything
         return None
+    is_reliable = not any(warning.category is SizeWarning for warning in caught)
     # A fixed pool before view(-1, C) turns the rest of the map into more rows.
-    return _Pass(logits, recorder.paddings, calls.reads_sizes) if len(logits) == len(images) else None
+    return _Pass(logits, recorder.paddings, calls.reads_sizes, is_reliable) if len(logits) == len(images) else None
 
 
 class _Calls(TorchFunctionMode):
