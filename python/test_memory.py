@@ -343,6 +343,41 @@ class Data(unittest.TestCase):
         with self.assertRaisesRegex(mp_trainer.Error, "class b has label 0 in split val, but 1"):
             mp_trainer.train(make_folder("abcde", images, y), net, val_data=val, **SMALL)
 
+    def test_a_wrapper_has_the_names_of_its_labels(self):
+        class Relabeled(Dataset):
+            def __init__(self, dataset, labels):
+                self.dataset = dataset
+                self.labels = labels
+                self.kept = [i for i in range(len(dataset)) if dataset[i][1] in labels]
+
+            def __len__(self):
+                return len(self.kept)
+
+            def __getitem__(self, i):
+                image, label = self.dataset[self.kept[i]]
+                return image, self.labels[label]
+
+        folder = make_folder("abc", make_pillow_problem()[1], [0, 1, 2] * 8)
+        unchanged = Relabeled(Subset(folder, range(1, 24)), {0: 0, 1: 1, 2: 2})
+        named = Relabeled(folder, {1: 0, 2: 1})
+        named.classes = ["b", "c"]
+        for name, data, want in (
+            ("unchanged", DataLoader(Subset(unchanged, range(4))), ["a", "b", "c"]),
+            ("selected", Relabeled(folder, {1: 0, 2: 1}), None),
+            ("swapped", DataLoader(Relabeled(folder, {0: 0, 1: 2, 2: 1})), None),
+            ("merged", Relabeled(folder, {0: 0, 1: 1, 2: 1}), None),
+            ("with its own names", Subset(named, range(4)), ["b", "c"]),
+        ):
+            with self.subTest(name):
+                self.assertEqual(Samples(data).classes, want)
+
+    def test_names_beyond_the_labels_get_a_warning(self):
+        data = Pictures(torch.rand(24, 3, 16, 16), torch.arange(24) % 2)
+        data.classes = ["plane", "car", "cat", "dog"]
+        with recording() as warned:
+            mp_trainer.train(data, "resnet8", dry_run=True)
+        self.assertRegex("\n".join(warned), "names 4 classes, but its labels end at 1, which is car")
+
     def test_pillow_images_are_rotated_only_on_request(self):
         net, images, x, y = make_pillow_problem()
         self.assertLess((mp_trainer.perturb(net, images, y, eps=1e-4) - x).abs().max(), 1.01e-4)

@@ -20,6 +20,7 @@ _IMAGE_COLUMNS = ("image", "img", "pixel_values", "images", "x")
 _LABEL_COLUMNS = ("label", "labels", "target", "y")
 _NORMALIZING_STEPS = ("Normalize", "ImageClassification")  # the latter is torchvision's weights.transforms()
 _STEPS_AFTER_NORMALIZE = ("ToPureTensor", "RandomErasing")
+_PROBES_PER_CLASS = 16  # of a wrapper's labels; even one renumbered class is then hardly ever missed
 _FORMS = "pass a path, a pair (images, labels), a Dataset of such pairs, or a Hugging Face dataset"
 
 Normalization = tuple[list[float], list[float]]  # mean and std
@@ -85,15 +86,41 @@ class Samples:
         """The names of the labels, if the dataset has any. Read it after iterating."""
         if self._labels is not None:
             return None
-        features = getattr(self._dataset, "features", None)
+        return self._find_names(_unwrap_progress_bar(self._data))
+
+    def _find_names(self, dataset: Any) -> list[str] | None:
+        """Returns a dataset's own class names, or else those of the dataset whose labels it passes on."""
+        if getattr(dataset, "target_transform", None) is not None:
+            return None
+        features = getattr(dataset, "features", None)
         if isinstance(features, Mapping):
             names = getattr(features.get(self._label_column), "names", None)
         else:
-            is_relabeled = getattr(self._dataset, "target_transform", None) is not None
-            names = None if is_relabeled else getattr(self._dataset, "classes", None)
-        if not isinstance(names, (list, tuple)) or not names:
+            names = getattr(dataset, "classes", None)
+        if isinstance(names, (list, tuple)) and names:
+            return [str(name[0] if isinstance(name, tuple) else name) for name in names]  # ImageNet has synonyms
+
+        if not _is_wrapper(dataset):
             return None
-        return [str(name[0] if isinstance(name, tuple) else name) for name in names]  # ImageNet has synonyms
+        names = self._find_names(dataset.dataset)
+        return names if names and self._keeps_labels(dataset, _PROBES_PER_CLASS * len(names)) else None
+
+    def _keeps_labels(self, wrapper: Any, probes: int) -> bool:
+        """Whether a wrapper has the labels of its dataset. The user's own are compared on evenly spaced samples."""
+        inner = wrapper.dataset
+        torch_data = sys.modules.get("torch.utils.data")
+        is_subset = torch_data is not None and type(wrapper) is torch_data.Subset
+        if is_subset or hasattr(wrapper, "batch_sampler"):
+            return True
+
+        def read_label(dataset: Any, index: int) -> int:
+            return _convert_label(self._split_sample(dataset[index])[1], index)
+
+        try:
+            indices = range(0, len(inner), max(len(inner) // probes, 1))
+            return len(wrapper) == len(inner) and all(read_label(wrapper, i) == read_label(inner, i) for i in indices)
+        except Exception:  # noqa: BLE001 - the two may have no indices, or samples of different forms
+            return False
 
     def __iter__(self) -> Iterator[tuple[Any, int]]:
         before = _read_generators()
@@ -173,9 +200,13 @@ def _unwrap_progress_bar(data: Any) -> Any:
 def _unwrap(data: Any) -> Any:
     """Returns the dataset in a Subset or DataLoader."""
     data = _unwrap_progress_bar(data)
-    while hasattr(data, "dataset") and not hasattr(data, "transform"):
+    while _is_wrapper(data):
         data = data.dataset
     return data
+
+
+def _is_wrapper(data: Any) -> bool:
+    return hasattr(data, "dataset") and not hasattr(data, "transform")
 
 
 def _find_transformed(dataset: Any) -> Any:

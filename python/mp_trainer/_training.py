@@ -49,6 +49,11 @@ def add_training_inputs(call: Call, data: Any, model: Any) -> None:
 
             if not stored.names and model_classes and len(model_classes) == stored.classes:
                 stored.name_classes(model_classes)
+            if stored.names and len(stored.names) > stored.classes:
+                warn(
+                    f"the dataset names {len(stored.names)} classes, but its labels end at {stored.max_label}, "
+                    f"which is {stored.names[stored.max_label]}: if you renumbered them, update its .classes too"
+                )
             is_normalized = stored.normalization not in (None, IDENTITY)
             if is_normalized and not starts_from_module and "mean" not in options:
                 warn("the dataset's Normalize is replaced by the model's normalisation: pass mean= and std= to keep it")

@@ -186,7 +186,7 @@ def mistakes(
 ) -> list[Mistake]:
     """Returns the images whose label the model most confidently contradicts, split by split.
 
-    Without data, a run's own dataset is checked. An image in memory also has its position as "index".
+    Without data, a run's own dataset is checked. With data in memory, a row also has the image's position as "index".
     """
     with start_call("inference", options, split=split, top=top, quiet=quiet) as call:
         call.add_data(data)
