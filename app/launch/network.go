@@ -234,10 +234,14 @@ func checkFixedSize(s job.Spec, graph *model.Graph, path string) error {
 	}
 	size := strconv.Itoa(graph.ImageSize)
 	for _, o := range []struct{ name, value string }{{"image-size", s.ImageSize}, {"val-size", s.ValSize}} {
-		if o.value != size && o.value != job.Auto && o.value != "" {
-			return fmt.Errorf("%w: --%s %s: %s was exported for %s px images only: remove --%[2]s, or export it with size=%[3]s",
-				job.ErrConfig, o.name, o.value, path, size)
+		if o.value == size || o.value == job.Auto || o.value == "" {
+			continue
 		}
+		advice := "remove --" + o.name
+		if _, err := strconv.Atoi(o.value); err == nil { // no export suits a schedule of sizes
+			advice += ", or export it with size=" + o.value
+		}
+		return fmt.Errorf("%w: --%s %s: %s was exported for %s px images only: %s", job.ErrConfig, o.name, o.value, path, size, advice)
 	}
 	return nil
 }

@@ -3,6 +3,7 @@ package training
 import (
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -56,6 +57,9 @@ func TestFixedInputNetworkSetsImageSize(t *testing.T) {
 	}
 	if _, err := parseJob(t, nil, "places", "--model", path, "--image-size", "96"); !errors.Is(err, job.ErrConfig) || !strings.Contains(err.Error(), "px images only") {
 		t.Errorf("images of 96 pixels: %v, want ErrConfig", err)
+	}
+	if _, err := parseJob(t, nil, "places", "--model", path, "--image-size", "96:0-1,128:2-"); !strings.HasSuffix(fmt.Sprint(err), "remove --image-size") {
+		t.Errorf("a schedule of sizes: got %v, want only the advice to remove it", err)
 	}
 }
 
