@@ -164,6 +164,7 @@ func (s *Session) openWithJobChoices(ctx context.Context, spec job.Spec, explici
 		o.Without &^= reading.ImageNetParts
 		o.ClassOfNumber = s.findTrainingNumbers()
 	}
+	o.ModelClasses = s.Networks[0].Classes
 	// For any other model, numeric labels may be the positions of its outputs.
 	if o.IsModelClass = s.newClassMatcher(); o.IsModelClass("1") && !o.IsModelClass("0") {
 		o.Without &^= reading.LabelsFromOne

@@ -116,6 +116,32 @@ func TestModelRemembersItsNumbering(t *testing.T) {
 	cmdtest.WantAll(t, fmt.Sprint(cmdtest.Evaluate(t, run, unclear).Warnings), "notes.txt may name them differently")
 }
 
+func TestListOfTheModelsClassesInAnotherOrderIsAQuestion(t *testing.T) {
+	t.Parallel()
+	run := cmdtest.Train(t, listTinyArgs(t, writeLabeled(t, 0, "lily", "rose", "tulip"))...).Directory
+	batch := writeLabeled(t, 100, "0", "1", "2")
+	wantLossOf := func(names ...string) {
+		t.Helper()
+		want := cmdtest.Evaluate(t, run, writeLabeled(t, 100, names...))
+		if got := cmdtest.Evaluate(t, run, batch); got.Loss != want.Loss {
+			t.Errorf("the loss is %v with numbers, and %v with the names %v", got.Loss, want.Loss, names)
+		}
+	}
+
+	datatest.WriteFile(t, batch, "synsets.txt", []byte("lily\nrose\ntulip\n"))
+	wantLossOf("lily", "rose", "tulip")
+
+	datatest.WriteFile(t, batch, "synsets.txt", []byte("tulip\nlily\nrose\n"))
+	code, _, stderr := cmdtest.Run("evaluate", run, batch)
+	if code != exitcode.BadInput {
+		t.Errorf("got the exit code %d, want %d", code, exitcode.BadInput)
+	}
+	cmdtest.WantAll(t, stderr, "so that 0 is tulip", "`classes: synsets.txt`", "--ignore synsets.txt")
+
+	datatest.WriteFile(t, batch, "dataset.yaml", []byte("classes: synsets.txt\n"))
+	wantLossOf("tulip", "lily", "rose")
+}
+
 func TestLabelsFromZeroMayLackClasses(t *testing.T) {
 	t.Parallel()
 	data := writeFlowers(t, 0, "0", "1", "2", "3")

@@ -129,6 +129,11 @@ func (r *opener) readChoices(given reading.Description) error {
 		flags.LabelColumn = strings.Split(c.LabelColumn, ",")
 	}
 
+	r.ChosenLabelColumns = slices.Concat(flags.LabelColumn, r.Overrides.LabelColumn)
+	for _, s := range given.Sources() {
+		r.ChosenLabelColumns = append(r.ChosenLabelColumns, s.LabelColumn...)
+	}
+
 	if r.Ignored = reading.ParseNames(c.Ignore); r.Ignored == nil {
 		for _, names := range given.Ignore {
 			r.Ignored = append(r.Ignored, reading.ParseNames(names)...)

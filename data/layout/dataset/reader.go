@@ -31,6 +31,8 @@ type Reader struct {
 	Filter    []reading.Clause
 	Ignored   []string
 
+	ChosenLabelColumns []string // of all splits, from flags and dataset.yaml
+
 	LayoutRule        string // the names of the rules that matched
 	SplitFolderRule   string
 	KnownName         string // name of the public dataset that was recognised, if any

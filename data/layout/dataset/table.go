@@ -25,6 +25,7 @@ func (r *Reader) ReadTable(name string) (*tables.Table, error) {
 
 	t := &tables.Table{Name: name, File: file, Ignored: r.Ignored, AppliesRevisedRule: r.AppliesRevisedRule}
 	t.ChosenImageColumn = r.Overrides.ImageColumn
+	t.ChosenLabelColumns = r.ChosenLabelColumns
 	t.ResolvesColumns = func() bool { return r.AppliesRevision(reading.ResolvedColumns) }
 	if file == "" {
 		if found := r.Match(name); len(found) == 1 {

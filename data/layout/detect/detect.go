@@ -258,6 +258,13 @@ func DescribeValidation(ctx context.Context, r *dataset.Reader, train *reading.S
 		if valTable == nil {
 			err = g.collectTables(found[0], data.Val, 2)
 		}
+		// In an export of several splits, each folder has its own table.
+		hasLabelsInNames := train.Labels != reading.ByFolders && !reading.IsTable(train.Labels)
+		lacksTable := valTable == nil && len(g.tablesBySplit[data.Val]) == 0
+		needsOwnTable := p != found[0] && len(p.ImageFolders()) <= 1 && !hasLabelsInNames
+		if err == nil && lacksTable && needsOwnTable {
+			err = g.collectTables(p, data.Val, 2)
+		}
 		if err != nil {
 			return nil, err
 		}

@@ -38,6 +38,8 @@ type classFileSearch struct {
 	assumed map[int]string // the names that apply without a file; if nil, a doubtful file is no question
 	parse   func(*tables.Table) (map[int]string, error)
 
+	outputs []string // the model's classes, if the numbers are otherwise matched to them by position
+
 	isForSplit bool // the file would name only one split's labels, so it does not belong in dataset.yaml
 }
 
@@ -69,6 +71,8 @@ func (m *Labeler) adoptClassFile() error {
 	}
 	if s == primary && m.areKnownNumbers(search.numbers) {
 		search.assumed = m.Options.ClassOfNumber
+	} else if s == primary {
+		search.outputs = m.Options.ModelClasses
 	}
 
 	var folders []string
@@ -107,6 +111,12 @@ func (m *Labeler) findUnusualClassFile(s classFileSearch) (*tables.Table, error)
 		}
 
 		names, isCandidate := s.judgeFile(t)
+		reordersOutputs := false
+		if isCandidate && names == nil {
+			names = s.parseReorderedOutputs(t)
+			reordersOutputs = names != nil
+		}
+
 		switch {
 		case !isCandidate:
 		case names == nil && s.assumed != nil && !s.listsAssumedNames(t):
@@ -120,7 +130,7 @@ func (m *Labeler) findUnusualClassFile(s classFileSearch) (*tables.Table, error)
 				return nil, err
 			}
 		case names == nil:
-		case !isNamedLikeClassFile(name) && !s.areExpectedNames(names):
+		case reordersOutputs || !isNamedLikeClassFile(name) && !s.areExpectedNames(names):
 			first := slices.Min(s.numbers)
 			advice := fmt.Sprintf("write `classes: %s` in %s", name, naming.DescriptionFile)
 			if s.isForSplit {
@@ -249,6 +259,26 @@ func (s classFileSearch) listsAssumedNames(t *tables.Table) bool {
 	unparsed := *t
 	names, err := unparsed.ParseClassNames(slices.Sorted(maps.Keys(s.assumed)))
 	return err == nil && s.areSameNames(normalizeNames(names), s.assumed)
+}
+
+// parseReorderedOutputs returns the names in t if it lists the model's classes in another order, or else nil.
+func (s classFileSearch) parseReorderedOutputs(t *tables.Table) map[int]string {
+	if s.outputs == nil || t.Text == "" {
+		return nil
+	}
+	unparsed := *t
+	names, err := s.parse(&unparsed)
+	if err != nil || len(names) != len(s.outputs) {
+		return nil
+	}
+
+	names = normalizeNames(names)
+	isOutput := newClassMatcher(slices.Values(s.outputs))
+	hasOtherClass := slices.ContainsFunc(s.numbers, func(n int) bool { return !isOutput(names[n]) })
+	if hasOtherClass || s.areSameNames(names, maps.Collect(slices.All(s.outputs))) {
+		return nil
+	}
+	return names
 }
 
 // areExpectedNames reports whether names are the assumed ones or, without those, in the order of class folders.

@@ -30,6 +30,27 @@ func TestNestedJSONKeysAreFields(t *testing.T) {
 	}
 }
 
+func TestChosenLabelMayBeANestedKey(t *testing.T) {
+	m, dir := layouttest.BuildFixture(t, func(m *layouttest.Fixture, s layouttest.Sample) {
+		m.AddImage(s.TwoWay, s.Class, "%d.png", s.I)
+		m.AddRow("all.jsonl", "", `{"file": "%d.png", "split": %q, "annotation": {"displayName": %q, "id": 7}}`, s.I, s.TwoWay, s.Class)
+	})
+	_, err := layout.Open(t.Context(), dir, reading.Options{})
+	datatest.WantError(t, err, "--label-column annotation.KEY")
+
+	root, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{LabelColumn: "annotation.displayName"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := layouttest.DescribeCounts(root); got != "[cat dog ox] 27 9" {
+		t.Errorf("got %s, want three classes with 27 training and 9 validation images", got)
+	}
+	for _, description := range []string{root.Description(), "label-column: annotation.displayName\n"} {
+		datatest.WriteFile(t, dir, "dataset.yaml", []byte(description))
+		m.Check(t, dir)
+	}
+}
+
 func TestParquetListsAreFields(t *testing.T) {
 	type row struct {
 		Image    []byte   `parquet:"image"`

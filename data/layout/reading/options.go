@@ -40,6 +40,7 @@ type Options struct {
 
 	// IsModelClass is set if a model is evaluated on the dataset, which then need not be fit for training.
 	IsModelClass func(name string) bool
+	ModelClasses []string // the names of that model's outputs, if it has any
 
 	// ClassOfNumber names numeric labels, unless the dataset names them itself or has other numbers.
 	ClassOfNumber map[int]string

@@ -240,6 +240,28 @@ func TestUnusualClassFileOfValidation(t *testing.T) {
 	}
 }
 
+func TestValDataMayBeAnExportOfSeveralSplits(t *testing.T) {
+	for name, folder := range map[string]string{"beside the table": "", "in a subfolder": "data/"} {
+		t.Run(name, func(t *testing.T) {
+			export := layouttest.WriteEmptyFiles(t, "train/"+folder+"t.png", "train/"+folder+"u.png", "valid/"+folder+"v.png", "valid/"+folder+"w.png")
+			datatest.WriteFile(t, export, "train/labels.csv", []byte("image,label\nt.png,cat\nu.png,dog\n"))
+			datatest.WriteFile(t, export, "valid/labels.csv", []byte("image,label\nv.png,frog\nw.png,dog\n"))
+			dir := layouttest.WriteEmptyFiles(t, "cat/a.png", "dog/b.png", "frog/c.png")
+			root, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{ValData: export}})
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			var got []string
+			for _, line := range layouttest.LabeledNames(t, root, data.Val) {
+				class, file, _ := strings.Cut(line, ": ")
+				got = append(got, class+": "+filepath.Base(file))
+			}
+			layouttest.WantStrings(t, "images", got, "frog: v.png", "dog: w.png")
+		})
+	}
+}
+
 func TestUnusualClassFileOfBothSplitsRenumbersNeither(t *testing.T) {
 	dir := t.TempDir()
 	writeExport(t, dir, "train", "cat\ndog\n", "0", "1")

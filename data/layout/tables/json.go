@@ -115,7 +115,8 @@ func (t *Table) jsonCells(cells []string, record any) []string {
 	return cells
 }
 
-// liftNestedKeys adds the nested keys that are named like a split or a label to a JSON row, as meta.split.
+// liftNestedKeys adds the nested keys that the user has chosen, or that are named like a split or a label, to a JSON
+// row, as meta.split.
 func (t *Table) liftNestedKeys(row map[string]any) {
 	if !t.ListsExisting { // any other JSON file must not mark the reading as revised
 		return
@@ -128,7 +129,8 @@ func (t *Table) liftNestedKeys(row map[string]any) {
 		}
 		container.ForEachScalar(map[string]any{key: value}, func(name, text string, _ bool) {
 			title := naming.NormalizeTitle(name[strings.LastIndexByte(name, '.')+1:])
-			if (SplitTitle.MatchString(title) || title == "label") && t.AppliesRevisedRule() {
+			isWanted := SplitTitle.MatchString(title) || title == "label" || slices.Contains(t.ChosenLabelColumns, name)
+			if isWanted && t.AppliesRevisedRule() {
 				lifted[name] = text
 			}
 		})

@@ -66,7 +66,11 @@ func (t *Table) RowLabel(cells []string, columns []int, pattern *regexp.Regexp) 
 
 	text := CellAt(cells, columns[0])
 	if strings.Contains(text, "\n") || t.isStructured(text) {
-		return "", fmt.Errorf("the label of %s has several lines or values; each image must have one class", CellAt(cells, t.ImageColumns()[0]))
+		advice := ""
+		if text == nestedValue {
+			advice = fmt.Sprintf(": if it is in a nested key, use --label-column %s.KEY", t.ColumnName(columns[0]))
+		}
+		return "", fmt.Errorf("the label of %s has several lines or values; each image must have one class%s", CellAt(cells, t.ImageColumns()[0]), advice)
 	}
 	if pattern == nil || IsMissing(text) {
 		return text, nil

@@ -40,6 +40,7 @@ type Table struct {
 	Ignored       []string          // the fields that the description ignores
 
 	ChosenImageColumn  string      // as the user has named it; may be meant for another table
+	ChosenLabelColumns []string    // likewise
 	AppliesRevisedRule func() bool // see Reader.AppliesRevisedRule; it records its use, so call it last in a condition
 	ResolvesColumns    func() bool // like AppliesRevisedRule, for reading.ResolvedColumns
 
