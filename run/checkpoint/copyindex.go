@@ -1,6 +1,7 @@
 package checkpoint
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -179,11 +180,20 @@ func (c *Copies) syncFile(ctx context.Context, runDir, p string) error {
 	before := known.synced[p]
 	copied := known.index[p]
 	isUnchanged := before != nil && before.Size() == size && before.ModTime().Equal(info.ModTime())
-	// Inputs never change and logs never shrink, except by damage, which must not reach the copy.
+	// Inputs never change and logs never lose lines, except by damage, which must not reach the copy.
 	isCopiedInput := rundir.KindOf(p) == rundir.Input && copied.Size > 0
-	isShrunkLog := rundir.KindOf(p) == rundir.Log && size < copied.Size
-	if isUnchanged || isCopiedInput || isShrunkLog || size == 0 {
+	if isUnchanged || isCopiedInput || size == 0 {
 		return nil
+	}
+	if isShorterLog := rundir.KindOf(p) == rundir.Log && size < copied.Size; isShorterLog {
+		hasLostLines, err := c.hasMoreLines(ctx, path.Join(run, p), io.NewSectionReader(f, 0, size))
+		if err != nil {
+			return err
+		}
+		if hasLostLines {
+			known.synced[p] = info
+			return nil
+		}
 	}
 
 	_, sum, err := transfer.Sum(ctx, io.NewSectionReader(f, 0, size))
@@ -206,12 +216,41 @@ func (c *Copies) syncFile(ctx context.Context, runDir, p string) error {
 	return nil
 }
 
+// hasMoreLines reports whether the object key has more lines than local. Sizes do not tell, because a restored cluster
+// may have logged the same events with shorter numbers.
+func (c *Copies) hasMoreLines(ctx context.Context, key string, local io.Reader) (bool, error) {
+	stored, err := c.store.Get(ctx, key)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	defer stored.Close()
+
+	var storedLines, localLines lineCounter
+	_, storedErr := io.Copy(&storedLines, transfer.NewProgressReader(ctx, stored))
+	_, localErr := io.Copy(&localLines, transfer.NewProgressReader(ctx, local))
+	return storedLines > localLines, errors.Join(storedErr, localErr)
+}
+
+// lineCounter is a writer that counts line feeds.
+type lineCounter int
+
+func (n *lineCounter) Write(p []byte) (int, error) {
+	*n += lineCounter(bytes.Count(p, []byte("\n")))
+	return len(p), nil
+}
+
 // ErrDamagedCopy is wrapped by the entries in Restore's result that concern a file other than a checkpoint.
 var ErrDamagedCopy = badinput.New("its copy is missing or damaged")
 
 // RestoreFiles downloads the wanted files other than checkpoints into dir. damaged names those that do not match the index.
 func (c *Copies) RestoreFiles(ctx context.Context, run, dir string, isWanted func(path string) bool) (damaged []error, err error) {
 	index, err := c.readIndex(ctx, run)
+	if err == nil && len(index) == 0 {
+		err = c.checkUnindexed(ctx, run)
+	}
 	if errors.Is(err, ErrFormat) {
 		return []error{fmt.Errorf("%s, which lists the inputs and logs: %w", path.Join(run, indexFile), ErrDamagedCopy)}, nil
 	}
@@ -239,6 +278,16 @@ func (c *Copies) RestoreFiles(ctx context.Context, run, dir string, isWanted fun
 		}
 	}
 	return damaged, nil
+}
+
+// checkUnindexed returns ErrFormat if a run without an index has logs, which the versions that wrote no index did not copy.
+func (c *Copies) checkUnindexed(ctx context.Context, run string) error {
+	keys, err := c.store.List(ctx, run)
+	isLog := func(key string) bool { return rundir.KindOf(strings.TrimPrefix(key, run+"/")) == rundir.Log }
+	if err == nil && slices.ContainsFunc(keys, isLog) {
+		return malformed("%s is missing", path.Join(run, indexFile))
+	}
+	return err
 }
 
 // downloadPrefix writes up to size bytes of an object to a new file.

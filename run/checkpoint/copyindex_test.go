@@ -1,6 +1,7 @@
 package checkpoint
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -37,6 +38,66 @@ func TestRestoreChecksInputsAndLogs(t *testing.T) {
 	for p, text := range want {
 		if got, _ := os.ReadFile(filepath.Join(restored, p)); string(got) != text {
 			t.Errorf("%s: got %q, want %q", p, got, text)
+		}
+	}
+}
+
+func TestRestoreReportsLostPointerAndIndex(t *testing.T) {
+	for name, c := range map[string]struct {
+		remove, empty string
+		wantReport    string
+		hasBest       bool
+	}{
+		"deleted pointer": {remove: "checkpoints/best", wantReport: "using best-00000010", hasBest: true},
+		"empty pointer":   {empty: "checkpoints/best", wantReport: "using best-00000010", hasBest: true},
+		"deleted target":  {remove: "checkpoints/best-00000010", wantReport: "it names best-00000010"},
+		"deleted index":   {remove: indexFile, wantReport: indexFile, hasBest: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := newRunAtUpdate(t, RunInfo{UID: "a"}, 20)
+			putFiles(t, dir, rundir.EventsFile)
+			mustWrite(t, checkpointsDir(dir), "best-00000010", &State{Model: sampleState(2).Model})
+			copies := t.TempDir()
+			err := SetBest(checkpointsDir(dir), "best-00000010")
+			_, syncErr := NewCopies(NewFolder(copies)).Sync(t.Context(), dir, 1)
+			err = errors.Join(err, syncErr, os.RemoveAll(filepath.Join(copies, "run", cmp.Or(c.remove, c.empty))))
+			if c.empty != "" {
+				err = errors.Join(err, os.WriteFile(filepath.Join(copies, "run", c.empty), nil, 0o644))
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			restored := filepath.Join(t.TempDir(), "restored")
+			_, skipped, err := NewCopies(NewFolder(copies)).Restore(t.Context(), "run", restored)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if len(skipped) != 1 || !strings.Contains(skipped[0].Error(), c.wantReport) {
+				t.Errorf("got the reports %v, want one with %q", skipped, c.wantReport)
+			}
+			if _, err := readPointer(checkpointsDir(restored), BestFile); (err == nil) != c.hasBest {
+				t.Errorf("the best checkpoint: got %v, want it to exist: %t", err, c.hasBest)
+			}
+		})
+	}
+}
+
+func TestShorterLogReplacesItsCopyUnlessItLostLines(t *testing.T) {
+	const first = "time 1.25\ntime 2.25\n"
+	for log, want := range map[string]string{"time 1\ntime 2\n": "time 1\ntime 2\n", "time 1.25\ntime 2": first} {
+		dir := newRunAtUpdate(t, RunInfo{UID: "a"}, 20)
+		copies := t.TempDir()
+		for _, text := range []string{first, log} {
+			c := NewCopies(NewFolder(copies))
+			writeErr := os.WriteFile(filepath.Join(dir, rundir.MetricsFile), []byte(text), 0o644)
+			_, err := c.Sync(t.Context(), dir, 1)
+			if err := errors.Join(writeErr, err, c.SyncRest(t.Context(), dir)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got, _ := os.ReadFile(filepath.Join(copies, "run", rundir.MetricsFile)); string(got) != want {
+			t.Errorf("after %q the copy has %q, want %q", log, got, want)
 		}
 	}
 }

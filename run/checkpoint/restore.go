@@ -10,6 +10,7 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"mp/internal/atomicfile"
 	"mp/internal/fspath"
@@ -64,7 +65,11 @@ func (c *Copies) Restore(ctx context.Context, run, runDir string) (name string, 
 		return "", skipped, err
 	}
 
-	if i := slices.IndexFunc(all, func(o remoteCheckpoint) bool { return o.name == pointers[BestFile] }); i >= 0 {
+	i, damage := findBest(all, pointers[BestFile])
+	if damage != nil {
+		skipped = append(skipped, fmt.Errorf("%s: %w", path.Join(run, rundir.CheckpointsFolder, BestFile), damage))
+	}
+	if i >= 0 {
 		if all[i].name != name {
 			err = c.downloadCheckpoint(ctx, run, all[i], dir)
 		}
@@ -95,6 +100,24 @@ func (c *Copies) Restore(ctx context.Context, run, runDir string) (name string, 
 		return "", skipped, err
 	}
 	return name, skipped, nil
+}
+
+// findBest returns the index of the best checkpoint, or -1. If its pointer is lost, that is the newest one that was saved as
+// the best. damage reports a lost pointer or target.
+func findBest(all []remoteCheckpoint, pointer string) (index int, damage error) {
+	if i := slices.IndexFunc(all, func(o remoteCheckpoint) bool { return o.name == pointer }); i >= 0 {
+		return i, nil
+	}
+	if ownName.MatchString(pointer) {
+		return -1, fmt.Errorf("it names %s, but %w", pointer, ErrDamagedCopy)
+	}
+	if i := slices.IndexFunc(all, func(o remoteCheckpoint) bool { return strings.HasPrefix(o.name, "best-") }); i >= 0 {
+		return i, fmt.Errorf("%w; using %s", ErrDamagedCopy, all[i].name)
+	}
+	if pointer != "" {
+		return -1, ErrDamagedCopy
+	}
+	return -1, nil
 }
 
 // restoreIdentity writes a run's RunFile and JobFile to dir, which it needs even if the store has no checksums of them.

@@ -364,7 +364,7 @@ func testRestore(t *testing.T, s checkpoint.Store) {
 
 	put(t, s, base+"latest", []byte("../../../etc\n"))
 	put(t, s, base+"best", []byte("best-9\n"))
-	checkRestore(t, s, "update-1", 2, 1)
+	checkRestore(t, s, "update-1", 3, 1)
 
 	put(t, s, base+"update-1/manifest.json", []byte("{}"))
 	if name, _, err := c.Restore(t.Context(), "20260102-first", filepath.Join(t.TempDir(), "weights")); err != nil || name != "best-3" {
