@@ -16,6 +16,7 @@ type runLog struct {
 	run     string // name of the run directory
 	uid     string // the job's unique ID
 	release func() // called when the files are closed
+	rescue  func() // saves the last events of deleted files for the job's next runLog; it runs once
 
 	// mayHaveLostEvents is set for files that were reopened, after a restart or damage, until the run's copy is merged.
 	mayHaveLostEvents atomic.Bool

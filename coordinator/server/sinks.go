@@ -38,6 +38,9 @@ type runSinks struct {
 	openMu sync.Mutex
 	logs   sync.Map // the *runLog of each job that has one open
 
+	// rescued has the last events in a job's deleted logs, until they are reopened. No other coordinator may have them yet.
+	rescued sync.Map
+
 	lastFailure atomic.Pointer[error] // of any sink, since all events were last found recorded
 }
 
@@ -85,8 +88,12 @@ func (r *runSinks) open(job string) (*runLog, error) {
 	}
 	r.openMu.Lock()
 	defer r.openMu.Unlock()
-	if l, ok := r.logs.Load(job); ok && l.(*runLog).acquire() {
-		return l.(*runLog), nil
+	if value, ok := r.logs.Load(job); ok {
+		previous := value.(*runLog)
+		if previous.acquire() {
+			return previous, nil
+		}
+		previous.rescue()
 	}
 	if err := r.claim(run); errors.Is(err, checkpoint.ErrOtherRun) {
 		return nil, nil
@@ -121,12 +128,29 @@ func (r *runSinks) open(job string) (*runLog, error) {
 	}
 	l.files = all
 	l.curves = curves
+	l.rescue = sync.OnceFunc(func() {
+		if events := files.ReadUnlinked(); events != nil {
+			r.rescued.Store(job, events)
+		}
+	})
 	l.release = func() {
+		l.rescue()
 		r.logs.CompareAndDelete(job, l)
 		r.hideOutdatedResults(dir)
 	}
+	r.mergeRescued(job, l)
 	r.logs.Store(job, l)
 	return l, nil
+}
+
+func (r *runSinks) mergeRescued(job string, l *runLog) {
+	value, _ := r.rescued.LoadAndDelete(job)
+	events, _ := value.([]metrics.Event)
+	for _, e := range events {
+		if e.SampleImage == nil { // the log lacks its pixels
+			l.Emit(e)
+		}
+	}
 }
 
 // hideOutdatedResults updates TensorBoard after mp train, which may have replaced the weights of results. A cluster's

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"image"
 	"image/png"
+	"os"
 	"path/filepath"
 	"testing"
 	"time"
@@ -23,6 +24,39 @@ func onePixelPNG(t *testing.T) []byte {
 		t.Fatal(err)
 	}
 	return b.Bytes()
+}
+
+// An event is acknowledged once it is written, but the other coordinators read it only later.
+func TestDeletedLogKeepsItsLastEvents(t *testing.T) {
+	for name, closesFirst := range map[string]bool{"reopened after the close": true, "reopened while in use": false} {
+		t.Run(name, func(t *testing.T) {
+			runs := t.TempDir()
+			r := newRunSinks(Config{Coordinator: coordinator.Config{RunsDir: runs}, Replicate: true})
+			r.LookupJob = func(string) (*mppb.Job, error) { return &mppb.Job{Directory: "here", Spec: []byte("{}")}, nil }
+			first, err := r.open("job-1")
+			if err != nil {
+				t.Fatal(err)
+			}
+			first.Emit(metrics.Event{Time: time.Now(), Kind: metrics.KindStep, Step: &metrics.Step{Update: 7}})
+			if err := os.RemoveAll(filepath.Join(runs, "here")); err != nil {
+				t.Fatal(err)
+			}
+			if closesFirst {
+				first.Close()
+			} else {
+				defer first.Close()
+			}
+
+			second, err := r.open("job-1")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer second.Close()
+			if got := testutil.Events(t, filepath.Join(runs, "here", rundir.MetricsFile)); len(got) != 1 || got[0].Step.Update != 7 {
+				t.Errorf("got %+v, want step 7", got)
+			}
+		})
+	}
 }
 
 // The recorder acknowledges an event after Emit, so it must be in the run's files by then, or Err

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"unicode/utf8"
 
 	"mp/internal/atomicfile"
@@ -50,6 +51,25 @@ func (j *JSONL) checkFiles() {
 		err := f.check()
 		j.err = cmp.Or(j.err, err)
 	}
+}
+
+// maxRescuedBytes is how much of a log's end ReadUnlinked returns. The replicas have had time to read the rest.
+const maxRescuedBytes = 1 << 20
+
+// ReadUnlinked returns the last events in the logs of a replicating j that were deleted or replaced while open.
+func (j *JSONL) ReadUnlinked() (events []Event) {
+	for _, f := range j.watched {
+		open, err := f.Stat()
+		if err != nil {
+			continue
+		}
+		if named, err := os.Stat(f.Name()); err == nil && os.SameFile(open, named) {
+			continue
+		}
+		end := io.NewSectionReader(f, max(open.Size()-maxRescuedBytes, 0), maxRescuedBytes)
+		events = slices.AppendSeq(events, NewLines(end).Events())
+	}
+	return events
 }
 
 // DropCorruptLines removes the lines that are not JSON from the logs in dir, which must not be open for writing.
