@@ -119,6 +119,8 @@ type Config struct {
 	OpenCopy func(ctx context.Context, key string) (io.ReadCloser, error)
 	// ListCopy lists the copy of the run in a directory. It needs OpenCopy, and may be nil.
 	ListCopy func(ctx context.Context, directory string) (checkpoint.CopyListing, error)
+	// RetryCopy repeats a job's failed delivery to --checkpoints, and blocks until that or ctx ends. It may be nil.
+	RetryCopy func(ctx context.Context, job string)
 
 	hooks hooks // replace the disk and the network in tests
 }

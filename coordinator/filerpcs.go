@@ -95,6 +95,9 @@ func (c *clusterService) ListFiles(ctx context.Context, name *mppb.JobName) (*mp
 		return nil, err
 	}
 	if loop := c.leading.Load(); loop != nil {
+		if !rpc.IsPeerCall(ctx) {
+			c.awaitAdoption(ctx, name.Id)
+		}
 		err := c.Files.CompleteLogs(ctx, name.Id)
 		if runfiles.IsDiskFailure(err) && loop.yieldAfterDiskError(err) {
 			return nil, c.notLeader()

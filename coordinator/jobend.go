@@ -50,8 +50,8 @@ func (loop *leaderLoop) checkResults(ctx context.Context, check membership.Resul
 	}
 }
 
-// removalPollInterval is the time between calls of checkDelivered.
-const removalPollInterval = 100 * time.Millisecond
+// jobPollInterval is the time between the checks of a call that waits for a job.
+const jobPollInterval = 100 * time.Millisecond
 
 // checkDelivered returns an error while an ended job is being delivered outside the cluster. A failing delivery does not
 // count, because a removal may be needed to free the disk.
@@ -75,11 +75,27 @@ func (c *Coordinator) awaitRemovable(ctx context.Context, job string) error {
 			return nil
 		}
 		isDeadlineNear := isLimited && time.Until(deadline) < time.Second
-		if isDeadlineNear || ctxtime.Sleep(ctx, removalPollInterval) != nil {
+		if isDeadlineNear || ctxtime.Sleep(ctx, jobPollInterval) != nil {
 			return status.Errorf(codes.Aborted, "%v; try again, or raise --wait", err)
 		}
 	}
 	return c.notLeader()
+}
+
+// copyWaitTimeout limits how long a client's call waits for --checkpoints.
+const copyWaitTimeout = 3 * time.Second
+
+// awaitAdoption waits briefly until a restored job has regained the later results in its copy.
+func (c *Coordinator) awaitAdoption(ctx context.Context, job string) {
+	timeout := copyWaitTimeout
+	if deadline, isLimited := ctx.Deadline(); isLimited {
+		timeout = min(timeout, time.Until(deadline)/2)
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	for ctx.Err() == nil && slices.Contains(c.Files.ListAwaitingCopy(), job) {
+		ctxtime.Sleep(ctx, jobPollInterval)
+	}
 }
 
 // checkCopy returns a job, with a failing delivery if its run was delivered to --checkpoints and is no longer there.
@@ -90,6 +106,16 @@ func (c *Coordinator) checkCopy(ctx context.Context, id string) (*mppb.Job, erro
 		return nil, err
 	}
 	target := string(membership.TargetCheckpoints)
+	isFailing := slices.ContainsFunc(j.Deliveries, func(d *mppb.Delivery) bool { return d.Target == target && d.Error != "" })
+	if isFailing && c.cfg.RetryCopy != nil { // the store may work again
+		limited, cancel := context.WithTimeout(ctx, copyWaitTimeout)
+		c.cfg.RetryCopy(limited, id)
+		cancel()
+		if j, err = c.Job(id); err != nil {
+			return nil, err
+		}
+	}
+
 	isPending := slices.ContainsFunc(j.Deliveries, func(d *mppb.Delivery) bool { return d.Target == target })
 	if !isPending && c.Files.MayLackCopy(ctx, id, j.Directory) {
 		reason := "the copy of " + j.Directory + " is missing, outdated or unreadable"

@@ -106,7 +106,8 @@ func TestClusterDeliversCompleteRuns(t *testing.T) {
 		}
 		name := datatest.ReadFile(t, latest)
 		index := filepath.Join(copies, first.Directory, "files.json")
-		for _, file := range []string{latest, filepath.Join(latest, "..", strings.TrimSpace(string(name)), "model.safetensors"), index} {
+		jobFile := filepath.Join(copies, first.Directory, rundir.JobFile)
+		for _, file := range []string{latest, filepath.Join(latest, "..", strings.TrimSpace(string(name)), "model.safetensors"), index, jobFile} {
 			mustSucceed(t, os.Rename(file, file+".away"))
 			testutil.WaitUntil(t, "the job is kept without "+file, isKept)
 			mustSucceed(t, os.Rename(file+".away", file))
@@ -122,6 +123,12 @@ func TestClusterDeliversCompleteRuns(t *testing.T) {
 			mustRun(t, "coordinator", "restore", backup, "--data-dir", t.TempDir(), "--runs", restored)
 			mustSucceed(t, checkpoint.CheckResults(filepath.Join(restored, first.Directory), 1, 1), os.WriteFile(copied, content, 0o644))
 		}
+		log := filepath.Join(copies, first.Directory, rundir.MetricsFile)
+		lines := datatest.ReadFile(t, log)
+		mustSucceed(t, os.WriteFile(log, append([]byte("{}\n"), lines...), 0o644))
+		testutil.WaitUntil(t, "the job is kept with another log", isKept)
+		mustSucceed(t, os.WriteFile(log, lines, 0o644))
+
 		mustSucceed(t, os.WriteFile(latest, []byte("update-00000001\n"), 0o644))
 		testutil.WaitUntil(t, "the job is kept with an older copy", isKept)
 		mustSucceed(t, os.WriteFile(latest, name, 0o644))

@@ -43,6 +43,18 @@ func (q *Queue) Await(ctx context.Context, job string) error {
 	}
 }
 
+// Retry makes the next attempt of a pending delivery at once, and blocks until its outcome is recorded or ctx is done.
+func (q *Queue) Retry(ctx context.Context, job string) {
+	result := make(chan error, 1)
+	defer q.cancelRequest(job, result)
+	q.addRequest(job, result)
+	q.Wake()
+	select {
+	case <-ctx.Done():
+	case <-result:
+	}
+}
+
 // Flush completes all deliveries at shutdown. It retries until timeout has passed, and returns the last errors. An
 // attempt that makes progress may exceed the timeout.
 func (q *Queue) Flush(ctx context.Context, timeout time.Duration) error {

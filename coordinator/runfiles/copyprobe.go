@@ -45,7 +45,7 @@ func (svc *Service) MayLackCopy(ctx context.Context, id, directory string) bool 
 }
 
 // inspect lists the copy of a run; the listing is nil if there is no store. mayLack is set if the copy lacks the latest or best
-// checkpoint, or a recorded input, log or result, if it is that of another run, or if it cannot be read.
+// checkpoint, or a recorded job file, input, log or result, if it is that of another run, or if it cannot be read.
 func (p *copyProbe) inspect(ctx context.Context, directory string, recorded []membership.FileState) (_ checkpoint.CopyListing, mayLack bool) {
 	if p.ListCopy == nil || p.isUnreachable {
 		return nil, p.isUnreachable
@@ -66,10 +66,19 @@ func (p *copyProbe) inspect(ctx context.Context, directory string, recorded []me
 
 	isLacking := func(f membership.FileState) bool {
 		kind := rundir.KindOf(f.Path)
-		isNeeded := kind == rundir.Input || kind == rundir.Log || kind.IsResult()
+		if kind == rundir.Log && p.isLongerThanLocal(directory, f, listing[f.Path]) {
+			return true
+		}
+		isNeeded := f.Path == rundir.JobFile || kind == rundir.Input || kind == rundir.Log || kind.IsResult()
 		return isNeeded && f.Size > 0 && listing[f.Path] == 0
 	}
 	return listing, slices.ContainsFunc(recorded, isLacking) || p.mayHaveOtherOwner(ctx, directory)
+}
+
+// isLongerThanLocal reports whether a log's copy of this size has other lines, so that it cannot repair the recorded log.
+func (p *copyProbe) isLongerThanLocal(directory string, log membership.FileState, size int64) bool {
+	info, err := os.Stat(filepath.Join(p.RunsDir, directory, log.Path))
+	return err == nil && size > max(info.Size(), int64(log.Size))
 }
 
 // findCheckpoint returns an error that matches fs.ErrNotExist unless the store has the run's pointer, and the files of its target.

@@ -61,6 +61,10 @@ func (c *copier) list(ctx context.Context, directory string) (checkpoint.CopyLis
 	return checkpoint.ListCopy(ctx, c.config.Copies.to, directory)
 }
 
+func (c *copier) retry(ctx context.Context, job string) {
+	c.srv.deliveries.queues[membership.TargetCheckpoints].Retry(ctx, job)
+}
+
 // mergeCopiedLogs adds the events in a run's copy to its logs, which have no checksum for a repair until
 // they are final. The caller reports what is still missing.
 func (c *copier) mergeCopiedLogs(ctx context.Context, log *runLog) {

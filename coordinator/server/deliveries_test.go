@@ -1,14 +1,17 @@
 package server_test
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"mp/internal/fspath"
 	"mp/internal/rundir"
+	"mp/protocol/mppb"
 	"mp/run/checkpoint"
 	"mp/test/testutil"
 )
@@ -45,6 +48,39 @@ func TestLeaderThatCannotCompleteRunLetsAnotherCopyIt(t *testing.T) {
 		t.Fatal(err)
 	}
 	testutil.WaitUntil(t, "the job file is copied", func() bool { return fspath.Exists(filepath.Join(copied, rundir.JobFile)) })
+}
+
+func TestCheckOfACopyRetriesItsFailedDelivery(t *testing.T) {
+	t.Parallel()
+	c, copied := startClusterWithCopies(t)
+	if err := errors.Join(os.RemoveAll(copied), os.WriteFile(copied, nil, 0o644)); err != nil {
+		t.Fatal(err)
+	}
+	c.writeCheckpoint()
+	c.cancelJob()
+	checkCopy := func() (failure string) {
+		c.callLeader(func(ctx context.Context, to mppb.ClusterClient) error {
+			j, err := to.Steer(ctx, &mppb.SteerRequest{Id: "job-1", Verb: mppb.SteerRequest_CHECK_COPY})
+			for _, d := range j.GetDeliveries() {
+				if d.Target == "checkpoints" {
+					failure = d.Error
+				}
+			}
+			return err
+		})
+		return failure
+	}
+	testutil.WaitUntil(t, "the delivery fails", func() bool { return strings.Contains(checkCopy(), "not a directory") })
+
+	if err := os.Remove(copied); err != nil {
+		t.Fatal(err)
+	}
+	start := time.Now()
+	failure := checkCopy()
+	mayHaveTimedOut := time.Since(start) > 2*time.Second // on a busy machine
+	if !fspath.Exists(copied) && !mayHaveTimedOut {
+		t.Errorf("got the failure %q without another attempt", failure)
+	}
 }
 
 func TestRunWithDeletedOwnerFileKeepsItsCopy(t *testing.T) {

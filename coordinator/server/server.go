@@ -176,6 +176,7 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 		srv.copier = newCopier(srv, c)
 		c.Coordinator.OpenCopy = srv.copier.open
 		c.Coordinator.ListCopy = srv.copier.list
+		c.Coordinator.RetryCopy = srv.copier.retry
 	}
 	if !c.Coordinator.Embedded { // `mp train` reports its job's end by exiting, which waits for the same
 		c.Coordinator.DeliverResults = srv.deliverResults
