@@ -126,6 +126,11 @@ func (svc *Service) listUncopiedUnits(j *membership.Job, copied checkpoint.CopyL
 	if f, ok := svc.findIntactJobFile(j); ok { // a run that is resumed from the copy replaces it there
 		units = append(units, backupUnit{f})
 	}
+	for _, f := range j.Files {
+		if isLog(f.Path) && f.Size == 0 { // empty files are not copied
+			units = append(units, backupUnit{f})
+		}
+	}
 	if copied == nil {
 		return units
 	}
