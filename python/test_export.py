@@ -132,11 +132,16 @@ class Input(unittest.TestCase):
                     self.assertEqual(again.described.get(key), graph.described.get(key))
 
     def test_a_transformer_has_the_size_that_it_was_built_for(self) -> None:
-        net = pooled(input_size=(3, 224, 224), crop_pct=0.9, interpolation="bicubic")
-        net.patch_embed = types.SimpleNamespace(img_size=(32, 32), strict_img_size=True)
+        net = pooled(input_size=(3, 224, 224), crop_pct=0.9, interpolation="bicubic", fixed_input_size=True)
+        net.patch_embed = types.SimpleNamespace(img_size=(32, 32))
         self.assertEqual(exported(net)[0], {"side": 32, "channels": 3})
         net.patch_embed.img_size = (224, 224)
         self.assertEqual(exported(net)[0]["scale"], "248")
+
+    def test_a_compiled_network_keeps_its_input(self) -> None:
+        images, loaded = exported(pooled(), size=32, mean=0.5, std=0.25)
+        again = exported(torch.compile(loaded, backend="eager"))[0]
+        self.assertEqual({key: again[key] for key in images}, images)
 
     def test_a_branch_for_a_range_of_sizes_is_found(self) -> None:
         class Ranged(nn.Module):

@@ -367,9 +367,14 @@ class Data(unittest.TestCase):
             ("swapped", DataLoader(Relabeled(folder, {0: 0, 1: 2, 2: 1})), None),
             ("merged", Relabeled(folder, {0: 0, 1: 1, 2: 1}), None),
             ("with its own names", Subset(named, range(4)), ["b", "c"]),
+            ("with a transform", Wrapper(Subset(folder, range(4))), ["a", "b", "c"]),
+            ("concatenated", ConcatDataset([Subset(folder, range(4)), folder]), ["a", "b", "c"]),
         ):
             with self.subTest(name):
                 self.assertEqual(Samples(data).classes, want)
+
+        with self.assertWarnsRegex(UserWarning, "label 0 is a in one part of the ConcatDataset, but b in another"):
+            self.assertIsNone(Samples(ConcatDataset([folder, named])).classes)
 
     def test_names_beyond_the_labels_get_a_warning(self):
         data = Pictures(torch.rand(24, 3, 16, 16), torch.arange(24) % 2)

@@ -88,8 +88,11 @@ class Samples:
             return None
         return self._find_names(_unwrap_progress_bar(self._data))
 
-    def _find_names(self, dataset: Any) -> list[str] | None:
+    def _find_names(self, dataset: Any, wrappers: tuple[Any, ...] = ()) -> list[str] | None:
         """Returns a dataset's own class names, or else those of the dataset whose labels it passes on."""
+        if any(dataset is wrapper for wrapper in wrappers):  # datasets may refer to each other
+            return None
+        wrappers += (dataset,)
         if getattr(dataset, "target_transform", None) is not None:
             return None
         features = getattr(dataset, "features", None)
@@ -100,14 +103,14 @@ class Samples:
         if isinstance(names, (list, tuple)) and names:
             return [str(name[0] if isinstance(name, tuple) else name) for name in names]  # ImageNet has synonyms
 
-        if not _is_wrapper(dataset):
-            return None
-        names = self._find_names(dataset.dataset)
-        return names if names and self._keeps_labels(dataset, _PROBES_PER_CLASS * len(names)) else None
+        if type(dataset).__name__ == "ConcatDataset":
+            return _join_names([self._find_names(part, wrappers) for part in dataset.datasets])
+        inner = dataset.dataset if _is_wrapper(dataset) else _find_wrapped(dataset)
+        names = None if inner is None else self._find_names(inner, wrappers)
+        return names if names and self._keeps_labels(dataset, inner, _PROBES_PER_CLASS * len(names)) else None
 
-    def _keeps_labels(self, wrapper: Any, probes: int) -> bool:
-        """Whether a wrapper has the labels of its dataset. The user's own are compared on evenly spaced samples."""
-        inner = wrapper.dataset
+    def _keeps_labels(self, wrapper: Any, inner: Any, probes: int) -> bool:
+        """Whether a wrapper has the labels of inner. The user's own are compared on evenly spaced samples."""
         torch_data = sys.modules.get("torch.utils.data")
         is_subset = torch_data is not None and type(wrapper) is torch_data.Subset
         if is_subset or hasattr(wrapper, "batch_sampler"):
@@ -211,15 +214,38 @@ def _is_wrapper(data: Any) -> bool:
 
 def _find_transformed(dataset: Any) -> Any:
     """Returns the dataset whose transform is applied last. A wrapper without one passes on the images that it wraps."""
-    data = sys.modules.get("torch.utils.data")
     seen = set()
-    while data is not None and getattr(dataset, "transform", None) is None and id(dataset) not in seen:
+    while getattr(dataset, "transform", None) is None and id(dataset) not in seen:
         seen.add(id(dataset))
-        wrapped = [value for value in getattr(dataset, "__dict__", {}).values() if isinstance(value, data.Dataset)]
-        if len(wrapped) != 1:
+        wrapped = _find_wrapped(dataset)
+        if wrapped is None:
             break
-        dataset = _unwrap(wrapped[0])
+        dataset = _unwrap(wrapped)
     return dataset
+
+
+def _find_wrapped(dataset: Any) -> Any:
+    """Returns the only Dataset among the attributes of dataset, or None."""
+    data = sys.modules.get("torch.utils.data")
+    if data is None:
+        return None
+    wrapped = [value for value in getattr(dataset, "__dict__", {}).values() if isinstance(value, data.Dataset)]
+    return wrapped[0] if len(wrapped) == 1 else None
+
+
+def _join_names(parts: list[list[str] | None]) -> list[str] | None:
+    """Returns the class names of a ConcatDataset, if all its parts have names and number them alike."""
+    named = [names for names in parts if names]
+    longest = max(named, key=len, default=[])
+    for names in named:
+        if names != longest[: len(names)]:
+            label = next(i for i, name in enumerate(names) if name != longest[i])
+            warn(
+                f"label {label} is {longest[label]} in one part of the ConcatDataset, but {names[label]} in another: "
+                "if they are different classes, renumber the labels"
+            )
+            return None
+    return longest if len(named) == len(parts) else None
 
 
 def _find_normalization(dataset: Any) -> Normalization | None:

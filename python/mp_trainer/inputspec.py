@@ -87,7 +87,8 @@ def pretrained_cfg(net: Any) -> Mapping[str, Any]:
     """
     from .exported import Exported
 
-    net = net.module if isinstance(net, nn.DataParallel) else net
+    while isinstance(net, nn.DataParallel) or hasattr(net, "_orig_mod"):  # the latter is torch.compile's
+        net = net.module if isinstance(net, nn.DataParallel) else net._orig_mod
     if isinstance(net, Exported):
         return _convert_transform(net.transform.spec)
     found = getattr(net, "pretrained_cfg", None) or getattr(net, "default_cfg", None)
@@ -135,10 +136,9 @@ def pretrained_cfg(net: Any) -> Mapping[str, Any]:
 
 
 def _with_built_size(cfg: Mapping[str, Any], net: Any) -> Mapping[str, Any]:
-    """timm keeps the published input in pretrained_cfg, even if img_size= has fixed a transformer to another size."""
-    patches = getattr(net, "patch_embed", None)
-    size = getattr(patches, "img_size", None) if getattr(patches, "strict_img_size", False) else None
-    if not size or list(size) == list(cfg.get("input_size") or size)[-2:]:
+    """timm keeps the published input in pretrained_cfg, even if a transformer was built with another img_size=."""
+    size = getattr(getattr(net, "patch_embed", None), "img_size", None) if cfg.get("fixed_input_size") else None
+    if not isinstance(size, (tuple, list)) or list(size) == list(cfg.get("input_size") or size)[-2:]:
         return cfg
     return {**cfg, "input_size": list(size), "crop_pct": 1, "interpolation": None}
 
