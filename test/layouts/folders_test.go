@@ -282,6 +282,9 @@ func (d *dataset) addMasks(inClassFolders bool) {
 	if style == "tree" || style == "subfolder" || style == "flat folder" {
 		folder = d.pick("mask folder", 50, "masks", "Masks", "segmentations", "ground_truth", "annotations")
 	}
+	if style == "tree" && folder == "annotations" { // which may have the tables too
+		d.allowRefusal("move the table out of that folder")
+	}
 	skipFirstClass := d.chance("no masks for one class", 25)
 	ext := d.pick("mask extension", 50, d.ext, ".png")
 	for _, s := range d.labeledSamples() {

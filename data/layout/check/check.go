@@ -50,7 +50,7 @@ func suspicions() []suspicion {
 	return []suspicion{
 		{reading.NestedDatasetRule, (*checker).findNestedDatasets},
 		{reading.FalseClassRule, (*checker).findFalseClasses},
-		{masksRule, collectQuestions((*checker).findMasks)},
+		{masksRule, collectQuestions((*checker).findMasks, (*checker).findMasksBesideTable)},
 		{copiesRule, collectQuestions((*checker).findCopies)},
 		{"marked-rows", collectQuestions((*checker).findMarkedRows)},
 		{"exclusion-list", collectQuestions((*checker).findExclusionList, (*checker).findDiscardedImages)},
