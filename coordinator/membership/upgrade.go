@@ -80,6 +80,9 @@ func (l *Leader) admitByVersion(s *State, h Hello) (a Admission, decided bool) {
 	}
 	text := fmt.Sprintf("version mismatch: %s on host %s runs %s, the coordinator runs %s", h.Device, h.Host, h.Version, l.config.Version)
 	switch {
+	case l.config.Embedded: // it is never upgraded, so the worker would wait forever
+		advice := "mp was replaced while this run was active; resume the run with --resume"
+		return l.reject(h, &Refusal{Kind: RefuseConfiguration, Text: text, Advice: advice}), true
 	case !s.hadVersion(h.Version): // the coordinators may be upgraded next
 		return l.reject(h, &Refusal{Kind: RefuseRetryLater, Text: text, Advice: "upgrade the coordinators, or run their version on this machine"}), true
 	case h.Previous != 0: // it belonged to the cluster until now
