@@ -380,7 +380,7 @@ class Data(unittest.TestCase):
         data = Pictures(torch.rand(24, 3, 16, 16), torch.arange(24) % 2)
         data.classes = ["plane", "car", "cat", "dog"]
         with recording() as warned:
-            mp_trainer.train(data, "resnet8", dry_run=True)
+            mp_trainer.train(data, "resnet8", dry_run=True, runs="dry")
         self.assertRegex("\n".join(warned), "names 4 classes, but its labels end at 1, which is car")
 
     def test_pillow_images_are_rotated_only_on_request(self):
