@@ -376,6 +376,16 @@ class Data(unittest.TestCase):
         with self.assertWarnsRegex(UserWarning, "label 0 is a in one part of the ConcatDataset, but b in another"):
             self.assertIsNone(Samples(ConcatDataset([folder, named])).classes)
 
+    def test_renumbering_is_found_in_interleaved_classes(self):
+        class Merged(Wrapper):
+            def __getitem__(self, i):
+                return self.subset[i][0], 0
+
+        interleaved = TensorDataset(torch.zeros(3200, 1), torch.arange(3200) % 2)
+        interleaved.classes = ["a", "b"]
+        self.assertEqual(Samples(Wrapper(interleaved)).classes, ["a", "b"])
+        self.assertIsNone(Samples(Merged(interleaved)).classes)
+
     def test_names_beyond_the_labels_get_a_warning(self):
         data = Pictures(torch.rand(24, 3, 16, 16), torch.arange(24) % 2)
         data.classes = ["plane", "car", "cat", "dog"]

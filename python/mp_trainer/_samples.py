@@ -20,7 +20,7 @@ _IMAGE_COLUMNS = ("image", "img", "pixel_values", "images", "x")
 _LABEL_COLUMNS = ("label", "labels", "target", "y")
 _NORMALIZING_STEPS = ("Normalize", "ImageClassification")  # the latter is torchvision's weights.transforms()
 _STEPS_AFTER_NORMALIZE = ("ToPureTensor", "RandomErasing")
-_PROBES_PER_CLASS = 16  # of a wrapper's labels; even one renumbered class is then hardly ever missed
+_PROBES_PER_CLASS = 16  # labels compared between a wrapper and its dataset; a rare class may be missed
 _FORMS = "pass a path, a pair (images, labels), a Dataset of such pairs, or a Hugging Face dataset"
 
 Normalization = tuple[list[float], list[float]]  # mean and std
@@ -110,7 +110,7 @@ class Samples:
         return names if names and self._keeps_labels(dataset, inner, _PROBES_PER_CLASS * len(names)) else None
 
     def _keeps_labels(self, wrapper: Any, inner: Any, probes: int) -> bool:
-        """Whether a wrapper has the labels of inner. The user's own are compared on evenly spaced samples."""
+        """Whether a wrapper has the labels of inner. The user's own are compared on a seeded random sample."""
         torch_data = sys.modules.get("torch.utils.data")
         is_subset = torch_data is not None and type(wrapper) is torch_data.Subset
         if is_subset or hasattr(wrapper, "batch_sampler"):
@@ -120,7 +120,8 @@ class Samples:
             return _convert_label(self._split_sample(dataset[index])[1], index)
 
         try:
-            indices = range(0, len(inner), max(len(inner) // probes, 1))
+            # A fixed stride could read only one of several interleaved classes.
+            indices = random.Random(0).sample(range(len(inner)), min(probes, len(inner)))
             return len(wrapper) == len(inner) and all(read_label(wrapper, i) == read_label(inner, i) for i in indices)
         except Exception:  # noqa: BLE001 - the two may have no indices, or samples of different forms
             return False
