@@ -67,7 +67,7 @@ func (b *builder) warnOfKeptReading(root *layout.Root) {
 		b.host.warn("--val-split has no effect, because the run has validated on the test split" + advice)
 	}
 	if root.WithheldRevisions()&reading.ResolvedColumns != 0 {
-		b.host.warn("the run may have matched labels to images by another column than a new run would: " + root.Layout() + advice)
+		b.host.warn("the run may have taken other labels or images from its files than a new run would: " + root.Layout() + advice)
 	}
 	if root.WithheldRevisions()&reading.PhotoVersions != 0 {
 		b.host.warn("the run may validate on other versions of its training photos" + advice)

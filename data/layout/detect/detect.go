@@ -2,10 +2,8 @@ package detect
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"path"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -208,85 +206,4 @@ func (g *detector) tablesOnlyDescribeClasses() bool {
 		}
 	}
 	return true
-}
-
-// DescribeValidation infers the source of --val-data, which is a folder, an archive or a table. It
-// may unpack the archive, add outside images to r.Finder and clear the cache r.Tables.
-func DescribeValidation(ctx context.Context, r *dataset.Reader, train *reading.Source) (*reading.Source, error) {
-	name := r.Options.ValData
-	g := &detector{Reader: r, root: r.RootNode(), splitDirs: map[data.Split]filetree.Node{}, tablesBySplit: map[data.Split][]*tables.Table{}}
-	trainDirs, err := r.LocateImages(ctx, train.Images[0])
-	if err != nil {
-		return nil, err
-	}
-	g.splitDirs[data.Train] = trainDirs[0]
-
-	var valTable *tables.Table
-	if naming.KindOfExtension(name) == naming.TextFile {
-		if valTable, err = r.OpenTable(name, &reading.Source{}); err != nil {
-			return nil, err
-		}
-		// A table outside the dataset usually lists the images next to it.
-		listsSiblings := len(valTable.ImageCandidates) > 0 &&
-			filetree.IsFile(filepath.Join(filepath.Dir(valTable.File), tables.CellAt(valTable.Sample[0], valTable.ImageCandidates[0])))
-		name = filepath.Dir(name)
-		listsScannedImages := valTable.ListsExisting && !listsSiblings
-		if filepath.IsLocal(name) || listsScannedImages {
-			name = ""
-		}
-	}
-
-	if name != "" {
-		found, err := r.LocateImages(ctx, name)
-		if err != nil {
-			return nil, err
-		}
-		p := found[0]
-		for len(p.Images) == 0 && len(p.ImageFolders()) == 1 && len(p.ImageFolders()[0].ImageFolders()) > 1 {
-			p = p.ImageFolders()[0]
-		}
-
-		splitDirs, _, _ := r.FindSplitFolders(p)
-		p = cmp.Or(splitDirs[data.Val], splitDirs[data.Test])
-		lacksLabels := p.Folder != nil && len(p.ImageFolders())+len(p.TextFiles) == 0 && valTable == nil
-		if p.Folder == nil || lacksLabels {
-			p = found[0]
-		}
-
-		g.splitDirs[data.Val] = p
-		clear(r.Tables) // they were inspected without these images
-		if valTable == nil {
-			err = g.collectTables(found[0], data.Val, 2)
-		}
-		// In an export of several splits, each folder has its own table.
-		hasLabelsInNames := train.Labels != reading.ByFolders && !reading.IsTable(train.Labels)
-		lacksTable := valTable == nil && len(g.tablesBySplit[data.Val]) == 0
-		needsOwnTable := p != found[0] && len(p.ImageFolders()) <= 1 && !hasLabelsInNames
-		if err == nil && lacksTable && needsOwnTable {
-			err = g.collectTables(p, data.Val, 2)
-		}
-		if err != nil {
-			return nil, err
-		}
-	}
-
-	if valTable != nil {
-		if valTable, err = r.OpenImageList(r.Options.ValData, &reading.Source{}); err != nil {
-			return nil, err
-		}
-		valTable.Split = data.Val
-		g.tablesBySplit[data.Val] = []*tables.Table{valTable}
-		if splitDirs, _, _ := r.FindSplitFolders(r.EnclosingFolders()[len(r.EnclosingFolders())-1]); name == "" && splitDirs[data.Val].Folder != nil {
-			g.splitDirs[data.Val] = splitDirs[data.Val]
-		}
-	}
-
-	s, err := g.proposeSource(data.Val, train)
-	if s == nil && err == nil {
-		s = &reading.Source{Images: []string{g.DescriptionPath(g.splitDirs[data.Val].RelPath)}, Labels: train.Labels, SplitColumn: reading.None}
-	}
-	if s != nil && s.RowsFile() != "" {
-		s.SplitColumn = reading.None // all of it is validation data
-	}
-	return s, err
 }
