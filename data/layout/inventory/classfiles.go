@@ -27,6 +27,9 @@ var classFileName = regexp.MustCompile(`\.names$|^(` +
 	`(ids?|idx|index)(to|2)(class(es)?|labels?|category|categories|names?)|` +
 	`(class|label|category)(names|map|mapping|indices)|classes|categories)\.`)
 
+// mappingFileName is like classFileName, for names that only confirm the content, because other files have them too.
+var mappingFileName = regexp.MustCompile(`^(id)?(map|mapping|mappings|names)\.|^data\.ya?ml$`)
+
 // decimalFraction matches a value of a table of metrics, whose row numbers would pass for class numbers.
 var decimalFraction = regexp.MustCompile(`^\d+\.\d+$`)
 
@@ -117,6 +120,8 @@ func (m *Labeler) findUnusualClassFile(s classFileSearch) (*tables.Table, error)
 			reordersOutputs = names != nil
 		}
 
+		isSurprising := func() bool { return reordersOutputs || !isNamedLikeClassFile(name) && !s.areExpectedNames(names) }
+
 		switch {
 		case !isCandidate:
 		case names == nil && s.assumed != nil && !s.listsAssumedNames(t):
@@ -130,7 +135,7 @@ func (m *Labeler) findUnusualClassFile(s classFileSearch) (*tables.Table, error)
 				return nil, err
 			}
 		case names == nil:
-		case reordersOutputs || !isNamedLikeClassFile(name) && !s.areExpectedNames(names):
+		case isSurprising() && !s.isPlainMapping(t):
 			first := slices.Min(s.numbers)
 			advice := fmt.Sprintf("write `classes: %s` in %s", name, naming.DescriptionFile)
 			if s.isForSplit {
@@ -187,8 +192,10 @@ func (m *Labeler) listUnusedFiles(s *reading.Source, folders ...string) (names [
 	return names
 }
 
-func isNamedLikeClassFile(name string) bool {
-	return classFileName.MatchString(strings.NewReplacer("_", "", "-", "", " ", "").Replace(strings.ToLower(path.Base(name))))
+func isNamedLikeClassFile(name string) bool { return classFileName.MatchString(simplifyFileName(name)) }
+
+func simplifyFileName(name string) string {
+	return strings.NewReplacer("_", "", "-", "", " ", "").Replace(strings.ToLower(path.Base(name)))
 }
 
 // judgeFile reports whether t may be a class file, and returns its names if it certainly is one.
@@ -226,10 +233,29 @@ func (s classFileSearch) judgeFile(t *tables.Table) (names map[int]string, isCan
 	isUnknown := func(n int) bool { return !s.isClass(naming.NormalizeName(names[n])) }
 	isStray := func(n int) bool { return names[n] == "" }
 	hasOnlyNumbering := isNumbered && !slices.ContainsFunc(numbers, isStray)
-	if err != nil || slices.ContainsFunc(s.numbers, isUnknown) || !isNamed && !hasOnlyNumbering {
+	isConfirmed := isNamed || hasOnlyNumbering || s.isPlainMapping(t)
+	if err != nil || slices.ContainsFunc(s.numbers, isUnknown) || !isConfirmed {
 		return nil, true
 	}
 	return names, true
+}
+
+// isPlainMapping reports whether t is named like a mapping and has only one reading, unlike a table of old and new numbers.
+func (s classFileSearch) isPlainMapping(t *tables.Table) bool {
+	if !mappingFileName.MatchString(simplifyFileName(t.Name)) {
+		return false
+	}
+
+	numbers := 0
+	classes := 0
+	for _, cell := range s.splitCells(t.Text) {
+		if naming.IsDigits(cell) {
+			numbers++
+		} else if s.isClass(cell) {
+			classes++
+		}
+	}
+	return numbers == 0 || numbers == classes || t.ParseYOLONames() != nil
 }
 
 // splitCells returns the values in a list, a table, JSON or YAML. A space separates only a number or an image from the rest.

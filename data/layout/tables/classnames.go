@@ -3,8 +3,11 @@ package tables
 import (
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 	"strings"
+
+	"github.com/goccy/go-yaml"
 
 	"mp/data/layout/naming"
 	"mp/internal/badinput"
@@ -27,8 +30,15 @@ func IsNameTitle(text string) bool {
 }
 
 // ParseClassNames reads t as a file of class names for the numeric labels. It has one name per
-// line, either in order or with its number.
+// line, either in order or with its number, or is YOLO's description of a dataset.
 func (t *Table) ParseClassNames(labels []int) (map[int]string, error) {
+	if named := t.ParseYOLONames(); named != nil && t.ResolvesColumns() {
+		if i := slices.IndexFunc(labels, func(n int) bool { return named[n] == "" }); i >= 0 {
+			return nil, fmt.Errorf("it has no name for the label %d", labels[i])
+		}
+		return named, nil
+	}
+
 	delimiters := []string{"\t", ";", ",", "|", ":", "=", textfile.FirstSpace, textfile.LastSpace, textfile.Lines}
 	if t.Delimiter != "" {
 		delimiters = []string{t.Delimiter}
@@ -93,6 +103,23 @@ func (t *Table) ParseClassNames(labels []int) (map[int]string, error) {
 	}
 
 	return NumberLines(t.dropTitle(names, labels), labels)
+}
+
+// ParseYOLONames returns the key `names` of a YAML file, which is a list that counts from 0 or a mapping, or else nil.
+func (t *Table) ParseYOLONames() map[int]string {
+	if !slices.Contains([]string{".yaml", ".yml"}, strings.ToLower(path.Ext(t.Name))) {
+		return nil
+	}
+
+	var listed struct{ Names []string }
+	if yaml.Unmarshal([]byte(t.Text), &listed) == nil && len(listed.Names) > 0 {
+		return maps.Collect(slices.All(listed.Names))
+	}
+	var numbered struct{ Names map[int]string }
+	if yaml.Unmarshal([]byte(t.Text), &numbered) == nil && len(numbered.Names) > 0 {
+		return numbered.Names
+	}
+	return nil
 }
 
 // dropTitle removes the first of a column's names if it is spare and is certainly a title. If it only may be
