@@ -1,3 +1,4 @@
+import copy
 import json
 import pathlib
 import sys
@@ -133,10 +134,24 @@ class Input(unittest.TestCase):
 
     def test_a_transformer_has_the_size_that_it_was_built_for(self) -> None:
         net = pooled(input_size=(3, 224, 224), crop_pct=0.9, interpolation="bicubic", fixed_input_size=True)
-        net.patch_embed = types.SimpleNamespace(img_size=(32, 32))
+        net[1].img_size = (16, 16)  # that of a later stage
+        net[0].img_size = (32, 32)
         self.assertEqual(exported(net)[0], {"side": 32, "channels": 3})
-        net.patch_embed.img_size = (224, 224)
+        net.img_size = 224
         self.assertEqual(exported(net)[0]["scale"], "248")
+
+    def test_the_advised_spectral_norm_agrees_with_the_power_iteration(self) -> None:
+        class ExactSpectralNorm(nn.Module):
+            def forward(self, weight):
+                return weight / torch.linalg.svdvals(weight.flatten(1))[0]
+
+        torch.manual_seed(0)
+        net = pooled()
+        iterated = copy.deepcopy(net)
+        nn.utils.parametrize.register_parametrization(net[0], "weight", ExactSpectralNorm())
+        nn.utils.parametrizations.spectral_norm(iterated[0], n_power_iterations=200)
+        images = torch.randn(2, 3, 16, 16)
+        torch.testing.assert_close(exported(net, size=16)[1](images), iterated(images))
 
     def test_a_compiled_network_keeps_its_input(self) -> None:
         images, loaded = exported(pooled(), size=32, mean=0.5, std=0.25)
@@ -232,7 +247,8 @@ class Export(unittest.TestCase):
             (Linear, ["not a class"]),
             (torch.jit._trace.trace(pooled(), torch.zeros(1, 3, 32, 32)), ["TorchScript"]),
             (Unknown(), ["lgamma(): calls lgamma"]),
-            (pooled().append(nn.utils.parametrizations.spectral_norm(nn.Linear(3, 3))), ["layer 4.", "SpectralNorm"]),
+            (pooled().append(nn.utils.parametrizations.spectral_norm(nn.Linear(3, 3))), ["layer 4 of", "svdvals"]),
+            (pooled().append(nn.utils.spectral_norm(nn.Linear(3, 3))), ["layer 4 of", "svdvals"]),
             (ByValue(), ["in forward: return y if y.sum() > 0 else -y: ", "cannot follow ByValue"]),
             (Noise(), ["torch.randperm(4): draws random numbers"]),
         ):

@@ -25,6 +25,7 @@ from typing import Any, cast
 import torch
 from safetensors.torch import save
 from torch import nn
+from torch.nn.utils.spectral_norm import SpectralNorm
 
 from ._display import shorten_tracebacks, warn
 from ._export.batch import shadow_builtins
@@ -303,6 +304,8 @@ def _graph(
     net: Classifier, name: str, images: torch.Tensor, original: nn.Module, branches: Branches
 ) -> tuple[Graph, Reference]:
     """The network's graph, and the results that it must give."""
+    if not net.is_inference:
+        _refuse_power_iteration(net, name)
     gradients = Gradients(net)
     with gradients.observing():
         reference = Reference(net, name, images, original, is_inference=net.is_inference)
@@ -324,6 +327,18 @@ def _graph(
             "draws random numbers only in evaluation mode, but mp trains one network for both: draw them in both modes",
         )
     return graph, reference
+
+
+def _refuse_power_iteration(net: nn.Module, name: str) -> None:
+    """Both forms of spectral_norm update buffers in training mode, which a graph can do only for batch norm."""
+    for path, layer in net.named_modules():
+        has_hook = any(isinstance(hook, SpectralNorm) for hook in layer._forward_pre_hooks.values())
+        if has_hook or isinstance(layer, nn.utils.parametrizations._SpectralNorm):
+            raise ExportError(
+                f"layer {path.removeprefix('net.').partition('.parametrizations.')[0]} of {name} has spectral_norm, "
+                "whose power iteration mp cannot train: use register_parametrization with a module that returns "
+                "weight / torch.linalg.svdvals(weight.flatten(1))[0]"
+            )
 
 
 def _describe_tensors(graph: Graph, net: nn.Module, frozen: set[str], branches: Branches) -> Structure:

@@ -137,7 +137,11 @@ def pretrained_cfg(net: Any) -> Mapping[str, Any]:
 
 def _with_built_size(cfg: Mapping[str, Any], net: Any) -> Mapping[str, Any]:
     """timm keeps the published input in pretrained_cfg, even if a transformer was built with another img_size=."""
-    size = getattr(getattr(net, "patch_embed", None), "img_size", None) if cfg.get("fixed_input_size") else None
+    if not cfg.get("fixed_input_size"):
+        return cfg
+    size = next((layer.img_size for layer in net.modules() if hasattr(layer, "img_size")), None)
+    if isinstance(size, int):
+        size = size, size
     if not isinstance(size, (tuple, list)) or list(size) == list(cfg.get("input_size") or size)[-2:]:
         return cfg
     return {**cfg, "input_size": list(size), "crop_pct": 1, "interpolation": None}
