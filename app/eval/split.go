@@ -25,7 +25,7 @@ func (s *Session) chooseSplit(ctx context.Context, split data.Split, explicit re
 	c := s.dataset
 	first := s.firstJob()
 	var err error
-	if c.root, err = s.openForFirstJob(ctx, explicit); err != nil {
+	if c.root, err = s.openForJob(ctx, first, explicit); err != nil {
 		return cmp.Or(split, data.Val), err
 	}
 
@@ -58,6 +58,10 @@ func (s *Session) chooseSplit(ctx context.Context, split data.Split, explicit re
 				return split, err
 			}
 		}
+	}
+
+	if !c.isTrainingData && first.ValData == reading.None && explicit.ValData == "" {
+		s.restoreValidationSplit(ctx, explicit)
 	}
 
 	needsHeldOut := split == data.Val || split == data.Train
@@ -95,10 +99,18 @@ func (s *Session) offerTestSplit() {
 	}
 }
 
-// openForFirstJob opens the session's dataset. Only the run's own dataset keeps the run's reading, also if it was
-// moved with its packs. A job records only the revisions that its dataset needed, which says nothing about another.
-func (s *Session) openForFirstJob(ctx context.Context, explicit reading.Choices) (*layout.Root, error) {
+// restoreValidationSplit reopens the dataset without the first job's --val-data none, which was meant for another one.
+func (s *Session) restoreValidationSplit(ctx context.Context, explicit reading.Choices) {
 	spec := s.firstJob()
+	spec.ValData = ""
+	if root, err := s.openForJob(ctx, spec, explicit); err == nil && root.HasValidation() {
+		s.dataset.root = root
+	}
+}
+
+// openForJob opens the session's dataset for the first network's job. Only the run's own dataset keeps the run's reading, also if
+// it was moved with its packs. A job records only the revisions that its dataset needed, which says nothing about another.
+func (s *Session) openForJob(ctx context.Context, spec job.Spec, explicit reading.Choices) (*layout.Root, error) {
 	if sameFile(spec.Data, s.dataset.dir) {
 		return s.openWithJobChoices(ctx, spec, explicit)
 	}

@@ -129,7 +129,7 @@ func describeDatasetChanges(ctx context.Context, found pack.Packs, own pack.Data
 		lacksImages := found.Root == nil || err != nil
 		switch {
 		case errors.Is(err, reading.ErrLabels):
-			return "its labels are now invalid or ambiguous"
+			return "its labels or its validation images are now missing, invalid or ambiguous"
 		case change != "":
 			changes = append(changes, fmt.Sprintf("%s: %s", p.Split(), change))
 		case lacksImages && pack.IsReplaced(p.Path()):

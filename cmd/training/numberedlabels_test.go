@@ -128,18 +128,39 @@ func TestListOfTheModelsClassesInAnotherOrderIsAQuestion(t *testing.T) {
 		}
 	}
 
-	datatest.WriteFile(t, batch, "synsets.txt", []byte("lily\nrose\ntulip\n"))
+	datatest.WriteFile(t, batch, "order.txt", []byte("lily\nrose\ntulip\n"))
 	wantLossOf("lily", "rose", "tulip")
 
-	datatest.WriteFile(t, batch, "synsets.txt", []byte("tulip\nlily\nrose\n"))
+	datatest.WriteFile(t, batch, "order.txt", []byte("tulip\nlily\nrose\n"))
 	code, _, stderr := cmdtest.Run("evaluate", run, batch)
 	if code != exitcode.BadInput {
 		t.Errorf("got the exit code %d, want %d", code, exitcode.BadInput)
 	}
-	cmdtest.WantAll(t, stderr, "so that 0 is tulip", "`classes: synsets.txt`", "--ignore synsets.txt")
+	cmdtest.WantAll(t, stderr, "so that 0 is tulip", "`classes: order.txt`", "--ignore order.txt")
 
-	datatest.WriteFile(t, batch, "dataset.yaml", []byte("classes: synsets.txt\n"))
+	datatest.WriteFile(t, batch, "dataset.yaml", []byte("classes: order.txt\n"))
 	wantLossOf("tulip", "lily", "rose")
+}
+
+func TestValDataNoneAppliesOnlyToTheRunsDataset(t *testing.T) {
+	t.Parallel()
+	write := func(seed uint64) string {
+		dir := t.TempDir()
+		for split, labels := range map[string][]string{"train": {"lily", "rose", "lily", "rose"}, "val": {"lily", "rose"}} {
+			if err := os.CopyFS(filepath.Join(dir, split), os.DirFS(writeLabeled(t, seed+uint64(10*len(labels)), labels...))); err != nil {
+				t.Fatal(err)
+			}
+		}
+		return dir
+	}
+	run := cmdtest.Train(t, listTinyArgs(t, write(0), "--val-data", "none")...).Directory
+
+	if got := cmdtest.Evaluate(t, run, write(100)); got.Images != 8 {
+		t.Errorf("another dataset: got %d images, want its 8 validation images", got.Images)
+	}
+	if got, want := cmdtest.Evaluate(t, run, write(0)), cmdtest.Evaluate(t, run); got.Loss != want.Loss {
+		t.Errorf("a copy: got the loss %v, want %v", got.Loss, want.Loss)
+	}
 }
 
 func TestLabelsFromZeroMayLackClasses(t *testing.T) {

@@ -71,14 +71,16 @@ func TestGivenSplitsThatSharePhotosGetAWarning(t *testing.T) {
 
 func TestWrongFolderGetsAPointer(t *testing.T) {
 	t.Chdir(layouttest.WriteEmptyFiles(t, "pets/train/cat/a.jpg", "pets/train/cat/b.jpg", "pets/train/dog/c.jpg", "pets/val/cat/d.jpg", "pets/docs/a.doc",
-		"work/job/images/x.jpg", "work/sheet/y.jpg", "work/sheet/Book1.xlsx"))
+		"work/job/images/x.jpg", "work/sheet/y.jpg", "work/sheet/Book1.xlsx", "scenes/images/val/v.jpg", "scenes/images/train/t.jpg"))
+	datatest.WriteFile(t, ".", "scenes/val.txt", []byte("val/v.jpg 0\n"))
 	datatest.WriteFile(t, ".", "work/job/export.csv", []byte("x.jpg,cat\n"))
 
 	for dir, want := range map[string]string{
-		"pets/train/cat":  "so the dataset may be pets\n",
-		"pets/docs":       "so the dataset may be pets\n",
-		"work/job/images": "work/job/export.csv looks like labels, so the dataset may be work/job\n",
-		"work/sheet":      "Book1.xlsx may have labels",
+		"pets/train/cat":    "so the dataset may be pets\n",
+		"pets/docs":         "so the dataset may be pets\n",
+		"work/job/images":   "work/job/export.csv looks like labels, so the dataset may be work/job\n",
+		"scenes/images/val": "so the dataset may be scenes\n",
+		"work/sheet":        "Book1.xlsx may have labels",
 	} {
 		t.Run(dir, func(t *testing.T) {
 			_, err := layout.Open(t.Context(), dir, reading.Options{})

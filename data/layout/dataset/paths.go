@@ -61,6 +61,9 @@ func (r *Reader) LocateImages(ctx context.Context, name string) ([]filetree.Node
 			return nil, err
 		}
 	}
+	if !fspath.Exists(dir) {
+		return nil, data.Errorf("open dataset %s: %s does not exist%s", r.Dir, name, r.adviseOnMoved(name))
+	}
 	if !filetree.IsDir(dir) {
 		return nil, data.Errorf("open dataset %s: %s is not a folder or archive of image files", r.Dir, name)
 	}
@@ -93,10 +96,19 @@ func (r *Reader) LocateImages(ctx context.Context, name string) ([]filetree.Node
 	r.Finder.Images = filetree.AppendEntries(r.Finder.Images, p)
 
 	for kind, l := range t.Skipped {
-		r.Tree.Skipped[kind].Files += l.Files
-		r.Tree.Skipped[kind].Example = cmp.Or(r.Tree.Skipped[kind].Example, path.Join(p.RelPath, l.Example))
+		if l.Files > 0 {
+			r.Tree.Skipped[kind].Files += l.Files
+			r.Tree.Skipped[kind].Example = cmp.Or(r.Tree.Skipped[kind].Example, path.Join(p.RelPath, l.Example))
+		}
 	}
 	return []filetree.Node{p}, nil
+}
+
+func (r *Reader) adviseOnMoved(name string) string {
+	if name != r.Options.ValData {
+		return ""
+	}
+	return "; pass the current path of the validation images as --val-data"
 }
 
 // UnpackOnce returns the folder with the contents of an archive, which is unpacked on first use. datasetDir is the

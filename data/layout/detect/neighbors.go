@@ -155,8 +155,11 @@ func suggestNeighbor(r *dataset.Reader) string {
 	}
 
 	suggest := func(dir, reason string) string {
-		if findOtherSplit(dir) != "" {
-			dir = filepath.Join(dir, "..")
+		above := filepath.Join(dir, "..")
+		isLabeledAbove := naming.StructuralName.MatchString(filepath.Base(dir)) && findListOf(dir, r.Finder.Images) == "" &&
+			findListOf(above, r.Finder.Images) != ""
+		if findOtherSplit(dir) != "" || isLabeledAbove {
+			dir = above
 		}
 		return fmt.Sprintf("%s, so the dataset may be %s", reason, shell.QuotePath(dir))
 	}

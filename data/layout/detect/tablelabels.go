@@ -191,7 +191,8 @@ func FindClassFile(r *dataset.Reader, d reading.Description, chain []filetree.No
 
 		for _, p := range append(r.Match(path.Dir(s.Labels)), chain...) {
 			for _, name := range p.TextFiles {
-				if name = path.Join(p.RelPath, name); !tables.IsClassFile(name) {
+				name = path.Join(p.RelPath, name)
+				if !tables.IsClassFile(name) && !(tables.IsSynsetFile(name) && r.AppliesRevision(reading.ResolvedColumns)) {
 					continue
 				}
 				other, err := r.OpenTable(name, &reading.Source{})

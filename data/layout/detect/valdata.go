@@ -1,13 +1,13 @@
 package detect
 
 import (
+	"bytes"
 	"cmp"
 	"context"
-	"fmt"
-	"maps"
-	"path"
+	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"mp/data"
 	"mp/data/layout/dataset"
@@ -15,13 +15,13 @@ import (
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
 	"mp/data/layout/tables"
-	"mp/internal/plain"
+	"mp/internal/fspath"
+	"mp/internal/glob"
 )
 
 // DescribeValidation infers the source of --val-data, which is a folder, an archive or a table. It
 // may unpack the archive, add outside images to r.Finder and clear the cache r.Tables.
 func DescribeValidation(ctx context.Context, r *dataset.Reader, train *reading.Source) (*reading.Source, error) {
-	name := r.Options.ValData
 	g := &detector{Reader: r, root: r.RootNode(), splitDirs: map[data.Split]filetree.Node{}, tablesBySplit: map[data.Split][]*tables.Table{}}
 	trainDirs, err := r.LocateImages(ctx, train.Images[0])
 	if err != nil {
@@ -29,74 +29,18 @@ func DescribeValidation(ctx context.Context, r *dataset.Reader, train *reading.S
 	}
 	g.splitDirs[data.Train] = trainDirs[0]
 
-	var valTable *tables.Table
-	if naming.KindOfExtension(name) == naming.TextFile {
-		if valTable, err = r.OpenTable(name, &reading.Source{}); err != nil {
-			return nil, err
-		}
-		// A table outside the dataset usually lists the images next to it.
-		listsSiblings := len(valTable.ImageCandidates) > 0 &&
-			filetree.IsFile(filepath.Join(filepath.Dir(valTable.File), tables.CellAt(valTable.Sample[0], valTable.ImageCandidates[0])))
-		name = filepath.Dir(name)
-		listsScannedImages := valTable.ListsExisting && !listsSiblings
-		if filepath.IsLocal(name) || listsScannedImages {
-			name = ""
-		}
+	top, err := g.locateValData(ctx)
+	if err != nil {
+		return nil, err
 	}
 
-	var top filetree.Node // the folder of --val-data, or the one around its table
-	if name != "" {
-		found, err := r.LocateImages(ctx, name)
-		if err != nil {
-			return nil, err
+	s, err := g.proposeValidation(top, train)
+	if own := g.describeOnItsOwn(ctx, top, train); own != nil {
+		isSame := err == nil && slices.Equal(s.Images, own.Images) && s.Labels == own.Labels && s.List == own.List
+		if !isSame && r.AppliesRevision(reading.ResolvedColumns) {
+			s = own
+			err = g.useValidationFolder(ctx, own.Images[0])
 		}
-		top = found[0]
-		p := top
-		for len(p.Images) == 0 && len(p.ImageFolders()) == 1 && len(p.ImageFolders()[0].ImageFolders()) > 1 {
-			p = p.ImageFolders()[0]
-		}
-
-		splitDirs, _, _ := r.FindSplitFolders(p)
-		p = cmp.Or(splitDirs[data.Val], splitDirs[data.Test])
-		lacksLabels := p.Folder != nil && len(p.ImageFolders())+len(p.TextFiles) == 0 && valTable == nil
-		if p.Folder == nil || lacksLabels {
-			p = top
-		}
-
-		g.splitDirs[data.Val] = p
-		clear(r.Tables) // they were inspected without these images
-		if valTable == nil {
-			err = g.collectTables(top, data.Val, 2)
-		}
-		// In an export of several splits, each folder has its own table.
-		hasLabelsInNames := train.Labels != reading.ByFolders && !reading.IsTable(train.Labels)
-		lacksTable := valTable == nil && len(g.tablesBySplit[data.Val]) == 0
-		needsOwnTable := p != top && len(p.ImageFolders()) <= 1 && !hasLabelsInNames
-		if err == nil && lacksTable && needsOwnTable {
-			err = g.collectTables(p, data.Val, 2)
-		}
-		if err != nil {
-			return nil, err
-		}
-	}
-
-	if valTable != nil {
-		if valTable, err = r.OpenImageList(r.Options.ValData, &reading.Source{}); err != nil {
-			return nil, err
-		}
-		valTable.Split = data.Val
-		g.tablesBySplit[data.Val] = []*tables.Table{valTable}
-		if splitDirs, _, _ := r.FindSplitFolders(r.EnclosingFolders()[len(r.EnclosingFolders())-1]); name == "" && splitDirs[data.Val].Folder != nil {
-			g.splitDirs[data.Val] = splitDirs[data.Val]
-		}
-		if name != "" && g.listsOtherFolders(valTable, top) && r.AppliesRevision(reading.ResolvedColumns) {
-			g.splitDirs[data.Val] = top
-		}
-	}
-
-	s, err := g.proposeSource(data.Val, train)
-	if s == nil && err == nil {
-		s = &reading.Source{Images: []string{g.DescriptionPath(g.splitDirs[data.Val].RelPath)}, Labels: train.Labels, SplitColumn: reading.None}
 	}
 	if err != nil {
 		return s, err
@@ -108,184 +52,265 @@ func DescribeValidation(ctx context.Context, r *dataset.Reader, train *reading.S
 	return s, g.selectValidationPart(s, train)
 }
 
-// listsOtherFolders reports whether t lists images in top that are outside the validation folder there.
-func (g *detector) listsOtherFolders(t *tables.Table, top filetree.Node) bool {
-	countListed := func(p filetree.Node) int {
-		only, shared, _ := coverage(t, g.Reader, p)
-		return only + shared
-	}
-	val := g.splitDirs[data.Val]
-	return val != top && !refersOnlyTo(t, g.Reader, val) && countListed(top) > countListed(val)
+func (g *detector) isValDataTable() bool {
+	return naming.KindOfExtension(g.Options.ValData) == naming.TextFile
 }
 
-// division is a column or a level of folders that may divide --val-data into splits.
-type division struct {
-	field   string
-	title   string
-	values  []string          // sorted and distinct
-	mapping map[string]string // --split-values, if that refers to the field
+func hasLabelsInNames(s *reading.Source) bool {
+	return s.Labels != reading.ByFolders && !reading.IsTable(s.Labels)
 }
 
-// selectValidationPart limits s to its validation split, or else its test split, if it has several.
-func (g *detector) selectValidationPart(s, train *reading.Source) error {
-	if g.isNamedAfterSplit(s) || g.Overrides.SplitColumn == reading.None {
-		return nil
-	}
-
-	divisions, err := g.listDividingColumns(s, train)
-	if err != nil {
-		return err
-	}
-	isTable := naming.KindOfExtension(g.Options.ValData) == naming.TextFile
-	if len(divisions) == 0 && !isTable {
-		divisions = g.listDividingLevels(s)
-	}
-	if len(divisions) == 0 || !g.AppliesRevision(reading.ResolvedColumns) {
-		return nil
-	}
-
-	if len(divisions) > 1 {
-		var alternatives []reading.Alternative
-		for _, d := range divisions {
-			alternatives = append(alternatives, reading.Choose("split-column", d.field, plain.JoinTruncated(d.values, naming.MaxListedNames)))
+// locateValData returns the folder of --val-data, or the one around its table. It is empty for a table of the dataset's images.
+func (g *detector) locateValData(ctx context.Context) (top filetree.Node, _ error) {
+	name := g.Options.ValData
+	if g.isValDataTable() {
+		t, err := g.OpenTable(name, &reading.Source{})
+		if err != nil {
+			return top, err
 		}
-		return g.AmbiguityError(fmt.Sprintf("several fields of %s may assign its splits", g.Options.ValData), alternatives)
+		name = filepath.Dir(name)
+		if filepath.IsLocal(name) || t.ListsExisting && !g.listsNeighbors(t) {
+			return top, nil
+		}
 	}
 
-	d := divisions[0]
-	s.SplitColumn = d.field
-	s.SplitValues = d.mapToValidation()
-	s.SetRule(reading.SplitRole, reading.SplitColumnRule)
-	g.Summary.AddNote("--val-data has several splits, so only the images whose %s is %s are used",
-		d.field, plain.JoinTruncated(d.listValidationValues(), naming.MaxListedNames))
-	return nil
+	found, err := g.LocateImages(ctx, name)
+	if err != nil {
+		return top, err
+	}
+	clear(g.Tables) // they were inspected without these images
+	return found[0], nil
 }
 
-// isNamedAfterSplit reports whether the table or the folder of s is named like val_1.csv or test_images.
-// If a dataset was divided anew, such a split may still have the column or the folders of the original ones.
-func (g *detector) isNamedAfterSplit(s *reading.Source) bool {
-	folder := path.Dir(s.RowsFile())
-	if s.RowsFile() == "" {
-		folder = g.splitDirs[data.Val].RelPath
+// listsNeighbors reports whether t, a table outside the dataset, lists images in its own folder, although the
+// dataset has images of the same names.
+func (g *detector) listsNeighbors(t *tables.Table) bool {
+	const comparedImages = 3
+	dir := filepath.Dir(t.File)
+	if filetree.IsFile(filepath.Join(dir, tables.CellAt(t.Sample[0], t.ImageCandidates[0]))) {
+		return true
 	}
 
-	ofTable, _ := naming.SplitFromName(naming.Stem(s.RowsFile()))
-	ofFolder, otherWords := naming.SplitFromName(naming.DisplayName(path.Base(folder)))
-	isEvaluated := func(split data.Split) bool { return split == data.Val || split == data.Test }
-	return isEvaluated(ofTable) || isEvaluated(ofFolder) && otherWords == ""
+	compared := 0
+	for _, row := range t.Sample {
+		at := t.FindImage(g.Reader, row, t.ImageCandidates[0], filetree.Query{})
+		if at == filetree.Ambiguous {
+			at = g.findFirstMatch(t, row)
+		}
+		if at < 0 {
+			continue
+		}
+		if !g.hasOtherNamesake(dir, g.Path(g.Finder.Images[at].Name)) {
+			return false
+		}
+		compared++
+		if compared == comparedImages {
+			break
+		}
+	}
+	if compared == 0 || !g.AppliesRevision(reading.ResolvedColumns) {
+		return false
+	}
+
+	g.Summary.AddNote("%s labels the images next to it, and not those of the same names in the dataset; for these, copy it into the dataset", t.Name)
+	return true
 }
 
-// listDividingColumns returns the split columns of the table of s that set validation or test images apart.
-func (g *detector) listDividingColumns(s, train *reading.Source) (divisions []division, _ error) {
-	if s.RowsFile() == "" {
-		return nil, nil
+// findFirstMatch returns one of the images that a row may name.
+func (g *detector) findFirstMatch(t *tables.Table, row []string) int {
+	first := filetree.Missing
+	isFirst := func(i int) bool {
+		if first == filetree.Missing {
+			first = i
+		}
+		return i == first
 	}
-	t, err := g.OpenImageList(s.RowsFile(), s)
+	return t.FindImage(g.Reader, row, t.ImageCandidates[0], filetree.Query{Scope: isFirst})
+}
+
+// hasOtherNamesake reports whether dir, or one of two levels of folders in it, has a file that is named like
+// the dataset's file, and none of these is a copy of it.
+func (g *detector) hasOtherNamesake(dir, file string) bool {
+	content, err := os.ReadFile(file)
+	if err != nil {
+		return false // packing reports it
+	}
+
+	inner, _ := glob.In(dir, "*") // an unreadable folder has no images
+	datasetDir := fspath.Resolve(g.Dir) + "/"
+	if strings.HasPrefix(datasetDir, fspath.Resolve(dir)+"/") { // the other folders of a project may be versions of the dataset
+		inner = slices.DeleteFunc(inner, func(folder string) bool {
+			split, _ := naming.SplitFromName(filepath.Base(folder))
+			return !isEvaluationSplit(split)
+		})
+	}
+
+	folders := append([]string{dir}, inner...)
+	for _, folder := range inner {
+		entries, _ := os.ReadDir(folder)
+		for _, e := range entries {
+			if !e.Type().IsRegular() {
+				folders = append(folders, filepath.Join(folder, e.Name()))
+			}
+		}
+	}
+
+	isFound := false
+	for _, folder := range folders {
+		namesake := filepath.Join(folder, filepath.Base(file))
+		if !filetree.IsFile(namesake) || strings.HasPrefix(fspath.Resolve(folder)+"/", datasetDir) {
+			continue
+		}
+		if other, err := os.ReadFile(namesake); err != nil || bytes.Equal(other, content) {
+			return false
+		}
+		isFound = true
+	}
+	return isFound
+}
+
+func isEvaluationSplit(split data.Split) bool { return split == data.Val || split == data.Test }
+
+// proposeValidation applies the label rules to top, the result of locateValData.
+func (g *detector) proposeValidation(top filetree.Node, train *reading.Source) (*reading.Source, error) {
+	around := top
+	for top.Folder != nil && len(around.Images) == 0 && len(around.ImageFolders()) == 1 && len(around.ImageFolders()[0].ImageFolders()) > 1 {
+		around = around.ImageFolders()[0]
+	}
+
+	var err error
+	if g.isValDataTable() {
+		err = g.useValidationTable(top, around)
+	} else {
+		err = g.collectValidationTables(top, around, train)
+	}
 	if err != nil {
 		return nil, err
 	}
 
-	// The flags describe the training table first.
-	var mapping map[string]string
-	columns := t.SplitColumns()
-	areFlagsTaken := train.RowsFile() != "" && g.hasChosenSplitColumn(train)
-	if chosen := t.FieldIndex(g.Overrides.SplitColumn); chosen >= 0 && (!areFlagsTaken || slices.Contains(columns, chosen)) {
-		columns = []int{chosen}
+	s, err := g.proposeSource(data.Val, train)
+	if s == nil && err == nil {
+		s = &reading.Source{Images: []string{g.DescriptionPath(g.splitDirs[data.Val].RelPath)}, Labels: train.Labels, SplitColumn: reading.None}
 	}
-	if !areFlagsTaken {
-		mapping = g.Overrides.SplitValues
-	}
-
-	for _, column := range columns {
-		values := map[string]bool{}
-		err := t.ForEachRow(func(line int, cells []string) error {
-			if line >= t.Start && !tables.IsComment(cells) && !slices.Equal(cells, t.Header) {
-				values[tables.CellAt(cells, column)] = true
-			}
-			return nil
-		})
-		if err != nil {
-			return nil, err
-		}
-
-		d := division{field: t.ColumnName(column), title: t.Title(column), values: slices.Sorted(maps.Keys(values)), mapping: mapping}
-		if d.hasSeveralSplits() && !slices.Contains(s.LabelColumn, d.field) {
-			divisions = append(divisions, d)
-		}
-	}
-	return divisions, nil
+	return s, err
 }
 
-// hasChosenSplitColumn reports whether the table of s has the column of --split-column or, without that flag, any split column.
-func (g *detector) hasChosenSplitColumn(s *reading.Source) bool {
-	t, err := g.OpenImageList(s.RowsFile(), s)
+// collectValidationTables chooses the validation folder in top, and collects its tables. Any split folders are in around.
+func (g *detector) collectValidationTables(top, around filetree.Node, train *reading.Source) error {
+	splitDirs, _, _ := g.FindSplitFolders(around)
+	p := cmp.Or(splitDirs[data.Val], splitDirs[data.Test])
+	if p.Folder == nil || len(p.ImageFolders())+len(p.TextFiles) == 0 { // it has no labels of its own
+		p = top
+	}
+	g.splitDirs[data.Val] = p
+
+	if err := g.collectTables(top, data.Val, 2); err != nil {
+		return err
+	}
+	// In an export of several splits, each folder has its own table.
+	needsOwnTable := p != top && len(p.ImageFolders()) <= 1 && !hasLabelsInNames(train)
+	if len(g.tablesBySplit[data.Val]) == 0 && needsOwnTable {
+		return g.collectTables(p, data.Val, 2)
+	}
+	return nil
+}
+
+// useValidationTable opens the table of --val-data, and chooses the folder of its images. The parameters are those of
+// collectValidationTables, or empty.
+func (g *detector) useValidationTable(top, around filetree.Node) error {
+	t, err := g.OpenImageList(g.Options.ValData, &reading.Source{})
 	if err != nil {
-		return false // CompleteColumns reports it
+		return err
 	}
-	if g.Overrides.SplitColumn == "" {
-		return len(t.SplitColumns()) > 0
+	t.Split = data.Val
+	g.tablesBySplit[data.Val] = []*tables.Table{t}
+
+	isOutside := top.Folder != nil
+	if !isOutside {
+		chain := g.EnclosingFolders()
+		around = chain[len(chain)-1]
 	}
-	return t.FieldIndex(g.Overrides.SplitColumn) >= 0
+	splitDirs, _, _ := g.FindSplitFolders(around)
+	p := splitDirs[data.Val]
+	if isOutside {
+		p = cmp.Or(p, splitDirs[data.Test], top)
+	}
+
+	countListed := func(p filetree.Node) int {
+		only, shared, _ := coverage(t, g.Reader, p)
+		return only + shared
+	}
+	named := splitDirs[tables.SplitOfTable(t.Name)] // the splits may number their images independently
+	switch {
+	case p.Folder == nil:
+		return nil
+	case named.Folder != nil && named != p && countListed(named) >= max(countListed(p), 1) && g.AppliesRevision(reading.ResolvedColumns):
+		p = named
+	case isOutside && !refersOnlyTo(t, g.Reader, p) && countListed(top) > countListed(p) && g.AppliesRevision(reading.ResolvedColumns):
+		p = top
+	}
+	g.splitDirs[data.Val] = p
+	return nil
 }
 
-// listDividingLevels returns the outermost level of folders in s, other than its classes, whose names are all splits.
-func (g *detector) listDividingLevels(s *reading.Source) []division {
-	folders := g.splitDirs[data.Val].ImageFolders()
-	for isOutermost := true; len(folders) > 0; isOutermost = false {
-		values := map[string]bool{}
-		var inner []filetree.Node
-		for _, p := range folders {
-			values[naming.NormalizeName(p.DisplayName())] = true
-			inner = append(inner, p.ImageFolders()...)
+func (g *detector) useValidationFolder(ctx context.Context, name string) error {
+	found, err := g.LocateImages(ctx, name)
+	if err == nil {
+		g.splitDirs[data.Val] = found[0]
+	}
+	return err
+}
+
+// describeOnItsOwn detects the layout of top as that of a dataset, because its splits show which table belongs to which
+// folder. It returns the source with the table of --val-data, or else the first labelled one of val, test and train.
+// It returns nil if top has no splits, or if detection has a question.
+func (g *detector) describeOnItsOwn(ctx context.Context, top filetree.Node, train *reading.Source) *reading.Source {
+	if top.Folder == nil || hasLabelsInNames(train) || !g.hasTrainingSplit(top) {
+		return nil
+	}
+
+	r := dataset.NewReader(g.Path(top.RelPath), reading.Options{Without: g.Options.Without})
+	var err error
+	if r.Tree, err = filetree.Scan(ctx, r.Dir); err != nil {
+		return nil
+	}
+	r.MarkLetterFolders(r.Tree.Top)
+	r.Finder.Images = filetree.AppendEntries(nil, r.RootNode())
+	d, err := Describe(r, r.EnclosingFolders())
+	if err != nil {
+		return nil
+	}
+
+	for _, split := range []data.Split{data.Val, data.Test, data.Train} {
+		s := d.Splits[split]
+		if s == nil || s.Labels == reading.None {
+			continue
+		}
+		sharesTable := func(other *reading.Source) bool {
+			return other != s && s.RowsFile() != "" && other.RowsFile() == s.RowsFile()
+		}
+		hasOneFolder := len(s.Images) == 1 && !strings.Contains(s.Images[0], "*")
+		if !hasOneFolder || hasLabelsInNames(s) || slices.ContainsFunc(d.Sources(), sharesTable) {
+			return nil // selectValidationPart divides it
 		}
 
-		field := reading.FolderLevelName(folders[0].Depth())
-		d := division{field: field, title: field, values: slices.Sorted(maps.Keys(values))}
-		areClasses := isOutermost && s.Labels == reading.ByFolders
-		hasOtherName := slices.ContainsFunc(d.values, func(value string) bool { return d.parseValue(value) == "" })
-		if !areClasses && !hasOtherName && d.hasSeveralSplits() && !g.IsIgnored(field) {
-			return []division{d}
+		dir := g.DescriptionPath(top.RelPath)
+		if !g.isValDataTable() || reading.JoinPath(dir, s.RowsFile()) == g.Options.ValData {
+			s.Rebase(dir)
+			return s
 		}
-		folders = inner
 	}
 	return nil
 }
 
-func (d division) parseValue(value string) data.Split {
-	return tables.ParseSplitValue(value, d.title, d.mapping)
-}
-
-// listValidationValues returns the values that mean validation or, if there are none, test.
-func (d division) listValidationValues() []string {
-	for _, split := range []data.Split{data.Val, data.Test} {
-		values := slices.DeleteFunc(slices.Clone(d.values), func(value string) bool { return d.parseValue(value) != split })
-		if len(values) > 0 {
-			return values
+// hasTrainingSplit reports whether the images in p have a folder or a table that is named like a training split.
+func (g *detector) hasTrainingSplit(p filetree.Node) bool {
+	for _, around := range []filetree.Node{p, p.SkipAllWrappers()} {
+		splitDirs, _, _ := g.FindSplitFolders(around)
+		hasTable := slices.ContainsFunc(around.TextFiles, func(name string) bool { return tables.SplitOfTable(name) == data.Train })
+		if splitDirs[data.Train].Folder != nil || hasTable {
+			return true
 		}
 	}
-	return nil
-}
-
-// hasSeveralSplits reports whether d has validation or test images, and also images of another split.
-func (d division) hasSeveralSplits() bool {
-	kept := d.listValidationValues()
-	isOtherSplit := func(value string) bool { return d.parseValue(value) != "" && !slices.Contains(kept, value) }
-	return len(kept) > 0 && slices.ContainsFunc(d.values, isOtherSplit)
-}
-
-// mapToValidation returns the split values that keep only the images of listValidationValues.
-func (d division) mapToValidation() map[string]string {
-	mapping := map[string]string{string(data.Train): reading.None, string(data.Test): reading.None, tables.AnyValue: reading.None}
-	for _, value := range d.listValidationValues() {
-		mapping[value] = string(data.Val)
-	}
-
-	// Mapping val to none would also drop the values that are mapped to val, so it becomes a split that is dropped.
-	if _, isKept := mapping[string(data.Val)]; !isKept && slices.Contains(d.values, string(data.Val)) {
-		mapping[string(data.Val)] = string(data.Train)
-		if mapping[string(data.Train)] != reading.None {
-			mapping[string(data.Val)] = string(data.Test)
-		}
-	}
-	return mapping
+	return false
 }

@@ -67,7 +67,8 @@ func TestValDataOfSeveralSplitsGivesItsValidationSplit(t *testing.T) {
 		"one split":               {layout: images + "labels.csv:image,label,split:v{i}.png,{class},train", want: all},
 		"table divided anew":      {layout: images + "val_1.csv:image,label,split:v{i}.png,{class},{split}", path: "val_1.csv", want: all},
 		"folder divided anew":     {layout: "test/{class}/{split}/v{i}.png", path: "test", want: all},
-		"table of any folder":     {layout: "{split}/v{i}.png\nkept.csv:image,label:{split}/v{i}.png,{class}", path: "kept.csv", want: all},
+		"table of any folder":     {layout: "{split}/v{i}.png\nval.csv:image,label:{split}/v{i}.png,{class}", path: "val.csv", want: all},
+		"table of split folders":  {layout: "{split}/v{i}.png\nlabels.csv:image,label:{split}/v{i}.png,{class}", path: "labels.csv", want: val},
 		"disabled":                {layout: withColumn, choices: reading.Choices{SplitColumn: reading.None}, want: all},
 		"released run":            {layout: withColumn, without: reading.LatestRevisions, want: all},
 		"two columns":             {layout: withTwoColumns, question: "--split-column is_valid"},
@@ -108,4 +109,109 @@ func TestSplitFlagsOfTheTrainingTableLeaveValDataComplete(t *testing.T) {
 	if got, want := layouttest.DescribeCounts(root), "[cat dog ox] 12 24"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
+}
+
+func TestValDataTableLabelsItsOwnImages(t *testing.T) {
+	// The same names have other pictures and labels in each folder.
+	const flat = "images/v{i}.png=other\nlabels.csv:image,label:v{i}.png,{wrong}"
+	const split = "train/v{i}.png=other\nval/v{i}.png=third\ntrain.csv:image,label:v{i}.png,{wrong}\nval.csv:image,label:v{i}.png,{wrong}"
+	const rows = ":image,label:v{i}.png,{class}"
+	const kaggle = "train/v{i}.png\ntest/v{i}.png=unlabeled\n"
+
+	for name, c := range map[string]struct {
+		dataset, other string // layouts; --val-data is in the dataset if other is empty
+		path           string // of --val-data
+		want           string // the folder of the validation images
+	}{
+		"names of the dataset":    {flat, "images/v{i}.png\nlabels.csv" + rows, "labels.csv", "images"},
+		"names of class folders":  {"{wrong}/v{i}.png=other", "images/v{i}.png\nlabels.csv" + rows, "labels.csv", "images"},
+		"names of two splits":     {split, "train/v{i}.png=seventh\nval/v{i}.png\nval.csv" + rows, "val.csv", "val"},
+		"test table":              {flat, "val/v{i}.png=seventh\ntest/v{i}.png\ntest.csv" + rows, "test.csv", "test"},
+		"training table":          {flat, kaggle + "trainLabels.csv:id,label:v{i},{class}", "trainLabels.csv", "train"},
+		"table without a split":   {flat, kaggle + "labels.csv" + rows, "labels.csv", "train"},
+		"unlabelled test folder":  {flat, kaggle + "train.csv" + rows, "", "train"},
+		"unlabelled test table":   {flat, kaggle + "train.csv" + rows + "\ntest.csv:image:v{i}.png", "", "train"},
+		"labelled test table":     {flat, "train/v{i}.png=seventh\ntest/v{i}.png\ntrain.csv:image,label:v{i}.png,{wrong}\ntest.csv" + rows, "", "test"},
+		"tables beside splits":    {flat, "train/v{i}.png=seventh\nval/v{i}.png\ntrain.csv:image,label:v{i}.png,{wrong}\nval.csv" + rows, "", "val"},
+		"test table of a dataset": {split + "\ntest/v{i}.png\ntest.csv" + rows, "", "test.csv", "test"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := layouttest.WriteLayout(t, c.dataset)
+			other := dir
+			if c.other != "" {
+				other = layouttest.WriteLayout(t, c.other)
+			}
+			choices := reading.Choices{ValData: filepath.Join(other, c.path)}.RelativeTo(dir)
+			root, err := layout.Open(t.Context(), dir, reading.Options{Choices: choices})
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			if got, want := layouttest.DescribeCounts(root), "[cat dog ox] 24 24"; got != want {
+				t.Fatalf("got %s, want %s", got, want)
+			}
+			listValidationNumbers(t, root) // checks the labels
+			entries, _ := root.Entries(data.Val)
+			if got, want := filepath.Dir(root.Path(entries[0].Name)), filepath.Join(other, c.want); got != want {
+				t.Errorf("got images in %s, want %s", got, want)
+			}
+		})
+	}
+}
+
+func TestValDataTableNextToOtherImages(t *testing.T) {
+	const rows = "val.csv:image,label:v{i}.png,{class}"
+	const dataset = "set/{class}/t{i}.png=other\nset/{class}/v{i}.png\n"
+	for name, c := range map[string]struct {
+		layout, table string
+		without       reading.Revisions
+		want          string // the folder of the validation images
+	}{
+		"a copy":                    {layout: "old/images/v{i}.png\nold/" + rows, table: "old/val.csv", want: "set/cat"},
+		"another version":           {layout: "large/v{i}.png=third\n" + rows, table: "val.csv", want: "set/cat"},
+		"a validation folder":       {layout: "val/v{i}.png=third\n" + rows, table: "val.csv", want: "val"},
+		"another dataset":           {layout: "new/images/v{i}.png=third\nnew/" + rows, table: "new/val.csv", want: "new/images"},
+		"another, in released runs": {layout: "new/images/v{i}.png=third\nnew/" + rows, table: "new/val.csv", without: reading.LatestRevisions, want: "set/cat"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			project := layouttest.WriteLayout(t, dataset+c.layout)
+			o := reading.Options{Choices: reading.Choices{ValData: filepath.Join(project, c.table)}, Without: c.without}
+			root, err := layout.Open(t.Context(), filepath.Join(project, "set"), o)
+			if err != nil {
+				t.Fatal(err)
+			}
+			entries, _ := root.Entries(data.Val)
+			first := slices.IndexFunc(entries, func(e data.Entry) bool { return filepath.Base(e.Name) == "v0.png" })
+			if got, want := filepath.Dir(root.Path(entries[first].Name)), filepath.Join(project, c.want); got != want {
+				t.Errorf("got images in %s, want %s", got, want)
+			}
+		})
+	}
+}
+
+func TestSynsetsNameTheNumbersOfEachExport(t *testing.T) {
+	write := func(numbers []string, synsets string) string {
+		dir := layouttest.WriteLayout(t, "default/v{i}.png")
+		rows := ""
+		for i := range 24 {
+			rows += fmt.Sprintf("v%d.png %s\n", i, numbers[i%3])
+		}
+		datatest.WriteFile(t, dir, "default.txt", []byte(rows))
+		datatest.WriteFile(t, dir, "synsets.txt", []byte(synsets))
+		return dir
+	}
+	other := write([]string{"2", "0", "1"}, "dog\nox\ncat\n")
+	root, err := layout.Open(t.Context(), write([]string{"0", "1", "2"}, "cat\ndog\nox\n"), reading.Options{Choices: reading.Choices{ValData: other}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := listValidationNumbers(t, root); len(got) != 24 {
+		t.Errorf("got %d validation images, want 24", len(got))
+	}
+}
+
+func TestMissingValDataIsNamed(t *testing.T) {
+	dir := layouttest.WriteEmptyFiles(t, "cat/a.png", "dog/b.png")
+	_, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{ValData: filepath.Join(t.TempDir(), "moved")}})
+	datatest.WantError(t, err, "moved does not exist; pass the current path")
 }

@@ -314,7 +314,8 @@ func (m *Labeler) findOwnClassFile(s *reading.Source, shared *tables.Table) *tab
 	for _, e := range entries {
 		name := path.Join(path.Dir(s.Labels), e.Name())
 		mayLabelImages := naming.Stem(name) == "labels" && e.Name() != filepath.Base(shared.File)
-		isClassFile := naming.KindOfExtension(name) == naming.TextFile && tables.IsClassFile(name) && !mayLabelImages
+		isNamedLikeClassFile := tables.IsClassFile(name) || tables.IsSynsetFile(name)
+		isClassFile := naming.KindOfExtension(name) == naming.TextFile && isNamedLikeClassFile && !mayLabelImages
 		if !isClassFile || name == s.Labels || name == s.List || m.IsIgnored(name) {
 			continue
 		}

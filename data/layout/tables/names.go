@@ -99,3 +99,6 @@ func IsClassFile(name string) bool {
 	}
 	return !naming.IsSpreadsheet(name) && slices.Contains(stems, strings.Join(naming.SplitWords(naming.Stem(name)), ""))
 }
+
+// IsSynsetFile reports whether a file is named like the class names of Datumaro's format imagenet_txt.
+func IsSynsetFile(name string) bool { return path.Base(name) == "synsets.txt" }
