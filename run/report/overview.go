@@ -134,6 +134,10 @@ func (b *builder) findings(r *Run) [][]Span {
 		add(fmt.Sprintf("%s on %s after epoch %d of %d (95 %% interval of top-1: %s).", describeAccuracy(v.Top1, v.Top5, r.showsTop5()),
 			r.source.LabelValidation(formatCount(v.Images, "validation image")), v.Epoch, v.Epochs, r.bestAccuracy().formatInterval()))
 	}
+	isMoreAccurate := func(other metrics.Validation) bool { return other.Top1 > v.Top1 }
+	if selection, usesValidation := r.source.DescribeSelection(); usesValidation && slices.ContainsFunc(r.validations, isMoreAccurate) {
+		add("another epoch has a higher top-1; the best one was selected by " + selection + ".")
+	}
 	if note := r.source.DescribeValidationNoise(); note != "" {
 		add(note + ".")
 	}

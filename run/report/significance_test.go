@@ -112,3 +112,24 @@ func TestNoisyValidationIsLabelledAndGetsNoVerdict(t *testing.T) {
 	b.addKeyMetrics(noisy)
 	wantText(t, b.doc.Keys[0].Label, "with noise 0.25")
 }
+
+func TestBestEpochWithLowerAccuracyNamesItsCriterion(t *testing.T) {
+	r := newValidatedRun("tuned", accuracy{47, 100})
+	b := builder{runs: runSet{r}}
+	listFindings := func() (text string) {
+		r.source.Validations = r.validations
+		for _, spans := range b.findings(r) {
+			text += joinSpans(spans) + "\n"
+		}
+		return text
+	}
+	wantNoText(t, listFindings(), "selected by")
+
+	later := r.validations[0]
+	later.Best = false
+	later.Epoch++
+	later.Top1 = 50
+	r.validations = append(r.validations, later)
+	r.source.Spec.BestMetric = "macro-f1"
+	wantText(t, listFindings(), "selected by macro-f1 on the 100 validation images")
+}
