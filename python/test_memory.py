@@ -96,6 +96,19 @@ class Pictures(Dataset):
         return self.transform(self.images[i]) if self.transform else self.images[i], self.labels[i]
 
 
+class Photos(Dataset):
+    def __init__(self, dataset, steps):
+        self.dataset = dataset
+        self.tfms = steps
+
+    def __len__(self):
+        return len(self.dataset)
+
+    def __getitem__(self, i):
+        image, label = self.dataset[i]
+        return self.tfms(image), label
+
+
 class Wrapper(Dataset):
     def __init__(self, subset):
         self.subset = subset
@@ -297,6 +310,7 @@ class Data(unittest.TestCase):
             "preset": Pictures(x, y, preset),
             "of load": Pictures(x, y, Transform({}, 16)),
             "concatenated": ConcatDataset([Pictures(x, y, v2.Compose(steps))] * 2),
+            "another attribute": Photos(Pictures(x, y), v2.Compose(steps)),
             "wrapped with transform=None": Wrapper(Subset(Pictures(x, y, preset), range(12))),
         }.items():
             with self.subTest(name):
@@ -320,6 +334,30 @@ class Data(unittest.TestCase):
         images, labels = next(iter(DataLoader(data, len(data))))
         got = mp_trainer.evaluate(net, data, mean=[0.5], std=[0.25], val_size=16, quiet=True)
         self.assertAlmostEqual(got["loss"], nn.functional.cross_entropy(net(images), labels).item(), places=4)
+
+    def test_a_recorded_input_that_changes_pixel_values_gets_warnings(self):
+        _, x, y = make_problem()
+        net = nn.Sequential(nn.Conv2d(3, 5, 3), nn.AdaptiveAvgPool2d(1), nn.Flatten()).eval()
+        net.pretrained_cfg = {"input_size": (3, 32, 32), "mean": (0.4, 0.4, 0.4), "std": (0.2, 0.2, 0.2)}
+        with recording() as warned:
+            mp_trainer.evaluate(net, (x, y), quiet=True)
+        for advice in "pass mean=0, std=1", "pass val_size=16":
+            self.assertRegex("\n".join(warned), advice)
+
+        with recording() as warned:
+            got = mp_trainer.evaluate(net, (x, y), mean=0, std=1, val_size=16, quiet=True)
+        self.assertNotRegex("\n".join(warned), "records")
+        self.assertAlmostEqual(got["loss"], nn.functional.cross_entropy(net(x), y).item(), places=4)
+
+    def test_the_transform_takes_bytes(self):
+        transform = Transform({}, 16)
+        pixels = torch.randint(256, (3, 20, 30), dtype=torch.uint8)
+        for image in pixels, pixels[:1]:
+            want = transform(transforms.functional.to_pil_image(image))
+            torch.testing.assert_close(transform(image), want)
+            torch.testing.assert_close(transform(image.permute(1, 2, 0).numpy()), want)
+        with self.assertRaisesRegex(TypeError, "pixels=True"):
+            transform(pixels / 255)
 
     def test_shifted_labels_get_a_warning(self):
         net, images, _, y = make_pillow_problem()
@@ -598,6 +636,22 @@ class Training(unittest.TestCase):
                 self.assertEqual(mp_trainer.evaluate(model)["top1"], best)
         with self.subTest("checkpoint"):
             self.assertTrue(os.path.exists(run["checkpoint"]))
+
+    def test_tensors_of_another_size_are_refused_with_their_split(self):
+        net, x, y = make_problem()
+        with self.assertRaisesRegex(mp_trainer.Error, r"split val have the shape \[3, 24, 24\].*Pillow images"):
+            mp_trainer.train((x, y), net, val_data=(torch.rand(24, 3, 24, 24), y), quiet=True, **SMALL)
+
+    def test_the_mistakes_of_a_run_have_positions(self):
+        self.addCleanup(os.chdir, os.getcwd())
+        os.chdir(tempfile.mkdtemp(dir="."))
+        net, x, y = make_problem()
+        y = y.roll(1)
+        with recording():
+            run = mp_trainer.train((x, y), net, quiet=True, **SMALL)
+        mistakes = mp_trainer.mistakes(run)
+        self.assertTrue(mistakes)
+        self.assertEqual([int(row["class"]) for row in mistakes], [y[row["index"]].item() for row in mistakes])
 
     def test_a_run_keeps_its_data_and_its_normalisation(self):
         class Lit(nn.Sequential):

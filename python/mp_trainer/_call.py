@@ -231,20 +231,29 @@ class Call:
         return {"mean": mean, "std": std}, None
 
     def _warn_of_own_input(self, module: nn.Module, own: Mapping[str, Any]) -> None:
-        """Warns if a module's recorded input replaces that of a dataset which normalises its images itself."""
+        """Warns if a module's recorded input replaces the floating-point values that the caller's code would give it."""
         import numpy as np
 
         from ._samples import IDENTITY
+        from .exported import Exported
 
         stored = self.stored
-        if stored is None or stored.normalization is None or stored.normalization == IDENTITY:
+        if stored is None or stored.normalization is None:
             return
+        has_pixel_values = stored.normalization == IDENTITY
+        if has_pixel_values and any(isinstance(layer, Exported) for layer in module.modules()):
+            return  # unlike timm's, this record is that of the weights
 
         name = type(module).__name__
         mean, std = stored.normalization
         if own.get("mean") is not None and "mean" not in self.options:
             is_same = np.allclose(own["mean"], mean, atol=1e-4) and np.allclose(own["std"], std, atol=1e-4)
-            if not is_same:
+            if not is_same and has_pixel_values:
+                warn(
+                    f"mp normalises the images with the mean and std that {name} records, so it gets other values than "
+                    f"in {name}(x): pass mean=0, std=1 if it takes them as they are"
+                )
+            elif not is_same:
                 warn(
                     f"the dataset's Normalize is replaced by the one that {name} records: "
                     f"pass mean={mean}, std={std} to keep it"

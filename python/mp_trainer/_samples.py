@@ -74,7 +74,7 @@ class Samples:
         self._has_batches = getattr(data, "batch_sampler", None) is not None  # or else _read_pairs finds out
 
         self._dataset = _unwrap(data)
-        self._steps = _list_steps(getattr(_find_transformed(self._dataset), "transform", None))
+        self._steps = _list_steps(_find_transform(_find_transformed(self._dataset)))
 
     @property
     def normalization(self) -> Normalization | None:
@@ -204,7 +204,7 @@ def _unwrap_progress_bar(data: Any) -> Any:
 def _unwrap(data: Any) -> Any:
     """Returns the dataset in a Subset or DataLoader."""
     data = _unwrap_progress_bar(data)
-    while _is_wrapper(data):
+    while _is_wrapper(data) and _find_transform(data) is None:
         data = data.dataset
     return data
 
@@ -213,10 +213,21 @@ def _is_wrapper(data: Any) -> bool:
     return hasattr(data, "dataset") and not hasattr(data, "transform")
 
 
+def _find_transform(dataset: Any) -> Any:
+    """Returns the attribute transform of a dataset, or else its only Compose, or None."""
+    if (transform := getattr(dataset, "transform", None)) is not None:
+        return transform
+    attributes = getattr(dataset, "__dict__", {})
+    composed = [
+        value for name, value in attributes.items() if type(value).__name__ == "Compose" and name != "target_transform"
+    ]
+    return composed[0] if len(composed) == 1 else None
+
+
 def _find_transformed(dataset: Any) -> Any:
     """Returns the dataset whose transform is applied last. A wrapper without one passes on the images that it wraps."""
     seen = set()
-    while getattr(dataset, "transform", None) is None and id(dataset) not in seen:
+    while _find_transform(dataset) is None and id(dataset) not in seen:
         seen.add(id(dataset))
         wrapped = _find_wrapped(dataset)
         if wrapped is None:
@@ -257,7 +268,7 @@ def _find_normalization(dataset: Any) -> Normalization | None:
             raise InputError("the parts of the ConcatDataset are normalised differently: give them the same transform")
         return first
 
-    steps = _list_steps(getattr(dataset, "transform", None))
+    steps = _list_steps(_find_transform(dataset))
     while steps and type(steps[-1]).__name__ in _STEPS_AFTER_NORMALIZE:
         steps.pop()
     if not steps:

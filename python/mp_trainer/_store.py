@@ -109,7 +109,7 @@ def store_splits(splits: Mapping[str, Samples], folder: pathlib.Path, *, is_stri
                 _write_archive(pairs, folder / f"{split}-000000.tar", stored, keeps_exif)
             else:
                 arrays.append(_ArrayFile(stack.enter_context(open(folder / f"x_{split}.npy", "w+b"))))
-                converter = _Converter(stored, samples.normalization, is_strict)
+                converter = _Converter(stored, split, samples.normalization, is_strict)
                 _write_arrays(pairs, converter, arrays[-1], folder / f"y_{split}.npy")
             stored.names = _merge_names(stored.names, samples.classes, split)
             if samples.has_labels:
@@ -191,8 +191,9 @@ def move_channels_first(image: np.ndarray) -> np.ndarray | None:
 class _Converter:
     """Converts images to [C H W], as bytes if that is exact, and otherwise as float32 from 0 to 1."""
 
-    def __init__(self, stored: Stored, normalization: Normalization | None, is_strict: bool) -> None:
+    def __init__(self, stored: Stored, split: str, normalization: Normalization | None, is_strict: bool) -> None:
         self._stored = stored
+        self._split = split
         self._normalization = normalization
         self._is_strict = is_strict
 
@@ -226,6 +227,11 @@ class _Converter:
             stored.channels = shape[0]
             stored.shapes.add((shape[1], shape[2]))
         expected = (stored.channels, *min(stored.shapes))
+        if shape != expected and index == 0:
+            raise InputError(
+                f"the images of split {self._split} have the shape {list(shape)}, but those of another have "
+                f"{list(expected)}: resize them in the transform, or pass Pillow images, which may have any size"
+            )
         if shape != expected:
             raise InputError(
                 f"image {index} has the shape {list(shape)}, but the first has {list(expected)}: "

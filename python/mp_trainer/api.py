@@ -193,7 +193,8 @@ def mistakes(
         call.add_models(model)
         result = call.run("mistakes")
     rows = [image | {"split": part["split"]} for part in result["splits"] for image in part["contradicted"]]
-    return [_name_by_position(row) for row in rows] if call.stored else rows
+    is_kept = data is None and all("/.datasets/" in row["path"] for row in rows)  # by train
+    return [_name_by_position(row) for row in rows] if call.stored or is_kept else rows
 
 
 @shorten_tracebacks

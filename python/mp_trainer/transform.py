@@ -1,4 +1,4 @@
-"""The preprocessing of mp's evaluation, for Pillow images."""
+"""The preprocessing of mp's evaluation, for Pillow images and arrays of bytes."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class Transform:
-    """Maps a Pillow image to a model's input [channels size size].
+    """Maps a Pillow image, or a tensor or array of bytes, to a model's input [channels size size].
 
     spec has the steps' parameters, for other programs.
     """
@@ -33,9 +33,11 @@ class Transform:
             "fit": images.get("fit", "crop"),
         } | {key: images[key] for key in ("preprocessor", "background", "pixel_range", "orientation") if key in images}
 
-    def __call__(self, image: Image.Image) -> torch.Tensor:
+    def __call__(self, image: Image.Image | torch.Tensor | np.ndarray) -> torch.Tensor:
         from PIL import Image, ImageOps
 
+        if not isinstance(image, Image.Image):
+            image = Image.fromarray(_convert_bytes(image))
         size, short = self.spec["size"], self.spec["resize"]
         fit = self.spec["fit"]
         if self.spec.get("orientation") != "stored":
@@ -64,3 +66,17 @@ class Transform:
 
     def __repr__(self) -> str:
         return f"Transform({self.spec})"
+
+
+def _convert_bytes(image: object) -> np.ndarray:
+    """Returns an image of bytes as [H W] or [H W 3], for Pillow."""
+    from ._samples import is_array, to_numpy
+    from ._store import move_channels_first
+
+    pixels = move_channels_first(to_numpy(image)) if is_array(image) else None
+    if pixels is None or pixels.dtype != np.uint8:
+        raise TypeError(
+            "the transform takes one Pillow image, or one uint8 tensor or array [C H W] or [H W C] with 1 or 3 "
+            "channels: for a batch of values from 0 to 1, use the module of load(run, pixels=True)"
+        )
+    return pixels[0] if len(pixels) == 1 else pixels.transpose(1, 2, 0)
