@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"mp/data"
+	"mp/data/archive"
 	"mp/data/container"
 	"mp/data/layout/dataset"
 	"mp/data/layout/filetree"
@@ -34,7 +35,21 @@ func (r *opener) isEmbeddedSource(ctx context.Context, name string) bool {
 
 // isDatasetOfItsOwn reports whether the validation images at a path must be opened separately.
 func (r *opener) isDatasetOfItsOwn(ctx context.Context, name string) bool {
-	return r.isEmbeddedSource(ctx, name) || r.hasOwnDescription(ctx, name)
+	return r.isEmbeddedSource(ctx, name) || r.hasOwnDescription(ctx, name) || r.hasOnlyArchives(name)
+}
+
+// hasOnlyArchives reports whether the images of a folder outside the dataset are all in archives.
+func (r *opener) hasOnlyArchives(name string) bool {
+	if filepath.IsLocal(name) {
+		return false
+	}
+	entries, _ := os.ReadDir(r.Path(name)) // LocateImages reports errors
+	isArchive := func(e os.DirEntry) bool { return naming.KindOf(e.Name()) == naming.ArchiveFile }
+	mayHaveImages := func(e os.DirEntry) bool {
+		isFolder := filetree.IsDir(filepath.Join(r.Path(name), e.Name())) && !strings.HasSuffix(e.Name(), archive.UnpackedSuffix)
+		return !naming.IsSystemPath(e.Name()) && (isFolder || naming.IsImageName(e.Name()))
+	}
+	return slices.ContainsFunc(entries, isArchive) && !slices.ContainsFunc(entries, mayHaveImages) && r.AppliesRevision(reading.ResolvedColumns)
 }
 
 // hasOwnDescription reports whether a folder or archive has a dataset.yaml other than the dataset's.

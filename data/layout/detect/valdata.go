@@ -35,15 +35,11 @@ func DescribeValidation(ctx context.Context, r *dataset.Reader, train *reading.S
 	}
 
 	s, err := g.proposeValidation(top, train)
-	if own := g.describeOnItsOwn(ctx, top, train); own != nil {
-		isSame := err == nil && slices.Equal(s.Images, own.Images) && s.Labels == own.Labels && s.List == own.List
-		if !isSame && r.AppliesRevision(reading.ResolvedColumns) {
-			s = own
-			err = g.useValidationFolder(ctx, own.Images[0])
-		}
-	}
 	if err != nil {
-		return s, err
+		s = nil
+	}
+	if s = cmp.Or(g.findBetterSource(ctx, top, s, train), s); s == nil {
+		return nil, err
 	}
 
 	if s.RowsFile() != "" {
@@ -251,66 +247,4 @@ func (g *detector) useValidationTable(top, around filetree.Node) error {
 	}
 	g.splitDirs[data.Val] = p
 	return nil
-}
-
-func (g *detector) useValidationFolder(ctx context.Context, name string) error {
-	found, err := g.LocateImages(ctx, name)
-	if err == nil {
-		g.splitDirs[data.Val] = found[0]
-	}
-	return err
-}
-
-// describeOnItsOwn detects the layout of top as that of a dataset, because its splits show which table belongs to which
-// folder. It returns the source with the table of --val-data, or else the first labelled one of val, test and train.
-// It returns nil if top has no splits, or if detection has a question.
-func (g *detector) describeOnItsOwn(ctx context.Context, top filetree.Node, train *reading.Source) *reading.Source {
-	if top.Folder == nil || hasLabelsInNames(train) || !g.hasTrainingSplit(top) {
-		return nil
-	}
-
-	r := dataset.NewReader(g.Path(top.RelPath), reading.Options{Without: g.Options.Without})
-	var err error
-	if r.Tree, err = filetree.Scan(ctx, r.Dir); err != nil {
-		return nil
-	}
-	r.MarkLetterFolders(r.Tree.Top)
-	r.Finder.Images = filetree.AppendEntries(nil, r.RootNode())
-	d, err := Describe(r, r.EnclosingFolders())
-	if err != nil {
-		return nil
-	}
-
-	for _, split := range []data.Split{data.Val, data.Test, data.Train} {
-		s := d.Splits[split]
-		if s == nil || s.Labels == reading.None {
-			continue
-		}
-		sharesTable := func(other *reading.Source) bool {
-			return other != s && s.RowsFile() != "" && other.RowsFile() == s.RowsFile()
-		}
-		hasOneFolder := len(s.Images) == 1 && !strings.Contains(s.Images[0], "*")
-		if !hasOneFolder || hasLabelsInNames(s) || slices.ContainsFunc(d.Sources(), sharesTable) {
-			return nil // selectValidationPart divides it
-		}
-
-		dir := g.DescriptionPath(top.RelPath)
-		if !g.isValDataTable() || reading.JoinPath(dir, s.RowsFile()) == g.Options.ValData {
-			s.Rebase(dir)
-			return s
-		}
-	}
-	return nil
-}
-
-// hasTrainingSplit reports whether the images in p have a folder or a table that is named like a training split.
-func (g *detector) hasTrainingSplit(p filetree.Node) bool {
-	for _, around := range []filetree.Node{p, p.SkipAllWrappers()} {
-		splitDirs, _, _ := g.FindSplitFolders(around)
-		hasTable := slices.ContainsFunc(around.TextFiles, func(name string) bool { return tables.SplitOfTable(name) == data.Train })
-		if splitDirs[data.Train].Folder != nil || hasTable {
-			return true
-		}
-	}
-	return false
 }

@@ -80,7 +80,7 @@ func (m *Labeler) adoptClassFile() error {
 
 	var folders []string
 	if reading.IsTable(s.Labels) {
-		folders = []string{path.Dir(s.Labels)}
+		folders = m.listTableFolders(s)
 	}
 	for _, p := range m.EnclosingFolders() {
 		folders = append(folders, path.Clean(p.RelPath))

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 
 	"mp/data"
 	"mp/data/layout/dataset"
@@ -70,6 +71,22 @@ func (m *Labeler) nameSplitNumbers(s *reading.Source) error {
 
 func (m *Labeler) isValData(s *reading.Source) bool {
 	return m.Options.ValData != "" && s == m.Description.Splits[data.Val]
+}
+
+// listTableFolders returns the folders that may have the class file for the table of s: its own, and for
+// outside --val-data those around it, the innermost first.
+func (m *Labeler) listTableFolders(s *reading.Source) []string {
+	folders := []string{path.Dir(s.Labels)}
+	if !m.isValData(s) || !path.IsAbs(s.Labels) {
+		return folders
+	}
+	for _, mount := range m.Outside {
+		for dir := folders[0]; strings.HasPrefix(dir, mount.Dir+"/"); {
+			dir = path.Dir(dir)
+			folders = append(folders, dir)
+		}
+	}
+	return folders
 }
 
 // readSharedClasses returns the description's class file. For a list of names, it returns dataset.yaml without its text.
@@ -165,7 +182,7 @@ func (m *Labeler) findUnusualSplitFile(s *reading.Source, shared *tables.Table) 
 	}
 
 	var files []string
-	for _, name := range m.listUnusedFiles(s, path.Dir(s.Labels)) {
+	for _, name := range m.listUnusedFiles(s, m.listTableFolders(s)...) {
 		t, err := m.ReadTable(name)
 		if err == nil && t.Text == shared.Text {
 			return nil, nil
@@ -310,10 +327,20 @@ func (m *Labeler) findOwnClassFile(s *reading.Source, shared *tables.Table) *tab
 		return nil
 	}
 
-	entries, _ := os.ReadDir(filepath.Dir(table.File)) // the table has been read from it
-	for _, e := range entries {
-		name := path.Join(path.Dir(s.Labels), e.Name())
-		mayLabelImages := naming.Stem(name) == "labels" && e.Name() != filepath.Base(shared.File)
+	var names []string
+	for i, folder := range m.listTableFolders(s) {
+		dir := folder
+		if i == 0 {
+			dir = filepath.Dir(table.File) // it may be in an unpacked archive
+		}
+		entries, _ := os.ReadDir(dir) // the table has been read through it
+		for _, e := range entries {
+			names = append(names, path.Join(folder, e.Name()))
+		}
+	}
+
+	for _, name := range names {
+		mayLabelImages := naming.Stem(name) == "labels" && path.Base(name) != filepath.Base(shared.File)
 		isNamedLikeClassFile := tables.IsClassFile(name) || tables.IsSynsetFile(name)
 		isClassFile := naming.KindOfExtension(name) == naming.TextFile && isNamedLikeClassFile && !mayLabelImages
 		if !isClassFile || name == s.Labels || name == s.List || m.IsIgnored(name) {
