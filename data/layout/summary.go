@@ -134,6 +134,10 @@ func summarize(m *inventory.Labeler, classes []string, unassigned []int) {
 	if e := m.Overlaps; e.Count > 0 {
 		s.AddNote("%s, such as %s, are listed for training and for another split, and are not trained on", naming.Pluralize(e.Count, "image"), e.Example)
 	}
+	if e := m.Relabeled; e.Count > 0 {
+		s.AddWarning("--val-data has other labels than the training split for %s, such as %s: if it lists other images of the same names, "+
+			"put it in their folder, and pass that", naming.Pluralize(e.Count, "image"), e.Example)
+	}
 	if len(m.Filter) > 0 && filtered.Count == 0 {
 		s.AddNote("the filter %s leaves out no image", reading.FormatFilter(m.Filter))
 	}

@@ -114,6 +114,7 @@ func (g *detector) collectTables(p filetree.Node, defaultSplit data.Split, depth
 // images. An unusable file that is named like a label file causes an error or sets g.TableErr.
 func (g *detector) addTable(p filetree.Node, name string, defaultSplit data.Split) error {
 	split, rest := naming.SplitFromName(naming.Stem(name))
+	hasSplitInName := split != ""
 	split = cmp.Or(split, defaultSplit)
 	t, err := g.OpenTable(g.DescriptionPath(path.Join(p.RelPath, name)), &reading.Source{Delimiter: g.Overrides.Delimiter})
 	if err == nil && !t.ListsExisting {
@@ -132,6 +133,10 @@ func (g *detector) addTable(p filetree.Node, name string, defaultSplit data.Spli
 	if t.ListsExisting {
 		if joined := tables.SplitOfTable(name); split == "" && joined != "" && g.AppliesRevisedRule() {
 			split = joined
+		}
+		mayNameValClasses := split == data.Val && !hasSplitInName && tables.IsClassFile(name) && naming.Stem(name) != "labels"
+		if mayNameValClasses && g.isClassNameTable(t) && t.ResolvesColumns() {
+			return nil
 		}
 		if split != "" || !g.isClassNameTable(t) {
 			t.Split = split

@@ -1,13 +1,9 @@
 package detect
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"os"
 	"path/filepath"
-	"slices"
-	"strings"
 
 	"mp/data"
 	"mp/data/layout/dataset"
@@ -15,8 +11,6 @@ import (
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
 	"mp/data/layout/tables"
-	"mp/internal/fspath"
-	"mp/internal/glob"
 )
 
 // DescribeValidation infers the source of --val-data, which is a folder, an archive or a table. It
@@ -29,7 +23,7 @@ func DescribeValidation(ctx context.Context, r *dataset.Reader, train *reading.S
 	}
 	g.splitDirs[data.Train] = trainDirs[0]
 
-	top, err := g.locateValData(ctx)
+	top, err := g.locateValData(ctx, train)
 	if err != nil {
 		return nil, err
 	}
@@ -57,15 +51,17 @@ func hasLabelsInNames(s *reading.Source) bool {
 }
 
 // locateValData returns the folder of --val-data, or the one around its table. It is empty for a table of the dataset's images.
-func (g *detector) locateValData(ctx context.Context) (top filetree.Node, _ error) {
+func (g *detector) locateValData(ctx context.Context, train *reading.Source) (top filetree.Node, _ error) {
 	name := g.Options.ValData
 	if g.isValDataTable() {
 		t, err := g.OpenTable(name, &reading.Source{})
 		if err != nil {
 			return top, err
 		}
-		name = filepath.Dir(name)
-		if filepath.IsLocal(name) || t.ListsExisting && !g.listsNeighbors(t) {
+		if filepath.IsLocal(name) {
+			return top, nil
+		}
+		if name = g.findListedFolder(t, train); name == "" {
 			return top, nil
 		}
 	}
@@ -76,93 +72,6 @@ func (g *detector) locateValData(ctx context.Context) (top filetree.Node, _ erro
 	}
 	clear(g.Tables) // they were inspected without these images
 	return found[0], nil
-}
-
-// listsNeighbors reports whether t, a table outside the dataset, lists images in its own folder, although the
-// dataset has images of the same names.
-func (g *detector) listsNeighbors(t *tables.Table) bool {
-	const comparedImages = 3
-	dir := filepath.Dir(t.File)
-	if filetree.IsFile(filepath.Join(dir, tables.CellAt(t.Sample[0], t.ImageCandidates[0]))) {
-		return true
-	}
-
-	compared := 0
-	for _, row := range t.Sample {
-		at := t.FindImage(g.Reader, row, t.ImageCandidates[0], filetree.Query{})
-		if at == filetree.Ambiguous {
-			at = g.findFirstMatch(t, row)
-		}
-		if at < 0 {
-			continue
-		}
-		if !g.hasOtherNamesake(dir, g.Path(g.Finder.Images[at].Name)) {
-			return false
-		}
-		compared++
-		if compared == comparedImages {
-			break
-		}
-	}
-	if compared == 0 || !g.AppliesRevision(reading.ResolvedColumns) {
-		return false
-	}
-
-	g.Summary.AddNote("%s labels the images next to it, and not those of the same names in the dataset; for these, copy it into the dataset", t.Name)
-	return true
-}
-
-// findFirstMatch returns one of the images that a row may name.
-func (g *detector) findFirstMatch(t *tables.Table, row []string) int {
-	first := filetree.Missing
-	isFirst := func(i int) bool {
-		if first == filetree.Missing {
-			first = i
-		}
-		return i == first
-	}
-	return t.FindImage(g.Reader, row, t.ImageCandidates[0], filetree.Query{Scope: isFirst})
-}
-
-// hasOtherNamesake reports whether dir, or one of two levels of folders in it, has a file that is named like
-// the dataset's file, and none of these is a copy of it.
-func (g *detector) hasOtherNamesake(dir, file string) bool {
-	content, err := os.ReadFile(file)
-	if err != nil {
-		return false // packing reports it
-	}
-
-	inner, _ := glob.In(dir, "*") // an unreadable folder has no images
-	datasetDir := fspath.Resolve(g.Dir) + "/"
-	if strings.HasPrefix(datasetDir, fspath.Resolve(dir)+"/") { // the other folders of a project may be versions of the dataset
-		inner = slices.DeleteFunc(inner, func(folder string) bool {
-			split, _ := naming.SplitFromName(filepath.Base(folder))
-			return !isEvaluationSplit(split)
-		})
-	}
-
-	folders := append([]string{dir}, inner...)
-	for _, folder := range inner {
-		entries, _ := os.ReadDir(folder)
-		for _, e := range entries {
-			if !e.Type().IsRegular() {
-				folders = append(folders, filepath.Join(folder, e.Name()))
-			}
-		}
-	}
-
-	isFound := false
-	for _, folder := range folders {
-		namesake := filepath.Join(folder, filepath.Base(file))
-		if !filetree.IsFile(namesake) || strings.HasPrefix(fspath.Resolve(folder)+"/", datasetDir) {
-			continue
-		}
-		if other, err := os.ReadFile(namesake); err != nil || bytes.Equal(other, content) {
-			return false
-		}
-		isFound = true
-	}
-	return isFound
 }
 
 func isEvaluationSplit(split data.Split) bool { return split == data.Val || split == data.Test }
@@ -239,7 +148,10 @@ func (g *detector) useValidationTable(top, around filetree.Node) error {
 	named := splitDirs[tables.SplitOfTable(t.Name)] // the splits may number their images independently
 	switch {
 	case p.Folder == nil:
-		return nil
+		if named.Folder == nil || !g.hasNamesakesOutside(t, named) || !g.AppliesRevision(reading.ResolvedColumns) {
+			return nil
+		}
+		p = named
 	case named.Folder != nil && named != p && countListed(named) >= max(countListed(p), 1) && g.AppliesRevision(reading.ResolvedColumns):
 		p = named
 	case isOutside && !refersOnlyTo(t, g.Reader, p) && countListed(top) > countListed(p) && g.AppliesRevision(reading.ResolvedColumns):
@@ -247,4 +159,10 @@ func (g *detector) useValidationTable(top, around filetree.Node) error {
 	}
 	g.splitDirs[data.Val] = p
 	return nil
+}
+
+// hasNamesakesOutside reports whether all images that t lists are in p, and some of their names are used elsewhere too.
+func (g *detector) hasNamesakesOutside(t *tables.Table, p filetree.Node) bool {
+	_, shared, elsewhere := coverage(t, g.Reader, p)
+	return shared > 0 && elsewhere == 0
 }

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 
 	"mp/data"
@@ -133,6 +134,7 @@ func TestValDataTableLabelsItsOwnImages(t *testing.T) {
 		"unlabelled test table":   {flat, kaggle + "train.csv" + rows + "\ntest.csv:image:v{i}.png", "", "train"},
 		"labelled test table":     {flat, "train/v{i}.png=seventh\ntest/v{i}.png\ntrain.csv:image,label:v{i}.png,{wrong}\ntest.csv" + rows, "", "test"},
 		"tables beside splits":    {flat, "train/v{i}.png=seventh\nval/v{i}.png\ntrain.csv:image,label:v{i}.png,{wrong}\nval.csv" + rows, "", "val"},
+		"test table without val":  {kaggle + "train.csv:image,label:v{i}.png,{wrong}\ntest_labels.csv" + rows, "", "test_labels.csv", "test"},
 		"test table of a dataset": {split + "\ntest/v{i}.png\ntest.csv" + rows, "", "test.csv", "test"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -170,6 +172,10 @@ func TestValDataTableNextToOtherImages(t *testing.T) {
 		"a copy":                    {layout: "old/images/v{i}.png\nold/" + rows, table: "old/val.csv", want: "set/cat"},
 		"another version":           {layout: "large/v{i}.png=third\n" + rows, table: "val.csv", want: "set/cat"},
 		"a validation folder":       {layout: "val/v{i}.png=third\n" + rows, table: "val.csv", want: "val"},
+		"test images":               {layout: "test/v{i}.png=third\n" + rows, table: "val.csv", want: "set/cat"},
+		"test images elsewhere":     {layout: "old/test/v{i}.png=third\nold/" + rows, table: "old/val.csv", want: "set/cat"},
+		"a folder of its name":      {layout: "clinic/v{i}.png=third\nclinic.csv:image,label:v{i}.png,{class}", table: "clinic.csv", want: "clinic"},
+		"annotations":               {layout: "new/images/v{i}.png=third\nnew/annotations/" + rows, table: "new/annotations/val.csv", want: "new/images"},
 		"another dataset":           {layout: "new/images/v{i}.png=third\nnew/" + rows, table: "new/val.csv", want: "new/images"},
 		"another, in released runs": {layout: "new/images/v{i}.png=third\nnew/" + rows, table: "new/val.csv", without: reading.LatestRevisions, want: "set/cat"},
 	} {
@@ -184,6 +190,70 @@ func TestValDataTableNextToOtherImages(t *testing.T) {
 			first := slices.IndexFunc(entries, func(e data.Entry) bool { return filepath.Base(e.Name) == "v0.png" })
 			if got, want := filepath.Dir(root.Path(entries[first].Name)), filepath.Join(project, c.want); got != want {
 				t.Errorf("got images in %s, want %s", got, want)
+			}
+		})
+	}
+}
+
+func TestHeldOutRowsStayInTheDataset(t *testing.T) {
+	project := layouttest.WriteLayout(t, "set/t{i}.png=third\nset/v{i}.png\nval/v{i}.png=other\n"+
+		"set/labels.csv:image,label:t{i}.png,{class}\nval.csv:image,label:v{i}.png,{class}")
+	dir := filepath.Join(project, "set")
+	root, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{ValData: filepath.Join(project, "val.csv")}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	entries, _ := root.Entries(data.Val)
+	if got := filepath.Dir(root.Path(entries[0].Name)); got != dir {
+		t.Errorf("got images in %s, want %s", got, dir)
+	}
+}
+
+func TestValDataThatContradictsTrainingLabelsGetsAWarning(t *testing.T) {
+	for label, want := range map[string]bool{"{wrong}": true, "{class}": false} {
+		project := layouttest.WriteLayout(t, "set/{class}/t{i}.png=third\nset/{class}/v{i}.png\nval.csv:image,label:v{i}.png,"+label)
+		o := reading.Options{Choices: reading.Choices{ValData: filepath.Join(project, "val.csv")}}
+		root, err := layout.Open(t.Context(), filepath.Join(project, "set"), o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if warnings := fmt.Sprint(root.ListWarnings(o)); strings.Contains(warnings, "has other labels") != want {
+			t.Errorf("with the labels %s, got the warnings %s", label, warnings)
+		}
+	}
+}
+
+func TestValDataHasItsOwnNumbering(t *testing.T) {
+	for name, c := range map[string]struct {
+		training, table, classFile, classes string
+		numbers                             [3]int // of cat, dog and ox
+	}{
+		"from 1":          {"numbers", "labels.csv", "classes.txt", "dog\nox\ncat\n", [3]int{3, 1, 2}},
+		"IDs like images": {"numbers", "labels.csv", "classes.csv", "id,name\n0,dog\n1,ox\n2,cat\n", [3]int{2, 0, 1}},
+		"above the table": {"numbers", "annotations/labels.csv", "classes.txt", "dog\nox\ncat\n", [3]int{2, 0, 1}},
+		"for folders":     {"folders", "labels.csv", "synsets.txt", "dog\nox\ncat\n", [3]int{2, 0, 1}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := layouttest.WriteEmptyFiles(t, "cat/a.png", "dog/b.png", "ox/c.png")
+			if c.training == "numbers" {
+				dir = layouttest.WriteEmptyFiles(t, "a.png", "b.png", "c.png", "d.png", "e.png", "f.png")
+				datatest.WriteFile(t, dir, "labels.csv", []byte("image,label\na.png,0\nb.png,1\nc.png,2\nd.png,0\ne.png,1\nf.png,2\n"))
+				datatest.WriteFile(t, dir, "classes.txt", []byte("cat\ndog\nox\n"))
+			}
+			other := layouttest.WriteLayout(t, "images/{i}.png")
+			rows := "image,label\n"
+			for i := range 24 {
+				rows += fmt.Sprintf("%d.png,%d\n", i, c.numbers[i%3])
+			}
+			datatest.WriteFile(t, other, c.table, []byte(rows))
+			datatest.WriteFile(t, other, c.classFile, []byte(c.classes))
+
+			root, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{ValData: other}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got := listValidationNumbers(t, root); len(got) != 24 {
+				t.Errorf("got %d validation images, want 24", len(got))
 			}
 		})
 	}

@@ -25,7 +25,7 @@ const maxClassFileBytes = 4 << 20
 var classFileName = regexp.MustCompile(`\.names$|^(` +
 	`(class(es)?|labels?|category|categories|names?)(to|2)(ids?|idx|index)|` +
 	`(ids?|idx|index)(to|2)(class(es)?|labels?|category|categories|names?)|` +
-	`(class|label|category)(names|map|mapping|indices)|classes|categories)\.`)
+	`(class|label|category)(names|map|mapping|indices)|classes|categories|synsets)\.`)
 
 // mappingFileName is like classFileName, for names that only confirm the content, because other files have them too.
 var mappingFileName = regexp.MustCompile(`^(id)?(map|mapping|mappings|names)\.|^data\.ya?ml$`)

@@ -78,6 +78,7 @@ type Labeler struct {
 	NoLabel     FaultCounter // listed images without a label
 	Conflicts   FaultCounter // images with two labels
 	Overlaps    FaultCounter // images listed for training and for another split
+	Relabeled   FaultCounter // training images to which --val-data gives another of the training labels
 	InvalidRows FaultCounter // rows that name no image
 	NotFound    FaultCounter // listed images that were not found
 }
@@ -232,6 +233,9 @@ func (m *Labeler) merge(old *Assignment, k Assignment, name, file string) {
 		if old.listed && k.listed && involvesTrain {
 			m.Overlaps.Add("%s", name)
 		}
+		if old.Split == data.Train && m.isRelabeledByValData(*old, k) {
+			m.Relabeled.Add("%s", name)
+		}
 		takesPrecedence := k.Split == data.Val || k.Split == data.Test && !old.listed
 		if old.Split == data.Train || k.listed && takesPrecedence {
 			*old = k
@@ -244,6 +248,15 @@ func (m *Labeler) merge(old *Assignment, k Assignment, name, file string) {
 			name, m.Labels[old.Label].Text, old.line, m.Labels[k.Label].Text, k.line, file)
 		old.Label = Conflicting
 	}
+}
+
+// isRelabeledByValData reports whether k is from --val-data, and has another label of the source of old.
+func (m *Labeler) isRelabeledByValData(old, k Assignment) bool {
+	if old.Label < 0 || k.Label < 0 || !m.isValData(m.Labels[k.Label].From) {
+		return false
+	}
+	label, isKnown := m.labelIDs[m.Labels[old.Label].From][m.Labels[k.Label].Text]
+	return isKnown && label != old.Label
 }
 
 // internLabel returns the index of a source's label in m.Labels, adding it if it is new. line is

@@ -272,7 +272,11 @@ func (m *Labeler) listPossibleClassFiles(s *reading.Source, folder string) []str
 func parseOwnNames(own *tables.Table, numbers, primaryNumbers []int) (map[int]string, error) {
 	unparsed := *own // parsing selects a delimiter
 	if slices.Min(primaryNumbers) == 0 && slices.Min(numbers) > 0 {
-		return own.ParseClassNames(append(slices.Clone(numbers), 0))
+		names, err := own.ParseClassNames(append(slices.Clone(numbers), 0))
+		if fromOne, otherErr := unparsed.ParseClassNames(numbers); err != nil && otherErr == nil && own.ResolvesColumns() {
+			return fromOne, nil
+		}
+		return names, err
 	}
 
 	names, err := own.ParseClassNames(numbers)
