@@ -142,6 +142,27 @@ func TestListOfTheModelsClassesInAnotherOrderIsAQuestion(t *testing.T) {
 	wantLossOf("tulip", "lily", "rose")
 }
 
+func TestSynsetsApplyToModelsThatHaveThem(t *testing.T) {
+	t.Parallel()
+	write := func(seed uint64, synsets string, labels ...string) string {
+		dir := writeLabeled(t, seed, labels...)
+		datatest.WriteFile(t, dir, "synsets.txt", []byte(synsets))
+		return dir
+	}
+	batch := write(100, "lily\nrose\ntulip\n", "0", "1", "2")
+
+	named := cmdtest.Train(t, listTinyArgs(t, write(0, "tulip\nlily\nrose\n", "0", "1", "2"))...)
+	if got := cmdtest.Evaluate(t, named.Directory); got.Images != 3 {
+		t.Errorf("got %d images, want the 3 that were held out", got.Images)
+	}
+	numbered := cmdtest.Train(t, listTinyArgs(t, writeLabeled(t, 0, "0", "1", "2"))...)
+	for run, labels := range map[string][]string{named.Directory: {"lily", "rose", "tulip"}, numbered.Directory: {"0", "1", "2"}} {
+		if got, want := cmdtest.Evaluate(t, run, batch), cmdtest.Evaluate(t, run, writeLabeled(t, 100, labels...)); got.Loss != want.Loss {
+			t.Errorf("the loss is %v with synsets, and %v with the labels %v", got.Loss, want.Loss, labels)
+		}
+	}
+}
+
 func TestValDataNoneAppliesOnlyToTheRunsDataset(t *testing.T) {
 	t.Parallel()
 	write := func(seed uint64) string {

@@ -192,7 +192,9 @@ func FindClassFile(r *dataset.Reader, d reading.Description, chain []filetree.No
 		for _, p := range append(r.Match(path.Dir(s.Labels)), chain...) {
 			for _, name := range p.TextFiles {
 				name = path.Join(p.RelPath, name)
-				if !tables.IsClassFile(name) && !(tables.IsSynsetFile(name) && r.AppliesRevision(reading.ResolvedColumns)) {
+				// A model may have been trained without the synsets, so evaluation reads them only if they are its classes.
+				areSynsets := tables.IsSynsetFile(name) && !r.Options.IsForEvaluation() && r.AppliesRevision(reading.ResolvedColumns)
+				if !tables.IsClassFile(name) && !areSynsets {
 					continue
 				}
 				other, err := r.OpenTable(name, &reading.Source{})
