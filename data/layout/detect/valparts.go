@@ -59,7 +59,7 @@ func (g *detector) selectValidationPart(s, train *reading.Source) error {
 }
 
 // isNamedAfterSplit reports whether the table or the folder of s is named like val_1.csv or test_images.
-// If a dataset was divided anew, such a split may still have the column or the folders of the original ones.
+// After a dataset is re-split, such a split may still have the original split column or split folders.
 func (g *detector) isNamedAfterSplit(s *reading.Source) bool {
 	folder := path.Dir(s.RowsFile())
 	if s.RowsFile() == "" {
