@@ -637,10 +637,24 @@ class Training(unittest.TestCase):
         with self.subTest("checkpoint"):
             self.assertTrue(os.path.exists(run["checkpoint"]))
 
-    def test_tensors_of_another_size_are_refused_with_their_split(self):
+    def test_test_tensors_of_another_size_are_refused_with_their_split(self):
         net, x, y = make_problem()
-        with self.assertRaisesRegex(mp_trainer.Error, r"split val have the shape \[3, 24, 24\].*Pillow images"):
-            mp_trainer.train((x, y), net, val_data=(torch.rand(24, 3, 24, 24), y), quiet=True, **SMALL)
+        with self.assertRaisesRegex(mp_trainer.Error, r"split test have the shape \[3, 24, 24\].*Pillow images"):
+            mp_trainer.train({"train": (x, y), "test": (torch.rand(24, 3, 24, 24), y)}, net, quiet=True, **SMALL)
+
+    def test_validation_tensors_may_be_larger(self):
+        self.addCleanup(os.chdir, os.getcwd())
+        os.chdir(tempfile.mkdtemp(dir="."))
+        _, x, y = make_problem()
+        net = nn.Sequential(nn.Conv2d(3, 5, 3), nn.AdaptiveMaxPool2d(1), nn.Flatten())
+        val = torch.randint(256, (12, 3, 24, 24)) / 255, y[:12]
+        with recording() as warned:
+            mp_trainer.train((x, y), net, val_data=val, quiet=True, **SMALL)
+            run = mp_trainer.train({"val": val, "train": (x, y)}, net, val_size=24, quiet=True, **SMALL)
+        self.assertEqual(sum("pass val_size=24" in text for text in warned), 1)
+
+        want = nn.functional.cross_entropy(mp_trainer.load(run, pixels=True)(val[0]), val[1]).item()
+        self.assertAlmostEqual(mp_trainer.evaluate(run)["loss"], want, places=4)
 
     def test_the_mistakes_of_a_run_have_positions(self):
         self.addCleanup(os.chdir, os.getcwd())

@@ -36,6 +36,7 @@ class Stored:
 
     folder: pathlib.Path
     shapes: set[tuple[int, int]] = field(default_factory=set)  # the heights and widths of the images
+    val_shape: tuple[int, int] | None = None  # that of validation arrays, if it differs
     channels: int = 1
     count: int = 0
     max_label: int = NO_LABEL
@@ -69,6 +70,17 @@ class Stored:
             (self.folder / "mp-classes.json").write_text(json.dumps(names))  # see data/container/shards.go
         else:
             np.save(self.folder / "class_names.npy", np.array(names))
+
+    def detach_validation(self) -> Stored:
+        """Moves the validation arrays to a dataset of their own, since the arrays of one dataset have one shape."""
+        folder = self.folder.with_name("val")
+        folder.mkdir(mode=0o700)
+        for kind in "xy":
+            (self.folder / f"{kind}_val.npy").rename(folder / f"{kind}_train.npy")
+        detached = Stored(folder, count=len(np.load(folder / "y_train.npy")), max_label=self.max_label)
+        detached.name_classes(self.written_names)
+        self.count -= detached.count
+        return detached
 
     def hash_files(self) -> str:
         digest = hashlib.sha256()
@@ -226,7 +238,13 @@ class _Converter:
         if not stored.shapes:
             stored.channels = shape[0]
             stored.shapes.add((shape[1], shape[2]))
-        expected = (stored.channels, *min(stored.shapes))
+        size = min(stored.shapes)
+        if self._split == "val":
+            if index == 0 and shape[1:] != size:
+                stored.val_shape = shape[1], shape[2]
+            size = stored.val_shape or size
+
+        expected = (stored.channels, *size)
         if shape != expected and index == 0:
             raise InputError(
                 f"the images of split {self._split} have the shape {list(shape)}, but those of another have "

@@ -57,6 +57,13 @@ def add_training_inputs(call: Call, data: Any, model: Any) -> None:
             is_normalized = stored.normalization not in (None, IDENTITY)
             if is_normalized and not starts_from_module and "mean" not in options:
                 warn("the dataset's Normalize is replaced by the model's normalisation: pass mean= and std= to keep it")
+            if stored.val_shape:
+                if "val_size" not in options:
+                    warn(
+                        "the validation images are resized like the training images: "
+                        f"pass val_size={min(stored.val_shape)} to keep their size"
+                    )
+                options.setdefault("val_data", _keep(call, stored.detach_validation()))
             call.arguments = [_keep(call, stored)]
     _add_other_data(call)
     if call.stored:
@@ -91,6 +98,7 @@ def _find_splits(data: Any, options: dict[str, Any]) -> dict[str, Any]:
         raise InputError(f"the data has the splits {list(splits)}, but none named train")
     if _is_in_memory(options.get("val_data")):
         splits["val"] = options.pop("val_data")
+    splits = {"train": splits["train"]} | splits  # its images define the shape
     if any(hasattr(split, "batch_sampler") for split in splits.values()):
         warn("a DataLoader's images are stored once, and mp then batches and shuffles them itself: pass batch_size=")
     return splits
