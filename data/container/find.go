@@ -69,6 +69,12 @@ func Exists(path string) bool {
 	return len(f.files) > 0 && f.looseImages == 0
 }
 
+// ExistsAmongImages reports whether a folder has containers and a few image files. Only Open can tell which are the dataset.
+func ExistsAmongImages(path string) bool {
+	f, _ := findContainers(path, false)
+	return len(f.files) > 0 && f.looseImages > 0
+}
+
 // listContainers returns the containers of o.Part, or else those at path.
 func (o Options) listContainers(path string) (searchResult, error) {
 	if o.Part != nil {

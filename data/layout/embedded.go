@@ -35,7 +35,17 @@ func (r *opener) isEmbeddedSource(ctx context.Context, name string) bool {
 
 // isDatasetOfItsOwn reports whether the validation images at a path must be opened separately.
 func (r *opener) isDatasetOfItsOwn(ctx context.Context, name string) bool {
-	return r.isEmbeddedSource(ctx, name) || r.hasOwnDescription(ctx, name) || r.hasOnlyArchives(name)
+	return r.isEmbeddedSource(ctx, name) || r.hasOwnDescription(ctx, name) || r.hasOnlyArchives(name) || r.hasIllustratedContainers(ctx, name)
+}
+
+// hasIllustratedContainers reports whether the image files in a folder only accompany a dataset in containers.
+func (r *opener) hasIllustratedContainers(ctx context.Context, name string) bool {
+	dir := r.Path(name)
+	if !container.ExistsAmongImages(dir) {
+		return false
+	}
+	root, _ := openContainers(ctx, dir, nil, validationOptions(r.Options)) // the image files are then read instead
+	return root != nil && r.AppliesRevision(reading.ResolvedColumns)
 }
 
 // hasOnlyArchives reports whether the images of a folder outside the dataset are all in archives.

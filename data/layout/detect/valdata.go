@@ -85,7 +85,7 @@ func (g *detector) proposeValidation(top filetree.Node, train *reading.Source) (
 
 	var err error
 	if g.isValDataTable() {
-		err = g.useValidationTable(top, around)
+		err = g.useValidationTable(top, around, train)
 	} else {
 		err = g.collectValidationTables(top, around, train)
 	}
@@ -122,7 +122,7 @@ func (g *detector) collectValidationTables(top, around filetree.Node, train *rea
 
 // useValidationTable opens the table of --val-data, and chooses the folder of its images. The parameters are those of
 // collectValidationTables, or empty.
-func (g *detector) useValidationTable(top, around filetree.Node) error {
+func (g *detector) useValidationTable(top, around filetree.Node, train *reading.Source) error {
 	t, err := g.OpenImageList(g.Options.ValData, &reading.Source{})
 	if err != nil {
 		return err
@@ -148,6 +148,9 @@ func (g *detector) useValidationTable(top, around filetree.Node) error {
 	named := splitDirs[tables.SplitOfTable(t.Name)] // the splits may number their images independently
 	switch {
 	case p.Folder == nil:
+		if tables.SplitOfTable(t.Name) == "" && g.listsWholeTestFolder(t, splitDirs[data.Test], train) {
+			named = splitDirs[data.Test]
+		}
 		if named.Folder == nil || !g.hasNamesakesOutside(t, named) || !g.AppliesRevision(reading.ResolvedColumns) {
 			return nil
 		}

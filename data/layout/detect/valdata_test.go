@@ -135,6 +135,7 @@ func TestValDataTableLabelsItsOwnImages(t *testing.T) {
 		"labelled test table":     {flat, "train/v{i}.png=seventh\ntest/v{i}.png\ntrain.csv:image,label:v{i}.png,{wrong}\ntest.csv" + rows, "", "test"},
 		"tables beside splits":    {flat, "train/v{i}.png=seventh\nval/v{i}.png\ntrain.csv:image,label:v{i}.png,{wrong}\nval.csv" + rows, "", "val"},
 		"test table without val":  {kaggle + "train.csv:image,label:v{i}.png,{wrong}\ntest_labels.csv" + rows, "", "test_labels.csv", "test"},
+		"solution":                {kaggle + "train.csv:image,label:v{i}.png,{wrong}\nsolution.csv" + rows, "", "solution.csv", "test"},
 		"test table of a dataset": {split + "\ntest/v{i}.png\ntest.csv" + rows, "", "test.csv", "test"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -223,39 +224,107 @@ func TestValDataThatContradictsTrainingLabelsGetsAWarning(t *testing.T) {
 	}
 }
 
+// writeNumbered writes 24 images in dir/split. Their labels are in a table, or else are the names of their folders.
+func writeNumbered(t *testing.T, dir, split, table string, numbers [3]int) {
+	rows := "image,label\n"
+	for i := range 24 {
+		folder := "images"
+		if table == "" {
+			folder = strconv.Itoa(numbers[i%3])
+		}
+		datatest.WriteFile(t, dir, filepath.Join(split, folder, fmt.Sprint(i, ".png")), nil)
+		rows += fmt.Sprintf("%d.png,%d\n", i, numbers[i%3])
+	}
+	if table != "" {
+		datatest.WriteFile(t, dir, filepath.Join(split, table), []byte(rows))
+	}
+}
+
 func TestValDataHasItsOwnNumbering(t *testing.T) {
+	const reordered = "dog\nox\ncat\n"
 	for name, c := range map[string]struct {
-		training, table, classFile, classes string
-		numbers                             [3]int // of cat, dog and ox
+		split, table string            // --val-data is the folder of the split
+		files        map[string]string // above it
+		numbers      [3]int            // of cat, dog and ox
 	}{
-		"from 1":          {"numbers", "labels.csv", "classes.txt", "dog\nox\ncat\n", [3]int{3, 1, 2}},
-		"IDs like images": {"numbers", "labels.csv", "classes.csv", "id,name\n0,dog\n1,ox\n2,cat\n", [3]int{2, 0, 1}},
-		"above the table": {"numbers", "annotations/labels.csv", "classes.txt", "dog\nox\ncat\n", [3]int{2, 0, 1}},
-		"for folders":     {"folders", "labels.csv", "synsets.txt", "dog\nox\ncat\n", [3]int{2, 0, 1}},
+		"from 1":          {"", "labels.csv", map[string]string{"classes.txt": reordered}, [3]int{3, 1, 2}},
+		"IDs like images": {"", "labels.csv", map[string]string{"classes.csv": "id,name\n0,dog\n1,ox\n2,cat\n"}, [3]int{2, 0, 1}},
+		"above the table": {"", "annotations/labels.csv", map[string]string{"classes.txt": reordered}, [3]int{2, 0, 1}},
+		"synsets":         {"", "labels.csv", map[string]string{"synsets.txt": reordered}, [3]int{2, 0, 1}},
+		"folders":         {"", "", map[string]string{"classes.txt": reordered}, [3]int{2, 0, 1}},
+		"one split":       {"val", "labels.csv", map[string]string{"classes.txt": reordered}, [3]int{2, 0, 1}},
+		"folders of one":  {"val", "", map[string]string{"classes.txt": reordered}, [3]int{2, 0, 1}},
+		"the nearest":     {"val", "labels.csv", map[string]string{"classes.txt": reordered, "val/classes.txt": "cat\ndog\nox\n"}, [3]int{0, 1, 2}},
+		"another project": {"val", "labels.csv", map[string]string{"classes.txt": "red\ngreen\nblue\n"}, [3]int{0, 1, 2}},
+	} {
+		for training, write := range map[string]func(dir string){
+			"class folders": func(dir string) {
+				for _, class := range []string{"cat", "dog", "ox"} {
+					datatest.WriteFile(t, dir, class+"/a.png", nil)
+				}
+			},
+			"numbers": func(dir string) {
+				writeNumbered(t, dir, "", "labels.csv", [3]int{0, 1, 2})
+				datatest.WriteFile(t, dir, "classes.txt", []byte("cat\ndog\nox\n"))
+			},
+			"numbered folders": func(dir string) {
+				writeNumbered(t, dir, "", "", [3]int{0, 1, 2})
+				datatest.WriteFile(t, dir, "dataset.yaml", []byte("classes: [cat, dog, ox]\n"))
+			},
+		} {
+			t.Run(name+"/"+training, func(t *testing.T) {
+				dir, other := t.TempDir(), t.TempDir()
+				write(dir)
+				writeNumbered(t, other, c.split, c.table, c.numbers)
+				for file, text := range c.files {
+					datatest.WriteFile(t, other, file, []byte(text))
+				}
+
+				root, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{ValData: filepath.Join(other, c.split)}})
+				if err != nil {
+					t.Fatal(err)
+				}
+				if got := listValidationNumbers(t, root); len(got) != 24 {
+					t.Errorf("got %d validation images, want 24", len(got))
+				}
+			})
+		}
+	}
+}
+
+func TestSplitOfALaterBatchUsesTheClassFileOfItsExport(t *testing.T) {
+	for name, c := range map[string]struct {
+		split, table, classes string
+		want                  string // the class of the label 0
+	}{
+		"table":           {"val", "labels.csv", "dog\nox\ncat\n", "dog"},
+		"folders":         {"test_images", "", "dog\nox\ncat\n", "dog"},
+		"no split":        {"clinic", "labels.csv", "dog\nox\ncat\n", "cat"},
+		"another project": {"val", "labels.csv", "red\ngreen\nblue\n", "cat"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			dir := layouttest.WriteEmptyFiles(t, "cat/a.png", "dog/b.png", "ox/c.png")
-			if c.training == "numbers" {
-				dir = layouttest.WriteEmptyFiles(t, "a.png", "b.png", "c.png", "d.png", "e.png", "f.png")
-				datatest.WriteFile(t, dir, "labels.csv", []byte("image,label\na.png,0\nb.png,1\nc.png,2\nd.png,0\ne.png,1\nf.png,2\n"))
-				datatest.WriteFile(t, dir, "classes.txt", []byte("cat\ndog\nox\n"))
-			}
-			other := layouttest.WriteLayout(t, "images/{i}.png")
-			rows := "image,label\n"
-			for i := range 24 {
-				rows += fmt.Sprintf("%d.png,%d\n", i, c.numbers[i%3])
-			}
-			datatest.WriteFile(t, other, c.table, []byte(rows))
-			datatest.WriteFile(t, other, c.classFile, []byte(c.classes))
-
-			root, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{ValData: other}})
+			export := t.TempDir()
+			writeNumbered(t, export, c.split, c.table, [3]int{0, 1, 2})
+			datatest.WriteFile(t, export, "classes.txt", []byte(c.classes))
+			o := reading.Options{ClassOfNumber: map[int]string{0: "cat", 1: "dog", 2: "ox"}}
+			root, err := layout.Open(t.Context(), filepath.Join(export, c.split), o)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got := listValidationNumbers(t, root); len(got) != 24 {
-				t.Errorf("got %d validation images, want 24", len(got))
+			if got := root.Classes()[0]; got != c.want {
+				t.Errorf("0 is %s, want %s", got, c.want)
 			}
 		})
+	}
+}
+
+func TestNoAnswerLabelsTheNamesakesOfAnotherBatch(t *testing.T) {
+	dir := layouttest.WriteLayout(t, "one/images/v{i}.png\ntwo/images/v{i}.png=other\n"+
+		"one/labels.csv:image,label:v{i}.png,{class}\ntwo/labels.csv:image,label:v{i}.png,{wrong}")
+	_, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{Labels: "two/labels.csv"}})
+	datatest.WantError(t, err, "folder1!=one")
+	if strings.Contains(err.Error(), "folder1!=two") {
+		t.Errorf("an answer leaves out the table's own images: %v", err)
 	}
 }
 

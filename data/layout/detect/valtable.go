@@ -152,3 +152,22 @@ func (g *detector) hasOtherNamesake(t *tables.Table, dir string, image int) bool
 	}
 	return isFound
 }
+
+// listsWholeTestFolder reports whether t, like the solution of a competition, has one row for each image in test, and
+// cannot have been held out of the training table.
+func (g *detector) listsWholeTestFolder(t *tables.Table, test filetree.Node, train *reading.Source) bool {
+	if test.Folder == nil {
+		return false
+	}
+	if only, shared, _ := coverage(t, g.Reader, test); only+shared != test.Total {
+		return false
+	}
+
+	var namesakes []int
+	for _, row := range t.Sample[:min(len(t.Sample), comparedImages)] {
+		if at := t.FindImage(g.Reader, row, t.ImageCandidates[0], filetree.Query{Scope: g.splitDirs[data.Train].ContainsImage}); at >= 0 {
+			namesakes = append(namesakes, at)
+		}
+	}
+	return g.areTrainingImages(namesakes, train)
+}

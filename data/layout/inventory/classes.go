@@ -245,14 +245,15 @@ func (m *Labeler) mapIndicesToClasses(classes []string, exact, folded map[string
 	return err
 }
 
-// foreignIndices returns the labels of other splits' tables and containers that are not among the
+// foreignIndices returns the labels of other splits' tables, containers and named folders that are not among the
 // classes, as numbers. It returns nil unless all are numbers.
 func (m *Labeler) foreignIndices(classes map[string]int32) []int {
 	var texts []string
 	for _, l := range m.Labels {
 		_, named := classes[l.Text]
 		isForeign := reading.IsTable(l.From.Labels) || l.From.Embedded != nil && l.From.Embedded.Split == ""
-		if !m.DefinesClass(l) && isForeign && !named {
+		isNamedByFile := m.hasValDataFolders(l.From) && len(m.Description.Classes) == 1 && m.isClassFileOf(l.From, m.Description.Classes[0])
+		if !m.DefinesClass(l) && (isForeign || isNamedByFile) && !named {
 			texts = append(texts, l.Text)
 		}
 	}

@@ -54,7 +54,7 @@ func (m *Labeler) adoptClassFile() error {
 
 	primary := m.Description.Primary()
 	isNumbered := func(s *reading.Source) bool {
-		return (s == primary || reading.IsTable(s.Labels)) && m.listNumbers(s) != nil
+		return (s == primary || reading.IsTable(s.Labels) || m.hasValDataFolders(s)) && m.listNumbers(s) != nil
 	}
 	i := slices.IndexFunc(m.Description.Sources(), isNumbered)
 	if i < 0 {
@@ -79,13 +79,13 @@ func (m *Labeler) adoptClassFile() error {
 	}
 
 	var folders []string
-	if reading.IsTable(s.Labels) {
-		folders = m.listTableFolders(s)
+	if reading.IsTable(s.Labels) || s != primary {
+		folders = m.listLabelFolders(s)
 	}
 	for _, p := range m.EnclosingFolders() {
 		folders = append(folders, path.Clean(p.RelPath))
 	}
-	search.files = m.listUnusedFiles(s, folders...)
+	search.files = m.listClassFileCandidates(s, folders, search.isClass)
 
 	t, err := m.findUnusualClassFile(search)
 	if t != nil && t.ResolvesColumns() {

@@ -203,8 +203,20 @@ func (m *Labeler) ambiguousRowError(t *tables.Table, line int, cells []string, i
 	reason := fmt.Sprintf("%s, line %d: %q matches several images, such as %s and %s; add its folder, or use one of them",
 		t.Name, line, tables.CellAt(cells, image), matches[0], matches[1])
 
+	isInTest := func(name string) bool { return slices.Contains(naming.ListFolderSplits(name), data.Test) }
+	if t.Name == m.Options.ValData && slices.ContainsFunc(matches, isInTest) {
+		reason += "; if it labels the test images, add \"test\" to its name"
+	}
+
+	// A table in batch2 does not label the namesakes in batch1.
+	nearby := slices.DeleteFunc(slices.Clone(matches), func(name string) bool { return !strings.HasPrefix(name, t.Query.Base+"/") })
+
 	var alternatives []reading.Alternative
 	for _, clauses := range m.listSeparatingFilters(matches) {
+		if len(nearby) > 0 && !slices.ContainsFunc(nearby, func(name string) bool { return passesClauses(clauses, name) }) {
+			continue
+		}
+
 		var leftOut []string
 		for _, c := range clauses {
 			leftOut = append(leftOut, c.Values...)
@@ -213,6 +225,11 @@ func (m *Labeler) ambiguousRowError(t *tables.Table, line int, cells []string, i
 		alternatives = append(alternatives, reading.Choose("filter", filter, "leave out "+plain.JoinTruncated(leftOut, naming.MaxListedNames)))
 	}
 	return m.AmbiguityError(reason, alternatives)
+}
+
+// passesClauses reports whether an image is kept by a result of listSeparatingFilters.
+func passesClauses(clauses []reading.Clause, name string) bool {
+	return !slices.ContainsFunc(clauses, func(c reading.Clause) bool { return slices.Contains(c.Values, reading.PathValue(c.Field, name)) })
 }
 
 // listSeparatingFilters returns filters that keep a part of the named images, by the first field in which their

@@ -4,10 +4,8 @@ import (
 	"maps"
 	"os"
 	"path"
-	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 
 	"mp/data"
 	"mp/data/layout/dataset"
@@ -24,7 +22,7 @@ import (
 // SplitClassFileAdvice explains how to name the labels of one split.
 const SplitClassFileAdvice = "save the numbers and names as classes.csv next to the table of labels"
 
-// renumberSplits converts the numeric labels of each table that has its own class file to the numbers of the description's.
+// renumberSplits converts the numeric labels of each split that has its own class file to the numbers of the description's.
 func (m *Labeler) renumberSplits() error {
 	for _, s := range m.Description.Sources() {
 		if err := m.nameSplitNumbers(s); err != nil {
@@ -34,7 +32,7 @@ func (m *Labeler) renumberSplits() error {
 		hasOwnTable := reading.IsTable(s.Labels) && s.Labels != m.Description.Primary().Labels
 		// A list of names in dataset.yaml applies to all splits of that dataset.
 		mayHaveOwnNames := len(m.Description.Classes) == 1 || len(m.Description.Classes) > 1 && m.isValData(s)
-		if hasOwnTable && mayHaveOwnNames {
+		if (hasOwnTable || m.hasValDataFolders(s)) && mayHaveOwnNames {
 			if err := m.renumberSplit(s); err != nil {
 				return err
 			}
@@ -48,7 +46,7 @@ func (m *Labeler) nameSplitNumbers(s *reading.Source) error {
 	primary := m.Description.Primary()
 	numbers := m.listNumbers(s)
 	areBothTables := reading.IsTable(s.Labels) && reading.IsTable(primary.Labels)
-	hasOwnFile := len(m.Description.Classes) == 1 && path.Dir(m.Description.Classes[0]) == path.Dir(s.Labels)
+	hasOwnFile := len(m.Description.Classes) == 1 && m.isClassFileOf(s, m.Description.Classes[0])
 	if !areBothTables || !hasOwnFile || numbers == nil || m.listNumbers(primary) != nil {
 		return nil
 	}
@@ -73,20 +71,9 @@ func (m *Labeler) isValData(s *reading.Source) bool {
 	return m.Options.ValData != "" && s == m.Description.Splits[data.Val]
 }
 
-// listTableFolders returns the folders that may have the class file for the table of s: its own, and for
-// outside --val-data those around it, the innermost first.
-func (m *Labeler) listTableFolders(s *reading.Source) []string {
-	folders := []string{path.Dir(s.Labels)}
-	if !m.isValData(s) || !path.IsAbs(s.Labels) {
-		return folders
-	}
-	for _, mount := range m.Outside {
-		for dir := folders[0]; strings.HasPrefix(dir, mount.Dir+"/"); {
-			dir = path.Dir(dir)
-			folders = append(folders, dir)
-		}
-	}
-	return folders
+// hasValDataFolders reports whether s is --val-data, and is labelled by its class folders.
+func (m *Labeler) hasValDataFolders(s *reading.Source) bool {
+	return m.isValData(s) && s.Labels == reading.ByFolders
 }
 
 // readSharedClasses returns the description's class file. For a list of names, it returns dataset.yaml without its text.
@@ -130,6 +117,7 @@ func (m *Labeler) renumberSplit(s *reading.Source) error {
 	if primary := m.findOwnClassFile(m.Description.Primary(), shared); primary != nil && primary.Text == own.Text {
 		return nil
 	}
+	origin := locateLabels(s)
 
 	sharedNames, err := m.parseSharedNames(*shared)
 	if err != nil {
@@ -137,7 +125,7 @@ func (m *Labeler) renumberSplit(s *reading.Source) error {
 	}
 	ownNames, err := parseOwnNames(own, numbers, primaryNumbers)
 	if err != nil {
-		m.Summary.AddWarning("the labels in %s are named from %s, because %s cannot be used: %v", s.Labels, shared.Name, own.Name, err)
+		m.Summary.AddWarning("the labels in %s are named from %s, because %s cannot be used: %v", origin, shared.Name, own.Name, err)
 		return nil
 	}
 
@@ -148,13 +136,13 @@ func (m *Labeler) renumberSplit(s *reading.Source) error {
 	isShared := func(n int) bool { return len(matches[n]) > 0 }
 	if !slices.ContainsFunc(numbers, isShared) { // as in a translation
 		m.Summary.AddWarning("%s has none of the names in %s, so the labels in %s are right only if both list the classes in the same order",
-			shared.Name, own.Name, s.Labels)
+			shared.Name, own.Name, origin)
 		return nil
 	}
 
 	m.MarkUsed(own)
 	m.isValDataRenumbered = m.isValDataRenumbered || m.isValData(s)
-	m.Summary.AddNote("the numbers in %s refer to %s", s.Labels, own.Name)
+	m.Summary.AddNote("the numbers in %s refer to %s", origin, own.Name)
 	for i, l := range m.Labels {
 		if l.From != s {
 			continue
@@ -177,12 +165,15 @@ func (m *Labeler) renumberSplit(s *reading.Source) error {
 func (m *Labeler) findUnusualSplitFile(s *reading.Source, shared *tables.Table) (*tables.Table, error) {
 	primaryNumbers := m.listNumbers(m.Description.Primary())
 	named, err := m.parseSharedNames(*shared)
-	if err != nil || path.Dir(s.Labels) == path.Dir(shared.Name) {
+	if err != nil || m.listLabelFolders(s)[0] == path.Dir(shared.Name) {
 		return nil, nil // namesForIndices reports the error
 	}
 
+	named = normalizeNames(named)
+	isClass := newClassMatcher(maps.Values(named))
+
 	var files []string
-	for _, name := range m.listUnusedFiles(s, m.listTableFolders(s)...) {
+	for _, name := range m.listClassFileCandidates(s, m.listLabelFolders(s), isClass) {
 		t, err := m.ReadTable(name)
 		if err == nil && t.Text == shared.Text {
 			return nil, nil
@@ -194,9 +185,8 @@ func (m *Labeler) findUnusualSplitFile(s *reading.Source, shared *tables.Table) 
 		}
 	}
 
-	named = normalizeNames(named)
 	return m.findUnusualClassFile(classFileSearch{
-		files: files, numbers: m.listNumbers(s), isClass: newClassMatcher(maps.Values(named)), assumed: named, isForSplit: true,
+		files: files, numbers: m.listNumbers(s), isClass: isClass, assumed: named, isForSplit: true,
 		parse: func(t *tables.Table) (map[int]string, error) {
 			return parseOwnNames(t, m.listNumbers(s), primaryNumbers)
 		},
@@ -322,37 +312,4 @@ func (m *Labeler) listTexts(s *reading.Source) (texts []string) {
 		}
 	}
 	return texts
-}
-
-// findOwnClassFile returns a file of class names next to the table of s that differs from shared, or nil.
-func (m *Labeler) findOwnClassFile(s *reading.Source, shared *tables.Table) *tables.Table {
-	table, err := m.OpenTable(s.Labels, s)
-	if err != nil || filepath.Dir(table.File) == filepath.Dir(shared.File) {
-		return nil
-	}
-
-	var names []string
-	for i, folder := range m.listTableFolders(s) {
-		dir := folder
-		if i == 0 {
-			dir = filepath.Dir(table.File) // it may be in an unpacked archive
-		}
-		entries, _ := os.ReadDir(dir) // the table has been read through it
-		for _, e := range entries {
-			names = append(names, path.Join(folder, e.Name()))
-		}
-	}
-
-	for _, name := range names {
-		mayLabelImages := naming.Stem(name) == "labels" && path.Base(name) != filepath.Base(shared.File)
-		isNamedLikeClassFile := tables.IsClassFile(name) || tables.IsSynsetFile(name)
-		isClassFile := naming.KindOfExtension(name) == naming.TextFile && isNamedLikeClassFile && !mayLabelImages
-		if !isClassFile || name == s.Labels || name == s.List || m.IsIgnored(name) {
-			continue
-		}
-		if t, err := m.readClassFile(name); err == nil && t.Text != shared.Text {
-			return t
-		}
-	}
-	return nil
 }
