@@ -113,6 +113,9 @@ func (r *opener) embedValidation(ctx context.Context, val, train *reading.Source
 	}
 
 	o := validationOptions(r.Options)
+	if r.Containers != nil && !r.Containers.Unnamed && o.ModelClasses == nil {
+		o.ModelClasses = r.Containers.Classes // they identify a class file
+	}
 	o.LabelColumn = strings.Join(val.LabelColumn, ",")
 	if o.LabelColumn == "" && r.Containers != nil {
 		o.LabelColumn = strings.Join(train.LabelColumn, ",")

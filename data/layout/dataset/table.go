@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/url"
 	"path"
+	"slices"
 	"strings"
 
 	"mp/data"
@@ -66,12 +67,53 @@ func (r *Reader) OpenTable(name string, s *reading.Source) (*tables.Table, error
 		return nil, err
 	}
 
+	unparsed := *t
 	t, err = t.Parse(r, s.Delimiter)
 	if err != nil {
 		return nil, err
 	}
+
+	// The paths of a second dataset's table are relative to that one, although the first may have the same paths.
+	if base := r.findMountedFolder(t); base != "" && r.listsDatasetImage(t) && t.ResolvesColumns() {
+		unparsed.Query.Base = base
+		if own, err := unparsed.Parse(outsideResolver{r}, s.Delimiter); err == nil && own.ListsExisting {
+			t = own
+		}
+	}
 	r.Tables[key] = t
 	return t, nil
+}
+
+// outsideResolver finds paths only among the images outside the dataset's folder.
+type outsideResolver struct{ *Reader }
+
+func (r outsideResolver) FindPath(name string, q filetree.Query) int {
+	scope := q.Scope
+	q.Scope = func(i int) bool { return !r.RootNode().ContainsImage(i) && (scope == nil || scope(i)) }
+	if at := r.Reader.FindPath(name, q); at != filetree.Outside {
+		return at
+	}
+	return filetree.Missing
+}
+
+// findMountedFolder returns the name of the folder of t if that is among the outside images of --val-data, or else "".
+func (r *Reader) findMountedFolder(t *tables.Table) string {
+	if r.Options.ValData == "" || t.Name == r.Overrides.Labels {
+		return ""
+	}
+	for _, m := range r.Outside {
+		if rest, ok := strings.CutPrefix(path.Dir(t.File)+"/", m.Dir+"/"); ok {
+			return path.Join(m.RelPath, rest)
+		}
+	}
+	return ""
+}
+
+// listsDatasetImage reports whether a sampled row of t names an image in the dataset's own folder.
+func (r *Reader) listsDatasetImage(t *tables.Table) bool {
+	return t.ListsExisting && slices.ContainsFunc(t.Sample, func(row []string) bool {
+		return r.RootNode().ContainsImage(t.FindImage(r, row, t.ImageCandidates[0], filetree.Query{}))
+	})
 }
 
 // readIDs reads a table of identifiers and image paths, and marks the file as used.

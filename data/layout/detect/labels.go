@@ -216,10 +216,16 @@ func (p *proposal) matchUnlabeled() (bool, error) {
 	}
 
 	var alternatives []reading.Alternative
+	isOutside := !p.RootNode().ContainsImage(p.dir.First)
 	for _, t := range p.SideTables {
-		if only, shared, _ := coverage(t, p.Reader, p.dir); only+shared > 0 && len(t.OtherColumns(&reading.Source{})) > 0 {
+		only, shared, _ := coverage(t, p.Reader, p.dir)
+		mayListImages := only > 0 || shared > 0 && !isOutside // otherwise it lists their namesakes in the dataset
+		if mayListImages && len(t.OtherColumns(&reading.Source{})) > 0 {
 			alternatives = append(alternatives, reading.Choose("val-data", t.Name, "this table has their labels"))
 		}
+	}
+	if name := p.DescriptionPath(p.dir.RelPath) + ".csv"; isOutside && filetree.IsFile(name) {
+		alternatives = append(alternatives, reading.Choose("val-data", name, "this table is named like them"))
 	}
 
 	reason := fmt.Sprintf("the validation images in %s have neither class folders nor a label file, which --val-data can name",

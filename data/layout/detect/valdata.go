@@ -146,16 +146,19 @@ func (g *detector) useValidationTable(top, around filetree.Node, train *reading.
 		return only + shared
 	}
 	named := splitDirs[tables.SplitOfTable(t.Name)] // the splits may number their images independently
+	isHeldOut := !isOutside && g.compareWithTraining(t, train).areHeldOut()
 	switch {
 	case p.Folder == nil:
-		if tables.SplitOfTable(t.Name) == "" && g.listsWholeTestFolder(t, splitDirs[data.Test], train) {
+		if isHeldOut {
+			named = g.splitDirs[data.Train]
+		} else if tables.SplitOfTable(t.Name) == "" && g.listsWholeFolder(t, splitDirs[data.Test]) {
 			named = splitDirs[data.Test]
 		}
 		if named.Folder == nil || !g.hasNamesakesOutside(t, named) || !g.AppliesRevision(reading.ResolvedColumns) {
 			return nil
 		}
 		p = named
-	case named.Folder != nil && named != p && countListed(named) >= max(countListed(p), 1) && g.AppliesRevision(reading.ResolvedColumns):
+	case !isHeldOut && named.Folder != nil && named != p && countListed(named) >= max(countListed(p), 1) && g.AppliesRevision(reading.ResolvedColumns):
 		p = named
 	case isOutside && !refersOnlyTo(t, g.Reader, p) && countListed(top) > countListed(p) && g.AppliesRevision(reading.ResolvedColumns):
 		p = top

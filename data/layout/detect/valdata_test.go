@@ -2,6 +2,7 @@ package detect_test
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -14,6 +15,7 @@ import (
 	"mp/data/layout/layouttest"
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
+	"mp/internal/fspath"
 )
 
 // listValidationNumbers returns the sorted numbers in the names of the validation images.
@@ -125,6 +127,8 @@ func TestValDataTableLabelsItsOwnImages(t *testing.T) {
 		want           string // the folder of the validation images
 	}{
 		"names of the dataset":    {flat, "images/v{i}.png\nlabels.csv" + rows, "labels.csv", "images"},
+		"paths of the dataset":    {"images/v{i}.png=other\nlabels.csv:image,label:images/v{i}.png,{wrong}", "images/v{i}.png\nlabels.csv:image,label:images/v{i}.png,{class}", "", "images"},
+		"foreign paths":           {flat, "images/v{i}.png\nlabels.csv:image,label:/home/me/export/images/v{i}.png,{class}", "", "images"},
 		"names of class folders":  {"{wrong}/v{i}.png=other", "images/v{i}.png\nlabels.csv" + rows, "labels.csv", "images"},
 		"names of two splits":     {split, "train/v{i}.png=seventh\nval/v{i}.png\nval.csv" + rows, "val.csv", "val"},
 		"test table":              {flat, "val/v{i}.png=seventh\ntest/v{i}.png\ntest.csv" + rows, "test.csv", "test"},
@@ -207,6 +211,107 @@ func TestHeldOutRowsStayInTheDataset(t *testing.T) {
 	entries, _ := root.Entries(data.Val)
 	if got := filepath.Dir(root.Path(entries[0].Name)); got != dir {
 		t.Errorf("got images in %s, want %s", got, dir)
+	}
+}
+
+func TestTablesOfOneSplitLabelTheSameFolder(t *testing.T) {
+	const images = "set/train/t{i}.png=third\nset/train/v{i}.png\n"
+	tablesIn := func(dir, val, prefix string) string {
+		return fmt.Sprintf("%[1]strain.csv:image,label:%[3]st{i}.png,{class}\n%[1]s%[2]s:image,label:%[3]sv{i}.png,{class}", dir, val, prefix)
+	}
+	for name, c := range map[string]struct{ others, dir, val, prefix string }{
+		"namesakes next to the tables": {"work/new/v{i}.png=other\n", "work/", "val.csv", ""},
+		"unlabelled test images":       {"set/test/v{i}.png=other\n", "splits/", "test.csv", ""},
+		"paths from the project":       {"", "", "val.csv", "set/train/"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			project := layouttest.WriteLayout(t, images+c.others+tablesIn(c.dir, c.val, c.prefix))
+			choices := reading.Choices{Labels: filepath.Join(project, c.dir, "train.csv"), ValData: filepath.Join(project, c.dir, c.val)}
+			root, err := layout.Open(t.Context(), filepath.Join(project, "set"), reading.Options{Choices: choices})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got, want := layouttest.DescribeCounts(root), "[cat dog ox] 24 24"; got != want {
+				t.Fatalf("got %s, want %s", got, want)
+			}
+			entries, _ := root.Entries(data.Val)
+			if got, want := entries[0].Name, "train/v0.png"; got != want {
+				t.Errorf("got the image %s, want %s", got, want)
+			}
+		})
+	}
+}
+
+func TestSecondDatasetMayHaveOtherImagesThanTheFirst(t *testing.T) {
+	const set = "images/v{i}.png%s\nlabels.csv:image,label:%sv{i}.png,%s"
+	for name, c := range map[string]struct {
+		prefix, path string
+		isInFirst    bool // the image is deleted from the first dataset, and otherwise from the second
+	}{
+		"more images":     {prefix: "images/", isInFirst: true},
+		"a deleted image": {path: "labels.csv"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := layouttest.WriteLayout(t, fmt.Sprintf(set, "=other", c.prefix, "{wrong}"))
+			other := layouttest.WriteLayout(t, fmt.Sprintf(set, "", c.prefix, "{class}"))
+			if err := os.Remove(filepath.Join(map[bool]string{true: dir, false: other}[c.isInFirst], "images/v0.png")); err != nil {
+				t.Fatal(err)
+			}
+			root, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{ValData: filepath.Join(other, c.path)}})
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			existing := 0
+			for _, source := range root.Sources(data.Val) {
+				if strings.HasPrefix(source.Path, other) && fspath.Exists(source.Path) {
+					existing++
+				}
+			}
+			if want := map[bool]int{true: 24, false: 23}[c.isInFirst]; existing != want {
+				t.Errorf("got %d images of the second dataset, want %d", existing, want)
+			}
+		})
+	}
+}
+
+func TestClassFileOfAnExportNamesEmbeddedValData(t *testing.T) {
+	export := t.TempDir()
+	writeNumbered(t, export, "val", "", [3]int{2, 0, 1})
+	datatest.WriteFile(t, export, "classes.txt", []byte("dog\nox\ncat\n"))
+	dir := t.TempDir()
+	var members []datatest.Member
+	for i := range 6 {
+		image := string(layouttest.DrawImage(nil, i, ""))
+		members = append(members, datatest.Member{Name: fmt.Sprint(i, ".png"), Content: image}, datatest.Member{Name: fmt.Sprint(i, ".cls"), Content: fmt.Sprint(i % 3)})
+	}
+	datatest.WriteFile(t, dir, "train-0.tar", datatest.Tar(t, members...))
+	datatest.WriteFile(t, dir, "mp-classes.json", []byte(`["cat", "dog", "ox"]`))
+
+	root, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{ValData: filepath.Join(export, "val")}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := listValidationNumbers(t, root); len(got) != 24 {
+		t.Errorf("got %d validation images, want 24", len(got))
+	}
+}
+
+func TestClassFileThatMayCountFromOneIsAQuestion(t *testing.T) {
+	export := t.TempDir()
+	writeNumbered(t, export, "test", "labels.csv", [3]int{1, 2, 2})
+	datatest.WriteFile(t, export, "classes.txt", []byte("dog\nox\ncat\n"))
+	_, err := layout.Open(t.Context(), filepath.Join(export, "test"), reading.Options{ModelClasses: []string{"cat", "dog", "ox"}})
+	datatest.WantError(t, err, "may count from 0 or from 1")
+}
+
+func TestUnlabelledValDataIsNotOfferedTheDatasetsTable(t *testing.T) {
+	dir := layouttest.WriteLayout(t, "images/v{i}.png=other\nlabels.csv:image,label:v{i}.png,{wrong}")
+	other := layouttest.WriteLayout(t, "test/v{i}.png\ntest.csv:image,label:v{i}.png,{class}")
+	_, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{ValData: filepath.Join(other, "test")}})
+	datatest.WantError(t, err, "--val-data "+filepath.Join(other, "test.csv"))
+	if strings.Contains(err.Error(), "labels.csv") {
+		t.Errorf("the dataset's table is offered: %v", err)
 	}
 }
 

@@ -18,36 +18,77 @@ import (
 // This file decides which images a table of --val-data outside the dataset lists. Exports number their images
 // independently, so its rows may match the dataset's images by coincidence.
 
-// comparedImages is the number of listed images whose namesakes are compared.
-const comparedImages = 3
+// comparedImages is the number of listed images whose namesakes are compared. Some may have been deleted.
+const comparedImages = 5
 
 // findListedFolder returns the outside folder of the images that t lists, or "" if they are the dataset's.
 func (g *detector) findListedFolder(t *tables.Table, train *reading.Source) string {
 	dir := filepath.Dir(t.File)
-	if !t.ListsExisting || filetree.IsFile(filepath.Join(dir, tables.CellAt(t.Sample[0], t.ImageCandidates[0]))) {
+	if len(t.ImageCandidates) > 0 && filetree.IsFile(filepath.Join(dir, tables.CellAt(t.Sample[0], t.ImageCandidates[0]))) {
+		return g.narrowToListed(t, dir)
+	}
+	if !t.ListsExisting {
 		return dir
 	}
+
+	rows := g.compareWithTraining(t, train)
+	hasPartner := train.RowsFile() != "" && filepath.Dir(g.Path(train.RowsFile())) == dir
+	if rows.areHeldOut() && (hasPartner || !g.hasEvaluationTable()) {
+		return ""
+	}
+
 	if naming.HasWord(filepath.Base(dir), "annotations", "annotation", "labels", "meta", "metadata") {
 		dir = filepath.Dir(dir)
 	}
-
-	listed := g.sampleListedImages(t)
 	candidates := []string{dir}
-	if g.enclosesDataset(dir) { // the other folders of a project may be test images, or versions of the dataset
-		candidates = g.listFoldersNamedLike(t, dir)
-		if len(candidates) > 0 && !g.areTrainingImages(listed, train) {
+	if isWithin(g.Dir, dir) { // the other folders of a project may be test images, or versions of the dataset
+		if !rows.areTrainedOn() {
 			return ""
 		}
+		candidates = g.listFoldersNamedLike(t, dir)
 	}
 
-	candidates = slices.DeleteFunc(candidates, func(folder string) bool {
-		return len(listed) == 0 || slices.ContainsFunc(listed, func(at int) bool { return !g.hasOtherNamesake(t, folder, at) })
-	})
+	listed := g.sampleListedImages(t)
+	candidates = slices.DeleteFunc(candidates, func(folder string) bool { return !g.hasOtherNamesakes(t, folder, listed) })
 	if len(candidates) != 1 || !g.AppliesRevision(reading.ResolvedColumns) {
 		return ""
 	}
-	g.Summary.AddNote("%s labels the images in %s; for those of the same names in the dataset, copy it into the dataset", t.Name, candidates[0])
+	g.Summary.AddWarning("%s labels the images in %s, and not those of the same names in the dataset: if it should, copy it into the dataset",
+		t.Name, candidates[0])
 	return candidates[0]
+}
+
+// narrowToListed implements findListedFolder for paths that are relative to dir. It avoids a folder that
+// contains the dataset, because the dataset's images would be found twice.
+func (g *detector) narrowToListed(t *tables.Table, dir string) string {
+	if !isWithin(g.Dir, dir) {
+		return dir
+	}
+
+	locate := func(row []string) string { return filepath.Join(dir, tables.CellAt(row, t.ImageCandidates[0])) }
+	folder := filepath.Dir(locate(t.Sample[0]))
+	isInDataset := isWithin(folder, g.Dir)
+	for !isInDataset && !isWithin(g.Dir, filepath.Dir(folder)) {
+		folder = filepath.Dir(folder)
+	}
+
+	isElsewhere := func(row []string) bool { return !strings.HasPrefix(locate(row), folder+"/") }
+	hasOneFolder := isInDataset || !isWithin(g.Dir, folder) && !slices.ContainsFunc(t.Sample, isElsewhere)
+	switch {
+	case !hasOneFolder || !g.AppliesRevision(reading.ResolvedColumns):
+		return dir
+	case isInDataset:
+		return ""
+	}
+	return folder
+}
+
+// hasEvaluationTable reports whether the dataset has a validation or test table of its own.
+func (g *detector) hasEvaluationTable() bool {
+	return slices.ContainsFunc(g.SideTables, func(t *tables.Table) bool {
+		_, hasLabels := t.LabelColumns(&reading.Source{})
+		return isEvaluationSplit(t.Split) && hasLabels
+	})
 }
 
 // sampleListedImages returns the first images of the dataset that the rows of t may name.
@@ -74,8 +115,9 @@ func (g *detector) sampleListedImages(t *tables.Table) (images []int) {
 	return images
 }
 
-func (g *detector) enclosesDataset(dir string) bool {
-	return strings.HasPrefix(fspath.Resolve(g.Dir)+"/", strings.TrimSuffix(fspath.Resolve(dir), "/")+"/")
+// isWithin reports whether the folder inner is outer, or is below it.
+func isWithin(inner, outer string) bool {
+	return strings.HasPrefix(fspath.Resolve(inner)+"/", strings.TrimSuffix(fspath.Resolve(outer), "/")+"/")
 }
 
 // listFoldersNamedLike returns the folders in dir, or next to the dataset, that have the name or the split of t.
@@ -85,7 +127,7 @@ func (g *detector) listFoldersNamedLike(t *tables.Table, dir string) (folders []
 		for _, folder := range listSubfolders(parent) {
 			own, _ := naming.SplitFromName(filepath.Base(folder))
 			isNamedAlike := filepath.Base(folder) == naming.Stem(t.Name) || own == split && isEvaluationSplit(split)
-			if isNamedAlike && !g.enclosesDataset(folder) {
+			if isNamedAlike && !isWithin(g.Dir, folder) {
 				folders = append(folders, folder)
 			}
 		}
@@ -103,71 +145,86 @@ func listSubfolders(dir string) (folders []string) {
 	return folders
 }
 
-// areTrainingImages reports whether train has all of the images, unlike those that were held out of its table.
-func (g *detector) areTrainingImages(images []int, train *reading.Source) bool {
-	others := slices.DeleteFunc(slices.Clone(images), g.splitDirs[data.Train].ContainsImage)
-	if len(others) > 0 || train.RowsFile() == "" {
-		return len(others) == 0
-	}
-
-	t, err := g.OpenImageList(train.RowsFile(), train)
-	if err != nil {
-		return false // CompleteColumns reports it
-	}
-	unlisted := slices.Clone(images)
-	column := t.ImageColumns()[0]
-	_ = t.ForEachRow(func(_ int, cells []string) error { // inspect has reported errors
-		at := t.FindImage(g.Reader, cells, column, filetree.Query{Scope: g.splitDirs[data.Train].ContainsImage})
-		unlisted = slices.DeleteFunc(unlisted, func(i int) bool { return i == at })
-		return nil
-	})
-	return len(unlisted) == 0
+// trainingOverlap counts the sampled rows of a table.
+type trainingOverlap struct {
+	rows     int
+	inFolder int // that name an image in the training folder
+	trained  int // of which the training split has the image
 }
 
-// hasOtherNamesake reports whether dir, or one of two levels of folders in it, has a file that t may list and that
-// is named like an image of the dataset, and whether no file of that name there is a copy of the image.
-func (g *detector) hasOtherNamesake(t *tables.Table, dir string, image int) bool {
-	file := g.Path(g.Finder.Images[image].Name)
-	content, err := os.ReadFile(file)
-	if err != nil {
-		return false // packing reports it
+// areHeldOut reports whether the rows look like those that were removed from the training table.
+func (o trainingOverlap) areHeldOut() bool { return o.trained == 0 && 2*o.inFolder > o.rows }
+
+func (o trainingOverlap) areTrainedOn() bool { return 2*o.trained > o.inFolder }
+
+// compareWithTraining looks up the sample of t among the images of train.
+func (g *detector) compareWithTraining(t *tables.Table, train *reading.Source) trainingOverlap {
+	inFolder := filetree.Query{Scope: g.splitDirs[data.Train].ContainsImage}
+	untrained := map[int]bool{}
+	for _, row := range t.Sample {
+		if at := t.FindImage(g.Reader, row, t.ImageCandidates[0], inFolder); at >= 0 {
+			untrained[at] = true
+		}
 	}
 
+	o := trainingOverlap{rows: len(t.Sample), inFolder: len(untrained), trained: len(untrained)}
+	if train.RowsFile() == "" {
+		return o
+	}
+	list, err := g.OpenImageList(train.RowsFile(), train)
+	if err != nil {
+		return o // CompleteColumns reports it
+	}
+
+	column := list.ImageColumns()[0]
+	_ = list.ForEachRow(func(_ int, cells []string) error { // inspect has reported errors
+		delete(untrained, list.FindImage(g.Reader, cells, column, inFolder))
+		return nil
+	})
+	o.trained -= len(untrained)
+	return o
+}
+
+// hasOtherNamesakes reports whether most images of the dataset have a namesake that t may list, in dir or in
+// two levels of folders below it, and whether no namesake there is a copy.
+func (g *detector) hasOtherNamesakes(t *tables.Table, dir string, images []int) bool {
 	folders := []string{dir}
 	for _, folder := range listSubfolders(dir) {
 		folders = append(append(folders, folder), listSubfolders(folder)...)
 	}
 
-	isFound := false
-	for _, folder := range folders {
-		namesake := filepath.Join(folder, filepath.Base(file))
-		if !filetree.IsFile(namesake) {
-			continue
+	matched := map[int]bool{}
+	for _, at := range images {
+		file := g.Path(g.Finder.Images[at].Name)
+		for _, folder := range folders {
+			namesake := filepath.Join(folder, filepath.Base(file))
+			if !filetree.IsFile(namesake) {
+				continue
+			}
+			if mayBeCopy(file, namesake) {
+				return false
+			}
+			isInTest := slices.Contains(naming.ListFolderSplits(strings.TrimPrefix(namesake, dir)), data.Test)
+			if !isInTest || tables.SplitOfTable(t.Name) == data.Test {
+				matched[at] = true
+			}
 		}
-		if other, err := os.ReadFile(namesake); err != nil || bytes.Equal(other, content) {
-			return false
-		}
-		isInTest := slices.Contains(naming.ListFolderSplits(strings.TrimPrefix(namesake, dir)), data.Test)
-		isFound = isFound || !isInTest || tables.SplitOfTable(t.Name) == data.Test
 	}
-	return isFound
+	return 2*len(matched) > len(images)
 }
 
-// listsWholeTestFolder reports whether t, like the solution of a competition, has one row for each image in test, and
-// cannot have been held out of the training table.
-func (g *detector) listsWholeTestFolder(t *tables.Table, test filetree.Node, train *reading.Source) bool {
-	if test.Folder == nil {
-		return false
-	}
-	if only, shared, _ := coverage(t, g.Reader, test); only+shared != test.Total {
-		return false
-	}
+// mayBeCopy reports whether two files are equal, or one cannot be read.
+func mayBeCopy(a, b string) bool {
+	first, firstErr := os.ReadFile(a)
+	second, secondErr := os.ReadFile(b)
+	return firstErr != nil || secondErr != nil || bytes.Equal(first, second)
+}
 
-	var namesakes []int
-	for _, row := range t.Sample[:min(len(t.Sample), comparedImages)] {
-		if at := t.FindImage(g.Reader, row, t.ImageCandidates[0], filetree.Query{Scope: g.splitDirs[data.Train].ContainsImage}); at >= 0 {
-			namesakes = append(namesakes, at)
-		}
+// listsWholeFolder reports whether t has one row for each image in p, as the solution of a competition does.
+func (g *detector) listsWholeFolder(t *tables.Table, p filetree.Node) bool {
+	if p.Folder == nil {
+		return false
 	}
-	return g.areTrainingImages(namesakes, train)
+	only, shared, _ := coverage(t, g.Reader, p)
+	return only+shared == p.Total
 }

@@ -1,6 +1,7 @@
 package inventory
 
 import (
+	"errors"
 	"fmt"
 	"iter"
 	"maps"
@@ -69,7 +70,9 @@ func (m *Labeler) adoptClassFile() error {
 	} else if m.Options.ClassOfNumber != nil {
 		search.isClass = newClassMatcher(maps.Values(m.Options.ClassOfNumber))
 	}
-	if search.isClass == nil {
+	if search.isClass == nil && m.Options.ModelClasses != nil {
+		search.isClass = newClassMatcher(slices.Values(m.Options.ModelClasses))
+	} else if search.isClass == nil {
 		return nil
 	}
 	if s == primary && m.areKnownNumbers(search.numbers) {
@@ -132,6 +135,11 @@ func (m *Labeler) findUnusualClassFile(s classFileSearch) (*tables.Table, error)
 			reason := fmt.Sprintf("%s may name the numeric labels, but it does not clearly give each number a known class; if it names them, %s", name, advice)
 			first := slices.Min(s.numbers)
 			if err := m.askAboutClassFile(reason, m.ChooseIgnore(name, fmt.Sprintf("name them as in training: %d is %s", first, s.assumed[first]))); err != nil {
+				return nil, err
+			}
+		case names == nil && s.mayCountFromOne(t):
+			reason := fmt.Sprintf("%s may name the numeric labels, but without the label 0, its names may count from 0 or from 1; %v", name, tables.ErrFirstNumber)
+			if err := m.askAboutClassFile(reason, m.ChooseIgnore(name, "it does not name them")); err != nil {
 				return nil, err
 			}
 		case names == nil:
@@ -238,6 +246,16 @@ func (s classFileSearch) judgeFile(t *tables.Table) (names map[int]string, isCan
 		return nil, true
 	}
 	return names, true
+}
+
+// mayCountFromOne reports whether t is a class file with known classes, whose first number the labels leave open.
+func (s classFileSearch) mayCountFromOne(t *tables.Table) bool {
+	if s.assumed != nil || !isNamedLikeClassFile(t.Name) || !slices.ContainsFunc(s.splitCells(t.Text), s.isClass) {
+		return false
+	}
+	unparsed := *t
+	_, err := s.parse(&unparsed)
+	return errors.Is(err, tables.ErrFirstNumber)
 }
 
 // isPlainMapping reports whether t is named like a mapping and has only one reading, unlike a table of old and new numbers.

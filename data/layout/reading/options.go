@@ -40,7 +40,7 @@ type Options struct {
 
 	// IsModelClass is set if a model is evaluated on the dataset, which then need not be fit for training.
 	IsModelClass func(name string) bool
-	ModelClasses []string // the names of that model's outputs, if it has any
+	ModelClasses []string // the names of that model's outputs, or of the classes for which the dataset is embedded
 
 	// ClassOfNumber names numeric labels, unless the dataset names them itself or has other numbers.
 	ClassOfNumber map[int]string
