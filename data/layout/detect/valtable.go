@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -21,11 +22,28 @@ import (
 // comparedImages is the number of listed images whose namesakes are compared. Some may have been deleted.
 const comparedImages = 5
 
+// labelsWord matches what the name of a table adds to that of its folder, as in batch2_labels.csv.
+var labelsWord = regexp.MustCompile(`(?i)^(labels?|annotations?)[_ -]|[_ -](labels?|annotations?)$`)
+
 // findListedFolder returns the outside folder of the images that t lists, or "" if they are the dataset's.
 func (g *detector) findListedFolder(t *tables.Table, train *reading.Source) string {
 	dir := filepath.Dir(t.File)
-	if len(t.ImageCandidates) > 0 && filetree.IsFile(filepath.Join(dir, tables.CellAt(t.Sample[0], t.ImageCandidates[0]))) {
+	if len(t.ImageCandidates) == 0 {
+		return dir
+	}
+
+	first := tables.CellAt(t.Sample[0], t.ImageCandidates[0])
+	if filetree.IsFile(filepath.Join(dir, first)) {
 		return g.narrowToListed(t, dir)
+	}
+	// The tables in project/splits often have paths that start in project.
+	project := filepath.Dir(dir)
+	inProject := filepath.Join(project, first)
+	isOtherFolder := strings.Contains(first, "/") && filetree.IsFile(inProject) && !isWithin(filepath.Dir(inProject), g.Dir)
+	if isOtherFolder && isWithin(g.Dir, project) {
+		if folder := g.narrowToListed(t, project); folder != project {
+			return folder
+		}
 	}
 	if !t.ListsExisting {
 		return dir
@@ -123,10 +141,11 @@ func isWithin(inner, outer string) bool {
 // listFoldersNamedLike returns the folders in dir, or next to the dataset, that have the name or the split of t.
 func (g *detector) listFoldersNamedLike(t *tables.Table, dir string) (folders []string) {
 	split := tables.SplitOfTable(t.Name)
+	subject := labelsWord.ReplaceAllString(naming.Stem(t.Name), "")
 	for _, parent := range slices.Compact([]string{fspath.Resolve(dir), filepath.Dir(fspath.Resolve(g.Dir))}) {
 		for _, folder := range listSubfolders(parent) {
 			own, _ := naming.SplitFromName(filepath.Base(folder))
-			isNamedAlike := filepath.Base(folder) == naming.Stem(t.Name) || own == split && isEvaluationSplit(split)
+			isNamedAlike := filepath.Base(folder) == subject || own == split && isEvaluationSplit(split)
 			if isNamedAlike && !isWithin(g.Dir, folder) {
 				folders = append(folders, folder)
 			}

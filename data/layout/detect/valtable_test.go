@@ -101,6 +101,7 @@ func listProjects() (projects []project) {
 		{"set/images", "b/images", "set/labels.csv", "b/labels.csv", "", ""},
 		{"set/images", "b/images", "set/labels.csv", "b/annotations/val.csv", "", ""},
 		{"set/train", "b/val", "set/train.csv", "b/val.csv", "", ""},
+		{"set", "batch2", "set/labels.csv", "labels_batch2.csv", "", ""},
 		{"set", "val", "train.csv", "val.csv", "", ""},
 		{"set/images", "val/images", "train.csv", "val.csv", "", ""},
 	} {
@@ -113,7 +114,7 @@ func listProjects() (projects []project) {
 			}
 		}
 	}
-	return projects
+	return append(projects, project{"set", "clinic", "splits/train.csv", "splits/val.csv", "", "relative to the project"})
 }
 
 func TestTableOfValDataNeverLabelsNamesakes(t *testing.T) {
