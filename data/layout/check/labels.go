@@ -240,7 +240,8 @@ func (c *checker) findLargerTable(p *profile) *dataset.Question {
 
 	sample, _ := p.Sample() // check has reported errors
 	isUnused := func(s dataset.Span) bool {
-		return c.Assignments[s.First].Split == "" && c.Exclusions[s.First] == inventory.Included
+		isInValData := c.Options.ValData != "" && !c.RootNode().ContainsImage(s.First) // its training split is meant to be unused
+		return !isInValData && c.Assignments[s.First].Split == "" && c.Exclusions[s.First] == inventory.Included
 	}
 	unused := slices.DeleteFunc(slices.Clone(sample), func(s dataset.Span) bool { return !isUnused(s) })
 	if 2*len(unused) <= len(sample) || len(unused) <= min(c.inTrain, tables.SampleRows/2) {

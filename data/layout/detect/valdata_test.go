@@ -459,3 +459,16 @@ func TestMissingValDataIsNamed(t *testing.T) {
 	_, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{ValData: filepath.Join(t.TempDir(), "moved")}})
 	datatest.WantError(t, err, "moved does not exist; pass the current path")
 }
+
+func TestTrainingTableOfValDataIsNoRivalToTheDatasets(t *testing.T) {
+	dir := layouttest.WriteLayout(t, "images/v{i}.png=other\nlabels.csv:image,label:v{i}.png,{class}")
+	other := layouttest.WriteLayout(t, "train/t{i}.png=third\ntrain/u{i}.png=seventh\nval/w{i}.png\n"+
+		"train.csv:image,label:t{i}.png,{class}\ntrain.csv:image,label:u{i}.png,{class}\nval.csv:image,label:w{i}.png,{class}")
+	root, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{ValData: other}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, want := layouttest.DescribeCounts(root), "[cat dog ox] 24 24"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
