@@ -68,8 +68,9 @@ ratios: all peers ## speed of ten families against PyTorch, onnxruntime and torc
 	scripts/bench/ratios.py $(RATIOS)
 
 LAYOUTS ?= 20000
-layouts: libs ## dataset detection on 20,000 generated layouts, five minutes (LAYOUTS=, SEED=)
+layouts: libs ## dataset detection on 20,000 generated layouts and 90 large ones, ten minutes (LAYOUTS=, SEED=)
 	go test -count=1 -timeout 0 -v ./test/layouts -first $(SEED)00000 -layouts $(LAYOUTS)
+	go test -count=1 -timeout 0 -v ./test/layouts -first $(SEED)00000 -layouts 90 -scale 50 -run 'GeneratedLayouts|AsValData'
 
 # Each SEED selects other sequences. They wait for timeouts half of the time, so two run per core.
 SEQUENCES ?= 3000

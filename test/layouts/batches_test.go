@@ -100,7 +100,7 @@ var printedCount = regexp.MustCompile(`(?m)^(training|validation) +(\d+) image`)
 
 // checkBatches packs root as a new run does, and compares an epoch of each split with the truth and the summary.
 func (d *dataset) checkBatches(ctx context.Context, dir string, root *layout.Root) error {
-	packs := pack.Packs{Root: root, Folders: []string{filepath.Join(dir, "packs")}, ImageSize: imageSize, Store: pack.StoreRaw, Workers: 1}
+	packs := pack.Packs{Root: root, Folders: []string{filepath.Join(dir, "packs")}, ImageSize: imageSize(), Store: pack.StoreRaw, Workers: 1}
 	packs.SkipBad, _ = fraction.ParseAllowance("1000")
 	train, val, err := packs.OpenTrainVal(ctx)
 	if err != nil {
@@ -150,7 +150,7 @@ func forEachInEpoch(ctx context.Context, p *pack.Pack, visit func(id int, kind i
 	recipe, err := augment.NewRecipe("none")
 	must(err)
 	batches, err := loader.New(loader.Config{
-		Images: p, Sampler: sampler, Recipe: recipe, Epochs: 1, Workers: 1, Size: func(int) int { return imageSize }, MaxSize: imageSize,
+		Images: p, Sampler: sampler, Recipe: recipe, Epochs: 1, Workers: 1, Size: func(int) int { return imageSize() }, MaxSize: imageSize(),
 	})
 	if err != nil {
 		return err
@@ -164,13 +164,13 @@ func forEachInEpoch(ctx context.Context, p *pack.Pack, visit func(id int, kind i
 		}
 		for n, label := range b.Labels {
 			code := 0
-			for bit := range codeBits {
-				at := 4 * (n*3*imageSize*imageSize + bit*blockSize) // in the first row of the first channel
+			for bit := range codeBits() {
+				at := 4 * (n*3*imageSize()*imageSize() + bit*blockSize) // in the first row of the first channel
 				if math.Float32frombits(binary.NativeEndian.Uint32(b.X[at:])) > 0 {
 					code |= 1 << bit
 				}
 			}
-			if err := visit(code&(1<<idBits-1), imageKind(code>>idBits), p.Classes()[label]); err != nil {
+			if err := visit(code&(1<<idBits()-1), imageKind(code>>idBits()), p.Classes()[label]); err != nil {
 				return err
 			}
 		}

@@ -92,7 +92,7 @@ func (d *dataset) metadataColumn(title string) column {
 		case "age":
 			return 20 + n%60
 		case "width":
-			return imageSize
+			return imageSize()
 		case "date":
 			return fmt.Sprintf("2021-%02d-%02d", 1+n%12, 1+n%28)
 		case "url":

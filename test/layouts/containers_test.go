@@ -197,7 +197,7 @@ func imageArray(rows []*sample, kind imageKind, dimensions string) []byte {
 		}
 	}
 	sizes := map[string]string{"NHW": "%d, %d, %[2]d", "NHWC": "%d, %d, %[2]d, 3", "NCHW": "%d, 3, %d, %[2]d"}[dimensions]
-	return npyFile("|u1", fmt.Sprintf(sizes, len(rows), imageSize), elements)
+	return npyFile("|u1", fmt.Sprintf(sizes, len(rows), imageSize()), elements)
 }
 
 // columnArray returns a column as an array of one dimension. A missing number is -1.

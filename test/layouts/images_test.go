@@ -6,6 +6,7 @@ import (
 	"image/color"
 	"image/jpeg"
 	"image/png"
+	"math/bits"
 	"math/rand/v2"
 	"strings"
 	"sync"
@@ -32,22 +33,21 @@ func (k imageKind) String() string {
 
 // An image encodes its sample's ID and its kind as black and white blocks along its top, which
 // survive JPEG compression and any container.
-const (
-	idBits    = 10
-	codeBits  = idBits + 2
-	blockSize = 2
-	imageSize = codeBits * blockSize
-)
+const blockSize = 2
+
+func idBits() int    { return 10 + bits.Len(uint(*scale-1)) }
+func codeBits() int  { return idBits() + 2 }
+func imageSize() int { return codeBits() * blockSize }
 
 // drawImage returns noise, or for a mask a white square on black, below the code.
 func drawImage(id int, kind imageKind) *image.Gray {
-	m := image.NewGray(image.Rect(0, 0, imageSize, imageSize))
+	m := image.NewGray(image.Rect(0, 0, imageSize(), imageSize()))
 	if kind == thumbnail {
-		m = image.NewGray(image.Rect(0, 0, imageSize, imageSize/4))
+		m = image.NewGray(image.Rect(0, 0, imageSize(), imageSize()/4))
 	}
-	r, code := rand.New(rand.NewPCG(uint64(id), uint64(kind))), id|int(kind)<<idBits
+	r, code := rand.New(rand.NewPCG(uint64(id), uint64(kind))), id|int(kind)<<idBits()
 	for i := range m.Pix {
-		switch x, y := i%imageSize, i/imageSize; {
+		switch x, y := i%imageSize(), i/imageSize(); {
 		case y < blockSize:
 			m.Pix[i] = byte(255 * (code >> (x / blockSize) & 1))
 		case kind != mask:
@@ -64,16 +64,16 @@ func identify(file []byte) (id int, kind imageKind, ok bool) {
 	code, found := codesByFile.Load(string(file))
 	if !found {
 		m, err := pixel.DecodeFile(file)
-		if err != nil || m.W != imageSize {
+		if err != nil || m.W != imageSize() {
 			return 0, 0, false
 		}
-		bits := 0
-		for i := range codeBits {
-			bits |= int(m.Pix[3*i*blockSize]>>7) << i
+		decoded := 0
+		for i := range codeBits() {
+			decoded |= int(m.Pix[3*i*blockSize]>>7) << i
 		}
-		code, _ = codesByFile.LoadOrStore(string(file), bits)
+		code, _ = codesByFile.LoadOrStore(string(file), decoded)
 	}
-	return code.(int) & (1<<idBits - 1), imageKind(code.(int) >> idBits), true
+	return code.(int) & (1<<idBits() - 1), imageKind(code.(int) >> idBits()), true
 }
 
 // All datasets share a few hundred images, so encoding and decoding are cached.
@@ -89,7 +89,7 @@ func imageFile(id int, kind imageKind, ext string) []byte {
 	if kind != mask { // photographs are RGB
 		rgb := image.NewRGBA(m.Bounds())
 		for i, v := range m.(*image.Gray).Pix {
-			rgb.SetRGBA(i%imageSize, i/imageSize, color.RGBA{v, v, v, 255})
+			rgb.SetRGBA(i%imageSize(), i/imageSize(), color.RGBA{v, v, v, 255})
 		}
 		m = rgb
 	}

@@ -20,6 +20,7 @@ const defaultLayouts = 600
 var (
 	numLayouts = flag.Int("layouts", defaultLayouts, "number of datasets to generate")
 	firstSeed  = flag.Uint64("first", 0, "seed of the first dataset")
+	scale      = flag.Int("scale", 1, "factor for the number of images")
 	keepDir    = flag.String("keep", "", "folder in which to keep the minimized datasets that fail")
 	maxReports = flag.Int("reports", 10, "number of failures to minimize and report")
 )

@@ -118,10 +118,10 @@ func (d *dataset) chooseSplits() {
 func (d *dataset) createSamples() {
 	r, group := d.rand("samples"), 0
 	for class := range d.classes {
-		for g := range 5 + r.IntN(3) {
+		for g := range (5 + r.IntN(3)) * *scale {
 			split := data.Train
-			if g < len(d.splits) {
-				split = d.splits[g]
+			if part := g / *scale; part < len(d.splits) {
+				split = d.splits[part]
 			}
 			for range 3 {
 				s := &sample{class: class, group: group, split: split}
