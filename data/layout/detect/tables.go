@@ -349,7 +349,7 @@ func (g *detector) isSplitList(t *tables.Table, split data.Split) bool {
 // split. That split's images are in p, and lists are the tables that select them.
 func (g *detector) trainTableCovers(t *tables.Table, split data.Split, p filetree.Node, lists []*tables.Table) bool {
 	if p == g.root {
-		return lists != nil && (split == data.Val || hasFirstImageOf(t, g.Reader, lists[0]))
+		return lists != nil && (split == data.Val || g.labelsTestList(t, lists[0]))
 	}
 
 	only, both, _ := coverage(t, g.Reader, p)
@@ -394,15 +394,33 @@ func (g *detector) assignsSplitsOrGroups(t *tables.Table, p filetree.Node) bool 
 	return hasSplitColumn && !foldersAssignSplits
 }
 
-// hasFirstImageOf reports whether t has a row for the first image of list.
-func hasFirstImageOf(t *tables.Table, r *dataset.Reader, list *tables.Table) (found bool) {
-	wanted := list.FindImage(r, list.Sample[0], list.ImageColumns()[0], filetree.Query{})
-	image := t.ImageColumns()[0]
+// labelsTestList reports whether t labels the images of list. The first one may be deleted, or have no label.
+func (g *detector) labelsTestList(t, list *tables.Table) bool {
+	if g.listsMostOf(t, list, list.Sample[:1]) {
+		return true
+	}
+	return g.listsMostOf(t, list, list.Sample) && g.AppliesRevision(reading.ResolvedColumns)
+}
+
+// listsMostOf reports whether t has a row for most of the existing images in some rows of list.
+func (g *detector) listsMostOf(t, list *tables.Table, rows [][]string) bool {
+	unlisted := map[int]bool{}
+	column := list.ImageColumns()[0]
+	for _, row := range rows {
+		if at := list.FindImage(g.Reader, row, column, filetree.Query{}); at >= 0 {
+			unlisted[at] = true
+		}
+	}
+
+	existing := len(unlisted)
+	column = t.ImageColumns()[0]
 	_ = t.ForEachRow(func(_ int, cells []string) error { // inspect has reported errors
-		found = found || wanted >= 0 && t.FindImage(r, cells, image, filetree.Query{}) == wanted
+		if len(unlisted) > 0 {
+			delete(unlisted, t.FindImage(g.Reader, cells, column, filetree.Query{}))
+		}
 		return nil
 	})
-	return found
+	return 2*len(unlisted) < existing
 }
 
 // chooseTable returns the explicit or only table among tables, nil if there is none, or an
@@ -455,7 +473,7 @@ func (g *detector) chooseTable(located []*tables.Table, split data.Split) (*tabl
 	}
 
 	reason := fmt.Sprintf("%s and %s both list %s images", located[0].Name, located[1].Name, split)
-	if slices.Equal(located[0].Header, located[1].Header) && !hasFirstImageOf(located[0], g.Reader, located[1]) {
+	if slices.Equal(located[0].Header, located[1].Header) && !g.listsMostOf(located[0], located[1], located[1].Sample) {
 		reason += " (to use both, merge their rows into one file)"
 	}
 	return nil, g.AmbiguityError(reason, options)

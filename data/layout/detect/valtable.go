@@ -32,15 +32,14 @@ func (g *detector) findListedFolder(t *tables.Table, train *reading.Source) stri
 		return dir
 	}
 
-	first := tables.CellAt(t.Sample[0], t.ImageCandidates[0])
-	if filetree.IsFile(filepath.Join(dir, first)) {
+	if g.hasPathsFrom(t, dir) {
 		return g.narrowToListed(t, dir)
 	}
 	// The tables in project/splits often have paths that start in project.
 	project := filepath.Dir(dir)
-	inProject := filepath.Join(project, first)
-	isOtherFolder := strings.Contains(first, "/") && filetree.IsFile(inProject) && !isWithin(filepath.Dir(inProject), g.Dir)
-	if isOtherFolder && isWithin(g.Dir, project) {
+	first := tables.CellAt(t.Sample[0], t.ImageCandidates[0])
+	isOtherFolder := strings.Contains(first, "/") && !isWithin(filepath.Dir(filepath.Join(project, first)), g.Dir)
+	if isOtherFolder && isWithin(g.Dir, project) && g.hasPathsFrom(t, project) {
 		if folder := g.narrowToListed(t, project); folder != project {
 			return folder
 		}
@@ -74,6 +73,24 @@ func (g *detector) findListedFolder(t *tables.Table, train *reading.Source) stri
 	g.Summary.AddWarning("%s labels the images in %s, and not those of the same names in the dataset: if it should, copy it into the dataset",
 		t.Name, candidates[0])
 	return candidates[0]
+}
+
+// hasPathsFrom reports whether the first path in t, or else most paths, lead from dir to a file.
+func (g *detector) hasPathsFrom(t *tables.Table, dir string) bool {
+	exists := func(row []string) bool {
+		return filetree.IsFile(filepath.Join(dir, tables.CellAt(row, t.ImageCandidates[0])))
+	}
+	if exists(t.Sample[0]) {
+		return true
+	}
+
+	found := 0
+	for _, row := range t.Sample {
+		if exists(row) {
+			found++
+		}
+	}
+	return 2*found > len(t.Sample) && g.AppliesRevision(reading.ResolvedColumns)
 }
 
 // narrowToListed implements findListedFolder for paths that are relative to dir. It avoids a folder that

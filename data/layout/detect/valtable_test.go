@@ -2,9 +2,9 @@ package detect_test
 
 import (
 	"fmt"
+	"maps"
 	"path"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -13,6 +13,7 @@ import (
 	"mp/data/layout"
 	"mp/data/layout/layouttest"
 	"mp/data/layout/reading"
+	"mp/internal/fspath"
 )
 
 // project is a dataset set, a table for --val-data, and other folders whose images have the same names.
@@ -22,19 +23,45 @@ type project struct {
 	train, val string // the tables
 	others     string // a folder of unrelated images; may be empty
 	style      string // of the cells
+	lacksFirst bool   // the first validation image was deleted
+}
+
+// labelImage returns the class of an image's number. Each shift gives other labels.
+func labelImage(number, shift int) string {
+	return []string{"cat", "dog", "ox"}[(number+shift*(number/2))%3]
+}
+
+func countFrom(first, count int) (numbers []int) {
+	for i := range count {
+		numbers = append(numbers, first+i)
+	}
+	return numbers
+}
+
+// listImages returns the numbers of the image files of a split.
+func (p project) listImages(split data.Split) []int {
+	switch {
+	case split == data.Val && p.lacksFirst:
+		return countFrom(2, 8)
+	case split == data.Val:
+		return countFrom(1, 9)
+	case p.valImages == p.images:
+		return countFrom(10, 18)
+	}
+	return countFrom(1, 18)
 }
 
 // write returns the project's folder.
 func (p project) write(t *testing.T) string {
 	dir := t.TempDir()
 	files := 0
-	writeImages := func(folder string, first, count int) {
-		for i := first; i < first+count; i++ {
+	writeImages := func(folder string, numbers []int) {
+		for _, i := range numbers {
 			files++
 			datatest.WriteFile(t, dir, fmt.Sprintf("%s/%d.png", folder, i), layouttest.DrawImage(nil, files, ""))
 		}
 	}
-	writeTable := func(table, folder string, first, count, shift int) {
+	writeTable := func(table, folder string, numbers []int, shift int) {
 		export, _, _ := strings.Cut(folder, "/")
 		prefix := map[string]string{
 			"relative to the export": strings.TrimPrefix(folder, export+"/") + "/", "relative to the project": folder + "/",
@@ -44,22 +71,18 @@ func (p project) write(t *testing.T) string {
 			prefix = ""
 		}
 		text := "image,label\n"
-		for i := first; i < first+count; i++ {
-			text += fmt.Sprintf("%s%d.png,%s\n", prefix, i, []string{"cat", "dog", "ox"}[(i+shift*(i/2))%3])
+		for _, i := range numbers {
+			text += fmt.Sprintf("%s%d.png,%s\n", prefix, i, labelImage(i, shift))
 		}
 		datatest.WriteFile(t, dir, table, []byte(text))
 	}
 
-	firstTrained := 1
-	if p.valImages == p.images {
-		firstTrained = 10
-	}
-	writeImages(p.images, firstTrained, 18)
-	writeTable(p.train, p.images, firstTrained, 18, 0)
-	writeImages(p.valImages, 1, 9)
-	writeTable(p.val, p.valImages, 1, 9, 2)
+	writeImages(p.images, p.listImages(data.Train))
+	writeTable(p.train, p.images, p.listImages(data.Train), 0)
+	writeImages(p.valImages, p.listImages(data.Val))
+	writeTable(p.val, p.valImages, countFrom(1, 9), 2)
 	if p.others != "" {
-		writeImages(p.others, 1, 12)
+		writeImages(p.others, countFrom(1, 12))
 	}
 	return dir
 }
@@ -78,11 +101,21 @@ func (p project) check(t *testing.T) string {
 
 	for split, want := range map[data.Split]struct {
 		folder string
-		images int
-	}{data.Train: {p.images, 18}, data.Val: {p.valImages, 9}} {
-		sources := root.Sources(split)
-		isElsewhere := func(s layout.Source) bool { return filepath.Dir(s.Path) != filepath.Join(dir, want.folder) }
-		if len(sources) != want.images || slices.ContainsFunc(sources, isElsewhere) {
+		shift  int
+	}{data.Train: {p.images, 0}, data.Val: {p.valImages, 2}} {
+		wanted := map[string]string{}
+		for _, number := range p.listImages(split) {
+			wanted[fmt.Sprintf("%s/%s/%d.png", dir, want.folder, number)] = labelImage(number, want.shift)
+		}
+
+		got := map[string]string{}
+		entries, _ := root.Entries(split) // an absent split differs from wanted
+		for _, e := range entries {
+			if file := root.Source(e.Name).Path; fspath.Exists(file) { // packing reports the others
+				got[file] += root.Classes()[e.Label]
+			}
+		}
+		if !maps.Equal(got, wanted) {
 			return "wrong"
 		}
 	}
@@ -91,19 +124,19 @@ func (p project) check(t *testing.T) string {
 
 func listProjects() (projects []project) {
 	for _, p := range []project{
-		{"set/images", "set/images", "set/train.csv", "set/val.csv", "", ""},
-		{"set/images", "set/images", "set/labels.csv", "val.csv", "", ""},
-		{"set/images", "set/images", "train.csv", "val.csv", "", ""},
-		{"set/images", "set/images", "work/train.csv", "work/val.csv", "", ""},
-		{"set/train", "set/train", "work/train.csv", "work/test.csv", "", ""},
-		{"set/train", "set/test", "set/train.csv", "set/solution.csv", "", ""},
-		{"set/train", "set/test", "set/train.csv", "test_labels.csv", "", ""},
-		{"set/images", "b/images", "set/labels.csv", "b/labels.csv", "", ""},
-		{"set/images", "b/images", "set/labels.csv", "b/annotations/val.csv", "", ""},
-		{"set/train", "b/val", "set/train.csv", "b/val.csv", "", ""},
-		{"set", "batch2", "set/labels.csv", "labels_batch2.csv", "", ""},
-		{"set", "val", "train.csv", "val.csv", "", ""},
-		{"set/images", "val/images", "train.csv", "val.csv", "", ""},
+		{"set/images", "set/images", "set/train.csv", "set/val.csv", "", "", false},
+		{"set/images", "set/images", "set/labels.csv", "val.csv", "", "", false},
+		{"set/images", "set/images", "train.csv", "val.csv", "", "", false},
+		{"set/images", "set/images", "work/train.csv", "work/val.csv", "", "", false},
+		{"set/train", "set/train", "work/train.csv", "work/test.csv", "", "", false},
+		{"set/train", "set/test", "set/train.csv", "set/solution.csv", "", "", false},
+		{"set/train", "set/test", "set/train.csv", "test_labels.csv", "", "", false},
+		{"set/images", "b/images", "set/labels.csv", "b/labels.csv", "", "", false},
+		{"set/images", "b/images", "set/labels.csv", "b/annotations/val.csv", "", "", false},
+		{"set/train", "b/val", "set/train.csv", "b/val.csv", "", "", false},
+		{"set", "batch2", "set/labels.csv", "labels_batch2.csv", "", "", false},
+		{"set", "val", "train.csv", "val.csv", "", "", false},
+		{"set/images", "val/images", "train.csv", "val.csv", "", "", false},
 	} {
 		for _, p.others = range []string{"", "test", "work/new", "set/test"} {
 			for _, p.style = range []string{"name", "relative to the export", "relative to the project", "absolute", "foreign"} {
@@ -114,7 +147,13 @@ func listProjects() (projects []project) {
 			}
 		}
 	}
-	return append(projects, project{"set", "clinic", "splits/train.csv", "splits/val.csv", "", "relative to the project"})
+	projects = append(projects, project{"set", "clinic", "splits/train.csv", "splits/val.csv", "", "relative to the project", false})
+
+	for _, p := range projects {
+		p.lacksFirst = true
+		projects = append(projects, p)
+	}
+	return projects
 }
 
 func TestTableOfValDataNeverLabelsNamesakes(t *testing.T) {

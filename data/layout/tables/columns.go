@@ -93,7 +93,10 @@ func (t *Table) inspect(r Resolver) error {
 	stride := 1
 	n := 0
 	hasImage := func(cells []string) bool {
-		return slices.ContainsFunc(cells, func(c string) bool { return t.scoreCell(r, c) > 0 })
+		if slices.ContainsFunc(cells, func(c string) bool { return t.scoreCell(r, c) > 0 }) {
+			return true
+		}
+		return slices.ContainsFunc(cells, isImageURL) && t.ResolvesColumns() // its image may have been deleted
 	}
 
 	err := t.ForEachRow(func(line int, cells []string) error {

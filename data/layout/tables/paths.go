@@ -150,6 +150,10 @@ func extractPath(cell string) string {
 	return filetree.NormalizePath(name)
 }
 
+func isImageURL(cell string) bool {
+	return strings.Contains(cell, "://") && naming.IsImageName(extractPath(cell))
+}
+
 func (t *Table) isExactPath(r Resolver, cell string, style *pathStyle) bool {
 	if style.isForeign {
 		name := extractPath(cell)
