@@ -174,11 +174,29 @@ func (s *Session) openImages(ctx context.Context, o Options) (err error) {
 		s.completeOrientations(o)
 		err = s.checkConversions()
 	}
-	if err == nil && o.Labels == RequireLabels && slices.ContainsFunc(s.Images, func(m Image) bool { return m.Label < 0 }) {
-		return Invalid("the images in %s (split %s) have no labels, so accuracy cannot be measured: use `mp predict` to classify them",
-			path, s.Split)
+	if err == nil && o.Labels == RequireLabels {
+		return requireLabels(s.Images, fmt.Sprintf("%s (split %s)", path, s.Split))
 	}
 	return err
+}
+
+// requireLabels returns an error if an image has no label. origin names the images.
+func requireLabels(images []Image, origin string) error {
+	var unlabeled []string
+	for _, m := range images {
+		if m.Label < 0 {
+			unlabeled = append(unlabeled, m.Name)
+		}
+	}
+
+	switch len(unlabeled) {
+	case 0:
+		return nil
+	case len(images):
+		return Invalid("the images in %s have no labels, so accuracy cannot be measured: use `mp predict` to classify them", origin)
+	}
+	return Invalid("%s has %s without a label among %d, such as %s: add the missing labels, or remove these images from the split",
+		origin, naming.Pluralize(len(unlabeled), "image"), len(images), unlabeled[0])
 }
 
 // openPack lists the images of the pack file o.Data[0].

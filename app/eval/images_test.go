@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"mp/data/datatest"
 )
 
 func TestFindClass(t *testing.T) {
@@ -52,4 +54,14 @@ func TestLimit(t *testing.T) {
 			t.Errorf("%d of %v: got %v, want %v", c.n, c.labels, got, c.want)
 		}
 	}
+}
+
+func TestMissingLabelsAreCounted(t *testing.T) {
+	labeled := Image{Name: "a.png", Label: 0}
+	unlabeled := Image{Name: "b.png", Label: -1}
+	if err := requireLabels([]Image{labeled}, "set"); err != nil {
+		t.Error(err)
+	}
+	datatest.WantError(t, requireLabels([]Image{unlabeled}, "set"), "the images in set have no labels")
+	datatest.WantError(t, requireLabels([]Image{labeled, unlabeled, labeled}, "set"), "1 image without a label among 3, such as b.png")
 }

@@ -393,15 +393,21 @@ func (r *Root) formatSummary() []string {
 // describeTest summarises the test split among the existing images, or returns "".
 func (r *Root) describeTest(existing map[data.Split][]data.Entry) string {
 	test := existing[data.Test]
+	labeled := slices.DeleteFunc(slices.Clone(test), func(e data.Entry) bool { return e.Label < 0 })
 	switch {
 	case r.ValidatesOnTest() && len(existing[data.Train]) > 0:
 		return "used for validation, so it selects the best checkpoint; --val-split 10% holds out training images instead"
 	case len(test) == 0:
 		return ""
-	case !slices.ContainsFunc(test, func(e data.Entry) bool { return e.Label >= 0 }):
+	case len(labeled) == 0:
 		return naming.Pluralize(len(test), "image") + " without labels"
 	}
-	return r.describeClassSizes(test) + "; from " + filetree.RelativePath(r.dir, r.Origin(data.Test))
+
+	text := r.describeClassSizes(labeled)
+	if unlabeled := len(test) - len(labeled); unlabeled > 0 {
+		text += fmt.Sprintf(", and %d without a label", unlabeled)
+	}
+	return text + "; from " + filetree.RelativePath(r.dir, r.Origin(data.Test))
 }
 
 // maxCheckedEntries is the size of a MiniPlaces list above which its files are looked for only if
