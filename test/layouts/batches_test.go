@@ -101,7 +101,7 @@ var printedCount = regexp.MustCompile(`(?m)^(training|validation) +(\d+) image`)
 // checkBatches packs root as a new run does, and compares an epoch of each split with the truth and the summary.
 func (d *dataset) checkBatches(ctx context.Context, dir string, root *layout.Root) error {
 	packs := pack.Packs{Root: root, Folders: []string{filepath.Join(dir, "packs")}, ImageSize: imageSize(), Store: pack.StoreRaw, Workers: 1}
-	packs.SkipBad, _ = fraction.ParseAllowance("1000")
+	packs.SkipBad, _ = fraction.ParseAllowance(strconv.Itoa(1000 * *scale))
 	train, val, err := packs.OpenTrainVal(ctx)
 	if err != nil {
 		return err
