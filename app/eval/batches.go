@@ -232,7 +232,7 @@ func (s *Session) CheckUnreadable() error {
 	case len(s.Images) == 0:
 		return s.UnreadableError()
 	case n > allowed.Limit(s.Total):
-		return fmt.Errorf("%w: %d of %d images cannot be read: replace or remove them:\n%w",
+		return fmt.Errorf("%w: %d of %d images cannot be read: replace or remove them, with their rows in any table:\n%w",
 			data.ErrData, n, n+len(s.Images), errors.Join(s.Unreadable[:min(n, 20)]...))
 	}
 	s.warn("skipped %d of %d images that cannot be read, such as %v", n, n+len(s.Images), s.Unreadable[0])
