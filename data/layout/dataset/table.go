@@ -158,6 +158,25 @@ func (r *Reader) FindUpload(name string, q filetree.Query) int {
 	return r.uploads.Find(name, q)
 }
 
+// ListNumberedFolders implements tables.Resolver.
+func (r *Reader) ListNumberedFolders() map[int]bool {
+	numbers := map[int]bool{}
+	previous := ""
+	for _, e := range r.Finder.Images {
+		dir, _ := path.Split(e.Name)
+		if dir == previous {
+			continue
+		}
+		previous = dir
+		for name := range strings.SplitSeq(dir, "/") {
+			if number, ok := textfile.ParseIndex(name); ok {
+				numbers[number] = true
+			}
+		}
+	}
+	return numbers
+}
+
 // MeasurePaddedWidth implements tables.Resolver.
 func (r *Reader) MeasurePaddedWidth() int {
 	for _, e := range r.Finder.Images {

@@ -1,13 +1,12 @@
 package inventory
 
 import (
-	"maps"
+	"fmt"
 	"path"
 	"slices"
 	"strconv"
 	"strings"
 
-	"mp/data"
 	"mp/data/layout/dataset"
 	"mp/data/layout/filetree"
 	"mp/data/layout/naming"
@@ -26,7 +25,7 @@ type joinKey struct {
 	forEach    func(visit func(image int, key string) error) error
 
 	IsClassFolder bool
-	numRows       int // for positions, their number; otherwise 0
+	numbered      *reading.EmbeddedImages // the images, if the key is their position
 }
 
 // keyIndex finds the keys whose samples have a value.
@@ -136,7 +135,7 @@ func (m *Labeler) indexFolders(index keyIndex, f *Field) {
 // images that define the classes.
 func (m *Labeler) newContainerKey() *joinKey {
 	if !naming.IsImageName(m.Finder.Images[0].Name) {
-		return m.newPositionKey(m.Description.Primary().Embedded)
+		return m.newPositionKey(m.Description.Primary().Embedded, 0)
 	}
 
 	k := m.newKey("their names", nil, func(visit func(int, string) error) (err error) {
@@ -149,97 +148,16 @@ func (m *Labeler) newContainerKey() *joinKey {
 	return k
 }
 
-// newPositionKey numbers images from 0.
-func (m *Labeler) newPositionKey(images *reading.EmbeddedImages) *joinKey {
-	k := m.newKey("their position, counted from 0", nil, func(visit func(int, string) error) (err error) {
+// newPositionKey numbers images from first.
+func (m *Labeler) newPositionKey(images *reading.EmbeddedImages, first int) *joinKey {
+	k := m.newKey(fmt.Sprintf("their position, counted from %d", first), nil, func(visit func(int, string) error) (err error) {
 		for i := 0; i < images.Total && err == nil; i++ {
-			err = visit(images.First+i, strconv.Itoa(i))
+			err = visit(images.First+i, strconv.Itoa(first+i))
 		}
 		return err
 	}, func(_ int, value string) string { return value })
-	k.numRows = images.Total
+	k.numbered = images
 	return k
-}
-
-// findKey counts the rows of t, and sets its key and key column if most of its rows match images.
-func (m *Labeler) findKey(t *joinedTable) {
-	type candidate struct {
-		column int
-		key    *joinKey
-	}
-
-	var columns []int
-	for i := 0; i < min(t.NumColumns(), tables.MaxColumns) && len(columns) < maxKeyColumns; i++ {
-		if 10*len(t.ValueCounts(i)) >= 9*len(t.Sample) {
-			columns = append(columns, i)
-		}
-	}
-
-	if m.keys == nil && columns != nil {
-		m.keys = m.indexKeys()
-	}
-
-	var candidates []candidate
-	hits := map[candidate]int{}
-	largest := map[int]int{}
-	err := t.forEachRecord(func(_ int, cells []string) {
-		t.rows++
-		for _, column := range columns {
-			text := normalizeKey(tables.CellAt(cells, column))
-			if n, err := strconv.Atoi(text); err == nil {
-				largest[column] = max(largest[column], n)
-			}
-			for _, k := range m.keys.match(text) {
-				c := candidate{column, k}
-				hits[c]++
-				if hits[c] == 1 {
-					candidates = append(candidates, c)
-				}
-			}
-		}
-	})
-	if err != nil {
-		return
-	}
-
-	bestScore := 0
-	for _, c := range candidates {
-		expected := min(t.rows*dataset.CountSpanned(c.key.sample)/len(m.Finder.Images), c.key.distinct)
-		isPosition := c.key.numRows > 0
-		namesCases := c.key.IsClassFolder && c.key.distinct > dataset.MaxFewValues && !naming.HasMatchingWord(t.Title(c.column), naming.LabelWord) &&
-			naming.AreCodes(slices.Collect(maps.Keys(t.ValueCounts(c.column)))) && len(tables.CellAt(t.Sample[0], c.column)) > 2
-		namesGroups := naming.IsGroupTitle(t.Title(c.column)) || naming.GroupName.MatchString(strings.TrimSuffix(naming.Stem(t.Name), "s"))
-		mayDescribeGroups := namesGroups || namesCases || tables.IsLabelFileName(t.Name)
-		exceedsRows := isPosition && largest[c.column] >= c.key.numRows
-		describesClasses := c.key.IsClassFolder && !mayDescribeGroups
-		isUnsuitable := exceedsRows || describesClasses
-
-		score := 2 * hits[c]
-		if isPosition { // a column of identifiers is better evidence
-			score = 1
-		}
-		if hits[c] >= min(2, t.rows) && 2*hits[c] >= expected && !isUnsuitable && score > bestScore {
-			t.column = c.column
-			t.Key = c.key
-			bestScore = score
-		}
-	}
-
-	split := tables.SplitOfTable(t.Name)
-	if t.Key != nil && (t.Key.numRows == 0 || len(m.Description.Splits) == 1) {
-		return
-	}
-
-	t.column = -1
-	t.Key = nil
-	for _, name := range naming.SplitNames() {
-		s := m.Description.Splits[name]
-		isOwn := s != nil && s.Embedded != nil && s.Embedded.Split != ""
-		isMeant := name == split || split == "" && name == data.Train
-		if isOwn && s.Embedded.Total == t.rows && isMeant {
-			t.Key = m.newPositionKey(s.Embedded)
-		}
-	}
 }
 
 // match returns the keys that have the longest end of a normalised path.

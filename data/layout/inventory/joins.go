@@ -18,7 +18,7 @@ import (
 )
 
 // A table that names no image files may still describe the images: its rows may be patients, videos
-// or the rows of a container. This file joins such a table to the inventory on a key (joinkeys.go),
+// or the rows of a container. This file joins such a table to the inventory on a key (joinkeys.go, keychoice.go),
 // so that its columns are fields like any other.
 
 // Limits of joined tables.
@@ -33,6 +33,21 @@ type joinedTable struct {
 	rows   int // without the header
 	column int // has the keys; -1: the rows are in the order of the images
 	Key    *joinKey
+
+	// These are reported only if a field of the table has a role.
+	doubts []string
+	keyErr error
+}
+
+// nameField returns the name of the field that a column becomes.
+func (t *joinedTable) nameField(column int) string { return t.Name + ":" + t.ColumnName(column) }
+
+// describeJoin returns the note that says how the rows are matched.
+func (t *joinedTable) describeJoin() string {
+	if t.column < 0 {
+		return fmt.Sprintf("the rows of %s are matched to the images in order", t.Name)
+	}
+	return fmt.Sprintf("the column %s of %s is matched to the images by %s", t.ColumnName(t.column), t.Name, t.Key.name)
 }
 
 // readJoinedTable finds the delimiter and the header of a table, and samples its leading rows. It
@@ -170,7 +185,7 @@ func (t *joinedTable) indexRows() (map[string][]string, error) {
 		}
 		index[key] = slices.Clone(cells)
 	})
-	return index, cmp.Or(err, conflict)
+	return index, cmp.Or(err, t.keyErr, conflict)
 }
 
 // addJoinedField adds a column of t, or membership in t if column is -1. Tables that differ only in
@@ -180,7 +195,7 @@ func (m *Labeler) addJoinedField(t *joinedTable, column int, index func() (map[s
 	f := &Field{Name: t.Name, Title: naming.NormalizeTitle(naming.Stem(t.Name)), Kind: ListKind, Joined: t}
 	listValue := ListedValue
 	if column >= 0 {
-		f.Name = t.Name + ":" + t.ColumnName(column)
+		f.Name = t.nameField(column)
 		f.Title = t.Title(column)
 		f.Kind = ColumnKind
 	} else if name, split := m.nameSplitList(t.Name); name != "" {
@@ -207,7 +222,10 @@ func (m *Labeler) addJoinedField(t *joinedTable, column int, index func() (map[s
 		}
 
 		if !m.Used[t.File] {
-			m.Summary.AddNote("the rows of %s are matched to the images by %s", t.Name, t.Key.name)
+			m.Summary.AddNote("%s", t.describeJoin())
+			for _, doubt := range t.doubts {
+				m.Summary.AddWarning("%s", doubt)
+			}
 		}
 		m.MarkUsed(t.Table)
 		return t.Key.forEach(func(image int, key string) error {

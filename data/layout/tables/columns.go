@@ -188,7 +188,7 @@ func IsComment(cells []string) bool {
 
 // resemblesData reports whether a row has the table's width and shares a value with the sample.
 func (t *Table) resemblesData(cells []string) bool {
-	hasPandasTitles := len(cells) > 1 && cells[0] == "0" && cells[len(cells)-1] == strconv.Itoa(len(cells)-1)
+	hasPandasTitles := cells[0] != "" && arePandasTitles(cells)
 	if len(cells) != t.Width || IsComment(cells) || hasPandasTitles {
 		return false
 	}
@@ -281,6 +281,9 @@ func (t *Table) OtherColumns(s *reading.Source) (columns []int) {
 	return columns
 }
 
+// maxFlaggedClasses bounds the search for a flag among one-hot columns, which takes quadratic time.
+const maxFlaggedClasses = 30
+
 // LabelColumns returns the candidates for the label: each is one column or a set of one-hot
 // columns. titled reports that they were identified by their titles or their one-hot form.
 func (t *Table) LabelColumns(s *reading.Source) (choices [][]int, titled bool) {
@@ -339,6 +342,12 @@ func (t *Table) LabelColumns(s *reading.Source) (choices [][]int, titled bool) {
 		return choices, true
 	}
 
+	// A flag with any other title cannot be told from a class, so the rest is only offered.
+	for i := 0; i < len(binary) && len(binary) > 2 && len(binary) <= maxFlaggedClasses; i++ {
+		if rest := slices.Delete(slices.Clone(binary), i, i+1); countSingle(rest) == len(t.Sample) {
+			choices = append(choices, rest)
+		}
+	}
 	for _, i := range others {
 		choices = append(choices, []int{i})
 	}

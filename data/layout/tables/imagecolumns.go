@@ -155,6 +155,11 @@ func isFileTitle(title string) bool {
 	return fileTitle.MatchString(title) && !strings.HasSuffix(title, "id")
 }
 
+// IsKeyTitle reports whether a title is that of file names or identifiers.
+func IsKeyTitle(title string) bool {
+	return fileTitle.MatchString(title) || idTitle.MatchString(title) || imageKeyTitle.MatchString(title)
+}
+
 func isNumberedURL(cell string) bool {
 	isURL := strings.HasPrefix(cell, "http://") || strings.HasPrefix(cell, "https://")
 	return isURL && naming.IsDigits(naming.Stem(path.Base(extractPath(cell))))
@@ -202,11 +207,8 @@ func narrowByEvidence(matches []columnMatch) []columnMatch {
 	hasFile := has(func(m columnMatch) bool { return isFile(m) && !m.isConverted && !m.isNumberedURL && 2*m.files > most })
 	dropIf(hasFile, func(m columnMatch) bool { return m.isNumber && !isFile(m) })
 
-	isKey := func(m columnMatch) bool {
-		return fileTitle.MatchString(m.title) || idTitle.MatchString(m.title) || imageKeyTitle.MatchString(m.title)
-	}
 	isCopy := func(m columnMatch) bool { return naming.HasMatchingWord(m.title, naming.CopyWord) }
-	dropIf(has(func(m columnMatch) bool { return isKey(m) && !isCopy(m) }), func(m columnMatch) bool {
+	dropIf(has(func(m columnMatch) bool { return IsKeyTitle(m.title) && !isCopy(m) }), func(m columnMatch) bool {
 		isRowNumber := m.isNumber && IndexTitle.MatchString(m.title)
 		return isRowNumber || isCopy(m)
 	})

@@ -25,6 +25,9 @@ func (t *Table) ColumnAlternatives(flag string, choices [][]int) (alternatives [
 		}
 		examples := strings.Join(values[:min(3, len(values))], ", ")
 		text := fmt.Sprintf("%s, such as %.60s", naming.Pluralize(len(t.ValueCounts(columns[0])), "value"), examples)
+		if len(columns) > 1 {
+			text = "one column for each class"
+		}
 		alternatives = append(alternatives, reading.Choose(flag, strings.Join(t.ColumnNames(columns), ","), text))
 	}
 	return alternatives

@@ -217,6 +217,7 @@ func (t *Table) parse(r Resolver, given string) (_ *Table, err error) {
 	if err == nil && len(t.Sample) > 0 {
 		t.recognizeLabelStudio()
 		t.resolveColumns(r)
+		t.dropFolderColumns(r)
 	}
 	return t, err
 }

@@ -1,0 +1,246 @@
+package inventory
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"mp/data"
+	"mp/data/layout/dataset"
+	"mp/data/layout/naming"
+	"mp/data/layout/reading"
+	"mp/data/layout/tables"
+	"mp/internal/shell"
+)
+
+// This file chooses the column on which a table is joined. Small numbers match many keys by coincidence.
+
+// keyColumn is a column of a joined table whose values are almost all distinct.
+type keyColumn struct {
+	index             int
+	numbers           int  // cells that are integers
+	smallest, largest int  // of those
+	isCounter         bool // each cell is one more than the one above
+}
+
+func (c *keyColumn) add(text string) {
+	n, err := strconv.Atoi(text)
+	if err != nil {
+		c.isCounter = false
+		return
+	}
+
+	if c.numbers == 0 {
+		c.smallest = n
+		c.largest = n
+	} else if n != c.largest+1 {
+		c.isCounter = false
+	}
+	c.numbers++
+	c.smallest = min(c.smallest, n)
+	c.largest = max(c.largest, n)
+}
+
+// keyMatch is a column that has values of a key.
+type keyMatch struct {
+	column *keyColumn
+	key    *joinKey
+	hits   int // rows
+}
+
+func (c keyMatch) score() int {
+	if c.key.numbered != nil { // a column of identifiers is better evidence
+		return 1
+	}
+	return 2 * c.hits
+}
+
+// findKey counts the rows of t, and sets its key and key column if most of its rows match images.
+func (m *Labeler) findKey(t *joinedTable) {
+	columns, matches, err := m.matchColumns(t)
+	if err != nil {
+		return
+	}
+
+	matches = slices.DeleteFunc(matches, func(c keyMatch) bool { return !m.isSuitable(t, c) })
+	if len(matches) > 0 {
+		best := m.chooseMatch(t, matches)
+		if best.key.numbered == nil {
+			t.column = best.column.index
+			t.Key = best.key
+			return
+		}
+		if len(m.Description.Splits) == 1 {
+			m.joinByPosition(t, best.column, best.key.numbered)
+			return
+		}
+	}
+
+	split := tables.SplitOfTable(t.Name)
+	for _, name := range naming.SplitNames() {
+		s := m.Description.Splits[name]
+		isOwn := s != nil && s.Embedded != nil && s.Embedded.Split != ""
+		isMeant := name == split || split == "" && name == data.Train
+		if isOwn && s.Embedded.Total == t.rows && isMeant {
+			m.joinByOrder(t, columns, s.Embedded)
+		}
+	}
+}
+
+// matchColumns counts the rows of t, and looks up the columns that may be keys.
+func (m *Labeler) matchColumns(t *joinedTable) (columns []*keyColumn, matches []keyMatch, _ error) {
+	for i := 0; i < min(t.NumColumns(), tables.MaxColumns) && len(columns) < maxKeyColumns; i++ {
+		isDistinct := 10*len(t.ValueCounts(i)) >= 9*len(t.Sample)
+		if isDistinct && !(m.IsIgnored(t.nameField(i)) && m.AppliesRevision(reading.ResolvedColumns)) {
+			columns = append(columns, &keyColumn{index: i, isCounter: true})
+		}
+	}
+	if m.keys == nil && columns != nil {
+		m.keys = m.indexKeys()
+	}
+
+	hits := map[keyMatch]int{}
+	err := t.forEachRecord(func(_ int, cells []string) {
+		t.rows++
+		for _, column := range columns {
+			text := normalizeKey(tables.CellAt(cells, column.index))
+			column.add(text)
+			for _, k := range m.keys.match(text) {
+				c := keyMatch{column: column, key: k}
+				hits[c]++
+				if hits[c] == 1 {
+					matches = append(matches, c)
+				}
+			}
+		}
+	})
+	for i, c := range matches {
+		matches[i].hits = hits[c]
+	}
+	return columns, matches, err
+}
+
+// isSuitable reports whether enough rows match, and whether the key may be meant.
+func (m *Labeler) isSuitable(t *joinedTable, c keyMatch) bool {
+	expected := min(t.rows*dataset.CountSpanned(c.key.sample)/len(m.Finder.Images), c.key.distinct)
+	if c.hits < min(2, t.rows) || 2*c.hits < expected {
+		return false
+	}
+	if images := c.key.numbered; images != nil && c.column.largest >= images.Total {
+		countsFromOne := c.column.smallest > 0 && c.column.largest == images.Total
+		return countsFromOne && t.numbersMostOf(c.column, images) && m.AppliesRevision(reading.ResolvedColumns)
+	}
+
+	column := c.column.index
+	namesCases := c.key.distinct > dataset.MaxFewValues && !naming.HasMatchingWord(t.Title(column), naming.LabelWord) &&
+		naming.AreCodes(slices.Collect(maps.Keys(t.ValueCounts(column)))) && len(tables.CellAt(t.Sample[0], column)) > 2
+	namesGroups := naming.IsGroupTitle(t.Title(column)) || naming.GroupName.MatchString(strings.TrimSuffix(naming.Stem(t.Name), "s"))
+	mayDescribeGroups := namesGroups || namesCases || tables.IsLabelFileName(t.Name)
+	return !c.key.IsClassFolder || mayDescribeGroups
+}
+
+// numbersMostOf reports whether c identifies most images, so that its range shows how they are counted.
+// The list of one split may lack both ends of the range.
+func (t *joinedTable) numbersMostOf(c *keyColumn, images *reading.EmbeddedImages) bool {
+	isList := t.NumColumns() == 1 || tables.SplitOfTable(t.Name) != ""
+	return !isList && t.rankTitle(c) > otherTitle && c.numbers == t.rows && 2*t.rows > images.Total
+}
+
+// The ranks of the titles of key columns.
+const (
+	otherTitle = iota
+	indexTitle
+	idTitle
+	groupTitle
+)
+
+func (t *joinedTable) rankTitle(c *keyColumn) int {
+	switch title := t.Title(c.index); {
+	case t.Header == nil:
+		return otherTitle
+	case tables.IndexTitle.MatchString(title):
+		return indexTitle
+	case naming.IsGroupTitle(title):
+		return groupTitle
+	case tables.IsKeyTitle(title):
+		return idTitle
+	}
+	return otherTitle
+}
+
+// chooseMatch returns the match with the highest score, unless that has row numbers and another has identifiers.
+func (m *Labeler) chooseMatch(t *joinedTable, matches []keyMatch) keyMatch {
+	best := slices.MaxFunc(matches, func(a, b keyMatch) int { return a.score() - b.score() })
+	for _, c := range matches {
+		isComparable := c.column != best.column && (c.key.numbered == nil) == (best.key.numbered == nil)
+		if isComparable && t.outranks(c, best) && m.AppliesRevision(reading.ResolvedColumns) {
+			best = c
+		}
+	}
+
+	for _, c := range matches {
+		isRival := c.column != best.column && c.key == best.key && c.score() >= best.score() && t.rankTitle(c.column) >= idTitle
+		differs := func(row []string) bool {
+			return tables.CellAt(row, c.column.index) != tables.CellAt(row, best.column.index)
+		}
+		if isRival && slices.ContainsFunc(t.Sample, differs) {
+			t.doubts = append(t.doubts, fmt.Sprintf("%s is matched to the images by its column %s, but %s matches too: --ignore %s uses that",
+				t.Name, t.ColumnName(best.column.index), t.ColumnName(c.column.index), shell.Quote(t.nameField(best.column.index))))
+		}
+	}
+	return best
+}
+
+// outranks reports whether c is a better key than other, which has row numbers that match by coincidence.
+func (t *joinedTable) outranks(c, other keyMatch) bool {
+	rank := t.rankTitle(c.column)
+	otherRank := t.rankTitle(other.column)
+	switch {
+	case c.key.numbered != nil: // positions are distinct, unlike the numbers of patients
+		mayBeDistinct := c.column.largest-c.column.smallest >= t.rows-1
+		return otherRank == indexTitle && rank == idTitle && mayBeDistinct
+	case otherRank == indexTitle:
+		return rank >= idTitle || rank == otherTitle && c.hits >= other.hits
+	}
+	return other.column.isCounter && rank == groupTitle && otherRank < groupTitle && c.hits >= other.hits
+}
+
+// joinByPosition takes the numbers in c as the positions of images.
+func (m *Labeler) joinByPosition(t *joinedTable, c *keyColumn, images *reading.EmbeddedImages) {
+	first := 0
+	if c.largest == images.Total {
+		first = 1
+	}
+	t.column = c.index
+	t.Key = m.newPositionKey(images, first)
+
+	field := shell.Quote(t.nameField(c.index))
+	lacksBothEnds := c.smallest > 0 && c.largest < images.Total
+	isRenumbered := t.rankTitle(c) == indexTitle && c.isCounter && t.rows < images.Total
+	switch {
+	case lacksBothEnds && t.numbersMostOf(c, images) && m.AppliesRevision(reading.ResolvedColumns):
+		t.keyErr = data.Errorf("read %s: its column %s may count the %d images from 0 or from 1; add the row for 0 or %d, with empty cells if it was removed",
+			t.File, t.ColumnName(c.index), images.Total, images.Total)
+	case isRenumbered:
+		t.doubts = append(t.doubts, fmt.Sprintf("the %d rows of %s are matched to the first of %d images, which is wrong if other rows than the last were removed",
+			t.rows, t.Name, images.Total))
+	case t.rows == images.Total && !c.isCounter:
+		t.doubts = append(t.doubts, fmt.Sprintf("%s is matched to the images by the positions in its column %s; if its rows are in the order of the images, pass --ignore %s",
+			t.Name, t.ColumnName(c.index), field))
+	}
+}
+
+// joinByOrder matches t, which has one row for each of the images, in their order. If it was sorted, a column may still number them.
+func (m *Labeler) joinByOrder(t *joinedTable, columns []*keyColumn, images *reading.EmbeddedImages) {
+	for _, c := range columns {
+		numbersAll := c.numbers == t.rows && c.largest-c.smallest == t.rows-1 && (c.smallest == 0 || c.smallest == 1)
+		if numbersAll && !c.isCounter && t.rankTitle(c) > otherTitle && m.AppliesRevision(reading.ResolvedColumns) {
+			m.joinByPosition(t, c, images)
+			return
+		}
+	}
+	t.column = -1
+	t.Key = m.newPositionKey(images, 0)
+}

@@ -1,0 +1,183 @@
+package inventory_test
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"mp/data"
+	"mp/data/datatest"
+	"mp/data/layout"
+	"mp/data/layout/layouttest"
+	"mp/data/layout/reading"
+)
+
+const numCases = 24
+
+// classOf returns the true class of a patient, or of an image in an array.
+func classOf(i int) string { return []string{"cat", "dog", "ox"}[(i+i/4)%3] }
+
+// listCases returns the numbers of the cases in order, or sorted by class, without the removed ones.
+func listCases(isSorted bool, removed ...int) (cases []int) {
+	for i := range numCases {
+		if !slices.Contains(removed, i) {
+			cases = append(cases, i)
+		}
+	}
+	if isSorted {
+		slices.SortStableFunc(cases, func(a, b int) int { return strings.Compare(classOf(a), classOf(b)) })
+	}
+	return cases
+}
+
+// formatCases returns a table. In row, {0} and {1} are the case, counted from that number, and {r0} and {r1} the row.
+func formatCases(header, row string, cases []int) []byte {
+	text := header + "\n"
+	for r, i := range cases {
+		fill := strings.NewReplacer("{0}", fmt.Sprint(i), "{1}", fmt.Sprint(i+1), "{r0}", fmt.Sprint(r), "{r1}", fmt.Sprint(r+1),
+			"{class}", classOf(i), "{class of row}", classOf(r))
+		text += fill.Replace(row) + "\n"
+	}
+	return []byte(text)
+}
+
+// encodeArray returns a .npy file with one image for each case.
+func encodeArray() []byte {
+	header := fmt.Sprintf("{'descr': '|u1', 'fortran_order': False, 'shape': (%d, 8, 8, 3), }\n", numCases)
+	file := append([]byte("\x93NUMPY\x01\x00"), byte(len(header)), 0)
+	file = append(file, header...)
+	for i := range numCases * 8 * 8 * 3 {
+		file = append(file, byte(i%251))
+	}
+	return file
+}
+
+// listLabels returns the class of each labelled image, by its name.
+func listLabels(root *layout.Root) map[string]string {
+	labels := map[string]string{}
+	for _, split := range []data.Split{data.Train, data.Val} {
+		entries, _ := root.Entries(split) // an absent split has none
+		for _, e := range entries {
+			labels[e.Name] = root.Classes()[e.Label]
+		}
+	}
+	return labels
+}
+
+func TestPatientsKeepTheirLabels(t *testing.T) {
+	names := map[string]func(patient, slice int) string{
+		"prefixes":               func(p, s int) string { return fmt.Sprintf("images/%d_%d.png", p+1, s) },
+		"folders":                func(p, s int) string { return fmt.Sprintf("images/%d/slice_%d.png", p+1, s) },
+		"numbered in the folder": func(p, s int) string { return fmt.Sprintf("images/%d/%d.png", p+1, s+1) },
+		"numbered throughout":    func(p, s int) string { return fmt.Sprintf("images/%d/%d.png", p+1, 3*p+s+1) },
+	}
+	for _, table := range [][2]string{
+		{"patient_id,label", "{1},{class}"},
+		{"listing_id,label", "{1},{class}"},
+		{",patient_id,label", "{r0},{1},{class}"},
+		{",patient_id,label", "{r1},{1},{class}"},
+		{",id,label", "{r1},{1},{class}"},
+		{"id,patient_id,label", "{r1},{1},{class}"},
+	} {
+		for style, nameImage := range names {
+			t.Run(table[0]+" "+table[1]+" "+style, func(t *testing.T) {
+				dir := t.TempDir()
+				want := map[string]string{}
+				for i := range 3 * numCases {
+					name := nameImage(i/3, i%3)
+					datatest.WriteFile(t, dir, name, layouttest.DrawImage(nil, i, ""))
+					want[name] = classOf(i / 3)
+				}
+				datatest.WriteFile(t, dir, "labels.csv", formatCases(table[0], table[1], listCases(true)))
+
+				root, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{Labels: "labels.csv:label"}})
+				if err != nil {
+					t.Fatal(err)
+				}
+				if got := listLabels(root); !maps.Equal(got, want) {
+					t.Errorf("got %v, want %v", got, want)
+				}
+			})
+		}
+	}
+}
+
+func TestArraysKeepTheirLabels(t *testing.T) {
+	for name, c := range map[string]struct {
+		header, row string
+		isSorted    bool
+		removed     []int
+		lastRow     string
+		ignore      string
+		without     reading.Revisions
+		mention     string // in the summary or the warnings
+		wantErr     string
+	}{
+		"from 0":             {header: "id,label", row: "{0},{class}", isSorted: true, mention: "counted from 0"},
+		"from 1":             {header: "id,label", row: "{1},{class}", mention: "counted from 1"},
+		"from 1 and sorted":  {header: "id,label", row: "{1},{class}", isSorted: true, mention: "--ignore labels.csv:id"},
+		"from 1 with a gap":  {header: "id,label", row: "{1},{class}", removed: []int{3}},
+		"without the last":   {header: "id,label", row: "{1},{class}", removed: []int{23}, wantErr: "from 0 or from 1"},
+		"without the first":  {header: "id,label", row: "{0},{class}", removed: []int{0}, wantErr: "from 0 or from 1"},
+		"with an empty row":  {header: "id,label", row: "{1},{class}", removed: []int{23}, lastRow: "24,"},
+		"with row numbers":   {header: ",id,label", row: "{r0},{0},{class}", removed: []int{3, 7}},
+		"with patients":      {header: ",patient_id,label", row: "{r0},{0},{class of row}", isSorted: true, mention: "patient_id matches too"},
+		"only row numbers":   {header: ",label", row: "{r0},{class}", removed: []int{23}, mention: "other rows than the last"},
+		"no identifiers":     {header: "label,site", row: "{class},a", mention: "in order"},
+		"ignored":            {header: "id,label", row: "{1},{class of row}", isSorted: true, ignore: "labels.csv:id"},
+		"as in the releases": {header: "id,label", row: "{1},{class of row}", isSorted: true, without: reading.ResolvedColumns},
+		"two identifiers":    {header: "id,source_id,label", row: "{0},{r0},{class}", isSorted: true, mention: "source_id matches too"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			datatest.WriteFile(t, dir, "images.npy", encodeArray())
+			table := formatCases(c.header, c.row, listCases(c.isSorted, c.removed...))
+			datatest.WriteFile(t, dir, "labels.csv", append(table, c.lastRow...))
+
+			choices := reading.Choices{Labels: "labels.csv:label", Ignore: c.ignore}
+			root, err := layout.Open(t.Context(), dir, reading.Options{Choices: choices, Without: c.without})
+			if c.wantErr != "" {
+				datatest.WantError(t, err, c.wantErr)
+				return
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			want := map[string]string{}
+			for _, i := range listCases(false, c.removed...) {
+				want[fmt.Sprintf("images.npy/%d", i)] = classOf(i)
+			}
+			if got := listLabels(root); !maps.Equal(got, want) {
+				t.Errorf("got %v, want %v", got, want)
+			}
+			if summary := strings.Join(append(root.Summary(), root.ListWarnings(reading.Options{})...), "\n"); !strings.Contains(summary, c.mention) {
+				t.Errorf("got\n%s\nwant %q", summary, c.mention)
+			}
+		})
+	}
+}
+
+func TestPandasTitlesAreNoRowOfTheFirstImage(t *testing.T) {
+	for header, row := range map[string]string{"0,1": "{0}.png,{class}", ",0,1": "{r0},{0}.png,{class}"} {
+		dir := layouttest.WriteLayout(t, "images/{i}.png")
+		datatest.WriteFile(t, dir, "labels.csv", formatCases(header, row, listCases(false)))
+		root, err := layout.Open(t.Context(), dir, reading.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, want := layouttest.DescribeCounts(root), "[cat dog ox] 24"; got != want {
+			t.Errorf("%s: got %s, want %s", header, got, want)
+		}
+	}
+}
+
+func TestOneHotColumnsAreOfferedWithoutAFlagColumn(t *testing.T) {
+	dir := layouttest.WriteLayout(t, "images/v{i}.png\nlabels.csv:file,cat,dog,ox,reviewed:v{i}.png,{hot},{bit}")
+	root := layouttest.OpenWithAnswers(t, dir, "--label-column cat,dog,ox")
+	if got, want := layouttest.DescribeCounts(root), "[cat dog ox] 24"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
