@@ -100,7 +100,7 @@ func TestRareDistractors(t *testing.T) {
 // In these seeds, the guess or every offered answer was wrong.
 func TestRareQuestions(t *testing.T) {
 	scratch := scratchDir(t)
-	for _, seed := range []uint64{2027010501488, 2027010504456, 2027010503131, 2027010504366, 2027010603161, 2027010516032, 2027010802852} {
+	for _, seed := range []uint64{2027010501488, 2027010504456, 2027010503131, 2027010504366, 2027010603161, 2027010516032, 2027010802852, 2027010902762} {
 		if result, explanation := run(t, generate(seed, nil), scratch); result.isFailure() {
 			t.Errorf("seed %d: %s\n%s", seed, result, explanation)
 		}

@@ -159,8 +159,12 @@ func (c *checker) findRivalColumn(p *profile) *dataset.Question {
 // do. A second label table may spell the classes differently.
 func (c *checker) isOtherVersion(p *profile) bool {
 	agreement := p.measureAgreement(len(c.classes))
-	if reading.IsTable(c.Description.Primary().Labels) && p.Tables != nil && !p.InDescription {
-		return agreement > 0.6
+	primary := c.Description.Primary()
+	if reading.IsTable(primary.Labels) && p.Tables != nil {
+		isInList := p.Tables[0].Name == primary.List && !slices.ContainsFunc(p.Tables, func(t *tables.Table) bool { return t.Name == primary.Labels })
+		if !p.InDescription || isInList {
+			return agreement > 0.6
+		}
 	}
 	hasOtherValues := slices.ContainsFunc(p.names(), func(value string) bool { return !c.classes[textfile.Fold(value)] })
 	return !hasOtherValues && (agreement > 0.8 || agreement > 0.6 && len(c.classes) > 2) // two values correlate more easily
