@@ -9,7 +9,6 @@ import (
 
 	"mp/data/datatest"
 	"mp/data/layout"
-	"mp/data/layout/inventory"
 	"mp/data/layout/layouttest"
 	"mp/data/layout/reading"
 	"mp/data/layout/tables"
@@ -145,7 +144,7 @@ func TestTablesBeyondLimitsAreReported(t *testing.T) {
 	wantInSummary(t, layouttest.OpenWithAnswers(t, dir), "only the first 1000 columns of labels.jsonl")
 
 	dir = layouttest.WriteLayout(t, "{class}/{i}.png\npatients.json::[]") // detection does not read it
-	if err := os.Truncate(filepath.Join(dir, "patients.json"), inventory.MaxJoinedBytes+1); err != nil {
+	if err := os.Truncate(filepath.Join(dir, "patients.json"), tables.MaxJoined+1); err != nil {
 		t.Fatal(err)
 	}
 	wantInSummary(t, layouttest.OpenWithAnswers(t, dir), "patients.json is not checked for labels or splits")

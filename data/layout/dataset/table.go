@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/url"
+	"os"
 	"path"
 	"slices"
 	"strings"
@@ -158,9 +159,9 @@ func (r *Reader) FindUpload(name string, q filetree.Query) int {
 	return r.uploads.Find(name, q)
 }
 
-// ListNumberedFolders implements tables.Resolver.
-func (r *Reader) ListNumberedFolders() map[int]bool {
-	numbers := map[int]bool{}
+// ListFolderNames implements tables.Resolver.
+func (r *Reader) ListFolderNames() map[string]bool {
+	names := map[string]bool{}
 	previous := ""
 	for _, e := range r.Finder.Images {
 		dir, _ := path.Split(e.Name)
@@ -168,14 +169,42 @@ func (r *Reader) ListNumberedFolders() map[int]bool {
 			continue
 		}
 		previous = dir
-		for name := range strings.SplitSeq(dir, "/") {
-			if number, ok := textfile.ParseIndex(name); ok {
-				numbers[number] = true
+		for name := range strings.FieldsFuncSeq(dir, func(c rune) bool { return c == '/' }) {
+			names[tables.FoldFolderName(name)] = true
+		}
+	}
+	return names
+}
+
+// ListNeighbors implements tables.Resolver.
+func (r *Reader) ListNeighbors(t *tables.Table) (neighbors []*tables.Table) {
+	for _, dir := range slices.Compact([]string{path.Dir(t.Name), path.Dir(path.Dir(t.Name)), "."}) {
+		for _, p := range r.Match(path.Join(dir, "*.?sv")) {
+			if p.Folder != nil || p.RelPath == t.Name || len(neighbors) == tables.MaxTextFiles {
+				continue
+			}
+			if other := r.ReadJoinedTable(p.RelPath); other != nil {
+				neighbors = append(neighbors, other)
 			}
 		}
 	}
-	return numbers
+	return neighbors
 }
+
+// ReadJoinedTable returns a table that need not name images, or nil if the file is too large or no table.
+func (r *Reader) ReadJoinedTable(name string) *tables.Table {
+	if info, err := os.Stat(r.Path(name)); err != nil || info.Size() > tables.MaxJoined {
+		return nil
+	}
+	t, err := r.ReadTable(name)
+	if err != nil || !t.ParseWithoutImages() {
+		return nil
+	}
+	return t
+}
+
+// CountImages implements tables.Resolver.
+func (r *Reader) CountImages() int { return len(r.Finder.Images) }
 
 // MeasurePaddedWidth implements tables.Resolver.
 func (r *Reader) MeasurePaddedWidth() int {

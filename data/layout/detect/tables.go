@@ -121,7 +121,7 @@ func (g *detector) addTable(p filetree.Node, name string, defaultSplit data.Spli
 		// A file that is clearly meant to provide labels must list existing images.
 		isLabelFile := split != data.Test && tables.IsLabelFileName(name)
 		isOnlyValSource := split == data.Val && rest == "" && g.splitDirs[data.Val].Folder == nil
-		hasRows := len(t.ImageCandidates) > 0 || isOnlyValSource && t.Text != ""
+		hasRows := len(t.ImageCandidates) > 0 || isOnlyValSource && t.Text != "" && !t.ListsGroups
 		if isLabelFile && hasRows {
 			_, err = g.OpenImageList(t.Name, &reading.Source{Delimiter: g.Overrides.Delimiter})
 		}

@@ -19,6 +19,7 @@ import (
 // folder, the prefix of the name, a column, or the name or position in a container.
 type joinKey struct {
 	name       string
+	entity     string         // what a column identifies, such as "patient"; may be empty
 	components int            // of a path in the table that are compared; 0: all
 	sample     []dataset.Span // with normalised values
 	distinct   int            // values in the sample
@@ -95,10 +96,13 @@ func (m *Labeler) indexKeys() keyIndex {
 		case f.Kind == FolderKind:
 			m.indexFolders(index, f)
 		case isOtherColumn && m.Containers != nil: // their samples omit most identifiers
-			index.add(m.newKey(f.Name, nil, f.ForEach, normalizeValue))
+			k := m.newKey(f.Name, nil, f.ForEach, normalizeValue)
+			k.entity = tables.NameEntity(f.Title)
+			index.add(k)
 		case isOtherColumn || f.Name == reading.PrefixField:
 			sample, _ := f.Sample() // the check reports errors
 			k := m.newKey(f.Name, append([]dataset.Span{}, sample...), f.ForEach, normalizeValue)
+			k.entity = tables.NameEntity(f.Title)
 			index.add(k)
 			if f.Name == reading.PrefixField {
 				k.components = 1

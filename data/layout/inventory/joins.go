@@ -3,7 +3,6 @@ package inventory
 import (
 	"cmp"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -14,18 +13,14 @@ import (
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
 	"mp/data/layout/tables"
-	"mp/internal/textfile"
 )
 
 // A table that names no image files may still describe the images: its rows may be patients, videos
 // or the rows of a container. This file joins such a table to the inventory on a key (joinkeys.go, keychoice.go),
 // so that its columns are fields like any other.
 
-// Limits of joined tables.
-const (
-	MaxJoinedBytes = 64 << 20
-	maxKeyColumns  = 8
-)
+// maxKeyColumns bounds the columns of a joined table that are looked up.
+const maxKeyColumns = 8
 
 // joinedTable is a table that names no image files.
 type joinedTable struct {
@@ -33,6 +28,8 @@ type joinedTable struct {
 	rows   int // without the header
 	column int // has the keys; -1: the rows are in the order of the images
 	Key    *joinKey
+
+	hasFloats map[int]bool // by column: it has keys such as 3.0, where the images have 3
 
 	// These are reported only if a field of the table has a role.
 	doubts []string
@@ -48,61 +45,6 @@ func (t *joinedTable) describeJoin() string {
 		return fmt.Sprintf("the rows of %s are matched to the images in order", t.Name)
 	}
 	return fmt.Sprintf("the column %s of %s is matched to the images by %s", t.ColumnName(t.column), t.Name, t.Key.name)
-}
-
-// readJoinedTable finds the delimiter and the header of a table, and samples its leading rows. It
-// returns nil if the file is no table.
-func readJoinedTable(r *dataset.Reader, name string) *joinedTable {
-	if info, err := os.Stat(r.Path(name)); err != nil || info.Size() > MaxJoinedBytes {
-		return nil
-	}
-	t, err := r.ReadTable(name)
-	if err != nil {
-		return nil
-	}
-
-	delimiters := []string{"\t", ";", ",", "|", textfile.Spaces, textfile.Lines}
-	if t.Delimiter != "" {
-		delimiters = []string{t.Delimiter}
-	}
-	for i, delimiter := range delimiters {
-		t.Delimiter = delimiter
-		t.Sample = nil
-		var lines []int
-		err := t.ForEachRow(func(line int, cells []string) error {
-			lines = append(lines, line)
-			t.Sample = append(t.Sample, slices.Clone(cells))
-			if len(t.Sample) == tables.SniffRows {
-				return textfile.ErrStop
-			}
-			return nil
-		})
-		if err != nil || t.Sample == nil {
-			continue
-		}
-
-		t.Width = len(t.Sample[len(t.Sample)/2])
-		hasWidth := func(row []string) bool { return len(row) == t.Width }
-		isRegular := t.Width > 1 && 5*len(t.FilterSample(hasWidth)) >= 4*len(t.Sample)
-		if isRegular || i == len(delimiters)-1 {
-			// Captions may precede the header, also with empty cells to its width.
-			isCaption := func(row []string) bool { return !hasWidth(row) || t.Width > 1 && strings.Join(row[1:], "") == "" }
-			first := 0
-			for t.Delimiter != "json" && first < len(t.Sample)/2 && isCaption(t.Sample[first]) {
-				first++
-			}
-
-			t.Sample = t.Sample[first:]
-			if t.StartsWithHeader() {
-				t.Header = t.Sample[0]
-				t.Sample = t.Sample[1:]
-				first++
-			}
-			t.Start = lines[first]
-			return &joinedTable{Table: t, column: -1}
-		}
-	}
-	return nil
 }
 
 // forEachRecord visits the rows below the header, numbered from 0.
@@ -125,12 +67,19 @@ func (m *Labeler) joinTable(name string) {
 	}
 
 	m.inventoried[m.Path(name)] = true
-	t := readJoinedTable(m.Reader, name)
-	if t == nil {
+	table := m.ReadJoinedTable(name)
+	if table == nil {
 		return
 	}
 
+	t := &joinedTable{Table: table, column: -1, hasFloats: map[int]bool{}}
 	m.findKey(t)
+	if t.Key == nil && t.hasSeriesTitle(len(m.Finder.Images)) && m.Containers != nil && m.AppliesRevision(reading.ResolvedColumns) {
+		t.Sample = t.Sample[1:]
+		t.Start++
+		t.rows = 0
+		m.findKey(t)
+	}
 	if t.Key == nil {
 		if t.seemsToAssignSplits() {
 			m.addUnmatchedField(name)
@@ -150,6 +99,20 @@ func (m *Labeler) joinTable(name string) {
 			m.addJoinedField(t, i, index)
 		}
 	}
+}
+
+// hasSeriesTitle reports whether t is one column of values for the images, below the title 0 that pandas gives it.
+func (t *joinedTable) hasSeriesTitle(images int) bool {
+	return t.Header == nil && t.rows == images+1 && slices.Equal(t.Sample[0], []string{"0"})
+}
+
+// readKey returns the normalised cell of a key column.
+func (t *joinedTable) readKey(cells []string, column int) string {
+	cell := tables.CellAt(cells, column)
+	if t.hasFloats[column] {
+		cell = strings.TrimSuffix(cell, ".0")
+	}
+	return normalizeKey(cell)
 }
 
 // seemsToAssignSplits reports whether the name of t, a title or the values of a column suggest splits.
@@ -178,7 +141,7 @@ func (t *joinedTable) indexRows() (map[string][]string, error) {
 	err := t.forEachRecord(func(row int, cells []string) {
 		key := fmt.Sprint(row)
 		if t.column >= 0 {
-			key = filetree.LastComponents(normalizeKey(tables.CellAt(cells, t.column)), t.Key.components)
+			key = filetree.LastComponents(t.readKey(cells, t.column), t.Key.components)
 		}
 		if other, ok := index[key]; ok && !slices.Equal(other, cells) && conflict == nil {
 			conflict = data.Errorf("read %s: it has two different rows for %s; remove one of them", t.File, tables.CellAt(cells, t.column))

@@ -101,11 +101,15 @@ func (m *Labeler) matchColumns(t *joinedTable) (columns []*keyColumn, matches []
 		m.keys = m.indexKeys()
 	}
 
+	for _, c := range columns {
+		t.hasFloats[c.index] = m.hasFloatKeys(t, c.index)
+	}
+
 	hits := map[keyMatch]int{}
 	err := t.forEachRecord(func(_ int, cells []string) {
 		t.rows++
 		for _, column := range columns {
-			text := normalizeKey(tables.CellAt(cells, column.index))
+			text := t.readKey(cells, column.index)
 			column.add(text)
 			for _, k := range m.keys.match(text) {
 				c := keyMatch{column: column, key: k}
@@ -120,6 +124,21 @@ func (m *Labeler) matchColumns(t *joinedTable) (columns []*keyColumn, matches []
 		matches[i].hits = hits[c]
 	}
 	return columns, matches, err
+}
+
+// hasFloatKeys reports whether a column has numbers such as 3.0, as pandas writes them next to a missing one, and no key has that form.
+func (m *Labeler) hasFloatKeys(t *joinedTable, column int) bool {
+	floats := 0
+	for cell := range t.ValueCounts(column) {
+		if len(m.keys.match(normalizeKey(cell))) > 0 {
+			return false
+		}
+		if number, ok := strings.CutSuffix(cell, ".0"); ok && naming.IsDigits(number) {
+			floats++
+		}
+	}
+	isKey := t.rankTitle(column) > otherTitle
+	return isKey && 2*floats > len(t.Sample) && m.AppliesRevision(reading.ResolvedColumns)
 }
 
 // isSuitable reports whether enough rows match, and whether the key may be meant.
@@ -145,7 +164,7 @@ func (m *Labeler) isSuitable(t *joinedTable, c keyMatch) bool {
 // The list of one split may lack both ends of the range.
 func (t *joinedTable) numbersMostOf(c *keyColumn, images *reading.EmbeddedImages) bool {
 	isList := t.NumColumns() == 1 || tables.SplitOfTable(t.Name) != ""
-	return !isList && t.rankTitle(c) > otherTitle && c.numbers == t.rows && 2*t.rows > images.Total
+	return !isList && t.rankTitle(c.index) > otherTitle && c.numbers == t.rows && 2*t.rows > images.Total
 }
 
 // The ranks of the titles of key columns.
@@ -156,8 +175,8 @@ const (
 	groupTitle
 )
 
-func (t *joinedTable) rankTitle(c *keyColumn) int {
-	switch title := t.Title(c.index); {
+func (t *joinedTable) rankTitle(column int) int {
+	switch title := t.Title(column); {
 	case t.Header == nil:
 		return otherTitle
 	case tables.IndexTitle.MatchString(title):
@@ -170,7 +189,7 @@ func (t *joinedTable) rankTitle(c *keyColumn) int {
 	return otherTitle
 }
 
-// chooseMatch returns the match with the highest score, unless that has row numbers and another has identifiers.
+// chooseMatch returns the match with the highest score, unless the titles show that another is meant.
 func (m *Labeler) chooseMatch(t *joinedTable, matches []keyMatch) keyMatch {
 	best := slices.MaxFunc(matches, func(a, b keyMatch) int { return a.score() - b.score() })
 	for _, c := range matches {
@@ -180,8 +199,17 @@ func (m *Labeler) chooseMatch(t *joinedTable, matches []keyMatch) keyMatch {
 		}
 	}
 
+	// The numbers of patients also match the names of numbered files.
+	hasSameTitle := func(c keyMatch) bool {
+		mayReplace := c.column == best.column || t.rankTitle(best.column.index) == indexTitle
+		return mayReplace && slices.Contains(t.ListEntities(c.column.index), c.key.entity)
+	}
+	if i := slices.IndexFunc(matches, hasSameTitle); i >= 0 && best.key.entity == "" && m.AppliesRevision(reading.ResolvedColumns) {
+		best = matches[i]
+	}
+
 	for _, c := range matches {
-		isRival := c.column != best.column && c.key == best.key && c.score() >= best.score() && t.rankTitle(c.column) >= idTitle
+		isRival := c.column != best.column && c.key == best.key && c.score() >= best.score() && t.rankTitle(c.column.index) >= idTitle
 		differs := func(row []string) bool {
 			return tables.CellAt(row, c.column.index) != tables.CellAt(row, best.column.index)
 		}
@@ -195,9 +223,11 @@ func (m *Labeler) chooseMatch(t *joinedTable, matches []keyMatch) keyMatch {
 
 // outranks reports whether c is a better key than other, which has row numbers that match by coincidence.
 func (t *joinedTable) outranks(c, other keyMatch) bool {
-	rank := t.rankTitle(c.column)
-	otherRank := t.rankTitle(other.column)
+	rank := t.rankTitle(c.column.index)
+	otherRank := t.rankTitle(other.column.index)
 	switch {
+	case otherRank == indexTitle && rank == indexTitle: // a table that was saved again has new row numbers
+		return other.column.isCounter && !c.column.isCounter
 	case c.key.numbered != nil: // positions are distinct, unlike the numbers of patients
 		mayBeDistinct := c.column.largest-c.column.smallest >= t.rows-1
 		return otherRank == indexTitle && rank == idTitle && mayBeDistinct
@@ -218,7 +248,7 @@ func (m *Labeler) joinByPosition(t *joinedTable, c *keyColumn, images *reading.E
 
 	field := shell.Quote(t.nameField(c.index))
 	lacksBothEnds := c.smallest > 0 && c.largest < images.Total
-	isRenumbered := t.rankTitle(c) == indexTitle && c.isCounter && t.rows < images.Total
+	isRenumbered := t.rankTitle(c.index) == indexTitle && c.isCounter && t.rows < images.Total
 	switch {
 	case lacksBothEnds && t.numbersMostOf(c, images) && m.AppliesRevision(reading.ResolvedColumns):
 		t.keyErr = data.Errorf("read %s: its column %s may count the %d images from 0 or from 1; add the row for 0 or %d, with empty cells if it was removed",
@@ -236,7 +266,7 @@ func (m *Labeler) joinByPosition(t *joinedTable, c *keyColumn, images *reading.E
 func (m *Labeler) joinByOrder(t *joinedTable, columns []*keyColumn, images *reading.EmbeddedImages) {
 	for _, c := range columns {
 		numbersAll := c.numbers == t.rows && c.largest-c.smallest == t.rows-1 && (c.smallest == 0 || c.smallest == 1)
-		if numbersAll && !c.isCounter && t.rankTitle(c) > otherTitle && m.AppliesRevision(reading.ResolvedColumns) {
+		if numbersAll && !c.isCounter && t.rankTitle(c.index) > otherTitle && m.AppliesRevision(reading.ResolvedColumns) {
 			m.joinByPosition(t, c, images)
 			return
 		}

@@ -78,6 +78,7 @@ func TestPatientsKeepTheirLabels(t *testing.T) {
 		{"listing_id,label", "{1},{class}"},
 		{",patient_id,label", "{r0},{1},{class}"},
 		{",patient_id,label", "{r1},{1},{class}"},
+		{",patient,label", "{r0},{1},{class}"},
 		{",id,label", "{r1},{1},{class}"},
 		{"id,patient_id,label", "{r1},{1},{class}"},
 	} {
@@ -124,6 +125,9 @@ func TestArraysKeepTheirLabels(t *testing.T) {
 		"with an empty row":  {header: "id,label", row: "{1},{class}", removed: []int{23}, lastRow: "24,"},
 		"with row numbers":   {header: ",id,label", row: "{r0},{0},{class}", removed: []int{3, 7}},
 		"with patients":      {header: ",patient_id,label", row: "{r0},{0},{class of row}", isSorted: true, mention: "patient_id matches too"},
+		"saved again":        {header: ",Unnamed: 0,label", row: "{r0},{0},{class}", isSorted: true},
+		"index reset":        {header: ",index,label", row: "{r0},{0},{class}", removed: []int{3, 7}},
+		"floats":             {header: "id,label", row: "{0}.0,{class}", isSorted: true},
 		"only row numbers":   {header: ",label", row: "{r0},{class}", removed: []int{23}, mention: "other rows than the last"},
 		"no identifiers":     {header: "label,site", row: "{class},a", mention: "in order"},
 		"ignored":            {header: "id,label", row: "{1},{class of row}", isSorted: true, ignore: "labels.csv:id"},
@@ -179,5 +183,118 @@ func TestOneHotColumnsAreOfferedWithoutAFlagColumn(t *testing.T) {
 	root := layouttest.OpenWithAnswers(t, dir, "--label-column cat,dog,ox")
 	if got, want := layouttest.DescribeCounts(root), "[cat dog ox] 24"; got != want {
 		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+// writeNumberedImages writes three images for each case, numbered from first, and images.csv with the given header.
+// It returns their labels.
+func writeNumberedImages(t *testing.T, dir, header string, first int) map[string]string {
+	labels := map[string]string{}
+	table := header + "\n"
+	for i := range 3 * numCases {
+		name := fmt.Sprintf("images/%d.png", first+i)
+		datatest.WriteFile(t, dir, name, layouttest.DrawImage(nil, i, ""))
+		labels[name] = classOf(i / 3)
+		table += fmt.Sprintf("%d,%d\n", first+i, i/3+1)
+	}
+	datatest.WriteFile(t, dir, "images.csv", []byte(table))
+	return labels
+}
+
+func TestGroupsOfAnotherTableAreNoImageNumbers(t *testing.T) {
+	for _, c := range []struct{ images, name, header, row string }{
+		{"image_id,product_id", "products.csv", "product_id,category", "{1},{class}"},
+		{"image_id,product_id", "products.csv", ",product_id,category", "{r0},{1},{class}"},
+		{"id,patient_id", "patients.csv", "id,category", "{1},{class}"},
+	} {
+		t.Run(c.header, func(t *testing.T) {
+			dir := t.TempDir()
+			want := writeNumberedImages(t, dir, c.images, 1)
+			datatest.WriteFile(t, dir, c.name, formatCases(c.header, c.row, listCases(true)))
+			root, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{Labels: c.name + ":category"}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got := listLabels(root); !maps.Equal(got, want) {
+				t.Errorf("got %v, want %v", got, want)
+			}
+		})
+	}
+}
+
+func TestSplitsOfPatientsApplyToAllTheirImages(t *testing.T) {
+	train := listCases(false)[6:]
+	val := listCases(false)[:6]
+	for answer, files := range map[string]map[string][]byte{
+		"--split-column splits.csv:split": {"splits.csv": slices.Concat(formatCases("patient_id,split", "{1},train", train), formatCases("", "{1},val", val)[1:])},
+		"--split-column '*.csv'":          {"train.csv": formatCases("patient_id", "{1}", train), "val.csv": formatCases("patient_id", "{1}", val)},
+		"--split-column '*_patients.txt'": {"train_patients.txt": formatCases("", "{1}", train)[1:], "val_patients.txt": formatCases("", "{1}", val)[1:]},
+	} {
+		t.Run(answer, func(t *testing.T) {
+			dir := t.TempDir()
+			table := "image,patient_id,label\n"
+			var want []string
+			for i := range 3 * numCases {
+				name := fmt.Sprintf("images/%d.png", i+1)
+				datatest.WriteFile(t, dir, name, layouttest.DrawImage(nil, i, ""))
+				table += fmt.Sprintf("%s,%d,%s\n", name, i/3+1, classOf(i/3))
+				if i/3 < len(val) {
+					want = append(want, name)
+				}
+			}
+			datatest.WriteFile(t, dir, "labels.csv", []byte(table))
+			for name, content := range files {
+				datatest.WriteFile(t, dir, name, content)
+			}
+
+			root := layouttest.OpenWithAnswers(t, dir, answer)
+			entries, _ := root.Entries(data.Val) // an absent split differs from want
+			var got []string
+			for _, e := range entries {
+				got = append(got, e.Name)
+			}
+			slices.Sort(got)
+			slices.Sort(want)
+			layouttest.WantStrings(t, "validation images", got, want...)
+		})
+	}
+}
+
+func TestRowNumbersLoseOnlyToABetterImageColumn(t *testing.T) {
+	for name, c := range map[string]struct {
+		header, row, answer string
+		first               int // number of the first image
+	}{
+		"DICOM names":           {header: ",file,label", row: "{r0},{0}.dcm,{class}"},
+		"R's row names":         {header: `"id" "label"`, row: `"{r1}" {1} "{class}"`, first: 1},
+		"named after the index": {header: ",patient_id,label", row: "{0},{1},{class}", answer: "--image-column 1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			want := map[string]string{}
+			for i := range numCases {
+				name := fmt.Sprintf("images/%d.png", c.first+i)
+				datatest.WriteFile(t, dir, name, layouttest.DrawImage(nil, i, ""))
+				want[name] = classOf(i)
+			}
+			datatest.WriteFile(t, dir, "labels.txt", formatCases(c.header, c.row, listCases(true)))
+
+			answers := slices.DeleteFunc([]string{c.answer}, func(answer string) bool { return answer == "" })
+			if got := listLabels(layouttest.OpenWithAnswers(t, dir, answers...)); !maps.Equal(got, want) {
+				t.Errorf("got %v, want %v", got, want)
+			}
+		})
+	}
+}
+
+func TestArrayTakesTheLabelsOfAPandasSeries(t *testing.T) {
+	dir := t.TempDir()
+	datatest.WriteFile(t, dir, "images.npy", encodeArray())
+	datatest.WriteFile(t, dir, "labels.csv", formatCases("0", "{class}", listCases(false)))
+	labels := listLabels(layouttest.OpenWithAnswers(t, dir, "--labels labels.csv:1"))
+	for i := range numCases {
+		if got := labels[fmt.Sprintf("images.npy/%d", i)]; got != classOf(i) {
+			t.Errorf("image %d: got %q, want %q", i, got, classOf(i))
+		}
 	}
 }

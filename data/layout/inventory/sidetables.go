@@ -56,8 +56,8 @@ func (m *Labeler) addListsInClasses() {
 func (m *Labeler) addOtherTable(name string) {
 	if info, err := os.Stat(m.Path(name)); err != nil {
 		return
-	} else if info.Size() > MaxJoinedBytes {
-		m.Summary.AddNote("%s is not checked for labels or splits, because it exceeds the limit of %d MiB for joined tables", name, MaxJoinedBytes>>20)
+	} else if info.Size() > tables.MaxJoined {
+		m.Summary.AddNote("%s is not checked for labels or splits, because it exceeds the limit of %d MiB for joined tables", name, tables.MaxJoined>>20)
 		return
 	}
 

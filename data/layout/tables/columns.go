@@ -157,7 +157,12 @@ func (t *Table) inspect(r Resolver) error {
 		t.Header = t.Header[:len(t.Header)-1]
 	}
 	hasImageTitle := func(i int) bool { return fileTitle.MatchString(t.Title(i)) || idTitle.MatchString(t.Title(i)) }
-	if len(t.Header) == t.Width-1 && len(t.ValueCounts(t.Width-1)) > 0 && !slices.ContainsFunc(t.ImageCandidates, hasImageTitle) {
+	if len(t.Header) != t.Width-1 || len(t.ValueCounts(t.Width-1)) == 0 {
+		return nil
+	}
+	// Row names match numbered images too.
+	areBothNumbered := slices.Contains(t.ImageCandidates, 0) && slices.Contains(t.ImageCandidates, 1) && t.hasNumbers(0)
+	if !slices.ContainsFunc(t.ImageCandidates, hasImageTitle) || areBothNumbered && t.ResolvesColumns() {
 		t.Header = slices.Insert(t.Header, 0, "") // R omits the title of the row names
 	}
 	return nil

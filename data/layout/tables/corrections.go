@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"mp/data"
-	"mp/data/layout/filetree"
 	"mp/data/layout/naming"
 	"mp/internal/textfile"
 )
@@ -59,45 +58,6 @@ func arePandasTitles(cells []string) bool {
 		cells = cells[1:]
 	}
 	return len(cells) > 1 && cells[0] == "0" && cells[len(cells)-1] == strconv.Itoa(len(cells)-1)
-}
-
-// dropFolderColumns removes the image columns that name folders, so that the table can be joined on them.
-func (t *Table) dropFolderColumns(r Resolver) {
-	isCoincidence := func(column int) bool {
-		return column != t.ColumnIndex(t.ChosenImageColumn) && t.namesFolders(r, column) && t.ResolvesColumns()
-	}
-	t.ImageCandidates = slices.DeleteFunc(t.ImageCandidates, isCoincidence)
-	t.ListsExisting = t.ListsExisting && len(t.ImageCandidates) > 0
-}
-
-// namesFolders reports whether a column such as patient_id has the numbers of folders, which equal the
-// stems of images in other folders by coincidence.
-func (t *Table) namesFolders(r Resolver, column int) bool {
-	const minFolders = 10 // without a title such as patient_id; fewer may be classes
-	title := t.Title(column)
-	_, isNumber := textfile.ParseIndex(CellAt(t.Sample[0], column))
-	if !isNumber || t.IDs != nil || fileTitle.MatchString(title) {
-		return false
-	}
-
-	folders := r.ListNumberedFolders()
-	matched := 0
-	for cell := range t.ValueCounts(column) {
-		number, ok := textfile.ParseIndex(cell)
-		if !ok || !folders[number] {
-			continue
-		}
-		inOwnFolder := r.FindPath(cell+"/"+cell, filetree.Query{})
-		if inOwnFolder < 0 || inOwnFolder != r.FindPath(cell, filetree.Query{}) {
-			matched++
-		}
-	}
-
-	if naming.IsGroupTitle(title) {
-		return 2*matched > len(t.Sample)
-	}
-	hasRowPerFolder := 5*matched >= 4*max(len(t.Sample), min(len(folders), SampleRows))
-	return matched > minFolders && hasRowPerFolder
 }
 
 // mayMatchByCoincidence reports whether the image column has labels or row numbers, which may equal

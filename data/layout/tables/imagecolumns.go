@@ -2,6 +2,7 @@ package tables
 
 import (
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -10,6 +11,9 @@ import (
 )
 
 // This file resolves each column on its own, and compares the results.
+
+// scanName matches the files of medical images, which are converted before training.
+var scanName = regexp.MustCompile(`(?i)\.(dcm|dicom|nii|svs)$`)
 
 // columnMatch is the result of looking up the sampled cells of a column.
 type columnMatch struct {
@@ -83,7 +87,7 @@ func (t *Table) matchColumn(r Resolver, column int) columnMatch {
 	for _, row := range t.Sample {
 		cell := CellAt(row, column)
 		hasFolders = hasFolders || strings.ContainsAny(cell, `/\`)
-		hasExtensions = hasExtensions || naming.IsImageName(cell)
+		hasExtensions = hasExtensions || naming.IsImageName(cell) || scanName.MatchString(cell)
 	}
 
 	style := &pathStyle{isForeign: t.Query.Loose}
@@ -207,10 +211,17 @@ func narrowByEvidence(matches []columnMatch) []columnMatch {
 	hasFile := has(func(m columnMatch) bool { return isFile(m) && !m.isConverted && !m.isNumberedURL && 2*m.files > most })
 	dropIf(hasFile, func(m columnMatch) bool { return m.isNumber && !isFile(m) })
 
+	// The files may have been named after the row numbers, and a patient_id may match all but one.
+	fitsBetter := func(m columnMatch) bool {
+		isRival := func(o columnMatch) bool {
+			return IsKeyTitle(o.title) && (!o.isNumber || fileTitle.MatchString(o.title) || o.files >= m.files)
+		}
+		return m.files == m.values && !has(isRival)
+	}
 	isCopy := func(m columnMatch) bool { return naming.HasMatchingWord(m.title, naming.CopyWord) }
 	dropIf(has(func(m columnMatch) bool { return IsKeyTitle(m.title) && !isCopy(m) }), func(m columnMatch) bool {
 		isRowNumber := m.isNumber && IndexTitle.MatchString(m.title)
-		return isRowNumber || isCopy(m)
+		return isRowNumber && !fitsBetter(m) || isCopy(m)
 	})
 	return matches
 }

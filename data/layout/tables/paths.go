@@ -22,8 +22,11 @@ type Resolver interface {
 	FindUpload(name string, q filetree.Query) int
 	// MeasurePaddedWidth returns the number of digits in image names such as 0007.jpg, or 0 if there are none.
 	MeasurePaddedWidth() int
-	// ListNumberedFolders returns the numbers that are the names of folders with images.
-	ListNumberedFolders() map[int]bool
+	// ListFolderNames returns the names of the folders with images, as FoldFolderName returns them.
+	ListFolderNames() map[string]bool
+	// ListNeighbors returns the other CSV and TSV files in the folder of t, its parent and the dataset's folder, after ParseWithoutImages.
+	ListNeighbors(t *Table) []*Table
+	CountImages() int
 	// IsExternalFile reports whether name is the absolute path of an existing file that may be used.
 	IsExternalFile(name string) bool
 	// AppliesRevisedRule reports whether a rule that reading.Legacy lacks may apply, and records that it does.

@@ -16,9 +16,10 @@ import (
 const (
 	MaxTable   = 1 << 30 // bytes
 	MaxJSON    = 256 << 20
-	MaxColumns = 1000 // of JSON records
-	SniffRows  = 200  // leading rows that determine the delimiter and the header
-	SampleRows = 1000 // rows, spread over the file, that determine the columns
+	MaxJoined  = 64 << 20 // bytes of a table that names no images
+	MaxColumns = 1000     // of JSON records
+	SniffRows  = 200      // leading rows that determine the delimiter and the header
+	SampleRows = 1000     // rows, spread over the file, that determine the columns
 )
 
 // AfterImage is the delimiter of lists such as "a beach.jpg hot dog": the space after the extension, or else the last one.
@@ -50,6 +51,7 @@ type Table struct {
 	Sample          [][]string // rows spread evenly over the file
 	ImageCandidates []int      // columns that may name the images
 	ListsExisting   bool       // at least one listed image exists
+	ListsGroups     bool       // its rows are groups of images, whose numbers only resemble those of images
 
 	// Only for a file of class names.
 	LabelTitle    string // of the column whose numbers it names; may be empty
@@ -217,7 +219,54 @@ func (t *Table) parse(r Resolver, given string) (_ *Table, err error) {
 	if err == nil && len(t.Sample) > 0 {
 		t.recognizeLabelStudio()
 		t.resolveColumns(r)
-		t.dropFolderColumns(r)
+		t.dropGroupColumns(r)
 	}
 	return t, err
+}
+
+// ParseWithoutImages finds the delimiter and the header of a table that need not name images, and
+// samples its leading rows. It reports whether the text is a table.
+func (t *Table) ParseWithoutImages() bool {
+	delimiters := []string{"\t", ";", ",", "|", textfile.Spaces, textfile.Lines}
+	if t.Delimiter != "" {
+		delimiters = []string{t.Delimiter}
+	}
+	for i, delimiter := range delimiters {
+		t.Delimiter = delimiter
+		t.Sample = nil
+		var lines []int
+		err := t.ForEachRow(func(line int, cells []string) error {
+			lines = append(lines, line)
+			t.Sample = append(t.Sample, slices.Clone(cells))
+			if len(t.Sample) == SniffRows {
+				return textfile.ErrStop
+			}
+			return nil
+		})
+		if err != nil || t.Sample == nil {
+			continue
+		}
+
+		t.Width = len(t.Sample[len(t.Sample)/2])
+		hasWidth := func(row []string) bool { return len(row) == t.Width }
+		isRegular := t.Width > 1 && 5*len(t.FilterSample(hasWidth)) >= 4*len(t.Sample)
+		if isRegular || i == len(delimiters)-1 {
+			// Captions may precede the header, also with empty cells to its width.
+			isCaption := func(row []string) bool { return !hasWidth(row) || t.Width > 1 && strings.Join(row[1:], "") == "" }
+			first := 0
+			for t.Delimiter != "json" && first < len(t.Sample)/2 && isCaption(t.Sample[first]) {
+				first++
+			}
+
+			t.Sample = t.Sample[first:]
+			if t.StartsWithHeader() {
+				t.Header = t.Sample[0]
+				t.Sample = t.Sample[1:]
+				first++
+			}
+			t.Start = lines[first]
+			return true
+		}
+	}
+	return false
 }

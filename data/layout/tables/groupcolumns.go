@@ -1,0 +1,148 @@
+package tables
+
+import (
+	"slices"
+	"strings"
+
+	"mp/data/layout/filetree"
+	"mp/data/layout/naming"
+	"mp/internal/textfile"
+)
+
+// The numbers in a table of patients or products equal the stems of numbered images by coincidence.
+// This file recognises such a table, so that it is joined on its groups instead.
+
+// dropGroupColumns removes the image columns of a table whose rows are groups of images.
+func (t *Table) dropGroupColumns(r Resolver) {
+	isCoincidence := func(column int) bool {
+		mayBeCoincidence := t.hasNumbers(column) && t.IDs == nil && !fileTitle.MatchString(t.Title(column))
+		if !mayBeCoincidence || column == t.ColumnIndex(t.ChosenImageColumn) {
+			return false
+		}
+		return (t.hasRowPerFolder(r, column) || t.isKeyOfOtherTable(r, column)) && t.ResolvesColumns()
+	}
+	if len(t.ImageCandidates) > 0 {
+		t.ImageCandidates = slices.DeleteFunc(t.ImageCandidates, isCoincidence)
+		t.ListsGroups = len(t.ImageCandidates) == 0
+		t.ListsExisting = t.ListsExisting && !t.ListsGroups
+	}
+}
+
+func (t *Table) hasNumbers(column int) bool {
+	return slices.ContainsFunc(t.Sample, func(row []string) bool {
+		_, isNumber := textfile.ParseIndex(CellAt(row, column))
+		return isNumber
+	})
+}
+
+// listKeyColumns returns the columns that may identify a row: column, and all others if it has serial numbers.
+func (t *Table) listKeyColumns(column int) []int {
+	columns := []int{column}
+	hasSerialNumbers := t.Header != nil && (IndexTitle.MatchString(t.Title(column)) || t.Title(column) == "id")
+	for i := 0; hasSerialNumbers && i < min(t.NumColumns(), MaxColumns); i++ {
+		if i != column && 10*len(t.ValueCounts(i)) >= 9*len(t.Sample) {
+			columns = append(columns, i)
+		}
+	}
+	return columns
+}
+
+// FoldFolderName ignores letter case and the leading zeros of a number.
+func FoldFolderName(name string) string {
+	if naming.IsDigits(name) {
+		return "0" + strings.TrimLeft(name, "0")
+	}
+	return textfile.Fold(name)
+}
+
+// hasRowPerFolder reports whether the rows name folders, and the images that column would name are in other folders.
+func (t *Table) hasRowPerFolder(r Resolver, column int) bool {
+	const minFolders = 10 // without a title such as patient_id; fewer may be classes
+	folders := r.ListFolderNames()
+
+	return slices.ContainsFunc(t.listKeyColumns(column), func(key int) bool {
+		matched := map[string]bool{}
+		for _, row := range t.Sample {
+			folder := CellAt(row, key)
+			image := CellAt(row, column)
+			if !folders[FoldFolderName(folder)] {
+				continue
+			}
+			inFolder := r.FindPath(folder+"/"+image, filetree.Query{})
+			if inFolder < 0 || inFolder != r.FindPath(image, filetree.Query{}) {
+				matched[folder] = true
+			}
+		}
+
+		if naming.IsGroupTitle(t.Title(key)) {
+			return 2*len(matched) > len(t.Sample)
+		}
+		hasMostFolders := 5*len(matched) >= 4*max(len(t.Sample), min(len(folders)-1, SampleRows))
+		return len(matched) > minFolders && hasMostFolders
+	})
+}
+
+// isKeyOfOtherTable reports whether another table assigns the images to the rows of t.
+func (t *Table) isKeyOfOtherTable(r Resolver, column int) bool {
+	var entities []string
+	for _, key := range t.listKeyColumns(column) {
+		entities = append(entities, t.ListEntities(key)...)
+	}
+	if len(entities) == 0 {
+		return false
+	}
+	return slices.ContainsFunc(r.ListNeighbors(t), func(other *Table) bool { return other.groupsImagesBy(entities, r.CountImages()) })
+}
+
+// ListEntities returns what a column may identify, other than images and classes. That is "patient" for
+// patient_id, and for the column id of patients.csv.
+func (t *Table) ListEntities(column int) []string {
+	entities := []string{NameEntity(t.Title(column))}
+	if t.Title(column) == "id" || t.Header == nil {
+		for _, word := range naming.SplitWords(naming.Stem(t.Name)) {
+			entities = append(entities, strings.TrimSuffix(strings.ToLower(word), "s"))
+		}
+	}
+	return slices.DeleteFunc(entities, func(name string) bool {
+		return name == "" || fileTitle.MatchString(name) || naming.LabelWord.MatchString(name) || naming.GuessSplit(name) != ""
+	})
+}
+
+// NameEntity returns what a title such as patient_id identifies, or "" if it is not that of identifiers.
+func NameEntity(title string) string {
+	if !idTitle.MatchString(title) && !naming.IsGroupTitle(title) {
+		return ""
+	}
+	return strings.TrimSuffix(strings.TrimSuffix(title, "id"), "_")
+}
+
+// groupsImagesBy reports whether t has a row for most images, and a column with repeated identifiers of one of the entities.
+func (t *Table) groupsImagesBy(entities []string, images int) bool {
+	group := -1
+	image := -1
+	for i := range t.Header {
+		if slices.Contains(entities, NameEntity(t.Title(i))) {
+			group = i
+		}
+		isImageID := t.Title(i) == "id" && fileTitle.MatchString(strings.TrimSuffix(naming.NormalizeTitle(naming.Stem(t.Name)), "s"))
+		hasNames := naming.IsImageName(CellAt(t.Sample[0], i)) && !naming.IsNamedLikeMasks(t.Title(i))
+		if isImageID || hasNames || fileTitle.MatchString(t.Title(i)) {
+			image = i
+		}
+	}
+	if group < 0 || image < 0 {
+		return false
+	}
+
+	listed := map[string]bool{}
+	groups := map[string]bool{}
+	_ = t.ForEachRow(func(line int, cells []string) error { // the check reports an unreadable table
+		if line >= t.Start {
+			listed[CellAt(cells, image)] = true
+			groups[CellAt(cells, group)] = true
+		}
+		return nil
+	})
+	hasSharedGroups := 10*len(groups) <= 9*min(len(listed), images)
+	return 2*len(listed) >= images && hasSharedGroups
+}
