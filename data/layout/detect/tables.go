@@ -201,6 +201,9 @@ func (g *detector) isClassNameTable(t *tables.Table) bool {
 	if !isShort || mayLabelImages && g.AppliesRevisedRule() {
 		return false
 	}
+	if 2*t.Rows > g.root.Total && t.Rows > len(t.Sample) && t.ResolvesColumns() { // only its sample is short
+		return false
+	}
 	listsFiles := t.HasImageTitle() && slices.ContainsFunc(others, repeats)
 	return !(listsFiles && t.ResolvesColumns())
 }

@@ -298,3 +298,31 @@ func TestArrayTakesTheLabelsOfAPandasSeries(t *testing.T) {
 		}
 	}
 }
+
+// In a sample of its rows, every column of this table seems to have distinct values.
+func TestLongTableGroupsTheImages(t *testing.T) {
+	const products = 2100
+	dir := t.TempDir()
+	images := []byte("image_id,product_id\n")
+	categories := []byte("product_id,category\n")
+	want := map[string]string{}
+	for i := range 3 * products {
+		name := fmt.Sprintf("images/%d.png", i+1)
+		datatest.WriteFile(t, dir, name, nil)
+		want[name] = classOf(i / 3)
+		images = fmt.Appendf(images, "%d,%d\n", i+1, i/3+1)
+	}
+	for i := range products {
+		categories = fmt.Appendf(categories, "%d,%s\n", i+1, classOf(i))
+	}
+	datatest.WriteFile(t, dir, "images.csv", images)
+	datatest.WriteFile(t, dir, "products.csv", categories)
+
+	root, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{Labels: "products.csv:category"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := listLabels(root); !maps.Equal(got, want) {
+		t.Errorf("got %d labelled images, want %d with the labels of their products", len(got), len(want))
+	}
+}

@@ -127,6 +127,7 @@ func (t *Table) inspect(r Resolver) error {
 		return err
 	}
 
+	t.Rows = n
 	t.findImageColumns(r)
 
 	// The header is the last row with a known title, or else the last one above those that share a value with the data.

@@ -28,6 +28,36 @@ func (t *Table) dropGroupColumns(r Resolver) {
 	}
 }
 
+// dropRepeatingColumns removes the numeric image columns that have at most half as many values as another.
+// In the sample of a long table, the numbers of patients seem distinct.
+func (t *Table) dropRepeatingColumns(r Resolver) {
+	if t.Rows <= len(t.Sample) || len(t.ImageColumns()) < 2 {
+		return
+	}
+
+	counts := map[int]int{}
+	most := 0
+	for _, column := range t.ImageCandidates {
+		counts[column] = min(t.countDistinct(column), r.CountImages()) // the IDs of annotations may outnumber the images
+		most = max(most, counts[column])
+	}
+	t.ImageCandidates = slices.DeleteFunc(t.ImageCandidates, func(column int) bool {
+		return 2*counts[column] <= most && t.hasNumbers(column) && t.ResolvesColumns()
+	})
+}
+
+// countDistinct returns the number of values in all rows of a column.
+func (t *Table) countDistinct(column int) int {
+	values := map[string]bool{}
+	_ = t.ForEachRow(func(line int, cells []string) error { // the check reports an unreadable table
+		if line >= t.Start {
+			values[CellAt(cells, column)] = true
+		}
+		return nil
+	})
+	return len(values)
+}
+
 func (t *Table) hasNumbers(column int) bool {
 	return slices.ContainsFunc(t.Sample, func(row []string) bool {
 		_, isNumber := textfile.ParseIndex(CellAt(row, column))
@@ -134,15 +164,7 @@ func (t *Table) groupsImagesBy(entities []string, images int) bool {
 		return false
 	}
 
-	listed := map[string]bool{}
-	groups := map[string]bool{}
-	_ = t.ForEachRow(func(line int, cells []string) error { // the check reports an unreadable table
-		if line >= t.Start {
-			listed[CellAt(cells, image)] = true
-			groups[CellAt(cells, group)] = true
-		}
-		return nil
-	})
-	hasSharedGroups := 10*len(groups) <= 9*min(len(listed), images)
-	return 2*len(listed) >= images && hasSharedGroups
+	listed := t.countDistinct(image)
+	hasSharedGroups := 10*t.countDistinct(group) <= 9*min(listed, images)
+	return 2*listed >= images && hasSharedGroups
 }

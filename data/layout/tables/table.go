@@ -46,6 +46,7 @@ type Table struct {
 	ResolvesColumns    func() bool // like AppliesRevisedRule, for reading.ResolvedColumns
 
 	Header          []string   // nil if there is none
+	Rows            int        // from the first one that names an image
 	Start           int        // line of the first row
 	Width           int        // cells in most rows
 	Sample          [][]string // rows spread evenly over the file
@@ -219,6 +220,7 @@ func (t *Table) parse(r Resolver, given string) (_ *Table, err error) {
 	if err == nil && len(t.Sample) > 0 {
 		t.recognizeLabelStudio()
 		t.resolveColumns(r)
+		t.dropRepeatingColumns(r)
 		t.dropGroupColumns(r)
 	}
 	return t, err
