@@ -49,6 +49,23 @@ func (s *Session) readSplitRecords(n Network) []*pack.SplitRecord {
 	return records
 }
 
+// hasNewValidation reports whether the dataset has other validation images than n had, and trains on those of n.
+func (s *Session) hasNewValidation(n Network) bool {
+	root := s.dataset.root
+	records := s.readSplitRecords(n)
+	if len(records) == 0 {
+		return false
+	}
+
+	// A few names match by chance, since they are hashed.
+	val, _ := root.Entries(data.Val) // an absent split has no entries
+	if 100*records[0].CountHeldOutNames(val) > records[0].HeldOut {
+		return false
+	}
+	train, _ := root.Entries(data.Train)
+	return 2*records[0].CountHeldOutNames(train) > records[0].HeldOut
+}
+
 // restoreHeldOut replaces the automatic split of the dataset, which depends on the names of its
 // images, with the one that n was trained with. The only error is ctx's.
 func (s *Session) restoreHeldOut(ctx context.Context, n Network) error {

@@ -38,7 +38,11 @@ func (s *Session) chooseSplit(ctx context.Context, split data.Split, explicit re
 		}
 		c.isTrainingData = sameFile(spec.Data, c.dir)
 		if c.root.HasValidation() {
-			continue
+			if !c.isTrainingData || explicit != (reading.Choices{}) || !s.hasNewValidation(n) {
+				continue
+			}
+			s.Note(fmt.Sprintf("using the run's own validation images, and not the current ones from %s", c.root.Origin(data.Val)))
+			spec.ValData = reading.None
 		}
 
 		root, err := s.openAsTrainingData(ctx, spec, explicit)
@@ -112,7 +116,7 @@ func (s *Session) restoreValidationSplit(ctx context.Context, explicit reading.C
 // it was moved with its packs. A job records only the revisions that its dataset needed, which says nothing about another.
 func (s *Session) openForJob(ctx context.Context, spec job.Spec, explicit reading.Choices) (*layout.Root, error) {
 	if sameFile(spec.Data, s.dataset.dir) {
-		return s.openWithJobChoices(ctx, spec, explicit)
+		return s.openOwnDataset(ctx, spec, explicit)
 	}
 
 	current := reading.NamedTable | reading.ResolvedColumns
@@ -131,6 +135,20 @@ func (s *Session) openForJob(ctx context.Context, spec job.Spec, explicit readin
 		}
 	}
 	return root, err
+}
+
+// openOwnDataset repeats the reading of a job. If that fails, the dataset was edited, and may need rules that the job did not.
+func (s *Session) openOwnDataset(ctx context.Context, spec job.Spec, explicit reading.Choices) (*layout.Root, error) {
+	root, err := s.openWithJobChoices(ctx, spec, explicit)
+	if err == nil {
+		return root, nil
+	}
+
+	spec.RevisedReading = true
+	if root, revisedErr := s.openWithJobChoices(ctx, addRevisions(spec, reading.ResolvedColumns), explicit); revisedErr == nil {
+		return root, nil
+	}
+	return nil, err
 }
 
 // openAsTrainingData returns the session's dataset, split as the job would have split it. A copy keeps its

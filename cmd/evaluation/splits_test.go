@@ -126,6 +126,50 @@ func TestEvaluationFindsTheRunsSplitByContent(t *testing.T) {
 	}
 }
 
+func TestSplitsThatAreAddedLaterKeepTheRunsValidationImages(t *testing.T) {
+	for _, folder := range []string{"test", "val"} {
+		t.Run(folder, func(t *testing.T) {
+			dir := t.TempDir()
+			cmdtest.NoiseFolder(t, filepath.Join(dir, "train"), 0, 40, png.DefaultCompression)
+			run := trainOneEpoch(t, dir)
+			before := wantEvaluation(t, 4, "", run)
+
+			added := cmdtest.NoiseFolder(t, filepath.Join(dir, folder), 100, 106, png.DefaultCompression)
+			if after := wantEvaluation(t, 4, "", run); after.Loss != before.Loss {
+				t.Errorf("the loss is %v, want %v", after.Loss, before.Loss)
+			}
+			wantEvaluation(t, 36, "36 of the 36", run, "--split", "train")
+			wantEvaluation(t, 6, "", run, added)
+			if folder == "test" {
+				wantEvaluation(t, 6, "", run, "--split", "test")
+			}
+		})
+	}
+}
+
+func TestEvaluationAfterDeletingAnImageWithANamesake(t *testing.T) {
+	dir := t.TempDir()
+	table := []byte("id,label\n")
+	for i := 1; i <= 40; i++ {
+		writeNoiseImage(t, dir, fmt.Sprintf("train/%d.png", i), i)
+		writeNoiseImage(t, dir, fmt.Sprintf("test/%d.png", i), 100+i)
+		table = fmt.Appendf(table, "%d,%s\n", i, []string{"cat", "dog"}[i%2])
+	}
+	datatest.WriteFile(t, dir, "trainLabels.csv", table)
+	run := trainOneEpoch(t, dir)
+	before := wantEvaluation(t, 4, "", run)
+
+	p := pack.OpenByHash([]string{dir}, data.Train, metrics.LastStart(run).TrainSHA256)
+	trained := p.Name(0)
+	p.Close()
+	if err := os.Remove(filepath.Join(dir, trained)); err != nil {
+		t.Fatal(err)
+	}
+	if after := wantEvaluation(t, 4, "", run); after.Loss != before.Loss {
+		t.Errorf("the loss is %v, want %v", after.Loss, before.Loss)
+	}
+}
+
 func TestAnyLabeledSubsetIsATestSet(t *testing.T) {
 	dir := t.TempDir()
 	for i := range 36 {

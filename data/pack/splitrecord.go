@@ -195,6 +195,20 @@ func (r *SplitRecord) Duplicates(ctx context.Context, files []layout.Source) (in
 	return int(count.Load()), err
 }
 
+// CountHeldOutNames returns the number of entries that are named like a validation image. It reads no file.
+func (r *SplitRecord) CountHeldOutNames(entries []data.Entry) (count int) {
+	names := map[uint64]bool{}
+	for _, key := range r.heldOut {
+		names[key>>32] = true
+	}
+	for _, e := range entries {
+		if names[keyOfFile(e.Name, 0)>>32] {
+			count++
+		}
+	}
+	return count
+}
+
 // FindHeldOut returns the names of the validation images among the entries of root. It reads the
 // files with other names only if some are missing. The only error is ctx's.
 func (r *SplitRecord) FindHeldOut(ctx context.Context, root *layout.Root, entries []data.Entry) (map[string]bool, error) {
