@@ -113,12 +113,13 @@ func (c *checker) explainNonClassName(f filetree.Node) string {
 	isEvaluationSplit := split != "" && rest == "" && split != data.Train && !meansValidItems
 	words := strings.Join(naming.SplitWords(name), " ")
 	isSmall := 2*f.Total < c.inTrain/max(1, len(c.classes))
+	hasDataFolder := c.classes["data"] || c.classes["dataset"] || c.classes["images"]
 	isSetAside := strings.HasPrefix(name, "_") && naming.HasWord(name, "rejected", "trash", "old", "bad")
 
 	switch {
 	case isSmall && naming.DocumentationName.MatchString(name):
 		return "it seems to hold illustrations"
-	case len(c.classes) <= 2:
+	case len(c.classes) <= 2 && !(isEvaluationSplit && hasDataFolder):
 	case isEvaluationSplit:
 		return "it is named like a split"
 	case naming.UnlabeledName.MatchString(words):

@@ -24,6 +24,7 @@ func TestAnswersToQuestions(t *testing.T) {
 		{folders + "{class}/{i}_mask.png=mask", []string{"--ignore suffix"}, pets + "48", pets + "48"},
 		{"x/{class}/images/{i}.png\nx/{class}/masks/{i}.png=mask", []string{"--filter 'folder3!=masks'"}, pets + "24", pets + "48"},
 		{"x/{class}/{i}.png\nx/x/{class}/{i}.png", []string{"--filter 'folder2!=x'"}, pets + "24", "[cat dog ox x] 48"},
+		{"DATA/{bit}/{i}.png\nTEST/t{i}.png=other", []string{"--filter 'folder1!=TEST'"}, "[0 1] 24", "[DATA TEST] 48"},
 		{"color/{class}/{i}.png\nfaded/{class}/{i}.png", []string{"--filter folder1=color"}, pets + "24", "[color faded] 48"},
 		{"{style}/{class}/video{group}/{i}.png", []string{"--labels folder2"}, pets + "24", "[painting sketch] 24"},
 		{"{class}/{split}_{i}.png\n{class}/{split}_{i}_gt.png=mask", []string{"--filter 'suffix!=gt'", "--split-column prefix"}, pets + "18 6", pets + "48"},

@@ -165,7 +165,8 @@ func TestArraysKeepTheirLabels(t *testing.T) {
 }
 
 func TestPandasTitlesAreNoRowOfTheFirstImage(t *testing.T) {
-	for header, row := range map[string]string{"0,1": "{0}.png,{class}", ",0,1": "{r0},{0}.png,{class}"} {
+	for header, row := range map[string]string{"0,1": "{0}.png,{class}", ",0,1": "{r0},{0}.png,{class}", "0,1 ": "{0},{class}", ",0": "{0},{class}"} {
+		header = strings.TrimSpace(header)
 		dir := layouttest.WriteLayout(t, "images/{i}.png")
 		datatest.WriteFile(t, dir, "labels.csv", formatCases(header, row, listCases(false)))
 		root, err := layout.Open(t.Context(), dir, reading.Options{})
@@ -284,6 +285,16 @@ func TestRowNumbersLoseOnlyToABetterImageColumn(t *testing.T) {
 				t.Errorf("got %v, want %v", got, want)
 			}
 		})
+	}
+}
+
+func TestArrayIsOfferedACapitalizedLabelTable(t *testing.T) {
+	dir := t.TempDir()
+	datatest.WriteFile(t, dir, "images.npy", encodeArray())
+	datatest.WriteFile(t, dir, "Labels.csv", formatCases("Label", "{class}", listCases(false)))
+	root := layouttest.OpenWithAnswers(t, dir, "--labels Labels.csv:Label")
+	if got, want := layouttest.DescribeCounts(root), "[cat dog ox] 24"; got != want {
+		t.Errorf("got %s, want %s", got, want)
 	}
 }
 

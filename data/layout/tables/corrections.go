@@ -49,7 +49,23 @@ func (t *Table) startsWithPandasTitles() bool {
 	if t.Header != nil || len(t.Sample) < 2 {
 		return false
 	}
-	return arePandasTitles(t.Sample[0]) && slices.ContainsFunc(t.Sample[1], naming.IsImageName)
+	first := t.Sample[0]
+	if slices.Equal(first, []string{"", "0"}) { // a Series
+		return true
+	}
+	if !arePandasTitles(first) {
+		return false
+	}
+
+	// As data, its cells would be the only numbers in a column, or give image 0 a second row.
+	rest := Table{Sample: t.Sample[1:]}
+	for i, title := range first {
+		isSecondRow := title == "0" && rest.ValueCounts(i)[title] == 1 && len(rest.ValueCounts(i)) == len(rest.Sample)
+		if isSecondRow || title != "" && !rest.hasNumbers(i) && len(rest.ValueCounts(i)) > 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // arePandasTitles reports whether cells number the columns from 0, after any empty title of the index.

@@ -87,7 +87,8 @@ func VariantName(name string) string { return naming.SplitInName.ReplaceAllStrin
 
 // MayJoin reports whether the name of a text file allows it to be a joined table.
 func MayJoin(name string) bool {
-	namesClasses := IsClassFile(name) && naming.Stem(name) != "labels"
+	mayLabelImages := naming.Stem(name) == "labels" || strings.EqualFold(name, "labels.csv")
+	namesClasses := IsClassFile(name) && !mayLabelImages
 	return !namesClasses && !naming.IsSpreadsheet(name) && !IsDocument(name)
 }
 
