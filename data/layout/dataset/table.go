@@ -203,8 +203,8 @@ func (r *Reader) ReadJoinedTable(name string) *tables.Table {
 	return t
 }
 
-// CountImages implements tables.Resolver.
-func (r *Reader) CountImages() int { return len(r.Finder.Images) }
+// ListImages implements tables.Resolver.
+func (r *Reader) ListImages() []data.Entry { return r.Finder.Images }
 
 // MeasurePaddedWidth implements tables.Resolver.
 func (r *Reader) MeasurePaddedWidth() int {

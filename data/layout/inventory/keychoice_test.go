@@ -337,3 +337,33 @@ func TestLongTableGroupsTheImages(t *testing.T) {
 		t.Errorf("got %d labelled images, want %d with the labels of their products", len(got), len(want))
 	}
 }
+
+func TestTablesOfImagesAreNotTakenForThoseOfPatients(t *testing.T) {
+	for name, c := range map[string]struct {
+		images, perPatient int
+		header             string
+		file, row          string // formats with the arguments image, patient and class
+	}{
+		"one image below each patient": {30, 1, "id,patient_id,label", "images/P%[2]d/scan/%[1]d.png", "%d,P%d,%s"},
+		"patients repeat rarely":       {4200, 2, "id,patient_id,label", "images/P%[2]d/scan/%[1]d.png", "%d,P%d,%s"},
+		"studies named like patients":  {30, 1, "study_id,label", "images/%[2]d/%[1]d.png", "%[1]d,%[3]s"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			table := []byte(c.header + "\n")
+			want := map[string]string{}
+			for i := range c.images {
+				patient := (i+7)%c.images/c.perPatient + 1
+				file := fmt.Sprintf(c.file, i+1, patient)
+				datatest.WriteFile(t, dir, file, nil)
+				table = fmt.Appendf(table, c.row+"\n", i+1, patient, classOf(i))
+				want[file] = classOf(i)
+			}
+			datatest.WriteFile(t, dir, "labels.csv", table)
+
+			if got := listLabels(layouttest.OpenWithAnswers(t, dir)); !maps.Equal(got, want) {
+				t.Errorf("got %d labelled images, want %d with the labels of their rows", len(got), len(want))
+			}
+		})
+	}
+}

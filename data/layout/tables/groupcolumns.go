@@ -1,6 +1,7 @@
 package tables
 
 import (
+	"path"
 	"slices"
 	"strings"
 
@@ -38,7 +39,7 @@ func (t *Table) dropRepeatingColumns(r Resolver) {
 	counts := map[int]int{}
 	most := 0
 	for _, column := range t.ImageCandidates {
-		counts[column] = min(t.countDistinct(column), r.CountImages()) // the IDs of annotations may outnumber the images
+		counts[column] = min(t.countDistinct(column), len(r.ListImages())) // the IDs of annotations may outnumber the images
 		most = max(most, counts[column])
 	}
 	t.ImageCandidates = slices.DeleteFunc(t.ImageCandidates, func(column int) bool {
@@ -70,7 +71,8 @@ func (t *Table) listKeyColumns(column int) []int {
 	columns := []int{column}
 	hasSerialNumbers := t.Header != nil && (IndexTitle.MatchString(t.Title(column)) || t.Title(column) == "id")
 	for i := 0; hasSerialNumbers && i < min(t.NumColumns(), MaxColumns); i++ {
-		if i != column && 10*len(t.ValueCounts(i)) >= 9*len(t.Sample) {
+		seemsDistinct := 10*len(t.ValueCounts(i)) >= 9*len(t.Sample)
+		if i != column && seemsDistinct && 10*t.countDistinct(i) >= 9*t.Rows {
 			columns = append(columns, i)
 		}
 	}
@@ -89,27 +91,34 @@ func FoldFolderName(name string) string {
 func (t *Table) hasRowPerFolder(r Resolver, column int) bool {
 	const minFolders = 10 // without a title such as patient_id; fewer may be classes
 	folders := r.ListFolderNames()
+	images := r.ListImages()
 
 	return slices.ContainsFunc(t.listKeyColumns(column), func(key int) bool {
 		matched := map[string]bool{}
+		resolved := 0
 		for _, row := range t.Sample {
-			folder := CellAt(row, key)
-			image := CellAt(row, column)
-			if !folders[FoldFolderName(folder)] {
-				continue
+			folder := FoldFolderName(CellAt(row, key))
+			at := t.FindImage(r, row, column, filetree.Query{})
+			if at >= 0 {
+				resolved++
 			}
-			inFolder := r.FindPath(folder+"/"+image, filetree.Query{})
-			if inFolder < 0 || inFolder != r.FindPath(image, filetree.Query{}) {
+			if folders[folder] && (at < 0 || !isInFolder(images[at].Name, folder)) {
 				matched[folder] = true
 			}
 		}
 
-		if naming.IsGroupTitle(t.Title(key)) {
-			return 2*len(matched) > len(t.Sample)
+		listsAllImages := 10*t.Rows >= 9*len(images) && 10*resolved >= 9*len(t.Sample)
+		if listsAllImages || 5*len(matched) < 4*len(t.Sample) {
+			return false
 		}
-		hasMostFolders := 5*len(matched) >= 4*max(len(t.Sample), min(len(folders)-1, SampleRows))
-		return len(matched) > minFolders && hasMostFolders
+		hasMostFolders := 5*len(matched) >= 4*min(len(folders)-1, SampleRows)
+		return naming.IsGroupTitle(t.Title(key)) || len(matched) > minFolders && hasMostFolders
 	})
+}
+
+// isInFolder reports whether a path has a folder whose folded name is folder.
+func isInFolder(name, folder string) bool {
+	return slices.ContainsFunc(strings.Split(path.Dir(name), "/"), func(own string) bool { return FoldFolderName(own) == folder })
 }
 
 // isKeyOfOtherTable reports whether another table assigns the images to the rows of t.
@@ -121,7 +130,7 @@ func (t *Table) isKeyOfOtherTable(r Resolver, column int) bool {
 	if len(entities) == 0 {
 		return false
 	}
-	return slices.ContainsFunc(r.ListNeighbors(t), func(other *Table) bool { return other.groupsImagesBy(entities, r.CountImages()) })
+	return slices.ContainsFunc(r.ListNeighbors(t), func(other *Table) bool { return other.groupsImagesBy(entities, len(r.ListImages())) })
 }
 
 // ListEntities returns what a column may identify, other than images and classes. That is "patient" for

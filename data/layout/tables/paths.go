@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"strings"
 
+	"mp/data"
 	"mp/data/layout/filetree"
 	"mp/data/layout/naming"
 )
@@ -26,7 +27,8 @@ type Resolver interface {
 	ListFolderNames() map[string]bool
 	// ListNeighbors returns the other CSV and TSV files in the folder of t, its parent and the dataset's folder, after ParseWithoutImages.
 	ListNeighbors(t *Table) []*Table
-	CountImages() int
+	// ListImages returns the images that the other methods index. The caller must not change them.
+	ListImages() []data.Entry
 	// IsExternalFile reports whether name is the absolute path of an existing file that may be used.
 	IsExternalFile(name string) bool
 	// AppliesRevisedRule reports whether a rule that reading.Legacy lacks may apply, and records that it does.
