@@ -149,7 +149,7 @@ func (m *Labeler) isSuitable(t *joinedTable, c keyMatch) bool {
 	}
 	if images := c.key.numbered; images != nil && c.column.largest >= images.Total {
 		countsFromOne := c.column.smallest > 0 && c.column.largest == images.Total
-		return countsFromOne && t.numbersMostOf(c.column, images) && m.AppliesRevision(reading.ResolvedColumns)
+		return countsFromOne && m.numbersMostOf(t, c.column, images) && m.AppliesRevision(reading.ResolvedColumns)
 	}
 
 	column := c.column.index
@@ -161,9 +161,11 @@ func (m *Labeler) isSuitable(t *joinedTable, c keyMatch) bool {
 }
 
 // numbersMostOf reports whether c identifies most images, so that its range shows how they are counted.
-// The list of one split may lack both ends of the range.
-func (t *joinedTable) numbersMostOf(c *keyColumn, images *reading.EmbeddedImages) bool {
-	isList := t.NumColumns() == 1 || tables.SplitOfTable(t.Name) != ""
+// If each split has a table, both ends of the range may be in the others.
+func (m *Labeler) numbersMostOf(t *joinedTable, c *keyColumn, images *reading.EmbeddedImages) bool {
+	isOfOtherSplit := func(name string) bool { return name != t.Name && tables.SplitOfTable(name) != "" }
+	hasCounterpart := tables.SplitOfTable(t.Name) != "" && slices.ContainsFunc(m.OtherTables, isOfOtherSplit)
+	isList := t.NumColumns() == 1 || hasCounterpart
 	return !isList && t.rankTitle(c.index) > otherTitle && c.numbers == t.rows && 2*t.rows > images.Total
 }
 
@@ -250,7 +252,7 @@ func (m *Labeler) joinByPosition(t *joinedTable, c *keyColumn, images *reading.E
 	lacksBothEnds := c.smallest > 0 && c.largest < images.Total
 	isRenumbered := t.rankTitle(c.index) == indexTitle && c.isCounter && t.rows < images.Total
 	switch {
-	case lacksBothEnds && t.numbersMostOf(c, images) && m.AppliesRevision(reading.ResolvedColumns):
+	case lacksBothEnds && m.numbersMostOf(t, c, images) && m.AppliesRevision(reading.ResolvedColumns):
 		t.keyErr = data.Errorf("read %s: its column %s may count the %d images from 0 or from 1; add the row for 0 or %d, with empty cells if it was removed",
 			t.File, t.ColumnName(c.index), images.Total, images.Total)
 	case isRenumbered:

@@ -367,3 +367,37 @@ func TestTablesOfImagesAreNotTakenForThoseOfPatients(t *testing.T) {
 		})
 	}
 }
+
+func TestRangeOfATrainingTableIsAmbiguousOnlyWithoutOtherSplits(t *testing.T) {
+	dir := t.TempDir()
+	datatest.WriteFile(t, dir, "images.npy", encodeArray())
+	datatest.WriteFile(t, dir, "train.csv", formatCases("id,label", "{0},{class}", listCases(false)[3:]))
+	o := reading.Options{Choices: reading.Choices{Labels: "train.csv:label"}}
+	_, err := layout.Open(t.Context(), dir, o)
+	datatest.WantError(t, err, "from 0 or from 1")
+
+	datatest.WriteFile(t, dir, "val.csv", formatCases("id,label", "{0},{class}", listCases(false)[:3]))
+	o.SplitColumn = "*.csv"
+	root, err := layout.Open(t.Context(), dir, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, want := listLabels(root)["images.npy/5"], classOf(5); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestIndexFromZeroWarnsOfImagesFromOne(t *testing.T) {
+	for first, want := range []bool{false, true} {
+		dir := t.TempDir()
+		for i := range numCases {
+			datatest.WriteFile(t, dir, fmt.Sprintf("images/%d.png", first+i), layouttest.DrawImage(nil, i, ""))
+		}
+		datatest.WriteFile(t, dir, "labels.csv", formatCases(",label", "{r0},{class}", listCases(false)))
+
+		warnings := layouttest.OpenWithAnswers(t, dir).ListWarnings(reading.Options{})
+		if got := strings.Contains(strings.Join(warnings, "\n"), "shifted by one"); got != want {
+			t.Errorf("images from %d: got the warnings %q", first, warnings)
+		}
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 
 	"mp/data/layout/dataset"
 	"mp/data/layout/filetree"
@@ -28,6 +29,9 @@ func (m *Labeler) addTableFields(t *tables.Table, s *reading.Source) {
 		images = []int{t.ColumnIndex(s.ImageColumn)}
 	}
 	rows := &tableRows{m: m, t: t, image: images[0], listValue: ListedValue}
+	if s != nil {
+		m.warnOfShiftedIndex(t, images[0])
+	}
 
 	if s == nil && t.NumColumns() == len(images) {
 		f := &Field{Name: t.Name, Title: naming.NormalizeTitle(naming.Stem(t.Name)), Kind: ListKind, Sample: rows.newSampler(-1), ForEach: rows.newReader(-1)}
@@ -55,6 +59,29 @@ func (m *Labeler) addTableFields(t *tables.Table, s *reading.Source) {
 			Name: name, Title: t.Title(i), Kind: ColumnKind, Sample: rows.newSampler(i), ForEach: rows.newReader(i),
 			Tables: []*tables.Table{t}, InDescription: s != nil,
 		})
+	}
+}
+
+// warnOfShiftedIndex warns if the image column is pandas' index from 0, but the images are numbered from 1.
+func (m *Labeler) warnOfShiftedIndex(t *tables.Table, column int) {
+	isIndex := t.Header != nil && tables.IndexTitle.MatchString(t.Title(column))
+	exists := func(number int) bool { return m.FindPath(strconv.Itoa(number), filetree.Query{}) >= 0 }
+	if !isIndex || exists(0) {
+		return
+	}
+
+	rows := 0
+	hasZero := false
+	_ = t.ForEachRow(func(line int, cells []string) error { // the check reports an unreadable table
+		if line >= t.Start {
+			rows++
+			hasZero = hasZero || tables.CellAt(cells, column) == "0"
+		}
+		return nil
+	})
+	if hasZero && exists(rows) {
+		m.Summary.AddWarning("%s numbers its rows from 0, but the images are numbered from 1, so every label may be shifted by one; "+
+			"add a column with the file names", t.Name)
 	}
 }
 
