@@ -49,7 +49,7 @@ func (s *Session) readSplitRecords(n Network) []*pack.SplitRecord {
 	return records
 }
 
-// hasNewValidation reports whether the dataset has other validation images than n had, and trains on those of n.
+// hasNewValidation reports whether the validation images of n are now in the dataset's training split.
 func (s *Session) hasNewValidation(n Network) bool {
 	root := s.dataset.root
 	records := s.readSplitRecords(n)

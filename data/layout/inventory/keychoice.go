@@ -216,7 +216,7 @@ func (m *Labeler) chooseMatch(t *joinedTable, matches []keyMatch) keyMatch {
 			return tables.CellAt(row, c.column.index) != tables.CellAt(row, best.column.index)
 		}
 		if isRival && slices.ContainsFunc(t.Sample, differs) {
-			t.doubts = append(t.doubts, fmt.Sprintf("%s is matched to the images by its column %s, but %s matches too: --ignore %s uses that",
+			t.doubts = append(t.doubts, fmt.Sprintf("%s is matched to the images by its column %s, but %s matches too: pass --ignore %s to use that column",
 				t.Name, t.ColumnName(best.column.index), t.ColumnName(c.column.index), shell.Quote(t.nameField(best.column.index))))
 		}
 	}
@@ -256,7 +256,7 @@ func (m *Labeler) joinByPosition(t *joinedTable, c *keyColumn, images *reading.E
 		t.keyErr = data.Errorf("read %s: its column %s may count the %d images from 0 or from 1; add the row for 0 or %d, with empty cells if it was removed",
 			t.File, t.ColumnName(c.index), images.Total, images.Total)
 	case isRenumbered:
-		t.doubts = append(t.doubts, fmt.Sprintf("the %d rows of %s are matched to the first of %d images, which is wrong if other rows than the last were removed",
+		t.doubts = append(t.doubts, fmt.Sprintf("the %d rows of %s are matched to the first of %d images, which is wrong unless the removed rows were the last ones",
 			t.rows, t.Name, images.Total))
 	case t.rows == images.Total && !c.isCounter:
 		t.doubts = append(t.doubts, fmt.Sprintf("%s is matched to the images by the positions in its column %s; if its rows are in the order of the images, pass --ignore %s",

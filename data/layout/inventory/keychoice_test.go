@@ -128,7 +128,7 @@ func TestArraysKeepTheirLabels(t *testing.T) {
 		"saved again":        {header: ",Unnamed: 0,label", row: "{r0},{0},{class}", isSorted: true},
 		"index reset":        {header: ",index,label", row: "{r0},{0},{class}", removed: []int{3, 7}},
 		"floats":             {header: "id,label", row: "{0}.0,{class}", isSorted: true},
-		"only row numbers":   {header: ",label", row: "{r0},{class}", removed: []int{23}, mention: "other rows than the last"},
+		"only row numbers":   {header: ",label", row: "{r0},{class}", removed: []int{23}, mention: "unless the removed rows were the last"},
 		"no identifiers":     {header: "label,site", row: "{class},a", mention: "in order"},
 		"ignored":            {header: "id,label", row: "{1},{class of row}", isSorted: true, ignore: "labels.csv:id"},
 		"as in the releases": {header: "id,label", row: "{1},{class of row}", isSorted: true, without: reading.ResolvedColumns},
