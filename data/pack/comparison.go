@@ -30,10 +30,11 @@ type fileComparison struct {
 	replaced atomic.Int64 // images whose content changed; may be read during run
 	removed  atomic.Int64 // images whose file is gone; likewise
 
-	readers   *perm.Readers // of the files
-	createdAt int64
-	stamps    *stampReader  // nil without a manifest
-	updated   [][]fileStamp // by chunk; nil if the manifest has its stamps
+	readers    *perm.Readers // of the files
+	createdAt  int64
+	confusable map[int]bool  // see findConfusable
+	stamps     *stampReader  // nil without a manifest
+	updated    [][]fileStamp // by chunk; nil if the manifest has its stamps
 }
 
 // run compares the files, and saves the changed stamps so that the next comparison is fast. The only
@@ -42,6 +43,7 @@ func (c *fileComparison) run(ctx context.Context) error {
 	c.createdAt = c.pack.CreatedAt().UnixNano()
 	c.updated = make([][]fileStamp, (c.pack.Len()+stampChunk-1)/stampChunk)
 	c.readers = perm.NewReaders(filepath.Dir(c.pack.path))
+	c.confusable = c.pack.findConfusable()
 	c.stamps = c.pack.openStamps()
 	if c.stamps != nil {
 		defer c.stamps.Close()
@@ -65,7 +67,7 @@ func (c *fileComparison) run(ctx context.Context) error {
 	skipped := slices.Clone(c.pack.Skipped())
 	for i, index := range c.skippedIndices {
 		source := c.images.Source(index)
-		skipped[i].file = c.compareWithStamp(source, statFile(source.File()), skipped[i].file)
+		skipped[i].file = c.compareWithStamp(source, statFile(source.File()), skipped[i].file, c.readsAll)
 	}
 	if ctx.Err() == nil && !c.readsAll {
 		restrictPacks(filepath.Dir(c.pack.path), c.pack.Split(), c.readers)
@@ -123,7 +125,8 @@ func (c *fileComparison) compareChunk(ctx context.Context, chunk int) {
 			}
 			continue
 		}
-		stamps[i] = c.compareWithStamp(source, status, recorded)
+		isInContainer := source.File() != source.Path
+		stamps[i] = c.compareWithStamp(source, status, recorded, c.readsAll || c.confusable[record] && !isInContainer)
 		if stamps[i] != recorded && !c.readsAll {
 			c.updated[chunk] = stamps
 		}
@@ -131,8 +134,8 @@ func (c *fileComparison) compareChunk(ctx context.Context, chunk int) {
 }
 
 // compareWithStamp counts a replaced file, and returns its stamp for the updated manifest.
-func (c *fileComparison) compareWithStamp(source layout.Source, status fileStatus, recorded fileStamp) fileStamp {
-	seemsUntouched := !c.readsAll && status.matches(recorded, c.createdAt)
+func (c *fileComparison) compareWithStamp(source layout.Source, status fileStatus, recorded fileStamp, mustRead bool) fileStamp {
+	seemsUntouched := !mustRead && status.matches(recorded, c.createdAt)
 	if status.size < 0 || seemsUntouched {
 		return recorded
 	}

@@ -7,9 +7,10 @@ import "mp/data/layout"
 type previousPack struct {
 	pack         *Pack
 	indexByName  map[string]int32
-	files        []fileStamp // nil without a manifest
-	createdAt    int64       // without stamps, files modified after this time count as changed
-	hasNoSources bool        // see areAllDeleted
+	files        []fileStamp  // nil without a manifest
+	confusable   map[int]bool // see findConfusable
+	createdAt    int64        // without stamps, files modified after this time count as changed
+	hasNoSources bool         // see areAllDeleted
 }
 
 // newPreviousPack indexes p for reuse. It returns nil if the records of p are incompatible with
@@ -21,6 +22,7 @@ func newPreviousPack(p *Pack, h *packHeader, images layout.List) *previousPack {
 		return nil
 	}
 	o := &previousPack{pack: p, indexByName: make(map[string]int32, p.Len()), files: p.readFileStamps(), createdAt: p.CreatedAt().UnixNano()}
+	o.confusable = p.findConfusable()
 	o.hasNoSources = areAllDeleted(images)
 	for i := range p.Len() {
 		o.indexByName[p.Name(i)] = int32(i)
@@ -50,7 +52,7 @@ func (o *previousPack) canReuse(name string, status fileStatus, f *fileStamp) bo
 	case o.files == nil:
 		ok = f.sum == 0 && status.modTime <= o.createdAt
 	case f.sum == 0:
-		ok = status.matches(o.files[i], o.createdAt)
+		ok = status.matches(o.files[i], o.createdAt) && !o.confusable[int(i)]
 	default:
 		ok = o.files[i].sum == f.sum
 	}

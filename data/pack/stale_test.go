@@ -1,10 +1,12 @@
 package pack
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -207,4 +209,57 @@ func TestTableThatIsNewerThanAPackWithoutImagesIsReported(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.open(t, dir, "train.txt is newer than")
+}
+
+// writeAtOnce writes files so that they have the same modification and change times.
+func writeAtOnce(t *testing.T, dir string, files map[string][]byte) {
+	t.Helper()
+	for range 1000 { // the clock may tick in between
+		for name := range files {
+			_ = os.Remove(filepath.Join(dir, name)) // it is absent at first
+		}
+		for name, content := range files {
+			datatest.WriteFile(t, dir, name, content)
+		}
+		stamps := map[fileStamp]bool{}
+		for name := range files {
+			stamps[statFile(filepath.Join(dir, name)).stamp(0)] = true
+		}
+		if len(stamps) == 1 {
+			return
+		}
+	}
+	t.Skip("the file system gives each file its own times")
+}
+
+func TestSwappedClassFoldersArePackedAgain(t *testing.T) {
+	dir := t.TempDir()
+	files := map[string][]byte{}
+	for class, gray := range map[string]byte{"cat": 10, "dog": 10, "ox": 200} {
+		files["train/"+class+"/1.pgm"] = append([]byte("P5 4 4 255\n"), bytes.Repeat([]byte{gray}, 16)...)
+		datatest.WriteFile(t, dir, "val/"+class+"/2.jpg", datatest.JPEG(t, 1))
+	}
+	writeAtOnce(t, dir, files)
+	open := func() *Pack {
+		s := Packs{Root: must(layout.Open(t.Context(), dir, reading.Options{})), Folders: []string{dir}, ImageSize: 16, Store: StoreRaw}
+		p := must(s.Open(t.Context(), data.Train))
+		t.Cleanup(func() { p.Close() })
+		return p
+	}
+	first := open()
+	wasDog := slices.Clone(first.Record(1))
+	wasOx := slices.Clone(first.Record(2))
+
+	for _, names := range [][2]string{{"dog", "other"}, {"ox", "dog"}, {"other", "ox"}} {
+		if err := os.Rename(filepath.Join(dir, "train", names[0]), filepath.Join(dir, "train", names[1])); err != nil {
+			t.Fatal(err)
+		}
+	}
+	second := open()
+	if !bytes.Equal(second.Record(1), wasOx) {
+		t.Error("dog has its old image")
+	}
+	if !bytes.Equal(second.Record(2), wasDog) {
+		t.Error("ox has its old image")
+	}
 }

@@ -9,10 +9,12 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path"
 
 	"golang.org/x/sys/unix"
 
 	"mp/data/layout"
+	"mp/data/layout/naming"
 )
 
 const fileStampSize = 3 * 8
@@ -69,6 +71,42 @@ func (s fileStatus) matches(recorded fileStamp, recordedAt int64) bool {
 	// Releases up to b4f0a12 recorded only the modification time.
 	matchesReleased := s.size == recorded.size && s.modTime == recorded.times && s.changeTime <= recordedAt
 	return s.stamp(recorded.sum) == recorded || matchesReleased
+}
+
+// maxConfusableRecords bounds the memory and time of findConfusable.
+const maxConfusableRecords = 1 << 18
+
+// findConfusable returns the records whose files differ from another of the same base name, size and times.
+// Renaming folders can exchange such files, so only their content shows that they are unchanged.
+func (p *Pack) findConfusable() map[int]bool {
+	if p.Len() > maxConfusableRecords {
+		return nil
+	}
+
+	type appearance struct {
+		name        string
+		size, times int64
+	}
+	stamps := p.readFileStamps()
+	describe := func(i int) appearance { return appearance{path.Base(p.Name(i)), stamps[i].size, stamps[i].times} }
+
+	sums := make(map[appearance]uint64, len(stamps))
+	isShared := map[appearance]bool{}
+	for i, stamp := range stamps {
+		key := describe(i)
+		if other, ok := sums[key]; ok && other != stamp.sum && stamp.size >= 0 {
+			isShared[key] = true
+		}
+		sums[key] = stamp.sum
+	}
+
+	confusable := map[int]bool{}
+	for i := 0; i < len(stamps) && len(isShared) > 0; i++ {
+		if isShared[describe(i)] && naming.IsImageName(p.Name(i)) { // other names are rows of a container
+			confusable[i] = true
+		}
+	}
+	return confusable
 }
 
 // statCache is statFile for consecutive images, which share a file if they are in a container.
