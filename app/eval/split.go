@@ -37,11 +37,11 @@ func (s *Session) chooseSplit(ctx context.Context, split data.Split, explicit re
 			continue
 		}
 		c.isTrainingData = sameFile(spec.Data, c.dir)
-		if c.root.HasValidation() {
-			if !c.isTrainingData || explicit != (reading.Choices{}) || !s.hasNewValidation(n) {
+		current := c.root
+		if current.HasValidation() {
+			if explicit != (reading.Choices{}) || !s.hasNewValidation(n) {
 				continue
 			}
-			s.Note(fmt.Sprintf("using the run's own validation images, and not the current ones from %s", c.root.Origin(data.Val)))
 			spec.ValData = reading.None
 		}
 
@@ -57,6 +57,9 @@ func (s *Session) chooseSplit(ctx context.Context, split data.Split, explicit re
 
 		c.isTrainingData = c.isTrainingData || s.isCopyOfTrainingData(ctx, root, n, split)
 		if c.isTrainingData {
+			if current.HasValidation() {
+				s.Note(fmt.Sprintf("using the run's own validation images, and not the current ones from %s", current.Origin(data.Val)))
+			}
 			c.root = root
 			if err := s.restoreHeldOut(ctx, n); err != nil {
 				return split, err

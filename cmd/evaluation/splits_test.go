@@ -143,6 +143,12 @@ func TestSplitsThatAreAddedLaterKeepTheRunsValidationImages(t *testing.T) {
 			if folder == "test" {
 				wantEvaluation(t, 6, "", run, "--split", "test")
 			}
+
+			moved := filepath.Join(t.TempDir(), "moved")
+			if err := os.Rename(dir, moved); err != nil {
+				t.Fatal(err)
+			}
+			wantEvaluation(t, 4, "", run, moved)
 		})
 	}
 }
