@@ -12,6 +12,7 @@ import (
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
 	"mp/data/layout/tables"
+	"mp/internal/textfile"
 )
 
 // maySplit reports whether p could assign splits that the user has not decided on.
@@ -233,7 +234,11 @@ func (c *checker) findDiscardedImages(p *profile) *dataset.Question {
 		yes, isBoolean := tables.ParseBool(v.value)
 		isDeselected := isBoolean && !yes && len(p.values) > 1 && naming.InclusionTitle.MatchString(p.Title)
 		isPart := len(p.values) > 1 || p.Kind == inventory.FolderKind && v.images < c.inTrain
-		if isDeselected || isPart && naming.DiscardedName.MatchString(strings.Join(naming.SplitWords(v.value), " ")) {
+		words := strings.Join(naming.SplitWords(v.value), " ")
+		// In class folders, these may be varieties of a class such as waste.
+		isSetAside := p.Kind == inventory.FolderKind && reading.IsTable(c.Description.Primary().Labels) && !c.classes[textfile.Fold(v.value)] &&
+			(words == "rejected" || words == "trash")
+		if isDeselected || isPart && (naming.DiscardedName.MatchString(words) || isSetAside) {
 			leaveOut := c.ChooseFilter(reading.Clause{Field: p.Name, Values: []string{v.value}, Excludes: true}, "leave them out")
 			return c.ask(p, "seems to mark images that should not be used", []reading.Alternative{leaveOut})
 		}

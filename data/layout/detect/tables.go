@@ -434,6 +434,14 @@ func (g *detector) chooseTable(located []*tables.Table, split data.Split) (*tabl
 		return located[i], nil
 	}
 
+	// Of identical tables, the one with the shortest name is the original.
+	all := slices.Clone(located)
+	located = slices.DeleteFunc(slices.Clone(located), func(t *tables.Table) bool {
+		return slices.ContainsFunc(all, func(o *tables.Table) bool {
+			return len(o.Name) < len(t.Name) && path.Dir(o.Name) == path.Dir(t.Name) && o.Text == t.Text
+		})
+	})
+
 	for _, isLastResort := range []func(*tables.Table) bool{
 		func(t *tables.Table) bool { return naming.HasWord(naming.Stem(t.Name), "trainval") },
 		func(t *tables.Table) bool {

@@ -40,6 +40,7 @@ type Field struct {
 
 	Tables        []*tables.Table // that have the column
 	InDescription bool            // these are tables that the description names
+	counterparts  []string        // the names of the same column in the joined tables of the other splits
 	Joined        *joinedTable    // the table that it is from, if that names no image files
 	IsUnmatched   bool            // it stands for a table of splits whose rows match no images
 	ClassFolders  []filetree.Node // the folders of this level that are labels
@@ -75,6 +76,9 @@ func (m *Labeler) buildInventory() error {
 			}
 			t, err := m.OpenImageList(name, s)
 			if err != nil {
+				return err
+			}
+			if err := m.checkIndexRange(t, t.ImageColumns()[0]); err != nil {
 				return err
 			}
 			m.addTableFields(t, s)
@@ -198,7 +202,7 @@ func (m *Labeler) LookUpField(name string) *Field {
 			isQualified := strings.HasPrefix(name, t.Name+":") || t.Name == m.Description.Primary().ColumnsFile()
 			return isQualified && t.FieldIndex(name) == t.FieldIndex(f.Name)
 		})
-		isJoined := f.Joined != nil && naming.NormalizeTitle(f.Name) == naming.NormalizeTitle(name)
+		isJoined := f.Joined != nil && (naming.NormalizeTitle(f.Name) == naming.NormalizeTitle(name) || slices.Contains(f.counterparts, name))
 		isNamedColumn := isColumn && !reading.IsPathField(name)
 		if f.Name == name || isJoined || isNamedColumn {
 			return f

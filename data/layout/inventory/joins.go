@@ -204,6 +204,7 @@ func (m *Labeler) addJoinedField(t *joinedTable, column int, index func() (map[s
 	}
 	if at := slices.IndexFunc(m.Fields, isCounterpart); at >= 0 {
 		m.Fields[at].extend(f)
+		m.Fields[at].counterparts = append(m.Fields[at].counterparts, f.Name)
 	} else {
 		m.Fields = append(m.Fields, f)
 	}

@@ -148,8 +148,9 @@ func (m *Labeler) isSuitable(t *joinedTable, c keyMatch) bool {
 		return false
 	}
 	if images := c.key.numbered; images != nil && c.column.largest >= images.Total {
-		countsFromOne := c.column.smallest > 0 && c.column.largest == images.Total
-		return countsFromOne && m.numbersMostOf(t, c.column, images) && m.AppliesRevision(reading.ResolvedColumns)
+		all, isComplete := m.measureRange(t, c.column, images)
+		countsFromOne := isComplete && all.smallest > 0 && all.largest == images.Total
+		return countsFromOne && m.AppliesRevision(reading.ResolvedColumns)
 	}
 
 	column := c.column.index
@@ -160,13 +161,43 @@ func (m *Labeler) isSuitable(t *joinedTable, c keyMatch) bool {
 	return !c.key.IsClassFolder || mayDescribeGroups
 }
 
-// numbersMostOf reports whether c identifies most images, so that its range shows how they are counted.
-// If each split has a table, both ends of the range may be in the others.
-func (m *Labeler) numbersMostOf(t *joinedTable, c *keyColumn, images *reading.EmbeddedImages) bool {
-	isOfOtherSplit := func(name string) bool { return name != t.Name && tables.SplitOfTable(name) != "" }
-	hasCounterpart := tables.SplitOfTable(t.Name) != "" && slices.ContainsFunc(m.OtherTables, isOfOtherSplit)
-	isList := t.NumColumns() == 1 || hasCounterpart
-	return !isList && t.rankTitle(c.index) > otherTitle && c.numbers == t.rows && 2*t.rows > images.Total
+// measureRange returns c together with the same column in the tables of the other splits. isComplete
+// reports that they identify most images, so that their range shows how the images are counted.
+func (m *Labeler) measureRange(t *joinedTable, c *keyColumn, images *reading.EmbeddedImages) (all keyColumn, isComplete bool) {
+	all = *c
+	if t.rankTitle(c.index) == otherTitle || c.numbers < t.rows {
+		return all, false
+	}
+
+	for _, name := range m.OtherTables[:min(len(m.OtherTables), tables.MaxTextFiles)] {
+		if name == t.Name || tables.SplitOfTable(t.Name) == "" || tables.VariantName(name) != tables.VariantName(t.Name) {
+			continue
+		}
+		if more := m.readNumbers(name, t.ColumnName(c.index)); more.numbers > 0 && more.largest <= images.Total { // otherwise it is about other images
+			all.numbers += more.numbers
+			all.smallest = min(all.smallest, more.smallest)
+			all.largest = max(all.largest, more.largest)
+		}
+	}
+	isSelection := t.NumColumns() == 1 && all.numbers == c.numbers
+	return all, !isSelection && 2*all.numbers > images.Total
+}
+
+// readNumbers returns the range of a column in another table. It is empty if there is no such column.
+func (m *Labeler) readNumbers(name, column string) (c keyColumn) {
+	t := m.ReadJoinedTable(name)
+	if t == nil {
+		return c
+	}
+
+	index := t.ColumnIndex(column)
+	_ = t.ForEachRow(func(line int, cells []string) error { // its own join reports errors
+		if line >= t.Start {
+			c.add(strings.TrimSuffix(tables.CellAt(cells, index), ".0"))
+		}
+		return nil
+	})
+	return c
 }
 
 // The ranks of the titles of key columns.
@@ -241,18 +272,20 @@ func (t *joinedTable) outranks(c, other keyMatch) bool {
 
 // joinByPosition takes the numbers in c as the positions of images.
 func (m *Labeler) joinByPosition(t *joinedTable, c *keyColumn, images *reading.EmbeddedImages) {
+	all, isComplete := m.measureRange(t, c, images)
 	first := 0
-	if c.largest == images.Total {
+	countsFromOne := isComplete && all.smallest > 0 && all.largest == images.Total
+	if c.largest == images.Total || countsFromOne && m.AppliesRevision(reading.ResolvedColumns) {
 		first = 1
 	}
 	t.column = c.index
 	t.Key = m.newPositionKey(images, first)
 
 	field := shell.Quote(t.nameField(c.index))
-	lacksBothEnds := c.smallest > 0 && c.largest < images.Total
+	lacksBothEnds := isComplete && all.smallest > 0 && all.largest < images.Total
 	isRenumbered := t.rankTitle(c.index) == indexTitle && c.isCounter && t.rows < images.Total
 	switch {
-	case lacksBothEnds && m.numbersMostOf(t, c, images) && m.AppliesRevision(reading.ResolvedColumns):
+	case lacksBothEnds && m.AppliesRevision(reading.ResolvedColumns):
 		t.keyErr = data.Errorf("read %s: its column %s may count the %d images from 0 or from 1; add the row for 0 or %d, with empty cells if it was removed",
 			t.File, t.ColumnName(c.index), images.Total, images.Total)
 	case isRenumbered:

@@ -368,36 +368,74 @@ func TestTablesOfImagesAreNotTakenForThoseOfPatients(t *testing.T) {
 	}
 }
 
-func TestRangeOfATrainingTableIsAmbiguousOnlyWithoutOtherSplits(t *testing.T) {
-	dir := t.TempDir()
-	datatest.WriteFile(t, dir, "images.npy", encodeArray())
-	datatest.WriteFile(t, dir, "train.csv", formatCases("id,label", "{0},{class}", listCases(false)[3:]))
-	o := reading.Options{Choices: reading.Choices{Labels: "train.csv:label"}}
-	_, err := layout.Open(t.Context(), dir, o)
-	datatest.WantError(t, err, "from 0 or from 1")
+func TestRangeOfIDsIsJudgedOverAllSplits(t *testing.T) {
+	for name, c := range map[string]struct {
+		row        string
+		train, val []int
+		wantErr    string
+	}{
+		"from 0":                   {row: "{0},{class}", train: listCases(false)[3:], val: listCases(false)[:3]},
+		"from 1, the last in val":  {row: "{1},{class}", train: listCases(false)[:21], val: listCases(false)[21:]},
+		"from 1, the first in val": {row: "{1},{class}", train: listCases(false)[3:], val: listCases(false)[:3]},
+		"without the last":         {row: "{1},{class}", train: listCases(false)[3:23], val: listCases(false)[:3], wantErr: "from 0 or from 1"},
+		"only a training table":    {row: "{0},{class}", train: listCases(false)[3:], wantErr: "from 0 or from 1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			datatest.WriteFile(t, dir, "images.npy", encodeArray())
+			datatest.WriteFile(t, dir, "train.csv", formatCases("id,label", c.row, c.train))
+			choices := reading.Choices{Labels: "train.csv:label"}
+			if c.val != nil {
+				datatest.WriteFile(t, dir, "val.csv", formatCases("id,label", c.row, c.val))
+				choices.SplitColumn = "*.csv"
+			}
 
-	datatest.WriteFile(t, dir, "val.csv", formatCases("id,label", "{0},{class}", listCases(false)[:3]))
-	o.SplitColumn = "*.csv"
-	root, err := layout.Open(t.Context(), dir, o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got, want := listLabels(root)["images.npy/5"], classOf(5); got != want {
-		t.Errorf("got %q, want %q", got, want)
+			root, err := layout.Open(t.Context(), dir, reading.Options{Choices: choices})
+			if c.wantErr != "" {
+				datatest.WantError(t, err, c.wantErr)
+				return
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			want := map[string]string{}
+			for i := range numCases {
+				want[fmt.Sprintf("images.npy/%d", i)] = classOf(i)
+			}
+			if got := listLabels(root); !maps.Equal(got, want) {
+				t.Errorf("got %v, want %v", got, want)
+			}
+		})
 	}
 }
 
-func TestIndexFromZeroWarnsOfImagesFromOne(t *testing.T) {
-	for first, want := range []bool{false, true} {
+func TestIndexFromZeroIsAskedAboutForImagesFromOne(t *testing.T) {
+	for first, answers := range [][]string{nil, {"--image-column 1"}} {
 		dir := t.TempDir()
 		for i := range numCases {
 			datatest.WriteFile(t, dir, fmt.Sprintf("images/%d.png", first+i), layouttest.DrawImage(nil, i, ""))
 		}
-		datatest.WriteFile(t, dir, "labels.csv", formatCases(",label", "{r0},{class}", listCases(false)))
+		datatest.WriteFile(t, dir, "labels.csv", formatCases(",label", "{0},{class}", listCases(true, 7)))
 
-		warnings := layouttest.OpenWithAnswers(t, dir).ListWarnings(reading.Options{})
-		if got := strings.Contains(strings.Join(warnings, "\n"), "shifted by one"); got != want {
-			t.Errorf("images from %d: got the warnings %q", first, warnings)
+		if got, want := listLabels(layouttest.OpenWithAnswers(t, dir, answers...))["images/5.png"], classOf(5); got != want {
+			t.Errorf("images from %d: got %q, want %q", first, got, want)
+		}
+	}
+}
+
+func TestEitherTableOfTheSplitsNamesTheLabels(t *testing.T) {
+	dir := t.TempDir()
+	for _, split := range []string{"train", "test"} {
+		datatest.WriteFile(t, dir, "X_"+split+".npy", encodeArray())
+		datatest.WriteFile(t, dir, "y_"+split+".csv", formatCases("Label", "{class}", listCases(false)))
+	}
+	for _, labels := range []string{"y_train.csv:Label", "y_test.csv:Label"} {
+		root, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{Labels: labels}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, want := layouttest.DescribeCounts(root), "[cat dog ox] 24 24"; got != want {
+			t.Errorf("%s: got %s, want %s", labels, got, want)
 		}
 	}
 }

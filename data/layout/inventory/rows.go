@@ -221,6 +221,14 @@ func (m *Labeler) ambiguousRowError(t *tables.Table, line int, cells []string, i
 		for _, c := range clauses {
 			leftOut = append(leftOut, c.Values...)
 		}
+		// The table would label the test images that have the names of the training images.
+		isTraining := func(folder string) bool {
+			return slices.Equal(naming.ListFolderSplits(folder+"/"), []data.Split{data.Train})
+		}
+		if tables.SplitOfTable(t.Name) == data.Train && slices.ContainsFunc(leftOut, isTraining) {
+			continue
+		}
+
 		filter := reading.FormatFilter(slices.Concat(m.Filter, clauses))
 		alternatives = append(alternatives, reading.Choose("filter", filter, "leave out "+plain.JoinTruncated(leftOut, naming.MaxListedNames)))
 	}

@@ -29,9 +29,6 @@ func (m *Labeler) addTableFields(t *tables.Table, s *reading.Source) {
 		images = []int{t.ColumnIndex(s.ImageColumn)}
 	}
 	rows := &tableRows{m: m, t: t, image: images[0], listValue: ListedValue}
-	if s != nil {
-		m.warnOfShiftedIndex(t, images[0])
-	}
 
 	if s == nil && t.NumColumns() == len(images) {
 		f := &Field{Name: t.Name, Title: naming.NormalizeTitle(naming.Stem(t.Name)), Kind: ListKind, Sample: rows.newSampler(-1), ForEach: rows.newReader(-1)}
@@ -62,27 +59,31 @@ func (m *Labeler) addTableFields(t *tables.Table, s *reading.Source) {
 	}
 }
 
-// warnOfShiftedIndex warns if the image column is pandas' index from 0, but the images are numbered from 1.
-func (m *Labeler) warnOfShiftedIndex(t *tables.Table, column int) {
+// checkIndexRange returns a question if the image column of t is pandas' index from 0, but the images are numbered from 1.
+func (m *Labeler) checkIndexRange(t *tables.Table, column int) error {
 	isIndex := t.Header != nil && tables.IndexTitle.MatchString(t.Title(column))
 	exists := func(number int) bool { return m.FindPath(strconv.Itoa(number), filetree.Query{}) >= 0 }
-	if !isIndex || exists(0) {
-		return
+	if !isIndex || exists(0) || m.Overrides.ImageColumn != "" {
+		return nil
 	}
 
-	rows := 0
-	hasZero := false
+	index := keyColumn{}
 	_ = t.ForEachRow(func(line int, cells []string) error { // the check reports an unreadable table
 		if line >= t.Start {
-			rows++
-			hasZero = hasZero || tables.CellAt(cells, column) == "0"
+			index.add(tables.CellAt(cells, column))
 		}
 		return nil
 	})
-	if hasZero && exists(rows) {
-		m.Summary.AddWarning("%s numbers its rows from 0, but the images are numbered from 1, so every label may be shifted by one; "+
-			"add a column with the file names", t.Name)
+	if index.smallest != 0 || !exists(index.largest+1) {
+		return nil
 	}
+
+	reason := t.Name + " numbers its rows from 0, but the images are numbered from 1, so every label may be shifted by one; add a column with the file names"
+	if !m.AsksQuestions() {
+		m.Summary.AddNote("%s", reason)
+		return nil
+	}
+	return m.AmbiguityError(reason, []reading.Alternative{reading.Choose("image-column", t.ColumnName(column), "row 1 labels image 1, and image 0 is missing")})
 }
 
 // noteUncheckedColumns reports the columns of t that are too many to become fields.

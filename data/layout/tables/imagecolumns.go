@@ -104,6 +104,11 @@ func (t *Table) matchColumn(r Resolver, column int) columnMatch {
 		return m
 	}
 
+	if folder := t.findFolderColumn(r, m); folder >= 0 {
+		style.folderColumn = folder + 1
+		t.styles[column] = style
+		return t.matchInStyle(r, column, style)
+	}
 	if t.hasRepeatedNames(r, column) {
 		if style.isForeign {
 			style.depths = t.measureDepths(r, column)
@@ -124,6 +129,9 @@ func (t *Table) matchInStyle(r Resolver, column int, style *pathStyle) columnMat
 	numberedURLs := 0
 	for _, row := range t.Sample {
 		cell := CellAt(row, column)
+		if style.folderColumn > 0 {
+			cell = joinFolder(CellAt(row, style.folderColumn-1), cell)
+		}
 		at, isKnown := found[cell]
 		if !isKnown {
 			at = t.findInStyle(r, cell, style, filetree.Query{})
@@ -134,7 +142,7 @@ func (t *Table) matchInStyle(r Resolver, column int, style *pathStyle) columnMat
 			if at != filetree.Missing {
 				m.files++
 			}
-			if strings.Trim(strings.TrimSuffix(cell, ".0"), "0123456789") == "" {
+			if _, isScientific := parseScientific(cell); isScientific || strings.Trim(strings.TrimSuffix(cell, ".0"), "0123456789") == "" {
 				numbers++
 			}
 			if isNumberedURL(cell) {

@@ -1,9 +1,12 @@
 package tables
 
 import (
+	"math"
 	"net/url"
 	"path"
 	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 
 	"mp/data"
@@ -40,6 +43,8 @@ type pathStyle struct {
 	isForeign         bool // they are from another folder structure; see filetree.Query.Loose
 	hasOtherExtension bool // the images were converted
 
+	folderColumn int // one more than the column with the folder of each name; 0: none
+
 	// These are set only if names repeat, so that the row of a deleted cat/1.jpg labels neither dog/1.jpg nor backup/cat/1.jpg.
 	depths  map[string]int // by foreign folder, the number of last components that must match
 	isExact bool           // the paths, or those components, are complete and relative to the table
@@ -54,11 +59,45 @@ func (t *Table) FindImage(r Resolver, cells []string, column int, q filetree.Que
 	q.Loose = t.Query.Loose
 	at := t.findCell(r, cell, q)
 	if style := t.styles[column]; style != nil {
+		if style.folderColumn > 0 {
+			cell = joinFolder(CellAt(cells, style.folderColumn-1), cell)
+		}
 		if revised := t.findInStyle(r, cell, style, q); revised != at && t.ResolvesColumns() {
 			return revised
 		}
 	}
 	return at
+}
+
+func joinFolder(folder, name string) string { return strings.TrimRight(folder, `/\`) + "/" + name }
+
+// findFolderColumn returns the column that has the folder of each name in column, or -1. It is needed
+// only if the names repeat, both in the table and among the images.
+func (t *Table) findFolderColumn(r Resolver, m columnMatch) int {
+	if !slices.Contains(m.images, filetree.Ambiguous) || t.countDistinct(m.column) >= t.Rows {
+		return -1
+	}
+
+	splitColumns := t.SplitColumns() // readRows applies these
+	found := -1
+	for i := range min(t.NumColumns(), MaxColumns) {
+		if i == m.column || slices.Contains(splitColumns, i) {
+			continue
+		}
+
+		images := map[int]bool{}
+		for _, row := range t.Sample {
+			if at := t.findCell(r, joinFolder(CellAt(row, i), CellAt(row, m.column)), filetree.Query{}); at >= 0 {
+				images[at] = true
+			}
+		}
+		// A label may have been corrected without moving its file, so any other column is better evidence.
+		isBetter := found < 0 || naming.HasMatchingWord(t.Title(found), naming.LabelWord)
+		if 10*len(images) >= 8*len(t.Sample) && isBetter {
+			found = i
+		}
+	}
+	return found
 }
 
 func (t *Table) findInStyle(r Resolver, cell string, style *pathStyle, q filetree.Query) int {
@@ -114,6 +153,12 @@ func (t *Table) findSpellings(r Resolver, cell string, q filetree.Query) int {
 	if id, isFloat := strings.CutSuffix(cell, ".0"); isFloat { // pandas writes integers as floats if a column has gaps
 		return r.FindPath(id, q)
 	}
+	if id, ok := parseScientific(cell); ok {
+		if at = r.FindPath(id, q); at != filetree.Missing && t.ResolvesColumns() {
+			return at
+		}
+		return filetree.Missing
+	}
 	if strings.Contains(cell, "%") { // a URL, as labelling tools export it
 		if at = r.FindURL(cell, q); at != filetree.Missing {
 			return at
@@ -123,6 +168,21 @@ func (t *Table) findSpellings(r Resolver, cell string, q filetree.Query) int {
 		return at
 	}
 	return filetree.Missing
+}
+
+var scientificNumber = regexp.MustCompile(`^\d(\.\d+)?e\+\d\d$`)
+
+// parseScientific returns the digits of an integer that is written as 7.000000e+00 by NumPy, or as 1e+05 by R.
+func parseScientific(cell string) (digits string, ok bool) {
+	const maxExact = 1 << 53
+	if !strings.Contains(cell, "e+") || !scientificNumber.MatchString(cell) {
+		return "", false
+	}
+	value, err := strconv.ParseFloat(cell, 64)
+	if err != nil || value != math.Trunc(value) || value > maxExact {
+		return "", false
+	}
+	return strconv.FormatInt(int64(value), 10), true
 }
 
 // findServedFile finds the image of a URL with a query, or of an upload to Label Studio.

@@ -72,6 +72,9 @@ func (t *Table) RowLabel(cells []string, columns []int, pattern *regexp.Regexp) 
 		}
 		return "", fmt.Errorf("the label of %s has several lines or values; each image must have one class%s", CellAt(cells, t.ImageColumns()[0]), advice)
 	}
+	if digits, ok := parseScientific(text); ok && pattern == nil && t.ResolvesColumns() {
+		return digits, nil
+	}
 	if pattern == nil || IsMissing(text) {
 		return text, nil
 	}
