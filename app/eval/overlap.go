@@ -49,21 +49,43 @@ func (s *Session) readSplitRecords(n Network) []*pack.SplitRecord {
 	return records
 }
 
-// hasNewValidation reports whether the validation images of n are now in the dataset's training split.
-func (s *Session) hasNewValidation(n Network) bool {
-	root := s.dataset.root
+// locateHeldOut returns the split of the dataset that has most of the validation images of n, or "" if that is neither
+// val nor train. Without a record, it returns val. It reads files only in the run's own dataset, and only if they were renamed.
+func (s *Session) locateHeldOut(ctx context.Context, n Network) data.Split {
+	c := s.dataset
 	records := s.readSplitRecords(n)
-	if len(records) == 0 {
-		return false
+	if len(records) == 0 || records[0].HeldOut == 0 {
+		return data.Val
 	}
+	record := records[0]
 
 	// A few names match by chance, since they are hashed.
-	val, _ := root.Entries(data.Val) // an absent split has no entries
-	if 100*records[0].CountHeldOutNames(val) > records[0].HeldOut {
-		return false
+	val, _ := c.root.Entries(data.Val) // an absent split has no entries
+	if 100*record.CountHeldOutNames(val) > record.HeldOut {
+		return data.Val
 	}
-	train, _ := root.Entries(data.Train)
-	return 2*records[0].CountHeldOutNames(train) > records[0].HeldOut
+	train, _ := c.root.Entries(data.Train)
+	if 2*record.CountHeldOutNames(train) > record.HeldOut {
+		return data.Train
+	}
+
+	hasMost := func(entries []data.Entry) bool {
+		found, _ := record.FindHeldOut(ctx, c.root, entries) // the caller checks ctx
+		return 2*len(found) > record.HeldOut
+	}
+	switch {
+	case !c.isTrainingData || !areCheapToRead(c.root, val) || hasMost(val):
+		return data.Val
+	case areCheapToRead(c.root, train) && hasMost(train):
+		return data.Train
+	}
+	return ""
+}
+
+// areCheapToRead reports whether entries may be read only to find renamed validation images among them.
+func areCheapToRead(root *layout.Root, entries []data.Entry) bool {
+	const maxImages = 200_000
+	return len(entries) > 0 && len(entries) <= maxImages && !root.Source(entries[0].Name).IsInContainer()
 }
 
 // restoreHeldOut replaces the automatic split of the dataset, which depends on the names of its
@@ -147,14 +169,41 @@ func (s *Session) findTrainingSet(ctx context.Context, n Network, spec job.Spec)
 }
 
 // checkDuplicates warns if a network was trained on some of the session's images, or was selected by them.
-// The only error is ctx's.
+// It returns an error if a table has given them the labels of other images.
 func (s *Session) checkDuplicates(ctx context.Context) error {
 	c := s.dataset
-	if c.isTrainingData && s.Split == string(data.Test) && c.root.ValidatesOnTest() {
-		s.warn("the run validated on these test images, so they have selected its best checkpoint; train with --val-split 10%% to keep them apart")
+	if c.isTrainingData && s.Split == string(data.Test) {
+		s.warnOfValidatedImages(ctx)
 	}
 	s.warnOfEditedImages()
 	return s.warnOfTrainedImages(ctx, s.Images, "evaluated")
+}
+
+// warnOfValidatedImages warns if the first network's run has validated on the session's test images.
+func (s *Session) warnOfValidatedImages(ctx context.Context) {
+	root := s.dataset.root
+	count := 0
+	if root.ValidatesOnTest() {
+		count = len(s.Images)
+	}
+	if records := s.readSplitRecords(s.Networks[0]); len(records) > 0 {
+		entries := make([]data.Entry, len(s.Images))
+		for i, m := range s.Images {
+			entries[i].Name = m.Name
+		}
+		hasSameNames := count > 0 && records[0].CountHeldOutNames(entries) == count
+		if !hasSameNames && areCheapToRead(root, entries) {
+			found, _ := records[0].FindHeldOut(ctx, root, entries) // the caller checks ctx
+			count = len(found)
+		}
+	}
+
+	switch {
+	case count == len(s.Images) && root.ValidatesOnTest():
+		s.warn("the run validated on these test images, so they have selected its best checkpoint; train with --val-split 10%% to keep them apart")
+	case 100*count > len(s.Images): // a few checksums match by chance
+		s.warn("the run validated on %d of these %d test images, so they have selected its best checkpoint", count, len(s.Images))
+	}
 }
 
 // warnOfEditedImages warns if validation images of the first network's run now have other contents.
@@ -196,6 +245,11 @@ func (s *Session) warnOfTrainedImages(ctx context.Context, images []Image, kind 
 		count, origin, err := s.countTrainedImages(ctx, s.Networks[i], images)
 		if err != nil {
 			return err
+		}
+		root := s.dataset.root
+		isHeldOut := s.Split == string(data.Val) || s.Split == string(data.Test)
+		if isHeldOut && 2*count > len(images) && root != nil && root.DescribeContradiction() != "" {
+			return data.Errorf("open dataset %s: %s", s.dataset.dir, root.DescribeContradiction())
 		}
 		if count > 0 {
 			s.AddWarning(pack.DuplicatesWarning(count, len(images), kind, origin))

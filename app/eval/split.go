@@ -39,7 +39,14 @@ func (s *Session) chooseSplit(ctx context.Context, split data.Split, explicit re
 		c.isTrainingData = sameFile(spec.Data, c.dir)
 		current := c.root
 		if current.HasValidation() {
-			if explicit != (reading.Choices{}) || !s.hasNewValidation(n) {
+			if explicit != (reading.Choices{}) {
+				continue
+			}
+			location := s.locateHeldOut(ctx, n)
+			if location == "" && cmp.Or(split, data.Val) == data.Val {
+				s.warn("the validation images from %s are not those on which the run validated", current.Origin(data.Val))
+			}
+			if location != data.Train {
 				continue
 			}
 			spec.ValData = reading.None
@@ -170,6 +177,9 @@ func (s *Session) openAsTrainingData(ctx context.Context, spec job.Spec, explici
 	isOpenAsOwn := isOwn && sameFile(first.Data, s.dataset.dir)
 	if hasSameFlags && hasSameRecord && (isOpenAsOwn || !isRevised) {
 		return root, nil
+	}
+	if isOwn {
+		return s.openOwnDataset(ctx, spec, explicit)
 	}
 	return s.openWithJobChoices(ctx, spec, explicit)
 }

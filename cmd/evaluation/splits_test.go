@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"mp/app/eval"
@@ -150,6 +151,72 @@ func TestSplitsThatAreAddedLaterKeepTheRunsValidationImages(t *testing.T) {
 			}
 			wantEvaluation(t, 4, "", run, moved)
 		})
+	}
+}
+
+func renameIn(t *testing.T, dir, from, to string) {
+	t.Helper()
+	if err := os.MkdirAll(filepath.Dir(filepath.Join(dir, to)), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Rename(filepath.Join(dir, from), filepath.Join(dir, to)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestRunKeepsItsSplitAfterTheClassesMoveIntoTrain(t *testing.T) {
+	dir := cmdtest.NoiseFolder(t, t.TempDir(), 0, 40, png.DefaultCompression)
+	run := trainOneEpoch(t, dir)
+	renameIn(t, dir, "cat", "train/cat")
+	renameIn(t, dir, "dog", "train/dog")
+	cmdtest.NoiseFolder(t, filepath.Join(dir, "test"), 100, 106, png.DefaultCompression)
+
+	wantEvaluation(t, 4, "", run)
+	wantEvaluation(t, 6, "", run, "--split", "test")
+}
+
+func TestSwappedValidationAndTestFoldersAreReported(t *testing.T) {
+	dir := t.TempDir()
+	cmdtest.NoiseFolder(t, filepath.Join(dir, "train"), 0, 40, png.DefaultCompression)
+	cmdtest.NoiseFolder(t, filepath.Join(dir, "val"), 50, 58, png.DefaultCompression)
+	cmdtest.NoiseFolder(t, filepath.Join(dir, "test"), 100, 106, png.DefaultCompression)
+	run := trainOneEpoch(t, dir)
+	renameIn(t, dir, "val", "valid")
+	wantEvaluation(t, 8, "", run)
+	wantEvaluation(t, 6, "", run, "--split", "test")
+
+	renameIn(t, dir, "test", "validation")
+	renameIn(t, dir, "valid", "test")
+	wantEvaluation(t, 6, "are not those on which the run validated", run)
+	wantEvaluation(t, 8, "validated on 8 of these 8 test images", run, "--split", "test")
+}
+
+func TestTestTableNeverLabelsTheTrainingImages(t *testing.T) {
+	dir := t.TempDir()
+	writeSplit := func(folder, table string, images, shift int) {
+		text := []byte("file,label\n")
+		for i := range images {
+			writeNoiseImage(t, dir, fmt.Sprintf("%s/%d.png", folder, i), 100*shift+i)
+			text = fmt.Appendf(text, "%d.png,%s\n", i, []string{"cat", "dog"}[(i+shift)%2])
+		}
+		datatest.WriteFile(t, dir, table, text)
+	}
+	writeSplit("images", "labels.csv", 40, 0)
+	run := trainOneEpoch(t, dir)
+
+	writeSplit("test", "test.csv", 10, 1)
+	wantEvaluation(t, 4, "", run)
+	wantEvaluation(t, 10, "", run, "--split", "test")
+
+	if err := os.RemoveAll(filepath.Join(dir, "test")); err != nil {
+		t.Fatal(err)
+	}
+	code, _, stderr := cmdtest.Run("evaluate", run, "--split", "test")
+	if code == 0 {
+		t.Error("the labels of test.csv were applied to the training images")
+	}
+	if want := "test.csv gives other labels to 10 training images"; !strings.Contains(stderr, want) {
+		t.Errorf("got %q, want %q", stderr, want)
 	}
 }
 
