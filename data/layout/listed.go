@@ -140,9 +140,12 @@ func buildRoot(m *inventory.Labeler, validation *Root) (*Root, error) {
 	case len(train) > data.MaxImages:
 		return nil, data.Errorf("open dataset %s: %d images; the limit is %d", m.Dir, len(train), data.MaxImages)
 	case len(l.bySplit[data.Val]) == 0 && m.Description.Splits[data.Val] != nil:
-		return nil, data.Errorf("open dataset %s: %s contains no labelled validation image", m.Dir, l.origins[data.Val])
+		return nil, data.Errorf("open dataset %s: %s contains no labelled validation image%s", m.Dir, l.origins[data.Val], adviseOnJoin(m))
 	}
 
+	if err := checkContradictions(m); err != nil {
+		return nil, err
+	}
 	l.promoteTest(m)
 	classes, err := assignClasses(m, l)
 	if err != nil {
@@ -372,6 +375,35 @@ func suggestForUnknownClasses(m *inventory.Labeler, names, classes []string) (al
 		}
 	}
 	return alternatives
+}
+
+// adviseOnJoin returns a clause for an error about images in containers that a table fails to label, or else "".
+func adviseOnJoin(m *inventory.Labeler) string {
+	if m.Containers == nil || !reading.IsColumnField(m.Description.Primary().Labels) {
+		return ""
+	}
+	return "; its table needs one row for each image, or a column with their positions"
+}
+
+// checkContradictions asks about a validation or test table that relabels too many training images to be a
+// correction. Its own images may have had the same names, and be gone.
+func checkContradictions(m *inventory.Labeler) error {
+	const minImages = 3
+	e := m.Contradicted
+	if e.Count < minImages || 6*e.Count < m.Overlaps.Count {
+		return nil
+	}
+
+	table := m.ContradictingTable
+	m.Summary.Contradiction = fmt.Sprintf("%s gives other labels to %s, such as %s; if it lists other images of the same names, restore their folder",
+		table, naming.Pluralize(e.Count, "training image"), e.Example)
+	if !m.AsksQuestions() {
+		m.Summary.AddNote("%s", m.Summary.Contradiction)
+		return nil
+	}
+	return m.AmbiguityError(m.Summary.Contradiction, []reading.Alternative{
+		m.ChooseIgnore(table, "ignore the file"), reading.Choose("val-data", table, "it has corrected labels; validate on these images"),
+	})
 }
 
 // promoteTest uses a fully labelled test split for validation if there is no validation split, unless

@@ -23,6 +23,7 @@ func TestRulesMatchAndMiss(t *testing.T) {
 		"split-folders":             {splits, "train/{i}.png\nbus/b{i}.png=other"},
 		"listed-train-folder":       {"train/{i}.png\nmore/m{i}.png\ntrain.csv::{i}.png,{class}", "train/{i}.png\ntrain.csv::{i}.png,{class}"},
 		"train-folder-of-classes":   {"train/{class}/{i}.png\na{bit}/{i}.png=other\nb{bit}/b{i}.png=other", "train/{i}.png\nbus/b{i}.png=other"},
+		"table-for-each-folder":     {"images/{i}.png\ntest/{i}.png=other\nlabels.csv::{i}.png,{class}\ntest.csv::{i}.png,{wrong}", "images/{i}.png\ntest/t{i}.png=other\nlabels.csv::{i}.png,{class}\ntest.csv::t{i}.png,{wrong}"},
 		"evaluation-folders":        {"val/{class}/{i}.png", "val/{class}/{i}.png\n{class}/m{i}.png=other"},
 		"classes-named-like-splits": {"train/{i}.png\nbus/b{i}.png=other", splits},
 		"label-table":               {flat + "labels.csv::{i}.png,{class}", folders + "captions.csv:file,text:{i}.png,photo {i}"},

@@ -133,6 +133,9 @@ func (r *Root) ValidatesOnTest() bool {
 	return ok && l.testIsVal
 }
 
+// DescribeContradiction describes a validation or test table that seems to label training images by mistake, or returns "".
+func (r *Root) DescribeContradiction() string { return r.summary.Contradiction }
+
 // Revisions returns those that applied to the dataset. Without all others, it is read in the same way.
 func (r *Root) Revisions() reading.Revisions { return r.summary.Revisions }
 

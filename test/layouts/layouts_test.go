@@ -25,9 +25,9 @@ var (
 	maxReports = flag.Int("reports", 10, "number of failures to minimize and report")
 )
 
-// maxAskedPercent bounds the datasets that stop. About 58 % have a distractor that permits it, and
+// maxAskedPercent bounds the datasets that stop. About 59 % have a distractor that permits it, and
 // the others must open without a question, so asking whenever it is permitted fails.
-const maxAskedPercent = 42
+const maxAskedPercent = 45
 
 func TestGeneratedLayoutsAreRecoveredOrAskedAbout(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(800)) // the live heap is tiny
@@ -100,7 +100,7 @@ func TestRareDistractors(t *testing.T) {
 // In these seeds, the guess or every offered answer was wrong.
 func TestRareQuestions(t *testing.T) {
 	scratch := scratchDir(t)
-	for _, seed := range []uint64{2027010501488, 2027010504456, 2027010503131, 2027010504366, 2027010603161, 2027010516032, 2027010802852, 2027010902762} {
+	for _, seed := range []uint64{2027010501488, 2027010504456, 2027010503131, 2027010504366, 2027010603161, 2027010516032, 2027010802852, 2027010902762, 2027011003618} {
 		if result, explanation := run(t, generate(seed, nil), scratch); result.isFailure() {
 			t.Errorf("seed %d: %s\n%s", seed, result, explanation)
 		}

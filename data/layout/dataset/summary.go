@@ -8,6 +8,8 @@ import (
 
 // Summary collects the information shown to the user about how a dataset was interpreted.
 type Summary struct {
+	Contradiction string // describes a table that may label the wrong images; may be empty
+
 	Layout     string
 	FromFile   bool     // the description comes from dataset.yaml
 	Validation string   // origin of the validation images

@@ -50,6 +50,7 @@ func splitFolderRules() []rule[*detector] {
 		{"split-folders", (*detector).matchSplitFolders},
 		{"listed-train-folder", (*detector).matchListedTrainFolder},
 		{"train-folder-of-classes", (*detector).matchTrainFolderOfClasses},
+		{"table-for-each-folder", (*detector).matchTableForEachFolder},
 		{"evaluation-folders", (*detector).matchEvaluationFolders},
 		{"classes-named-like-splits", (*detector).treatSplitFoldersAsClasses},
 	}

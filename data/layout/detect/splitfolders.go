@@ -99,6 +99,30 @@ func (g *detector) isClassInTable(p filetree.Node) bool {
 	})
 }
 
+// matchTableForEachFolder matches a folder such as images next to validation or test folders that have their
+// own tables and reuse its file names. It makes that folder the training folder.
+func (g *detector) matchTableForEachFolder() (bool, error) {
+	_, hasTrain := g.splitDirs[data.Train]
+	if hasTrain || len(g.others) != 1 || len(g.root.Images) > 0 || len(g.trainTables()) != 1 {
+		return false, nil
+	}
+	for split := range g.splitDirs {
+		if len(g.tablesBySplit[split]) == 0 {
+			return false, nil
+		}
+	}
+
+	t := g.trainTables()[0]
+	only, shared, elsewhere := coverage(t, g.Reader, g.others[0])
+	listsOtherFolders := 10*elsewhere > only+shared // a few images may have been deleted
+	if shared == 0 || listsOtherFolders || len(t.SplitColumns()) > 0 || !g.AppliesRevision(reading.ResolvedColumns) {
+		return false, nil
+	}
+	g.splitDirs[data.Train] = g.others[0]
+	g.others = nil
+	return true, nil
+}
+
 // matchEvaluationFolders matches a dataset that has nothing but validation and test folders.
 func (g *detector) matchEvaluationFolders() (bool, error) {
 	return len(g.others) == 0 && len(g.root.Images) == 0, nil

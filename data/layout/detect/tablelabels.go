@@ -207,7 +207,7 @@ func FindClassFile(r *dataset.Reader, d reading.Description, chain []filetree.No
 				if inUse || isEmpty || listsImages {
 					continue
 				}
-				if err == nil && other.RepeatsLabels(len(t.Sample)) && r.AppliesRevisedRule() {
+				if err == nil && other.RepeatsLabels(t) && r.AppliesRevisedRule() {
 					continue
 				}
 				return []string{name}

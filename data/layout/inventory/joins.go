@@ -74,7 +74,7 @@ func (m *Labeler) joinTable(name string) {
 
 	t := &joinedTable{Table: table, column: -1, hasFloats: map[int]bool{}}
 	m.findKey(t)
-	if t.Key == nil && t.hasSeriesTitle(len(m.Finder.Images)) && m.Containers != nil && m.AppliesRevision(reading.ResolvedColumns) {
+	if t.Key == nil && t.hasSeriesTitle(m.findOwnImages(t)) && m.AppliesRevision(reading.ResolvedColumns) {
 		t.Sample = t.Sample[1:]
 		t.Start++
 		t.rows = 0
@@ -101,9 +101,12 @@ func (m *Labeler) joinTable(name string) {
 	}
 }
 
-// hasSeriesTitle reports whether t is one column of values for the images, below the title 0 that pandas gives it.
-func (t *joinedTable) hasSeriesTitle(images int) bool {
-	return t.Header == nil && t.rows == images+1 && slices.Equal(t.Sample[0], []string{"0"})
+// hasSeriesTitle reports whether t has one value for each of the images, below the title 0 that pandas gives it. images may be nil.
+func (t *joinedTable) hasSeriesTitle(images *reading.EmbeddedImages) bool {
+	if images == nil || t.Header != nil || t.rows != images.Total+1 {
+		return false
+	}
+	return slices.Equal(t.Sample[0], []string{"0"}) || slices.Equal(t.Sample[0], []string{"", "0"})
 }
 
 // readKey returns the normalised cell of a key column.

@@ -1,6 +1,7 @@
 package inventory
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -78,14 +79,47 @@ func (m *Labeler) findKey(t *joinedTable) {
 		}
 	}
 
+	images := m.findOwnImages(t)
+	switch {
+	case images == nil:
+	case images.Total == t.rows:
+		m.joinByOrder(t, columns, images)
+	case len(m.Description.Splits) > 1:
+		m.joinSubset(t, columns, images)
+	}
+}
+
+// findOwnImages returns the images in containers of the split after which t or its folder is named, or else of the training split.
+func (m *Labeler) findOwnImages(t *joinedTable) *reading.EmbeddedImages {
 	split := tables.SplitOfTable(t.Name)
-	for _, name := range naming.SplitNames() {
-		s := m.Description.Splits[name]
-		isOwn := s != nil && s.Embedded != nil && s.Embedded.Split != ""
-		isMeant := name == split || split == "" && name == data.Train
-		if isOwn && s.Embedded.Total == t.rows && isMeant {
-			m.joinByOrder(t, columns, s.Embedded)
+	if folders := naming.ListFolderSplits(t.Name); split == "" && len(folders) > 0 {
+		ofFolder := folders[len(folders)-1]
+		if ofFolder != data.Train && m.Description.Splits[ofFolder] != nil && m.AppliesRevision(reading.ResolvedColumns) {
+			split = ofFolder
 		}
+	}
+
+	s := m.Description.Splits[cmp.Or(split, data.Train)]
+	if s == nil || s.Embedded == nil || s.Embedded.Split == "" {
+		return nil
+	}
+	return s.Embedded
+}
+
+// joinSubset matches t, from which rows were removed, by a column with the positions of images.
+func (m *Labeler) joinSubset(t *joinedTable, columns []*keyColumn, images *reading.EmbeddedImages) {
+	var best *keyColumn
+	for _, c := range columns {
+		rank := t.rankTitle(c.index)
+		isInRange := c.smallest >= 0 && c.largest <= images.Total && c.largest-c.smallest < images.Total
+		numbersMost := c.numbers == t.rows && t.rows < images.Total && 2*t.rows > images.Total
+		isPosition := (rank == indexTitle || rank == idTitle) && isInRange && numbersMost
+		if isPosition && (best == nil || best.isCounter) { // new row numbers have no gaps
+			best = c
+		}
+	}
+	if best != nil && m.AppliesRevision(reading.ResolvedColumns) {
+		m.joinByPosition(t, best, images)
 	}
 }
 
@@ -170,7 +204,8 @@ func (m *Labeler) measureRange(t *joinedTable, c *keyColumn, images *reading.Emb
 	}
 
 	for _, name := range m.OtherTables[:min(len(m.OtherTables), tables.MaxTextFiles)] {
-		if name == t.Name || tables.SplitOfTable(t.Name) == "" || tables.VariantName(name) != tables.VariantName(t.Name) {
+		sharesImages := len(m.Description.Splits) == 1 && tables.SplitOfTable(t.Name) != ""
+		if name == t.Name || !sharesImages || tables.VariantName(name) != tables.VariantName(t.Name) {
 			continue
 		}
 		if more := m.readNumbers(name, t.ColumnName(c.index)); more.numbers > 0 && more.largest <= images.Total { // otherwise it is about other images

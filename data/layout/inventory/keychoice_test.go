@@ -439,3 +439,44 @@ func TestEitherTableOfTheSplitsNamesTheLabels(t *testing.T) {
 		}
 	}
 }
+
+func TestEachSplitOfArraysHasItsOwnTable(t *testing.T) {
+	for name, c := range map[string]struct {
+		array, table string // formats for the split
+		header, row  string
+		removed      []int
+		labels       string
+	}{
+		"in folders":         {"%s/images.npy", "%s/labels.csv", "label", "{class}", nil, "train/labels.csv:label"},
+		"a row was dropped":  {"X_%s.npy", "y_%s.csv", ",label", "{0},{class}", []int{3}, "y_train.csv:label"},
+		"saved again":        {"X_%s.npy", "y_%s.csv", ",Unnamed: 0,label", "{r0},{0},{class}", []int{3}, "y_train.csv:label"},
+		"pandas' title":      {"X_%s.npy", "y_%s.csv", "0", "{class}", nil, "y_train.csv:1"},
+		"title and an index": {"X_%s.npy", "y_%s.csv", ",0", "{0},{class}", nil, "y_train.csv:2"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			want := map[string]string{}
+			for _, split := range []string{"train", "val"} {
+				array := fmt.Sprintf(c.array, split)
+				cases := listCases(false, c.removed...)
+				row := c.row
+				if split == "val" { // its labels differ
+					row = strings.Replace(row, "{class}", "ox", 1)
+				}
+				datatest.WriteFile(t, dir, array, encodeArray())
+				datatest.WriteFile(t, dir, fmt.Sprintf(c.table, split), formatCases(c.header, row, cases))
+				for _, i := range cases {
+					want[fmt.Sprintf("%s/%d", array, i)] = map[string]string{"train": classOf(i), "val": "ox"}[split]
+				}
+			}
+
+			root, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{Labels: c.labels}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got := listLabels(root); !maps.Equal(got, want) {
+				t.Errorf("got %v, want %v", got, want)
+			}
+		})
+	}
+}

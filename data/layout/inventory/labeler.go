@@ -72,15 +72,17 @@ type Labeler struct {
 
 	isValDataRenumbered bool // --val-data has a class file of its own
 
-	UnmatchedLabels string // a table that seems to label most images, but matches none
-	GroupErr        error  // the group column does not exist; reported unless the check has a question
+	ContradictingTable string // a validation or test table that relabels training images
+	UnmatchedLabels    string // a table that seems to label most images, but matches none
+	GroupErr           error  // the group column does not exist; reported unless the check has a question
 
-	NoLabel     FaultCounter // listed images without a label
-	Conflicts   FaultCounter // images with two labels
-	Overlaps    FaultCounter // images listed for training and for another split
-	Relabeled   FaultCounter // training images to which --val-data gives another of the training labels
-	InvalidRows FaultCounter // rows that name no image
-	NotFound    FaultCounter // listed images that were not found
+	NoLabel      FaultCounter // listed images without a label
+	Conflicts    FaultCounter // images with two labels
+	Overlaps     FaultCounter // images listed for training and for another split
+	Relabeled    FaultCounter // training images to which --val-data gives another of the training labels
+	Contradicted FaultCounter // likewise for ContradictingTable
+	InvalidRows  FaultCounter // rows that name no image
+	NotFound     FaultCounter // listed images that were not found
 }
 
 // Apply builds the inventory, and gives each image the split, label and group that d specifies.
@@ -233,8 +235,8 @@ func (m *Labeler) merge(old *Assignment, k Assignment, name, file string) {
 		if old.listed && k.listed && involvesTrain {
 			m.Overlaps.Add("%s", name)
 		}
-		if old.Split == data.Train && m.isRelabeledByValData(*old, k) {
-			m.Relabeled.Add("%s", name)
+		if old.Split == data.Train && m.isRelabeled(*old, k) {
+			m.countRelabeled(k, name)
 		}
 		takesPrecedence := k.Split == data.Val || k.Split == data.Test && !old.listed
 		if old.Split == data.Train || k.listed && takesPrecedence {
@@ -250,9 +252,21 @@ func (m *Labeler) merge(old *Assignment, k Assignment, name, file string) {
 	}
 }
 
-// isRelabeledByValData reports whether k is from --val-data, and has another label of the source of old.
-func (m *Labeler) isRelabeledByValData(old, k Assignment) bool {
-	if old.Label < 0 || k.Label < 0 || !m.isValData(m.Labels[k.Label].From) {
+// countRelabeled records a training image to which k gives another label.
+func (m *Labeler) countRelabeled(k Assignment, name string) {
+	from := m.Labels[k.Label].From
+	switch {
+	case m.isValData(from):
+		m.Relabeled.Add("%s", name)
+	case reading.IsTable(from.Labels) && from.Labels != m.Description.Primary().Labels:
+		m.Contradicted.Add("%s", name)
+		m.ContradictingTable = from.Labels
+	}
+}
+
+// isRelabeled reports whether k has another label of the source of old.
+func (m *Labeler) isRelabeled(old, k Assignment) bool {
+	if old.Label < 0 || k.Label < 0 {
 		return false
 	}
 	label, isKnown := m.labelIDs[m.Labels[old.Label].From][m.Labels[k.Label].Text]

@@ -37,6 +37,7 @@ func (m *Labeler) labelByField(assigned []Assignment, split data.Split, s *readi
 	in := m.ImageMask(s)
 	if err := f.ForEach(func(at int, value string) error {
 		if in[at] && m.Exclusions[at] == Included && !tables.IsMissing(value) {
+			value = m.shortenNumber(value)
 			assigned[at] = Assignment{Split: split, Label: m.internLabel(s, value, 0)}
 		}
 		return nil
@@ -50,6 +51,14 @@ func (m *Labeler) labelByField(assigned []Assignment, split data.Split, s *readi
 		}
 	}
 	return nil
+}
+
+// shortenNumber returns 3 for 3.000000e+00, and any other label unchanged.
+func (m *Labeler) shortenNumber(label string) string {
+	if digits, ok := tables.ParseScientific(label); ok && m.AppliesRevision(reading.ResolvedColumns) {
+		return digits
+	}
+	return label
 }
 
 // applyFieldRoles assigns the groups and splits of s that come from other fields than the columns

@@ -57,6 +57,13 @@ func TestTablesAfterEverydayEdits(t *testing.T) {
 	}{
 		"labels of np.savetxt": {layout: "images/v{i}.png\nlabels.csv:file,label:v{i}.png,{bit}.000000000000000000e+00", want: "[0 1] 24"},
 		"a backup copy":        {layout: "images/v{i}.png\nlabels.csv" + rows + "\nlabels_backup.csv" + rows, want: "[cat dog ox] 24"},
+		"a test folder was added": {
+			layout: "images/v{i}.png\ntest/v{i}.png=other\nlabels.csv" + rows + "\ntest.csv:file,label:v{i}.png,{wrong}", want: "[cat dog ox] 24 24",
+		},
+		"a test folder was removed": {
+			layout:  "train/v{i}.png\ntrain/w{i}.png=other\ntrain.csv" + rows + "\ntrain.csv:file,label:w{i}.png,{class}\ntest.csv:file,label:v{i}.png,{wrong}",
+			answers: []string{"--ignore test.csv"}, want: "[cat dog ox] 48",
+		},
 		"a folder of rejects": {
 			layout:  "images/v{i}.png\nimages/_trash/w{i}.png=other\nlabels.csv" + rows + "\nlabels.csv:file,label:w{i}.png,{class}",
 			answers: []string{"--filter 'folder2!=_trash'"}, want: "[cat dog ox] 24",

@@ -30,6 +30,13 @@ func (m *Labeler) addTableFields(t *tables.Table, s *reading.Source) {
 	}
 	rows := &tableRows{m: m, t: t, image: images[0], listValue: ListedValue}
 
+	// Of several candidates, the one that is titled as in the training table names the same images.
+	title := m.Description.Primary().ImageColumn
+	shared := slices.Index(t.Header, title)
+	if title != "" && shared != images[0] && slices.Contains(images, shared) && t.ResolvesColumns() {
+		rows.image = shared
+	}
+
 	if s == nil && t.NumColumns() == len(images) {
 		f := &Field{Name: t.Name, Title: naming.NormalizeTitle(naming.Stem(t.Name)), Kind: ListKind, Sample: rows.newSampler(-1), ForEach: rows.newReader(-1)}
 		if name, split := m.nameSplitList(t.Name); name != "" && !slices.Contains(m.SideTables, t) {

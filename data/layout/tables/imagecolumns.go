@@ -142,7 +142,7 @@ func (t *Table) matchInStyle(r Resolver, column int, style *pathStyle) columnMat
 			if at != filetree.Missing {
 				m.files++
 			}
-			if _, isScientific := parseScientific(cell); isScientific || strings.Trim(strings.TrimSuffix(cell, ".0"), "0123456789") == "" {
+			if _, isScientific := ParseScientific(cell); isScientific || strings.Trim(strings.TrimSuffix(cell, ".0"), "0123456789") == "" {
 				numbers++
 			}
 			if isNumberedURL(cell) {

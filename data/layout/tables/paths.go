@@ -153,7 +153,7 @@ func (t *Table) findSpellings(r Resolver, cell string, q filetree.Query) int {
 	if id, isFloat := strings.CutSuffix(cell, ".0"); isFloat { // pandas writes integers as floats if a column has gaps
 		return r.FindPath(id, q)
 	}
-	if id, ok := parseScientific(cell); ok {
+	if id, ok := ParseScientific(cell); ok {
 		if at = r.FindPath(id, q); at != filetree.Missing && t.ResolvesColumns() {
 			return at
 		}
@@ -172,8 +172,8 @@ func (t *Table) findSpellings(r Resolver, cell string, q filetree.Query) int {
 
 var scientificNumber = regexp.MustCompile(`^\d(\.\d+)?e\+\d\d$`)
 
-// parseScientific returns the digits of an integer that is written as 7.000000e+00 by NumPy, or as 1e+05 by R.
-func parseScientific(cell string) (digits string, ok bool) {
+// ParseScientific returns the digits of an integer that is written as 7.000000e+00 by NumPy, or as 1e+05 by R.
+func ParseScientific(cell string) (digits string, ok bool) {
 	const maxExact = 1 << 53
 	if !strings.Contains(cell, "e+") || !scientificNumber.MatchString(cell) {
 		return "", false

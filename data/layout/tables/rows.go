@@ -72,7 +72,7 @@ func (t *Table) RowLabel(cells []string, columns []int, pattern *regexp.Regexp) 
 		}
 		return "", fmt.Errorf("the label of %s has several lines or values; each image must have one class%s", CellAt(cells, t.ImageColumns()[0]), advice)
 	}
-	if digits, ok := parseScientific(text); ok && pattern == nil && t.ResolvesColumns() {
+	if digits, ok := ParseScientific(text); ok && pattern == nil && t.ResolvesColumns() {
 		return digits, nil
 	}
 	if pattern == nil || IsMissing(text) {
@@ -111,10 +111,10 @@ func (t *Table) IsCategorical(i int) bool {
 	return false
 }
 
-// RepeatsLabels reports whether t lists about as many images as a label table with a sample of rows,
-// with a few labels, unlike a file of class names.
-func (t *Table) RepeatsLabels(rows int) bool {
-	if !t.ListsExisting || 2*len(t.Sample) < rows {
+// RepeatsLabels reports whether t lists about as many images as the table labels, with a few labels,
+// unlike a file of class names.
+func (t *Table) RepeatsLabels(labels *Table) bool {
+	if !t.ListsExisting || 2*len(t.Sample) < len(labels.Sample) {
 		return false
 	}
 	others := t.OtherColumns(&reading.Source{})
@@ -122,5 +122,9 @@ func (t *Table) RepeatsLabels(rows int) bool {
 		n := len(t.ValueCounts(column))
 		return n > 1 && 2*n <= len(t.Sample)
 	}
-	return len(others) == 1 && repeats(others[0])
+	if len(others) == 1 {
+		return repeats(others[0])
+	}
+	// A file of classes may have a column of superclasses, but it is short.
+	return slices.ContainsFunc(others, repeats) && 10*t.Rows >= 9*labels.Rows && t.ResolvesColumns()
 }
