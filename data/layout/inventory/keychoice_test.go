@@ -345,7 +345,7 @@ func TestTablesOfImagesAreNotTakenForThoseOfPatients(t *testing.T) {
 		file, row          string // formats with the arguments image, patient and class
 	}{
 		"one image below each patient": {30, 1, "id,patient_id,label", "images/P%[2]d/scan/%[1]d.png", "%d,P%d,%s"},
-		"patients repeat rarely":       {4200, 2, "id,patient_id,label", "images/P%[2]d/scan/%[1]d.png", "%d,P%d,%s"},
+		"patients repeat rarely":       {12002, 2, "id,patient_id,label", "images/P%[2]d/scan/%[1]d.png", "%d,P%d,%s"},
 		"studies named like patients":  {30, 1, "study_id,label", "images/%[2]d/%[1]d.png", "%[1]d,%[3]s"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -353,7 +353,7 @@ func TestTablesOfImagesAreNotTakenForThoseOfPatients(t *testing.T) {
 			table := []byte(c.header + "\n")
 			want := map[string]string{}
 			for i := range c.images {
-				patient := (i+7)%c.images/c.perPatient + 1
+				patient := (i+7)%(c.images/c.perPatient) + 1
 				file := fmt.Sprintf(c.file, i+1, patient)
 				datatest.WriteFile(t, dir, file, nil)
 				table = fmt.Appendf(table, c.row+"\n", i+1, patient, classOf(i))
