@@ -390,7 +390,7 @@ func adviseOnJoin(m *inventory.Labeler) string {
 func checkContradictions(m *inventory.Labeler) error {
 	const minImages = 3
 	e := m.Contradicted
-	if e.Count < minImages || 6*e.Count < m.Overlaps.Count {
+	if e.Count < minImages || 4*e.Count < m.CountMinorityOverlaps() {
 		return nil
 	}
 

@@ -70,6 +70,8 @@ type Labeler struct {
 	inventoried map[string]bool // the tables whose columns are fields, by file
 	keys        keyIndex        // nil until a table needs it
 
+	overlapsByLabel map[int32]int // training images that another split labels too, by their index in Labels
+
 	isValDataRenumbered bool // --val-data has a class file of its own
 
 	ContradictingTable string // a validation or test table that relabels training images
@@ -124,7 +126,7 @@ func NewLabeler(r *dataset.Reader, d reading.Description) (*Labeler, error) {
 	m := &Labeler{
 		Reader: r, Description: d, Assignments: make([]Assignment, len(r.Finder.Images)),
 		Nodes: map[*reading.Source][]filetree.Node{}, Unscanned: map[string]*Assignment{}, labelIDs: map[*reading.Source]map[string]int32{},
-		inventoried: map[string]bool{},
+		inventoried: map[string]bool{}, overlapsByLabel: map[int32]int{},
 	}
 	for _, s := range d.Splits {
 		m.Nodes[s] = r.ImageNodes(s)
@@ -235,6 +237,9 @@ func (m *Labeler) merge(old *Assignment, k Assignment, name, file string) {
 		if old.listed && k.listed && involvesTrain {
 			m.Overlaps.Add("%s", name)
 		}
+		if old.Split == data.Train && old.Label >= 0 && k.Label >= 0 {
+			m.overlapsByLabel[old.Label]++
+		}
 		if old.Split == data.Train && m.isRelabeled(*old, k) {
 			m.countRelabeled(k, name)
 		}
@@ -250,6 +255,18 @@ func (m *Labeler) merge(old *Assignment, k Assignment, name, file string) {
 			name, m.Labels[old.Label].Text, old.line, m.Labels[k.Label].Text, k.line, file)
 		old.Label = Conflicting
 	}
+}
+
+// CountMinorityOverlaps counts the training images that another split labels too, except those of their largest class.
+// Unrelated labels would differ for at least about that many.
+func (m *Labeler) CountMinorityOverlaps() int {
+	total := 0
+	largest := 0
+	for _, count := range m.overlapsByLabel {
+		total += count
+		largest = max(largest, count)
+	}
+	return total - largest
 }
 
 // countRelabeled records a training image to which k gives another label.

@@ -87,3 +87,39 @@ func TestNoAnswerPutsTrainingLabelsOnTestImages(t *testing.T) {
 		t.Errorf("got %v, want no answer that leaves out the training images", err)
 	}
 }
+
+func TestCorrectedLabelsAreToldFromThoseOfOtherImages(t *testing.T) {
+	const images = 400
+	rare := func(period int) func(int) string {
+		return func(i int) string { return map[bool]string{true: "dog", false: "cat"}[i%period == 0] }
+	}
+	corrected := func(i int) string { return classOf(i + map[bool]int{true: 1}[i%40 == 0]) }
+
+	for name, c := range map[string]struct {
+		train, test func(i int) string
+		answers     []string
+	}{
+		"unrelated and imbalanced": {rare(20), rare(23), []string{"--ignore test.csv"}},
+		"corrected":                {classOf, corrected, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			train := []byte("file,label\n")
+			test := []byte("file,label\n")
+			for i := range images {
+				datatest.WriteFile(t, dir, fmt.Sprintf("train/%d.png", i), layouttest.DrawImage(nil, i, ""))
+				train = fmt.Appendf(train, "%d.png,%s\n", i, c.train(i))
+				if i < images/2 {
+					test = fmt.Appendf(test, "%d.png,%s\n", i, c.test(i))
+				}
+			}
+			datatest.WriteFile(t, dir, "train.csv", train)
+			datatest.WriteFile(t, dir, "test.csv", test)
+
+			root := layouttest.OpenWithAnswers(t, dir, c.answers...)
+			if got, want := root.ValidatesOnTest(), c.answers == nil; got != want {
+				t.Errorf("validates on test.csv: got %v, want %v", got, want)
+			}
+		})
+	}
+}
