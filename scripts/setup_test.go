@@ -72,7 +72,7 @@ func TestBuildContinuesWithoutWhatOnlyPipNeeds(t *testing.T) {
 		newBuildMachine(t, "1000", "apt-get", "venv").expect(systemScript, 0, "install -y python3-venv\n")
 	})
 	t.Run("an old Python", func(t *testing.T) {
-		newBuildMachine(t, "1000", "dnf").expect("OLD_PYTHON=1 "+systemScript, 0, "Python 3.14", "conda create")
+		newBuildMachine(t, "1000", "dnf").expect("OLD_PYTHON=1 "+systemScript, 0, "Python 3.12", "conda create")
 	})
 }
 

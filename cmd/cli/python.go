@@ -46,7 +46,7 @@ func (e *Env) FindPython(interpreter string, packages []string) (string, error) 
 }
 
 // oldestPythonMinor repeats requires-python of pyproject.toml.
-const oldestPythonMinor = 14
+const oldestPythonMinor = 12
 
 // checkPythonVersion refuses an interpreter in which mp_trainer would fail with a syntax error. One that does not
 // start is left to the caller, which shows its output.

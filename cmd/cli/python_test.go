@@ -12,7 +12,7 @@ import (
 )
 
 func TestAnOldPythonIsRefusedWithAdvice(t *testing.T) {
-	for version, isOld := range map[string]bool{"3.9.18": true, "3.13.5": true, "3.14.0": false, "3.15.0rc1": false} {
+	for version, isOld := range map[string]bool{"3.9.18": true, "3.11.7": true, "3.12.0": false, "3.15.0rc1": false} {
 		interpreter := filepath.Join(t.TempDir(), "python")
 		if err := os.WriteFile(interpreter, []byte("#!/bin/sh\necho Python "+version), 0o755); err != nil {
 			t.Fatal(err)

@@ -21,7 +21,7 @@ def is_network(file: BinaryIO) -> bool:
     try:
         metadata = json.loads(file.read(length))["__metadata__"]
         return METADATA in metadata and "mp.meta" not in metadata
-    except ValueError, KeyError, TypeError:
+    except (ValueError, KeyError, TypeError):
         return False
 
 

@@ -4,6 +4,8 @@ Arrays become .npy files, with bytes as long as these are exact. Pillow images m
 in a tar archive, which keeps their order.
 """
 
+from __future__ import annotations
+
 import array
 import contextlib
 import hashlib

@@ -1,5 +1,7 @@
 """Prepares a user's module for tracing: one tensor of logits, a classifier head, and the layers that the user froze."""
 
+from __future__ import annotations
+
 from collections.abc import Mapping
 from typing import Any
 

@@ -7,6 +7,8 @@
 It does what mp does, by the same operations, and needs no source of the network.
 """
 
+from __future__ import annotations
+
 import base64
 import functools
 import json

@@ -236,7 +236,7 @@ def _parse(key: str, text: str, default: Any) -> Any:
             return int(text)
         numerator, slash, denominator = text.partition("/")
         number = float(numerator) / (float(denominator) if slash else 1)
-    except ValueError, ZeroDivisionError:
+    except (ValueError, ZeroDivisionError):
         number = math.nan
     if math.isnan(number):
         raise ExportError(f"hyperparameter {key}={text}: expected a number or a fraction such as 8/255")

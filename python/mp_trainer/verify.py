@@ -167,7 +167,7 @@ def _check_transformers(check: Check, folder: str, reference: Reference) -> None
         raise _Unavailable(explain(error)) from error
     try:
         reference.compare_outputs(check, lambda images: net(images)["logits"])
-    except ValueError, RuntimeError:
+    except (ValueError, RuntimeError):
         if "interpolate_pos_encoding" not in read_signature(net.forward).parameters:
             raise
         reference.compare_outputs(check, lambda images: net(images, interpolate_pos_encoding=True)["logits"])

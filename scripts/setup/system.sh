@@ -70,11 +70,11 @@ check_compiler() {
 
 check_python() {
 	if ! has python3; then
-		add_missing "Python 3.14 or later, with pip and venv" "python3 python3-pip python3-venv" "python3 python3-pip" "python=3.14 pip"
+		add_missing "Python 3.12 or later, with pip and venv" "python3 python3-pip python3-venv" "python3 python3-pip" "python=3.14 pip"
 		return
 	fi
-	if ! python3 -c 'import sys; sys.exit(sys.version_info < (3, 14))' 2>/dev/null; then
-		add_optional "Python 3.14 or later (found an older one)" "" "" "python=3.14"
+	if ! python3 -c 'import sys; sys.exit(sys.version_info < (3, 12))' 2>/dev/null; then
+		add_optional "Python 3.12 or later (found an older one)" "" "" "python=3.14"
 		is_system_too_old=1
 	fi
 

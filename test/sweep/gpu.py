@@ -1,5 +1,7 @@
 """Runs mp's GPU check for an exported network on the simulated GPU, where it must raise no alarm."""
 
+from __future__ import annotations
+
 import json
 import os
 import subprocess

@@ -59,7 +59,7 @@ def _rebound(function: types.FunctionType, copies: dict[int, Any]) -> types.Func
     def cell(old: types.CellType) -> types.CellType:
         try:
             return types.CellType(copies[id(old.cell_contents)])
-        except KeyError, ValueError:  # ValueError: the variable has no value
+        except (KeyError, ValueError):  # ValueError: the variable has no value
             return old
 
     defaults = tuple(copies.get(id(a), a) for a in function.__defaults__ or ())

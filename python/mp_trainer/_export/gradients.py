@@ -5,6 +5,8 @@ The network first runs eagerly, under Gradients.observing, which finds out what 
 then replaces them by operations that can be traced.
 """
 
+from __future__ import annotations
+
 import contextlib
 import inspect
 from collections.abc import Callable, Iterator, Sequence

@@ -53,7 +53,7 @@ def find_heads(graph: Exported, values: Sequence[Any], images: Tensor, from_imag
         try:
             for i in tail:
                 changed[i] = graph.compute_value(i, changed, images)
-        except RuntimeError, IndexError:
+        except (RuntimeError, IndexError):
             return False
         got, want = changed[find_result(graph.described)], want.log_softmax(1) if "log_softmax" in operations else want
         return got.shape == want.shape and torch.allclose(

@@ -3,6 +3,8 @@
 The tensor operations go through _export/graph.py, as those of a network do.
 """
 
+from __future__ import annotations
+
 import contextlib
 import json
 import operator
