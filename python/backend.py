@@ -1,7 +1,6 @@
 """The build backend (PEP 517): make compiles the program, and hatchling packs it.
 
-Where it can, auditwheel then makes the wheel portable by adding
-the system's libraries. Otherwise the wheel uses them in place, like any other package that pip compiles.
+The wheel includes the C++ runtime and libjpeg. mp_trainer/libtorch.py finds libtorch.
 """
 
 import contextlib
@@ -12,7 +11,6 @@ import re
 import shutil
 import subprocess
 import sys
-import tempfile
 from typing import Any
 
 import hatchling.build
@@ -24,8 +22,7 @@ ROOT = pathlib.Path(__file__).resolve().parents[1]
 STAGED = ROOT / "build/wheel/mp_trainer"
 BUILT = ROOT / "build/lib"
 CPU_LIBRARIES = ("libmpops.so", "libmppixel.so", "libcgotorch.so")
-SYSTEM_FOLDERS = ("/lib/", "/lib64/", "/usr/lib/", "/usr/lib64/")
-MANYLINUX_LIBRARIES = r"lib(c|m|dl|rt|util|pthread|resolv|gcc_s|stdc\+\+)\.so"  # auditwheel does not bundle these
+SYSTEM_LIBRARIES = r"lib(?:stdc\+\+|gcc_s|jpeg)\.so\S*"
 
 
 def get_requires_for_build_wheel(config_settings: Any = None) -> list[str]:
@@ -53,51 +50,9 @@ def check_tools() -> None:
 
 def build_wheel(wheel_directory: str, config_settings: Any = None, metadata_directory: str | None = None) -> str:
     check_tools()  # with --no-build-isolation, pip skips get_requires_for_build_wheel
-    cuda_failure = compile_program()
-    dependencies = find_dependencies()
-    private_folders = list_private_folders(dependencies)
-    stage_files(private_folders, cuda_failure)
+    stage_files(compile_program())
     os.makedirs(wheel_directory, exist_ok=True)
-    if private_folders:
-        reason = f"it uses libraries in {', '.join(private_folders)}"
-    else:
-        try:
-            return build_portable_wheel(wheel_directory, config_settings, dependencies)
-        except subprocess.CalledProcessError:  # a distribution that is unknown to licences.sh, or newer than auditwheel
-            reason = "the system's libraries could not be bundled"
-    announce(f"this build of mp runs only on this machine, because {reason}")
     return hatchling.build.build_wheel(wheel_directory, config_settings)
-
-
-def build_portable_wheel(wheel_directory: str, config_settings: Any, dependencies: list[str]) -> str:
-    stage_licenses([path for path in dependencies if not re.match(MANYLINUX_LIBRARIES, os.path.basename(path))])
-    with tempfile.TemporaryDirectory() as raw, tempfile.TemporaryDirectory() as repaired:
-        name = hatchling.build.build_wheel(raw, config_settings)
-        # libtorch comes from elsewhere: mp_trainer/libtorch.py.
-        excluded = ["--exclude", "libtorch_cpu.so", "--exclude", "libc10.so"]
-        run(sys.executable, "-m", "auditwheel", "repair", *excluded, "--wheel-dir", repaired, os.path.join(raw, name))
-        (name,) = os.listdir(repaired)  # auditwheel chooses the platform tag
-        installable = allow_this_machine(name)
-        shutil.move(os.path.join(repaired, name), os.path.join(wheel_directory, installable))
-    return installable
-
-
-def list_private_folders(dependencies: list[str]) -> list[str]:
-    """Returns the folders that other programs do not load libraries from, such as that of a conda environment."""
-    cache = subprocess.run(["/sbin/ldconfig", "-p"], check=False, capture_output=True, text=True).stdout
-    registered = {os.path.realpath(path) for path in re.findall(r"=> (/\S+)", cache)}
-    private = [path for path in dependencies if not path.startswith(SYSTEM_FOLDERS) and path not in registered]
-    return sorted({os.path.dirname(path) for path in private})
-
-
-def allow_this_machine(name: str) -> str:
-    """Adds a tag to a wheel's name if pip would refuse it here.
-
-    A manylinux tag also stands for a C++ runtime, but pip compares only glibc, which is older if GCC was added later.
-    """
-    needed = min(int(minor) for minor in re.findall(r"manylinux_2_(\d+)", name))
-    installed = int(platform.libc_ver()[1].split(".")[1])
-    return name if needed <= installed else name.removesuffix(".whl") + ".linux_x86_64.whl"
 
 
 def compile_program() -> str | None:
@@ -140,30 +95,37 @@ def announce(text: str) -> None:
         terminal.write(f"\n  {text}\n")
 
 
-def find_dependencies() -> list[str]:
-    """Returns the paths of the libraries that ours load, except those of libtorch and CUDA."""
-    listed = subprocess.check_output(["ldd", *(BUILT / name for name in CPU_LIBRARIES)], text=True)
-    paths = {pathlib.Path(path).resolve() for path in re.findall(r"=> (/\S+)", listed)}
-    return sorted(str(path) for path in paths if site_folder() not in path.parents)
+def find_system_libraries() -> list[pathlib.Path]:
+    listed = subprocess.check_output(["ldd", ROOT / "mp"], text=True)
+    return [pathlib.Path(path) for path in re.findall(rf"{SYSTEM_LIBRARIES} => (/\S+)", listed)]
 
 
 def site_folder() -> pathlib.Path:
     return pathlib.Path(os.environ.get("LIBTORCH") or ROOT / "build/site/torch").resolve().parent
 
 
-def stage_files(private_folders: list[str], cuda_failure: str | None) -> None:
+def stage_files(cuda_failure: str | None) -> None:
     """Copies the program and its libraries into the package's layout, where they find each other by relative paths."""
     shutil.rmtree(STAGED, ignore_errors=True)
-    stage_binary(ROOT / "mp", "bin", ["$ORIGIN/../lib", *private_folders])
-    rpath = ["$ORIGIN", "$ORIGIN/../site/torch/lib", *private_folders]  # the second is in the tarball
-    for name in CPU_LIBRARIES:
-        stage_binary(BUILT / name, "lib", rpath)
+    system_libraries = find_system_libraries()
+    stage_binary(ROOT / "mp", "bin", ["$ORIGIN/../lib"])
+    # A path is not searched for, so that an older library in LD_LIBRARY_PATH cannot take its place.
+    for path in system_libraries:
+        run("patchelf", "--add-needed", f"$ORIGIN/../lib/{path.name}", STAGED / "bin/mp")
+
+    rpath = ["$ORIGIN", "$ORIGIN/../site/torch/lib"]  # the second is in the tarball
+    for path in [*(BUILT / name for name in CPU_LIBRARIES), *system_libraries]:
+        stage_binary(path, "lib", rpath)
     if cuda_failure is None:
         stage_binary(BUILT / "libmpcuda.so", "lib", rpath)
     else:
         (STAGED / "lib/libmpcuda.log").write_text(cuda_failure, encoding="utf-8")  # for mp doctor
-    # linked into libmpcuda.so
-    stage_licenses([str(path) for path in site_folder().glob("nvidia/*/lib/libcudart.so.*")])
+
+    stage_licenses(*site_folder().glob("nvidia/*/lib/libcudart.so.*"))  # linked into libmpcuda.so
+    try:
+        stage_licenses(*system_libraries)
+    except subprocess.CalledProcessError:  # neither dpkg nor rpm knows them
+        announce("do not distribute this build of mp: it lacks the licence of libstdc++, libgcc or libjpeg")
 
 
 def stage_binary(source: pathlib.Path, folder: str, rpath: list[str]) -> None:
@@ -174,7 +136,7 @@ def stage_binary(source: pathlib.Path, folder: str, rpath: list[str]) -> None:
     run("patchelf", "--set-rpath", ":".join(rpath), copy)
 
 
-def stage_licenses(libraries: list[str]) -> None:
+def stage_licenses(*libraries: pathlib.Path) -> None:
     run(ROOT / "scripts/setup/licences.sh", STAGED / "licences", *libraries)
 
 

@@ -38,7 +38,6 @@ func TestReleaseRefusesWhatPyPIWould(t *testing.T) {
 		{name: "a release", wheel: good, size: 100 << 20},
 		{name: "too large", wheel: good, size: 100<<20 + 1, status: 1, want: "100 MiB"},
 		{name: "a digest", wheel: strings.Replace(good, "1.2.3", "1.2.3+s80e8", 1), status: 1, want: "local version"},
-		{name: "not portable", wheel: "mp_trainer-1.2.3-py3-none-linux_x86_64.whl", status: 1, want: "manylinux"},
 		{name: "bad metadata", wheel: good, twine: "exit 1", status: 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {

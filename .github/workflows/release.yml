@@ -27,7 +27,7 @@ jobs:
   wheel:
     needs: version
     runs-on: ubuntu-24.04
-    container: debian:forky # a manylinux wheel needs the system's own g++, and this one has version 16
+    container: debian:forky # it has g++ 16, and the licences of the libraries that the wheel includes
     timeout-minutes: 90
     steps:
       - run: |

@@ -17,7 +17,7 @@ make --no-print-directory wheel
 wheel=$(realpath mp_trainer-*.whl)
 
 contents=$(python3 -m zipfile --list "$wheel")
-for file in lib/libmpcuda.so libtorch.txt gpu.txt py.typed $(find python/mp_trainer -name '*.py' -printf '%P\n'); do
+for file in lib/libmpcuda.so lib/libstdc++.so.6 libtorch.txt gpu.txt py.typed $(find python/mp_trainer -name '*.py' -printf '%P\n'); do
 	grep -qF "mp_trainer/$file " <<<"$contents" || { echo "$wheel does not contain $file" >&2 && exit 1; }
 done
 # Without a GPU, the build survives a failing CUDA compiler.

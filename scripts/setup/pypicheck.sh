@@ -15,7 +15,6 @@ refuse() {
 }
 
 if [[ $name = *+* ]]; then refuse "it has a local version: build it from an unmodified checkout of a release's tag"; fi
-if [[ $name != *-manylinux* || $name = *.linux_* ]]; then refuse "it is not a manylinux wheel: build it with the g++ and libjpeg of Debian, Ubuntu or Fedora"; fi
 if [ "$size" -gt $((100 * 1024 * 1024)) ]; then refuse "it is larger than 100 MiB"; fi
 twine check --strict "$wheel"
 exit $status

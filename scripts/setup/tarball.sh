@@ -6,10 +6,6 @@
 set -euo pipefail
 
 wheel=$(realpath "$1")
-if [[ ${wheel##*/} != *manylinux* ]]; then
-	echo "scripts/setup/tarball.sh: $1 needs libraries of this machine: build it with the g++ and libjpeg of a Debian or Fedora system" >&2
-	exit 1
-fi
 cd "$(dirname "$0")/../.."
 torch=$(realpath "${LIBTORCH:-build/site/torch}")
 site=$(dirname "$torch")
