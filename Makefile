@@ -1,7 +1,7 @@
 # The everyday targets. `make help` prints the lines with ## from here and from the included files.
 SHELL := /bin/bash
 .DEFAULT_GOAL := all
-.PHONY: all libs demo test lint wheel tarball image-root proto clean help env system FORCE
+.PHONY: all libs demo test lint wheel tarball gpu-bundle image-root proto clean help env system FORCE
 
 PLATFORM := $(shell uname -sm)
 ifneq ($(PLATFORM),Linux x86_64)
@@ -53,6 +53,9 @@ wheel: all cuda ## build mp_trainer-VERSION-*.whl for pip
 
 tarball: wheel ## build mp-VERSION-linux-x86_64.tar.gz, which runs without pip
 	$(Q)LIBTORCH=$(LIBTORCH) scripts/setup/tarball.sh mp_trainer-*.whl
+
+gpu-bundle: wheel ## build mp-gpu-bundle.tar.xz, at most 25 MiB, which runs with an installed torch 2.11 (GENERATIONS=90a: only for Hopper)
+	$(Q)scripts/setup/gpubundle.sh mp_trainer-*.whl
 
 image-root: all ## build the container image's root file system in build/image
 	scripts/rootfs.sh $(BUILD)/image
