@@ -29,7 +29,7 @@ NVFLAGS    := -std=c++20 -O3 -MMD -MP -allow-unsupported-compiler $(if $(WERROR)
               -gencode arch=compute_$(lastword $(GENERATIONS)),code=compute_$(lastword $(GENERATIONS))
 
 TORCHFLAGS := -isystem $(LIBTORCH)/include -isystem $(LIBTORCH)/include/torch/csrc/api/include
-TORCHLINK  := -L$(LIBTORCH)/lib -ltorch_cpu -lc10 -Wl,-rpath,$(LIBTORCH)/lib -Wl,-rpath,'$$ORIGIN/../site/torch/lib'
+TORCHLINK  := -L$(LIBTORCH)/lib -ltorch_cpu -lc10 -Wl,--enable-new-dtags,-rpath,$(LIBTORCH)/lib -Wl,-rpath,'$$ORIGIN/../site/torch/lib'
 
 OPS_SRC    := $(wildcard ops/csrc/*.cc)
 ALONE      := $(addprefix ops/csrc/,winograd_cpu.cc ownconv_cpu.cc fixed.cc bitpack.cc product.cc tokenrows.cc)

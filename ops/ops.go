@@ -13,7 +13,7 @@ package ops
 // serve gotorch. It names -ltorch, which would load all of CUDA, so build/lib has an empty one.
 
 // #cgo LDFLAGS: -L${SRCDIR}/../build/lib -L${SRCDIR}/../build/libtorch/lib
-// #cgo LDFLAGS: -Wl,-rpath,${SRCDIR}/../build/lib -Wl,-rpath,${SRCDIR}/../build/libtorch/lib
+// #cgo LDFLAGS: -Wl,--enable-new-dtags -Wl,-rpath,${SRCDIR}/../build/lib -Wl,-rpath,${SRCDIR}/../build/libtorch/lib
 // #cgo LDFLAGS: -Wl,--as-needed -Wl,--allow-shlib-undefined -lmpops
 // #include <stdlib.h>
 // #include "csrc/ops.h"

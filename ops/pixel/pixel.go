@@ -12,7 +12,7 @@ package pixel
 
 /*
 #cgo CFLAGS: -O2
-#cgo LDFLAGS: -L${SRCDIR}/../../build/lib -Wl,-rpath,${SRCDIR}/../../build/lib -lmppixel
+#cgo LDFLAGS: -L${SRCDIR}/../../build/lib -Wl,--enable-new-dtags -Wl,-rpath,${SRCDIR}/../../build/lib -lmppixel
 #cgo noescape mpp_gather
 #cgo nocallback mpp_gather
 #cgo noescape mpp_gather_u8
