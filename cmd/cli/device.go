@@ -63,7 +63,12 @@ func setCUDAEnv() error {
 
 // SetNCCL sets NCCL's environment; call it before OpenDevice. Unless remote is true, NCCL is confined to loopback, whatever the user's variables are.
 func SetNCCL(remote bool) error {
-	for name, value := range ops.NCCLEnvironment(!remote) {
+	env := ops.NCCLEnvironment(!remote)
+	// With NVLS, NCCL 2.28 enqueues a memset on the default stream while it starts, and an abort unmaps that memory without
+	// waiting (transport/nvls.cc). Training uses that stream, so an abort could crash the worker.
+	env["NCCL_NVLS_ENABLE"] = cmp.Or(os.Getenv("NCCL_NVLS_ENABLE"), "0")
+
+	for name, value := range env {
 		err := os.Unsetenv(name)
 		if value != "" {
 			err = os.Setenv(name, value)

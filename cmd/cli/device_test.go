@@ -3,6 +3,8 @@ package cli
 import (
 	"os"
 	"testing"
+
+	"mp/ops"
 )
 
 // Workers of one device type must round alike, whatever their shells have set.
@@ -23,5 +25,22 @@ func TestVariablesThatSelectKernelsAreOverridden(t *testing.T) {
 		if got := os.Getenv(name); got != want {
 			t.Errorf("%s is %q, want %q", name, got, want)
 		}
+	}
+}
+
+func TestNVLSIsOffUnlessTheUserSetsIt(t *testing.T) {
+	for name := range ops.NCCLEnvironment(false) {
+		t.Setenv(name, "") // restores what SetNCCL changes
+	}
+	for user, want := range map[string]string{"": "0", "1": "1"} {
+		t.Run("NCCL_NVLS_ENABLE="+user, func(t *testing.T) {
+			t.Setenv("NCCL_NVLS_ENABLE", user)
+			if err := SetNCCL(true); err != nil {
+				t.Fatal(err)
+			}
+			if got := os.Getenv("NCCL_NVLS_ENABLE"); got != want {
+				t.Errorf("got %q, want %q", got, want)
+			}
+		})
 	}
 }
