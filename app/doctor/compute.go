@@ -32,6 +32,7 @@ type ComputeOptions struct {
 	Device     *ops.Device                 // the device to check, with all of its kernels enabled
 	OpenDevice func() (*ops.Device, error) // opens the same device as a worker does, once per rank
 	Save       string                      // file for the device's results; empty: none
+	Part       devicecheck.Part            // each uses one CPU thread, and the first also compares the ranks
 	OnRow      func(devicecheck.Row)       // receives each comparison with the CPU, and that of the ranks if it fails
 }
 
@@ -49,7 +50,11 @@ func CheckCompute(ctx context.Context, o ComputeOptions) ([]devicecheck.Row, err
 	if err := outputs.Check(ctx, "--save", o.Save, resultsKind()); err != nil {
 		return nil, err
 	}
-	cpu, err := ops.OpenDevice(ops.DeviceConfig{GPU: ops.CPU, Threads: host.Local.Cores()})
+	threads := host.Local.Cores()
+	if o.Part.Count > 1 {
+		threads = 1
+	}
+	cpu, err := ops.OpenDevice(ops.DeviceConfig{GPU: ops.CPU, Threads: threads})
 	if err != nil {
 		return nil, err
 	}
@@ -64,7 +69,7 @@ func CheckCompute(ctx context.Context, o ComputeOptions) ([]devicecheck.Row, err
 		kept = append(kept, checkpoint.FromFloat32s(name, shape, narrow))
 	}
 
-	rows, failed := devicecheck.Run(ctx, devicecheck.Config{Device: o.Device, Host: cpu, OnRow: o.OnRow, Save: keep})
+	rows, failed := devicecheck.Run(ctx, devicecheck.Config{Device: o.Device, Host: cpu, Part: o.Part, OnRow: o.OnRow, Save: keep})
 	if len(rows) == 0 {
 		return nil, failed
 	}
@@ -75,6 +80,9 @@ func CheckCompute(ctx context.Context, o ComputeOptions) ([]devicecheck.Row, err
 		}
 	}
 
+	if o.Part.Index > 0 {
+		return rows, failed
+	}
 	ranks, err := compareRankCounts(ctx, o.OpenDevice)
 	if err != nil {
 		return nil, err

@@ -160,3 +160,15 @@ func QueryGPUState(busID string) (GPUState, error) {
 	s.usage, err = device.Usage()
 	return s, err
 }
+
+// SharableMemory returns the bytes of a GPU that new processes can divide, which is 0 if it admits only one.
+func SharableMemory(g ops.GPU) uint64 {
+	s, err := QueryGPUState(g.BusID)
+	switch {
+	case err != nil: // without NVML, the GPU counts as idle
+		return uint64(g.Memory)
+	case s.info.Mode == nvml.Exclusive:
+		return 0
+	}
+	return uint64(s.usage.Total - s.usage.Used)
+}

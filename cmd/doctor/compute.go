@@ -8,11 +8,15 @@ import (
 	"mp/app/doctor"
 	"mp/app/doctor/devicecheck"
 	"mp/cmd/cli"
+	"mp/internal/badinput"
 	"mp/ops"
 )
 
 // runComputeChecks implements --compute. It returns devicecheck.ErrDiffers if a check fails.
-func runComputeChecks(ctx context.Context, e *cli.Env, deviceName, save string) error {
+func runComputeChecks(ctx context.Context, e *cli.Env, deviceName string, o doctor.ComputeOptions) error {
+	if o.Part.Index < 0 || o.Part.Index >= max(o.Part.Count, 1) {
+		return badinput.New("--part must be at least 0, and less than --parts")
+	}
 	deviceName, err := cli.PickDevice(deviceName)
 	if err != nil {
 		return err
@@ -26,15 +30,18 @@ func runComputeChecks(ctx context.Context, e *cli.Env, deviceName, save string) 
 		fmt.Fprintln(e.Stderr, "warning:", text)
 	}
 
-	logRow := func(r devicecheck.Row) {
+	o.Device = device
+	o.OpenDevice = func() (*ops.Device, error) { return cli.OpenDevice(deviceName, 1) }
+	o.OnRow = func(r devicecheck.Row) {
+		verdict := "ok"
+		if !r.Passed() {
+			verdict = "DIFFERS"
+		}
 		if e.Verbose || !r.Passed() {
-			fmt.Fprintf(e.Stderr, "%-40s %-32s %8.1e of %.1e  %s\n", r.Group, r.Name, r.Difference, r.Tolerance, r.Error)
+			fmt.Fprintf(e.Stderr, "%-40s %-32s %8.1e of %.1e  %s %s\n", r.Group, r.Name, r.Difference, r.Tolerance, verdict, r.Error)
 		}
 	}
-	rows, failed := doctor.CheckCompute(ctx, doctor.ComputeOptions{
-		Device: device, Save: save, OnRow: logRow,
-		OpenDevice: func() (*ops.Device, error) { return cli.OpenDevice(deviceName, 1) },
-	})
+	rows, failed := doctor.CheckCompute(ctx, o)
 
 	if len(rows) == 0 {
 		return failed

@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -18,7 +19,8 @@ import (
 
 // NewDoctorCommand returns `mp doctor`.
 func NewDoctorCommand(e *cli.Env) *cobra.Command {
-	var dataDir, compute, save string
+	var dataDir, compute string
+	var computeOptions doctor.ComputeOptions
 	var cluster bool
 	var access cli.ClusterFlags
 	failAfter := coordinator.DefaultConfig().FailAfter
@@ -34,7 +36,7 @@ func NewDoctorCommand(e *cli.Env) *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if compute != "" {
-				return runComputeChecks(c.Context(), e, compute, save)
+				return runComputeChecks(c.Context(), e, compute, computeOptions)
 			}
 			if cluster {
 				all, err := doctor.ExamineCluster(c.Context(), access.Target)
@@ -63,9 +65,14 @@ func NewDoctorCommand(e *cli.Env) *cobra.Command {
 
 	c.Flags().DurationVar(&failAfter, "fail-after", failAfter, "show the cluster timeouts derived from this heartbeat timeout")
 	c.Flags().StringVar(&compute, "compute", "", "instead, compare this device's results with the CPU's: cpu, a GPU index, or auto; default: no comparison")
-	c.Flags().StringVar(&save, "save", "", "with --compute: write the device's float32 results to this .safetensors file; default: none")
+	c.Flags().StringVar(&computeOptions.Save, "save", "", "with --compute: write the device's float32 results to this .safetensors file; default: none")
 	c.Flags().StringVar(&dataDir, "data", "", "image directory, archive or pack to check; empty: look for MiniPlaces in the default locations")
 	c.Flags().BoolVar(&cluster, "cluster", false, "instead, check the network between the workers of --coordinator")
+	c.Flags().IntVar(&computeOptions.Part.Index, "part", 0, "internal, for mp doctor gpu: the index of the part of --compute to run")
+	c.Flags().IntVar(&computeOptions.Part.Count, "parts", 0, "internal, for mp doctor gpu: the number of parts")
+	if err := errors.Join(c.Flags().MarkHidden("part"), c.Flags().MarkHidden("parts")); err != nil {
+		panic(err)
+	}
 	c.MarkFlagsMutuallyExclusive("cluster", "compute")
 	access.Add(c)
 	c.AddCommand(newGPUCommand(e))

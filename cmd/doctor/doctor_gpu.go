@@ -10,23 +10,28 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/app/doctor"
 	"mp/app/doctor/gpureport"
 	"mp/cmd/cli"
 	"mp/run/job"
 )
 
-const gpuHelp = `Test mp on a GPU, and write one report to attach to an issue, whether it passes or fails. It is planned to take 15
-minutes on a T4, and needs no dataset. The exit code is 1 if a check fails.
+const gpuHelp = `Test mp on a GPU, and write one report to attach to an issue, whether it passes or fails. It needs no dataset.
+The checks run concurrently as far as the cores and memory allow, except for the last two. They are planned to take
+three minutes on an H200 with 16 cores, and half an hour on a T4 with two. The exit code is 1 if a check fails.
 
   compute   the checks of mp doctor --compute
   graphs    training keeps its CUDA graphs, and gives the weights of eager execution
-  kill      two workers share the GPU, one is killed, and the weights are those of one worker
-  nccl      two workers sum with NCCL; skipped if it does not let them share the GPU
   ahead     with --adv-ahead, two workers give the weights of one, over the ring and with NCCL
   narrow    the same with --sum-bits 8
+  kill      two workers share the GPU, one is killed, and the weights are those of one worker
+  nccl      two workers sum with NCCL; skipped if it does not let them share the GPU
+  attacks   fast and autoattack fool the same images as on the CPU
+  families  twelve of timm's networks train adversarially, without a warning of the GPU check; skipped without timm
+  verify    mp verify replays a run bit for bit
   exported  an update of a network from PyTorch matches PyTorch's; skipped without PyTorch
-  speed     a step compared with eager PyTorch and torch.compile; fails below half of the eager speed
-  pgd       a step of PGD training compared with eager PyTorch; fails below half of its speed
+  speed     a step compared with eager PyTorch; fails below half of its speed
+  pgd       the same for a step of PGD training
 
 The report has this machine's hardware, name and paths, and its variables for CUDA, NCCL and PyTorch.`
 
@@ -41,7 +46,7 @@ func newGPUCommand(e *cli.Env) *cobra.Command {
 		Example: "  mp doctor gpu\n  mp doctor gpu --device 0,1 --only nccl",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			o.FindDevices = func() ([]string, job.Processor, error) { return parseTestedDevices(o.Device) }
+			o.FindDevices = func() (gpureport.Devices, error) { return parseTestedDevices(o.Device) }
 			o.FindPython = func() (string, error) { return e.FindPython(interpreter, []string{"torch"}) }
 			o.RunPython = func(ctx context.Context, packages []string, module string, args ...string) error {
 				return e.RunPython(ctx, interpreter, packages, module, args...)
@@ -52,42 +57,46 @@ func newGPUCommand(e *cli.Env) *cobra.Command {
 
 	f := c.Flags()
 	f.StringVar(&o.Device, "device", job.DeviceAuto, "GPU index, or auto for the first; two, such as 0,1, give each worker its own; cpu runs the checks that need no GPU")
-	f.StringSliceVar(&o.Only, "only", nil, "comma-separated checks to run; default: all")
-	f.BoolVar(&o.Quick, "quick", false, "train and time tiny networks, without torch.compile")
+	f.StringSliceVar(&o.Only, "only", nil, "comma-separated checks to run, or parts of them such as attacks/fast; default: all")
+	f.BoolVar(&o.Quick, "quick", false, "train, attack and time tiny networks")
 	f.StringVar(&o.Out, "out", "mp-gpu-report.txt", "file for the report")
-	f.StringVar(&interpreter, "python", "", "Python interpreter with torch; empty: the one that mp is installed in, else python3")
+	f.StringVar(&interpreter, "python", "", "Python interpreter with torch and timm; empty: the one that mp is installed in, else python3")
 	return c
 }
 
 // parseTestedDevices returns the CPU, or one or two existing GPUs of the same model.
-func parseTestedDevices(text string) (devices []string, processor job.Processor, err error) {
+func parseTestedDevices(text string) (d gpureport.Devices, err error) {
 	if text == job.DeviceCPU {
-		return []string{text}, cli.DetectCPU(), nil
+		return gpureport.Devices{Names: []string{text}, Processor: cli.DetectCPU()}, nil
 	}
 	if text == job.DeviceAuto {
 		text = "0"
 	}
 	driver, err := cli.QueryDriver()
 	if err != nil {
-		return nil, processor, fmt.Errorf("%w; --device cpu runs the checks that need no GPU", err)
+		return d, fmt.Errorf("%w; --device cpu runs the checks that need no GPU", err)
 	}
 
 	var models []string
+	var memories []uint64
 	for name := range strings.SplitSeq(text, ",") {
 		index, err := strconv.Atoi(name)
 		if err != nil || index < 0 || index >= len(driver.GPUs) {
-			return nil, processor, fmt.Errorf("%w: --device %q: choose cpu, or one or two GPU indices from 0 to %d", job.ErrConfig, text, len(driver.GPUs)-1)
+			return d, fmt.Errorf("%w: --device %q: choose cpu, or one or two GPU indices from 0 to %d", job.ErrConfig, text, len(driver.GPUs)-1)
 		}
-		devices = append(devices, strconv.Itoa(index))
-		models = append(models, driver.GPUs[index].Name)
-		processor = cli.ClassifyGPU(driver.GPUs[index])
+		gpu := driver.GPUs[index]
+		d.Names = append(d.Names, strconv.Itoa(index))
+		d.Processor = cli.ClassifyGPU(gpu)
+		models = append(models, gpu.Name)
+		memories = append(memories, doctor.SharableMemory(gpu))
 	}
 
-	devices = slices.Compact(devices)
-	if len(devices) > 2 || len(slices.Compact(models)) > 1 {
-		return nil, processor, fmt.Errorf("%w: --device %q: choose at most two GPUs, of the same model", job.ErrConfig, text)
+	d.Names = slices.Compact(d.Names)
+	d.Memory = slices.Min(memories)
+	if len(d.Names) > 2 || len(slices.Compact(models)) > 1 {
+		return d, fmt.Errorf("%w: --device %q: choose at most two GPUs, of the same model", job.ErrConfig, text)
 	}
-	return devices, processor, nil
+	return d, nil
 }
 
 func runGPUChecks(ctx context.Context, e *cli.Env, o gpureport.Options) (err error) {

@@ -2,7 +2,7 @@
 
 import json
 import sys
-from collections.abc import Callable
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
@@ -53,7 +53,7 @@ def create_inputs() -> tuple[Network, torch.Tensor, torch.Tensor]:
 
 
 def describe() -> dict[str, Any]:
-    return {"version": str(torch.__version__), "cuda": torch.cuda.is_available()}
+    return {"version": str(torch.__version__), "cuda": torch.cuda.is_available(), "timm": find_spec("timm") is not None}
 
 
 def prepare(directory: str) -> dict[str, Any]:
@@ -66,6 +66,18 @@ def prepare(directory: str) -> dict[str, Any]:
     x, y = images.numpy(), labels.numpy()
     np.savez(images_path, x_train=x, y_train=y, x_val=255 - x, y_val=y)
     return {"network": network_path, "images": images_path}
+
+
+def export_family(directory: str, name: str, size: str) -> dict[str, Any]:
+    """Writes one of timm's networks with random weights, and returns its path."""
+    import timm
+
+    torch.manual_seed(0)
+    pixels = int(size)
+    options = {"img_size": pixels} if timm.get_pretrained_cfg_value(name, "fixed_input_size") else {}
+    path = f"{directory}/network.safetensors"
+    export(timm.create_model(name, num_classes=CLASSES, **options), path, pixels)
+    return {"network": path}
 
 
 def compare(weights_path: str) -> dict[str, Any]:
@@ -86,8 +98,8 @@ def compare(weights_path: str) -> dict[str, Any]:
 
 
 def main(out: str, function: str, *arguments: str) -> None:
-    functions: dict[str, Callable[..., dict[str, Any]]] = {"describe": describe, "prepare": prepare, "compare": compare}
-    Path(out).write_text(json.dumps(functions[function](*arguments)))
+    torch.set_num_threads(1)  # other checks run at the same time
+    Path(out).write_text(json.dumps(globals()[function](*arguments)))
 
 
 if __name__ == "__main__":

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -36,11 +37,11 @@ func writePeer(t *testing.T, seconds float64) string {
 	t.Helper()
 	script := fmt.Sprintf(`#!/bin/sh
 case "$1 $6" in
-"-m describe") echo '{"version": "0.0", "cuda": true}' >"$5" ;;
-"-m "*) exec '%s' "$@" ;;
+"-m describe") echo '{"version": "0.0", "cuda": true, "timm": true}' >"$5" ;;
+"-m "*) LD_PRELOAD= exec '%s' "$@" ;; # torchvision needs the real CUDA runtime
 *) echo '{"seconds": [%g]}' ;;
 esac
-`, testenv.Python(t), seconds)
+`, testenv.PeersPython(t), seconds)
 	path := filepath.Join(t.TempDir(), "python")
 	if err := os.WriteFile(path, []byte(script), 0o755); err != nil {
 		t.Fatal(err)
@@ -58,13 +59,15 @@ func TestGPUReportPasses(t *testing.T) {
 	if code != exitcode.Done {
 		t.Errorf("got exit code %d:\n%s", code, report)
 	}
-	if len(results) != len(checks) {
-		t.Fatalf("got the results %v, want those of %v", results, checks)
-	}
+	var names []string
 	for _, r := range results {
+		names = append(names, r.Name)
 		if r.Verdict != gpureport.Passed {
 			t.Errorf("got %s", r)
 		}
+	}
+	if !slices.Equal(slices.Compact(names), checks) {
+		t.Errorf("got the results %v, want those of %v", results, checks)
 	}
 	for _, want := range []string{"Pretend T4", "PGD training in fp16", "resnet8 fp16", "summed with NCCL 2.", "resnet8 pgd", "over the ring and with NCCL"} {
 		if !strings.Contains(report, want) {
@@ -93,6 +96,9 @@ func TestGPUReportFindsPlantedFaults(t *testing.T) {
 		{check: "ahead", fault: "PRETEND_WRONG_OPERATION=unsteady", finding: "with --adv-ahead over the ring, two workers on one GPU gave", long: true},
 		{check: "narrow", fault: "PRETEND_WRONG_KERNEL=round_to_bytes", finding: "with --sum-bits=8 over the ring", long: true},
 		{check: "narrow", fault: "PRETEND_NCCL=error", finding: "simulated remote error", long: true},
+		{check: "attacks/fast", fault: "PRETEND_WRONG_OPERATION=gradient", finding: "GPU check failed", long: true},
+		{check: "families", fault: "PRETEND_WRONG_OPERATION=drift", finding: "conv2d is imprecise"},
+		{check: "verify", fault: "PRETEND_WRONG_OPERATION=unsteady", finding: "verification failed"},
 		{check: "pgd", fault: "PRETEND_REAL_TIME=1", finding: "much slower", long: true},
 		{check: "exported", fault: "PRETEND_WRONG_OPERATION=pool-any", finding: "differs from PyTorch's"},
 		{check: "speed", fault: "PRETEND_REAL_TIME=1", finding: "much slower"},
@@ -166,6 +172,7 @@ func TestGPUReportRejectsBadInput(t *testing.T) {
 		"--device 2":             "indices from 0 to 1",
 		"--device 0,1":           "of the same model",
 		"--only graph":           "choose from compute, graphs",
+		"--only attacks/pgd":     "or a part as the report names it",
 		"--out /dev/null/report": "choose another --out",
 	} {
 		t.Run(args, func(t *testing.T) {

@@ -26,6 +26,9 @@ const (
 // outside the eps ball is an error.
 func (c *suite) checkAttacks(ctx context.Context) error {
 	for _, name := range attack.Names() {
+		if !c.takeUnit() {
+			continue
+		}
 		o, err := attack.Defaults(name)
 		if err != nil {
 			return err
@@ -145,6 +148,9 @@ func (c *suite) checkExplanations(ctx context.Context) error {
 	settings.Masks = 20
 
 	for _, e := range explain.Methods() {
+		if !c.takeUnit() {
+			continue
+		}
 		arch := attackedArch
 		if e.Name == "rollout" { // attention rollout needs a transformer
 			arch = job.ModelSimpleViT

@@ -30,11 +30,16 @@ type Config struct {
 	Host   *ops.Device // the CPU that computes the reference
 	// Networks lists the models to check. Empty means all.
 	Networks []string
+	Part     Part
 	OnRow    func(Row) // called with each row as it completes; may be nil
 	// Save receives the device's float32 results and their inputs, for an external comparison. It
 	// may be nil.
 	Save func(name string, shape []int64, values []float64)
 }
+
+// Part selects every Count-th operation, model, attack and other group, starting at Index, so that several processes can
+// divide the suite. The zero value selects all.
+type Part struct{ Index, Count int }
 
 // Row is the result of one check.
 type Row struct {
@@ -53,6 +58,7 @@ func (r Row) Passed() bool { return r.Error == "" && r.Difference <= r.Tolerance
 type suite struct {
 	Config
 	quick bool // smaller inputs, for the check at every start
+	units int  // calls of takeUnit
 	rows  []Row
 	saved map[string]bool // names already passed to Save
 }
@@ -61,10 +67,15 @@ type suite struct {
 // aborted the suite, such as a fatal device error.
 func Run(ctx context.Context, config Config) ([]Row, error) {
 	c := &suite{Config: config, saved: map[string]bool{}}
-	groups := []func(context.Context) error{
-		c.checkOperations, c.checkNetworks, c.checkUpdates, c.checkFixedPointSum, c.checkStepMetrics, c.checkRandom,
-		c.checkFusedLayers, c.checkGraphs, c.checkGather, c.checkAttacks, c.checkExplanations,
+	groups := []func(context.Context) error{c.checkOperations, c.checkNetworks}
+	for _, undivided := range []func(context.Context) error{
+		c.checkUpdates, c.checkFixedPointSum, c.checkStepMetrics, c.checkRandom, c.checkFusedLayers, c.checkGraphs, c.checkGather,
+	} {
+		if c.takeUnit() {
+			groups = append(groups, undivided)
+		}
 	}
+	groups = append(groups, c.checkAttacks, c.checkExplanations)
 	for _, group := range groups {
 		if err := group(ctx); err != nil {
 			return c.rows, err
@@ -81,6 +92,13 @@ func Run(ctx context.Context, config Config) ([]Row, error) {
 		return c.rows, fmt.Errorf("%w: %d of %d checks", ErrDiffers, bad, len(c.rows))
 	}
 	return c.rows, nil
+}
+
+// takeUnit reports whether the next unit of the suite belongs to Config.Part.
+func (c *suite) takeUnit() bool {
+	index := c.units % max(c.Part.Count, 1)
+	c.units++
+	return index == c.Part.Index
 }
 
 // runCheck calls f, which returns the device's relative error, appends a row and passes it to

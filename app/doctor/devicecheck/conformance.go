@@ -43,6 +43,9 @@ func (c *suite) checkCases(ctx context.Context, cases map[string][]operationCase
 		if len(cases[operation]) == 0 {
 			return fmt.Errorf("check the operation %s: it has no case", operation)
 		}
+		if !c.takeUnit() {
+			continue
+		}
 		verdicts := map[verdictKey]*verdict{}
 		for _, one := range cases[operation] {
 			if err := c.runTrials(ctx, one, plan(one, precisions), verdicts); err != nil {

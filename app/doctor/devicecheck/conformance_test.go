@@ -161,6 +161,29 @@ func TestConformanceFindsFaults(t *testing.T) {
 	}
 }
 
+func TestPartsCheckEachOperationOnce(t *testing.T) {
+	all := listCases()
+	cases := map[string][]operationCase{"abs": all["abs"], "neg": all["neg"], "sin": all["sin"]}
+	for part, want := range map[Part][]string{
+		{}:                   {"abs", "neg", "sin"},
+		{Index: 0, Count: 2}: {"abs", "sin"},
+		{Index: 1, Count: 2}: {"neg"},
+	} {
+		c := newCPUSuite(t)
+		c.Part = part
+		if err := c.checkCases(t.Context(), cases, planTrials); err != nil {
+			t.Fatal(err)
+		}
+		var got []string
+		for _, row := range c.rows {
+			got = append(got, row.Name)
+		}
+		if got = slices.Compact(got); !slices.Equal(got, want) {
+			t.Errorf("%+v has checked %q, want %q", part, got, want)
+		}
+	}
+}
+
 func TestLayoutsHaveTheirStrides(t *testing.T) {
 	for l, want := range map[layout][]int64{
 		contiguous:   {60, 20, 5, 1},

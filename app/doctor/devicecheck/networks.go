@@ -63,6 +63,9 @@ func (c *suite) checkNetworks(ctx context.Context) error {
 		names = model.Names()
 	}
 	for _, arch := range names {
+		if !c.takeUnit() {
+			continue
+		}
 		want, err := c.runPass(ctx, c.Host, arch, variants()[0])
 		if err != nil {
 			return fmt.Errorf("compute %s on the CPU: %w", arch, err)

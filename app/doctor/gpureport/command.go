@@ -41,7 +41,8 @@ func (s *session) runProgram(ctx context.Context, program string, args ...string
 	fmt.Fprintf(&s.log, "$ %s\n", strings.Join(append([]string{name}, args...), " "))
 	var stdout, stderr bytes.Buffer
 	p, err := process.Start(process.Config{
-		Name: name, Program: program, Args: args, Env: process.ChildEnv(s.Environ), Stdout: &stdout, Stderr: &stderr,
+		Name: name, Program: program, Args: args, Env: process.ChildEnv(s.Environ), ExtraEnv: s.environ,
+		Stdout: &stdout, Stderr: &stderr,
 	})
 	if err != nil {
 		return nil, err

@@ -16,7 +16,7 @@ func TestMistypedDeviceKeepsTheEarlierReport(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	refuse := func() (devices []string, processor job.Processor, _ error) { return devices, processor, job.ErrConfig }
+	refuse := func() (Devices, error) { return Devices{}, job.ErrConfig }
 	if _, err := Run(t.Context(), Options{Out: out, Device: "gpu0", FindDevices: refuse}); !errors.Is(err, job.ErrConfig) {
 		t.Fatalf("got %v, want job.ErrConfig", err)
 	}

@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 
 	"mp/run/job"
+	"mp/run/metrics"
 )
 
 // pythonModule is the part of mp_trainer that these checks run.
@@ -19,7 +21,7 @@ const pythonModule = "_gpureport"
 // 1e-5, and a wrong kernel far more than this.
 const maxGradientError = 1e-3
 
-// callPython runs a function of pythonModule on the session's directory, and decodes what it returns into result.
+// callPython runs a function of pythonModule, and decodes what it returns into result.
 func (s *session) callPython(ctx context.Context, result any, function string, args ...string) error {
 	out := filepath.Join(s.dir, function+".json")
 	packages := []string{"torch", "numpy", "safetensors"}
@@ -38,16 +40,61 @@ func (s *session) callPython(ctx context.Context, result any, function string, a
 type pyTorch struct {
 	Version string `json:"version"`
 	HasCUDA bool   `json:"cuda"`
+	HasTimm bool   `json:"timm"`
 }
 
 // findPyTorch returns a skipReason if PyTorch is missing.
 func (s *session) findPyTorch(ctx context.Context) (pyTorch, error) {
-	var torch pyTorch
-	err := s.callPython(ctx, &torch, "describe")
-	if errors.Is(err, job.ErrConfig) {
-		return torch, skipReason(strings.TrimPrefix(err.Error(), job.ErrConfig.Error()+": "))
+	return s.pyTorch.get(func() (torch pyTorch, err error) {
+		err = s.callPython(ctx, &torch, "describe")
+		if errors.Is(err, job.ErrConfig) {
+			return torch, skipReason(strings.TrimPrefix(err.Error(), job.ErrConfig.Error()+": "))
+		}
+		return torch, err
+	})
+}
+
+// checkFamily trains one of timm's networks adversarially for a few steps. A warning of the job's GPU check fails it,
+// because it shows either a wrong kernel or a false alarm.
+func (s *session) checkFamily(ctx context.Context) (string, error) {
+	if s.isCPU() {
+		return "", skipReason("the GPU check needs a GPU")
 	}
-	return torch, err
+	torch, err := s.findPyTorch(ctx)
+	if err != nil {
+		return "", err
+	}
+	if !torch.HasTimm {
+		return "", skipReason("this needs timm: install it, or select a Python that has it with --python")
+	}
+
+	w := s.workload
+	size := strconv.Itoa(w.familySize)
+	var files struct{ Network string }
+	if err := s.callPython(ctx, &files, "export_family", s.dir, s.part, size); err != nil {
+		return "", err
+	}
+	const steps = 4 // the second is captured
+	images := filepath.Join(s.dir, "images")
+	if err := generateImages(ctx, images, steps*w.familyBatchSize, w.familyBatchSize); err != nil {
+		return "", err
+	}
+
+	s.environ = []string{"XDG_CACHE_HOME=" + filepath.Join(s.dir, "cache")} // without the results of earlier GPU checks
+	options := strings.Fields("--recipe best --epochs 1 --shards 1 --optimizer adamw --lr 1e-4 " +
+		"--adversarial pgd --adv-steps 2 --adv-step-size 4/255 --adv-start 0 --adv-warmup 0 --adv-watch-images 0")
+	trained, err := s.runTrain(ctx, images, append(options, "--model", files.Network, "--image-size", size, "--batch-size", strconv.Itoa(w.familyBatchSize))...)
+	if err != nil {
+		return "", err
+	}
+	log, err := readRunLog(trained.Directory)
+	if err := errors.Join(err, log.checkNoFallback()); err != nil {
+		return "", err
+	}
+	if len(log.selectMessages(metrics.TopicReplay)) == 0 {
+		return "", errors.New("the job replayed no CUDA graph")
+	}
+	return fmt.Sprintf("PGD training in %s passes the GPU check, and keeps its CUDA graph", log.spec.Precision), nil
 }
 
 // checkExported trains an exported network for one update, and compares that with PyTorch's gradient on the CPU.

@@ -5,21 +5,22 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"mp/internal/process"
-	"mp/run/job"
 )
 
 func TestHungDriverIsReported(t *testing.T) {
 	t.Setenv("PATH", "") // without nvidia-smi
 	path := filepath.Join(t.TempDir(), "report.txt")
 	synctest.Test(t, func(t *testing.T) {
-		hang := func() (_ []string, processor job.Processor, _ error) {
+		hang := func() (Devices, error) {
 			<-t.Context().Done()
-			return nil, processor, nil
+			return Devices{}, nil
 		}
 		if _, err := Run(t.Context(), Options{Program: "missing", Out: path, FindDevices: hang}); err == nil {
 			t.Error("got no error")
@@ -39,8 +40,8 @@ func TestSetupErrorSurvivesAnUnwritableReport(t *testing.T) {
 	t.Setenv("PATH", "") // without nvidia-smi
 	path := filepath.Join(t.TempDir(), "report.txt")
 	errNoDriver := errors.New("no driver")
-	obstructAndFail := func() (_ []string, processor job.Processor, _ error) {
-		return nil, processor, errors.Join(errNoDriver, os.Remove(path), os.MkdirAll(filepath.Join(path, "in the way"), 0o755))
+	obstructAndFail := func() (Devices, error) {
+		return Devices{}, errors.Join(errNoDriver, os.Remove(path), os.MkdirAll(filepath.Join(path, "in the way"), 0o755))
 	}
 
 	_, err := Run(t.Context(), Options{Program: "missing", Out: path, FindDevices: obstructAndFail})
@@ -60,4 +61,61 @@ func TestProcessThatCannotBeKilledIsAbandoned(t *testing.T) {
 			t.Error("the process counts as exited")
 		}
 	})
+}
+
+// Each check takes a second.
+func TestChecksShareTheSlots(t *testing.T) {
+	checks := []check{{processes: 1}, {processes: 2}, {processes: 1}, {processes: 1}, {}, {}}
+	for name, c := range map[string]struct {
+		slots  int
+		limit  time.Duration
+		starts []int // in seconds; -1: never
+	}{
+		"one slot":    {slots: 1, limit: time.Hour, starts: []int{0, 1, 2, 3, 4, 5}},
+		"three slots": {slots: 3, limit: time.Hour, starts: []int{0, 0, 1, 1, 2, 3}},
+		"many slots":  {slots: 16, limit: time.Hour, starts: []int{0, 0, 0, 0, 1, 2}},
+		"interrupted": {slots: 3, limit: time.Second / 2, starts: []int{0, 0, -1, -1, -1, -1}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				ctx, cancel := context.WithTimeout(t.Context(), c.limit)
+				defer cancel()
+				begin := time.Now()
+				starts := slices.Repeat([]int{-1}, len(checks))
+				schedule(ctx, checks, c.slots, func(i int) {
+					start := time.Since(begin)
+					time.Sleep(time.Second)
+					starts[i] = int(start.Seconds())
+				})
+				if !slices.Equal(starts, c.starts) {
+					t.Errorf("the checks start at %v, want %v", starts, c.starts)
+				}
+			})
+		})
+	}
+}
+
+func TestCompareRobustImages(t *testing.T) {
+	parse := func(marks string) (isRobust []bool) {
+		for _, mark := range marks {
+			isRobust = append(isRobust, mark == '1')
+		}
+		return isRobust
+	}
+	for name, c := range map[string]struct {
+		gpu, cpu string
+		passes   bool
+	}{
+		"one differs":         {gpu: "111000", cpu: "110000", passes: true},
+		"other images":        {gpu: "101000", cpu: "110000"},
+		"fewer images":        {gpu: "11000", cpu: "110000"},
+		"nearly all fooled":   {gpu: "100000", cpu: "100000"},
+		"nearly all unfooled": {gpu: "111110", cpu: "111110"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if _, err := compareRobustImages(parse(c.gpu), parse(c.cpu)); (err == nil) != c.passes {
+				t.Errorf("got the error %v, want it to pass: %t", err, c.passes)
+			}
+		})
+	}
 }

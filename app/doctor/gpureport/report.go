@@ -12,23 +12,26 @@ import (
 	"mp/internal/bounded"
 	"mp/internal/outputs"
 	"mp/internal/perm"
-	"mp/internal/quantity"
 )
 
 // report is the content of Options.Out.
 type report struct {
 	options    Options
 	started    time.Time
-	planned    int    // number of checks
-	machine    string // from describeMachine
-	setUpError error  // why no check could run; may be nil
-	results    []Result
+	checks     []check
+	slots      int      // from countSlots; 0 before the checks
+	machine    string   // from describeMachine
+	setUpError error    // why no check could run; may be nil
+	results    []Result // of checks; zero until one has finished
+}
+
+func (r report) listFinished() []Result {
+	return slices.DeleteFunc(slices.Clone(r.results), func(result Result) bool { return result.Verdict == "" })
 }
 
 // String returns a line for the terminal and the report.
 func (r Result) String() string {
-	duration := quantity.FormatDuration(time.Duration(r.Seconds) * time.Second)
-	return fmt.Sprintf("%-7s  %-8s  %6s  %s", r.Verdict, r.Name, duration, r.Finding)
+	return fmt.Sprintf("%-7s  %-22s  %3.0f s  %s", r.Verdict, r.title(), r.Seconds, r.Finding)
 }
 
 // reportStart identifies a report's file.
@@ -41,18 +44,22 @@ func (r report) write(isLast bool) error {
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, reportStart+"%s, %s\n", r.options.Version, r.started.UTC().Format("2006-01-02 15:04 MST"))
-	fmt.Fprintf(&b, "%d of %d checks have run, with --device %s --quick=%t\n\n",
-		len(r.results), r.planned, r.options.Device, r.options.Quick)
+	fmt.Fprintf(&b, "%d of %d checks have run in %.0f s, in at most %d processes at once, with --device %s --quick=%t\n\n",
+		len(r.listFinished()), len(r.checks), time.Since(r.started).Seconds(), r.slots, r.options.Device, r.options.Quick)
 	if r.setUpError != nil {
 		fmt.Fprintln(&b, Result{Name: "setup", Verdict: Failed, Finding: r.setUpError.Error()})
 	}
-	for _, result := range r.results {
+	for i, result := range r.results {
+		if result.Verdict == "" {
+			fmt.Fprintf(&b, "%-7s  %s\n", "pending", r.checks[i].title())
+			continue
+		}
 		fmt.Fprintln(&b, result)
 	}
 
 	fmt.Fprintf(&b, "\n== machine\n%s", r.machine)
-	for _, result := range r.results {
-		fmt.Fprintf(&b, "\n== %s\n%s", result.Name, result.log)
+	for _, result := range r.listFinished() {
+		fmt.Fprintf(&b, "\n== %s\n%s", result.title(), result.log)
 	}
 
 	if err := outputs.Write(r.options.Out, []byte(b.String()), perm.File); err != nil {
@@ -65,7 +72,6 @@ func (r report) write(isLast bool) error {
 func (s *session) describeMachine(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	s.log.Reset()
 
 	prefixes := []string{"CUDA_", "CUBLAS_", "CUDNN_", "NCCL_", "NVIDIA_TF32", "PYTORCH_", "TORCH_"}
 	for _, variable := range slices.Sorted(slices.Values(s.Environ)) {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"mp/app/bench"
 	"mp/run/job"
@@ -15,44 +14,33 @@ import (
 // minSpeedRatio is the least that mp's speed may be of eager PyTorch's. Both run the same libraries, so less than this is a fault.
 const minSpeedRatio = 0.5
 
-// checkSpeed compares a training step in the GPU's default precision with eager PyTorch and torch.compile.
+// checkSpeed compares a training step in the GPU's default precision with eager PyTorch.
 func (s *session) checkSpeed(ctx context.Context) (string, error) {
-	if s.Quick {
-		finding, err := s.compareSpeed(ctx, 1, "step")
-		return finding + "; --quick omits torch.compile", err
-	}
-	return s.compareSpeed(ctx, 2, "step", "--compile")
+	return s.compareSpeed(ctx, "step")
 }
 
 // checkPGDSpeed compares a step of PGD training, which is mostly its attack, with eager PyTorch.
 func (s *session) checkPGDSpeed(ctx context.Context) (string, error) {
-	return s.compareSpeed(ctx, 1, "attack", "--training", "--pytorch", "--strategy", job.AdversarialPGD)
+	return s.compareSpeed(ctx, "attack", "--training", "--pytorch", "--strategy", job.AdversarialPGD)
 }
 
-// compareSpeed runs a command of mp bench. Its first rows are those of the peers, starting with eager PyTorch.
-func (s *session) compareSpeed(ctx context.Context, peers int, command ...string) (string, error) {
+// compareSpeed runs a command of mp bench, whose first row compares with eager PyTorch.
+func (s *session) compareSpeed(ctx context.Context, command ...string) (string, error) {
 	rows, err := s.measureSpeed(ctx, command)
 	if err != nil {
 		return "", err
 	}
-	if len(rows) < peers {
-		return "", fmt.Errorf("the %s benchmark printed %d results, not %d", command[0], len(rows), peers)
+	if len(rows) == 0 {
+		return "", fmt.Errorf("the %s benchmark printed no result", command[0])
 	}
 
 	eager := rows[0]
 	if eager.Ratio == 0 {
 		return "", errors.New(eager.Baseline)
 	}
-	finding := fmt.Sprintf("%s: %.0f %s", eager.Name, eager.Value, eager.Unit)
-	for _, row := range rows[:peers] {
-		if row.Ratio == 0 { // as for torch.compile without a C compiler
-			finding += "; " + row.Baseline
-			continue
-		}
-		finding += fmt.Sprintf(", %.2f times as fast as %s", row.Ratio, strings.Fields(row.Baseline)[0])
-	}
+	finding := fmt.Sprintf("%s: %.0f %s, %.2f times as fast as eager PyTorch", eager.Name, eager.Value, eager.Unit, eager.Ratio)
 	if eager.Ratio < minSpeedRatio {
-		return "", errors.New("mp is much slower than eager PyTorch; " + finding)
+		return "", errors.New("mp is much slower; " + finding)
 	}
 	return finding, nil
 }
@@ -72,10 +60,10 @@ func (s *session) measureSpeed(ctx context.Context, command []string) ([]bench.R
 	}
 
 	var defaults job.Spec
-	s.processor.ApplyDefaults(&defaults, job.Spec{})
+	s.devices.Processor.ApplyDefaults(&defaults, job.Spec{})
 	mode := cmp.Or(defaults.Precision, bench.ModeChannelsLast)
-	options := []string{"--device", s.devices[0], "--mode", mode, "--repetitions", "1", "--python", interpreter}
+	options := []string{"--device", s.devices.Names[0], "--mode", mode, "--repetitions", "1", "--python", interpreter}
 	var result struct{ Rows []bench.Row }
-	err = s.runMP(ctx, &result, slices.Concat([]string{"bench"}, command, options, s.workload().benchmark)...)
+	err = s.runMP(ctx, &result, slices.Concat([]string{"bench"}, command, options, s.workload.benchmark)...)
 	return result.Rows, err
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 
 	"mp/app/localcluster"
 	"mp/internal/perm"
@@ -14,28 +13,8 @@ import (
 	"mp/run"
 	"mp/run/job"
 	"mp/run/metrics"
+	"mp/run/result"
 )
-
-// workload sizes the job that the checks share, and the benchmark.
-type workload struct {
-	model                       string
-	images, size, batch, epochs int
-	benchmark                   []string // arguments of mp bench step and mp bench attack
-}
-
-// workload has 300 steps, so that a worker can be killed in the middle, and a race has many chances.
-func (s *session) workload() workload {
-	if s.Quick {
-		return workload{
-			model: "resnet8", images: 32, size: 16, batch: 4, epochs: 2,
-			benchmark: strings.Fields("--model resnet8 --image-size 32 --batch-size 4 --seconds 0"),
-		}
-	}
-	return workload{
-		model: job.ModelSceneNet, images: 1920, size: 64, batch: 64, epochs: 10,
-		benchmark: strings.Fields("--model resnet18 --image-size 128 --batch-size 128 --seconds 5"),
-	}
-}
 
 // jobPhases is the number of the job's kinds of steps: natural in the first epoch, then adversarial.
 const jobPhases = 2
@@ -43,6 +22,7 @@ const jobPhases = 2
 // training is a finished job.
 type training struct {
 	sha256, optimizerSHA256 string
+	directory               string // of the run; empty for a cluster's
 	runLog
 }
 
@@ -100,7 +80,7 @@ func (t training) checkSameResult(reference training, what string) error {
 		what, t.sha256, t.optimizerSHA256, reference.sha256, reference.optimizerSHA256)
 }
 
-// runTrain runs mp train with one worker on the first device.
+// runTrain runs mp train with one worker, on the first device unless args have --cpu.
 func (s *session) runTrain(ctx context.Context, data string, args ...string) (localcluster.Result, error) {
 	var result localcluster.Result
 	runs, err := perm.MkdirTemp(s.dir, "runs-")
@@ -108,8 +88,8 @@ func (s *session) runTrain(ctx context.Context, data string, args ...string) (lo
 		return result, err
 	}
 
-	device := []string{"--gpus", s.devices[0]}
-	if s.isCPU() {
+	device := []string{"--gpus", s.devices.Names[0]}
+	if s.isCPU() || slices.Contains(args, "--cpu") {
 		device = []string{"--cpu", "--workers", "1"}
 	}
 	common := []string{"train", data, "--runs", runs, "--threads", "1", "--fail-after", failAfter.String(), "--http", "none", "--pictures=false"}
@@ -126,7 +106,7 @@ func (s *session) runTrain(ctx context.Context, data string, args ...string) (lo
 
 // trainAlone trains the shared job in the GPU's default precision.
 func (s *session) trainAlone(ctx context.Context, args ...string) (training, error) {
-	w := s.workload()
+	w := s.workload
 	options := []string{
 		"--model", w.model, "--image-size", strconv.Itoa(w.size), "--batch-size", strconv.Itoa(w.batch), "--epochs", strconv.Itoa(w.epochs),
 		"--recipe", job.RecipeBest, "--shards", "2", "--print-freq", "100",
@@ -137,19 +117,39 @@ func (s *session) trainAlone(ctx context.Context, args ...string) (training, err
 		return training{}, err
 	}
 	log, err := readRunLog(result.Directory)
-	return training{sha256: result.SHA256, optimizerSHA256: result.OptimizerSHA256, runLog: log}, err
+	return training{sha256: result.SHA256, optimizerSHA256: result.OptimizerSHA256, directory: result.Directory, runLog: log}, err
 }
 
 // trainReference returns the result of the shared job with default settings, which it trains once.
 func (s *session) trainReference(ctx context.Context) (training, error) {
-	if s.reference == nil {
+	return s.reference.get(func() (training, error) {
 		t, err := s.trainAlone(ctx)
 		if err != nil {
-			return t, err
+			return t, fmt.Errorf("train on one worker, as logged under %s: %w", s.name, err)
 		}
-		s.reference = &t
+		return t, nil
+	})
+}
+
+// checkVerify checks that mp verify replays the whole shared job.
+func (s *session) checkVerify(ctx context.Context) (string, error) {
+	reference, err := s.trainReference(ctx)
+	if err != nil {
+		return "", err
 	}
-	return *s.reference, nil
+	workers := []string{"--gpus", s.devices.Names[0]}
+	if s.isCPU() {
+		workers = []string{"--workers", "1"}
+	}
+
+	var verified result.VerifyResult
+	if err := s.runMP(ctx, &verified, append([]string{"verify", reference.directory, "--all"}, workers...)...); err != nil {
+		return "", err
+	}
+	if len(verified.Unchecked) > 0 {
+		return "", fmt.Errorf("mp verify could not check %s", verified.Unchecked[0])
+	}
+	return fmt.Sprintf("a replay of %d of the run's %d updates is bit-identical", verified.Updates, verified.Recorded), nil
 }
 
 // checkGraphs checks that training replays a CUDA graph in each phase, and gets the weights of eager execution.

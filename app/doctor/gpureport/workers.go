@@ -23,7 +23,7 @@ const (
 )
 
 // sharesGPU reports whether both workers use the same GPU.
-func (s *session) sharesGPU() bool { return !s.isCPU() && len(s.devices) == 1 }
+func (s *session) sharesGPU() bool { return !s.isCPU() && len(s.devices.Names) == 1 }
 
 func (s *session) describeWorkers() string {
 	if s.sharesGPU() {
@@ -82,7 +82,7 @@ func (s *session) trainOnCluster(ctx context.Context, spec job.Spec, allReduce s
 		Program: s.Program, Environ: s.Environ, Dir: dir, Data: s.imagesDir(), Coordinators: 1, FailAfter: failAfter, NATS: server.NATSEmbedded,
 	}
 	if !s.isCPU() {
-		config.GPUs = s.devices
+		config.GPUs = s.devices.Names
 	}
 
 	f, err := faultcluster.Start(ctx, config)
