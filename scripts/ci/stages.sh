@@ -90,7 +90,9 @@ stage_integration() {
 }
 
 stage_simulator() {
-	prepare "CUDA sources and the simulated GPU" "${make[@]}" cuda gpu-pretend
+	prepare "CUDA sources and the simulated GPU" "${make[@]}" all cuda gpu-pretend
+	# The test programs are linked differently.
+	check "./mp on the simulated GPU" env PATH="$PWD:$PATH" test/pretendgpu/run.sh scripts/ci/gpusmoke.sh --model resnet8
 	check "PyTorch and other libraries for comparisons" install_peers
 	check "tests on the simulated GPU" run_group simulator
 }
@@ -98,6 +100,7 @@ stage_simulator() {
 stage_package() {
 	check "PyTorch and other libraries for comparisons" install_peers
 	check "installation with pip" scripts/ci/wheelcheck.sh
+	check "GPU bundle with Python 3.12" scripts/ci/bundlecheck.sh
 }
 
 for stage in "${@:-}"; do
