@@ -1,5 +1,5 @@
 # Installs and builds what the tests need, in build/. The Makefile includes this file.
-.PHONY: venv peers gpu-pretend gpu-networks system-tools
+.PHONY: venv peers gpu-pretend gpu-tests gpu-networks system-tools
 
 ## Tools for tests
 
@@ -11,6 +11,9 @@ peers: venv $(BUILD)/torchattacks/installed ## create build/pretrained/bin/pytho
 
 gpu-pretend: libs cuda-headers ## build the simulated GPU in build/pretend
 	@$(MAKE) --no-print-directory $(if $(V),,--silent) -j$(JOBS) -f test/pretendgpu/Makefile BUILD=$(BUILD) LIBTORCH=$(LIBTORCH)
+
+gpu-tests: libs ## write build/gpu.test, which runs the simulator's numerical tests on a real GPU, without Go
+	$(Q)go test -c -vet=off -ldflags '-s $(GOLINK)' -o $(BUILD)/gpu.test ./test/pretendgpu
 
 system-tools:
 	-@scripts/testtools.sh chromium fonts-dejavu-core

@@ -178,10 +178,13 @@ func TestExportedOperationsAreDeterministic(t *testing.T) {
 	testenv.Long(t)
 	if os.Getenv(roleEnv) == "" {
 		t.Parallel()
-		for _, idle := range []string{"PRETEND_IDLE=0", "PRETEND_IDLE=1"} {
-			if code, stdout, stderr := runChild(t, "test", []string{idle}, "-test.run=^"+t.Name()+"$"); code != 0 {
-				t.Errorf("with %s:\n%s%s", idle, stdout, stderr)
-			}
+		self := "-test.run=^" + t.Name() + "$"
+		for name, settings := range map[string][]string{"computed": nil, "idle": {"PRETEND_IDLE=1"}} {
+			t.Run(name, func(t *testing.T) {
+				if code, stdout, stderr := runChild(t, "test", settings, self); code != 0 {
+					t.Error(stdout, stderr)
+				}
+			})
 		}
 		return
 	}
@@ -202,7 +205,7 @@ func TestExportedOperationsAreDeterministic(t *testing.T) {
 				t.Errorf("%s(%s) on the CPU: %v", op, args, err)
 			}
 			// The fused rms_norm kernel has no CPU equivalent for the simulator to run.
-			computed := !idle && op != "rms_norm"
+			computed := isRealGPU() || (!idle && op != "rms_norm")
 			// The tolerances are loose in half precision, where rounding changes which element is a maximum.
 			for dtype, limit := range map[ops.DType]float64{ops.Float32: 1e-4, ops.Float16: .5, ops.BFloat16: math.MaxFloat32} {
 				got, err := logitsAndGradients(t, gpu, graphWithOperation(op, args), dtype)

@@ -129,7 +129,7 @@ func TestGPUCheckFindsPlantedFaults(t *testing.T) {
 }
 
 func TestGPUCheckAcceptsIllConditionedOperations(t *testing.T) {
-	if !onSimulator(t, "PRETEND_ROUNDING=1") {
+	if !onSimulator(t, ifSimulated("PRETEND_ROUNDING=1")...) {
 		return
 	}
 	gpu, _ := openDevices(t)
@@ -185,7 +185,7 @@ func TestGPUCheckAcceptsIllConditionedOperations(t *testing.T) {
 				}
 			})
 		}
-		if reviewed == 0 && name != unreviewed {
+		if reviewed == 0 && name != unreviewed && !isRealGPU() {
 			t.Errorf("%s never exceeds the tolerance, so it does not test the review", name)
 		}
 	}

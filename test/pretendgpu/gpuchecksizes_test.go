@@ -27,7 +27,7 @@ func scaleOneImage(operation string, size, image int64, factor float64) func(*op
 }
 
 func TestGPUCheckFindsFaultsOfOneBatchSize(t *testing.T) {
-	if !onSimulator(t, "PRETEND_ROUNDING=1") {
+	if !onSimulator(t, ifSimulated("PRETEND_ROUNDING=1")...) {
 		return
 	}
 	gpu, _ := openDevices(t)
@@ -58,7 +58,7 @@ func TestGPUCheckFindsFaultsOfOneBatchSize(t *testing.T) {
 
 // Copies change a batch norm's running variance, and multiply the gradients of weights.
 func TestGPUCheckAcceptsCopiesOfImages(t *testing.T) {
-	if !onSimulator(t, "PRETEND_ROUNDING=1") {
+	if !onSimulator(t, ifSimulated("PRETEND_ROUNDING=1")...) {
 		return
 	}
 	gpu, _ := openDevices(t)

@@ -30,10 +30,14 @@ const simulatorDir = "../../build/pretend"
 
 // roleEnv is the variable that selects what the test binary does in a child process: mp,
 // comparison, nccl, jobs or graphs. The binary is linked like mp.
-const roleEnv = "PRETEND_TEST_AS"
+const roleEnv = "MPTEST_ROLE"
 
 func TestMain(m *testing.M) {
-	switch os.Getenv(roleEnv) {
+	role := os.Getenv(roleEnv)
+	if filepath.Base(os.Args[0]) == "mp" { // a bundle then needs only one of the two executables, which are large
+		role = "mp"
+	}
+	switch role {
 	case "mp":
 		os.Exit(cmd.Main(os.Args[1:], os.Stdout, os.Stderr))
 	case "comparison":
@@ -61,6 +65,7 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(0)
 	}
+	_ = os.Chdir("test/pretendgpu") // succeeds only if a compiled test binary starts in the repository's root
 	testutil.WithoutAWS()
 	os.Exit(m.Run())
 }
@@ -79,6 +84,14 @@ func runChild(t *testing.T, role string, settings []string, args ...string) (cod
 		t.Fatal(err)
 	}
 	return c.ProcessState.ExitCode(), out.String(), errOut.String()
+}
+
+// ifSimulated returns settings without which a test is still meaningful on a real GPU, and there none.
+func ifSimulated(settings ...string) []string {
+	if isRealGPU() {
+		return nil
+	}
+	return settings
 }
 
 // generateDataset writes and packs a small synthetic dataset, and returns its directory.

@@ -84,11 +84,24 @@ import (
 	"mp/test/testenv"
 )
 
+func isRealGPU() bool { return os.Getenv("MPTEST_GPU") == "real" }
+
 // Environ returns the environment for a process on simulated GPUs, with settings such as
 // PRETEND_GPUS=2. folder is the output directory of `make gpu-pretend`. The test is skipped if the
 // simulator has not been built, and fails if such a process has a data race.
+//
+// With MPTEST_GPU=real, the process uses the machine's GPU instead, and the test is skipped if a setting is one of the simulator's.
 func Environ(t testing.TB, folder string, settings ...string) []string {
 	t.Helper()
+	if isRealGPU() {
+		for _, setting := range settings {
+			if strings.HasPrefix(setting, "PRETEND_") || strings.HasPrefix(setting, "LD_PRELOAD=") {
+				t.Skip("needs the simulated GPU for", setting)
+			}
+		}
+		return append(os.Environ(), settings...)
+	}
+
 	folder, err := filepath.Abs(folder)
 	if err != nil {
 		t.Fatal(err)

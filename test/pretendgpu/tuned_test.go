@@ -19,12 +19,20 @@ import (
 // onLoggingSimulator is onSimulator with a log for recordEvents.
 func onLoggingSimulator(t *testing.T, settings ...string) bool {
 	t.Helper()
-	return onSimulator(t, append(settings, "PRETEND_LOG_BYTES=1", "PRETEND_LOG="+filepath.Join(t.TempDir(), "log"))...)
+	return onSimulator(t, append(settings, logSettings(t)...)...)
 }
 
-// recordEvents returns the events that f causes in this process.
+func logSettings(t *testing.T) []string {
+	return []string{"PRETEND_LOG_BYTES=1", "PRETEND_LOG=" + filepath.Join(t.TempDir(), "log")}
+}
+
+// recordEvents returns the events that f causes in this process. A real GPU has none.
 func recordEvents(t *testing.T, f func()) []Event {
 	t.Helper()
+	if isRealGPU() {
+		f()
+		return nil
+	}
 	log := os.Getenv("PRETEND_LOG")
 	if err := os.Truncate(log, 0); err != nil {
 		t.Fatal(err)
@@ -158,7 +166,7 @@ const normSiLUBlock = `["batch_norm",X,V,"%3","%4","%5",0.1,0.001],["silu","%10"
 
 // The reference is libtorch on the CPU, in float64.
 func TestTunedLayersMatchCPUAndMoveLess(t *testing.T) {
-	if !onLoggingSimulator(t) {
+	if !onSimulator(t, ifSimulated(logSettings(t)...)...) {
 		return
 	}
 	gpu, host := openDevices(t)
@@ -196,7 +204,7 @@ func TestTunedLayersMatchCPUAndMoveLess(t *testing.T) {
 						t.Errorf("dtype %d: result %d has a relative error of %.1e", dtype, i, maxRelativeError(got[i], want[i]))
 					}
 				}
-				if dtype != ops.Float32 {
+				if dtype != ops.Float32 || isRealGPU() {
 					continue
 				}
 				saved := float64(before-after) / mapBytes
