@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"mp/internal/process"
+	"mp/run/metrics"
 )
 
 func TestHungDriverIsReported(t *testing.T) {
@@ -92,6 +93,13 @@ func TestChecksShareTheSlots(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestWarningOfTheGPUCheckIsAFailure(t *testing.T) {
+	log := runLog{messages: []metrics.Message{{Topic: metrics.TopicGPUCheck, Text: "conv2d is imprecise", Warning: true}}}
+	if log.checkNoFallback() == nil {
+		t.Error("got no error")
 	}
 }
 
