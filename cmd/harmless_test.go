@@ -104,7 +104,7 @@ func listCommandsNotRun() map[string][]string {
 		},
 		"it packs as mp data pack does, and writes to a bucket": {"data push"},
 		"it writes to a temporary directory, or packs as mp data pack does": {
-			"bench", "bench attack", "bench control", "bench conv", "bench data", "bench decode", "bench fusion", "bench loader",
+			"bench", "bench attack", "bench control", "bench conv", "bench data", "bench decode", "bench fusion", "bench gpu", "bench loader",
 			"bench method", "bench pack", "bench predict", "bench ring", "bench step",
 		},
 	}

@@ -99,13 +99,16 @@ memory-bench: all venv ## measure the memory of workers with 103 million paramet
 	$(BUILD)/venv/bin/python scripts/bench/memorybench.py ./mp
 
 ## GPU
-.PHONY: gpu-check gpu-scaling gpu-steps
+.PHONY: gpu-check gpu-ratios gpu-scaling gpu-steps
 
 # PyTorch comes last: what it needs depends on the libraries of CUDA that are there.
 gpu-check: all cuda ## mp doctor gpu with this build (DEVICE=cpu: on the CPU, PRETEND=1: simulated GPU)
 	@$(MAKE) --no-print-directory venv $(if $(PRETEND),gpu-pretend)
 	$(if $(PRETEND),test/pretendgpu/run.sh) ./mp doctor gpu --device $(or $(DEVICE),0) --python $(or $(PYTHON),$(BUILD)/venv/bin/python) \
 		--out $(BUILD)/gpu-report.txt $(if $(PRETEND)$(filter cpu,$(DEVICE)),--quick)
+
+gpu-ratios: all cuda peers ## nine workloads against torch.compile in a CUDA graph, with profiles, in build/gpu-ratios.txt (RATIOS=OPTIONS)
+	set -o pipefail; ./mp bench gpu $(RATIOS) | tee $(BUILD)/gpu-ratios.txt
 
 GPUS ?= 0,1
 gpu-scaling: all cuda ## training speed on one GPU and on several, compared with DDP (GPUS=0,1; GPUS=cpu: a rehearsal)

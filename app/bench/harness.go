@@ -43,6 +43,8 @@ type stepSpec struct {
 	Compile  bool    `json:"compile"` // torch.compile; Python only
 	Package  string  `json:"package"` // folder of the Python modules that load an exported network
 
+	Timm string `json:"timm,omitempty"` // the peer's network in timm, of which Model is the export
+
 	Resident    bool `json:"resident,omitempty"`     // serve tasks; see resident.go
 	OtherFormat bool `json:"other_format,omitempty"` // the memory format that Mode does not have; Python only
 

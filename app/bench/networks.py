@@ -198,6 +198,10 @@ def network(name: str) -> nn.Module:
 
 def load_network(spec: dict[str, Any]) -> tuple[nn.Module, int]:
     """The built-in or exported network of a measurement, and its number of classes."""
+    if spec.get("timm"):
+        import timm
+
+        return timm.create_model(spec["timm"], num_classes=CLASSES), CLASSES
     if not spec["model"].endswith(".safetensors"):
         return network(spec["model"]), CLASSES
     sys.path.insert(0, spec["package"])

@@ -200,19 +200,28 @@ func newPeerPass(python *residentProcess, peer string) photoPass {
 // newTimer returns the photoPass.run of load.
 func (f photoFiles) newTimer(ctx context.Context, peer string) func(round int) (float64, error) {
 	return func(round int) (float64, error) {
-		return cpuSeconds(true, func() error { return f.load(ctx, peer, uint64(round)) })
+		return cpuSeconds(true, func() error {
+			return f.load(ctx, photoLoad{peer: peer, seed: uint64(round), batch: photoBatch, threads: 1})
+		})
 	}
 }
 
-// load loads one epoch in float32, with the augmentation of a peer.
-func (f photoFiles) load(ctx context.Context, peer string, seed uint64) error {
+// photoLoad configures photoFiles.load.
+type photoLoad struct {
+	peer           string // whose augmentation is used
+	seed           uint64
+	batch, threads int
+}
+
+// load loads one epoch in float32.
+func (f photoFiles) load(ctx context.Context, o photoLoad) error {
 	r, recipeErr := augment.NewRecipe("crop")
-	sampler, samplerErr := data.NewSequentialSampler(len(f), photoBatch)
+	sampler, samplerErr := data.NewSequentialSampler(len(f), o.batch)
 	if err := errors.Join(recipeErr, samplerErr); err != nil {
 		return err
 	}
 
-	if peer == peerTimm {
+	if o.peer == peerTimm {
 		r.Bicubic = true
 		r.RandAugment = 9
 		r.Erase = 0.25
@@ -223,7 +232,7 @@ func (f photoFiles) load(ctx context.Context, peer string, seed uint64) error {
 	}
 
 	l, err := loader.New(loader.Config{
-		Images: f, Sampler: sampler, Recipe: r, Seed: seed, Epochs: 1, Workers: 1, Size: func(int) int { return photoSize }, MaxSize: photoSize,
+		Images: f, Sampler: sampler, Recipe: r, Seed: o.seed, Epochs: 1, Workers: o.threads, Size: func(int) int { return photoSize }, MaxSize: photoSize,
 	})
 	if err != nil {
 		return err

@@ -125,7 +125,7 @@ func (o *StepOptions) prepareScaling(ctx context.Context, h Host) error {
 	o.Strategy = job.AdversarialPGD
 	o.Steps = scalingAttackSteps
 	// With --adv-ahead an epoch's first step attacks twice and its last not at all, so neither may be timed.
-	o.minEpochSteps = residentWarmUpSteps + 2*o.Repetitions*len(o.LinkGPUs) + 1
+	o.minEpochSteps = warmUpSteps + 2*o.Repetitions*len(o.LinkGPUs) + 1
 
 	if err := o.PrepareGroup(); err != nil {
 		return err

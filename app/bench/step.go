@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"strings"
 
 	"mp/internal/host"
 	"mp/run/job"
@@ -82,7 +83,9 @@ func Step(ctx context.Context, h Host, o StepOptions) ([]Row, error) {
 	compareIn := o.compareProcess
 	if o.Workers > 0 {
 		compareIn = o.compareGroup
-	} else if o.Compiled && o.CUDA < 0 {
+	} else if o.Compiled && o.CUDA >= 0 {
+		compareIn = o.compareOnGPU
+	} else if o.Compiled {
 		peak := peakMeter{python: o.Python}
 		compareIn = func(spec stepSpec, ours, torch func(string) *exec.Cmd) ([]Row, error) {
 			rows, err := o.compareWithFastest(spec, ours, torch)
@@ -109,16 +112,22 @@ func Step(ctx context.Context, h Host, o StepOptions) ([]Row, error) {
 	return requireComparison(ctx, rows)
 }
 
-// compareProcess compares a single mp process with eager PyTorch and, with --compile,
-// torch.compile.
+// compareProcess compares a single mp process with eager PyTorch.
 func (o StepOptions) compareProcess(spec stepSpec, ours, torch func(string) *exec.Cmd) (rows []Row, err error) {
-	variants := []variant{newVariant("mp", spec, ours), newPeer("PyTorch", spec, torch)}
-	spec.Compile = o.Compiled
-	if o.Compiled {
-		variants = append(variants, newPeer("torch.compile", spec, torch))
-	}
-	all, err := compare(o.Repetitions, variants...)
+	all, err := compare(o.Repetitions, newVariant("mp", spec, ours), newPeer("PyTorch", spec, torch))
 	return o.baselineRows(all), err
+}
+
+// compareOnGPU compares mp with torch.compile in one CUDA graph, and with eager PyTorch.
+func (o StepOptions) compareOnGPU(spec stepSpec, ours, torch func(string) *exec.Cmd) ([]Row, error) {
+	peer := startGPUPeer(spec, torch)
+	defer residents{peer}.stop()
+	running, err := startResidents(newVariant("mp", spec, ours))
+	if err != nil {
+		return nil, err
+	}
+	defer running.stop()
+	return compareWithGPUPeer(running[0], peer, o.Repetitions, strings.TrimSpace(spec.Model+" "+spec.Mode+" "+spec.Strategy))
 }
 
 // compareWithFastest is compareProcess with --compile on a CPU. It adds a row for the fastest baseline, which may also be eager PyTorch

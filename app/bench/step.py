@@ -5,9 +5,9 @@ It runs after networks.py, takes a stepSpec as JSON, and prints {"seconds": [...
 "load" reads and augments each batch from the uint8 images in "data"/records. With at least 2 "workers" it is one rank
 of DistributedDataParallel on gloo, with its rendezvous in "dir", and also prints "working" and "waited" per step.
 With "resident" it follows the protocol of resident.go. With "linked" a rank does, and each task is one step.
+On a GPU, "compile" also captures the whole step as one CUDA graph, and the task "eager" measures it without either.
 """
 
-import contextlib
 import json
 import math
 import os
@@ -25,6 +25,7 @@ from torch.nn.parallel import DistributedDataParallel
 load_network: Callable[[dict[str, Any]], tuple[nn.Module, int]] = globals()["load_network"]  # from networks.py
 
 RECORD, MARGIN = 128, 8  # side of an image in the file, and how far a crop may go beyond it
+EPS = 8 / 255
 HALF_TYPES = {"bf16": torch.bfloat16, "fp16": torch.float16}  # by mode
 
 
@@ -50,40 +51,25 @@ def loader(path, n, size, form, channels):
     return draw
 
 
-def attacked(net: nn.Module, images: Callable, labels: torch.Tensor, precision: Callable, steps: int) -> Callable:
-    """A function that draws images and runs PGD on them, with running statistics as mp's default does."""
-
-    def draw() -> torch.Tensor:
-        clean, eps = images(), 8 / 255
-        x = clean + torch.empty_like(clean).uniform_(-eps, eps)
-        net.eval()
-        for _ in range(steps):
-            with precision():
-                loss = F.cross_entropy(net(x.requires_grad_()), labels)
-            (gradient,) = torch.autograd.grad(loss, x)
-            x = x.detach().add_(gradient.sign_(), alpha=eps / 4).clamp_(clean - eps, clean + eps)
-        net.train()
-        return x
-
-    return draw
+def ascend(x: torch.Tensor, gradient: torch.Tensor, clean: torch.Tensor) -> torch.Tensor:
+    return torch.clamp(x + EPS / 4 * gradient.sign(), clean - EPS, clean + EPS)
 
 
 def make(spec):
-    """Model, a function that returns images, labels, optimizer and precision of one process."""
+    """Returns the model of one process, a function that returns images, the labels and the optimizer."""
     torch.set_num_threads(spec["threads"])
     torch.manual_seed(0)
     device = torch.device("cpu" if spec["cuda"] < 0 else f"cuda:{spec['cuda']}")
     torch.backends.cuda.matmul.allow_tf32 = torch.backends.cudnn.allow_tf32 = False
-    torch.backends.cudnn.benchmark = True
+    on_gpu = device.type == "cuda"
+    if on_gpu:
+        torch.cuda.set_device(device)
     net, classes = load_network(spec)
-    net = net.to(device).train()
     batch = spec["batch"] // max(spec.get("workers", 0), 1)
-    if spec.get("compile"):
-        net.compile(fullgraph=True)  # otherwise a graph break would silently measure eager mode
     form = (
         torch.contiguous_format if (spec["mode"] == "fp32") != spec.get("other_format", False) else torch.channels_last
     )
-    net = net.to(memory_format=form)
+    net = net.to(device, memory_format=form).train()
     if spec.get("load"):
         images = loader(os.path.join(spec["data"], "records"), batch, spec["size"], form, spec.get("channels", 3))
     else:
@@ -92,34 +78,63 @@ def make(spec):
         )
         images = lambda: x
     labels = torch.randint(classes, (batch,), device=device)
-    precision = contextlib.nullcontext
-    if spec["mode"] in HALF_TYPES:
-        precision = lambda: torch.autocast(device.type, dtype=HALF_TYPES[spec["mode"]])
-    if spec.get("steps"):
-        images = attacked(net, images, labels, precision, spec["steps"])
     if spec["model"] == "simplevit":
-        optimizer = torch.optim.AdamW(net.parameters(), 1e-3, weight_decay=0.05)
+        optimizer = torch.optim.AdamW(net.parameters(), 1e-3, weight_decay=0.05, fused=on_gpu, capturable=on_gpu)
     else:
-        optimizer = torch.optim.SGD(net.parameters(), 1e-2, momentum=0.9, weight_decay=1e-4)
-    return net, images, labels, optimizer, precision
+        optimizer = torch.optim.SGD(net.parameters(), 1e-3, momentum=0.9, weight_decay=1e-4, fused=on_gpu)
+    return net, images, labels, optimizer
 
 
-def stepper(net, images, labels, optimizer, precision, backward=lambda loss: loss.backward(), scales_loss=False):
-    scaler = torch.amp.GradScaler(labels.device.type, enabled=scales_loss)
+def stepper(spec, net, images, labels, optimizer, backward=lambda loss: loss.backward()):
+    """Returns the training step, which never waits for a GPU."""
+    device, dtype = labels.device.type, HALF_TYPES.get(spec["mode"])
+    scaler = torch.amp.GradScaler(device, enabled=dtype == torch.float16)
+    module = net.module if isinstance(net, DistributedDataParallel) else net  # an attack must not synchronize ranks
+
+    def compute_loss(forward: nn.Module, x: torch.Tensor) -> torch.Tensor:
+        with torch.autocast(device, dtype, enabled=dtype is not None, cache_enabled=False):
+            return F.cross_entropy(forward(x), labels)
+
+    # Without fullgraph, a graph break would silently measure eager mode.
+    loss_of, advance = (
+        torch.compile(f, fullgraph=True, dynamic=False, disable=not spec.get("compile")) for f in (compute_loss, ascend)
+    )
+    trained = [p for p in module.parameters() if p.requires_grad]
+
+    def attack(clean: torch.Tensor) -> torch.Tensor:
+        """PGD with running statistics, as mp's default, and without gradients of the weights."""
+        x = clean + torch.empty_like(clean).uniform_(-EPS, EPS)
+        module.eval().requires_grad_(False)
+        for _ in range(spec["steps"]):
+            (gradient,) = torch.autograd.grad(loss_of(module, x.requires_grad_()), x)
+            x = advance(x.detach(), gradient, clean)
+        module.train()
+        for p in trained:
+            p.requires_grad_()
+        return x
 
     def step():
-        x = images()
-        with precision():
-            loss = F.cross_entropy(net(x), labels)
+        loss = loss_of(net, attack(images()) if spec.get("steps") else images())
         optimizer.zero_grad(set_to_none=True)
         backward(scaler.scale(loss))
         scaler.unscale_(optimizer)
-        nn.utils.clip_grad_norm_(net.parameters(), 1.0)
+        nn.utils.clip_grad_norm_(trained, 1.0)
         scaler.step(optimizer)
         scaler.update()
-        return loss.item()
 
     return step
+
+
+def capture(step: Callable[[], None]) -> Callable[[], None]:
+    """Returns the replay of a step's CUDA graph."""
+    stream, graph = torch.cuda.Stream(), torch.cuda.CUDAGraph()
+    torch.cuda.synchronize()
+    with torch.cuda.stream(stream):
+        step()
+    with torch.cuda.graph(graph, stream=stream):
+        step()
+    graph.replay()
+    return graph.replay
 
 
 def timed(step):
@@ -145,15 +160,15 @@ def join_group(spec: dict[str, Any]) -> None:
 
 
 def serve_linked_rank(spec: dict[str, Any]) -> None:
-    """A resident rank that sends only gradients. The attack calls the unwrapped network, so it never synchronizes."""
+    """A resident rank that sends only gradients."""
     join_group(spec)
     from torch.distributed.algorithms.ddp_comm_hooks import default_hooks
 
-    net, images, labels, optimizer, precision = make(spec)
+    net, *inputs = make(spec)
     parallel = DistributedDataParallel(net, gradient_as_bucket_view=True, broadcast_buffers=False)
     if spec.get("sum_bits") == 16:
         parallel.register_comm_hook(None, default_hooks.fp16_compress_hook)
-    step = stepper(parallel, images, labels, optimizer, precision)
+    step = stepper(spec, parallel, *inputs)
     for _ in range(2):  # the second step rebuilds the buckets
         step()
 
@@ -168,8 +183,8 @@ def rank(spec):
     join_group(spec)
     from torch.distributed.algorithms.ddp_comm_hooks import default_hooks
 
-    net, images, labels, optimizer, precision = make(spec)
-    step = stepper(DistributedDataParallel(net, gradient_as_bucket_view=True), images, labels, optimizer, precision)
+    net, *inputs = make(spec)
+    step = stepper(spec, DistributedDataParallel(net, gradient_as_bucket_view=True), *inputs)
     for _ in range(2):  # buckets are laid anew after the first
         step()
     steps = torch.tensor([math.ceil(spec["seconds"] / timed(step))])
@@ -196,7 +211,7 @@ def rank(spec):
 
     seen = DistributedDataParallel(net, gradient_as_bucket_view=True)
     seen.register_comm_hook(None, hook)
-    step = stepper(seen, images, labels, optimizer, precision, backward)
+    step = stepper(spec, seen, *inputs, backward=backward)
     for _ in range(2):
         step()
     spans.clear()
@@ -209,29 +224,60 @@ def rank(spec):
     dist.destroy_process_group()
 
 
-def measure(step: Callable[[], float], duration: float) -> None:
+def measure(step: Callable[[], None], duration: float, on_gpu: bool) -> None:
+    """Times steps until the deadline. A GPU's are enqueued in groups, and get their group's mean time."""
+    synchronize = torch.cuda.synchronize if on_gpu else lambda: None
+    synchronize()
     cpu = time.process_time()
     seconds: list[float] = []
-    end = time.perf_counter() + duration
-    while not seconds or time.perf_counter() < end:
-        seconds.append(timed(step))
+    while not seconds or sum(seconds) < duration:
+        count = math.ceil((duration - sum(seconds)) / seconds[-1]) if seconds and on_gpu else 1
+        start = time.perf_counter()
+        for _ in range(count):
+            step()
+        synchronize()
+        seconds += [(time.perf_counter() - start) / count] * count
     print(json.dumps({"seconds": seconds, "cpu": (time.process_time() - cpu) / len(seconds)}), flush=True)
 
 
+def serve_gpu_peer(spec: dict[str, Any]) -> None:
+    """Other peers may be compiling until the first task, so only that runs cuDNN's autotuner."""
+    cudnn = torch.backends.cudnn
+    parts = make(spec)
+    compiled, eager = stepper(spec, *parts), stepper({**spec, "compile": False}, *parts)
+    cudnn.deterministic = True  # part of the key of cuDNN's choices, so these ones are not used again
+    compiled()
+    torch.cuda.empty_cache()
+    print("{}", flush=True)
+
+    cudnn.deterministic, cudnn.benchmark = False, True
+    replay = None
+    for task in sys.stdin:
+        if replay is None:
+            eager()
+            replay = capture(compiled)
+            eager()  # the capture has emptied the allocator's cache
+        measure(eager if task.strip() == "eager" else replay, spec["seconds"], on_gpu=True)
+
+
 def main(spec):
+    on_gpu = spec["cuda"] >= 0
     if spec.get("linked"):
         return serve_linked_rank(spec)
     if spec.get("workers", 0) > 1:
         return rank(spec)
-    step = stepper(*make(spec), scales_loss=spec["mode"] == "fp16")
+    if on_gpu and spec.get("compile"):
+        return serve_gpu_peer(spec)
+    torch.backends.cudnn.benchmark = True
+    step = stepper(spec, *make(spec))
     step()
     if spec.get("compile"):  # what was compiled runs once
         step()
     if not spec.get("resident"):
-        return measure(step, spec["seconds"])
+        return measure(step, spec["seconds"], on_gpu)
     print("{}", flush=True)
     for _ in sys.stdin:
-        measure(step, spec["seconds"])
+        measure(step, spec["seconds"], on_gpu)
 
 
 if __name__ == "__main__":

@@ -66,27 +66,20 @@ func TestStepVariantsAlternate(t *testing.T) {
 		return exec.Command("sh", "-c", `echo "$0" >> "$1"; echo "$2"`, name, log, `{"cpu": 4, "seconds": `+seconds+`}`)
 	}
 	ours := func(string) *exec.Cmd { return prints("ours", "[0.25, 0.5, 9]") }
-	torch := func(spec string) *exec.Cmd {
-		if strings.Contains(spec, `"compile":true`) {
-			return prints("compiled", "[0.5]")
-		}
-		return prints("torch", "[1]")
-	}
-	o, spec := StepOptions{Repetitions: 2, Compiled: true}, stepSpec{Model: "m", Mode: "fp32", Batch: 8}
+	torch := func(string) *exec.Cmd { return prints("torch", "[1]") }
+	o, spec := StepOptions{Repetitions: 2}, stepSpec{Model: "m", Mode: "fp32", Batch: 8}
 	rows, err := o.compareProcess(spec, ours, torch)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i, want := range []Row{{"m fp32", 16, "images/s", 2, "PyTorch 8"}, {"m fp32", 16, "images/s", 1, "torch.compile 16"}} {
-		if rows[i] != want {
-			t.Errorf("row %d is %+v, want %+v", i, rows[i], want)
-		}
+	if want := (Row{"m fp32", 16, "images/s", 2, "PyTorch 8"}); rows[0] != want {
+		t.Errorf("got %+v, want %+v", rows[0], want)
 	}
 	order, err := exec.Command("cat", log).Output()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, want := strings.Join(strings.Fields(string(order)), " "), "ours torch compiled torch compiled ours"; got != want {
+	if got, want := strings.Join(strings.Fields(string(order)), " "), "ours torch torch ours"; got != want {
 		t.Errorf("processes ran as %s, want %s", got, want)
 	}
 	o.ByCPU = true

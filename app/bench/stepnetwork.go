@@ -68,14 +68,22 @@ func (o *StepOptions) prepareNetworks(ctx context.Context, h Host) (err error) {
 		if o.Package != "" {
 			continue
 		}
-		if o.Package, err = tempdir.New("bench-python"); err == nil {
-			err = os.CopyFS(o.Package, python.Modules)
-		}
-		if err != nil {
-			return fmt.Errorf("write the Python modules: %w", err)
+		if o.Package, err = writeModules(); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+// writeModules writes the Python modules to a temporary directory, which the caller removes.
+func writeModules() (dir string, err error) {
+	if dir, err = tempdir.New("bench-python"); err == nil {
+		err = os.CopyFS(dir, python.Modules)
+	}
+	if err != nil {
+		return dir, fmt.Errorf("write the Python modules: %w", err)
+	}
+	return dir, nil
 }
 
 // removeModules removes the temporary Python modules that prepareNetworks may have written.

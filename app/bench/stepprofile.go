@@ -2,11 +2,18 @@ package bench
 
 import (
 	"context"
+	"time"
 
 	"mp/ops"
 )
 
-// StepProfile breaks the time of a step down by operator.
+// taskProfile asks a resident worker for a profile instead of a measurement.
+const taskProfile = "profile"
+
+// maxTraceSeconds keeps the trace of a GPU within the profiler's buffers.
+const maxTraceSeconds = 0.5
+
+// StepProfile breaks the time of a step down by operator, or on a GPU by kernel.
 type StepProfile struct {
 	Model   string        `json:"model"`
 	Mode    string        `json:"mode"`
@@ -14,28 +21,40 @@ type StepProfile struct {
 	Costs   []OperatorRow `json:"operators"`
 }
 
-// OperatorRow is the self time of an operator or of one type of autograd node.
+// OperatorRow is the self time of an operator, of one type of autograd node, or of a kernel.
 type OperatorRow struct {
 	Name    string  `json:"name"`
 	Calls   float64 `json:"calls"`   // per step
 	Seconds float64 `json:"seconds"` // per step
 }
 
-// profileOperators returns each operator's cost per step. The last row is the time outside
-// operators. run records the times of its steps in t.
-func profileOperators(run func() error, t *timings) ([]OperatorRow, error) {
-	costs, err := ops.Profile(run)
-	n := float64(len(t.Seconds))
-	rest := 0.0
-	for _, seconds := range t.Seconds {
-		rest += seconds / n
+// profileSteps is timeSteps with the costs per step. The last one is the time outside operators, or in which the GPU is idle.
+func (r stepTimer) profileSteps(ctx context.Context, seconds float64) (t timings, err error) {
+	run := func() (err error) {
+		t, err = r.timeSteps(ctx, seconds)
+		return err
 	}
-	var rows []OperatorRow
+	var costs []ops.Cost
+	var busy time.Duration
+	rest := OperatorRow{Name: "outside of operations", Calls: 1}
+	if r.device.IsCPU() {
+		costs, err = ops.Profile(run)
+		for _, c := range costs {
+			busy += c.Self
+		}
+	} else {
+		rest.Name = "GPU idle"
+		seconds = min(seconds, maxTraceSeconds)
+		costs, busy, err = r.device.ProfileKernels(ctx, run)
+	}
+
+	steps := float64(len(t.Seconds))
 	for _, c := range costs {
-		rows = append(rows, OperatorRow{c.Name, float64(c.Calls) / n, c.Self.Seconds() / n})
-		rest -= c.Self.Seconds() / n
+		t.Costs = append(t.Costs, OperatorRow{Name: c.Name, Calls: float64(c.Calls) / steps, Seconds: c.Self.Seconds() / steps})
 	}
-	return append(rows, OperatorRow{"outside of operations", 1, max(rest, 0)}), err
+	rest.Seconds = max(measurement{t}.meanStep()-busy.Seconds()/steps, 0)
+	t.Costs = append(t.Costs, rest)
+	return t, err
 }
 
 // Profile profiles the step of every model and mode, and passes each profile to emit.

@@ -1,17 +1,16 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"io"
-	"math"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"mp/data"
 	"mp/data/input"
@@ -108,8 +107,8 @@ func (s stepSpec) jobSpec() (job.Spec, error) {
 		}
 	}
 
+	j.AdvSteps = cmp.Or(s.Steps, j.AdvSteps)
 	if s.Linked {
-		j.AdvSteps = s.Steps
 		j.AdvAhead = s.AdvAhead
 		j.SumBits = s.SumBits
 		j.UnbiasedSum = j.HasNarrowSum()
@@ -129,21 +128,34 @@ func MeasureStep(ctx context.Context, h Host, text string, tasks io.Reader) erro
 		return err
 	}
 
-	w, leave, err := joinGroup(ctx, h, spec)
+	timer, leave, err := joinGroup(ctx, h, spec)
 	if err != nil {
 		return err
 	}
 	defer leave()
-	if spec.Resident {
-		return serveSteps(ctx, h, w, spec, tasks)
-	}
-
 	ops.ResetPeak()
-	t, err := timeSteps(ctx, w, spec)
-	if err != nil {
+	if err := timer.runSteps(ctx, warmUpSteps, &timings{}); err != nil {
 		return err
 	}
 
+	measure := func(task string) (t timings, err error) {
+		switch {
+		case spec.Linked:
+			err = timer.runSteps(ctx, 1, &t)
+			return t, err
+		case spec.Profile || task == taskProfile:
+			return timer.profileSteps(ctx, spec.Seconds)
+		}
+		return timer.timeSteps(ctx, spec.Seconds)
+	}
+	if spec.Resident {
+		return serveTasks(h, tasks, readiness{}, measure)
+	}
+
+	t, err := measure("")
+	if err != nil {
+		return err
+	}
 	t.IdleRSS = before
 	t.Tensors = ops.HostMemory().Peak
 	if t.PeakRSS, err = readRSS("VmHWM"); err != nil {
@@ -152,84 +164,9 @@ func MeasureStep(ctx context.Context, h Host, text string, tasks io.Reader) erro
 	return printMeasurement(h, t)
 }
 
-const residentWarmUpSteps = 2
-
-// serveSteps is the loop of a resident worker.
-func serveSteps(ctx context.Context, h Host, w *worker.Worker, spec stepSpec, tasks io.Reader) error {
-	step := func() (float64, error) {
-		start := time.Now()
-		_, err := w.Step(ctx)
-		return time.Since(start).Seconds(), err
-	}
-
-	for range residentWarmUpSteps {
-		if _, err := step(); err != nil {
-			return err
-		}
-	}
-	return serveTasks(h, tasks, readiness{}, func(string) (timings, error) {
-		if !spec.Linked {
-			return repeatFor(spec.Seconds, step)
-		}
-		seconds, err := step()
-		return timings{Seconds: []float64{seconds}}, err
-	})
-}
-
-// timeSteps runs steps for about spec.Seconds after a warm-up, and returns their timings. All ranks
-// run the same number. With spec.Profile it returns the cost of each operator instead of CPU and
-// all-reduce times.
-func timeSteps(ctx context.Context, stepper *worker.Worker, spec stepSpec) (t timings, err error) {
-	var working, waited time.Duration // all-reduce time: in total, and after the backward pass
-	runSteps := func(n int) error {
-		t.Seconds = t.Seconds[:0]
-		working = 0
-		waited = 0
-		for range n {
-			start := time.Now()
-			allReduceTime, err := stepper.Step(ctx)
-			if err != nil {
-				return err
-			}
-			t.Seconds = append(t.Seconds, time.Since(start).Seconds())
-			working += allReduceTime.Active
-			waited += allReduceTime.Exposed
-		}
-		return nil
-	}
-
-	if err := runSteps(3); err != nil { // warm-up; the third step estimates the duration
-		return t, err
-	}
-	steps, err := stepper.AllReduceMax(ctx, uint32(math.Ceil(max(1, min(spec.Seconds/t.Seconds[2], 1e6)))))
-	if err != nil {
-		return t, err
-	}
-	replays := uint32(stepper.Spec.Replays())
-	if rest := steps % replays; rest > 0 { // round up to complete batches
-		steps += replays - rest
-	}
-
-	run := func() error { return runSteps(int(steps)) }
-	if spec.Profile {
-		t.Costs, err = profileOperators(run, &t)
-		return t, err
-	}
-
-	cpu, err := cpuSeconds(true, run)
-	if err != nil {
-		return t, err
-	}
-	t.CPU = cpu / float64(steps)
-	t.Working = working.Seconds() / float64(steps)
-	t.Waited = waited.Seconds() / float64(steps)
-	_, err = stepper.AllReduceMax(ctx, 0) // a barrier, so that no rank exits early
-	return t, err
-}
-
 // joinGroup creates one rank's worker and connects it to the others through spec.Dir. leave closes
 // the worker, its device and its packs.
-func joinGroup(ctx context.Context, h Host, spec stepSpec) (stepper *worker.Worker, leave func(), err error) {
+func joinGroup(ctx context.Context, h Host, spec stepSpec) (timer stepTimer, leave func(), err error) {
 	c := worker.Config{Rank: spec.Rank, Size: spec.Workers, Directory: filepath.Join(spec.Dir, fmt.Sprint("rank-", spec.Rank))}
 	var closers []func() error
 	closeAll := func() {
@@ -244,37 +181,38 @@ func joinGroup(ctx context.Context, h Host, spec stepSpec) (stepper *worker.Work
 	}()
 
 	if c.Spec, err = spec.jobSpec(); err != nil {
-		return nil, nil, err
+		return timer, nil, err
 	}
 	if c.Data.Train, err = pack.Open(pack.Path(spec.Data, data.Train)); err != nil {
-		return nil, nil, err
+		return timer, nil, err
 	}
 	closers = append(closers, c.Data.Train.Close)
 	if c.Data.Val, err = pack.Open(pack.Path(spec.Data, data.Val)); err != nil {
-		return nil, nil, err
+		return timer, nil, err
 	}
 	closers = append(closers, c.Data.Val.Close)
 
 	if spec.Linked {
 		c.Listen = linkAddress(spec.Rank) + ":0"
 		if c.Trust, err = newLinkIdentity(); err != nil {
-			return nil, nil, err
+			return timer, nil, err
 		}
 	}
 
 	c.AllReduce.Mode = worker.AllReduceAuto
 	if err = h.ConfineNCCL(); err != nil {
-		return nil, nil, err
+		return timer, nil, err
 	}
 	if c.Device, err = h.OpenDevice(spec.device(), spec.Threads); err != nil {
-		return nil, nil, err
+		return timer, nil, err
 	}
 	closers = append(closers, func() error {
 		c.Device.Close()
 		return nil
 	})
-	if stepper, err = worker.New(ctx, c); err != nil {
-		return nil, nil, err
+	stepper, err := worker.New(ctx, c)
+	if err != nil {
+		return timer, nil, err
 	}
 	closers = append(closers, func() error {
 		stepper.Close()
@@ -284,13 +222,13 @@ func joinGroup(ctx context.Context, h Host, spec stepSpec) (stepper *worker.Work
 	addresses := []string{stepper.Address()}
 	if spec.Workers > 1 {
 		if err = atomicfile.Write(addressFile(spec.Dir, spec.Rank), []byte(stepper.Address()), perm.PrivateFile); err != nil {
-			return nil, nil, fmt.Errorf("publish the address of rank %d: %w", spec.Rank, err)
+			return timer, nil, fmt.Errorf("publish the address of rank %d: %w", spec.Rank, err)
 		}
 		if addresses, err = waitForAddresses(ctx, spec.Dir, spec.Workers); err != nil {
-			return nil, nil, err
+			return timer, nil, err
 		}
 	}
-	return stepper, closeAll, stepper.Join(ctx, addresses)
+	return stepTimer{worker: stepper, device: c.Device}, closeAll, stepper.Join(ctx, addresses)
 }
 
 // readRSS returns a field of /proc/self/status in bytes: VmRSS for the current RSS, VmHWM for its

@@ -27,12 +27,17 @@ func (o *TrainingOptions) Run(ctx context.Context, h Host, a AttackOptions) ([]R
 		return nil, err
 	}
 
+	canCompile := o.WithPyTorch && base.CUDA != ops.CPU
+	if a.Compiled && !canCompile {
+		return nil, fmt.Errorf("%w: --training takes --compile only with --pytorch on a GPU", job.ErrConfig)
+	}
+
 	if err := base.generateData(ctx, benchClasses); err != nil {
 		return nil, err
 	}
 	defer os.RemoveAll(base.Data)
 	if o.WithPyTorch {
-		return o.compareWithPyTorch(ctx, h, a.Python, base, a.Repetitions)
+		return o.compareWithPyTorch(ctx, h, a, base)
 	}
 
 	var rows []Row
@@ -73,22 +78,32 @@ func (o *TrainingOptions) Run(ctx context.Context, h Host, a AttackOptions) ([]R
 }
 
 // compareWithPyTorch returns the throughput of each strategy, and its ratio to that of PyTorch's faster memory format.
-func (o *TrainingOptions) compareWithPyTorch(ctx context.Context, h Host, python Python, s stepSpec, repetitions int) ([]Row, error) {
-	if err := python.locate(ctx, h); err != nil {
+func (o *TrainingOptions) compareWithPyTorch(ctx context.Context, h Host, a AttackOptions, s stepSpec) ([]Row, error) {
+	if err := a.Python.locate(ctx, h); err != nil {
 		return nil, err
 	}
 	var rows []Row
 	for _, s.Model = range o.Models {
 		for _, s.Strategy = range o.Strategies {
+			s.Steps = 0
 			j, err := s.jobSpec()
 			if err != nil {
 				return nil, err
 			}
 			s.Steps = j.AdvSteps
+			torch := a.Python.scriptCommand(ctx, torchStep)
+			if a.Compiled {
+				more, err := StepOptions{Repetitions: a.Repetitions}.compareOnGPU(s, selfCommand(ctx, "step"), torch)
+				if err != nil {
+					return nil, err
+				}
+				rows = appendRows(h, rows, more...)
+				continue
+			}
+
 			plain := s
-			torch := python.scriptCommand(ctx, torchStep)
 			plain.Mode = ModeFP32
-			all, err := compare(repetitions, newVariant("mp", s, selfCommand(ctx, "step")),
+			all, err := compare(a.Repetitions, newVariant("mp", s, selfCommand(ctx, "step")),
 				newPeer("PyTorch "+s.Mode, s, torch), newPeer("PyTorch "+plain.Mode, plain, torch))
 			if err != nil {
 				return nil, err

@@ -158,7 +158,7 @@ func (m Machine) checkLibraries() []Finding {
 		all = append(all, m.findLibrary(file, "run `make`"))
 	}
 
-	jpeg := m.findLibrary("libjpeg", "") // a prefix, because the wheel's copy has a longer name
+	jpeg := m.findLibrary("libjpeg", "")
 	if jpeg.Mark == MarkMissing {
 		for _, pattern := range []string{"usr/lib/*/libjpeg.so*", "usr/lib/libjpeg.so*", "usr/lib64/libjpeg.so*", "usr/local/lib/libjpeg.so*"} {
 			if found, _ := glob.In(m.Root, pattern); len(found) > 0 {

@@ -26,14 +26,15 @@ func newBenchAttackCommand(e *cli.Env) *cobra.Command {
 			"With --compile, torchattacks gets the fastest of the torch.compile'd model and the eager one in either memory format. On a CPU,\n" +
 			peakHelp + "\n\n" +
 			"--training measures the time of an adversarial training step relative to a natural one instead, on synthetic images,\n" +
-			"channels last, on --device. With --pytorch it compares the step with the same one in the faster of PyTorch's memory formats.",
+			"channels last, on --device. With --pytorch it compares the step with the same one in the faster of PyTorch's memory formats,\n" +
+			"or on a GPU with --compile in torch.compile, with the whole step in one CUDA graph.",
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if childSpec != "" {
 				return bench.ServeAttacks(c.Context(), newHost(e), childSpec, c.InOrStdin())
 			}
-			if training.Enabled && (o.Compiled || c.Flags().Changed("attack")) {
-				return fmt.Errorf("%w: --training takes neither --attack nor --compile", job.ErrConfig)
+			if training.Enabled && c.Flags().Changed("attack") {
+				return fmt.Errorf("%w: --training takes no --attack: use --strategy", job.ErrConfig)
 			}
 			if training.Enabled {
 				return runAndPrint(c.Context(), e, training.Run, o)

@@ -17,7 +17,7 @@ func NewBenchCommand(e *cli.Env) *cobra.Command {
 	return cli.NewGroup("bench", "Measure speed and memory, compared with PyTorch in the same run",
 		newBenchConvCommand(e), newBenchStepCommand(e), newBenchDecodeCommand(e), newBenchLoaderCommand(e), newBenchDataCommand(e),
 		newBenchRingCommand(e), newBenchAttackCommand(e), newBenchMethodCommand(e), newBenchControlCommand(e),
-		newBenchFusionCommand(e), newBenchPredictCommand(e), newBenchPackCommand(e))
+		newBenchFusionCommand(e), newBenchPredictCommand(e), newBenchPackCommand(e), newBenchGPUCommand(e))
 }
 
 // printBench prints the results as a table, or as one JSON object with --json.

@@ -20,9 +20,10 @@ func newBenchStepCommand(e *cli.Env) *cobra.Command {
 		Short: "Compare the speed of training steps with PyTorch's",
 		Long: "step measures a worker's training step (load a batch, forward, backward, clip, update) and the same step in eager PyTorch,\n" +
 			"whose batch is already in memory. It needs a Python with torch; --venv creates one. Each measurement runs in its own process,\n" +
-			"mp and PyTorch alternate, and the ratio is the median over the pairs. --profile times each operation of mp's step instead.\n\n" +
-			"--compile adds torch.compile. On a CPU, \"fastest peer\" is then the best of it and of eager PyTorch in either memory format.\n" +
-			"All four processes stay in memory, so that each compiles and warms up once.\n" + peakHelp + "\n\n" +
+			"mp and PyTorch alternate, and the ratio is the median over the pairs. --profile times each operation of mp's step instead,\n" +
+			"and on a GPU each kernel and the time in which the GPU is idle.\n\n" +
+			"--compile adds torch.compile, on a GPU with the whole step in one CUDA graph. On a CPU, \"fastest peer\" is then the best of it and of\n" +
+			"eager PyTorch in either memory format. All processes stay in memory, so that each compiles and warms up once.\n" + peakHelp + "\n\n" +
 			"--workers N trains with a global batch of 64 in N single-threaded processes. It compares them with N ranks of\n" +
 			"DistributedDataParallel on gloo, and both with one process of N threads. With --data-path both sides read and augment the\n" +
 			"same images: mp as its recipe does, PyTorch with crops and flips.\n\n" +

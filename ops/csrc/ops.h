@@ -179,14 +179,18 @@ int mp_winograd_conv2d(mp_tensor x, mp_tensor w, mp_tensor b, int64_t tile, mp_t
 // c is null unless they are float32 on a CPU with AVX2.
 int mp_batch_product(mp_tensor a, mp_tensor b, int32_t symmetric, mp_tensor *c, char *err);
 
-// What each of ATen's operations and each node of a backward pass takes, of all threads, from start to stop: the dearest max
-// of them, without what they call in turn. On a GPU that is the asking, not the work.
+// The host time of ATen's operations and of autograd's nodes, on all threads and without nested calls. Stopping returns the max
+// most expensive ones.
 typedef struct {
-  char name[120];
+  char name[400];
   int64_t calls, nanoseconds;
 } mp_cost;
 int mp_profile_start(char *err);
 int mp_profile_stop(mp_cost *rows, int max, int *n, char *err);
+// The same for the device time of a GPU's kernels and copies, also inside CUDA graphs. One thread must make both calls. busy is the
+// nanoseconds in which at least one of them ran.
+int mp_trace_start(char *err);
+int mp_trace_stop(mp_cost *rows, int max, int *n, int64_t *busy, char *err);
 
 // The loops of the sum over shards (package allreduce, Kernels), on host memory; n elements in blocks of MP_FIXED_BLOCK that
 // share an exponent, the last perhaps short. They cannot fail. No two vectors overlap.
@@ -215,7 +219,6 @@ void mp_fixed_exponents(uint8_t *exponents, const float *x, int64_t n);
 void mp_fixed_quantize(int32_t *q, const float *x, const uint8_t *exponents, int64_t n, int bits, int offset, int add);
 void mp_fixed_dequantize(float *x, const int32_t *q, const uint8_t *exponents, int64_t n, int bits);
 void mp_fixed_add(int32_t *dst, const int32_t *src, int64_t n);
-
 
 typedef struct mp_reading mp_reading;  // a tensor on its way to the host
 
