@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
+	"mp/internal/paragraph"
 )
 
 // newHelpCommand returns `mp help`.
@@ -148,7 +149,7 @@ func (h *helpWriter) writeText(text string) {
 
 // writeWrapped writes head, then text with a hanging indent.
 func (h *helpWriter) writeWrapped(head, text string) {
-	h.WriteString(head + strings.ReplaceAll(cli.WrapText(text, h.width-len(head)), "\n", "\n"+strings.Repeat(" ", len(head))) + "\n")
+	h.WriteString(head + paragraph.Wrap(text, h.width, strings.Repeat(" ", len(head))) + "\n")
 }
 
 // writeRows writes names and descriptions under a title, unless there are none. The names take at least width columns.

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"mp/internal/paragraph"
 )
 
 // markdownRenderer formats the pages of docs/ for a terminal. It supports headings, paragraphs,
@@ -74,27 +76,11 @@ func (r markdownRenderer) renderCode(line string) string {
 
 // renderParagraph wraps a paragraph, or a list item with a hanging indent.
 func (r markdownRenderer) renderParagraph(lines []string) string {
-	indent := ""
-	if strings.HasPrefix(lines[0], "- ") {
-		indent = "  "
+	text := strings.Join(strings.Fields(r.stripMarkup(strings.Join(lines, " "))), " ")
+	if item, isItem := strings.CutPrefix(text, "- "); isItem {
+		return "- " + paragraph.Wrap(item, r.width, "  ") + "\n"
 	}
-
-	var b strings.Builder
-	column := 0
-	for i, word := range strings.Fields(r.stripMarkup(strings.Join(lines, " "))) {
-		n := utf8.RuneCountInString(word)
-		if i > 0 && column+1+n > r.width {
-			b.WriteString("\n" + indent)
-			column = len(indent)
-		} else if i > 0 {
-			b.WriteByte(' ')
-			column++
-		}
-		b.WriteString(word)
-		column += n
-	}
-	b.WriteByte('\n')
-	return b.String()
+	return paragraph.Wrap(text, r.width, "") + "\n"
 }
 
 // renderTable aligns cells in columns. If the table is too wide, it narrows the widest columns and

@@ -5,7 +5,6 @@ import (
 	"io"
 	"math"
 	"strings"
-	"unicode/utf8"
 
 	"mp/internal/quantity"
 	"mp/internal/table"
@@ -40,26 +39,6 @@ func splitRow(row []string) [][]string {
 		}
 	}
 	return lines
-}
-
-// WrapText wraps text at spaces into lines of at most width characters. A longer word gets its own
-// line.
-func WrapText(text string, width int) string {
-	var b strings.Builder
-	column := 0
-	for i, word := range strings.Fields(text) {
-		n := utf8.RuneCountInString(word)
-		if i > 0 && column+1+n > width {
-			b.WriteByte('\n')
-			column = 0
-		} else if i > 0 {
-			b.WriteByte(' ')
-			column++
-		}
-		b.WriteString(word)
-		column += n
-	}
-	return b.String()
 }
 
 // formatMeasurement formats v with about three significant digits, or as an integer from 100 on. It

@@ -3,13 +3,15 @@ package cli
 import (
 	"strings"
 	"testing"
+
+	"mp/internal/paragraph"
 )
 
 func TestTableWithMultilineCells(t *testing.T) {
 	var b strings.Builder
 	rows := [][]string{
-		{"a", WrapText("one two three four", 9), "7"},
-		{"bb", WrapText("longerthannine and", 9), "10"},
+		{"a", paragraph.Wrap("one two three four", 9, ""), "7"},
+		{"bb", paragraph.Wrap("longerthannine and", 9, ""), "10"},
 	}
 	if err := WriteTable(&b, []string{"", "what", ">n"}, rows); err != nil {
 		t.Fatal(err)

@@ -8,6 +8,7 @@ import (
 
 	"mp/app/drill"
 	"mp/cmd/cli"
+	"mp/internal/paragraph"
 	"mp/internal/quantity"
 )
 
@@ -84,7 +85,7 @@ func formatChecks(v drill.Result) string {
 		if !c.Passed {
 			mark = "FAILED"
 		}
-		rows = append(rows, []string{"  " + mark, cli.WrapText(c.What, 60), cli.WrapText(c.Got, 50), cli.WrapText(c.Want, 40)})
+		rows = append(rows, []string{"  " + mark, paragraph.Wrap(c.What, 60, ""), paragraph.Wrap(c.Got, 50, ""), paragraph.Wrap(c.Want, 40, "")})
 	}
 	_ = cli.WriteTable(&b, []string{"", "check", "got", "want"}, rows)
 

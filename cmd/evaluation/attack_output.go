@@ -10,6 +10,7 @@ import (
 	"mp/app/eval/adversarial"
 	"mp/cmd/cli"
 	"mp/internal/lists"
+	"mp/internal/paragraph"
 	"mp/internal/plain"
 	"mp/run/metrics/classification"
 	"mp/run/result"
@@ -53,11 +54,10 @@ func printAttack(e *cli.Env, all *adversarial.Result, o adversarial.Config) erro
 
 // wrapUnlessVerbose wraps each line of text at summaryWidth, and indents its continuations.
 func wrapUnlessVerbose(e *cli.Env, text string) string {
-	const indent = "  "
 	lines := strings.Split(text, "\n")
 	for i, line := range lines {
 		if !e.Verbose && utf8.RuneCountInString(line) > summaryWidth {
-			lines[i] = strings.ReplaceAll(cli.WrapText(line, summaryWidth-len(indent)), "\n", "\n"+indent)
+			lines[i] = paragraph.Wrap(line, summaryWidth, "  ")
 		}
 	}
 	return strings.Join(lines, "\n")

@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"mp/internal/lists"
+	"mp/internal/paragraph"
 	"mp/internal/plain"
 )
 
@@ -201,22 +202,10 @@ func (c latexColumn) formatCell(text string) string {
 	case utf8.RuneCountInString(text) <= safeWidth:
 		return escapeLaTeX(text)
 	case c.isNumeric: // a title
-		return `\begin{tabular}[t]{@{}r@{}}` + strings.Join(lists.Map(wrapWords(text, c.width), escapeLaTeX), `\\`) + `\end{tabular}`
+		lines := strings.Split(paragraph.Wrap(text, c.width, ""), "\n")
+		return `\begin{tabular}[t]{@{}r@{}}` + strings.Join(lists.Map(lines, escapeLaTeX), `\\`) + `\end{tabular}`
 	}
 	const emPerCharacter = 0.5
 	text = escapeLaTeX(hintBreaks(text, safeWidth))
 	return fmt.Sprintf(`\parbox[t]{%gem}{\raggedright\strut %s\strut}`, emPerCharacter*float64(c.width), text)
-}
-
-// wrapWords returns lines of at most width characters, unless a word is longer.
-func wrapWords(text string, width int) (lines []string) {
-	for word := range strings.SplitSeq(text, " ") {
-		last := len(lines) - 1
-		if last >= 0 && utf8.RuneCountInString(lines[last]+" "+word) <= width {
-			lines[last] += " " + word
-		} else {
-			lines = append(lines, word)
-		}
-	}
-	return lines
 }

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"mp/internal/paragraph"
 )
 
 // sourceColumn is the width of the values before their sources. Longer ones, such as paths, overflow it.
@@ -15,6 +17,9 @@ const sourceColumn = 20
 // default are marked, and listed below with that default. With sources, which may be nil, each option has
 // its own line, which ends in its source.
 func (s Spec) Table(width int, sources Sources) string {
+	if width <= 0 {
+		width = 80
+	}
 	d, err := Default(Spec{Recipe: s.Recipe, Model: s.Model, Conv: s.Conv, Adversarial: s.Adversarial, Init: s.Init, MethodOptions: s.MethodOptions})
 	if err != nil { // unknown recipe or model: no defaults to compare with
 		d = s
@@ -62,7 +67,8 @@ func (s Spec) Table(width int, sources Sources) string {
 		b.WriteString(formatColumns(cells, width))
 	}
 	if len(changed) > 0 {
-		b.WriteString(wrapText(fmt.Sprintf("* changed from the defaults of recipe %s: %s", s.Recipe, strings.Join(changed, ", ")), width))
+		text := fmt.Sprintf("changed from the defaults of recipe %s: %s", s.Recipe, strings.Join(changed, ", "))
+		b.WriteString("* " + paragraph.Wrap(text, width, "  ") + "\n")
 	}
 	return b.String()
 }
@@ -82,9 +88,6 @@ func (s Spec) tableOptions(withSources bool) []Option {
 
 // formatColumns arranges cells of equal width in as many columns as fit, in column-major order.
 func formatColumns(cells []string, width int) string {
-	if width <= 0 {
-		width = 80
-	}
 	const gap = "   "
 	cell := utf8.RuneCountInString(cells[0])
 	n := max(1, (width+len(gap))/(cell+len(gap)))
@@ -98,29 +101,5 @@ func formatColumns(cells []string, width int) string {
 		b.WriteString(strings.TrimRight(strings.Join(line, gap), " "))
 		b.WriteByte('\n')
 	}
-	return b.String()
-}
-
-// wrapText breaks text at spaces into lines of at most width characters. Continuation lines are
-// indented by two spaces.
-func wrapText(text string, width int) string {
-	if width <= 0 {
-		width = 80
-	}
-	var b strings.Builder
-	column := 0
-	for i, word := range strings.Fields(text) {
-		n := utf8.RuneCountInString(word)
-		if i > 0 && column+1+n > width {
-			b.WriteString("\n  ")
-			column = 2
-		} else if i > 0 {
-			b.WriteByte(' ')
-			column++
-		}
-		b.WriteString(word)
-		column += n
-	}
-	b.WriteByte('\n')
 	return b.String()
 }

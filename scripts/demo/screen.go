@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/term"
 
+	"mp/internal/paragraph"
 	"mp/internal/plain"
 	"mp/internal/progressbar"
 	"mp/internal/shell"
@@ -33,7 +34,7 @@ func (s *screen) printHeading(text string) {
 }
 
 func (s *screen) printComment(text string) {
-	s.printLine(strings.Join(wrapWords(plain.Escape(text), "# ", "# "), "\n"))
+	s.printLine("# " + paragraph.Wrap(plain.Escape(text), columns, "# "))
 }
 
 func (s *screen) printCommand(line string) {
@@ -44,7 +45,10 @@ func (s *screen) printCommand(line string) {
 
 // printOutput prints a line of a command's output.
 func (s *screen) printOutput(line string) {
-	s.printLine(strings.Join(wrapWords(line, "", "          "), "\n"))
+	if len(line) > columns {
+		line = paragraph.Wrap(line, columns, "          ")
+	}
+	s.printLine(line)
 }
 
 func (s *screen) printLine(text string) {
@@ -70,18 +74,4 @@ func (s *screen) clearProgress() {
 	if s.isTerminal {
 		progressbar.Clear(s.out)
 	}
-}
-
-// wrapWords breaks text at spaces into lines that fit the screen, and starts them with first and then with indent.
-func wrapWords(text, first, indent string) (lines []string) {
-	line := first + text
-	for len(line) > columns {
-		space := strings.LastIndexByte(line[:columns+1], ' ')
-		if space < len(indent) {
-			break
-		}
-		lines = append(lines, line[:space])
-		line = indent + line[space+1:]
-	}
-	return append(lines, line)
 }
