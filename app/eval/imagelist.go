@@ -26,14 +26,14 @@ func (s *Session) selectListed(file string) error {
 
 // findListed returns the image of each line of content. It skips empty lines and comments.
 func (f imageFinder) findListed(content []byte) (images []Image, err error) {
-	text, _, err := textfile.DecodeAny(content)
+	text, err := textfile.Decode(content)
 	if err != nil {
 		return nil, err
 	}
 
 	number := 0
 	lineOf := map[int]int{}
-	for line := range strings.Lines(strings.NewReplacer("\r\n", "\n", "\r", "\n", `\`, "/").Replace(text)) {
+	for line := range strings.Lines(strings.ReplaceAll(text, `\`, "/")) {
 		number++
 		name := strings.Trim(textfile.Trim(strings.TrimSpace(line)), `"`)
 		i, err := f.find(name)

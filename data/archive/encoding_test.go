@@ -62,6 +62,7 @@ func TestClassFoldersInAnUnknownEncodingAreRefused(t *testing.T) {
 		{simplifiedchinese.GBK, "猫 狗"},
 		{traditionalchinese.Big5, "成功 失敗"},
 		{korean.EUCKR, "고양이 개"},
+		{charmap.CodePage437, "café thé"},
 		{charmap.CodePage866, "да нет"},
 		{charmap.Windows1251, "кот пёс"},
 	} {
@@ -81,41 +82,22 @@ func TestClassFoldersInAnUnknownEncodingAreRefused(t *testing.T) {
 	}
 }
 
-func TestWesternNamesAreReadWithANote(t *testing.T) {
-	names := []string{"café/1.png", "crème brûlée/2.png", "été/3.png", "Größe/4.png", "Äpfel/5.png", "niño/é.png"}
-	for kind, e := range map[string]encoding.Encoding{"zip": charmap.CodePage437, "tar": charmap.Windows1252} {
-		dir, err := unpackNames(t, kind, e, names...)
-		if notes := Notes(dir); err != nil || len(notes) != 1 || !strings.Contains(notes[0], `"café"`) {
-			t.Fatalf("%s: error %v, notes %q", kind, err, notes)
-		}
-		for _, name := range names {
-			if kind == "tar" { // its names are written unchanged
-				name, _ = e.NewEncoder().String(name)
-			}
-			datatest.WantFile(t, dir, name, "")
-		}
+func TestFileNamesInAnUnknownEncodingKeepTheirStructure(t *testing.T) {
+	dir, err := unpackNames(t, "zip", japanese.ShiftJIS, "cat/ソファ.png", "cat/ソース.png", "dog/机.png")
+	if err != nil {
+		t.Fatal(err)
 	}
-}
-
-// The names of files, and of a folder that encloses everything, cannot be classes.
-func TestOtherNamesInAnUnknownEncodingKeepTheirStructure(t *testing.T) {
-	dir, err := unpackNames(t, "zip", japanese.ShiftJIS, "ソース/cat/ソファ.png", "ソース/cat/ソース.png", "ソース/dog/机.png")
-	if err != nil || len(Notes(dir)) != 1 {
-		t.Fatalf("error %v, notes %q", err, Notes(dir))
-	}
-	top := filepath.Join(dir, `â\ü[âX`)
-	datatest.WantDirEntries(t, top, "cat", "dog")
-	if files, err := os.ReadDir(filepath.Join(top, "cat")); len(files) != 2 || files[0].IsDir() {
+	if files, err := os.ReadDir(filepath.Join(dir, "cat")); len(files) != 2 || files[0].IsDir() {
 		t.Errorf("cat has %v, %v, want two files", files, err)
 	}
 }
 
 func TestBackslashesSeparateLegacyNames(t *testing.T) {
-	dir, err := unpackNames(t, "zip", charmap.CodePage437, `café\1.png`, `thé\2.png`)
+	dir, err := unpackNames(t, "zip", charmap.CodePage437, `cat\café.png`, `dog\thé.png`)
 	if err != nil {
 		t.Fatal(err)
 	}
-	datatest.WantFile(t, dir, "thé/2.png", "")
+	datatest.WantFile(t, dir, "dog/thé.png", "")
 	_, err = unpackNames(t, "zip", japanese.ShiftJIS, `ソファ\1.png`, `ソース\2.png`)
 	datatest.WantError(t, err, "encoding")
 }

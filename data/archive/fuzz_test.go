@@ -70,7 +70,7 @@ func FuzzArchiveFile(f *testing.F) {
 		defer root.Close()
 		c := Config{MaxBytes: 1 << 16, MaxFiles: 20, Links: true}
 		// Unpack itself would sync the file system for every input.
-		u := &unpacker{c: c, root: root, names: newMemberNames(), createdDirs: map[string]bool{".": true}, buf: make([]byte, 1<<10)}
+		u := &unpacker{c: c, root: root, createdDirs: map[string]bool{".": true}, buf: make([]byte, 1<<10)}
 		err = u.unpackArchive(t.Context(), filepath.Join(dir, "archive"))
 		if err != nil && !errors.Is(err, data.ErrData) {
 			t.Errorf("error %v is not ErrData", err)

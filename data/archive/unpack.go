@@ -17,6 +17,7 @@ import (
 	"mp/data"
 	"mp/internal/atomicfile"
 	"mp/internal/perm"
+	"mp/internal/plain"
 	"mp/internal/transfer"
 )
 
@@ -106,7 +107,7 @@ func Unpack(ctx context.Context, c Config) (done Result, err error) {
 	}
 	defer root.Close()
 
-	u := &unpacker{c: c, root: root, total: total, createdDirs: map[string]bool{".": true}, names: newMemberNames(), buf: make([]byte, 256<<10)}
+	u := &unpacker{c: c, root: root, total: total, createdDirs: map[string]bool{".": true}, buf: make([]byte, 256<<10)}
 	for _, a := range c.Archives {
 		if err := u.unpackArchive(ctx, a); err != nil {
 			return Result{}, fmt.Errorf("unpack %s: %w", a, err)
@@ -115,7 +116,9 @@ func Unpack(ctx context.Context, c Config) (done Result, err error) {
 	if u.result.Files == 0 {
 		return Result{}, data.Errorf("unpack: the archives contain no files")
 	}
-	u.result.notes = u.names.notes()
+	if len(u.repeated) > 0 {
+		u.result.notes = []string{"of several members with one name, only the last is used: " + plain.Escape(plain.JoinTruncated(u.repeated, 3))}
+	}
 
 	if c.Check != nil {
 		if err := c.Check(c, staging); err != nil {
@@ -139,8 +142,8 @@ type unpacker struct {
 	c           Config
 	root        *os.Root // confines all paths to the staging folder, even through links
 	createdDirs map[string]bool
-	names       memberNames
-	result      Result // the counts so far
+	repeated    []string // files that replaced an earlier member
+	result      Result   // the counts so far
 	numDirs     int
 	bytesRead   int64 // of the archive files
 	total       int64 // size of all archives, in bytes
@@ -234,7 +237,6 @@ func readError(err error) error {
 
 // unpackTarEntry unpacks one entry of a tar archive.
 func (u *unpacker) unpackTarEntry(ctx context.Context, t *tar.Reader, h *tar.Header) error {
-	u.names.inspectTarName(h.Name)
 	switch h.Typeflag {
 	case tar.TypeXGlobalHeader:
 		return nil
@@ -325,7 +327,7 @@ func (u *unpacker) mkdirAll(name string) error {
 	if err := u.mkdirAll(path.Dir(name)); err != nil {
 		return err
 	}
-	if err := u.names.checkFolder(name); err != nil {
+	if err := checkFolderName(name); err != nil {
 		return err
 	}
 	u.numDirs++
@@ -348,7 +350,7 @@ func (u *unpacker) writeFile(ctx context.Context, content io.Reader, name string
 
 	f, err := u.root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, perm.File)
 	if errors.Is(err, fs.ErrExist) { // the last member wins, as in tar and unzip
-		u.names.repeated = append(u.names.repeated, name)
+		u.repeated = append(u.repeated, name)
 		f, err = u.root.OpenFile(name, os.O_WRONLY|os.O_TRUNC, perm.File)
 	}
 	if err != nil {

@@ -168,7 +168,7 @@ func FuzzUnpack(f *testing.F) {
 			t.Fatal(err)
 		}
 		defer root.Close()
-		u := &unpacker{names: newMemberNames(),
+		u := &unpacker{
 			c: Config{MaxBytes: 1 << 20, MaxFiles: 50}, root: root, createdDirs: map[string]bool{".": true}, buf: make([]byte, 1<<10),
 		}
 		if err := u.unpackTar(context.Background(), &b); err != nil && !errors.Is(err, data.ErrData) {

@@ -9,7 +9,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"slices"
 	"strings"
 
 	"github.com/klauspost/compress/zstd"
@@ -36,7 +35,6 @@ func (u *unpacker) unpackZip(ctx context.Context, f *os.File) error {
 	}
 	z.RegisterDecompressor(zipZstd, zstd.ZipDecompressor())
 	z.RegisterDecompressor(zipBzip2, func(r io.Reader) io.ReadCloser { return io.NopCloser(bzip2.NewReader(r)) })
-	u.names.usesSlashes = slices.ContainsFunc(z.File, func(f *zip.File) bool { return strings.Contains(f.Name, "/") })
 
 	for _, entry := range z.File {
 		if err := ctx.Err(); err != nil {
@@ -55,7 +53,7 @@ func (u *unpacker) unpackZip(ctx context.Context, f *os.File) error {
 
 // unpackZipEntry unpacks one entry.
 func (u *unpacker) unpackZipEntry(ctx context.Context, entry *zip.File) error {
-	name := u.names.decodeZipName(entry)
+	name := decodeZipName(entry)
 	switch mode := entry.Mode(); {
 	case mode.IsDir() || strings.HasSuffix(name, "/"):
 		return u.extract(ctx, name, true, nil)

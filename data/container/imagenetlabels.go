@@ -73,7 +73,7 @@ func (d *Dataset) readImageNetLabels(subdir string) (ImageNetLabels, error) {
 	var text string
 	content, err := d.readLabelFile(path.Join(subdir, name))
 	if err == nil {
-		text, _, err = textfile.DecodeAny(content)
+		text, err = textfile.Decode(content)
 	}
 	if err != nil {
 		return ImageNetLabels{}, fmt.Errorf("read %s: %w", name, err)

@@ -99,6 +99,9 @@ func openContainers(ctx context.Context, dir string, part *container.Part, o rea
 	}
 
 	root, err := r.read(ctx, d)
+	if err := r.CheckEncodings(); err != nil {
+		return nil, reading.LabelsError{Err: err}
+	}
 	hasMissingLabel := err != nil && slices.ContainsFunc(sample, func(e data.Entry) bool { return e.Label < 0 })
 	if r.Containers.Rows != nil && !hasMissingLabel {
 		if err == nil && !r.mayJoinTables() && root.expandRows(sample) {
@@ -307,7 +310,7 @@ func (r *opener) loadClassNames(classes []string, file string) (err error) {
 	if filepath.Ext(file) == ".json" {
 		t.Delimiter = "json"
 	}
-	if t.Text, _, err = filetree.ReadText(t.File, tables.MaxJSON); err != nil {
+	if t.Text, err = filetree.ReadText(t.File, tables.MaxJSON); err != nil {
 		return err
 	}
 

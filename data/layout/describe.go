@@ -61,6 +61,9 @@ func openFolder(ctx context.Context, dir string, o reading.Options) (*Root, erro
 	if err == nil {
 		root, err = r.read(ctx, d)
 	}
+	if err := r.CheckEncodings(); err != nil {
+		return nil, reading.LabelsError{Err: err}
+	}
 
 	if question, ok := errors.AsType[*reading.AmbiguityError](err); ok && !o.IsTrial {
 		r.suggestFilters(ctx, question)

@@ -95,7 +95,7 @@ func hasOwnValLabels(dir string) bool {
 		if isKaggles || naming.KindOf(f.Name()) != naming.TextFile || !tables.IsImageListName(f.Name()) {
 			return false
 		}
-		text, _, _ := filetree.ReadText(filepath.Join(dir, f.Name()), tables.MaxTable)
+		text, _ := filetree.ReadText(filepath.Join(dir, f.Name()), tables.MaxTable)
 		return labeledValImage.MatchString(text)
 	})
 }

@@ -22,25 +22,25 @@ func TestDecode(t *testing.T) {
 			t.Errorf("%s: got %q, %v, want %q", name, got, err, want)
 		}
 	}
-	for _, text := range []string{"a\x00.\x00j\x00p\x00g\x00\n\x00", "\x00a\x00.\x00j\x00p\x00g\x00\n"} {
-		if got, err := Decode([]byte(text)); err != nil || got != "a.jpg\n" {
-			t.Errorf("UTF-16 without a BOM: got %q, %v", got, err)
-		}
-	}
-	for text, want := range map[string]string{"a\nb caf\xe9 1\nc": `line 2, "b caf\xe9 1"`, "\xff\xfea\x00b": "truncated"} {
-		if got, err := Decode([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: got %q, %v, want %s", text, got, err, want)
-		}
-	}
-	for text, want := range map[string]string{"caf\xe9\r\n": "café\n", "café\n": "café\n"} {
-		if got, isWindows1252, err := DecodeAny([]byte(text)); err != nil || got != want || isWindows1252 != (text != want) {
-			t.Errorf("DecodeAny(%q): got %q, %t, %v", text, got, isWindows1252, err)
-		}
-	}
-	if got, _, err := DecodeAny([]byte("\x89PNG\r\n\x00\x00")); err == nil {
-		t.Errorf("PNG data: got text %q, want an error", got)
-	}
-	if got := DecodeWindows1252([]byte("caf\xe9 \x80\r\n")); got != "café €\n" {
-		t.Errorf("Windows-1252: got %q", got)
+}
+
+func TestDecodeRejectsOtherEncodings(t *testing.T) {
+	for name, c := range map[string]struct{ content, text, err string }{
+		"Windows-1252":         {"a\r\nb caf\xe9 1\r\nc", "a\nb caf\ufffd 1\nc", `line 2 is not UTF-8: save the file as UTF-8, which is "CSV UTF-8"`},
+		"GBK, old Mac":         {"a\rb\r\xb9\xb7", "a\nb\n\ufffd", "line 3 "},
+		"after a BOM":          {"\ufeffcaf\xe9 1", "caf\ufffd 1", "line 1 "},
+		"UTF-16 without a BOM": {"a\x00b\x00\n\x00", "", "line 1 "},
+		"truncated UTF-16":     {"\xff\xfea\x00b", "", "truncated"},
+		"binary":               {"\x89PNG\r\n\x00\x00", "", "line 1 "},
+	} {
+		t.Run(name, func(t *testing.T) {
+			text, err := Decode([]byte(c.content))
+			if err == nil || !strings.Contains(err.Error(), c.err) {
+				t.Errorf("got error %v, want %s", err, c.err)
+			}
+			if text != c.text {
+				t.Errorf("got text %q, want %q", text, c.text)
+			}
+		})
 	}
 }

@@ -34,7 +34,7 @@ const maxClassWeightsBytes = 48 << 10
 // semicolon, comma, colon or spaces) and its weight. A header, other columns, comments, empty lines
 // and a byte-order mark are skipped.
 func ReadClassWeights(name string, content []byte) (string, error) {
-	text, _, err := textfile.DecodeAny(content)
+	text, err := textfile.Decode(content)
 	if err != nil {
 		return "", fmt.Errorf("%w: class weights %s: %w", ErrConfig, name, err)
 	}

@@ -19,7 +19,6 @@ func TestReadClassWeightsFormats(t *testing.T) {
 		"more columns": "Weights of June\nid,weight,Class Name,images\n1,1.5,living room,10\n2,2,room 1,7\n3,0,beach,9\n",
 		"empty cells":  "living room;1,5;;\n;;;\nroom 1;2;;\nbeach;0;;\n",
 		"UTF-16":       "\xff\xfel\x00i\x00v\x00i\x00n\x00g\x00 \x00r\x00o\x00o\x00m\x00\t\x001\x00.\x005\x00\n\x00r\x00o\x00o\x00m\x00 \x001\x00\t\x002\x00\n\x00b\x00e\x00a\x00c\x00h\x00\t\x000\x00",
-		"Latin-1":      "# caf\xe9\nliving room 1.5\nroom 1 2\nbeach 0\n",
 		"an object":    ` {"living room": 1.5, "room 1": 2, "beach": 0}`,
 		"canonical":    `{"beach":0,"living room":1.5,"room 1":2}`,
 	} {

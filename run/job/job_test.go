@@ -216,7 +216,7 @@ func TestJobFileErrorsNameTheLine(t *testing.T) {
 		{"epochs: [", `line 1`},
 		{"epochs: 3\n\tlr: 2", `line 2`},
 		{"epochs: *n", `epochs: expected a single value`},
-		{"epochs: 3\nname: caf\xe9", `line 2, "name: caf\xe9", is neither UTF-8 nor UTF-16: save the file as UTF-8`},
+		{"epochs: 3\nname: caf\xe9", `line 2 is not UTF-8: save the file as UTF-8`},
 	} {
 		_, err := Resolve(File("j.yaml", []byte(c.file)))
 		if !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), c.want) || !strings.Contains(err.Error(), "job file j.yaml") {

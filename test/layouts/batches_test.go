@@ -121,7 +121,7 @@ func (d *dataset) checkBatches(ctx context.Context, dir string, root *layout.Roo
 			switch {
 			case s == nil || kind != original || s.excluded || seen[s]:
 				return fmt.Errorf("a %s batch has the %s %d, which is not to be used, or repeated", title, kind, id)
-			case !slices.Contains(d.labels[s.class], class) && !d.mayGarble:
+			case !slices.Contains(d.labels[s.class], class):
 				return fmt.Errorf("a %s batch labels %s as %q, want %q", title, s.path, class, d.labels[s.class][0])
 			}
 			seen[s] = true

@@ -281,7 +281,7 @@ func (d *dataset) compare(root *layout.Root) error {
 				return fmt.Errorf("the %s image %s is used for %s", s.split, e.Name, split)
 			case e.Label < 0:
 				return fmt.Errorf("%s lost its label", e.Name)
-			case !slices.Contains(d.labels[s.class], root.Classes()[e.Label]) && !d.mayGarble:
+			case !slices.Contains(d.labels[s.class], root.Classes()[e.Label]):
 				return fmt.Errorf("%s has the class %q, want %q", e.Name, root.Classes()[e.Label], d.labels[s.class][0])
 			}
 			if other, ok := classOfLabel[e.Label]; ok && other != s.class {

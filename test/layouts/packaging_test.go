@@ -9,6 +9,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"golang.org/x/text/encoding"
 	"golang.org/x/text/encoding/charmap"
@@ -115,12 +116,11 @@ func (d *dataset) zipEachFolder(files map[string][]byte) {
 }
 
 // encodeLegacyName encodes a name as Windows does in Western Europe, Russia or Japan. Nothing records
-// which, so for the latter two a refusal is correct, and so are garbled class names with a note.
+// which, so a refusal is correct.
 func (d *dataset) encodeLegacyName(name string, western encoding.Encoding) string {
 	for _, e := range []encoding.Encoding{western, charmap.CodePage866, japanese.ShiftJIS} {
 		if encoded, err := e.NewEncoder().String(norm.NFC.String(name)); err == nil {
-			if e != western && !d.mayGarble {
-				d.mayGarble, d.mustMention = true, append(d.mustMention, "encoding")
+			if !utf8.ValidString(encoded) {
 				d.allowRefusal("encoding")
 			}
 			return encoded

@@ -39,7 +39,6 @@ type dataset struct {
 	mayAsk       bool             // something is ambiguous; otherwise a question is a failure
 	refusals     []*regexp.Regexp // an error that matches one needs no suggestion
 	mustStop     bool             // no single-label reading exists, so only an error is correct
-	mayGarble    bool             // the encoding of the class names is unknown
 	keepsGroups  bool             // flags has a group column, or the names mark a group as versions of one photo
 	mustMention  []string         // words that the summary must contain, such as unused fields
 	numericLabel bool             // the class names are not stored

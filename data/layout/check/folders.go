@@ -284,27 +284,19 @@ func (c *checker) gathersNames(f filetree.Node, siblings []filetree.Node) bool {
 	return hasDistinctiveNames || hasPhotos && c.HoldsMasks(f)
 }
 
-// ValidateFolderEncoding notes folders whose names are not UTF-8. It rejects class folders if the assumed
-// encoding gives two of them the same name.
+// ValidateFolderEncoding rejects class folders whose names are not UTF-8, except those of an existing run, and
+// notes other such folders.
 func ValidateFolderEncoding(m *inventory.Labeler) error {
-	byName := map[string]filetree.Node{}
 	for _, f := range m.Fields {
 		for _, p := range f.ClassFolders {
-			if utf8.ValidString(p.Name) {
-				continue
+			if !utf8.ValidString(p.Name) && m.Options.Mode == reading.Checked {
+				return data.Errorf("open dataset %s: the name of the class folder %q is not UTF-8; convert its encoding, for example with convmv",
+					m.Dir, p.RelPath)
 			}
-			name := naming.NormalizeName(p.Name)
-			if other, ok := byName[name]; ok && other.Name != p.Name && m.Options.Mode == reading.Checked {
-				return data.Errorf("open dataset %s: the names of the class folders %q and %q are in an unknown encoding; "+
-					"rename them in UTF-8, for example with convmv, or pass the archive that they came from", m.Dir, other.RelPath, p.RelPath)
-			} else if len(byName) == 0 {
-				m.Summary.AddNote("the folder name %q is not UTF-8, so its encoding is assumed to be Windows-1252: %s", p.Name, name)
-			}
-			byName[name] = p
 		}
 	}
 
-	if name := m.Tree.Top.FindInvalidName(); name != "" && len(byName) == 0 {
+	if name := m.Tree.Top.FindInvalidName(); name != "" {
 		m.Summary.AddNote("the folder name %q is not UTF-8, so its encoding may differ from that of the tables", name)
 	}
 	return nil

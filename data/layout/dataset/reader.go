@@ -43,6 +43,9 @@ type Reader struct {
 	TableErr error // why a file that is named like a table is unusable; reported if no labels are found
 	Summary  Summary
 	Used     map[string]bool // files that were read
+
+	undecodable map[string]error  // by file
+	relevant    map[string]string // the names of the files that MarkRelevant has recorded
 }
 
 func NewReader(dir string, o reading.Options) *Reader {
@@ -51,6 +54,7 @@ func NewReader(dir string, o reading.Options) *Reader {
 		Finder: filetree.Finder{Indexes: map[int]*filetree.PathIndex{}}, FilteredOut: filetree.Finder{Indexes: map[int]*filetree.PathIndex{}},
 		uploads: filetree.Finder{Indexes: map[int]*filetree.PathIndex{}},
 		Tables:  map[[3]string]*tables.Table{}, Folders: map[string][]filetree.Node{}, appearances: map[int]appearance{}, Used: map[string]bool{},
+		undecodable: map[string]error{}, relevant: map[string]string{},
 	}
 }
 
@@ -92,13 +96,8 @@ func (r *Reader) NoteDoubtfulTitle(t *tables.Table) {
 	}
 }
 
-// MarkUsed records that t contributes to the dataset, and notes a guessed encoding once.
-func (r *Reader) MarkUsed(t *tables.Table) {
-	if t.IsWindows1252 && !r.Used[t.File] {
-		r.Summary.AddNote("%s is read as Windows-1252, since it is not UTF-8: save it as UTF-8 if names look wrong", t.Name)
-	}
-	r.Used[t.File] = true
-}
+// MarkUsed records that t contributes to the dataset.
+func (r *Reader) MarkUsed(t *tables.Table) { r.Used[t.File] = true }
 
 // ImageNodes returns the folders that s.Images resolved to.
 func (r *Reader) ImageNodes(s *reading.Source) (folders []filetree.Node) {

@@ -58,8 +58,9 @@ func (r *Reader) ReadSidecar(image int, extension string) (values map[string]str
 		return nil, "", nil
 	}
 
-	text, _, err := filetree.ReadText(file, maxSidecarBytes)
-	if err != nil || extension == ".txt" {
+	text, err := filetree.ReadText(file, maxSidecarBytes)
+	isUnreadable := err != nil && text == "" // text in another encoding still shows the fields
+	if isUnreadable || extension == ".txt" {
 		line, _, _ := strings.Cut(strings.TrimSpace(text), "\n")
 		return map[string]string{reading.SidecarPrefix + extension: strings.TrimSpace(line)}, file, err
 	}
@@ -72,7 +73,7 @@ func (r *Reader) ReadSidecar(image int, extension string) (values map[string]str
 	}
 	values = map[string]string{}
 	container.ForEachScalar(object, func(key, value string, _ bool) { values[reading.SidecarPrefix+extension+":"+key] = value })
-	return values, file, nil
+	return values, file, err
 }
 
 // SampleSidecarFields returns a sample of each field of the sidecars of the first n images.

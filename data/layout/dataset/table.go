@@ -3,6 +3,7 @@ package dataset
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"net/url"
 	"os"
 	"path"
@@ -15,6 +16,7 @@ import (
 	"mp/data/layout/reading"
 	"mp/data/layout/tables"
 	"mp/internal/fspath"
+	"mp/internal/shell"
 	"mp/internal/textfile"
 )
 
@@ -48,8 +50,36 @@ func (r *Reader) ReadTable(name string) (*tables.Table, error) {
 	if name == r.Options.Labels && file == "" && !fspath.Exists(t.File) {
 		return t, data.Errorf("--labels %s: no such file in %s or in the working directory", name, r.Dir)
 	}
-	t.Text, t.IsWindows1252, err = filetree.ReadText(t.File, limit)
-	return t, err
+	t.Text, err = filetree.ReadText(t.File, limit)
+	if err == nil || t.Text == "" {
+		return t, err
+	}
+
+	// The file is in another encoding. Its ASCII shows whether it matters, and CheckEncodings then rejects it.
+	r.undecodable[t.File] = err
+	if note := "ignored a file: " + err.Error(); !slices.Contains(r.Summary.Notes, note) {
+		r.Summary.AddNote("%s", note)
+	}
+	return t, nil
+}
+
+// MarkRelevant records that t may describe the images, so that its text must be valid even if it is not used.
+func (r *Reader) MarkRelevant(t *tables.Table) { r.relevant[t.File] = t.Name }
+
+// CheckEncodings returns an error if a file that is used or relevant is not UTF-8. That error replaces the
+// result of reading the dataset, which rests on incomplete text.
+func (r *Reader) CheckEncodings() error {
+	for _, file := range slices.Sorted(maps.Keys(r.undecodable)) {
+		name, isRelevant := r.relevant[file]
+		isExplicit := isRelevant && name == r.Overrides.Labels
+		if r.Used[file] || isExplicit {
+			return r.undecodable[file]
+		}
+		if isRelevant {
+			return fmt.Errorf("%w; if the dataset does not need it, pass %s", r.undecodable[file], shell.Command("--ignore {}", name))
+		}
+	}
+	return nil
 }
 
 // OpenTable reads a table with the delimiter and ids that s specifies, if any, and finds its
@@ -70,6 +100,10 @@ func (r *Reader) OpenTable(name string, s *reading.Source) (*tables.Table, error
 
 	unparsed := *t
 	t, err = t.Parse(r, s.Delimiter)
+	namesImages := err == nil && len(t.ImageCandidates) > 0
+	if namesImages || name == r.Overrides.Labels || tables.IsLabelFileName(path.Base(name)) {
+		r.MarkRelevant(&unparsed)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -164,7 +164,7 @@ func (k knownDataset) describe(r *dataset.Reader, p filetree.Node) (reading.Desc
 	}
 
 	if k.marker != "" {
-		text, _, _ := filetree.ReadText(r.Path(train.RowsFile()), tables.MaxTable)
+		text, _ := filetree.ReadText(r.Path(train.RowsFile()), tables.MaxTable)
 		if !regexp.MustCompile(k.marker).MatchString(text) && (!k.isMarkerRecent || r.AppliesRevisedRule()) {
 			return d, false
 		}

@@ -73,26 +73,26 @@ func IsDir(p string) bool {
 	return err == nil && info.IsDir()
 }
 
-// ReadText reads a text file of at most limit bytes in any common encoding.
-func ReadText(file string, limit int64) (text string, isWindows1252 bool, err error) {
+// ReadText reads a text file of at most limit bytes. As textfile.Decode does, it may return text with an error.
+func ReadText(file string, limit int64) (text string, err error) {
 	info, err := os.Stat(file)
 	switch {
 	case err != nil:
-		return "", false, data.Errorf("read %s: %w", file, errors.Unwrap(err))
+		return "", data.Errorf("read %s: %w", file, errors.Unwrap(err))
 	case !info.Mode().IsRegular():
-		return "", false, data.Errorf("read %s: not a regular file", file)
+		return "", data.Errorf("read %s: not a regular file", file)
 	case naming.IsSpreadsheet(file):
-		return "", false, data.Errorf("read %s: Excel, OpenDocument and MATLAB files are not supported; save the table as CSV", file)
+		return "", data.Errorf("read %s: Excel, OpenDocument and MATLAB files are not supported; save the table as CSV", file)
 	case info.Size() > limit:
-		return "", false, data.Errorf("read %s: it has %d bytes, and the limit is %d", file, info.Size(), limit)
+		return "", data.Errorf("read %s: it has %d bytes, and the limit is %d", file, info.Size(), limit)
 	}
 
 	b, err := os.ReadFile(file)
 	if err == nil {
-		text, isWindows1252, err = textfile.DecodeAny(b)
+		text, err = textfile.Decode(b)
 	}
 	if err != nil {
-		return "", false, data.Errorf("read %s: %w", file, err)
+		return text, data.Errorf("read %s: %w", file, err)
 	}
-	return text, isWindows1252, nil
+	return text, nil
 }

@@ -117,6 +117,9 @@ func (m *Labeler) findUnusualClassFile(s classFileSearch) (*tables.Table, error)
 		}
 
 		names, isCandidate := s.judgeFile(t)
+		if isCandidate {
+			m.MarkRelevant(t)
+		}
 		reordersOutputs := false
 		if isCandidate && names == nil {
 			names = s.parseReorderedOutputs(t)

@@ -80,6 +80,9 @@ func (m *Labeler) joinTable(name string) {
 		t.rows = 0
 		m.findKey(t)
 	}
+	if t.Key != nil || t.seemsToAssignSplits() || tables.IsLabelFileName(name) {
+		m.MarkRelevant(table)
+	}
 	if t.Key == nil {
 		if t.seemsToAssignSplits() {
 			m.addUnmatchedField(name)

@@ -8,6 +8,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"golang.org/x/text/encoding/charmap"
 	"golang.org/x/text/unicode/norm"
 
 	"mp/internal/textfile"
@@ -45,7 +46,7 @@ func DifferOnlyInNumbering(names []string) bool {
 // NFC, without control characters.
 func NormalizeName(name string) string {
 	if !utf8.ValidString(name) {
-		name = textfile.DecodeWindows1252([]byte(name))
+		name, _ = charmap.Windows1252.NewDecoder().String(name) // the classes of stored runs; a new run rejects such folders
 	}
 	if strings.ContainsFunc(name, unicode.IsControl) {
 		name = strings.Join(strings.FieldsFunc(name, func(c rune) bool { return unicode.IsControl(c) || c == ' ' }), " ")

@@ -182,7 +182,7 @@ func ReadDescription(file string) (d Description, common Source, err error) {
 	if !filetree.IsFile(file) {
 		return d, common, nil
 	}
-	text, _, err := filetree.ReadText(file, bounded.MaxYAMLBytes)
+	text, err := filetree.ReadText(file, bounded.MaxYAMLBytes)
 	if err != nil {
 		return d, common, err
 	}

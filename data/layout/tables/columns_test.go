@@ -30,7 +30,6 @@ func TestLabelTableFormats(t *testing.T) {
 		"old Mac":            strings.ReplaceAll(clean, "\n", "\r"),
 		"byte-order mark":    "\ufeff" + clean,
 		"UTF-16":             layouttest.UTF16LE(tabs),
-		"Windows-1252":       strings.ReplaceAll(clean, "é", "\xe9"),
 		"decomposed":         strings.ReplaceAll(clean, "é", "e\u0301"),
 		"quotes":             "\"file\",\"label\"\n\"a beach.jpg\",\"dog\"\n\"café.png\",\"cat\"\n\"sub/3.JPG\",\"dog\"\n",
 		"spaces":             "file , label\n a beach.jpg , dog \n\ncafé.png, cat\n sub/3.JPG ,dog\n",

@@ -29,16 +29,15 @@ const AfterImage = "after-image"
 type Table struct {
 	Name string // as written in dataset.yaml
 	// File system path
-	File          string
-	Text          string
-	IsWindows1252 bool              // the encoding was assumed to be Windows-1252
-	OmitsKeys     bool              // it is JSON with more than MaxColumns keys
-	Delimiter     string            // for textfile.ForEachRow, AfterImage or "json"
-	endsInSplit   bool              // with AfterImage, the last word is a third cell
-	Query         filetree.Query    // how the image paths in it are resolved
-	Split         data.Split        // as inferred by detection; empty: all splits
-	IDs           map[string]string // image paths by identifier
-	Ignored       []string          // the fields that the description ignores
+	File        string
+	Text        string
+	OmitsKeys   bool              // it is JSON with more than MaxColumns keys
+	Delimiter   string            // for textfile.ForEachRow, AfterImage or "json"
+	endsInSplit bool              // with AfterImage, the last word is a third cell
+	Query       filetree.Query    // how the image paths in it are resolved
+	Split       data.Split        // as inferred by detection; empty: all splits
+	IDs         map[string]string // image paths by identifier
+	Ignored     []string          // the fields that the description ignores
 
 	ChosenImageColumn  string      // as the user has named it; may be meant for another table
 	ChosenLabelColumns []string    // likewise

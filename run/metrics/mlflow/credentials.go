@@ -63,7 +63,7 @@ func readCredentials(path string) (Auth, error) {
 	if err != nil {
 		return Auth{}, err
 	}
-	text, _, err := textfile.DecodeAny(content)
+	text, err := textfile.Decode(content)
 	if err != nil {
 		return Auth{}, fmt.Errorf("%s: %w", path, err)
 	}
