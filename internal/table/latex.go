@@ -19,12 +19,12 @@ const (
 	columnGap       = 2
 	narrowWidth     = 50 // fits in one of two columns
 	minTextWidth    = 7
-	fairTextWidth   = 14 // that a text column claims before the figures are divided among several floats
+	fairTextWidth   = 14 // that a text column claims before the figures are divided among several tables
 	minFiguresWidth = 34 // two means with their deviations, and a count
 )
 
-// LaTeX returns floats that need no package. The first note is the caption, and the others are comments. Text columns
-// come first, and wrap. If the figures or the rows exceed a page, they continue in further floats.
+// LaTeX returns a float that needs no package, or a longtable if the rows exceed a page. The first note is the caption,
+// and the others are comments. Text columns come first, and wrap. Figures that exceed the width continue in further tables.
 func (l Layout) LaTeX() string {
 	var labels, figures []int // columns
 	for i, isNumeric := range l.Numeric {
@@ -36,18 +36,14 @@ func (l Layout) LaTeX() string {
 	}
 
 	var b strings.Builder
-	b.WriteString("% \\input this file anywhere. Inside a table environment of your own, it adds only the tabular.\n")
 	caption := ""
 	if len(l.Notes) > 0 {
 		caption = l.Notes[0]
 	}
 
 	for _, some := range l.divideFigures(labels, figures) {
-		columns := l.fitColumns(labels, some)
-		for _, rows := range l.divideRows(columns) {
-			writeFloat(&b, caption, columns, slices.Concat(l.Rows[:1], rows))
-			caption = "Continuation of the previous table."
-		}
+		l.writeTable(&b, caption, l.fitColumns(labels, some))
+		caption = "Continuation of the previous table."
 	}
 
 	for _, note := range l.Notes[min(1, len(l.Notes)):] {
@@ -56,7 +52,7 @@ func (l Layout) LaTeX() string {
 	return b.String()
 }
 
-// latexColumn is a column of a Layout in one float.
+// latexColumn is a column of a Layout in one table.
 type latexColumn struct {
 	index     int
 	width     int // in characters
@@ -80,7 +76,7 @@ func (l Layout) measureColumns(columns []int) (width int) {
 	return width
 }
 
-// divideFigures returns the numeric columns of each float.
+// divideFigures returns the numeric columns of each table.
 func (l Layout) divideFigures(labels, figures []int) [][]int {
 	available := pageWidth
 	for _, i := range labels {
@@ -130,32 +126,57 @@ func sumWidths(columns []latexColumn) (width int) {
 	return width
 }
 
-// divideRows returns the rows of each float, without the header.
-func (l Layout) divideRows(columns []latexColumn) [][][]string {
-	var all []latexColumn
-	for i, isNumeric := range l.Numeric {
-		all = append(all, latexColumn{index: i, isNumeric: isNumeric})
+// The arguments of both templates are the caption, the columns' alignments, the header, the rows and the float's name.
+const (
+	floatTemplate = `%% \input this file anywhere. Inside a table environment of your own, it adds only the tabular.
+\ifcsname @captype\endcsname\def\mpend{}\else\def\mpend{\end{%[5]s}}
+\begin{%[5]s}\centering
+\caption{%[1]s}\smallskip
+\fi
+{\footnotesize\setlength{\tabcolsep}{4pt}\renewcommand{\arraystretch}{1.15}%%
+\begin{tabular}{@{}%[2]s@{}}
+\hline
+%[3]s\hline
+%[4]s\hline
+\end{tabular}}
+\mpend
+`
+	longTemplate = `%% This table exceeds a page. Add \usepackage{longtable}, and \input it outside any table environment.
+\csname if@twocolumn\endcsname\onecolumn\let\mpend\twocolumn\else\def\mpend{}\fi
+{\footnotesize\setlength{\tabcolsep}{4pt}\renewcommand{\arraystretch}{1.15}%%
+\begin{longtable}{@{}%[2]s@{}}
+\caption{%[1]s} \\
+\hline
+%[3]s\hline\endfirsthead
+\hline
+%[3]s\hline\endhead
+\hline\endfoot
+%[4]s\end{longtable}}
+\mpend
+`
+)
+
+func (l Layout) writeTable(b *strings.Builder, caption string, columns []latexColumn) {
+	var rows []string
+	lines := 0
+	for i, row := range l.Rows {
+		cells := lists.Map(columns, func(c latexColumn) string { return c.formatCell(row[c.index]) })
+		rows = append(rows, strings.Join(cells, " & ")+" \\\\\n")
+		if i > 0 {
+			lines += slices.Max(lists.Map(columns, func(c latexColumn) int { return c.estimateLines(row[c.index]) }))
+		}
 	}
 
-	parts := [][][]string{nil}
-	used := 0
-	for _, row := range l.Rows[1:] {
-		if !hasFigure(row, columns) && hasFigure(row, all) { // another float has it
-			continue
-		}
-		lines := slices.Max(lists.Map(columns, func(c latexColumn) int { return c.estimateLines(row[c.index]) }))
-		if used > 0 && used+lines > pageLines {
-			parts = append(parts, nil)
-			used = 0
-		}
-		parts[len(parts)-1] = append(parts[len(parts)-1], row)
-		used += lines
+	template := floatTemplate
+	if lines > pageLines {
+		template = longTemplate
 	}
-	return parts
-}
-
-func hasFigure(row []string, columns []latexColumn) bool {
-	return slices.ContainsFunc(columns, func(c latexColumn) bool { return c.isNumeric && row[c.index] != "–" })
+	float := "table"
+	if sumWidths(columns) > narrowWidth {
+		float = "table*"
+	}
+	alignments := strings.Join(lists.Map(columns, latexColumn.formatAlignment), "")
+	fmt.Fprintf(b, template, escapeLaTeX(caption), alignments, rows[0], strings.Join(rows[1:], ""), float)
 }
 
 func (c latexColumn) estimateLines(cell string) int {
@@ -164,26 +185,6 @@ func (c latexColumn) estimateLines(cell string) int {
 		return 1
 	}
 	return 1 + length*5/4/c.width // ragged lines are not full
-}
-
-func writeFloat(b *strings.Builder, caption string, columns []latexColumn, rows [][]string) {
-	float := "{table}"
-	if sumWidths(columns) > narrowWidth {
-		float = "{table*}"
-	}
-	fmt.Fprintf(b, "\\ifcsname @captype\\endcsname\\def\\mpend{}\\else\\def\\mpend{\\end%s}\n\\begin%[1]s\\centering\n", float)
-	fmt.Fprintf(b, "\\caption{%s}\\smallskip\n\\fi\n", escapeLaTeX(caption))
-
-	b.WriteString("{\\footnotesize\\setlength{\\tabcolsep}{4pt}\\renewcommand{\\arraystretch}{1.15}%\n")
-	fmt.Fprintf(b, "\\begin{tabular}{@{}%s@{}}\n\\hline\n", strings.Join(lists.Map(columns, latexColumn.formatAlignment), ""))
-	for i, row := range rows {
-		cells := lists.Map(columns, func(c latexColumn) string { return c.formatCell(row[c.index]) })
-		b.WriteString(strings.Join(cells, " & ") + " \\\\\n")
-		if i == 0 {
-			b.WriteString("\\hline\n")
-		}
-	}
-	b.WriteString("\\hline\n\\end{tabular}}\n\\mpend\n")
 }
 
 func (c latexColumn) formatAlignment() string {

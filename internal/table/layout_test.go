@@ -50,15 +50,13 @@ func TestLaTeXContinuesWhatExceedsAPage(t *testing.T) {
 		}
 	}
 
-	floats := strings.Split(l.LaTeX(), `\caption`)[1:]
-	for _, float := range floats {
-		if rows := strings.Count(float, `\parbox`); rows < 2 || rows > 1+pageLines/2 {
-			t.Errorf("a float has %d wrapped rows", rows)
-		}
+	text := l.LaTeX()
+	if got := strings.Count(text, `\begin{longtable}`); got != 2 {
+		t.Errorf("got %d longtables, want one for each half of the figures", got)
 	}
 	for _, row := range l.Rows[1:] {
 		for _, cell := range row[1:] {
-			if n := strings.Count(strings.Join(floats, ""), escapeLaTeX(cell)); n != 1 {
+			if n := strings.Count(text, escapeLaTeX(cell)); n != 1 {
 				t.Errorf("%s appears %d times, want once", cell, n)
 			}
 		}
