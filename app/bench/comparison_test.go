@@ -58,11 +58,11 @@ func TestFailedPeerIsReportedInItsRow(t *testing.T) {
 			{name, 8, unitThroughput, 0, "torch.compile " + compilerFailure},
 			{name + ", fastest peer", 8, unitThroughput, 2, "PyTorch 4; torch.compile " + compilerFailure},
 		}},
-		{"step in new processes", func() ([]Row, error) {
-			return o.compareProcess(spec, printing(fast), failingIfCompiled(printing(slow)))
+		{"step on a GPU", func() ([]Row, error) {
+			return o.compareOnGPU(spec, printing(fast), failingIfCompiled(printing(slow)))
 		}, []Row{
 			{name, 8, unitThroughput, 2, "PyTorch 4"},
-			{name, 8, unitThroughput, 0, "torch.compile " + strings.Replace(compilerFailure, ": ", ": rank 0: ", 1)},
+			{name, 8, unitThroughput, 0, "torch.compile in a CUDA graph " + compilerFailure},
 		}},
 		{"attack", func() ([]Row, error) {
 			return attacks.compareAttacks(spec, replying("{}", fast), failToCompile)

@@ -242,14 +242,14 @@ func startGPUPeer(spec stepSpec, torch func(string) *exec.Cmd) *resident {
 	return peer
 }
 
-// compareWithGPUPeer returns mp's speed relative to the peer's compiled step and to its eager one, or without a peer only that speed.
+// compareWithGPUPeer returns mp's speed relative to the peer's eager step and to its compiled one, or without a peer only that speed.
 func compareWithGPUPeer(ours, peer *resident, repetitions int, name string) ([]Row, error) {
 	variants := []variant{ours.variant}
 	if peer != nil {
-		variants = append(variants, peer.variant, newPeer("eager PyTorch", peer.spec, nil))
+		variants = append(variants, newPeer("PyTorch", peer.spec, nil), peer.variant)
 	}
 	all, err := alternate(repetitions, variants, func(i int) (measurement, error) {
-		return []*resident{ours, peer, peer}[i].measureTask([]string{"", "compiled", "eager"}[i])
+		return []*resident{ours, peer, peer}[i].measureTask([]string{"", "eager", "compiled"}[i])
 	})
 	if err != nil {
 		return nil, err

@@ -118,10 +118,18 @@ func (o StepOptions) compareProcess(spec stepSpec, ours, torch func(string) *exe
 	return o.baselineRows(all), err
 }
 
-// compareOnGPU compares mp with torch.compile in one CUDA graph, and with eager PyTorch.
+// compareOnGPU compares mp with eager PyTorch, and with torch.compile in one CUDA graph.
 func (o StepOptions) compareOnGPU(spec stepSpec, ours, torch func(string) *exec.Cmd) ([]Row, error) {
 	peer := startGPUPeer(spec, torch)
 	defer residents{peer}.stop()
+	if peer.startError != nil { // as without a C compiler, which eager PyTorch does not need
+		rows, err := o.compareProcess(spec, ours, torch)
+		if err != nil {
+			return nil, err
+		}
+		return append(rows, Row{Name: rows[0].Name, Value: rows[0].Value, Unit: unitThroughput, Baseline: describeFailure(peer.name, peer.startError)}), nil
+	}
+
 	running, err := startResidents(newVariant("mp", spec, ours))
 	if err != nil {
 		return nil, err

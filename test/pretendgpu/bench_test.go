@@ -25,7 +25,7 @@ func TestBenchGPUWaitsForTheDeviceAndKeepsItsResults(t *testing.T) {
 	if err := json.NewDecoder(strings.NewReader(stdout)).Decode(&report); err != nil || len(report.Rows) != 3 {
 		t.Fatalf("got %q, want two comparisons and the loader's speed:\n%s", stdout, stderr)
 	}
-	for i, peer := range []string{"torch.compile in a CUDA graph", "eager PyTorch"} {
+	for i, peer := range []string{"PyTorch", "torch.compile in a CUDA graph"} {
 		t.Run(peer, func(t *testing.T) {
 			row := report.Rows[i]
 			if row.Ratio == 0 || !strings.HasPrefix(row.Baseline, peer) {
