@@ -84,7 +84,7 @@ func Attack(ctx context.Context, h Host, o AttackOptions) ([]Row, error) {
 		return nil, err
 	}
 
-	library := cmp.Or(o.Torchattacks, filepath.Join(filepath.Dir(o.Python.program), "build", "torchattacks"))
+	library := cmp.Or(o.Torchattacks, filepath.Join(findProgramFolder(), "build", "torchattacks"))
 	torchCommand := o.Python.scriptCommand(ctx, torchAttack, "TORCHATTACKS="+library)
 
 	var rows []Row

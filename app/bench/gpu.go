@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 
 	"mp/internal/host"
@@ -98,9 +99,9 @@ func CompareOnGPU(ctx context.Context, h Host, o GPUOptions, emit func(GPUResult
 	}
 	var failures []error
 	report := func(name string, result GPUResult, err error) {
-		if err != nil {
+		if err != nil && ctx.Err() == nil { // an interrupt kills the processes
 			fmt.Fprintf(h.Stderr, "warning: %s: %v\n", name, err)
-			failures = append(failures, fmt.Errorf("measure %s: %w", name, err))
+			failures = append(failures, fmt.Errorf("%s: %w", name, err))
 		}
 		if len(result.Rows) > 0 {
 			failures = append(failures, emit(result))
@@ -130,17 +131,27 @@ func CompareOnGPU(ctx context.Context, h Host, o GPUOptions, emit func(GPUResult
 
 // validate returns the index of the GPU.
 func (o *GPUOptions) validate(h Host) (int, error) {
-	for _, name := range o.Only {
-		if !slices.Contains(ListGPUParts(), name) {
-			return 0, fmt.Errorf("%w: --only %q: choose from %v", job.ErrConfig, name, ListGPUParts())
-		}
+	isUnknown := func(name string) bool { return !slices.Contains(ListGPUParts(), name) }
+	if len(o.Only) == 0 || slices.ContainsFunc(o.Only, isUnknown) {
+		return 0, fmt.Errorf("%w: --only %q: choose from %v", job.ErrConfig, strings.Join(o.Only, ","), ListGPUParts())
+	}
+	attack := stepSpec{Model: job.ModelSimpleNet, Mode: ModeBF16, Batch: 1, Size: 32, Threads: 1, Data: "any", Strategy: job.AdversarialPGD, AdvPrecision: o.AdvPrecision}
+	if _, err := attack.jobSpec(); err != nil {
+		return 0, err
 	}
 	if o.Repetitions < 1 || o.Seconds < 0 || o.Batch < 0 {
 		return 0, fmt.Errorf("%w: --repetitions must be at least 1, and --seconds and --batch-size not negative", job.ErrConfig)
 	}
 	gpu, err := h.PickGPU(o.Device)
-	if err == nil && gpu == ops.CPU {
+	if err != nil {
+		return 0, err
+	}
+	if gpu == ops.CPU {
 		return 0, fmt.Errorf("%w: this benchmark needs a GPU: use `mp bench step` on a CPU", job.ErrConfig)
+	}
+	driver, err := ops.QueryDriver()
+	if err == nil && gpu >= len(driver.GPUs) {
+		return 0, fmt.Errorf("%w: --device %d: choose from 0 to %d", job.ErrConfig, gpu, len(driver.GPUs)-1)
 	}
 	return gpu, err
 }
@@ -155,7 +166,7 @@ func (o GPUOptions) prepareContests(ctx context.Context, h Host, base stepSpec) 
 	}
 	needsPython := func(c *contest) bool { return o.WithPeer || c.spec.Timm != "" }
 	if slices.ContainsFunc(contests, needsPython) {
-		if err := o.Python.locatePeers("torch and timm"); err != nil {
+		if err := o.Python.selectInterpreter(h, "pretrained", "torch", "timm"); err != nil {
 			return nil, err
 		}
 		fmt.Fprintln(h.Progress, "preparing the networks in PyTorch")
@@ -165,7 +176,9 @@ func (o GPUOptions) prepareContests(ctx context.Context, h Host, base stepSpec) 
 	for _, c := range contests {
 		if o.WithPeer {
 			spec := c.spec
-			preparing.Go(func() { c.peer = startGPUPeer(spec, o.Python.scriptCommand(ctx, torchStep, "TORCHINDUCTOR_COMPILE_THREADS=4")) })
+			preparing.Go(func() {
+				c.peer = startGPUPeer(spec, o.Python.scriptCommand(ctx, torchStep, "TORCHINDUCTOR_COMPILE_THREADS=4"))
+			})
 		}
 		preparing.Go(func() { c.err = c.prepareInputs(ctx, &o.Python) })
 	}
@@ -238,7 +251,7 @@ func (c *contest) close() {
 func startGPUPeer(spec stepSpec, torch func(string) *exec.Cmd) *resident {
 	spec.Compile = true
 	peer := &resident{variant: newPeer("torch.compile in a CUDA graph", spec, torch)}
-	peer.startError = peer.start()
+	peer.failure = peer.start()
 	return peer
 }
 

@@ -29,6 +29,7 @@ type Host struct {
 
 	IsHubModel func(name string) bool // reports whether a model needs FetchModel
 	FetchModel func(ctx context.Context, name string, size int) (hub.Model, error)
+	FindPython func(interpreter string, packages []string) (string, error)
 	RunPython  func(ctx context.Context, interpreter string, packages []string, module string, args ...string) error
 
 	OpenDataset func(ctx context.Context, dir string, o reading.Options) (*layout.Root, error)

@@ -76,7 +76,7 @@ func Photos(ctx context.Context, h Host, o PhotoOptions) ([]Row, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := o.Python.locatePeers("torchvision and timm"); err != nil {
+	if err := o.Python.selectInterpreter(h, "pretrained", "torchvision", "timm"); err != nil {
 		return nil, err
 	}
 

@@ -31,7 +31,7 @@ func Predict(ctx context.Context, h Host, o StepOptions) ([]Row, error) {
 	if err := o.prepareNetworks(ctx, h); err != nil {
 		return nil, err
 	}
-	if err := o.Python.locatePeers("onnxruntime"); err != nil {
+	if err := o.Python.selectInterpreter(h, "pretrained", "onnxruntime"); err != nil {
 		return nil, err
 	}
 
@@ -85,7 +85,7 @@ func comparePredictions(repetitions int, ours, theirs variant) (Row, error) {
 	defer both.stop()
 
 	spec := ours.spec
-	if both[1].startError == nil {
+	if both[1].failure == nil {
 		if err := checkLogits(spec, both[0].ready.Logits, both[1].ready.Logits); err != nil {
 			return Row{}, fmt.Errorf("compare %s %s with %s: %w", spec.Model, spec.Mode, theirs.name, err)
 		}

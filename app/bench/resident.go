@@ -74,9 +74,9 @@ func (p *residentProcess) stop() error {
 // resident is a variant whose processes are running.
 type resident struct {
 	variant
-	ready      readiness
-	ranks      []*residentProcess
-	startError error // of a peer
+	ready   readiness
+	ranks   []*residentProcess
+	failure error // at its start or in a task
 }
 
 // residents are the variants of one comparison.
@@ -89,10 +89,10 @@ func startResidents(variants ...variant) (residents, error) {
 	for _, v := range variants {
 		r := &resident{variant: v}
 		all = append(all, r)
-		r.startError = r.start()
-		if r.startError != nil && !r.isPeer {
+		r.failure = r.start()
+		if r.failure != nil && !r.isPeer {
 			all.stop()
-			return nil, r.wrapError(r.startError)
+			return nil, r.wrapError(r.failure)
 		}
 	}
 	return all, nil
@@ -120,8 +120,8 @@ func (r *resident) start() error {
 
 // measureTask runs a task on all ranks concurrently.
 func (r *resident) measureTask(task string) (measurement, error) {
-	if r.startError != nil {
-		return nil, r.startError
+	if r.failure != nil {
+		return nil, r.failure
 	}
 	for _, p := range r.ranks {
 		_, _ = fmt.Fprintln(p.tasks, task) // if the process has exited, receive reports why
@@ -129,8 +129,8 @@ func (r *resident) measureTask(task string) (measurement, error) {
 
 	m := make(measurement, len(r.ranks))
 	for rank, p := range r.ranks {
-		if err := p.receive(&m[rank]); err != nil {
-			return nil, err
+		if r.failure = p.receive(&m[rank]); r.failure != nil {
+			return nil, r.failure
 		}
 		if len(m[rank].Seconds) == 0 {
 			return nil, errors.New("printed no timings")

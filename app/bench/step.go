@@ -122,12 +122,12 @@ func (o StepOptions) compareProcess(spec stepSpec, ours, torch func(string) *exe
 func (o StepOptions) compareOnGPU(spec stepSpec, ours, torch func(string) *exec.Cmd) ([]Row, error) {
 	peer := startGPUPeer(spec, torch)
 	defer residents{peer}.stop()
-	if peer.startError != nil { // as without a C compiler, which eager PyTorch does not need
+	if peer.failure != nil { // as without a C compiler, which eager PyTorch does not need
 		rows, err := o.compareProcess(spec, ours, torch)
 		if err != nil {
 			return nil, err
 		}
-		return append(rows, Row{Name: rows[0].Name, Value: rows[0].Value, Unit: unitThroughput, Baseline: describeFailure(peer.name, peer.startError)}), nil
+		return append(rows, Row{Name: rows[0].Name, Value: rows[0].Value, Unit: unitThroughput, Baseline: describeFailure(peer.name, peer.failure)}), nil
 	}
 
 	running, err := startResidents(newVariant("mp", spec, ours))

@@ -127,11 +127,9 @@ def stepper(spec, net, images, labels, optimizer, backward=lambda loss: loss.bac
 
 def capture(step: Callable[[], None]) -> Callable[[], None]:
     """Returns the replay of a step's CUDA graph."""
-    stream, graph = torch.cuda.Stream(), torch.cuda.CUDAGraph()
-    torch.cuda.synchronize()
-    with torch.cuda.stream(stream):
-        step()
-    with torch.cuda.graph(graph, stream=stream):
+    graph = torch.cuda.CUDAGraph()
+    step()
+    with torch.cuda.graph(graph, stream=torch.cuda.current_stream()):
         step()
     graph.replay()
     return graph.replay
@@ -243,6 +241,8 @@ def measure(step: Callable[[], None], duration: float, on_gpu: bool) -> None:
 def serve_gpu_peer(spec: dict[str, Any]) -> None:
     """Other peers may be compiling until the first task, so only that runs cuDNN's autotuner."""
     cudnn = torch.backends.cudnn
+    # Autograd's nodes may keep the stream of an earlier step, and the default stream cannot be captured.
+    torch.cuda.set_stream(torch.cuda.Stream(spec["cuda"]))
     parts = make(spec)
     compiled, eager = stepper(spec, *parts), stepper({**spec, "compile": False}, *parts)
     cudnn.deterministic = True  # part of the key of cuDNN's choices, so these ones are not used again

@@ -2,7 +2,6 @@ package bench
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"mp/internal/fspath"
 	"mp/internal/tempdir"
 	"mp/run/job"
 )
@@ -19,44 +19,35 @@ import (
 // Python is the Python interpreter that runs the PyTorch baselines.
 type Python struct {
 	Interpreter string
-	Venv        bool   // --venv: create build/venv if it is missing
-	program     string // mp's path, set by locate
+	Venv        bool // --venv: create build/venv if it is missing
 }
 
-// locate selects the interpreter: --python, or else build/venv next to mp. With --venv it first
-// creates that environment.
-func (p *Python) locate(ctx context.Context, h Host) (err error) {
-	if p.program, err = os.Executable(); err != nil {
-		return fmt.Errorf("find the mp executable: %w", err)
-	}
-	if p.Interpreter == "" {
-		root := filepath.Dir(p.program)
-		p.Interpreter = filepath.Join(root, "build", "venv", "bin", "python")
-		if p.Venv {
-			c := exec.CommandContext(ctx, "make", "--no-print-directory", "-C", root, "venv")
-			c.Stdout = h.Log
-			c.Stderr = h.Stderr
-			if err := c.Run(); err != nil {
-				return fmt.Errorf("create a Python environment with torch: %w", err)
-			}
+// locate selects an interpreter with torch. With --venv it first creates build/venv.
+func (p *Python) locate(ctx context.Context, h Host) error {
+	if p.Venv && p.Interpreter == "" {
+		c := exec.CommandContext(ctx, "make", "--no-print-directory", "-C", findProgramFolder(), "venv")
+		c.Stdout = h.Log
+		c.Stderr = h.Stderr
+		if err := c.Run(); err != nil {
+			return fmt.Errorf("create a Python environment with torch: %w", err)
 		}
 	}
-	if _, err := os.Stat(p.Interpreter); err != nil {
-		return fmt.Errorf("%w: no Python at %s to compare with: add --venv to create one (30 MB, needs the network), or specify one that has torch with --python", job.ErrConfig, p.Interpreter)
-	}
-	return nil
+	return p.selectInterpreter(h, "venv", "torch")
 }
 
-// locatePeers selects the interpreter that has packages: --python, or else build/pretrained next to mp.
-func (p *Python) locatePeers(packages string) (err error) {
-	if p.program, err = os.Executable(); err != nil {
-		return fmt.Errorf("find the mp executable: %w", err)
+// selectInterpreter selects --python, or else an environment in the folder build next to mp, or else the interpreter that mp's other commands use.
+func (p *Python) selectInterpreter(h Host, environment string, packages ...string) (err error) {
+	built := filepath.Join(findProgramFolder(), "build", environment, "bin", "python")
+	if p.Interpreter == "" && fspath.Exists(built) {
+		p.Interpreter = built
 	}
-	p.Interpreter = cmp.Or(p.Interpreter, filepath.Join(filepath.Dir(p.program), "build", "pretrained", "bin", "python"))
-	if _, err := exec.LookPath(p.Interpreter); err != nil {
-		return fmt.Errorf("%w: no Python at %s to compare with: run `make peers`, or specify one that has %s with --python", job.ErrConfig, p.Interpreter, packages)
-	}
-	return nil
+	p.Interpreter, err = h.FindPython(p.Interpreter, packages)
+	return err
+}
+
+func findProgramFolder() string {
+	program, _ := os.Executable() // without it no benchmark can start its processes, which they report
+	return filepath.Dir(program)
 }
 
 // checkGloo returns an error unless the interpreter can run DistributedDataParallel on a CPU.

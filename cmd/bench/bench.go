@@ -52,7 +52,7 @@ const peakHelp = "\"of the peak\" divides mp's nominal FLOP/s by those of the CP
 	"Winograd convolutions need fewer operations than the nominal count, so it can exceed 1."
 
 func addPythonFlags(p *bench.Python, c *cobra.Command) {
-	c.Flags().StringVar(&p.Interpreter, "python", "", "Python interpreter with torch; empty: the one in build/venv next to mp")
+	c.Flags().StringVar(&p.Interpreter, "python", "", "Python interpreter with torch; empty: that of build/venv next to mp, else as for mp export")
 	c.Flags().BoolVar(&p.Venv, "venv", false, "create build/venv first if it is missing; downloads 30 MB")
 }
 

@@ -80,6 +80,6 @@ func newBenchDataCommand(e *cli.Env) *cobra.Command {
 		},
 	}
 	addDataFlags(&o.DataOptions, c, 256, 3)
-	c.Flags().StringVar(&o.Python.Interpreter, "python", "", "Python interpreter with torchvision and timm; default: build/pretrained next to mp")
+	c.Flags().StringVar(&o.Python.Interpreter, "python", "", "Python interpreter with torchvision and timm; default: that of build/pretrained next to mp, else as for mp export")
 	return c
 }

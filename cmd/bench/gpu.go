@@ -50,7 +50,7 @@ func newBenchGPUCommand(e *cli.Env) *cobra.Command {
 	f.Float64Var(&o.Seconds, "seconds", 0.7, "seconds per measurement, at least one step after the warm-up")
 	f.IntVar(&o.Repetitions, "repetitions", 3, "measurements of each side; the ratio is their median")
 	f.BoolVar(&o.WithPeer, "peer", true, "compare with PyTorch; false times only mp")
-	f.StringVar(&o.Python.Interpreter, "python", "", "Python interpreter with torch and timm; default: build/pretrained next to mp")
+	f.StringVar(&o.Python.Interpreter, "python", "", "Python interpreter with torch and timm; default: that of build/pretrained next to mp, else as for mp export")
 	return c
 }
 

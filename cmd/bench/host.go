@@ -23,7 +23,7 @@ func newHost(e *cli.Env) bench.Host {
 	}
 	return bench.Host{
 		Stdout: e.Stdout, Stderr: e.Stderr, Log: e.Human(), Progress: progress, Version: cli.Version(), Environ: os.Environ(),
-		OpenDevice: cli.OpenDevice, FetchModel: e.FetchPretrained, RunPython: e.RunPython,
+		OpenDevice: cli.OpenDevice, FetchModel: e.FetchPretrained, FindPython: e.FindPython, RunPython: e.RunPython,
 		PickGPU: func(device string) (int, error) {
 			name, err := cli.PickDevice(device)
 			if err != nil {

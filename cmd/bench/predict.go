@@ -38,7 +38,7 @@ func newBenchPredictCommand(e *cli.Env) *cobra.Command {
 	f.IntVar(&o.Threads, "threads", 0, "CPU threads of both sides; 0: one per core")
 	f.Float64Var(&o.Seconds, "seconds", 1, "seconds per measurement, at least one batch after the warm-up")
 	f.IntVar(&o.Repetitions, "repetitions", 5, "pairs of measurements")
-	f.StringVar(&o.Python.Interpreter, "python", "", "Python interpreter with torch, onnx, onnxscript and onnxruntime; empty: the one from make peers")
+	f.StringVar(&o.Python.Interpreter, "python", "", "Python interpreter with torch, onnx, onnxscript and onnxruntime; empty: that from make peers, else as for mp export")
 	addMeasureFlag(c, &childSpec)
 	return c
 }

@@ -25,8 +25,10 @@ import sys
 if sys.version_info < (3, 12):
     sys.exit("mp: this needs Python 3.12 or later: set MP_PYTHON to the interpreter that has torch 2.11")
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.realpath(__file__))))
-from mp_trainer import main
+from mp_trainer import libtorch, main
 
+if not libtorch.there():
+    sys.exit(f"mp: {sys.executable} has no suitable torch {libtorch.VERSION}: set MP_PYTHON to the interpreter that has it")
 main()
 PY
 chmod 755 "$root/bin/mp" "$root/mp_trainer/bin/mp"

@@ -131,9 +131,15 @@ func CheckNames() []string {
 
 // selectChecks returns the checks that only names, or all if it is empty.
 func selectChecks(all []check, only []string) ([]check, error) {
+	choices := CheckNames()
+	for _, c := range all {
+		if c.part != "" {
+			choices = append(choices, c.title())
+		}
+	}
 	for _, text := range only {
-		if !slices.ContainsFunc(all, func(c check) bool { return text == c.name || text == c.title() }) {
-			return nil, badinput.New(fmt.Sprintf("--only %q: choose from %s, or a part as the report names it", text, strings.Join(CheckNames(), ", ")))
+		if !slices.Contains(choices, text) {
+			return nil, badinput.New(fmt.Sprintf("--only %q: choose from %s", text, strings.Join(choices, ", ")))
 		}
 	}
 	return slices.DeleteFunc(all, func(c check) bool {
