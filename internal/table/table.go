@@ -3,14 +3,15 @@ package table
 
 import (
 	"strings"
-	"unicode/utf8"
+
+	"github.com/rivo/uniseg"
 
 	"mp/internal/plain"
 )
 
 // Align formats rows as indented lines with two spaces between columns. Column i is right-aligned
-// if right[i] is true, and otherwise left-aligned. Control characters are escaped and trailing
-// spaces removed.
+// if right[i] is true, and otherwise left-aligned. Widths are those on a terminal, where a Chinese character
+// takes two columns. Control characters are escaped and trailing spaces removed.
 func Align(indent string, rows [][]string, right ...bool) string {
 	var widths []int
 	for _, row := range rows {
@@ -18,7 +19,7 @@ func Align(indent string, rows [][]string, right ...bool) string {
 			if i == len(widths) {
 				widths = append(widths, 0)
 			}
-			widths[i] = max(widths[i], utf8.RuneCountInString(plain.Escape(cell)))
+			widths[i] = max(widths[i], uniseg.StringWidth(plain.Escape(cell)))
 		}
 	}
 
@@ -27,7 +28,7 @@ func Align(indent string, rows [][]string, right ...bool) string {
 		cells := make([]string, len(row))
 		for i, cell := range row {
 			cell = plain.Escape(cell)
-			pad := strings.Repeat(" ", widths[i]-utf8.RuneCountInString(cell))
+			pad := strings.Repeat(" ", widths[i]-uniseg.StringWidth(cell))
 			if i < len(right) && right[i] {
 				cells[i] = pad + cell
 			} else {

@@ -18,6 +18,18 @@ func TestAlign(t *testing.T) {
 	}
 }
 
+func TestAlignUsesDisplayWidth(t *testing.T) {
+	got := Align("", [][]string{{"class", "top-1"}, {"大熊猫", "91.0"}, {"猫", "8.5"}, {"cafe\u0301", "70.0"}}, false, true)
+	want := "" +
+		"class   top-1\n" +
+		"大熊猫   91.0\n" +
+		"猫        8.5\n" +
+		"cafe\u0301     70.0\n"
+	if got != want {
+		t.Errorf("got\n%s\nwant\n%s", got, want)
+	}
+}
+
 func TestCSVEscapesFormulas(t *testing.T) {
 	got := string(CSV([][]string{{"=1+1", "-2", "-abbey", "@home"}, {"a, b", "abbey", "", "1e-3"}}))
 	if want := "'=1+1,-2,'-abbey,'@home\n\"a, b\",abbey,,1e-3\n"; got != want {
