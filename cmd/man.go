@@ -45,7 +45,7 @@ func newManCommand(e *cli.Env) *cobra.Command {
 				return e.PrintJSON(map[string]any{"directory": args[0], "pages": len(pages)})
 			}
 			_, err = fmt.Fprintf(e.Stdout, "%s in %s; read one with: man -l %s\n",
-				quantity.Count(len(pages), "page", "pages"), args[0], shell.QuotePath(filepath.Join(args[0], "mp.1")))
+				quantity.Count(len(pages), "page"), args[0], shell.QuotePath(filepath.Join(args[0], "mp.1")))
 			return err
 		},
 	}

@@ -49,7 +49,7 @@ const maxNetworkStall = 30 * time.Second
 func (r *drillRun) checkProgress(ctx context.Context, n uint64, repair func()) error {
 	at := time.Now()
 	startUpdate := r.JobStatus().GetUpdate()
-	err := r.WaitFor(ctx, 90*time.Second, quantity.Count(int(n), "step", "steps"), func() bool { return r.JobStatus().GetUpdate() >= startUpdate+n })
+	err := r.WaitFor(ctx, 90*time.Second, quantity.Count(int(n), "step"), func() bool { return r.JobStatus().GetUpdate() >= startUpdate+n })
 	r.checkWithin("longest time without a step during the fault", max(r.LongestPause(at), time.Since(r.LastCommit(at))), maxNetworkStall)
 
 	if warnings := r.EventsSince(at, isWarning); len(warnings) > 0 {

@@ -20,6 +20,7 @@ import (
 	"mp/data/layout/reading"
 	"mp/data/pack"
 	"mp/internal/fspath"
+	"mp/internal/quantity"
 	"mp/ops/pixel"
 	"mp/run/job"
 )
@@ -196,7 +197,7 @@ func requireLabels(images []Image, origin string) error {
 		return Invalid("the images in %s have no labels, so accuracy cannot be measured: use `mp predict` to classify them", origin)
 	}
 	return Invalid("%s has %s without a label among %d, such as %s: add the missing labels, or remove these images from the split",
-		origin, naming.Pluralize(len(unlabeled), "image"), len(images), unlabeled[0])
+		origin, quantity.Count(len(unlabeled), "image"), len(images), unlabeled[0])
 }
 
 // openPack lists the images of the pack file o.Data[0].

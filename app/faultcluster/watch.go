@@ -164,7 +164,7 @@ func (f *Cluster) WaitForUpdate(ctx context.Context, update uint64) error {
 
 // WaitForWorkers waits until exactly n workers are active.
 func (f *Cluster) WaitForWorkers(ctx context.Context, n int) error {
-	return f.WaitFor(ctx, time.Minute, quantity.Count(n, "active worker", "active workers"), func() bool { return f.ActiveWorkers() == n })
+	return f.WaitFor(ctx, time.Minute, quantity.Count(n, "active worker"), func() bool { return f.ActiveWorkers() == n })
 }
 
 // ActiveWorkers counts the members that are training. With more workers than cores, a slow one may

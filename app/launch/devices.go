@@ -9,9 +9,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/dustin/go-humanize/english"
-
 	"mp/coordinator/server"
+	"mp/internal/quantity"
 	"mp/ops"
 	"mp/run/job"
 	"mp/run/metrics"
@@ -162,7 +161,7 @@ func (r deviceRequest) placeWorkers(s *job.Spec) (Devices, error) {
 		}
 		return Devices{Workers: []string{s.Device}}, nil
 	case r.workers > 0:
-		reason := fmt.Sprintf("%s on the CPU (--workers)", english.Plural(r.workers, "worker", "workers"))
+		reason := fmt.Sprintf("%s on the CPU (--workers)", quantity.Count(r.workers, "worker"))
 		if len(r.GPUs) > 0 && s.Device == job.DeviceAuto {
 			reason += "; use --gpus all to train on this machine's GPUs"
 		}
@@ -224,7 +223,7 @@ func (r deviceRequest) checkGPUExists(gpu string) error {
 		return fmt.Errorf("GPU %d: %w; train on the CPU with --workers %d, or run `mp doctor`", n, r.NoGPU, r.Cores)
 	}
 	return fmt.Errorf("%w: GPU %d does not exist: this machine has %s, numbered from 0; run `mp doctor`",
-		job.ErrConfig, n, english.Plural(len(r.GPUs), "GPU", "GPUs"))
+		job.ErrConfig, n, quantity.Count(len(r.GPUs), "GPU"))
 }
 
 func firstGPUs(n int) []string {

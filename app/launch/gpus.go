@@ -8,6 +8,7 @@ import (
 
 	"github.com/dustin/go-humanize/english"
 
+	"mp/internal/quantity"
 	"mp/internal/sharding"
 	"mp/run/job"
 )
@@ -46,9 +47,9 @@ func (r deviceRequest) planGPUs(s *job.Spec, d Devices) Devices {
 
 	n := len(d.Workers)
 	d.Use = s.EstimateGPUUse(n, r.resumedStep)
-	d.Reason = english.Plural(n, "worker on GPU "+d.Workers[0], "GPU workers")
+	d.Reason = quantity.Count(n, "worker on GPU "+d.Workers[0], "GPU workers")
 	if r.gpus != "" {
-		d.Reason = english.Plural(n, "GPU worker", "GPU workers") + " (--gpus)"
+		d.Reason = quantity.Count(n, "GPU worker") + " (--gpus)"
 	}
 	if usable := len(offered) - len(plan.OtherTypes); n < usable {
 		advice := fmt.Sprintf("--shards %d uses only %d of the %d GPUs", s.Shards, n, usable)

@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	"mp/app/localcluster"
-	"mp/data/layout/naming"
+	"mp/internal/quantity"
 )
 
 // This file makes a new run train on the images that its dataset has now.
@@ -88,6 +88,6 @@ func (b *builder) noteSkippedImages() {
 	}
 	if skipped := len(b.Data.Train.Skipped()) + len(b.Data.Val.Skipped()); skipped > 0 {
 		b.addNote(fmt.Sprintf("using %d training and %d validation images, without %s (--skip-bad)",
-			b.Data.Train.Len(), b.Data.Val.Len(), naming.Pluralize(skipped, "missing or unreadable image")))
+			b.Data.Train.Len(), b.Data.Val.Len(), quantity.Count(skipped, "missing or unreadable image")))
 	}
 }

@@ -74,7 +74,7 @@ func describeWeights(from checkpoint.Selection, s *checkpoint.State) string {
 	}
 
 	text := fmt.Sprintf("the %s (%s, %s)", strings.TrimSpace(from.Weights+" weights"),
-		quantity.Count(s.Meta.Epoch, "epoch", "epochs"), quantity.Count(s.Meta.Step, "step", "steps"))
+		quantity.Count(s.Meta.Epoch, "epoch"), quantity.Count(s.Meta.Step, "step"))
 	switch {
 	case from.Weights == checkpoint.WeightsBest && from.UsesEMA:
 		return text + ", averaged (EMA)"

@@ -70,13 +70,13 @@ func printExported(e *cli.Env, r export.Result) error {
 		return e.PrintJSON(r)
 	}
 
-	outputs := quantity.Count(r.Network.Outputs(), "class", "classes")
+	outputs := quantity.Count(r.Network.Outputs(), "class")
 	in := r.Network.Transform.Input
 	switch r.Network.Output {
 	case checkpoint.OutputFeatures:
 		outputs = "features without a head"
 	case checkpoint.OutputRegression:
-		outputs = quantity.Count(r.Network.Outputs(), "regression value", "regression values")
+		outputs = quantity.Count(r.Network.Outputs(), "regression value")
 	case checkpoint.OutputSigmoid:
 		outputs += ", scored with a sigmoid"
 	}

@@ -14,6 +14,7 @@ import (
 	"mp/cmd/cli"
 	"mp/internal/fspath"
 	"mp/internal/plain"
+	"mp/internal/quantity"
 	"mp/internal/rundir"
 	"mp/internal/table"
 	"mp/run"
@@ -110,7 +111,7 @@ func printSlimming(e *cli.Env, all []prune.Slimming, deleted bool) {
 	rows := [][]string{{"run", "frees", "removes", ""}}
 	for _, s := range all {
 		removed := plain.JoinTruncated(append([]string{"optimizer state"}, s.Checkpoints...), 6)
-		rows = append(rows, []string{s.Name, cli.FormatSize(s.Bytes), removed, cli.RemovalNote(deleted)})
+		rows = append(rows, []string{s.Name, quantity.FormatSize(s.Bytes), removed, cli.RemovalNote(deleted)})
 	}
 	fmt.Fprint(e.Human(), table.Align("", rows, false, true))
 	fmt.Fprintln(e.Human(), "\nLost: --resume, the weights of earlier checkpoints, and mp verify of later epochs without --all.")
@@ -171,7 +172,7 @@ func formatRunRow(r prune.Run, robust, note string) []string {
 		return o == stored.NewOption("model", r.Model) || o == stored.NewOption("epochs", fmt.Sprint(r.Epochs))
 	})
 	return []string{
-		r.Name, r.State, top1, robust, r.Model, fmt.Sprint(r.Epochs), cli.FormatSize(r.Bytes), r.Modified.Format(cli.MinuteLayout), note,
+		r.Name, r.State, top1, robust, r.Model, fmt.Sprint(r.Epochs), quantity.FormatSize(r.Bytes), r.Modified.Format(cli.MinuteLayout), note,
 		stored.JoinOptions(options),
 	}
 }

@@ -345,7 +345,7 @@ func writeLedger(out io.Writer, ledger []server.LedgerInfo, verifiedText string)
 		}
 		note += fmt.Sprintf("; %s not counted, since %s cannot be read", quantity.Count(int(unreadable), "image is", "images are"), pronoun)
 	}
-	_, err := fmt.Fprintf(out, "%d of %s verified%s\n", verified, quantity.Count(complete, "complete epoch", "complete epochs"), note)
+	_, err := fmt.Fprintf(out, "%d of %s verified%s\n", verified, quantity.Count(complete, "complete epoch"), note)
 	return err
 }
 

@@ -52,7 +52,7 @@ func printBackup(e *cli.Env, b backup.Result) error {
 	}
 	if b.Uncopied > 0 {
 		fmt.Fprintf(e.Stderr, "warning: the backup omits %s, of which only the coordinators may have a copy, because they have no --checkpoints\n",
-			quantity.Count(b.Uncopied, "finished run", "finished runs"))
+			quantity.Count(b.Uncopied, "finished run"))
 	}
 
 	if e.JSON {

@@ -83,7 +83,7 @@ func printRestored(e *cli.Env, r backup.Restored, runsDir string) error {
 		next = "start the coordinator as before, with this --data-dir and --runs"
 	}
 	_, err := fmt.Fprintf(e.Stdout, "restored %s: %s, with %s in %s\nNext: %s\n",
-		r.DataDir, quantity.Count(r.Jobs, "unfinished job", "unfinished jobs"), quantity.Count(r.Files, "file", "files"), runsDir, next)
+		r.DataDir, quantity.Count(r.Jobs, "unfinished job"), quantity.Count(r.Files, "file"), runsDir, next)
 	return err
 }
 

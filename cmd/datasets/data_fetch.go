@@ -8,6 +8,7 @@ import (
 	"mp/cmd/cli"
 	"mp/data/archive"
 	"mp/data/download"
+	"mp/internal/quantity"
 	"mp/internal/shell"
 )
 
@@ -19,7 +20,7 @@ func newFetchCommand(e *cli.Env) *cobra.Command {
 		if o.SHA256 == "" {
 			checksum = "the published MD5"
 		}
-		fmt.Fprintf(e.Human(), "%s: %s, matches %s\n", f.File, cli.FormatSize(f.Bytes), checksum)
+		fmt.Fprintf(e.Human(), "%s: %s, matches %s\n", f.File, quantity.FormatSize(f.Bytes), checksum)
 	}
 
 	c := &cobra.Command{
@@ -68,6 +69,6 @@ func printFetched(e *cli.Env, r download.Result) error {
 		note = "downloaded without encryption from " + r.URL + ": compare its SHA-256 with a trusted copy\n"
 	}
 	_, err := fmt.Fprintf(e.Human(), "%s: %s, SHA-256 %s\n%snext: %s\n",
-		r.Archive, cli.FormatSize(r.Bytes), r.SHA256, note, shell.Command("mp data unpack {}", r.Dir))
+		r.Archive, quantity.FormatSize(r.Bytes), r.SHA256, note, shell.Command("mp data unpack {}", r.Dir))
 	return err
 }

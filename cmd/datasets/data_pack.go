@@ -11,6 +11,7 @@ import (
 	"mp/data"
 	"mp/data/pack"
 	"mp/internal/host"
+	"mp/internal/quantity"
 	"mp/internal/shell"
 	"mp/internal/table"
 )
@@ -77,7 +78,7 @@ func packData(ctx context.Context, e *cli.Env, dir string, names []string, o lau
 	for _, r := range rows {
 		lines = append(lines, []string{
 			r.Pack, fmt.Sprint(r.Images, " images"), fmt.Sprint(r.Classes, " classes"),
-			cli.FormatSize(r.Bytes), fmt.Sprintf("hash %.16s", r.Hash),
+			quantity.FormatSize(r.Bytes), fmt.Sprintf("hash %.16s", r.Hash),
 		})
 	}
 	_, err = fmt.Fprintf(e.Human(), "%snext: %s\n", table.Align("", lines), suggestTraining(dir, o))

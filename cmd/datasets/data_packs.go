@@ -12,6 +12,7 @@ import (
 	"mp/cmd/cli"
 	"mp/data/pack"
 	"mp/internal/plain"
+	"mp/internal/quantity"
 	"mp/internal/shell"
 	"mp/internal/table"
 	"mp/worker/packs"
@@ -75,7 +76,7 @@ func printPacks(e *cli.Env, r prune.PackList, deleted bool) error {
 }
 
 func formatPackRow(p packs.Entry, note string) []string {
-	return []string{p.Name, cli.FormatSize(p.Bytes), p.Used.Format(cli.MinuteLayout), note}
+	return []string{p.Name, quantity.FormatSize(p.Bytes), p.Used.Format(cli.MinuteLayout), note}
 }
 
 // pruneDatasetPacks lists the packs of the dataset dir, and removes those that o selects.
@@ -130,13 +131,13 @@ func printDatasetPacks(e *cli.Env, list launch.DatasetPacks, runs string, isDele
 	}
 	fmt.Fprintf(e.Human(), "%s\n%s", dir, table.Align("  ", rows, false, true, true))
 	if freeable > 0 {
-		fmt.Fprintf(e.Human(), "%s can be freed: %s\n", cli.FormatSize(freeable), shell.Command("mp data packs {} --runs {} --remove unused --yes", dir, runs))
+		fmt.Fprintf(e.Human(), "%s can be freed: %s\n", quantity.FormatSize(freeable), shell.Command("mp data packs {} --runs {} --remove unused --yes", dir, runs))
 	}
 	return nil
 }
 
 func formatDatasetPackRow(p launch.DatasetPack, note string) []string {
-	return []string{p.Name, cli.FormatSize(p.Bytes), fmt.Sprint(p.Images), pack.OriginalName(p.Path), plain.Escape(note)}
+	return []string{p.Name, quantity.FormatSize(p.Bytes), fmt.Sprint(p.Images), pack.OriginalName(p.Path), plain.Escape(note)}
 }
 
 func describePackUse(p launch.DatasetPack) string {

@@ -9,6 +9,7 @@ import (
 	"mp/app/launch"
 	"mp/cmd/cli"
 	"mp/data/pack"
+	"mp/internal/quantity"
 	"mp/internal/shell"
 	"mp/worker/packs"
 )
@@ -65,6 +66,6 @@ func pushData(ctx context.Context, e *cli.Env, dir, dest string, o launch.PackOp
 		return e.PrintJSON(r)
 	}
 	fmt.Fprintf(e.Human(), "%s: %d images, %s; uploaded %s\nnext: %s\n",
-		dest, r.Images, cli.FormatSize(r.Bytes), cli.FormatSize(r.Sent), shell.Command("mp worker --data {}", dest))
+		dest, r.Images, quantity.FormatSize(r.Bytes), quantity.FormatSize(r.Sent), shell.Command("mp worker --data {}", dest))
 	return nil
 }

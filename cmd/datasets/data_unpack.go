@@ -10,6 +10,7 @@ import (
 	"mp/data/download"
 	"mp/data/layout"
 	"mp/data/layout/reading"
+	"mp/internal/quantity"
 	"mp/internal/shell"
 )
 
@@ -52,6 +53,6 @@ func printUnpacked(ctx context.Context, e *cli.Env, r download.Unpacked) error {
 	} else if r.Missing > 0 {
 		next = fmt.Sprintf("unpack the other archives: %d of %d listed images are missing", r.Missing, r.Listed)
 	}
-	_, err := fmt.Fprintf(e.Human(), "%s: %d files, %s\nnext: %s\n", r.Dir, r.Files, cli.FormatSize(r.Bytes), next)
+	_, err := fmt.Fprintf(e.Human(), "%s: %d files, %s\nnext: %s\n", r.Dir, r.Files, quantity.FormatSize(r.Bytes), next)
 	return err
 }

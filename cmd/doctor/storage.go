@@ -10,6 +10,7 @@ import (
 	"mp/app/doctor/storage"
 	"mp/cmd/cli"
 	"mp/coordinator/server"
+	"mp/internal/quantity"
 	"mp/model/hub"
 )
 
@@ -39,7 +40,7 @@ func listStoredData(e *cli.Env, dataset string) (all []doctor.Finding) {
 	for _, p := range places {
 		all = append(all, doctor.Finding{
 			Group: "Stored data, and the commands that free it", Name: p.Kind, Mark: doctor.MarkOK,
-			Found: fmt.Sprintf("%s in %s: %s", cli.FormatSize(p.Bytes), p.Path, p.Note),
+			Found: fmt.Sprintf("%s in %s: %s", quantity.FormatSize(p.Bytes), p.Path, p.Note),
 			Path:  p.Path, Bytes: p.Bytes, Command: p.Command,
 		})
 	}

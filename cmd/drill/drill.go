@@ -104,7 +104,7 @@ func runAndPrint(ctx context.Context, e *cli.Env, o drill.Options, chosen []dril
 	}
 	if err == nil && result.Failed > 0 {
 		err = fmt.Errorf("%d of %s %w: %s",
-			result.Failed, quantity.Count(len(chosen), "drill", "drills"), errFailed, strings.Join(result.Failures(), ", "))
+			result.Failed, quantity.Count(len(chosen), "drill"), errFailed, strings.Join(result.Failures(), ", "))
 	}
 	return err
 }

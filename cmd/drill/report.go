@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
-	"time"
 
 	"mp/app/drill"
 	"mp/cmd/cli"
@@ -31,7 +30,7 @@ func printSummary(r *drill.Report, e *cli.Env) error {
 		tls = "with TLS"
 	}
 	_, err := fmt.Fprintf(e.Stdout, "%d passed, %d failed, %d skipped, in %s %s; %s, load average up to %.1f\n",
-		r.Passed, r.Failed, r.Skipped, formatSeconds(r.Seconds), tls, quantity.Count(r.Cores, "core", "cores"), r.Load)
+		r.Passed, r.Failed, r.Skipped, quantity.FormatSeconds(r.Seconds), tls, quantity.Count(r.Cores, "core"), r.Load)
 	return err
 }
 
@@ -47,16 +46,16 @@ func formatStatus(v drill.Result) string {
 
 // summaryRow returns the drill's cells in the summary table.
 func summaryRow(v drill.Result) []string {
-	row := []string{strconv.Itoa(v.Number), v.Drill, formatStatus(v), "-", "-", "-", "-", "-", formatSeconds(v.Seconds)}
+	row := []string{strconv.Itoa(v.Number), v.Drill, formatStatus(v), "-", "-", "-", "-", "-", quantity.FormatSeconds(v.Seconds)}
 	if v.SkipReason != "" {
 		return row
 	}
 
 	if v.Detect > 0 {
-		row[3] = formatSeconds(v.Detect)
+		row[3] = quantity.FormatSeconds(v.Detect)
 	}
 	if v.Recover > 0 {
-		row[4] = formatSeconds(v.Recover)
+		row[4] = quantity.FormatSeconds(v.Recover)
 	}
 
 	if v.Steps == 0 { // the drill stopped before it compared the results
@@ -89,14 +88,10 @@ func formatChecks(v drill.Result) string {
 	}
 	_ = cli.WriteTable(&b, []string{"", "check", "got", "want"}, rows)
 
-	fmt.Fprintf(&b, "  %s: %s in %s", v.Drill, formatStatus(v), formatSeconds(v.Seconds))
+	fmt.Fprintf(&b, "  %s: %s in %s", v.Drill, formatStatus(v), quantity.FormatSeconds(v.Seconds))
 	if v.Error != "" {
 		fmt.Fprintf(&b, ": %s", v.Error)
 	}
 	b.WriteString("\n\n")
 	return b.String()
-}
-
-func formatSeconds(s float64) string {
-	return quantity.FormatDuration(time.Duration(s * float64(time.Second)))
 }

@@ -71,16 +71,16 @@ func printSoak(s drill.SoakResult, e *cli.Env, o drill.SoakOptions) error {
 	goodput := "unknown: no epoch was free of faults; increase --minutes or --every"
 	if s.StepSeconds > 0 {
 		goodput = fmt.Sprintf("%.1f %%: %s of %s, at %s per fault-free step",
-			100*s.Fraction, formatSeconds(s.UsefulSeconds), formatSeconds(s.WallSeconds), quantity.Milliseconds(s.StepSeconds))
+			100*s.Fraction, quantity.FormatSeconds(s.UsefulSeconds), quantity.FormatSeconds(s.WallSeconds), quantity.Milliseconds(s.StepSeconds))
 	}
 
 	rows := [][]string{
 		{"faults injected", fmt.Sprintf("%s; one every %s on average", strings.Join(injected, ", "), o.Every)},
 		{"committed steps", quantity.Thousands(s.CommittedSteps)},
 		{"goodput", goodput},
-		{"detected after", fmt.Sprintf("median %s, p99 %s", formatSeconds(s.DetectMedian), formatSeconds(s.DetectP99))},
+		{"detected after", fmt.Sprintf("median %s, p99 %s", quantity.FormatSeconds(s.DetectMedian), quantity.FormatSeconds(s.DetectP99))},
 		{"next step after", fmt.Sprintf("median %s, p99 %s, counted from detection",
-			formatSeconds(s.RecoverMedian), formatSeconds(s.RecoverP99))},
+			quantity.FormatSeconds(s.RecoverMedian), quantity.FormatSeconds(s.RecoverP99))},
 		{"unrecoverable", fmt.Sprint(s.Unrecoverable)},
 		{"samples lost", fmt.Sprintf("%d, repeated %d; %d of %d complete epochs verified",
 			s.SamplesLost, s.SamplesRepeated, s.EpochsVerified, s.EpochsComplete)},

@@ -9,6 +9,7 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator/server"
 	"mp/internal/plain"
+	"mp/internal/quantity"
 	"mp/internal/table"
 )
 
@@ -69,7 +70,7 @@ func printRemoved(e *cli.Env, removed []prune.Job, o prune.JobOptions) error {
 	}
 	rows := [][]string{{"job", "state", "run", "size", "ended", ""}}
 	for _, j := range removed {
-		rows = append(rows, []string{j.ID, j.State, j.Directory, cli.FormatSize(j.Bytes), j.Ended.Format(cli.MinuteLayout), cli.RemovalNote(o.Delete)})
+		rows = append(rows, []string{j.ID, j.State, j.Directory, quantity.FormatSize(j.Bytes), j.Ended.Format(cli.MinuteLayout), cli.RemovalNote(o.Delete)})
 	}
 	fmt.Fprint(e.Human(), table.Align("", rows, false, false, false, true))
 	return nil

@@ -113,7 +113,7 @@ func TestWatchShowsHistoryAndLiveEvents(t *testing.T) {
 		t.Fatal(err)
 	}
 	text := w.out.String()
-	for _, want := range []string{"old event 8", "worker 3 vanished", "next step after 0.6 s", "best top-1   41.02% in epoch 25", "1m30s", "Next: mp jobs fetch job-1 --coordinator 127."} {
+	for _, want := range []string{"old event 8", "worker 3 vanished", "next step after 0.60s", "best top-1   41.02% in epoch 25", "1m30s", "Next: mp jobs fetch job-1 --coordinator 127."} {
 		if strings.Count(text, want) != 1 {
 			t.Errorf("%q appears %d times, want once:\n%s", want, strings.Count(text, want), text)
 		}

@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"strings"
 	"time"
+
+	"mp/internal/quantity"
 )
 
 // Admission is the leader's response to a Hello, the message with which a worker connects. Exactly
@@ -64,7 +66,7 @@ func (l *Leader) Admit(now time.Duration, s *State, h Hello) Admission {
 	case w.isSameProcess(h): // transient, so it is not logged
 		return Admission{Refusal: deviceInUse(w, h)}
 	case now-p.lastHeartbeat > 3*l.heartbeatInterval:
-		silence := formatSeconds((now - p.lastHeartbeat).Seconds())
+		silence := quantity.FormatDuration(now - p.lastHeartbeat)
 		text := fmt.Sprintf("%s still owns %s; its last heartbeat was %s ago", w.shortName(), h.Device, silence)
 		return Admission{Refusal: &Refusal{Kind: RefuseFenced, Text: text, Advice: "retry shortly"}}
 	}

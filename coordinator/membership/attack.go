@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"mp/internal/quantity"
 )
 
 // An attack job borrows workers from training jobs. Its client, the process that submitted it, uploads each part's
@@ -162,7 +164,7 @@ func (l *Leader) scheduleAttacks(now time.Duration, s *State, demands []demand, 
 		if reason := l.reclaimFailedParts(now, j, ls); reason != "" {
 			out = append(out, Command{SetAttack: &SetAttack{Job: j.ID, State: JobFailed, Reason: reason}})
 		} else if now > ls.renewedAt+timeout {
-			reason = "its client has been gone for " + formatSeconds(timeout.Seconds())
+			reason = "its client has been gone for " + quantity.FormatDuration(timeout)
 			out = append(out, Command{SetAttack: &SetAttack{Job: j.ID, State: JobCanceled, Reason: reason}})
 		} else {
 			jobs = append(jobs, j)
@@ -241,7 +243,7 @@ func (l *Leader) reclaimFailedParts(now time.Duration, j *Job, ls *lease) (reaso
 			failure = p.preparedFor(j).Waiting
 			ls.excluded = append(ls.excluded, id)
 		case now > max(p.lastProgress, ls.assignments[id].since)+timeout:
-			failure = "it has made no progress for " + formatSeconds(timeout.Seconds())
+			failure = "it has made no progress for " + quantity.FormatDuration(timeout)
 			ls.excluded = append(ls.excluded, id)
 		default:
 			continue

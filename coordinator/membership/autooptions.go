@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"mp/internal/quantity"
 	"mp/internal/sharding"
 )
 
@@ -43,7 +44,7 @@ func (l *Leader) waitForMoreWorkers(now time.Duration, j *Job, ready int, purpos
 			return ""
 		}
 		due = latest
-		reason = fmt.Sprintf("waiting for the %d expected workers (up to %s) ", n, formatSeconds(l.config.Timeouts.Expect.Seconds()))
+		reason = fmt.Sprintf("waiting for the %d expected workers (up to %s) ", n, quantity.FormatDuration(l.config.Timeouts.Expect))
 	}
 	if now >= due {
 		return ""
@@ -91,7 +92,7 @@ func (l *Leader) buildStart(s *State, r request, o *choice, g grant) *Start {
 			usable := min(workers, parseShardOptions(j.Spec).limit)
 			start.Shards = uint32(sharding.ForCPUs(usable, int(j.Plan.Batch)))
 		}
-		text := fmt.Sprintf("%s for %s; %s", plural(int(start.Shards), "shard"), plural(workers, "worker"), start.Resolution)
+		text := fmt.Sprintf("%s for %s; %s", quantity.Count(int(start.Shards), "shard"), quantity.Count(workers, "worker"), start.Resolution)
 		start.Resolution = strings.TrimSuffix(text, "; ")
 	}
 	return start

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"mp/internal/quantity"
 )
 
 // faultThreshold is the number of faults within the fault window, Timeouts.Window, at which a
@@ -89,7 +91,7 @@ func (l *liveness) detectFailure(now time.Duration, w *Worker, p *peer, s *State
 	if p.memberOf != nil && len(p.memberOf.accusers[w.ID]) > 0 {
 		report = p.memberOf.fault
 	}
-	noHeartbeat := func() string { return "no heartbeat for " + formatSeconds(silence.Seconds()) }
+	noHeartbeat := func() string { return "no heartbeat for " + quantity.FormatDuration(silence) }
 	accusation := func() string { return fmt.Sprintf(", and %s reports: %s", s.Name(report.reporter), report.fault.Text) }
 
 	switch {
@@ -118,7 +120,7 @@ func (l *liveness) detectFailure(now time.Duration, w *Worker, p *peer, s *State
 	if len(l.accusations) > 0 {
 		if times := l.withinWindow(now, l.accusations[w.ID]); len(times) >= faultThreshold {
 			delete(l.accusations, w.ID)
-			text := fmt.Sprintf("other workers blamed it for %d faults within %s", len(times), formatSeconds(t.Window.Seconds()))
+			text := fmt.Sprintf("other workers blamed it for %d faults within %s", len(times), quantity.FormatDuration(t.Window))
 			return pendingRemoval{detectedAt: now, leave: &Leave{Cause: Accused, Text: text}}
 		}
 	}

@@ -3,6 +3,8 @@ package membership
 import (
 	"slices"
 	"time"
+
+	"mp/internal/quantity"
 )
 
 // This file handles ring faults and stalled members of a view. A fault report names a suspect, the member that the
@@ -128,7 +130,7 @@ func (jc *controller) checkRing(now time.Duration) {
 		}
 	}
 	if members > 0 && hung == members && jc.fault == nil {
-		text := "all workers are waiting in the all-reduce, with no progress for " + formatSeconds(timeout.Seconds())
+		text := "all workers are waiting in the all-reduce, with no progress for " + quantity.FormatDuration(timeout)
 		jc.fault = &faultReport{at: now, fault: Fault{Kind: "silence", Text: text}}
 	}
 }
@@ -145,7 +147,7 @@ func (jc *controller) detectStall(now time.Duration, p *peer) pendingRemoval {
 	if timeout == 0 || stalled <= timeout {
 		return pendingRemoval{}
 	}
-	text := "sends heartbeats but has made no progress for " + formatSeconds(stalled.Seconds())
+	text := "sends heartbeats but has made no progress for " + quantity.FormatDuration(stalled)
 	if stalled > 2*timeout && jc.isAwaited(p.worker.ID) {
 		leave := &Leave{Cause: Stuck, DetectSeconds: stalled.Seconds(), Text: "it " + text + " while other workers wait"}
 		return pendingRemoval{detectedAt: now, leave: leave}

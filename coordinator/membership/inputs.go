@@ -3,6 +3,8 @@ package membership
 import (
 	"fmt"
 	"slices"
+
+	"mp/internal/quantity"
 )
 
 // MissingInputs returns the job's input files, those that its options refer to, that no coordinator
@@ -18,7 +20,7 @@ func (j *Job) MissingInputs() []FileState {
 func uploadWaitText(missing []FileState) string {
 	text := fmt.Sprintf("waiting for the upload of %s (%d bytes)", missing[0].Path, missing[0].Size)
 	if n := len(missing) - 1; n > 0 {
-		text += fmt.Sprintf(" and %s", plural(n, "more file"))
+		text += fmt.Sprintf(" and %s", quantity.Count(n, "more file"))
 	}
 	return text + ": rerun the same `mp submit` command to resume the upload"
 }

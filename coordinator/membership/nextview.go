@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"mp/internal/quantity"
 	"mp/internal/shell"
 )
 
@@ -236,7 +237,7 @@ func (jc *controller) rollBack(now time.Duration, j *Job) []Command {
 	if due := jc.stateLostAt + jc.config.Timeouts.StateWait; now < due {
 		jc.scheduleWakeup(due)
 		reason := fmt.Sprintf("no worker has the training state of update %d; waiting %s for one to reconnect",
-			j.Update, formatSeconds(jc.config.Timeouts.StateWait.Seconds()))
+			j.Update, quantity.FormatDuration(jc.config.Timeouts.StateWait))
 		return jc.proposeIdleView(j, WaitState, reason, "")
 	}
 

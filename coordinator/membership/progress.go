@@ -1,6 +1,10 @@
 package membership
 
-import "fmt"
+import (
+	"fmt"
+
+	"mp/internal/quantity"
+)
 
 // applyProgress advances a job's committed update and completed epochs, and adds the reported
 // entries to its ledger. After a fault, it logs the recovery time. It fails unless p is from the
@@ -28,7 +32,7 @@ func (a *applier) applyProgress(p *Progress) Result {
 	if r := finiteOrZero(p.RecoverSeconds); r > 0 {
 		a.emit(Event{
 			Topic: TopicView, Job: j.ID, View: p.View, Update: p.Update, RecoverSeconds: r,
-			Text: "next step after " + formatSeconds(r),
+			Text: "next step after " + quantity.FormatSeconds(r),
 		})
 	}
 	return Result{Events: a.events}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"mp/internal/quantity"
 )
 
 // This file quarantines devices that fail repeatedly: they stay out of views for a while, unless
@@ -69,7 +71,7 @@ func (l *liveness) updateQuarantines(now time.Duration, s *State) []Command {
 		}
 		duration := l.config.quarantineDuration(count)
 		l.startQuarantineTimer(now, d, duration)
-		window := formatSeconds(l.config.Timeouts.Window.Seconds())
+		window := quantity.FormatDuration(l.config.Timeouts.Window)
 		out = append(out, Command{Quarantine: &Quarantine{
 			Machine: d.machine, Device: d.device, Seconds: duration.Seconds(),
 			Reason: fmt.Sprintf("%s on machine %s failed %d times within %s", d.device, d.machine, len(times), window),
@@ -149,7 +151,7 @@ func (a *applier) applyQuarantine(q *Quarantine) Result {
 	r.Until = a.time + int64(q.Seconds*1e9)
 	r.Reason = truncate(q.Reason, maxText)
 	a.emit(Event{Topic: TopicQuarantine, Warning: true, View: a.View.Number,
-		Text:   fmt.Sprintf("%s: quarantined for %s, unless it is needed", r.Reason, formatSeconds(q.Seconds)),
+		Text:   fmt.Sprintf("%s: quarantined for %s, unless it is needed", r.Reason, quantity.FormatSeconds(q.Seconds)),
 		Advice: "investigate the failures; other workers take over its shards meanwhile"})
 	return Result{Events: a.events}
 }

@@ -6,12 +6,13 @@ import (
 	"slices"
 	"time"
 
+	"mp/internal/quantity"
 	"mp/internal/shell"
 )
 
 // shortageText returns the wait reason of a job that has too few workers.
 func shortageText(workers, required int) string {
-	return fmt.Sprintf("%s of %d required: waiting for %d more", plural(workers, "worker"), required, required-workers)
+	return fmt.Sprintf("%s of %d required: waiting for %d more", quantity.Count(workers, "worker"), required, required-workers)
 }
 
 // scanQueue returns the commands that start the first queued job that has been granted enough
@@ -130,7 +131,7 @@ func (s *State) Waiting(j *Job) string {
 	}
 	slices.SortFunc(ahead, func(x, y string) int { return cmp.Compare(jobNumber(x), jobNumber(y)) })
 	if len(ahead) > 6 {
-		ahead = []string{plural(len(ahead), "job")}
+		ahead = []string{quantity.Count(len(ahead), "job")}
 	}
 	if s.Level < ConcurrentLevel {
 		return "waiting for " + formatList(ahead) + " to end; jobs run concurrently once every coordinator is upgraded"

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"mp/internal/median"
+	"mp/internal/quantity"
 )
 
 // This file detects stragglers and rebalances shards by measured speed.
@@ -124,13 +125,13 @@ func (jc *controller) reportStragglers(j *Job, update uint64) []Command {
 // typical and earliest are the results of medianShardSeconds and findEarliestArrival.
 func (jc *controller) describeSlowCompute(p *peer, typical float64, earliest arrival) string {
 	if t := finiteOrZero(p.status.ShardSeconds); t > slowFactor*typical && typical > 0 {
-		return fmt.Sprintf("%s per shard, compared with %s on other workers", formatSeconds(t), formatSeconds(typical))
+		return fmt.Sprintf("%s per shard, compared with %s on other workers", quantity.FormatSeconds(t), quantity.FormatSeconds(typical))
 	}
 	if wait := jc.unexplainedWait(p, earliest); wait > 0 {
-		return fmt.Sprintf("other workers wait %s per step longer than its shards explain", formatSeconds(wait))
+		return fmt.Sprintf("other workers wait %s per step longer than its shards explain", quantity.FormatSeconds(wait))
 	}
 	if wait := jc.avoidableDataWait(p); wait > 0 && len(jc.ranks) > 1 {
-		return fmt.Sprintf("it waits %s per step for its data", formatSeconds(jc.dataWait.seconds))
+		return fmt.Sprintf("it waits %s per step for its data", quantity.FormatSeconds(jc.dataWait.seconds))
 	}
 	return ""
 }
@@ -155,7 +156,7 @@ func (jc *controller) describeSlowLink(rank int, typical float64) string {
 	others := median.Lower(delays)
 	significant := delay-others > slowWaitFraction*finiteOrZero(next.status.StepSeconds) && delay > 0.01
 	if delay > slowFactor*others && significant {
-		return fmt.Sprintf("its network delay is %s per step, compared with %s on other workers", formatSeconds(delay), formatSeconds(others))
+		return fmt.Sprintf("its network delay is %s per step, compared with %s on other workers", quantity.FormatSeconds(delay), quantity.FormatSeconds(others))
 	}
 	return ""
 }
@@ -379,7 +380,7 @@ func describeRebalance(candidates []candidate, assignees []assignee, caughtUp in
 			return fmt.Sprintf("rebalanced shards by speed: %s computes %d instead of %d", w.displayName(), after, before)
 		}
 		if caughtUp > 0 && before == 0 && after > 0 {
-			reason := w.displayName() + " has caught up and computes " + plural(after, "shard")
+			reason := w.displayName() + " has caught up and computes " + quantity.Count(after, "shard")
 			if caughtUp > 1 {
 				reason += fmt.Sprintf("; %d more have caught up", caughtUp-1)
 			}

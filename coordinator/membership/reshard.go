@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"mp/internal/quantity"
 	"mp/internal/sharding"
 )
 
@@ -164,11 +165,11 @@ func (jc *controller) reshard(now time.Duration, s *State, j *Job, isIntact bool
 	switch {
 	case isDue && isFull && !r.limitLogged:
 		r.limitLogged = true
-		text := fmt.Sprintf("%s keeps %s: its options have no room for another change", j.ID, plural(shards, "shard"))
+		text := fmt.Sprintf("%s keeps %s: its options have no room for another change", j.ID, quantity.Count(shards, "shard"))
 		return []Command{{Note: &Note{Topic: TopicJob, Job: j.ID, Warning: true, Text: text, Advice: "resume it with another --shards"}}}, true
 	case isDue && !isFull && !wasStopping:
 		r.stopping = true
-		reason := fmt.Sprintf("resharding for %s (--reshard-after)", plural(r.workers, "worker"))
+		reason := fmt.Sprintf("resharding for %s (--reshard-after)", quantity.Count(r.workers, "worker"))
 		return jc.proposeView(&SetView{Base: jc.view.Number, Job: j.ID, Members: jc.view.Members, Save: true, Reason: reason}), true
 	case isDue && wasStopping && !jc.isStopped(holders):
 		r.stopping = true
@@ -177,11 +178,11 @@ func (jc *controller) reshard(now time.Duration, s *State, j *Job, isIntact bool
 		change := sharding.Change{Step: int(step), Shards: r.findFasterShards(j)}
 		v := jc.buildReshardedView(j, change.Shards)
 		v.ShardChanges = append(slices.Clone(r.changes), change).String()
-		v.Reason = fmt.Sprintf("%s instead of %d after update %d", plural(change.Shards, "shard"), shards, step)
+		v.Reason = fmt.Sprintf("%s instead of %d after update %d", quantity.Count(change.Shards, "shard"), shards, step)
 		return jc.proposeView(v), true
 	case shards != int(j.Plan.Shards):
 		v := jc.buildReshardedView(j, shards)
-		v.Reason = plural(shards, "shard") + ", as recorded for these steps"
+		v.Reason = quantity.Count(shards, "shard") + ", as recorded for these steps"
 		return jc.proposeView(v), true
 	}
 	return nil, false

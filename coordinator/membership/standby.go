@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"mp/internal/quantity"
 )
 
 // standbyDurationFactor is the length of a worker's first standby, in units of
@@ -147,7 +149,7 @@ func (jc *controller) reviewStandby(now time.Duration, j *Job, minWorkers int) [
 			Advice: "check the network and the batch size with `mp doctor --cluster`",
 		}
 		detail := fmt.Sprintf("a step takes %s with it, of which %s is communication and waiting, and about %s without it",
-			formatSeconds(m.step), formatSeconds(m.wait), formatSeconds(predicted))
+			quantity.FormatSeconds(m.step), quantity.FormatSeconds(m.wait), quantity.FormatSeconds(predicted))
 		if allowed {
 			n.Text = c.worker.displayName() + " is on standby: " + detail
 			jc.putOnStandby(now, c.peer, n.Text, m.step-m.transient)

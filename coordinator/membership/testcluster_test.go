@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"mp/internal/quantity"
 )
 
 // testCluster is a cluster of simulated workers. A step takes one tick, or more while a worker is
@@ -189,7 +191,7 @@ func (s *testCluster) apply(c Command) Result {
 		}
 		extra := ""
 		if e.DetectSeconds > 0 {
-			extra += fmt.Sprintf(" [noticed after %s]", formatSeconds(e.DetectSeconds))
+			extra += fmt.Sprintf(" [noticed after %s]", quantity.FormatSeconds(e.DetectSeconds))
 		}
 		if e.Advice != "" {
 			extra += " (" + e.Advice + ")"

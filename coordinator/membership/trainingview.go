@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"mp/internal/machineid"
+	"mp/internal/quantity"
 )
 
 // proposeTrainingView decides the members and shards of a running job, and returns nil if the
@@ -219,9 +220,9 @@ func (jc *controller) explainView(s *State, j *Job, hadMembers, isRetry bool, de
 		}
 		return fmt.Sprintf("%s %s: %s (%s); all workers are alive, retrying", text, j.describePosition(), report.fault.Text, report.fault.Kind), advice
 	case !hadMembers && jc.view.Job != j.ID && j.Update == 0:
-		return fmt.Sprintf("%s starts with %s", j.ID, plural(len(jc.candidates), "worker")) + jc.describeUnusedWorkers(), ""
+		return fmt.Sprintf("%s starts with %s", j.ID, quantity.Count(len(jc.candidates), "worker")) + jc.describeUnusedWorkers(), ""
 	case !hadMembers:
-		return fmt.Sprintf("%s resumes with %s", j.ID, plural(len(jc.candidates), "worker")), ""
+		return fmt.Sprintf("%s resumes with %s", j.ID, quantity.Count(len(jc.candidates), "worker")), ""
 	}
 
 	var joiners []string

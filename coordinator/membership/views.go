@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"mp/internal/quantity"
 )
 
 // applySetView validates a new view, gives it the next number and makes it replace view v.Base. It
@@ -231,5 +233,5 @@ func (a *applier) describeMovedShards(v *SetView, old View) string {
 	case shards == 0:
 		return "it had no shards"
 	}
-	return fmt.Sprintf("%s %s moved to %s", pronoun, plural(shards, "shard"), formatList(names))
+	return fmt.Sprintf("%s %s moved to %s", pronoun, quantity.Count(shards, "shard"), formatList(names))
 }

@@ -13,6 +13,7 @@ import (
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
 	"mp/data/layout/tables"
+	"mp/internal/quantity"
 )
 
 // archivesToUnpack returns the archives in f, unless f has images other than those unpacked from
@@ -77,7 +78,7 @@ func (r *opener) openArchives(ctx context.Context, archives []string) (*Root, er
 	if err != nil {
 		return nil, err
 	}
-	return openUnpacked(ctx, parent, fmt.Sprintf("%s unpacked in %s", naming.Pluralize(len(archives), "archive"), parent), o, unpackedDirs...)
+	return openUnpacked(ctx, parent, fmt.Sprintf("%s unpacked in %s", quantity.Count(len(archives), "archive"), parent), o, unpackedDirs...)
 }
 
 // openUnpacked opens a folder of unpacked archives. Nested archives are not unpacked, because an

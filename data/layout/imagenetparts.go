@@ -17,6 +17,7 @@ import (
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
 	"mp/internal/plain"
+	"mp/internal/quantity"
 )
 
 // This file opens each part of ImageNet as a dataset of its own, and joins them.
@@ -161,7 +162,7 @@ func (p *imageNetParts) openBoth(ctx context.Context, o reading.Options) (*Root,
 		Skipped: slices.Concat(root.summary.Skipped, val.Skipped()),
 	}
 	if untrained := len(indices) - len(trainIndices); untrained > 0 {
-		root.summary.AddNote("there are no training images of %s", naming.Pluralize(untrained, "validation class"))
+		root.summary.AddNote("there are no training images of %s", quantity.Count(untrained, "validation class"))
 	}
 	return root, nil
 }

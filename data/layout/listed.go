@@ -16,6 +16,7 @@ import (
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
 	"mp/internal/plain"
+	"mp/internal/quantity"
 )
 
 // layout provides the images of a dataset.
@@ -132,7 +133,7 @@ func buildRoot(m *inventory.Labeler, validation *Root) (*Root, error) {
 			m.Dir, filetree.RelativePath(m.Dir, l.origins[data.Train]), filetree.RelativePath(m.Dir, l.origins[data.Val]), m.Overlaps.Example)
 	case m.Conflicts.Count > max(1, len(train)/1000):
 		reason := fmt.Sprintf("%s listed with two labels, such as %s; each image must have one class",
-			naming.Pluralize(m.Conflicts.Count, "image"), m.Conflicts.Example)
+			quantity.Count(m.Conflicts.Count, "image"), m.Conflicts.Example)
 		if alternatives := m.SuggestAnnotators(); alternatives != nil {
 			return nil, m.AmbiguityError(reason, alternatives)
 		}
@@ -195,7 +196,7 @@ func buildRoot(m *inventory.Labeler, validation *Root) (*Root, error) {
 
 	if dividedGroups.Count > 0 {
 		m.Summary.AddNote("the given splits divide groups: %s, such as %s, share a group with another split",
-			naming.Pluralize(dividedGroups.Count, "image"), dividedGroups.Example)
+			quantity.Count(dividedGroups.Count, "image"), dividedGroups.Example)
 	}
 	if m.Options.SplitValues != "" && cmp.Or(m.Description.Primary().SplitColumn, reading.None) == reading.None {
 		m.Summary.AddWarning("--split-values has no effect, because no column assigns the splits; name one with --split-column")
@@ -291,11 +292,11 @@ func assignClasses(m *inventory.Labeler, l *listedLayout) ([]string, error) {
 		l.bySplit[split] = kept
 		origin := filetree.RelativePath(m.Dir, l.origins[split])
 		if dropped.Count > 0 && split == data.Test {
-			m.Summary.AddSkipped("%s in %s outside the training classes, such as %s", naming.Pluralize(dropped.Count, "image"), origin, dropped.Example)
+			m.Summary.AddSkipped("%s in %s outside the training classes, such as %s", quantity.Count(dropped.Count, "image"), origin, dropped.Example)
 		} else if dropped.Count > 0 {
 			names := slices.Sorted(maps.Keys(unknownClasses))
 			reason := fmt.Sprintf("%s has %s missing from %s: %s (see %s); each validation class needs training images of the same name",
-				origin, naming.Pluralize(len(names), "class"), filetree.RelativePath(m.Dir, l.origins[data.Train]), plain.JoinTruncated(names, naming.MaxListedNames), dropped.Example)
+				origin, quantity.Count(len(names), "class"), filetree.RelativePath(m.Dir, l.origins[data.Train]), plain.JoinTruncated(names, naming.MaxListedNames), dropped.Example)
 			val := m.Description.Splits[split]
 			lacksNames := naming.ParseIndices(names) != nil && naming.ParseIndices(classes) == nil
 			if lacksNames && val != nil && reading.IsTable(val.Labels) {
@@ -396,7 +397,7 @@ func checkContradictions(m *inventory.Labeler) error {
 
 	table := m.ContradictingTable
 	m.Summary.Contradiction = fmt.Sprintf("%s gives other labels to %s, such as %s; if it lists other images of the same names, restore their folder",
-		table, naming.Pluralize(e.Count, "training image"), e.Example)
+		table, quantity.Count(e.Count, "training image"), e.Example)
 	if !m.AsksQuestions() {
 		m.Summary.AddNote("%s", m.Summary.Contradiction)
 		return nil

@@ -9,6 +9,7 @@ import (
 
 	"mp/data/layout/naming"
 	"mp/internal/plain"
+	"mp/internal/quantity"
 )
 
 // outcome counts the images and classes of one reading of a dataset.
@@ -93,5 +94,5 @@ func describeOutcomes(folds []*outcome) string {
 	}
 
 	classes := folds[0].classes
-	return fmt.Sprintf("%s images; %s: %s", strings.Join(parts, ", "), naming.Pluralize(len(classes), "class"), plain.JoinTruncated(classes, 3))
+	return fmt.Sprintf("%s images; %s: %s", strings.Join(parts, ", "), quantity.Count(len(classes), "class"), plain.JoinTruncated(classes, 3))
 }

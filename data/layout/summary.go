@@ -17,6 +17,7 @@ import (
 	"mp/data/layout/reading"
 	"mp/data/layout/tables"
 	"mp/internal/plain"
+	"mp/internal/quantity"
 	"mp/internal/textfile"
 )
 
@@ -127,16 +128,16 @@ func summarize(m *inventory.Labeler, classes []string, unassigned []int) {
 		{unlisted, "image", "not in any list"},
 	} {
 		if c.Count > 0 {
-			s.AddSkipped("%s %s, such as %s", naming.Pluralize(c.Count, c.noun), c.why, c.Example)
+			s.AddSkipped("%s %s, such as %s", quantity.Count(c.Count, c.noun), c.why, c.Example)
 		}
 	}
 
 	if e := m.Overlaps; e.Count > 0 {
-		s.AddNote("%s, such as %s, are listed for training and for another split, and are not trained on", naming.Pluralize(e.Count, "image"), e.Example)
+		s.AddNote("%s, such as %s, are listed for training and for another split, and are not trained on", quantity.Count(e.Count, "image"), e.Example)
 	}
 	if e := m.Relabeled; e.Count > 0 {
 		s.AddWarning("--val-data has other labels than the training split for %s, such as %s: if it lists other images of the same names, "+
-			"put it in their folder, and pass that", naming.Pluralize(e.Count, "image"), e.Example)
+			"put it in their folder, and pass that", quantity.Count(e.Count, "image"), e.Example)
 	}
 	if len(m.Filter) > 0 && filtered.Count == 0 {
 		s.AddNote("the filter %s leaves out no image", reading.FormatFilter(m.Filter))
@@ -255,13 +256,13 @@ func findPossibleClassFile(r *dataset.Reader) string {
 // addSkippedFiles reports the files that are not used, by kind.
 func addSkippedFiles(s *dataset.Summary, skipped [naming.NumFileKinds]filetree.SkippedFiles) {
 	if l := skipped[naming.HEIFFile]; l.Files > 0 {
-		s.AddSkipped("%s, such as %s: %s", naming.Pluralize(l.Files, "HEIC or AVIF photograph"), l.Example, detect.HEIFAdvice)
+		s.AddSkipped("%s, such as %s: %s", quantity.Count(l.Files, "HEIC or AVIF photograph"), l.Example, detect.HEIFAdvice)
 	}
 	if l := skipped[naming.MisnamedImage]; l.Files > 0 {
 		s.AddSkipped("%s", detect.DescribeMisnamed(l))
 	}
 	if l := skipped[naming.OtherFile]; l.Files > 0 {
-		s.AddSkipped("%s, such as %s", naming.Pluralize(l.Files, "other file"), l.Example)
+		s.AddSkipped("%s, such as %s", quantity.Count(l.Files, "other file"), l.Example)
 	}
 
 	for _, k := range []struct {
@@ -274,7 +275,7 @@ func addSkippedFiles(s *dataset.Summary, skipped [naming.NumFileKinds]filetree.S
 		{naming.SystemFile, "hidden or system item"},
 	} {
 		if l := skipped[k.kind]; l.Files > 0 {
-			s.AddSkipped("%s, such as %s", naming.Pluralize(l.Files, k.what), l.Example)
+			s.AddSkipped("%s, such as %s", quantity.Count(l.Files, k.what), l.Example)
 		}
 	}
 }
@@ -310,7 +311,7 @@ func (r *Root) Skipped() []string {
 func (r *Root) describeSkipped(absent inventory.FaultCounter) []string {
 	var lines []string
 	if absent.Count > 0 {
-		images := naming.Pluralize(absent.Count, "listed image")
+		images := quantity.Count(absent.Count, "listed image")
 		lines = append(lines, fmt.Sprintf("%s missing, such as %s; each counts as unreadable (--skip-bad)", images, absent.Example))
 	}
 	return append(lines, r.summary.Skipped...)
@@ -400,7 +401,7 @@ func (r *Root) describeTest(existing map[data.Split][]data.Entry) string {
 	case len(test) == 0:
 		return ""
 	case len(labeled) == 0:
-		return naming.Pluralize(len(test), "image") + " without labels"
+		return quantity.Count(len(test), "image") + " without labels"
 	}
 
 	text := r.describeClassSizes(labeled)
@@ -469,11 +470,12 @@ func (r *Root) describeClassSizes(entries []data.Entry) string {
 	}
 	slices.Sort(counts)
 
-	text := naming.Pluralize(len(entries), "image")
+	text := quantity.Count(len(entries), "image")
 	smallest := counts[0]
 	largest := counts[len(counts)-1]
 	if smallest == largest {
-		return fmt.Sprintf("%s, %d per class", text, largest)
+		return fmt.Sprintf("%s, %s per class", text, quantity.Thousands(largest))
 	}
-	return fmt.Sprintf("%s, %d to %d per class, median %d", text, smallest, largest, counts[len(counts)/2])
+	return fmt.Sprintf("%s, %s to %s per class, median %s",
+		text, quantity.Thousands(smallest), quantity.Thousands(largest), quantity.Thousands(counts[len(counts)/2]))
 }

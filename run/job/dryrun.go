@@ -7,6 +7,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"mp/internal/quantity"
 	"mp/internal/table"
 )
 
@@ -70,10 +71,10 @@ func (s Spec) DryRun(info DryRunInfo, sources Sources, width int) string {
 	rows = nil
 	var total int64
 	for _, m := range info.Memory {
-		rows = append(rows, []string{m.Name, formatMiB(m.Bytes)})
+		rows = append(rows, []string{m.Name, quantity.FormatMemory(m.Bytes)})
 		total += m.Bytes
 	}
-	rows = append(rows, []string{"total", formatMiB(total)})
+	rows = append(rows, []string{"total", quantity.FormatMemory(total)})
 	fmt.Fprintf(&b, "Estimated memory\n%s\n", table.Align("  ", rows, false, true))
 
 	rows = [][]string{{"epoch", "step", "learning rate", "image"}}
@@ -108,5 +109,3 @@ func formatMillions(n int64) string {
 	}
 	return humanize.Comma((n+500_000)/1_000_000) + " M"
 }
-
-func formatMiB(n int64) string { return fmt.Sprintf("%s MiB", humanize.Comma((n+1<<19)>>20)) }

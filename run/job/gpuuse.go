@@ -4,8 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/dustin/go-humanize/english"
-
+	"mp/internal/quantity"
 	"mp/internal/sharding"
 )
 
@@ -52,8 +51,8 @@ func (u *GPUUse) String() string { return strings.Join(u.Lines(), "\n  ") }
 
 // Lines returns the utilization as text, followed by the advice.
 func (u *GPUUse) Lines() []string {
-	text := fmt.Sprintf("%s, %s busy with %s of %s", english.Plural(u.GPUs, "GPU", "GPUs"), formatPercent(u.Utilization),
-		english.Plural(u.Shards, "shard", "shards"), describeShardSize(sharding.Split{Batch: u.BatchSize, Shards: u.Shards}))
+	text := fmt.Sprintf("%s, %s busy with %s of %s", quantity.Count(u.GPUs, "GPU"), formatPercent(u.Utilization),
+		quantity.Count(u.Shards, "shard"), describeShardSize(sharding.Split{Batch: u.BatchSize, Shards: u.Shards}))
 	return append([]string{text}, u.Advice...)
 }
 

@@ -356,7 +356,7 @@ func TestDryRun(t *testing.T) {
 		Schedule: []SchedulePoint{{1, 0, 0, 128}, {60, 23399, 1e-8, 128}},
 	}, nil, 80)
 	t.Log("\n" + text)
-	for _, want := range []string{"128x64x64x64", "convolution", "linear, frozen", "4,932 M", "4,939 M", "365,028", "3,072 MiB", "3,073 MiB", "23,399", "1e-08", "100,000 training images"} {
+	for _, want := range []string{"128x64x64x64", "convolution", "linear, frozen", "4,932 M", "4,939 M", "365,028", "3.00 GiB", "23,399", "1e-08", "100,000 training images"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("no %q in\n%s", want, text)
 		}

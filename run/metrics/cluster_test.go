@@ -85,21 +85,21 @@ func TestConsolePrintsClusterEvents(t *testing.T) {
 	}
 	want := `15:04:05  worker 3 (host b, cuda:0) vanished at epoch 4 step 112: connection reset; its 2 shards went to workers 1 and 2
           see its log
-15:04:05  next step after 0.6 s
+15:04:05  next step after 0.61s
 15:04:05  worker 2 is slow: 0.9 s a shard, others 0.3 s
           is something else running there?
-15:04:05  coordinator b (b:7000) is the leader after a; leader election took 0.7 s
+15:04:05  coordinator b (b:7000) is the leader after a; leader election took 0.70s
 `
 	if got := show(Normal); got != want {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
 	verbose := show(Verbose)
 	for _, want := range []string{
-		"worker 3 (host b, cuda:0): 2 shards, 0.5 s each, 187 images/s, 1.5 GiB, ring wait 12 ms, all-reduce 200 ms (75% overlapped)",
+		"worker 3 (host b, cuda:0): 2 shards, 0.50s each, 187 images/s, 1.50 GiB, ring wait 12 ms, all-reduce 200 ms (75% overlapped)",
 		"worker 3 vanished\n",
 		"view 7: 2 workers: worker 3 (host b, cuda:0) vanished",
-		"view 7: next step after 0.6 s",
-		"goodput 91.2%: 1,200 steps of 0.25 s in 5m29s, 2 faults, detected after 0.004 s (p99 1.1 s), next step after 0.6 s (p99 2.5 s)",
+		"view 7: next step after 0.61s",
+		"goodput 91.2%: 1,200 steps of 0.25s in 5m29s, 2 faults, detected after 0.004s (p99 1.1s), next step after 0.60s (p99 2.5s)",
 	} {
 		if !strings.Contains(verbose, want) {
 			t.Errorf("verbose: no %q in\n%s", want, verbose)

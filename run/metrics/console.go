@@ -11,6 +11,7 @@ import (
 
 	"mp/internal/plain"
 	"mp/internal/progressbar"
+	"mp/internal/quantity"
 )
 
 // Level is the verbosity of a Console.
@@ -197,7 +198,7 @@ func (c *Console) stepRow(at time.Time, s Step) string {
 func (c *Console) epochRow(e Epoch) string {
 	text := fmt.Sprintf("%8s %11s %8s %8s %9s   %sin %s",
 		formatRatio(e.Epoch, e.Epochs), "train", formatLoss(e.Loss), formatPercent(e.Top1),
-		formatRate(e.ImagesPerSecond), c.formatTop5(e.Top5), formatSeconds(e.Seconds))
+		formatRate(e.ImagesPerSecond), c.formatTop5(e.Top5), quantity.FormatSeconds(e.Seconds))
 	for name, value := range e.Scalars.All() {
 		text += fmt.Sprintf(", %s %.4g", name, value)
 	}
@@ -207,7 +208,7 @@ func (c *Console) epochRow(e Epoch) string {
 func (c *Console) validationRow(v Validation) string {
 	text := fmt.Sprintf("%8s %11s %8s %8s %9s   %sin %s",
 		formatRatio(v.Epoch, v.Epochs), "validate", formatLoss(v.Loss), formatPercent(v.Top1),
-		formatRate(v.ImagesPerSecond), c.formatTop5(v.Top5), formatSeconds(v.Seconds))
+		formatRate(v.ImagesPerSecond), c.formatTop5(v.Top5), quantity.FormatSeconds(v.Seconds))
 	for _, m := range v.ClassMetric.List() {
 		text += fmt.Sprintf(", %s %s", m.Title, formatPercent(m.Value))
 	}
@@ -260,13 +261,13 @@ func (c *Console) messageText(at time.Time, s Message) string {
 // summaryBox formats the summary of a finished run. Suggested commands go below the box, so that
 // they can be copied.
 func (c *Console) summaryBox(s Summary) string {
-	title := fmt.Sprintf(" %s, %s ", s.Title, formatCount(s.Epochs, "epoch"))
+	title := fmt.Sprintf(" %s, %s ", s.Title, quantity.Count(s.Epochs, "epoch"))
 	lines := []string{fmt.Sprintf("best top-1   %s in epoch %d", formatPercent(s.BestTop1), s.BestEpoch)}
 	if !c.hidesTop5 {
 		lines = append(lines, fmt.Sprintf("best top-5   %s", formatPercent(s.BestTop5)))
 	}
 
-	elapsed := formatSeconds(s.Seconds)
+	elapsed := quantity.FormatSeconds(s.Seconds)
 	if s.Resumed {
 		elapsed += " since resuming"
 	}
@@ -276,7 +277,7 @@ func (c *Console) summaryBox(s Summary) string {
 	lines = append(lines, "time         "+elapsed)
 
 	if s.Adversarial != "" {
-		title = fmt.Sprintf(" %s, adversarial training with %s, %s ", s.Title, s.Adversarial, formatCount(s.Epochs, "epoch"))
+		title = fmt.Sprintf(" %s, adversarial training with %s, %s ", s.Title, s.Adversarial, quantity.Count(s.Epochs, "epoch"))
 		lines[0] += ", on clean validation images"
 	}
 	for _, m := range s.ClassMetric.List() {
@@ -302,7 +303,7 @@ func (c *Console) summaryBox(s Summary) string {
 		lines = append(lines, line)
 	}
 	if s.Skipped > 0 {
-		lines = append(lines, fmt.Sprintf("skipped      %s that cannot be read", formatCount(s.Skipped, "image")))
+		lines = append(lines, fmt.Sprintf("skipped      %s that cannot be read", quantity.Count(s.Skipped, "image")))
 	}
 	lines = append(lines, fmt.Sprintf("best model   %s", s.Checkpoint), fmt.Sprintf("run dir      %s", s.Directory))
 	if s.SHA256 != "" && c.cfg.Level == Verbose {

@@ -2,8 +2,8 @@ package metrics
 
 import (
 	"fmt"
-	"strconv"
-	"strings"
+
+	"mp/internal/quantity"
 
 	"github.com/dustin/go-humanize"
 )
@@ -30,13 +30,13 @@ func clusterMessage(e Event, verbose bool) (Message, bool) {
 func viewText(v View, verbose bool) string {
 	text := v.Reason
 	if v.RecoverSeconds > 0 {
-		text = "next step after " + formatLatency(v.RecoverSeconds)
+		text = "next step after " + quantity.FormatSeconds(v.RecoverSeconds)
 	}
 	if !verbose {
 		return text
 	}
 	if v.RecoverSeconds == 0 && v.Members != nil {
-		text = formatCount(len(v.Members), "worker") + ": " + text
+		text = quantity.Count(len(v.Members), "worker") + ": " + text
 	}
 	return fmt.Sprintf("view %d: %s", v.Number, text)
 }
@@ -47,7 +47,7 @@ func leaderText(l Leader) string {
 		text += " after " + l.Previous
 	}
 	if l.Seconds > 0 {
-		text += fmt.Sprintf("; leader election took %s", formatLatency(l.Seconds))
+		text += fmt.Sprintf("; leader election took %s", quantity.FormatSeconds(l.Seconds))
 	}
 	return text
 }
@@ -56,10 +56,10 @@ func leaderText(l Leader) string {
 // that the other workers wait for this one.
 func workerText(w Worker) string {
 	text := fmt.Sprintf("%s: %s, %s each, %s images/s, %s, ring wait %.0f ms, all-reduce %.0f ms (%.0f%% overlapped)",
-		w.Name, formatCount(len(w.Shards), "shard"), formatLatency(w.ShardSeconds), formatRate(w.ImagesPerSecond), formatBytes(w.MemoryBytes),
+		w.Name, quantity.Count(len(w.Shards), "shard"), quantity.FormatSeconds(w.ShardSeconds), formatRate(w.ImagesPerSecond), quantity.FormatMemory(w.MemoryBytes),
 		1000*w.ArrivalSkew, 1000*w.ReduceSeconds, 100*w.ReduceHidden)
 	if g := w.GPU; g != nil {
-		text += fmt.Sprintf(", %s of %s GPU memory used", formatBytes(g.UsedBytes), formatBytes(g.TotalBytes))
+		text += fmt.Sprintf(", %s of %s GPU memory used", quantity.FormatMemory(g.UsedBytes), quantity.FormatMemory(g.TotalBytes))
 		if g.Busy != nil {
 			text += fmt.Sprintf(", utilization %.0f%%", 100**g.Busy)
 		}
@@ -70,12 +70,12 @@ func workerText(w Worker) string {
 // goodputText formats the goodput, and the median and 99th percentile of the times to detect a fault and to
 // recover from it.
 func goodputText(g GoodputReport) string {
-	text := fmt.Sprintf("goodput %.1f%%: %s steps of %.3g s in %s, %s", 100*g.Fraction, humanize.Comma(int64(g.CommittedSteps)), g.StepSeconds,
-		formatSeconds(g.WallSeconds), formatCount(g.Faults, "fault"))
+	text := fmt.Sprintf("goodput %.1f%%: %s steps of %s in %s, %s", 100*g.Fraction, humanize.Comma(int64(g.CommittedSteps)), quantity.FormatSeconds(g.StepSeconds),
+		quantity.FormatSeconds(g.WallSeconds), quantity.Count(g.Faults, "fault"))
 	if g.Faults > 0 {
 		text += fmt.Sprintf(", detected after %s (p99 %s), next step after %s (p99 %s)",
-			formatLatency(g.DetectMedian), formatLatency(g.DetectP99),
-			formatLatency(g.RecoverMedian), formatLatency(g.RecoverP99))
+			quantity.FormatSeconds(g.DetectMedian), quantity.FormatSeconds(g.DetectP99),
+			quantity.FormatSeconds(g.RecoverMedian), quantity.FormatSeconds(g.RecoverP99))
 	}
 	return text
 }
@@ -91,33 +91,14 @@ func goodputSummary(g GoodputReport) string {
 	}
 	switch {
 	case g.Faults > 0:
-		text += formatCount(g.Faults, "fault") + " survived"
+		text += quantity.Count(g.Faults, "fault") + " survived"
 	case g.StepSeconds > 0:
 		text += "no faults"
 	default:
 		text += "none"
 	}
 	if g.RecoverMedian > 0 {
-		text += fmt.Sprintf(", next step after %s", formatLatency(g.RecoverMedian))
+		text += fmt.Sprintf(", next step after %s", quantity.FormatSeconds(g.RecoverMedian))
 	}
 	return text
-}
-
-// formatLatency formats seconds with one decimal, or up to three below 0.1 s.
-func formatLatency(s float64) string {
-	if s < 0.095 {
-		return strings.TrimRight(strings.TrimRight(strconv.FormatFloat(s, 'f', 3, 64), "0"), ".") + " s"
-	}
-	return fmt.Sprintf("%.1f s", s)
-}
-
-// formatCount returns "no worker", "1 worker", "2 workers" and so on.
-func formatCount(n int, noun string) string {
-	switch n {
-	case 0:
-		return "no " + noun
-	case 1:
-		return "1 " + noun
-	}
-	return humanize.Comma(int64(n)) + " " + noun + "s"
 }

@@ -3,10 +3,10 @@ package metrics
 import (
 	"fmt"
 	"strings"
-	"time"
 
 	"mp/internal/plain"
 	"mp/internal/progressbar"
+	"mp/internal/quantity"
 )
 
 // This file has the output of a Console that another program reads and displays; see ConsoleConfig.IsRelayed.
@@ -37,7 +37,7 @@ func (b *runBar) update(e Event) bool {
 	case e.Step != nil:
 		b.advance(e.Step.Update, e.Step.Epoch, e.Step.Epochs)
 		b.loss = "loss " + formatLoss(e.Step.Loss)
-		b.left = formatDuration(time.Duration(e.Step.ETASeconds*float64(time.Second))) + " left"
+		b.left = quantity.FormatSeconds(e.Step.ETASeconds) + " left"
 	case e.Epoch != nil:
 		b.advance(e.Epoch.Update, e.Epoch.Epoch, e.Epoch.Epochs)
 		b.loss = "loss " + formatLoss(e.Epoch.Loss)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"mp/internal/quantity"
 	"mp/run/job"
 )
 
@@ -125,7 +126,7 @@ func (s Summary) robustLines() (lines []string) {
 	switch r := s.Robust; {
 	case r != nil:
 		lines = []string{fmt.Sprintf("robust top-1 %s under %s, %s",
-			formatPercent(r.Top1), r.Threat(), formatCount(r.Images, "held-out image"))}
+			formatPercent(r.Top1), r.Threat(), quantity.Count(r.Images, "held-out image"))}
 	case s.Adversarial != "":
 		lines = []string{"robust top-1 not measured on held-out images; mp attack measures it"}
 	}

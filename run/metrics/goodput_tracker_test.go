@@ -53,7 +53,7 @@ func TestGoodputTrackerWithFaultAndResize(t *testing.T) {
 	if want := 180.0 / 184; math.Abs(got.Fraction-want) > 1e-9 {
 		t.Errorf("got goodput %g, want %g: 4 s are lost, and larger images cost no goodput", got.Fraction, want)
 	}
-	if text := goodputSummary(got); text != "goodput      97.8%, 1 fault survived, next step after 3.9 s" {
+	if text := goodputSummary(got); text != "goodput      97.8%, 1 fault survived, next step after 3.9s" {
 		t.Errorf("got summary %q", text)
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"mp/internal/plain"
 	"mp/internal/progressbar"
+	"mp/internal/quantity"
 )
 
 // Progress displays the progress of a task: a bar with an ETA on a terminal, and otherwise a line
@@ -89,7 +90,7 @@ func (p *Progress) Finish() {
 		return
 	}
 	d := time.Since(p.start)
-	fmt.Fprintf(p.out, "%s: %s in %s, %s/s\n", p.title, p.formatAmount(p.done), formatElapsed(d), p.formatSpeed(d))
+	fmt.Fprintf(p.out, "%s: %s in %s, %s/s\n", p.title, p.formatAmount(p.done), quantity.FormatDuration(d), p.formatSpeed(d))
 }
 
 // drawBar draws the current progress. It must not run concurrently with Add.
@@ -135,12 +136,12 @@ func (p *Progress) formatTimeLeft(elapsed time.Duration) (text string, ok bool) 
 		return "", false
 	}
 	left := float64(elapsed) / float64(p.done-p.initial) * float64(p.total-p.done)
-	return formatDuration(time.Duration(left)) + " left", true
+	return quantity.FormatDuration(time.Duration(left)) + " left", true
 }
 
 func (p *Progress) formatAmount(n int64) string {
 	if p.bytes {
-		return formatBytes(n)
+		return humanize.Bytes(uint64(n))
 	}
 	return humanize.Comma(n)
 }
@@ -148,15 +149,7 @@ func (p *Progress) formatAmount(n int64) string {
 func (p *Progress) formatSpeed(d time.Duration) string {
 	perSecond := float64(p.done) / max(d.Seconds(), 1e-3)
 	if p.bytes {
-		return formatBytes(int64(perSecond))
+		return humanize.Bytes(uint64(perSecond))
 	}
 	return formatRate(perSecond)
-}
-
-// formatElapsed is like formatDuration, but shows tenths of a second below one minute.
-func formatElapsed(d time.Duration) string {
-	if d < time.Minute {
-		return fmt.Sprintf("%.1fs", d.Seconds())
-	}
-	return formatDuration(d)
 }

@@ -49,10 +49,10 @@ func TestProgressFollowsTheTerminalsWidth(t *testing.T) {
 		p.Finish()
 	})
 
-	want := `download ti...model.safetensors   0% [>          ] 0/45 MiB
-download ti...model.safetensors  26% [==>        ] 12/45 MiB, 11s left, 3 MiB/s
-down...etensors  33% [=>  ] 15/45 MiB
-download timm/resnet18.a1_in1k/model.safetensors: 15 MiB in 5.0s, 3 MiB/s`
+	want := `download ti...model.safetensors   0% [>          ] 0 B/47 MB
+download ti...model.safetensors  26% [==>        ] 13/47 MB, 11s left, 3.1 MB/s
+down...etensors  33% [=>  ] 16/47 MB
+download timm/resnet18.a1_in1k/model.safetensors: 16 MB in 5.0s, 3.1 MB/s`
 	if got := strings.Join(frames, "\n"); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
@@ -69,7 +69,7 @@ func TestConsoleEstimatesFromTheStepsSinceResuming(t *testing.T) {
 	})
 
 	want := `train  80% [=================>    ] 80/100
-train  90% [===================>  ] 90/100, 5s left
+train  90% [===================>  ] 90/100, 5.0s left
 `
 	if got := strings.Join(frames, "\n"); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)

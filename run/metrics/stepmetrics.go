@@ -1,6 +1,10 @@
 package metrics
 
-import "fmt"
+import (
+	"fmt"
+
+	"mp/internal/quantity"
+)
 
 // StepMetric describes how one field of Step is displayed by the terminal, TensorBoard, Prometheus, the
 // web page and reports. An empty Column, Curve, Gauge, Title or Caption omits the field from that
@@ -60,11 +64,11 @@ func StepMetrics() []StepMetric {
 			Gauge: "mp_learning_rate", Help: "Learning rate of the last update.",
 			Title: "Learning rate", Caption: "Learning rate by update.", FromZero: true},
 		{Name: "memory_bytes", Value: func(s Step) float64 { return float64(s.MemoryBytes) },
-			Column: "memory", Width: 9, Text: func(s Step) string { return formatBytes(s.MemoryBytes) },
+			Column: "memory", Width: 9, Text: func(s Step) string { return quantity.FormatMemory(s.MemoryBytes) },
 			Curve: "speed/memory_bytes",
 			Gauge: "mp_memory_bytes", Help: "Memory of the first worker: resident on a CPU, allocated on a GPU."},
 		{Name: "eta_seconds", Value: func(s Step) float64 { return s.ETASeconds },
-			Column: "ETA", Width: 9, Text: func(s Step) string { return formatSeconds(s.ETASeconds) },
+			Column: "ETA", Width: 9, Text: func(s Step) string { return quantity.FormatSeconds(s.ETASeconds) },
 			Gauge: "mp_eta_seconds", Help: "Estimated seconds until the run finishes."},
 		{Name: "gradient_norm", Value: func(s Step) float64 { return float64(s.GradientNorm) }, Optional: true,
 			Column: "grad norm", Width: 9, Text: func(s Step) string { return fmt.Sprintf("%.3g", float64(s.GradientNorm)) }, Detail: true,

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"mp/internal/lists"
+	"mp/internal/quantity"
 	"mp/run/metrics"
 	"mp/run/result"
 )
@@ -179,7 +180,7 @@ func (a shownAttack) formatOtherFigures() string {
 		"success " + result.FormatFloat(a.Success, 1),
 		"largest l∞ " + result.FormatFloat(255*a.Linf, 2) + "/255",
 		"mean l2 " + result.FormatFloat(a.L2, 2),
-		"time " + formatSeconds(a.Seconds),
+		"time " + quantity.FormatSeconds(a.Seconds),
 	}
 	return strings.Join(slices.DeleteFunc(figures, func(text string) bool { return strings.HasSuffix(text, "–") }), ", ")
 }

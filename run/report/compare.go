@@ -10,6 +10,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"mp/internal/chart"
+	"mp/internal/quantity"
 	"mp/run/job"
 	"mp/run/metrics"
 	"mp/run/result"
@@ -165,10 +166,10 @@ func comparisonMetrics() []comparisonMetric {
 		{"best epoch", best(func(v *metrics.Validation) float64 { return float64(v.Epoch) }),
 			func(v float64) string { return result.FormatFloat(v, 0) }, func(a, b float64) string { return formatSigned(a-b, 0) }},
 		{"training images per second", known((*Run).throughput), formatRate, formatRatio},
-		{"training time per epoch", known((*Run).epochSeconds), formatSeconds, formatRatio},
-		{"total time", known((*Run).totalSeconds), formatSeconds, formatRatio},
+		{"training time per epoch", known((*Run).epochSeconds), quantity.FormatSeconds, formatRatio},
+		{"total time", known((*Run).totalSeconds), quantity.FormatSeconds, formatRatio},
 		{"peak memory", known(func(r *Run) float64 { return float64(r.peakMemory()) }),
-			func(v float64) string { return formatMiB(int64(v)) }, formatRatio},
+			func(v float64) string { return quantity.FormatMemory(int64(v)) }, formatRatio},
 		{"parameters", known(func(r *Run) float64 {
 			if r.evaluation == nil {
 				return 0

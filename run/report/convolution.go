@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"mp/internal/chart"
+	"mp/internal/quantity"
 	"mp/internal/shell"
 	"mp/run/job"
 	"mp/run/result"
@@ -87,7 +88,7 @@ func (b *builder) addConvolutionChecks(c result.Convolution) {
 	}
 	failed := c.CountFailed()
 	if failed > 0 {
-		b.warnings = append(b.warnings, fmt.Sprintf("The custom convolution fails its check for %s.", formatCount(failed, "shape")))
+		b.warnings = append(b.warnings, fmt.Sprintf("The custom convolution fails its check for %s.", quantity.Count(failed, "shape")))
 	}
 
 	t := Table{
@@ -179,7 +180,7 @@ func describeLossDivergence(custom, library *Run) Block {
 		return paragraphf("The two runs have no logged update in common, so their losses cannot be compared.")
 	}
 	text := fmt.Sprintf("Over %s that both runs logged, the relative difference in loss is %.2g at first and %.2g at most",
-		formatCount(compared, "update"), first, largest)
+		quantity.Count(compared, "update"), first, largest)
 	if divergesAt == 0 {
 		return paragraphf("%s.", text)
 	}

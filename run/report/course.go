@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"mp/internal/quantity"
 	"mp/internal/shell"
 	"mp/run/job"
 	"mp/run/result"
@@ -50,7 +51,7 @@ func (b *builder) addSimpleNetSection() {
 
 	b.startSection(2, sectionSimpleNet, "SimpleNet")
 	b.add(paragraphf("%s reaches %s on %s after epoch %d of %d.",
-		r.Name, describeAccuracy(v.Top1, v.Top5, true), formatCount(v.Images, "validation image"), v.Epoch, v.Epochs))
+		r.Name, describeAccuracy(v.Top1, v.Top5, true), quantity.Count(v.Images, "validation image"), v.Epoch, v.Epochs))
 	if b.runs.isComparison() { // otherwise the next section has the same curves
 		b.addPlotsInPairs(slices.Concat(b.runs.plotEpochs(r), b.runs.plotSteps(r))...)
 	}

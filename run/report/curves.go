@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"mp/internal/chart"
+	"mp/internal/quantity"
 	"mp/internal/rundir"
 	"mp/run/metrics"
 	"mp/run/result"
@@ -187,7 +188,7 @@ func (d *draft) addEpochTable(r *Run) {
 		c[2] = formatPercent(e.Top5)
 		c[3] = result.FormatFloat(float64(e.Loss), 3)
 		c[10] = formatRate(e.ImagesPerSecond)
-		c[11] = formatSeconds(e.Seconds)
+		c[11] = quantity.FormatSeconds(e.Seconds)
 	}
 
 	best := r.bestValidation()
@@ -230,10 +231,10 @@ func (r *Run) describeCost() string {
 	text := ""
 	if s := r.epochSeconds(); s > 0 {
 		text = fmt.Sprintf("Training took %s per epoch (median), at %s images per second overall.",
-			formatSeconds(s), formatRate(r.throughput()))
+			quantity.FormatSeconds(s), formatRate(r.throughput()))
 	}
 	if m := r.peakMemory(); m > 0 {
-		text += fmt.Sprintf(" Peak memory over the logged steps was %s.", formatMiB(m))
+		text += fmt.Sprintf(" Peak memory over the logged steps was %s.", quantity.FormatMemory(m))
 	}
 
 	wait := 0.

@@ -7,6 +7,7 @@ import (
 
 	"mp/internal/chart"
 	"mp/internal/fonts"
+	"mp/internal/quantity"
 	"mp/internal/shell"
 	"mp/run/checkpoint"
 	"mp/run/result"
@@ -161,7 +162,7 @@ func imageNoun(s result.Source) string {
 
 // describeImages describes the images, as in "500 validation images at 32 px".
 func describeImages(s result.Source) string {
-	text := formatCount(s.Images, imageNoun(s))
+	text := quantity.Count(s.Images, imageNoun(s))
 	if s.Split == "all" {
 		text += " of all splits"
 	}

@@ -5,7 +5,6 @@ import (
 	"math"
 	"path"
 	"strings"
-	"time"
 
 	"github.com/dustin/go-humanize"
 
@@ -27,41 +26,6 @@ func formatRate(v float64) string {
 		return result.FormatFloat(v, 1)
 	}
 	return humanize.Comma(int64(math.Round(v)))
-}
-
-// formatSeconds formats a duration with at most two units.
-func formatSeconds(seconds float64) string {
-	if math.IsNaN(seconds) || seconds < 0 {
-		return "–"
-	}
-	d := time.Duration(seconds * float64(time.Second))
-	switch {
-	case d < time.Second:
-		return fmt.Sprintf("%d ms", d.Milliseconds())
-	case d < 10*time.Second:
-		return fmt.Sprintf("%.1f s", d.Seconds())
-	case d < time.Minute:
-		return fmt.Sprintf("%.0f s", d.Seconds())
-	case d < time.Hour:
-		return fmt.Sprintf("%d min %02d s", int(d.Minutes()), int(d.Seconds())%60)
-	}
-	return fmt.Sprintf("%d h %02d min", int(d.Hours()), int(d.Minutes())%60)
-}
-
-// formatMiB formats a size in bytes as MiB.
-func formatMiB(n int64) string {
-	if n == 0 {
-		return "–"
-	}
-	return humanize.Comma((n+1<<19)>>20) + " MiB"
-}
-
-// formatCount returns "1 image", "2 images" and so on.
-func formatCount(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return humanize.Comma(int64(n)) + " " + noun + "s"
 }
 
 // displayClass formats a class name for use within a sentence: underscores become spaces, and a right-to-left name

@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 
+	"mp/internal/quantity"
 	"mp/run/metrics"
 )
 
@@ -68,6 +69,6 @@ func (r *Run) describeCollapse() string {
 		return fmt.Sprintf("training logged the warning %q, whose figures are not in the log.", r.collapse.Headline())
 	}
 	figures := fmt.Sprintf("robust top-1 on %s went from %s %% in epoch %d to %s %% in epoch %d.",
-		formatCount(d.to.Robust.Images, "held-out image"), formatPercent(d.from.Robust.Top1), d.from.Epoch, formatPercent(d.to.Robust.Top1), d.to.Epoch)
+		quantity.Count(d.to.Robust.Images, "held-out image"), formatPercent(d.from.Robust.Top1), d.from.Epoch, formatPercent(d.to.Robust.Top1), d.to.Epoch)
 	return figures + stateIfHigher(heldOutAccuracy(d.from), heldOutAccuracy(d.to), "it has fallen: "+r.collapse.Headline())
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"mp/internal/quantity"
 	"mp/run/checkpoint"
 	"mp/run/metrics"
 	"mp/run/result"
@@ -91,7 +92,7 @@ func (d *draft) addKeyMetrics(r *Run) {
 	}
 	add(fmt.Sprint(v.Epoch), fmt.Sprintf("of %d", v.Epochs), "best epoch")
 	if s := r.totalSeconds(); s > 0 {
-		add(formatSeconds(s), "", "training and validation")
+		add(quantity.FormatSeconds(s), "", "training and validation")
 	}
 	if r.evaluation != nil {
 		add(result.FormatFloat(float64(r.evaluation.Parameters)/1e6, 2), "million", "parameters")
@@ -132,7 +133,7 @@ func (b *builder) findings(r *Run) [][]Span {
 	out = append(out, r.robustFindings(v)...)
 	if !b.runs.isComparison() { // otherwise the table has it
 		add(fmt.Sprintf("%s on %s after epoch %d of %d (95 %% interval of top-1: %s).", describeAccuracy(v.Top1, v.Top5, r.showsTop5()),
-			r.source.LabelValidation(formatCount(v.Images, "validation image")), v.Epoch, v.Epochs, r.bestAccuracy().formatInterval()))
+			r.source.LabelValidation(quantity.Count(v.Images, "validation image")), v.Epoch, v.Epochs, r.bestAccuracy().formatInterval()))
 	}
 	isMoreAccurate := func(other metrics.Validation) bool { return other.Top1 > v.Top1 }
 	if selection, usesValidation := r.source.DescribeSelection(); usesValidation && slices.ContainsFunc(r.validations, isMoreAccurate) {
@@ -190,7 +191,7 @@ func (r *Run) robustFindings(best *metrics.Validation) (out [][]Span) {
 	findings.Fill(&s) // sets s.Warnings, one of each kind
 	if v := best.Robust; v != nil {
 		out = append(out, parseSpans(fmt.Sprintf("%s: %s %% robust top-1 under %s on %s after epoch %d.",
-			r.Name, formatPercent(v.Top1), v.Threat(), formatCount(v.Images, "held-out training image"), best.Epoch)))
+			r.Name, formatPercent(v.Top1), v.Threat(), quantity.Count(v.Images, "held-out training image"), best.Epoch)))
 	}
 	for _, w := range s.Warnings {
 		out = append(out, parseSpans(fmt.Sprintf("%s: warning: %s.", r.Name, r.displayText(w))))
@@ -207,9 +208,13 @@ func (b *builder) addRunTable() {
 	for i, r := range b.runs {
 		duration := "–"
 		if s := r.totalSeconds(); s > 0 {
-			duration = formatSeconds(s)
+			duration = quantity.FormatSeconds(s)
 		}
-		cost := []string{formatRate(r.throughput()), formatMiB(r.peakMemory()), duration}
+		memory := "–"
+		if m := r.peakMemory(); m > 0 {
+			memory = quantity.FormatMemory(m)
+		}
+		cost := []string{formatRate(r.throughput()), memory, duration}
 		t.Rows = append(t.Rows, slices.Concat([]string{r.source.LabelValidation(r.Name)}, r.formatBestEpoch(), cost))
 		if b.runs.isMostAccurate(r) {
 			t.Best = i + 1

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"mp/internal/quantity"
 	"mp/internal/rundir"
 	"mp/internal/shell"
 	"mp/run/result"
@@ -26,7 +27,7 @@ func (b *builder) addFaults() {
 		b.add(Heading{"Faults and interruptions" + b.runs.ofRun(r)})
 		text := "No faults or interruptions were recorded."
 		if len(r.incidents) > 0 {
-			text = fmt.Sprintf("%s recorded.", formatCount(len(r.incidents), "event"))
+			text = fmt.Sprintf("%s recorded.", quantity.Count(len(r.incidents), "event"))
 		}
 
 		// A restarted or resumed worker has a new ID.
@@ -34,7 +35,7 @@ func (b *builder) addFaults() {
 		case n > 1 && n < len(r.workers):
 			text = fmt.Sprintf("Trained by up to %d workers at a time. ", n) + text
 		case n > 0:
-			text = fmt.Sprintf("Trained by %s. ", formatCount(n, "worker")) + text
+			text = fmt.Sprintf("Trained by %s. ", quantity.Count(n, "worker")) + text
 		}
 
 		if r.resumes > 0 {
@@ -45,7 +46,7 @@ func (b *builder) addFaults() {
 			text += fmt.Sprintf(" Goodput was %s %%.", result.FormatFloat(100*g.Fraction, 1))
 			if g.Faults > 0 {
 				text += fmt.Sprintf(" %s: detected after %s, next update after %s (medians).",
-					formatCount(g.Faults, "fault"), formatSeconds(g.DetectMedian), formatSeconds(g.RecoverMedian))
+					quantity.Count(g.Faults, "fault"), quantity.FormatSeconds(g.DetectMedian), quantity.FormatSeconds(g.RecoverMedian))
 			}
 		}
 		b.add(paragraphf("%s", text))
@@ -60,7 +61,7 @@ func (b *builder) addFaults() {
 			t.Rows = append(t.Rows, []string{e.at.UTC().Format("2006-01-02 15:04:05"), r.displayText(e.text)})
 		}
 		if more := len(r.incidents) - maxRows; more > 0 {
-			t.Rows = append(t.Rows, []string{"", fmt.Sprintf("and %s more, in %s", formatCount(more, "event"), rundir.EventsFile)})
+			t.Rows = append(t.Rows, []string{"", fmt.Sprintf("and %s more, in %s", quantity.Count(more, "event"), rundir.EventsFile)})
 		}
 		b.add(t)
 	}

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"mp/internal/quantity"
 	"mp/internal/shell"
 	"mp/run/checkpoint"
 	"mp/run/result"
@@ -75,7 +76,7 @@ func (r *Run) warnAboutReplacedResults() {
 
 	if count > 0 {
 		r.warnf("Left out %s, because the weights, the images or the grid have changed since: see `%s`.",
-			formatCount(count, "stored result"), shell.Command("mp runs results {}", r.Directory))
+			quantity.Count(count, "stored result"), shell.Command("mp runs results {}", r.Directory))
 	}
 }
 
@@ -143,7 +144,7 @@ type measured struct {
 // describeImages returns text such as "40 test images, with the last weights".
 func (m measured) describeImages() string {
 	if m.Split == "" {
-		return formatCount(m.Images, "image") + m.describeSource()
+		return quantity.Count(m.Images, "image") + m.describeSource()
 	}
 	return describeImages(result.Source{Images: m.Images, Split: m.Split}) + m.describeSource()
 }

@@ -11,6 +11,7 @@ import (
 
 	"mp/internal/lists"
 	"mp/internal/median"
+	"mp/internal/quantity"
 	"mp/internal/rundir"
 	"mp/run"
 	"mp/run/checkpoint"
@@ -123,7 +124,7 @@ func (r *Run) warnAboutDamage(damage run.LogDamage) {
 		r.warnf("Skipped the last line of `%s`, which is truncated: the run was interrupted while writing it.", name)
 	}
 	if damage.Invalid > 0 {
-		r.warnf("Skipped %s of `%s` that cannot be parsed, starting at line %d.", formatCount(damage.Invalid, "line"), name, damage.First)
+		r.warnf("Skipped %s of `%s` that cannot be parsed, starting at line %d.", quantity.Count(damage.Invalid, "line"), name, damage.First)
 	}
 	if damage.Err != nil {
 		r.warnf("`%s` cannot be read (%v).", name, damage.Err)
@@ -162,7 +163,7 @@ func (r *Run) applyEvent(e metrics.Event) {
 	case e.View != nil && (e.View.Warning || e.View.RecoverSeconds > 0):
 		text := e.View.Reason
 		if e.View.RecoverSeconds > 0 {
-			text += fmt.Sprintf(": the next update was committed after %s", formatSeconds(e.View.RecoverSeconds))
+			text += fmt.Sprintf(": the next update was committed after %s", quantity.FormatSeconds(e.View.RecoverSeconds))
 		}
 		r.incidents = append(r.incidents, incident{e.Time, text, e.View.Warning})
 	case e.Fault != nil && e.Fault.View == 0: // it caused no new view; otherwise that view's event repeats its text
@@ -172,7 +173,7 @@ func (r *Run) applyEvent(e metrics.Event) {
 	case e.Leader != nil && e.Leader.Previous != "":
 		r.incidents = append(r.incidents,
 			incident{e.Time, fmt.Sprintf("coordinator %s replaced %s as leader; leader election took %s",
-				e.Leader.ID, e.Leader.Previous, formatSeconds(e.Leader.Seconds)), true})
+				e.Leader.ID, e.Leader.Previous, quantity.FormatSeconds(e.Leader.Seconds)), true})
 	}
 }
 

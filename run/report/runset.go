@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"mp/internal/chart"
+	"mp/internal/quantity"
 )
 
 // runSet is the runs of a report, in the order in which it shows them.
@@ -69,7 +70,7 @@ func (rs runSet) datasetWarnings() []string {
 		var parts []string
 		for _, r := range rs {
 			if n := len(r.validations); n > 0 {
-				parts = append(parts, fmt.Sprintf("%s on %s", r.Name, formatCount(r.validations[n-1].Images, "image")))
+				parts = append(parts, fmt.Sprintf("%s on %s", r.Name, quantity.Count(r.validations[n-1].Images, "image")))
 			}
 		}
 		out = append(out, fmt.Sprintf("The runs were validated on different datasets (%s), so their accuracies are not comparable.",

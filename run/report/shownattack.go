@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"mp/internal/lists"
+	"mp/internal/quantity"
 	"mp/run/checkpoint"
 	"mp/run/result"
 )
@@ -48,7 +49,7 @@ func (r *Run) showAttack(a result.Attack, record result.Record) shownAttack {
 
 // label identifies the row in a sentence.
 func (a shownAttack) label() string {
-	return fmt.Sprintf("%s, eps %s, %s", a.title(), a.formatEps(), formatCount(a.Steps, "step"))
+	return fmt.Sprintf("%s, eps %s, %s", a.title(), a.formatEps(), quantity.Count(a.Steps, "step"))
 }
 
 // nameConditions sets the conditions of the run's attacks.

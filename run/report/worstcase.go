@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"mp/internal/quantity"
 	"mp/run/result"
 	"mp/run/stored"
 )
@@ -77,7 +78,7 @@ func newWorstCaseRow(combined []shownAttack, top1 float64) shownAttack {
 		row.AttackRow.Attack += ", worst case"
 	}
 	if len(names) < len(combined) {
-		row.variant = formatCount(len(combined), "attack")
+		row.variant = quantity.Count(len(combined), "attack")
 	}
 	return row
 }

@@ -96,7 +96,7 @@ func (d *dataset) findSample(id int) *sample {
 	return nil
 }
 
-var printedCount = regexp.MustCompile(`(?m)^(training|validation) +(\d+) image`)
+var printedCount = regexp.MustCompile(`(?m)^(training|validation) +([\d,]+) image`)
 
 // checkBatches packs root as a new run does, and compares an epoch of each split with the truth and the summary.
 func (d *dataset) checkBatches(ctx context.Context, dir string, root *layout.Root) error {
@@ -110,7 +110,7 @@ func (d *dataset) checkBatches(ctx context.Context, dir string, root *layout.Roo
 
 	printed := map[string]int{}
 	for _, m := range printedCount.FindAllStringSubmatch(strings.Join(root.Summary(), "\n"), -1) {
-		printed[m[1]], _ = strconv.Atoi(m[2])
+		printed[m[1]], _ = strconv.Atoi(strings.ReplaceAll(m[2], ",", ""))
 	}
 
 	seen := map[*sample]bool{}

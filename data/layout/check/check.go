@@ -13,6 +13,7 @@ import (
 	"mp/data/layout/reading"
 	"mp/data/layout/tables"
 	"mp/internal/plain"
+	"mp/internal/quantity"
 	"mp/internal/shell"
 	"mp/internal/textfile"
 )
@@ -169,7 +170,7 @@ func (c *checker) addQuestionsAsNotes(p *profile, doubts []*dataset.Question) {
 		c.Summary.AddNote("%s; see %s", q.Reason, q.Alternatives[0])
 	}
 	if more := len(doubts) - naming.MaxListedNames; more > 0 {
-		c.Summary.AddNote("there are similar doubts about %s of %s", naming.Pluralize(more, "more value"), p.Name)
+		c.Summary.AddNote("there are similar doubts about %s of %s", quantity.Count(more, "more value"), p.Name)
 	}
 }
 

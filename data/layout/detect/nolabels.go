@@ -13,6 +13,7 @@ import (
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
 	"mp/internal/plain"
+	"mp/internal/quantity"
 )
 
 // UnlabeledError is the error for a folder without any labels.
@@ -38,7 +39,7 @@ func noLabelsError(r *dataset.Reader, p filetree.Node) error {
 		return r.AmbiguityError(strings.TrimPrefix(r.TableErr.Error(), "read "+r.Dir+"/"), options)
 	}
 	if options != nil {
-		reason := fmt.Sprintf("found %s, but neither class folders nor a label file", naming.Pluralize(p.Total, "image"))
+		reason := fmt.Sprintf("found %s, but neither class folders nor a label file", quantity.Count(p.Total, "image"))
 		return UnlabeledError{r.AmbiguityError(reason+formatPointers(r), options), p.Total}
 	}
 
@@ -50,14 +51,14 @@ func noLabelsError(r *dataset.Reader, p filetree.Node) error {
 	case len(subfolders) == 0 && p.Total > 0 && p.RelPath != "":
 		found = fmt.Sprintf("found only one class, %s (%d), and no label file; training needs at least two", p.Name, p.Total)
 	case p.Total > 0:
-		found = fmt.Sprintf("found %s, but neither class folders nor a label file", naming.Pluralize(p.Total, "image"))
+		found = fmt.Sprintf("found %s, but neither class folders nor a label file", quantity.Count(p.Total, "image"))
 	case r.Tree.Skipped[naming.HEIFFile].Files > 0:
-		found = fmt.Sprintf("there are only %s; %s", naming.Pluralize(r.Tree.Skipped[naming.HEIFFile].Files, "HEIC or AVIF photograph"), HEIFAdvice)
+		found = fmt.Sprintf("there are only %s; %s", quantity.Count(r.Tree.Skipped[naming.HEIFFile].Files, "HEIC or AVIF photograph"), HEIFAdvice)
 	case r.Tree.Skipped[naming.MisnamedImage].Files > 0:
 		found = "there are only " + DescribeMisnamed(r.Tree.Skipped[naming.MisnamedImage])
 	case r.Tree.Skipped[naming.OtherFile].Files > 0:
 		other := r.Tree.Skipped[naming.OtherFile]
-		found = fmt.Sprintf("no images found, only %s, such as %s", naming.Pluralize(other.Files, "other file"), other.Example)
+		found = fmt.Sprintf("no images found, only %s, such as %s", quantity.Count(other.Files, "other file"), other.Example)
 		if format := nameUnsupportedFormat(other.Example); format != "" {
 			found += fmt.Sprintf("; %s is not supported, so convert it to image files, NumPy arrays or Parquet", format)
 		}
@@ -66,10 +67,10 @@ func noLabelsError(r *dataset.Reader, p filetree.Node) error {
 	}
 
 	if l := r.Tree.Skipped[naming.BrokenLink]; l.Files > 0 {
-		found += fmt.Sprintf("; skipped %s, such as %s", naming.Pluralize(l.Files, "broken or circular link"), l.Example)
+		found += fmt.Sprintf("; skipped %s, such as %s", quantity.Count(l.Files, "broken or circular link"), l.Example)
 	}
 	if l := r.Tree.Skipped[naming.SystemFile]; l.Files > 0 {
-		found += fmt.Sprintf("; skipped %s, such as %s", naming.Pluralize(l.Files, "hidden or system item"), l.Example)
+		found += fmt.Sprintf("; skipped %s, such as %s", quantity.Count(l.Files, "hidden or system item"), l.Example)
 	}
 
 	advice := exampleLayouts(r.Dir)
@@ -106,7 +107,7 @@ func exampleLayouts(dir string) string {
 }
 
 func DescribeMisnamed(l filetree.SkippedFiles) string {
-	return fmt.Sprintf("%s with a control character in the name, such as %s: rename such files", naming.Pluralize(l.Files, "image"), l.Example)
+	return fmt.Sprintf("%s with a control character in the name, such as %s: rename such files", quantity.Count(l.Files, "image"), l.Example)
 }
 
 // HEIFAdvice explains how to convert HEIC and AVIF files.

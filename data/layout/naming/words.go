@@ -1,7 +1,6 @@
 package naming
 
 import (
-	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -56,17 +55,6 @@ func NormalizeName(name string) string {
 
 func NormalizeTitle(title string) string {
 	return strings.NewReplacer(" ", "_", "-", "_").Replace(textfile.Fold(strings.TrimLeft(title, "# ")))
-}
-
-// Pluralize returns a number with its noun: 1 image, 2 images, 2 classes.
-func Pluralize(n int, noun string) string {
-	switch {
-	case n == 1:
-		return "1 " + noun
-	case strings.HasSuffix(noun, "s"):
-		return fmt.Sprintf("%d %ses", n, noun)
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
 }
 
 // MaxListedNames is the limit on the names listed in one line.

@@ -11,6 +11,7 @@ import (
 	"mp/data"
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
+	"mp/internal/quantity"
 	"mp/internal/textfile"
 )
 
@@ -423,7 +424,7 @@ func (t *Table) CheckLabelCardinality(i int) error {
 
 	if rows > 20 && len(values) > rows/2 {
 		return data.Errorf("read %s: %d distinct labels for %s are too many to be classes; if they are, pass --label-column %s",
-			t.File, len(values), naming.Pluralize(rows, "image"), t.ColumnName(i))
+			t.File, len(values), quantity.Count(rows, "image"), t.ColumnName(i))
 	}
 	return nil
 }

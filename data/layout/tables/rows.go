@@ -10,6 +10,7 @@ import (
 
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
+	"mp/internal/quantity"
 	"mp/internal/textfile"
 )
 
@@ -43,7 +44,7 @@ func (t *Table) CheckRow(cells []string, image int) error {
 	isTooLong := len(cells) > wantCells && slices.ContainsFunc(cells[wantCells:], func(c string) bool { return c != "" })
 
 	if !hasKeys && (isTooShort || isTooLong) {
-		return fmt.Errorf("expected %s, found %d: %.80q", naming.Pluralize(wantCells, "cell"), len(cells), cells)
+		return fmt.Errorf("expected %s, found %d: %.80q", quantity.Count(wantCells, "cell"), len(cells), cells)
 	}
 	if hasKeys && CellAt(cells, image) == "" && slices.Contains([]string{"annotations", "categories", "info", "licenses"}, cells[0]) {
 		return errors.New("the COCO format is not supported; save the file name and the category of each image as CSV")

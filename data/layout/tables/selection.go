@@ -9,6 +9,7 @@ import (
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
 	"mp/internal/plain"
+	"mp/internal/quantity"
 	"mp/internal/textfile"
 )
 
@@ -24,7 +25,7 @@ func (t *Table) ColumnAlternatives(flag string, choices [][]int) (alternatives [
 			}
 		}
 		examples := strings.Join(values[:min(3, len(values))], ", ")
-		text := fmt.Sprintf("%s, such as %.60s", naming.Pluralize(len(t.ValueCounts(columns[0])), "value"), examples)
+		text := fmt.Sprintf("%s, such as %.60s", quantity.Count(len(t.ValueCounts(columns[0])), "value"), examples)
 		if len(columns) > 1 {
 			text = "one column for each class"
 		}
