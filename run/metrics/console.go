@@ -5,9 +5,9 @@ import (
 	"io"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/dustin/go-humanize"
+	"github.com/rivo/uniseg"
 
 	"mp/internal/plain"
 	"mp/internal/progressbar"
@@ -312,16 +312,16 @@ func (c *Console) summaryBox(s Summary) string {
 
 	var b strings.Builder
 	b.WriteByte('\n')
-	inner := utf8.RuneCountInString(title)
+	inner := uniseg.StringWidth(title)
 	for i, line := range lines {
 		lines[i] = plain.Escape(line)
-		inner = max(inner, utf8.RuneCountInString(lines[i])+2)
+		inner = max(inner, uniseg.StringWidth(lines[i])+2)
 	}
 
 	if c.cfg.Terminal && inner+2 <= c.cfg.Width {
-		fmt.Fprintf(&b, "┌%s%s┐\n", c.colorize(bold, title), strings.Repeat("─", inner-utf8.RuneCountInString(title)))
+		fmt.Fprintf(&b, "┌%s%s┐\n", c.colorize(bold, title), strings.Repeat("─", inner-uniseg.StringWidth(title)))
 		for i, line := range lines {
-			text := line + strings.Repeat(" ", inner-2-utf8.RuneCountInString(line))
+			text := line + strings.Repeat(" ", inner-2-uniseg.StringWidth(line))
 			if i < 2 {
 				text = c.colorize(bold, text)
 			}
