@@ -59,7 +59,6 @@ func (m *graphCompiler) compile() {
 
 	if m.packing == nil {
 		m.fuseForGPU()
-		m.net.segments = m.findSegments()
 	} else if m.packing.allFrozen && m.options.Kernels.FreeRounding {
 		m.fuseChains()
 	}

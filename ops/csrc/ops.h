@@ -179,9 +179,6 @@ int mp_winograd_conv2d(mp_tensor x, mp_tensor w, mp_tensor b, int64_t tile, mp_t
 // c is null unless they are float32 on a CPU with AVX2.
 int mp_batch_product(mp_tensor a, mp_tensor b, int32_t symmetric, mp_tensor *c, char *err);
 
-// 1 if the kernels of folded segments run on the GPU, else 0.
-int mp_has_folded_kernels(int gpu);
-
 // The host time of ATen's operations and of autograd's nodes, on all threads and without nested calls. Stopping returns the max
 // most expensive ones.
 typedef struct {
@@ -222,7 +219,6 @@ void mp_fixed_exponents(uint8_t *exponents, const float *x, int64_t n);
 void mp_fixed_quantize(int32_t *q, const float *x, const uint8_t *exponents, int64_t n, int bits, int offset, int add);
 void mp_fixed_dequantize(float *x, const int32_t *q, const uint8_t *exponents, int64_t n, int bits);
 void mp_fixed_add(int32_t *dst, const int32_t *src, int64_t n);
-
 
 typedef struct mp_reading mp_reading;  // a tensor on its way to the host
 

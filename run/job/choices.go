@@ -112,11 +112,8 @@ const (
 	NormUpdate = "update" // batch statistics, which also update the running statistics
 )
 
-// Values of --adv-precision, besides BF16.
-const (
-	AdvSame = "same" // follows --precision
-	AdvFP8  = "fp8"  // bf16, with FP8 in the convolutions that can be folded
-)
+// AdvSame is the value of --adv-precision that follows --precision.
+const AdvSame = "same"
 
 // Values of --adv-watch, the action on catastrophic overfitting.
 const (
