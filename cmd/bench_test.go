@@ -270,7 +270,7 @@ func TestBenchAcceptsAnyImageFolder(t *testing.T) {
 func TestBenchAttackAndPredictRejectInvalidFlags(t *testing.T) {
 	for args, want := range map[string]string{
 		"attack --attack square": `--attack "square"`, "attack --image-size 8": "--image-size", "attack --model magic": "magic",
-		"attack --training --compile": "--training takes neither", "predict --mode fp32": `--mode "fp32"`, "predict --batch-size 0": "--batch-size",
+		"attack --training --compile": "only with --pytorch on a GPU", "predict --mode fp32": `--mode "fp32"`, "predict --batch-size 0": "--batch-size",
 		"predict --model magic": "magic", "predict --python /nowhere/python": "pip install onnxruntime",
 	} {
 		code, _, stderr := cmdtest.Run(append([]string{"bench"}, strings.Fields(args)...)...)

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"mp/app/bench"
 	"mp/app/eval/corruption"
 	"mp/attack"
 	"mp/cmd/cli"
@@ -60,6 +61,7 @@ func flagChoices() map[string][]string {
 		"bench attack --strategy": jobChoices("adversarial"), "adv-precision": jobChoices("adv-precision"), "bench ring --what": words("sum shards"),
 		"bench fusion --mode": words("channels_last bf16"), "bench predict --mode": words("channels_last bf16"), "bench attack --attack": words("pgd apgd-t"),
 		"bench decode --split": words("train val"), "bench loader --split": words("train val"), "bench data --split": words("train val"),
+		"bench gpu --only":    bench.ListGPUParts(),
 		"bench method --mode": words("fp32 channels_last bf16"),
 	}
 }
