@@ -103,7 +103,6 @@ func TestBenchRingRejectsInvalidFlags(t *testing.T) {
 		{"--what", "product"},
 		{"--workers", "1"},
 		{"--size", "0"},
-		{"--connections", "0"},
 		{"--python", "/nowhere/python"},
 		{"--measure", "{"},
 	} {

@@ -228,45 +228,6 @@ func TestPagesAreTopics(t *testing.T) {
 			t.Errorf("mp help %s has the title %q: %s", name, title, stderr)
 		}
 	}
-	for alias, name := range topicAliases() {
-		code, got, _ := cmdtest.Run("help", alias)
-		if _, want, _ := cmdtest.Run("help", name); code != 0 || got != want {
-			t.Errorf("mp help %s exited with %d, and does not print %s", alias, code, name)
-		}
-	}
-}
-
-func TestFormerTopicsPrintTheirSubject(t *testing.T) {
-	headings := map[string]string{
-		"adaptive-attacks":     "Write an adaptive attack",
-		"adversarial-training": "Adversarial training",
-		"drills":               "Inject faults",
-		"error-analysis":       "Find wrong labels",
-		"exporting":            "Export a model",
-		"extending":            "Extending mp",
-		"failures":             "Exit codes",
-		"fault-injection":      "Inject faults",
-		"files":                "Packs",
-		"fine-tuning":          "Fine-tune a pretrained model",
-		"gpus":                 "GPUs",
-		"images":               "Correct the detection",
-		"method-reference":     "What a function can use",
-		"precision":            "Precision",
-		"step":                 "The path of a batch",
-		"training-methods":     "Write a training method",
-		"verifying":            "Verify a run",
-	}
-	for name, heading := range headings {
-		t.Run(name, func(t *testing.T) {
-			code, stdout, stderr := cmdtest.Run("help", name)
-			if code != 0 {
-				t.Fatalf("exited with %d: %s", code, stderr)
-			}
-			if !strings.Contains(stdout, "\n"+heading+"\n") {
-				t.Errorf("the page has no section %q", heading)
-			}
-		})
-	}
 }
 
 func TestHelpPrintsPages(t *testing.T) {
@@ -282,8 +243,8 @@ func TestHelpPrintsPages(t *testing.T) {
 			}
 		}
 	}
-	if _, stdout, _ := cmdtest.Run("help", "failures"); !strings.HasPrefix(stdout, "Troubleshooting\n") || !strings.Contains(stdout, "85 ") || strings.Contains(stdout, "Three coordinators") {
-		t.Errorf("mp help failures prints\n%s", stdout)
+	if _, stdout, _ := cmdtest.Run("help", "troubleshooting"); !strings.HasPrefix(stdout, "Troubleshooting\n") || !strings.Contains(stdout, "85 ") || strings.Contains(stdout, "Three coordinators") {
+		t.Errorf("mp help troubleshooting prints\n%s", stdout)
 	}
 	if _, stdout, _ := cmdtest.Run("--help"); !regexp.MustCompile(`(?s)Guides\n.* course +The MiniPlaces course.*Operate\n`).MatchString(stdout) {
 		t.Errorf("the help does not list its pages:\n%s", stdout)

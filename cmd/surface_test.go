@@ -106,9 +106,6 @@ func listInterfaces(t *testing.T) []string {
 	for _, page := range topics() {
 		add("verb mp help %s", page.name)
 	}
-	for alias := range topicAliases() {
-		add("verb mp help %s", alias)
-	}
 	for _, code := range p.constants("mp/internal/exitcode") {
 		add("exit %s", code)
 	}

@@ -73,29 +73,6 @@ func manualParts() []manualPart {
 	}
 }
 
-// topicAliases maps the released names of renamed and merged topics to their current names.
-func topicAliases() map[string]string {
-	return map[string]string{
-		"adaptive-attacks":     "own-functions",
-		"adversarial-training": "robustness",
-		"drills":               "cluster",
-		"error-analysis":       "evaluation",
-		"exporting":            "evaluation",
-		"extending":            "architecture",
-		"failures":             "troubleshooting",
-		"fault-injection":      "cluster",
-		"files":                "file-formats",
-		"fine-tuning":          "models",
-		"gpus":                 "training",
-		"images":               "datasets",
-		"method-reference":     "own-functions",
-		"precision":            "reproducibility",
-		"step":                 "architecture",
-		"training-methods":     "own-functions",
-		"verifying":            "reproducibility",
-	}
-}
-
 // topics returns the help topics in reading order.
 func topics() []topic {
 	var all []topic
@@ -105,11 +82,8 @@ func topics() []topic {
 	return all
 }
 
-// findTopic returns the topic with the given name or alias.
+// findTopic returns the topic with the given name.
 func findTopic(name string) (topic, bool) {
-	if current, ok := topicAliases()[name]; ok {
-		name = current
-	}
 	all := topics()
 	i := slices.IndexFunc(all, func(t topic) bool { return t.name == name })
 	if i < 0 {

@@ -51,9 +51,7 @@ type RingOptions struct {
 	Sizes       []float64 // MB
 	Reductions  []string
 	Repetitions int
-	TCP, Inline bool // simulate one machine per process
-	Connections int  // no effect
-	Piece       int  // --piece, a message size; no effect
+	TCP         bool // simulate one machine per process
 	Python      Python
 	Replay      string // folder of a recordedStep
 }
@@ -85,7 +83,7 @@ func Ring(ctx context.Context, h Host, o RingOptions) ([]Row, error) {
 		spec.Size = n
 		spec.Machines = min(n, spec.Machines)
 		linksEveryProcess := o.LinkSpeed > 0 && o.Machines == 1
-		if o.TCP || o.Inline || linksEveryProcess {
+		if o.TCP || linksEveryProcess {
 			spec.Machines = n
 		}
 		for _, mb := range o.Sizes {
@@ -134,16 +132,13 @@ func (o *RingOptions) prepare(ctx context.Context, h Host) (program string, err 
 
 	badWorkers := slices.ContainsFunc(o.Workers, func(n int) bool { return n < 2 || n > 64 })
 	badSizes := slices.ContainsFunc(o.Sizes, func(mb float64) bool { return !(mb > 0 && mb <= 1000) })
-	if min(o.Rounds, o.Repetitions, o.Connections, o.Machines) < 1 || badWorkers || badSizes {
-		return "", fmt.Errorf("%w: --workers must be 2 to 64, --size at most 1000 MB, and --rounds, --repetitions, --machines and --connections at least 1", job.ErrConfig)
+	if min(o.Rounds, o.Repetitions, o.Machines) < 1 || badWorkers || badSizes {
+		return "", fmt.Errorf("%w: --workers must be 2 to 64, --size at most 1000 MB, and --rounds, --repetitions and --machines at least 1", job.ErrConfig)
 	}
 	if inRange := o.LinkSpeed >= 1 && o.LinkSpeed <= 1e5; o.LinkSpeed != 0 && !inRange {
 		return "", fmt.Errorf("%w: --link-speed %g: must be 1 to 100000 Mbit/s, or 0 for loopback", job.ErrConfig, o.LinkSpeed)
 	}
 
-	if o.Connections != 1 || o.Piece != 0 {
-		fmt.Fprintln(h.Stderr, "--connections and --piece have no effect any more")
-	}
 	if program, err = os.Executable(); err != nil {
 		return "", fmt.Errorf("find the mp executable: %w", err)
 	}

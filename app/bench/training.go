@@ -161,11 +161,8 @@ func (o *TrainingOptions) baseSpec(h Host, a AttackOptions) (stepSpec, error) {
 	}
 
 	if o.Workers <= 1 {
-		selected := s
-		if err := selectDevice(&selected, h, a); err == nil {
-			s = selected
-		} else { // releases ignored these options here
-			fmt.Fprintf(h.Stderr, "warning: measuring on the CPU instead: %v\n", err)
+		if err := selectDevice(&s, h, a); err != nil {
+			return s, err
 		}
 	} else if a.Device != job.DeviceAuto && a.Device != job.DeviceCPU {
 		fmt.Fprintf(h.Stderr, "warning: --device %s has no effect: --workers compares workers on the CPU\n", a.Device)

@@ -45,9 +45,6 @@ func newBenchRingCommand(e *cli.Env) *cobra.Command {
 	f.StringVar(&o.Replay, "replay", "", "measure the efficiency of training on simulated machines, with the gradients that "+
 		"scripts/bench/gradients.py wrote to this folder; needs root; empty: time single sums")
 	f.BoolVar(&o.TCP, "tcp", false, "simulate one machine per process")
-	f.BoolVar(&o.Inline, "inline", false, "the same as --tcp")
-	f.IntVar(&o.Connections, "connections", 1, "number of connections to a neighbour (ignored: always one)")
-	f.IntVar(&o.Piece, "piece", 0, "message size in bytes (ignored: it follows from the vector size)")
 	addPythonFlags(&o.Python, c)
 	addMeasureFlag(c, &childSpec)
 	return c

@@ -18,7 +18,7 @@ const replayHelp = "--replay measures the efficiency of salman2020 on machines o
 // runReplay runs `mp bench ring --replay`.
 func runReplay(e *cli.Env, c *cobra.Command, o bench.RingOptions) error {
 	isSet := c.Flags().Changed
-	for _, flag := range []string{"workers", "size", "repetitions", "machines", "tcp", "inline", "connections", "piece"} {
+	for _, flag := range []string{"workers", "size", "repetitions", "machines", "tcp"} {
 		if isSet(flag) {
 			return fmt.Errorf("%w: --%s does not apply to --replay: leave it out", job.ErrConfig, flag)
 		}

@@ -70,9 +70,6 @@ func locateIndex(dir string, o reading.Options) *index {
 	if len(o.IndexFolders) == 0 || o.Unpacked {
 		return nil
 	}
-	if !o.ReadOnly {
-		migrateIndices(o.IndexFolders)
-	}
 
 	listing := container.List(dir)
 	if listing == nil {
