@@ -19,7 +19,7 @@ import (
 type Config struct {
 	Device    *ops.Device
 	Data      pack.Dataset // optional in a cluster, where it serves the jobs that have this dataset
-	Version   string       // of mp; must be the same on all workers of a job
+	Version   string       // of mp; it must be the coordinators'
 	AllReduce AllReduce    // selects NCCL or the ring
 
 	Spec      job.Spec
