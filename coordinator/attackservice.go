@@ -3,7 +3,6 @@ package coordinator
 import (
 	"context"
 	"encoding/json"
-	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -40,8 +39,8 @@ func (c *attackService) Attend(ctx context.Context, req *mppb.AttendRequest) (*m
 	case end.Ended():
 		command.SetAttack = &membership.SetAttack{Job: req.Job, State: end, Reason: req.Reason, Done: req.Done}
 	case req.Job == "":
-		if err := c.checkAttackSubmission(ctx, loop, req); err != nil {
-			return nil, err
+		if !json.Valid(req.Spec) {
+			return nil, status.Error(codes.InvalidArgument, "the job specification is not valid JSON")
 		}
 		command.Submit = &membership.Submit{Spec: plain.SanitizeJSON(req.Spec), Key: req.Key, Attack: &membership.Attack{Parts: req.Parts}}
 		if c.cfg.Trust != nil { // the cluster uses certificates, which name the caller
@@ -85,33 +84,4 @@ func (c *attackService) Attend(ctx context.Context, req *mppb.AttendRequest) (*m
 		err = status.Errorf(codes.NotFound, "the attack job %s was removed", req.Job)
 	}
 	return reply, err
-}
-
-// checkAttackSubmission returns an error if the cluster cannot accept a new attack job.
-func (c *attackService) checkAttackSubmission(ctx context.Context, loop *leaderLoop, req *mppb.AttendRequest) error {
-	switch {
-	case c.cfg.Version != "" && req.Version != c.cfg.Version:
-		return status.Errorf(codes.FailedPrecondition, "the cluster runs mp %s and you are mp %s: use the same on both sides",
-			c.cfg.Version, req.Version)
-	case !json.Valid(req.Spec):
-		return status.Error(codes.InvalidArgument, "the job specification is not valid JSON")
-	case !loop.supportsAttacks(ctx):
-		return status.Error(codes.FailedPrecondition,
-			"a coordinator runs an older version or has been down since the upgrade; run this version on all coordinators")
-	}
-	return nil
-}
-
-// supportsAttacks reports whether the cluster's level, in the replicated state (c.fsm), allows
-// attack jobs. If it does not yet, as just after startup, it tries for three seconds to raise the
-// level.
-func (loop *leaderLoop) supportsAttacks(ctx context.Context) (supported bool) {
-	loop.c.fsm.read(func(s *membership.State) { supported = s.Level >= membership.ConcurrentLevel })
-	if supported {
-		return true
-	}
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
-	defer cancel()
-	loop.raiseLevel(ctx)
-	return ctx.Err() == nil
 }

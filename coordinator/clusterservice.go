@@ -60,20 +60,6 @@ func (c *clusterService) Submit(ctx context.Context, req *mppb.SubmitRequest) (*
 		Sharing:  membership.Sharing{MaxWorkers: req.MaxWorkers, Priority: req.Priority, MixedDevices: req.MixedDevices},
 		Identity: membership.Identity{Fingerprint: req.Fingerprint, Explicit: req.Explicit},
 	}
-	needsConcurrentLevel := submit.Sharing != membership.Sharing{} || submit.Data.ExtraSHA256 != ""
-	if needsConcurrentLevel && !c.awaitLevel(ctx, membership.ConcurrentLevel) {
-		return nil, status.Error(codes.FailedPrecondition,
-			"--max-workers, --priority, --mixed-devices and --extra-data need this version on every coordinator; "+
-				"one runs an older version or has been down since the upgrade")
-	}
-	if membership.DropsLast(req.Spec) && !c.awaitLevel(ctx, membership.DropLastLevel) {
-		return nil, status.Error(codes.FailedPrecondition,
-			"--drop-last needs this version on every coordinator; one runs an older version or has been down since the upgrade")
-	}
-	if membership.Reshards(req.Spec) && !c.awaitLevel(ctx, membership.ReshardLevel) {
-		return nil, status.Error(codes.FailedPrecondition,
-			"--reshard-after needs this version on every coordinator; one runs an older version or has been down since the upgrade")
-	}
 	if c.cfg.Trust != nil { // the cluster uses certificates, which name the caller
 		submit.By = client.DescribeCaller(ctx)
 	}

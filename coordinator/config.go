@@ -52,8 +52,8 @@ type Config struct {
 	// StandbyAfter is how long a worker must slow a job down before it is put on standby. 0
 	// disables standby.
 	StandbyAfter time.Duration
-	// Version is the program's version. Workers with another version are rejected. Empty disables
-	// the check.
+	// Version is the program's version. Workers, clients and peers with another are rejected. Empty
+	// disables the check.
 	Version string
 	// NATSURL is the NATS message server to which workers publish metrics. Empty disables
 	// publishing.

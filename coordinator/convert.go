@@ -68,13 +68,11 @@ func fromNeeds(needs []membership.Need, packing func(job string) []byte) *mppb.N
 // toHello converts the message with which a worker opens its session.
 func toHello(h *mppb.Hello) membership.Hello {
 	return membership.Hello{
-		Protocol:     h.Protocol,
 		Version:      h.Version,
 		Host:         h.Host,
 		Machine:      h.Machine,
 		Device:       h.Device,
 		Address:      h.Address,
-		UnixSocket:   h.UnixSocket,
 		Data:         toDataset(h.Data),
 		Previous:     h.Previous,
 		PID:          h.Pid,
@@ -170,7 +168,6 @@ func fromRefusal(r *membership.Refusal) *mppb.Refusal {
 		membership.RefuseFenced:        mppb.Refusal_FENCED,
 		membership.RefuseDrained:       mppb.Refusal_DRAINED,
 		membership.RefuseFinished:      mppb.Refusal_FINISHED,
-		membership.RefuseRetryLater:    mppb.Refusal_LATER,
 	}
 	return &mppb.Refusal{Kind: kinds[r.Kind], Text: r.Text, Advice: r.Advice, Unsaved: r.Unsaved}
 }
@@ -201,13 +198,12 @@ func fromView(s *membership.State, v *membership.View, t membership.TimeoutConfi
 			w = &membership.Worker{}
 		}
 		m.Members = append(m.Members, &mppb.Member{
-			Worker:     member.Worker,
-			Name:       s.Name(member.Worker),
-			Address:    w.Hello.Address,
-			Machine:    w.Hello.Machine,
-			UnixSocket: w.Hello.UnixSocket,
-			Shards:     member.Shards,
-			ValShards:  member.ValShards,
+			Worker:    member.Worker,
+			Name:      s.Name(member.Worker),
+			Address:   w.Hello.Address,
+			Machine:   w.Hello.Machine,
+			Shards:    member.Shards,
+			ValShards: member.ValShards,
 		})
 	}
 	return m
@@ -237,34 +233,33 @@ func fromEvent(e membership.Event) *mppb.Event {
 // those submitted with the job; Whole marks the ones whose upload is complete.
 func fromJob(s *membership.State, j *membership.Job) *mppb.Job {
 	m := &mppb.Job{
-		Id:               j.ID,
-		State:            mppb.JobStateOf(string(j.State)),
-		Spec:             j.Spec,
-		Directory:        j.Directory,
-		Update:           j.Update,
-		Updates:          j.Updates(),
-		EpochsDone:       j.EpochsDone,
-		Key:              j.Key,
-		Submitted:        j.Submitted,
-		Started:          j.Started,
-		Ended:            j.Ended,
-		Reason:           j.Reason,
-		Outcome:          fromOutcome(j.Outcome),
-		ImagesPerSecond:  j.ImagesPerSecond,
-		Decided:          j.Resolution,
-		MinWorkers:       j.MinWorkers,
-		MaxWorkers:       j.MaxWorkers,
-		Priority:         j.Priority,
-		MixedDevices:     j.MixedDevices,
-		Arithmetic:       j.Binding.Arithmetic,
-		Libtorch:         j.Binding.Libtorch,
-		Data:             fromDataset(j.Data),
-		Waiting:          s.Waiting(j),
-		Uid:              j.UID(),
-		Fingerprint:      j.Fingerprint,
-		Explicit:         j.Explicit,
-		Open:             slices.Clone(j.AutoOptions),
-		CoordinatorLevel: membership.Level,
+		Id:              j.ID,
+		State:           mppb.JobStateOf(string(j.State)),
+		Spec:            j.Spec,
+		Directory:       j.Directory,
+		Update:          j.Update,
+		Updates:         j.Updates(),
+		EpochsDone:      j.EpochsDone,
+		Key:             j.Key,
+		Submitted:       j.Submitted,
+		Started:         j.Started,
+		Ended:           j.Ended,
+		Reason:          j.Reason,
+		Outcome:         fromOutcome(j.Outcome),
+		ImagesPerSecond: j.ImagesPerSecond,
+		Decided:         j.Resolution,
+		MinWorkers:      j.MinWorkers,
+		MaxWorkers:      j.MaxWorkers,
+		Priority:        j.Priority,
+		MixedDevices:    j.MixedDevices,
+		Arithmetic:      j.Binding.Arithmetic,
+		Libtorch:        j.Binding.Libtorch,
+		Data:            fromDataset(j.Data),
+		Waiting:         s.Waiting(j),
+		Uid:             j.UID(),
+		Fingerprint:     j.Fingerprint,
+		Explicit:        j.Explicit,
+		Open:            slices.Clone(j.AutoOptions),
 	}
 	if j.Uncopied != "" {
 		m.Uncopied = true

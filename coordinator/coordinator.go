@@ -4,7 +4,7 @@
 // The package must never import the worker or anything that needs libtorch: the two share only mppb,
 // and a coordinator is not on the data path.
 //
-// The cluster level is the version of the raft commands that all coordinators support. A peer is another coordinator.
+// A peer is another coordinator.
 //
 // Start reading at Config and Run, then at fsm.go (the replicated state), leaderloop.go (the leader loop) and session.go (a
 // worker's connection). DESIGN.md has the reasons, and what happens when something fails.
@@ -73,8 +73,6 @@ type hooks struct {
 	logs func(raftStore) raftStore // wraps raft's log store
 	dial func(ctx context.Context, address string) (net.Conn, error)
 	sync func(*os.File) error // syncs run files
-	// oldVersion makes the node report a version that cannot apply all commands.
-	oldVersion bool
 }
 
 // New validates the configuration, binds the listen address and locks the data directory. The
@@ -138,7 +136,9 @@ func New(cfg Config) (_ *Coordinator, err error) {
 	}
 	c.logs = newRetryingLog(inner, cfg)
 	c.mux = newMux(c.listener, cfg)
-	c.conns = &rpc.Pool{Node: cfg.ID, Token: cfg.Token, Client: client.ClientConfig{FailAfter: cfg.FailAfter, Dial: cfg.hooks.dial}}
+	c.conns = &rpc.Pool{Node: cfg.ID, Token: cfg.Token, Client: client.ClientConfig{
+		Version: cfg.Version, FailAfter: cfg.FailAfter, Dial: cfg.hooks.dial,
+	}}
 	c.fsm = newFSM(c.onApplied)
 	c.Files = newFileService(c)
 	return c, nil
@@ -225,7 +225,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	inner, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	var wg sync.WaitGroup
-	fatal := make(chan error, 3)
+	fatal := make(chan error, 2)
 	report := func(operation string, err error) {
 		if err != nil && inner.Err() == nil {
 			fatal <- fmt.Errorf("%s at %s: %w", operation, c.address, err)
@@ -235,13 +235,6 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	wg.Go(func() { report("accept connections", c.mux.run(inner)) })
 	wg.Go(func() { report("serve", server.Serve(c.mux.grpc)) })
 	wg.Go(func() { c.Files.Run(inner) })
-	wg.Go(func() {
-		select {
-		case err := <-c.fsm.tooNew: // the cluster uses commands of a later version
-			report("apply the raft log", err)
-		case <-inner.Done():
-		}
-	})
 	wg.Go(func() { c.followRevocations(inner) })
 	wg.Go(func() { c.collectRevocations(inner) })
 	var events sync.WaitGroup

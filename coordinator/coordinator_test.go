@@ -241,7 +241,6 @@ func TestInvalidSessionsAndRequestsAreRejected(t *testing.T) {
 		text   string     // expected in the Refusal
 		code   codes.Code // or the expected status of the stream
 	}{
-		{"protocol", hello(func(h *mppb.Hello) { h.Protocol++ }), nil, "protocol", 0},
 		{"version", hello(func(h *mppb.Hello) { h.Version = "v2" }), nil, "version mismatch: cpu:0 on host h runs v2", 0},
 		{"token", hello(func(h *mppb.Hello) { h.Token = "guess" }), nil, "token", 0},
 		{"long name", hello(func(h *mppb.Hello) { h.Name = strings.Repeat("x", 5000) }), nil, "5000 bytes", 0},

@@ -25,12 +25,7 @@ func TestStateWithNewerLevelIsRejected(t *testing.T) {
 		if err := errors.Join(log.StoreLog(entry), log.Close(), createDataDir(RestoreConfig{DataDir: withSnapshot, Nodes: []string{"a"}}, state, 1, 1)); err != nil {
 			t.Fatal(err)
 		}
-		var replicated error // a running node gets the entry from a newer leader
-		f := newFSM(func(appliedEntry) {})
-		if f.Apply(entry); len(f.tooNew) > 0 {
-			replicated = <-f.tooNew
-		}
-		for where, err := range map[string]error{"snapshot": CheckDataDir(withSnapshot), "log": CheckDataDir(withLog), "leader": replicated} {
+		for where, err := range map[string]error{"snapshot": CheckDataDir(withSnapshot), "log": CheckDataDir(withLog)} {
 			refused := errors.Is(err, ErrConfig) && strings.Contains(err.Error(), "newer version")
 			if want := level > membership.Level; refused != want || !want && err != nil {
 				t.Errorf("level %d from the %s: got %v, want a refusal: %t", level, where, err, want)

@@ -16,7 +16,7 @@ import (
 type fsm struct {
 	onApplied func(appliedEntry) // called after each entry, from raft's goroutine, without mu
 	applyMu   sync.Mutex         // held until onApplied has returned
-	tooNew    chan error         // receives an error when the cluster uses commands of a later version; the node must stop
+	upgraded  chan struct{}      // signalled when a state with a history reaches membership.Level
 
 	mu      sync.RWMutex
 	state   *membership.State
@@ -33,36 +33,27 @@ type appliedEntry struct {
 }
 
 func newFSM(onApplied func(appliedEntry)) *fsm {
-	return &fsm{onApplied: onApplied, state: membership.New(), changed: make(chan struct{}), tooNew: make(chan error, 1)}
-}
-
-// checkLevel returns an error, and sends it to tooNew, if this version does not support the cluster
-// level.
-func (f *fsm) checkLevel(level uint32) error {
-	err := checkLevel("the cluster's state", level)
-	if err != nil {
-		select {
-		case f.tooNew <- err:
-		default:
-		}
-	}
-	return err
+	return &fsm{onApplied: onApplied, state: membership.New(), changed: make(chan struct{}), upgraded: make(chan struct{}, 1)}
 }
 
 // Apply executes one entry, calls onApplied and returns the membership.Result. An entry that cannot
-// be decoded changes nothing, so that a later version's entry does not stop this node.
+// be decoded changes nothing.
 func (f *fsm) Apply(l *raft.Log) any {
 	var c membership.Command
 	if err := json.Unmarshal(l.Data, &c); err != nil {
 		return membership.Result{Err: fmt.Errorf("decode raft log entry %d: %w", l.Index, err)}
 	}
-	if c.SetLevel != nil {
-		_ = f.checkLevel(c.SetLevel.Level) // still applied, so that a snapshot is rejected too
-	}
 	f.applyMu.Lock()
 	defer f.applyMu.Unlock()
 	f.mu.Lock()
+	isOld := f.state.Index > 0 && f.state.Level < membership.Level
 	r := f.state.Apply(l.Index, c)
+	if isOld && f.state.Level == membership.Level {
+		select {
+		case f.upgraded <- struct{}{}:
+		default:
+		}
+	}
 	close(f.changed)
 	f.changed = make(chan struct{})
 	f.mu.Unlock()
@@ -110,9 +101,6 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	s := membership.New()
 	if err := json.NewDecoder(r).Decode(s); err != nil {
 		return fmt.Errorf("decode a snapshot: %w", err)
-	}
-	if err := f.checkLevel(s.Level); err != nil {
-		return err
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()

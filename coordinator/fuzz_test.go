@@ -97,9 +97,6 @@ func FuzzRaftLog(f *testing.F) {
 			entry := &raft.Log{Index: uint64(i + 1), Data: []byte(line)}
 			continuous.Apply(entry)
 			restarted.Apply(entry)
-			if len(continuous.tooNew) > 0 {
-				return // the node stops
-			}
 			want, got := encodeState(t, continuous), encodeState(t, restarted)
 			if !bytes.Equal(got, want) {
 				t.Fatalf("entry %d: got %s, want %s", entry.Index, got, want)

@@ -171,8 +171,8 @@ func proposeAsync(r *raft.Raft, c membership.Command) func(context.Context) (mem
 }
 
 // run prepares the state for this term, then handles messages and makes decisions until ctx is
-// done. Meanwhile it publishes the loop as Coordinator.leading, and tracks file replicas and raises
-// the cluster level in the background.
+// done. Meanwhile it publishes the loop as Coordinator.leading, and tracks file replicas in the
+// background.
 func (loop *leaderLoop) run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -186,11 +186,8 @@ func (loop *leaderLoop) run(ctx context.Context) {
 	case <-ctx.Done():
 		return
 	}
-	if loop.ensureCredentialKey(ctx) != nil { // the key signs worker IDs; an error means that leadership was lost
+	if loop.raiseLevel(ctx) != nil || loop.ensureCredentialKey(ctx) != nil { // leadership was lost
 		return
-	}
-	if len(loop.c.otherPeers()) == 0 { // raise the level before the first worker or job arrives
-		loop.raiseLevel(ctx)
 	}
 	loop.c.Files.AdoptRuns(ctx, loop.c.Jobs()) // record checkpoints that are on disk but not in the state, as after a restore
 	if loop.c.cfg.OpenCopy == nil {            // there is no copy to wait for
@@ -200,7 +197,7 @@ func (loop *leaderLoop) run(ctx context.Context) {
 	cfg := loop.c.cfg
 	loop.c.fsm.read(func(s *membership.State) {
 		loop.decider = membership.NewLeader(membership.LeaderConfig{
-			Timeouts: loop.c.timeouts, MinWorkers: cfg.MinWorkers, Protocol: mppb.Protocol, Version: cfg.Version, Node: cfg.ID,
+			Timeouts: loop.c.timeouts, MinWorkers: cfg.MinWorkers, Version: cfg.Version, Node: cfg.ID,
 			Dismiss: cfg.StopWorkersWhenIdle, Embedded: cfg.Embedded, ExpectedWorkers: cfg.ExpectedWorkers, ResolveOptions: cfg.ResolveOptions,
 			StandbyAfter: cfg.StandbyAfter,
 			CheckResults: func(check membership.ResultCheck) { wg.Go(func() { loop.checkResults(ctx, check) }) },
@@ -217,7 +214,6 @@ func (loop *leaderLoop) run(ctx context.Context) {
 		loop.reportLogOutage(ctx)
 		loop.c.Files.TrackFileReplicas(ctx)
 	})
-	wg.Go(func() { loop.raiseLevel(ctx) })
 
 	results := make(chan batchResult, 1)
 	loop.decisionDue = true

@@ -12,7 +12,7 @@ import (
 )
 
 // bbolt has no checksums of values, and a node that applied an altered command would silently diverge from the
-// others. So a command's entry has one in its Extensions, which earlier versions replicate and ignore.
+// others. So a command's entry has one in its Extensions.
 
 func newLogEntry(command []byte) raft.Log {
 	return raft.Log{Data: command, Extensions: binary.BigEndian.AppendUint32(nil, client.Checksum(command))}

@@ -85,7 +85,7 @@ func (c *Coordinator) reachablePeers(ctx context.Context) map[string]bool {
 			_, err := c.queryPeer(ctx, p, false)
 			mu.Lock()
 			defer mu.Unlock()
-			reachable[p.ID] = err == nil || isLegacyPeer(err)
+			reachable[p.ID] = err == nil
 		})
 	}
 	wg.Wait()
@@ -106,9 +106,8 @@ const maxCoordinators = 7
 // writes about ten per second.
 const maxPromotionLag = 64
 
-// Compare tells another coordinator this node's ID, its supported level and whether it is fresh
-// (has no raft history); mppb.Memory is the message with these three. It remembers a caller that is
-// fresh, because a new cluster starts only if all nodes are.
+// Compare tells another coordinator this node's ID and whether it is fresh (has no raft history).
+// It remembers a caller that is fresh, because a new cluster starts only if all nodes are.
 func (m *memberService) Compare(_ context.Context, other *mppb.Memory) (*mppb.Memory, error) {
 	fresh, err := m.isFresh()
 	if err != nil {
@@ -117,11 +116,7 @@ func (m *memberService) Compare(_ context.Context, other *mppb.Memory) (*mppb.Me
 	if other.Fresh {
 		m.startup.markFresh(other.Id)
 	}
-	level := uint32(membership.Level)
-	if m.cfg.hooks.oldVersion { // set by tests
-		level = 0
-	}
-	return &mppb.Memory{Id: m.cfg.ID, Fresh: fresh, Level: level}, nil
+	return &mppb.Memory{Id: m.cfg.ID, Fresh: fresh}, nil
 }
 
 // leaderState returns this node's raft instance and leader loop, or a redirect error if it is not

@@ -10,11 +10,13 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
+	"mp/coordinator/membership"
 	"mp/internal/localuser"
-	"mp/protocol/mppb"
+	"mp/protocol/client"
 	"mp/protocol/trust"
 )
 
@@ -23,13 +25,13 @@ import (
 // connection may instead exchange a join token (an expiring secret that grants a role) for a
 // certificate; see tls.go.
 //
-// The raft handshake is raftMagic, one byte mppb.Protocol, the SHA-256 of a fixed prefix and the
-// cluster's shared token (Config.Token), a one-byte length, and the ID of the node being called.
-// The response is a one-byte handshakeResult.
+// The raft handshake is raftMagic, the byte handshakeFormat, the SHA-256 of a fixed prefix and the
+// cluster's shared token (Config.Token), the ID of the node being called, and the caller's version of mp.
+// Each of the last two follows its one-byte length. The response is a one-byte handshakeResult.
 const (
-	http2Preface  = "PRI * HTTP/2.0"
-	raftMagic     = "mp-raft\n"
-	handshakeSize = len(raftMagic) + 1 + sha256.Size + 1
+	http2Preface    = "PRI * HTTP/2.0"
+	raftMagic       = "mp-raft\n"
+	handshakeFormat = 2 // format 1 has no version
 )
 
 // handshakeResult is the response to a raft handshake. Its err method explains each value.
@@ -37,7 +39,7 @@ type handshakeResult byte
 
 const (
 	accepted handshakeResult = iota
-	wrongProtocol
+	wrongVersion
 	wrongToken
 	wrongNode
 	wrongRole
@@ -50,7 +52,7 @@ func (v handshakeResult) err() error {
 	switch v {
 	case accepted:
 		return nil
-	case wrongProtocol:
+	case wrongVersion:
 		return errors.New("version mismatch; run the same version of mp on all coordinators")
 	case wrongToken:
 		return errors.New("token mismatch; give all coordinators the same --token")
@@ -73,6 +75,7 @@ const badRequest = "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConn
 type mux struct {
 	listener         net.Listener
 	id               string            // this node's ID
+	version          string            // of mp
 	token            [sha256.Size]byte // see hashToken
 	handshakeTimeout time.Duration     // for the first bytes
 	log              *slog.Logger
@@ -92,7 +95,7 @@ const maxPendingConns = 512
 
 func newMux(l net.Listener, cfg Config) *mux {
 	m := &mux{
-		listener: l, id: cfg.ID, token: hashToken(cfg.Token), handshakeTimeout: max(cfg.FailAfter, time.Second),
+		listener: l, id: cfg.ID, version: cfg.Version, token: hashToken(cfg.Token), handshakeTimeout: max(cfg.FailAfter, time.Second),
 		log: cfg.logger(), rejections: newRejectionLog(cfg.logger()), signer: cfg.Signer, local: cfg.LocalUser && cfg.Token == "",
 		pending: make(chan struct{}, maxPendingConns), grpc: newMuxListener(l.Addr()), raft: newMuxListener(l.Addr()),
 	}
@@ -178,12 +181,15 @@ func (m *mux) dispatch(ctx context.Context, conn net.Conn) {
 		conn.SetDeadline(time.Time{})
 		dispatched = m.grpc.deliver(ctx, &prefixedConn{Conn: conn, first: first})
 	case err == nil && string(first) == raftMagic:
-		v, err := m.acceptHandshake(conn)
+		v, version, err := m.acceptHandshake(conn)
 		if err != nil { // The peer exited or stalled, which raft reports.
 			m.log.Debug("incomplete handshake from a peer coordinator", "remote", conn.RemoteAddr().String(), "error", err)
 			return
 		}
-		if v != accepted {
+		if r := membership.CheckVersion(m.version, "the peer", version); r != nil {
+			v = wrongVersion
+			m.rejections.report(conn, "rejected a peer coordinator of another version", "error", r)
+		} else if v != accepted {
 			m.rejections.report(conn, "rejected a peer coordinator", "error", v.err())
 		}
 		if _, err := conn.Write([]byte{byte(v)}); err != nil || v != accepted {
@@ -202,38 +208,52 @@ func (m *mux) dispatch(ctx context.Context, conn net.Conn) {
 	}
 }
 
-// acceptHandshake reads the raft handshake after raftMagic and validates it. It returns an error only if reading fails.
-func (m *mux) acceptHandshake(conn net.Conn) (handshakeResult, error) {
-	rest := make([]byte, handshakeSize-len(raftMagic))
-	if n, err := io.ReadFull(conn, rest); n > 0 && rest[0] != mppb.Protocol {
-		return wrongProtocol, nil
+// acceptHandshake reads the raft handshake after raftMagic, and validates all but the peer's version, which it returns
+// unless the peer is rejected for another reason. It returns an error only if reading fails.
+func (m *mux) acceptHandshake(conn net.Conn) (v handshakeResult, version string, err error) {
+	head := make([]byte, 1+sha256.Size)
+	if n, err := io.ReadFull(conn, head); n > 0 && head[0] != handshakeFormat {
+		return wrongVersion, client.UnnamedVersion, nil
 	} else if err != nil {
-		return 0, err
+		return 0, "", err
 	}
-	id := make([]byte, rest[len(rest)-1])
-	if _, err := io.ReadFull(conn, id); err != nil {
-		return 0, err
+	id, err := readShortString(conn)
+	if err == nil {
+		version, err = readShortString(conn)
 	}
+
 	switch {
-	case subtle.ConstantTimeCompare(rest[1:1+sha256.Size], m.token[:]) != 1:
-		return wrongToken, nil
-	case string(id) != m.id:
-		return wrongNode, nil
+	case err != nil:
+		return 0, "", err
+	case subtle.ConstantTimeCompare(head[1:], m.token[:]) != 1:
+		return wrongToken, "", nil
+	case id != m.id:
+		return wrongNode, "", nil
 	case m.tlsConfig != nil && !isCoordinator(conn):
-		return wrongRole, nil
+		return wrongRole, "", nil
 	case m.local && localuser.Check(conn) != nil:
-		return wrongUser, nil
+		return wrongUser, "", nil
 	}
-	return accepted, nil
+	return accepted, version, nil
+}
+
+// readShortString reads a one-byte length, and a string of that length.
+func readShortString(r io.Reader) (string, error) {
+	length := make([]byte, 1)
+	if _, err := io.ReadFull(r, length); err != nil {
+		return "", err
+	}
+	text := make([]byte, length[0])
+	_, err := io.ReadFull(r, text)
+	return string(text), err
 }
 
 // sendHandshake is the client side of acceptHandshake. On success it clears the connection's
 // deadline.
-func sendHandshake(conn net.Conn, id string, token [sha256.Size]byte, timeout time.Duration) error {
+func (m *mux) sendHandshake(conn net.Conn, id string, timeout time.Duration) error {
 	conn.SetDeadline(time.Now().Add(timeout))
-	handshake := append([]byte(raftMagic), mppb.Protocol)
-	handshake = append(handshake, token[:]...)
-	handshake = append(append(handshake, byte(len(id))), id...)
+	handshake := slices.Concat([]byte(raftMagic), []byte{handshakeFormat}, m.token[:],
+		[]byte{byte(len(id))}, []byte(id), []byte{byte(len(m.version))}, []byte(m.version))
 	if _, err := conn.Write(handshake); err != nil {
 		return err
 	}

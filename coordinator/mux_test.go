@@ -12,7 +12,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"mp/protocol/mppb"
 	"mp/protocol/trust"
 )
 
@@ -23,7 +22,7 @@ func newTestMux(t *testing.T) *mux {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := newMux(l, Config{ID: "b", Token: "secret", FailAfter: 100 * time.Millisecond, Logger: slog.New(slog.DiscardHandler)})
+	m := newMux(l, Config{ID: "b", Token: "secret", Version: "v1", FailAfter: 100 * time.Millisecond, Logger: slog.New(slog.DiscardHandler)})
 	done := make(chan error, 1)
 	ctx, cancel := detachedContext(t)
 	go func() { done <- m.run(ctx) }()
@@ -56,7 +55,7 @@ func TestMuxDispatchesByProtocol(t *testing.T) {
 	}{
 		{m.grpc, func(c net.Conn) error { _, err := io.WriteString(c, http2Preface+"rest"); return err }, http2Preface + "rest"},
 		{m.raft, func(c net.Conn) error {
-			if err := sendHandshake(c, "b", hashToken("secret"), 10*time.Second); err != nil {
+			if err := m.sendHandshake(c, "b", 10*time.Second); err != nil {
 				return err
 			}
 			_, err := io.WriteString(c, "raft")
@@ -84,20 +83,22 @@ func TestMuxDispatchesByProtocol(t *testing.T) {
 func TestMuxRejectsInvalidHandshakes(t *testing.T) {
 	t.Parallel()
 	m := newTestMux(t)
-	for _, c := range []struct{ id, token, want string }{
-		{"b", "other", "token mismatch"},
-		{"c", "secret", "coordinator ID mismatch"},
+	for _, c := range []struct{ id, token, version, want string }{
+		{"b", "other", "v1", "token mismatch"},
+		{"c", "secret", "v1", "coordinator ID mismatch"},
+		{"b", "secret", "v2", "version mismatch"},
 	} {
-		if err := sendHandshake(dialMux(t, m), c.id, hashToken(c.token), 10*time.Second); err == nil ||
+		peer := &mux{token: hashToken(c.token), version: c.version}
+		if err := peer.sendHandshake(dialMux(t, m), c.id, 10*time.Second); err == nil ||
 			!strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s with token %s: got %v, want %q", c.id, c.token, err, c.want)
 		}
 	}
 	old := dialMux(t, m)
-	io.WriteString(old, raftMagic+"\x00"+strings.Repeat("x", handshakeSize-len(raftMagic)-1))
+	io.WriteString(old, raftMagic+"\x01"+string(m.token[:])+"\x01b")
 	response := make([]byte, 1)
-	if _, err := io.ReadFull(old, response); err != nil || handshakeResult(response[0]) != wrongProtocol {
-		t.Errorf("another version: got %v, %v", response, err)
+	if _, err := io.ReadFull(old, response); err != nil || handshakeResult(response[0]) != wrongVersion {
+		t.Errorf("an earlier release: got %v, %v", response, err)
 	}
 	web := dialMux(t, m)
 	io.WriteString(web, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
@@ -113,7 +114,7 @@ func TestMuxRejectsInvalidHandshakes(t *testing.T) {
 func TestTruncatedHandshakeIsNoVersionMismatch(t *testing.T) {
 	t.Parallel()
 	m, token := newTestMux(t), hashToken("secret")
-	handshake := raftMagic + string(byte(mppb.Protocol)) + string(token[:]) + "\x01b"
+	handshake := raftMagic + string(byte(handshakeFormat)) + string(token[:]) + "\x01b\x02v1"
 	for n := len(raftMagic); n < len(handshake); n++ {
 		conn := dialMux(t, m)
 		io.WriteString(conn, handshake[:n])

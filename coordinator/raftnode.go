@@ -131,6 +131,7 @@ func (node *raftNode) run(ctx context.Context, c *Coordinator) {
 	unresponsive := make(chan bool)
 	wg.Go(func() { node.watchDisk(ctx, c, unresponsive) })
 	wg.Go(func() { node.maintainMembership(ctx, c) })
+	wg.Go(func() { node.snapshotAfterUpgrade(ctx, c) })
 	node.leadWhenElected(ctx, c, unresponsive)
 }
 

@@ -95,11 +95,3 @@ func TestRemovedRunIsDeletedOncePerNode(t *testing.T) {
 	offline.cfg.Peers = nil
 	checkKept("a recovery", func(s *membership.State) bool { return s.Index > restoreIDOffset })
 }
-
-func TestRemoveRequiresUpgradedCoordinators(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 3, func(cfg *Config) { cfg.hooks.oldVersion = true })
-	job := c.submit(testSpec).Id
-	c.controlJob(job, mppb.SteerRequest_CANCEL, codes.OK)
-	c.controlJob(job, mppb.SteerRequest_REMOVE, codes.FailedPrecondition)
-}

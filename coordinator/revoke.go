@@ -114,9 +114,9 @@ func (c *Coordinator) syncRevocations() error {
 // restoreRevocations makes a leader replicate the revocations that the state lacks, as it does after a restore.
 func (c *Coordinator) restoreRevocations(ctx context.Context) {
 	loop := c.leading.Load()
-	isSupported := false
-	c.fsm.read(func(s *membership.State) { isSupported = s.CanRestoreRevocation() })
-	if loop == nil || !isSupported {
+	hasRoom := false
+	c.fsm.read(func(s *membership.State) { hasRoom = s.CanRevoke() })
+	if loop == nil || !hasRoom {
 		return
 	}
 	replicated := c.replicatedRevocations()
@@ -141,7 +141,7 @@ func (c *Coordinator) collectRevocations(ctx context.Context) {
 	}
 }
 
-// queryRevocations returns a peer's list, or nothing if the peer is unreachable or runs an earlier release.
+// queryRevocations returns a peer's list, or nothing if the peer is unreachable.
 func (c *Coordinator) queryRevocations(ctx context.Context, p Peer) []trust.Revocation {
 	conn, err := c.conns.Connect(p)
 	if err != nil {

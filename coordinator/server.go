@@ -13,9 +13,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"mp/coordinator/membership"
+	"mp/coordinator/rpc"
 	"mp/internal/localuser"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
@@ -119,7 +120,7 @@ func hasCallerHungUp(ctx context.Context) bool {
 	}
 }
 
-// authorizeCall checks the certificate or token and the protocol version of a call.
+// authorizeCall checks the certificate or token of a call, and the caller's version.
 func (c *Coordinator) authorizeCall(ctx context.Context, method string) error {
 	if c.cfg.Trust != nil {
 		c.callers.add(client.CallerFromContext(ctx))
@@ -130,13 +131,21 @@ func (c *Coordinator) authorizeCall(ctx context.Context, method string) error {
 			return status.Error(codes.PermissionDenied, refusal.Text)
 		}
 	}
-	if v := metadata.ValueFromIncomingContext(ctx, client.ProtocolKey); len(v) > 0 && v[0] != fmt.Sprint(mppb.Protocol) {
-		return status.Errorf(codes.FailedPrecondition,
-			"protocol mismatch: the coordinator uses protocol %d and the client uses %s; run the same version of mp "+
-				"on both sides", mppb.Protocol, v[0])
-	}
 	if err := c.checkToken(ctx, tokenFromContext(ctx)); err != nil {
 		return status.Error(codes.Unauthenticated, err.Error())
+	}
+	if method == mppb.Control_Session_FullMethodName { // its Hello has the version, and a Refusal makes the worker exit
+		return nil
+	}
+
+	who := "this client"
+	version := client.CallerVersion(ctx)
+	if rpc.IsPeerCall(ctx) {
+		who = "this peer"
+		version = cmp.Or(version, client.UnnamedVersion)
+	}
+	if r := membership.CheckVersion(c.cfg.Version, who, version); r != nil {
+		return status.Error(codes.FailedPrecondition, r.Error())
 	}
 	return nil
 }

@@ -284,7 +284,7 @@ func (c *controlService) checkHello(ctx context.Context, h *mppb.Hello) *members
 	}
 	d := h.Data
 	fields := []string{
-		h.Version, h.Host, h.Machine, h.Device, h.Address, h.UnixSocket, h.Name, h.Processor, h.TestVector, h.Libtorch,
+		h.Version, h.Host, h.Machine, h.Device, h.Address, h.Name, h.Processor, h.TestVector, h.Libtorch,
 		strings.Join(h.Arithmetics, ","), d.GetExtraSha256(), d.GetTrainSha256(), d.GetValSha256(), d.GetDirectory(),
 	}
 	for _, text := range fields {
@@ -292,7 +292,7 @@ func (c *controlService) checkHello(ctx context.Context, h *mppb.Hello) *members
 			return &membership.Refusal{
 				Kind:   membership.RefuseConfiguration,
 				Text:   fmt.Sprintf("the Hello message has a field of %d bytes; the limit is %d", len(text), maxHelloText),
-				Advice: "run the same version of mp on all machines",
+				Advice: "give the worker a shorter --name, or a shorter path as --data",
 			}
 		}
 	}

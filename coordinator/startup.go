@@ -164,7 +164,7 @@ func (c *Coordinator) pollPeers(ctx context.Context, others []Peer) (hasHistory 
 		if c.startup.isFresh(p.ID) { // it may have bootstrapped or exited since
 			continue
 		}
-		if resp.err == nil || isLegacyPeer(resp.err) {
+		if resp.err == nil {
 			hasHistory = true
 		} else {
 			missing = append(missing, fmt.Sprintf("%s at %s (%s)", p.ID, p.Address, rpc.DialErrorText(resp.err)))
@@ -173,8 +173,7 @@ func (c *Coordinator) pollPeers(ctx context.Context, others []Peer) (hasHistory 
 	return hasHistory, missing
 }
 
-// queryPeer returns whether a peer is fresh and which cluster level it supports. fresh reports this
-// node's own state to the peer.
+// queryPeer returns whether a peer is fresh. fresh reports this node's own state to the peer.
 func (c *Coordinator) queryPeer(ctx context.Context, p Peer, fresh bool) (*mppb.Memory, error) {
 	conn, err := c.conns.Connect(p)
 	if err != nil {
@@ -220,7 +219,7 @@ func (c *Coordinator) callLeader(ctx context.Context, others []Peer, call func(c
 		addresses = append(addresses, p.Address)
 	}
 	leader, err := client.NewClient(client.ClientConfig{
-		Addresses: addresses, Token: c.cfg.Token, FailAfter: c.cfg.FailAfter, Dial: c.cfg.hooks.dial,
+		Addresses: addresses, Token: c.cfg.Token, Version: c.cfg.Version, FailAfter: c.cfg.FailAfter, Dial: c.cfg.hooks.dial,
 	})
 	if err != nil {
 		return err

@@ -207,7 +207,7 @@ func TestRaftRequiresCoordinatorCertificate(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		err = sendHandshake(conn, n.cfg.ID, hashToken(""), testTimeout)
+		err = n.mux.sendHandshake(conn, n.cfg.ID, testTimeout)
 		rejectedAsWanted := err != nil && strings.Contains(err.Error(), want)
 		if wantErr := want != ""; wantErr && !rejectedAsWanted {
 			t.Errorf("a %s got %v, want %q", role, err, want)
@@ -241,7 +241,7 @@ func TestTLSMismatchIsReported(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	if err := sendHandshake(conn, n.cfg.ID, hashToken(""), testTimeout); err == nil || !strings.Contains(err.Error(), "uses TLS") {
+	if err := n.mux.sendHandshake(conn, n.cfg.ID, testTimeout); err == nil || !strings.Contains(err.Error(), "uses TLS") {
 		t.Errorf("a coordinator without TLS got %v", err)
 	}
 	web, err := trust.DialTCP(c.context(), n.cfg.Listen)

@@ -113,7 +113,7 @@ func (tr *transport) Dial(address raft.ServerAddress, timeout time.Duration) (ne
 	if err != nil {
 		return nil, err
 	}
-	if err := sendHandshake(conn, tr.idAt(string(address)), tr.mux.token, timeout); err != nil {
+	if err := tr.mux.sendHandshake(conn, tr.idAt(string(address)), timeout); err != nil {
 		conn.Close()
 		return nil, fmt.Errorf("handshake with the coordinator at %s: %w", address, err)
 	}

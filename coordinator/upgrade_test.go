@@ -2,88 +2,164 @@ package coordinator
 
 import (
 	"context"
-	"fmt"
+	"errors"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 
+	"github.com/hashicorp/raft"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
 	"mp/coordinator/membership"
+	"mp/coordinator/rpc"
+	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/test/testutil"
 )
 
-// Commands that earlier versions cannot apply are not proposed until every coordinator supports
-// them.
-func TestNewCommandsWaitForEveryCoordinator(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 3, func(cfg *Config) { cfg.hooks.oldVersion = cfg.ID != "a" })
-	level := func() (level uint32) {
-		c.leader().fsm.read(func(s *membership.State) { level = s.Level })
-		return level
-	}
-	testutil.WaitUntil(t, "a leader has queried its peers", func() bool {
-		loop := c.leader().leading.Load()
-		if loop == nil {
-			return false
+// callEveryMethod returns the errors of all calls of clients and peers, by method.
+func callEveryMethod(ctx context.Context, conn *grpc.ClientConn) map[string]error {
+	errs := map[string]error{}
+	services := []grpc.ServiceDesc{mppb.Cluster_ServiceDesc, mppb.Control_ServiceDesc, mppb.Attacks_ServiceDesc, mppb.Coordinators_ServiceDesc}
+	for _, s := range services {
+		for _, m := range s.Methods {
+			errs[m.MethodName] = conn.Invoke(ctx, "/"+s.ServiceName+"/"+m.MethodName, &mppb.StatusRequest{}, &mppb.ClusterStatus{})
 		}
-		ctx, cancel := context.WithTimeout(c.context(), failAfter)
-		defer cancel()
-		loop.raiseLevel(ctx) // the leader's own attempt may not have finished yet
-		return !loop.allPeersSupportLevel(c.context())
-	})
-	if got := level(); got != 0 {
-		t.Errorf("the cluster has level %d while two coordinators have none", got)
+		for _, m := range s.Streams {
+			if m.StreamName == "Session" {
+				continue
+			}
+			stream, err := conn.NewStream(ctx, &m, "/"+s.ServiceName+"/"+m.StreamName)
+			if err == nil {
+				err = stream.RecvMsg(&mppb.ClusterStatus{})
+			}
+			errs[m.StreamName] = err
+		}
 	}
-	for _, n := range c.nodes[1:] { // a rolling upgrade
-		c.stopNode(n, nil)
-		n.cfg.hooks.oldVersion = false
-		c.startNode(n)
-		testutil.WaitUntil(t, "the node is ready", func() bool { return n.Ready() == nil })
-	}
-	testutil.WaitUntil(t, "the cluster level is raised", func() bool { return level() == membership.Level })
+	return errs
 }
 
-// An upgraded coordinator has the old workers save the job and then removes them. They may predate
-// worker credentials.
-func TestUpgradeCheckpointsJob(t *testing.T) {
+func TestCallsOfAnotherVersionAreRejected(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 1, func(cfg *Config) {
-		longHeartbeatTimeout(cfg)
-		cfg.Version = "v1"
-	})
-	version := func(v string) func(*mppb.Hello) { return func(h *mppb.Hello) { h.Version = v } }
-	refused := func(w *testWorker) (kind mppb.Refusal_Kind) {
-		testutil.WaitUntil(t, "the worker is refused", func() bool {
-			w.mu.Lock()
-			defer w.mu.Unlock()
-			kind = w.refusal.GetKind()
-			return w.refusal != nil
+	c := newCluster(t, 1, func(cfg *Config) { cfg.Version = "v2" })
+	for name, caller := range map[string]struct {
+		version  string
+		metadata []string
+		want     string
+	}{
+		"later client":    {version: "v3", want: "this client runs v3"},
+		"released client": {metadata: []string{"mp-protocol", "1"}, want: "this client runs an earlier release"},
+		"later peer":      {version: "v3", metadata: []string{rpc.NodeKey, "b"}, want: "this peer runs v3"},
+		"released peer":   {metadata: []string{rpc.NodeKey, "b"}, want: "this peer runs an earlier release"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			conn, err := client.Connect(client.ClientConfig{Version: caller.version, FailAfter: testTimeout}, c.leader().cfg.Listen)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close()
+
+			want := caller.want + ", and the coordinator runs v2; a cluster runs one version"
+			for method, err := range callEveryMethod(metadata.AppendToOutgoingContext(c.context(), caller.metadata...), conn) {
+				if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), want) {
+					t.Errorf("%s: got %v, want FAILED_PRECONDITION with %q", method, err, want)
+				}
+			}
 		})
-		return kind
 	}
+}
+
+func TestCoordinatorOfAnotherVersionIsShutOut(t *testing.T) {
+	t.Parallel()
+	logFile, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { logFile.Close() })
+	c := newCluster(t, 3, func(cfg *Config) { cfg.Version = "v1" })
+	c.leader()
+
+	n := c.nodes[2]
+	testutil.WaitUntil(t, "the node is ready", func() bool { return n.Ready() == nil })
+	c.stopNode(n, nil)
+	n.cfg.Version = "v2"
+	n.cfg.Logger = slog.New(slog.NewTextHandler(logFile, nil))
+	c.startNode(n)
+	job := c.submit(testSpec).Id
+	testutil.WaitUntil(t, "the node logs both versions", func() bool {
+		log, _ := os.ReadFile(logFile.Name())
+		return strings.Contains(string(log), "the peer runs v1, and the coordinator runs v2")
+	})
+	if _, err := n.Job(job); err == nil {
+		t.Error("the node has received a job from the others")
+	}
+}
+
+// The coordinator is upgraded while a worker of the previous version still trains.
+func TestJobResumesAfterUpgrade(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, func(cfg *Config) { cfg.Version = "v1" })
+	version := func(v string) func(*mppb.Hello) { return func(h *mppb.Hello) { h.Version = v } }
 	job := c.submit(testSpec).Id
 	old := c.startWorker("cpu:0", version("v1"))
 	testutil.WaitUntil(t, "the worker trains", func() bool { return old.inView(1) && c.show(job).Job.Update > 0 })
+
 	n := c.nodes[0]
 	c.stopNode(n, nil)
 	n.cfg.Version = "v2"
 	c.startNode(n)
-	testutil.WaitUntil(t, "the view requests a checkpoint", func() bool { _, v := old.current(); return v.GetSave() })
-	if kind := refused(c.startWorker("cpu:1", version("v2"))); kind != mppb.Refusal_LATER {
-		t.Errorf("a worker of the next version got %s while the job is saved, want LATER", kind)
+	var refusal *mppb.Refusal
+	testutil.WaitUntil(t, "the worker is refused", func() bool {
+		old.withLock(func(w *testWorker) { refusal = w.refusal })
+		return refusal != nil
+	})
+	if refusal.Kind != mppb.Refusal_CONFIGURATION {
+		t.Errorf("got %s, want CONFIGURATION, with which a worker exits", refusal.Kind)
 	}
-	update := 0
-	old.withLock(func(w *testWorker) { update = int(w.status.Update) })
-	if err := c.uploadCheckpointAs("", job, fmt.Sprintf("update-%08d", update), update); err != nil {
-		t.Fatalf("upload the checkpoint: %v", err)
+	if want := "runs v1, and the coordinator runs v2"; !strings.Contains(refusal.Text, want) {
+		t.Errorf("got %q, want %q", refusal.Text, want)
 	}
-	if kind := refused(old); kind != mppb.Refusal_DRAINED {
-		t.Errorf("the worker got %s when the job is saved, want DRAINED", kind)
-	}
-	next := c.startWorker("cpu:1", version("v2"))
+
+	next := c.startWorker("cpu:0", version("v2"))
 	testutil.WaitUntil(t, "the job resumes", func() bool { return next.inView(1) })
-	if _, v := next.current(); v.Job != job || v.CheckpointUpdate != uint64(update) {
-		t.Errorf("got %s from update %d, want %s from %d", v.Job, v.CheckpointUpdate, job, update)
+}
+
+func TestLogOfALowerLevelIsReplayedOnce(t *testing.T) {
+	t.Parallel()
+	var dir string
+	c := newCluster(t, 1, func(cfg *Config) {
+		dir = cfg.DataDir
+		store, err := openRaftStore(mustMakeDir(t, dir))
+		if err != nil {
+			t.Fatal(err)
+		}
+		members := raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(cfg.ID), Address: raft.ServerAddress(cfg.Listen)}}}
+		err = store.StoreLogs([]*raft.Log{
+			{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(members)},
+			{Index: 2, Term: 1, Data: []byte(`{"submit":{"spec":{"shards":1,"batch-size":1,"epochs":1},"directory":"old"}}`)},
+		})
+		if err := errors.Join(err, store.SetUint64([]byte(currentTermKey), 1), store.Close()); err != nil {
+			t.Fatal(err)
+		}
+	})
+	testutil.WaitUntil(t, "a snapshot has the current level", func() bool { return levelOfSnapshots(dir) == membership.Level })
+
+	c.stopNode(c.nodes[0], nil)
+	c.startNode(c.nodes[0])
+	if got := c.show("job-1").Job.Directory; got != "old" {
+		t.Errorf("got the run directory %q, want old", got)
 	}
-	if kind := refused(c.startWorker("cpu:0", version("v1"))); kind != mppb.Refusal_CONFIGURATION {
-		t.Errorf("a new worker of the old version got %s, want CONFIGURATION", kind)
+}
+
+func mustMakeDir(t *testing.T, dir string) string {
+	t.Helper()
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		t.Fatal(err)
 	}
+	return dir
 }

@@ -204,9 +204,13 @@ func (c *accessCluster) try(h *tokenHolder, port, operation string) (err error) 
 		return h.identity.Renew(ctx)
 	case "raft":
 		return c.tryRaft(h)
-	case "coordinator": // Another protocol stops the calls that pass the check of their role.
-		ctx = metadata.AppendToOutgoingContext(ctx, client.ProtocolKey, "0")
-		return unlessCode(codes.FailedPrecondition, h.call(ctx, c.server.Coordinator.Address(), operation))
+	case "coordinator": // Another version stops the calls that pass the check of their role.
+		ctx = metadata.AppendToOutgoingContext(ctx, client.VersionKey, "mp other")
+		err = h.call(ctx, c.server.Coordinator.Address(), operation)
+		if operation == mppb.Control_Session_FullMethodName { // it stops at the missing Hello
+			return unlessCode(codes.InvalidArgument, err)
+		}
+		return unlessCode(codes.FailedPrecondition, err)
 	case "worker":
 		return unlessCode(codes.Unauthenticated, h.call(ctx, c.worker.server.address, operation))
 	case "NATS":
@@ -239,7 +243,7 @@ func (c *accessCluster) tryRaft(h *tokenHolder) error {
 	}
 	defer conn.Close()
 	id, token, result := c.config.Coordinator.ID, sha256.Sum256([]byte("mp raft ")), []byte{0}
-	fmt.Fprintf(conn, "mp-raft\n%c%s%c%s", mppb.Protocol, token[:], len(id), id)
+	fmt.Fprintf(conn, "mp-raft\n\x02%s%c%s\x00", token[:], len(id), id)
 	if _, err := io.ReadFull(conn, result); err != nil || result[0] == 0 {
 		return err
 	}

@@ -45,7 +45,9 @@ const (
 // setUpCluster creates the worker's components, connects their callbacks, and starts serving other
 // workers.
 func (w *Worker) setUpCluster(context.Context) (err error) {
-	w.leader, err = client.NewClient(client.ClientConfig{Addresses: w.Coordinators, Token: w.Token, Dial: w.dialerFor(trust.Coordinator), Logger: w.Logger})
+	w.leader, err = client.NewClient(client.ClientConfig{
+		Addresses: w.Coordinators, Token: w.Token, Version: w.Version, Dial: w.dialerFor(trust.Coordinator), Logger: w.Logger,
+	})
 	if err != nil {
 		return fmt.Errorf("run worker: %w: %w", job.ErrConfig, err)
 	}

@@ -13,9 +13,6 @@ import (
 
 // connectSubrings forms them, and returns the voter.
 func (n *ncclGroup) connectSubrings(ctx context.Context) (allreduce.Voter, error) {
-	if !allHaveSubrings(n.v.memberStates) {
-		return n.v.group.Group, nil
-	}
 	group, ok := n.v.group.Group.(allreduce.Splitter)
 	if !ok {
 		return nil, errors.New("the group cannot form subrings")
@@ -23,7 +20,7 @@ func (n *ncclGroup) connectSubrings(ctx context.Context) (allreduce.Voter, error
 	ctx, cancel := context.WithTimeout(ctx, ops.NCCLInitTimeout)
 	defer cancel()
 	if h := n.hierarchy; h != nil {
-		if err := h.Connect(ctx, group, allHaveBucketRings(n.v.memberStates)); err != nil {
+		if err := h.Connect(ctx, group, true); err != nil {
 			return nil, err
 		}
 		for _, lane := range h.Lanes {

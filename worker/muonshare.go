@@ -34,7 +34,7 @@ type muonSharing struct {
 func assignMuonShare(members []*mppb.Member, states []memberState, rank int) optim.Share {
 	share := optim.Share{Index: -1}
 	for r, m := range members {
-		if t := states[r].Transport; t == nil || !t.SharesMuon {
+		if states[r].Transport == nil { // a CPU
 			return optim.Share{}
 		}
 		if len(m.Shards) == 0 {

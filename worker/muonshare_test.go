@@ -9,7 +9,7 @@ import (
 
 func TestAssignMuonShare(t *testing.T) {
 	working, idle := &mppb.Member{Shards: []uint32{0}}, &mppb.Member{}
-	current, earlier, cpu := memberState{Transport: &transportSupport{SharesMuon: true}}, memberState{Transport: &transportSupport{}}, memberState{}
+	gpu, cpu := memberState{Transport: &transportSupport{}}, memberState{}
 	for _, c := range []struct {
 		name    string
 		members []*mppb.Member
@@ -17,14 +17,13 @@ func TestAssignMuonShare(t *testing.T) {
 		want    [3]int // indices by rank
 		count   int
 	}{
-		{"three GPUs", []*mppb.Member{working, working, working}, current, [3]int{0, 1, 2}, 3},
-		{"one without shards", []*mppb.Member{idle, working, working}, current, [3]int{-1, 0, 1}, 2},
-		{"only one with shards", []*mppb.Member{idle, working, idle}, current, [3]int{}, 0},
-		{"an earlier release", []*mppb.Member{working, working, idle}, earlier, [3]int{}, 0},
+		{"three GPUs", []*mppb.Member{working, working, working}, gpu, [3]int{0, 1, 2}, 3},
+		{"one without shards", []*mppb.Member{idle, working, working}, gpu, [3]int{-1, 0, 1}, 2},
+		{"only one with shards", []*mppb.Member{idle, working, idle}, gpu, [3]int{}, 0},
 		{"a CPU", []*mppb.Member{working, working, working}, cpu, [3]int{}, 0},
 	} {
 		for rank, index := range c.want {
-			got := assignMuonShare(c.members, []memberState{current, current, c.last}, rank)
+			got := assignMuonShare(c.members, []memberState{gpu, gpu, c.last}, rank)
 			if want := (optim.Share{Index: index, Count: c.count}); got != want {
 				t.Errorf("%s: rank %d has %+v, want %+v", c.name, rank, got, want)
 			}

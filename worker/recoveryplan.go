@@ -9,7 +9,7 @@ import (
 	"mp/worker/train"
 )
 
-// memberState is the message that members exchange at the start of a view. Workers of other releases read its JSON.
+// memberState is the message that members exchange at the start of a view.
 type memberState struct {
 	HasState bool           `json:"whole"` // the member has a valid training state at Position
 	Position train.Position `json:"at"`

@@ -151,7 +151,7 @@ func (s remoteStore) fetchInput(ctx context.Context, v *mppb.View, name string) 
 		if s.localPaths {
 			return name, nil
 		}
-		return "", fmt.Errorf("the job names %s, which was not uploaded with it: submit it again with mp submit of this version, which uploads the file: %w", name, job.ErrConfig)
+		return "", fmt.Errorf("the job names %s, which was not uploaded with it: submit it again with mp submit, which uploads the file: %w", name, job.ErrConfig)
 	case path.Base(name) == checkpoint.ManifestFile:
 		dir, err := s.downloadCheckpoint(ctx, v.Job, path.Dir(name))
 		if status.Code(err) == codes.NotFound {

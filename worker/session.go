@@ -17,7 +17,6 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"mp/internal/legacytext"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 )
@@ -25,10 +24,6 @@ import (
 // errFenced ends a session when the worker has been removed from the cluster. It may rejoin with a
 // new ID.
 var errFenced = errors.New("removed from the cluster")
-
-// errAwaitingUpgrade ends a session when the cluster cannot admit the worker until its upgrade is
-// complete.
-var errAwaitingUpgrade = errors.New("waiting for the cluster's upgrade")
 
 // rejoinDelay is the pause before a worker that was not admitted tries again.
 const rejoinDelay = time.Second
@@ -210,7 +205,7 @@ func (s *session) run(ctx context.Context) error {
 		err := s.client.Do(ctx, connect)
 		fencedAgain := errors.Is(err, errFenced) && s.workerID() == fencedAs
 		switch {
-		case errors.Is(err, errAwaitingUpgrade) || fencedAgain: // An immediate retry would flood the leader.
+		case fencedAgain: // An immediate retry would flood the leader.
 			if lastWarning != err.Error() {
 				lastWarning = err.Error()
 				s.log.Warn(lastWarning)
@@ -236,7 +231,7 @@ func markRetryable(err error) error {
 		return err
 	}
 	// These errors are permanent.
-	for _, final := range []error{errFenced, errAwaitingUpgrade, errFailed, errFinished, errUnsaved, ErrDrained, ErrRefused} {
+	for _, final := range []error{errFenced, errFailed, errFinished, errUnsaved, ErrDrained, ErrRefused} {
 		if errors.Is(err, final) {
 			return err
 		}
@@ -509,9 +504,6 @@ func (s *session) applyViewDelta(v *mppb.View) (*mppb.View, error) {
 // heartbeat interval, and records the worker's credential for the job.
 func (s *session) receiveView(v *mppb.View) {
 	s.mu.Lock()
-	if v.JobUid == "" && v.Job == s.latestView.GetJob() { // The leader runs an older release.
-		v.JobUid = s.latestView.GetJobUid()
-	}
 	known := v.Number <= s.maxViewNumber
 	s.maxViewNumber = max(s.maxViewNumber, v.Number)
 	s.latestView = v
@@ -546,12 +538,7 @@ func refusalError(r *mppb.Refusal) error {
 	if r.Advice != "" {
 		text += "; " + r.Advice
 	}
-	if r.Kind == mppb.Refusal_CONFIGURATION && legacytext.IsVersionRefusal(r.Advice) {
-		r.Kind = mppb.Refusal_LATER
-	}
 	switch r.Kind {
-	case mppb.Refusal_LATER: // not admitted until the cluster is upgraded
-		return fmt.Errorf("%w: %s", errAwaitingUpgrade, text)
 	case mppb.Refusal_FENCED: // the worker's ID was removed from the cluster
 		return fmt.Errorf("%s: %w", text, errFenced)
 	case mppb.Refusal_DRAINED:

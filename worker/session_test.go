@@ -154,22 +154,12 @@ func TestRefusalsEndASession(t *testing.T) {
 	}
 }
 
-// A worker that is upgraded before the coordinators waits until they admit it, even if their
-// release only refuses it.
-func TestWorkerWaitsForClusterUpgrade(t *testing.T) {
+// Earlier releases ask a worker of another version to retry, with a kind of refusal that no longer exists.
+func TestUnknownRefusalIsFinal(t *testing.T) {
 	t.Parallel()
-	before := func(o *fakeStream) error {
-		return o.Send(&mppb.ToWorker{Message: &mppb.ToWorker_Refusal{Refusal: &mppb.Refusal{Kind: mppb.Refusal_CONFIGURATION,
-			Text: "version mismatch: cpu:0 on host a runs 2, the coordinator runs 1", Advice: "start the same version of mp everywhere"}}})
-	}
-	s, ended := startSession(t, before, func(o *fakeStream) error { return o.refuse(mppb.Refusal_LATER, "others save the job") }, func(o *fakeStream) error {
-		if err := o.welcome(7); err != nil {
-			return err
-		}
-		return o.refuse(mppb.Refusal_FINISHED, "done")
-	})
-	if err := awaitResult(t, ended); !errors.Is(err, errFinished) || s.workerID() != 7 {
-		t.Errorf("worker %d ended with %v; want worker 7 and errFinished", s.workerID(), err)
+	_, ended := startSession(t, func(o *fakeStream) error { return o.refuse(5, "version mismatch") })
+	if err := awaitResult(t, ended); !errors.Is(err, ErrRefused) {
+		t.Errorf("got %v, want ErrRefused", err)
 	}
 }
 

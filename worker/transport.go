@@ -29,17 +29,10 @@ type AllReduce struct {
 	Await bool
 }
 
-// transportSupport describes the transports that a GPU worker supports. CPU workers and older
-// releases send none.
+// transportSupport describes the transports that a GPU worker supports. CPU workers send none.
 type transportSupport struct {
 	NoNCCL string `json:"no_nccl,omitempty"` // why it cannot use NCCL; empty if it can
 	Remote bool   `json:"remote,omitempty"`
-	// SharesMuon is false for releases in which every worker computes Muon's whole update.
-	SharesMuon bool `json:"shares_muon,omitempty"`
-	// Subrings is false for releases that connect only to their neighbours in the ring.
-	Subrings bool `json:"subrings,omitempty"`
-	// BucketRings is false for releases whose lanes reduce all buckets and exponents over one ring.
-	BucketRings bool `json:"bucket_rings,omitempty"`
 }
 
 // wantsNCCL reports whether this worker has a GPU and its --allreduce allows NCCL.
@@ -54,13 +47,7 @@ func (e *engine) supportedTransports() *transportSupport {
 	if e.device.IsCPU() {
 		return nil
 	}
-	support := &transportSupport{
-		NoNCCL:      e.device.FastPaths().Reason(fastpath.NCCL),
-		Remote:      e.allReduce.Remote,
-		SharesMuon:  true,
-		Subrings:    true,
-		BucketRings: true,
-	}
+	support := &transportSupport{NoNCCL: e.device.FastPaths().Reason(fastpath.NCCL), Remote: e.allReduce.Remote}
 	if !e.wantsNCCL() {
 		support.NoNCCL = "it runs with --allreduce ring"
 	} else if _, err := ops.LoadNCCL(); err != nil {
@@ -76,7 +63,7 @@ func planNCCL(members []*mppb.Member, states []memberState) (domains [][]int, re
 	var names []string
 	for rank, s := range states {
 		if s.Transport == nil {
-			return nil, members[rank].Name + " runs on a CPU or an older version of mp"
+			return nil, members[rank].Name + " runs on a CPU"
 		}
 		if s.Transport.NoNCCL != "" {
 			return nil, fmt.Sprintf("%s cannot use NCCL: %s", members[rank].Name, s.Transport.NoNCCL)
@@ -91,20 +78,10 @@ func planNCCL(members []*mppb.Member, states []memberState) (domains [][]int, re
 	}
 	reason = fmt.Sprintf("NCCL is not encrypted, so between machines every worker needs --allreduce nccl and a --listen address other than loopback, which %s lacks",
 		members[confined].Name)
-	if len(machines) == len(members) || !allHaveSubrings(states) {
+	if len(machines) == len(members) {
 		return nil, reason
 	}
 	return machines, reason
-}
-
-// allHaveSubrings reports whether all members support the hierarchical all-reduce and its vote.
-func allHaveSubrings(states []memberState) bool {
-	return !slices.ContainsFunc(states, func(s memberState) bool { return s.Transport == nil || !s.Transport.Subrings })
-}
-
-// allHaveBucketRings reports whether all members can give each bucket of a lane its own ring.
-func allHaveBucketRings(states []memberState) bool {
-	return !slices.ContainsFunc(states, func(s memberState) bool { return s.Transport == nil || !s.Transport.BucketRings })
 }
 
 // describeSplitNode returns a warning if all members could use NCCL, but two on one node are in separate pods. Otherwise it returns "".

@@ -10,9 +10,8 @@ import (
 
 func TestReasonsAgainstOneCommunicator(t *testing.T) {
 	const (
-		local    = `{"transport":{}}`
-		remote   = `{"transport":{"remote":true}}`
-		released = `{"whole":true,"integers":{"Process":7,"File":9,"Nonce":"AAAA","Size":8192}}` // sent by a GPU worker of release 07b6f33
+		local  = `{"transport":{}}`
+		remote = `{"transport":{"remote":true}}`
 	)
 	for _, c := range []struct {
 		name             string
@@ -24,7 +23,7 @@ func TestReasonsAgainstOneCommunicator(t *testing.T) {
 		{"two machines, neither remote", [2]string{"x", "y"}, [2]string{local, local}, "needs --allreduce nccl"},
 		{"two machines, one remote", [2]string{"x", "y"}, [2]string{remote, local}, "which b lacks"},
 		{"unknown machines", [2]string{}, [2]string{local, local}, "needs --allreduce nccl"},
-		{"an older worker", [2]string{"x", "x"}, [2]string{remote, released}, "b runs on a CPU or an older version"},
+		{"a CPU", [2]string{"x", "x"}, [2]string{remote, `{}`}, "b runs on a CPU"},
 		{"no library", [2]string{"x", "x"}, [2]string{`{"transport":{"no_nccl":"missing"}}`, local}, "a cannot use NCCL: missing"},
 	} {
 		states, err := decodeMemberStates([][]byte{[]byte(c.states[0]), []byte(c.states[1])})
@@ -40,9 +39,8 @@ func TestReasonsAgainstOneCommunicator(t *testing.T) {
 
 func TestCommunicatorsFollowMachines(t *testing.T) {
 	const (
-		local    = `{"transport":{"subrings":true}}`
-		remote   = `{"transport":{"subrings":true,"remote":true}}`
-		released = `{"transport":{"shares_muon":true}}` // sent by a GPU worker without subrings
+		local  = `{"transport":{}}`
+		remote = `{"transport":{"remote":true}}`
 	)
 	for _, c := range []struct {
 		name, machines string // one letter per member
@@ -54,8 +52,6 @@ func TestCommunicatorsFollowMachines(t *testing.T) {
 		{"one GPU per machine", "xyz", local, local, "[]"},
 		{"all allow the network", "xxyy", remote, remote, "[[0 1 2 3]]"},
 		{"one forbids the network", "xxyy", local, remote, "[[0 1] [2 3]]"},
-		{"a released worker on one machine", "xx", released, local, "[[0 1]]"},
-		{"a released worker on two machines", "xxyy", released, local, "[]"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var members []*mppb.Member

@@ -47,9 +47,6 @@ func ExamineCluster(ctx context.Context, target client.Target) ([]Finding, error
 	if err != nil {
 		return nil, fmt.Errorf("list the workers: %w", err)
 	}
-	if len(c.workers) > 0 && c.workers[0].Machine == "" {
-		return nil, fmt.Errorf("%w: its coordinator is too old for --cluster; upgrade it", client.ErrRefused)
-	}
 
 	c.probe = func(r *mppb.ProbeRequest) (reply *mppb.ProbeReply, failed error) {
 		err := callLeader(target.Wait+time.Minute, func(ctx context.Context, cluster mppb.ClusterClient) (err error) {

@@ -42,7 +42,6 @@ var ErrNoWorkers = errors.New("no worker is left")
 type Cluster struct {
 	Client *client.Client // connects to the coordinators
 
-	Version   string            // of mp; the workers must have the same
 	Networks  []network.Network // the evaluated network, then an optional surrogate
 	Teacher   *network.Network
 	Precision string
@@ -82,9 +81,9 @@ type submission struct {
 // Run submits a job, uploads the parts that the leader requests, and downloads their results. It
 // blocks until all results are delivered, the job fails or is cancelled, or ctx is cancelled.
 func (c *Cluster) Run(ctx context.Context, t Task) (err error) {
-	reply, err := c.attend(ctx, c.Wait, &mppb.AttendRequest{Key: rand.Text(), Spec: t.Spec, Version: c.Version, Parts: uint64(t.Parts)})
+	reply, err := c.attend(ctx, c.Wait, &mppb.AttendRequest{Key: rand.Text(), Spec: t.Spec, Parts: uint64(t.Parts)})
 	if isPermanent(err) {
-		return fmt.Errorf("%w: %s", ErrRefused, errorMessage(err))
+		return fmt.Errorf("%w: %s", ErrRefused, status.Convert(err).Message())
 	} else if err != nil {
 		return fmt.Errorf("submit the attack: %w", err)
 	}
@@ -144,7 +143,7 @@ func (r *submission) poll(ctx context.Context) error {
 		r.request.Store(&mppb.AttendRequest{Job: r.files.job, JobUid: r.uid, Done: r.delivered, Have: slices.Collect(maps.Keys(r.pending))})
 		reply, err := r.attend(ctx, max(r.Wait, 5*time.Second), r.request.Load())
 		if isPermanent(err) {
-			return errors.New(errorMessage(err))
+			return errors.New(status.Convert(err).Message())
 		} else if err != nil {
 			r.usableAt = time.Now()
 			if ctx.Err() == nil {
@@ -217,7 +216,7 @@ func (r *submission) transfer(ctx context.Context, reply *mppb.AttendReply) erro
 // upload uploads file n: the setup for 0, and otherwise part n-1.
 func (r *submission) upload(ctx context.Context, n uint64) error {
 	if n == 0 {
-		s := setup{Version: r.Version, Precision: r.Precision, Threads: r.Threads, SkipGPUCheck: r.SkipGPUCheck}
+		s := setup{Precision: r.Precision, Threads: r.Threads, SkipGPUCheck: r.SkipGPUCheck}
 		for _, n := range r.Networks {
 			s.Networks = append(s.Networks, weightsOf(n))
 		}
@@ -265,12 +264,4 @@ func isPermanent(err error) bool {
 		return true
 	}
 	return false
-}
-
-// errorMessage returns the user-facing text of a gRPC error.
-func errorMessage(err error) string {
-	if status.Code(err) == codes.Unimplemented {
-		return "it does not support attack jobs: use the same version of mp on both sides"
-	}
-	return status.Convert(err).Message()
 }

@@ -63,7 +63,7 @@ func serve(t *testing.T, s *grpc.Server) string {
 
 func (s *fixture) config() remote.Cluster {
 	return remote.Cluster{
-		Client: s.Client(), Version: "test", Networks: slices.Clone(s.networks), Precision: job.FP32, Threads: 1,
+		Client: s.Client(), Networks: slices.Clone(s.networks), Precision: job.FP32, Threads: 1,
 		Wait: time.Minute, Logger: slog.New(slog.DiscardHandler),
 	}
 }
@@ -241,8 +241,7 @@ func TestRunReportsUnusableCluster(t *testing.T) {
 	}{
 		{0, func(c *remote.Cluster) { c.Wait = 2 * time.Second }, remote.ErrNoWorkers, "start some with `mp worker`"},
 		{0, func(c *remote.Cluster) { c.Client = clientOf(guarded) }, remote.ErrRefused, "rejected by the cluster: the token is wrong"},
-		{0, func(c *remote.Cluster) { c.Client = clientOf(grpc.NewServer()) }, remote.ErrRefused, "it does not support attack jobs"},
-		{1, func(c *remote.Cluster) { c.Version = "newer" }, remote.ErrRefused, "mp test and you are mp newer"},
+		{0, func(c *remote.Cluster) { c.Client = clientOf(grpc.NewServer()) }, remote.ErrRefused, "does not implement this call"},
 		{1, func(c *remote.Cluster) { c.Networks = []network.Network{{Arch: "alexnet"}} }, remote.ErrRefused, `"alexnet"`},
 		{1, func(c *remote.Cluster) { c.Networks = []network.Network{broken} }, remote.ErrNoWorkers, "0 of 6 parts are done: worker"},
 		{3, func(c *remote.Cluster) { c.Networks = []network.Network{broken} }, nil, "NaN"},

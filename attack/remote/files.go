@@ -23,11 +23,11 @@ import (
 type (
 	// setup is what all parts of a job share.
 	setup struct {
-		Version, Precision string
-		Threads            int
-		Networks           []weights
-		Teacher            *weights // may be nil
-		SkipGPUCheck       bool
+		Precision    string
+		Threads      int
+		Networks     []weights
+		Teacher      *weights // may be nil
+		SkipGPUCheck bool
 	}
 	// weights is a network: its architecture's name or its graph as text, and its tensors by name.
 	weights struct {

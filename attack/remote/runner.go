@@ -162,7 +162,7 @@ func (r *Runner) runJob(jobCtx context.Context, t *runnerJob) {
 		if ctx.Err() == nil {
 			r.c.Logger.Warn("remote attack failed", "job", t.files.job, "reason", err)
 			r.mu.Lock()
-			t.failure = errorMessage(err)
+			t.failure = status.Convert(err).Message()
 			r.reportStatus()
 			r.mu.Unlock()
 			return
@@ -257,15 +257,11 @@ func (r *Runner) checkGPU(ctx context.Context, t *runnerJob, p measure.Part) err
 	})
 }
 
-// loadNetworks downloads the job's setup and builds its networks. It rejects a setup from another
-// version of mp.
+// loadNetworks downloads the job's setup and builds its networks.
 func (r *Runner) loadNetworks(ctx context.Context, t *runnerJob) error {
 	var c setup
 	if err := r.retry(ctx, func(ctx context.Context) error { return t.files.get(ctx, mppb.AttackFile{}, &c) }); err != nil {
 		return err
-	}
-	if c.Version != r.c.Version {
-		return fmt.Errorf("%w: a worker runs mp %s and you are mp %s: use the same on both sides", job.ErrConfig, r.c.Version, c.Version)
 	}
 	n := len(c.Networks)
 	validNetworks := n == 1 || n == 2

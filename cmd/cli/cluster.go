@@ -19,6 +19,7 @@ type ClusterFlags struct{ client.Target }
 
 // Add declares the flags on c.
 func (f *ClusterFlags) Add(c *cobra.Command) {
+	f.Version = Version()
 	flags := c.Flags()
 	flags.StringVar(&f.Coordinator, "coordinator", client.DefaultCoordinator,
 		"coordinator addresses as HOST:PORT, comma-separated; one reachable coordinator is enough")

@@ -12,7 +12,6 @@ import (
 	"testing"
 
 	"mp/app/eval/adversarial"
-	"mp/cmd/cli"
 	"mp/internal/exitcode"
 	"mp/internal/fspath"
 	"mp/test/cmdtest"
@@ -57,7 +56,7 @@ func runAttack(t *testing.T, args ...string) attackOutput {
 // worker crashes.
 func TestClusterAttackMatchesLocal(t *testing.T) {
 	t.Parallel()
-	k := testcluster.New(t, testcluster.Config{Version: cli.Version()})
+	k := testcluster.New(t, testcluster.Config{})
 	weights, other := writeUntrainedModel(t, filepath.Join(t.TempDir(), "net.safetensors"), 4), writeUntrainedModel(t, filepath.Join(t.TempDir(), "surrogate.safetensors"), 4)
 	args := []string{k.DataDir(), "--checkpoint", weights, "--surrogate", other, "--attack", "pgd", "--steps", "1", "--curve", "eps", "--points", "2/255", "--images", "9", "-b", "2", "--threads", "1"}
 	want := runAttack(t, args...)
@@ -116,7 +115,7 @@ func (h *logTrigger) Handle(_ context.Context, r slog.Record) error {
 func TestClusterAttackErrors(t *testing.T) {
 	t.Parallel()
 	dir, weights := newAttackFixture(t)
-	k := testcluster.New(t, testcluster.Config{Version: cli.Version()})
+	k := testcluster.New(t, testcluster.Config{})
 	out := filepath.Join(t.TempDir(), "out")
 	args := func(more ...string) []string {
 		return append([]string{"attack", dir, "--checkpoint", weights, "--attack", "fgsm", "--coordinator", k.Addresses(), "--wait", "5m", "--out", out}, more...)

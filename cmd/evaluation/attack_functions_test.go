@@ -8,7 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"mp/cmd/cli"
 	"mp/internal/exitcode"
 	"mp/run/checkpoint"
 	"mp/test/cmdtest"
@@ -102,7 +101,7 @@ func TestOwnFunctionsRejectOptionsWithoutEffect(t *testing.T) {
 func TestOwnAttacksOnClusterMatchLocal(t *testing.T) {
 	t.Parallel()
 	attack := newTinyCommand(t, "attack")
-	k := testcluster.New(t, testcluster.Config{Version: cli.Version()})
+	k := testcluster.New(t, testcluster.Config{})
 	k.StartWorker("1")
 	k.StartWorker("2")
 	k.WaitForWorkers(2)

@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"mp/app/eval/adversarial"
-	"mp/cmd/cli"
 	"mp/ops"
 	"mp/run/checkpoint"
 	"mp/test/testcluster"
@@ -78,7 +77,7 @@ func TestEOTAveragesNoiseOfExportedNetwork(t *testing.T) {
 
 func TestRandomizedAttacksAreIndependentOfBatchesAndWorkers(t *testing.T) {
 	t.Parallel()
-	k := testcluster.New(t, testcluster.Config{Version: cli.Version()})
+	k := testcluster.New(t, testcluster.Config{})
 	k.StartWorker("1")
 	k.StartWorker("2")
 	k.WaitForWorkers(2)

@@ -137,7 +137,6 @@ func TestRemoveStopsIfTheCopyCheckFails(t *testing.T) {
 		wantRemoved bool
 	}{
 		"failure":            {code: codes.Internal, flag: "--yes"},
-		"earlier release":    {code: codes.InvalidArgument, flag: "--yes", wantDone: true, wantRemoved: true},
 		"preview for viewer": {code: codes.PermissionDenied, flag: "--yes=false", wantDone: true},
 	} {
 		t.Run(name, func(t *testing.T) {

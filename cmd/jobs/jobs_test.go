@@ -25,7 +25,7 @@ func newRunningJob(t *testing.T) *mppb.Job {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &mppb.Job{Id: "job-1", State: mppb.Job_RUNNING, Spec: text, Directory: "20260102-030405-scenenet", Update: 1234, Updates: 5000, EpochsDone: 6, Workers: 3,
+	return &mppb.Job{Id: "job-1", Uid: "0123456789abcdef0123456789abcdef", State: mppb.Job_RUNNING, Spec: text, Directory: "20260102-030405-scenenet", Update: 1234, Updates: 5000, EpochsDone: 6, Workers: 3,
 		ImagesPerSecond: 312.4, Submitted: time.Date(2026, 1, 2, 3, 4, 5, 0, time.Local).UnixNano(), Reason: "view 7"}
 }
 

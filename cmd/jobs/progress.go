@@ -74,7 +74,7 @@ func readLog(ctx context.Context, leader *client.Client, id, name string) (event
 		return nil, err
 	}
 
-	outline, err := metrics.Outline(&log) // coordinators of earlier versions send the entire log
+	outline, err := metrics.Outline(&log) // a coordinator may send the entire log
 	if err == nil {
 		err = metrics.Scan(bytes.NewReader(outline), func(e metrics.Event) { events = append(events, e) })
 	}

@@ -28,7 +28,6 @@ func TestSubmitRejectsInvalidSchedulingOptions(t *testing.T) {
 		"--upload=false":                   "without DATA",
 		"--mixed-devices --cpu":            "for GPUs",
 		"--mixed-devices --optimizer muon": "Muon",
-		"--priority 1":                     "upgrade the coordinators", // the fake cluster drops the option
 	} {
 		code, _, stderr := cmdtest.Run(strings.Fields("submit --model simplenet --coordinator " + address + " " + flags)...)
 		if code != exitcode.BadInput || !strings.Contains(stderr, want) {
@@ -39,8 +38,9 @@ func TestSubmitRejectsInvalidSchedulingOptions(t *testing.T) {
 
 func TestMixedDevicesNeedNoOtherFlag(t *testing.T) {
 	t.Parallel()
-	_, _, stderr := cmdtest.Run("submit", "--mixed-devices", "--coordinator", (&cmdtest.FakeCluster{}).Serve(t))
-	if !strings.Contains(stderr, "upgrade the coordinators") { // the fake cluster drops the option
+	c := &cmdtest.FakeCluster{}
+	_, _, stderr := cmdtest.Run("submit", "--mixed-devices", "--coordinator", c.Serve(t))
+	if !c.Submitted.GetMixedDevices() {
 		t.Errorf("the job did not reach the coordinator: %s", stderr)
 	}
 }

@@ -14,7 +14,6 @@ import (
 	"mp/internal/exitcode"
 	"mp/internal/sharding"
 	"mp/ops"
-	"mp/protocol/mppb"
 	"mp/run/checkpoint"
 	"mp/run/job"
 	"mp/run/metrics"
@@ -145,17 +144,6 @@ func TestSubmitRejectsInvalidCheckpoint(t *testing.T) {
 	}
 	if c.Submitted != nil {
 		t.Errorf("submitted %v", c.Submitted)
-	}
-}
-
-// If the coordinator is too old to accept uploads, the job is cancelled.
-func TestSubmitToAnEarlierVersion(t *testing.T) {
-	t.Parallel()
-	c := &cmdtest.FakeCluster{}
-	file := filepath.Join("..", "..", "run", "checkpoint", "testdata", "bare.pth")
-	code, _, stderr := cmdtest.Run("submit", "--coordinator", c.Serve(t), "--model", "simplenet", "--init", file)
-	if code != exitcode.BadInput || !strings.Contains(stderr, "does not accept uploads") || c.ControlRequest.GetVerb() != mppb.SteerRequest_CANCEL {
-		t.Errorf("exited with %d, %q, control request %v; want 64, and the job cancelled", code, stderr, c.ControlRequest)
 	}
 }
 

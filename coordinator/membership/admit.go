@@ -22,13 +22,11 @@ type Admission struct {
 // rejected. A new worker replaces a disconnected one on the same device.
 func (l *Leader) Admit(now time.Duration, s *State, h Hello) Admission {
 	l.advanceClock(now)
-	if l.config.Protocol != 0 && h.Protocol != l.config.Protocol {
-		text := fmt.Sprintf("protocol mismatch: %s on host %s uses protocol %d, the coordinator uses %d",
-			h.Device, h.Host, h.Protocol, l.config.Protocol)
-		return l.reject(h, &Refusal{Kind: RefuseConfiguration, Text: text, Advice: "run the same version of mp on all machines"})
-	}
-	if a, decided := l.admitByVersion(s, h); decided {
-		return a
+	if r := CheckVersion(l.config.Version, h.Device+" on host "+h.Host, h.Version); r != nil {
+		if l.config.Embedded {
+			r.Advice = "mp was replaced while this run was active; resume the run with --resume"
+		}
+		return l.reject(r)
 	}
 
 	for _, jc := range l.controllers {
@@ -42,8 +40,8 @@ func (l *Leader) Admit(now time.Duration, s *State, h Hello) Admission {
 	join := Command{Join: &Join{Hello: h}}
 	w := s.deviceOwner(h)
 	if w == nil {
-		if r := cmp.Or(s.checkCompatible(h), s.checkReachable(h)); r != nil {
-			return l.reject(h, r)
+		if r := cmp.Or(h.checkComplete(), s.checkReachable(h)); r != nil {
+			return l.reject(r)
 		}
 		return Admission{Commands: []Command{join}}
 	}
@@ -53,12 +51,12 @@ func (l *Leader) Admit(now time.Duration, s *State, h Hello) Admission {
 	case h.Previous == w.ID && w.isSameProcess(h):
 		return Admission{Resume: w.ID}
 	case !p.connected:
-		if r := cmp.Or(s.checkCompatible(h), s.checkReachable(h)); r != nil {
-			return l.reject(h, r)
+		if r := cmp.Or(h.checkComplete(), s.checkReachable(h)); r != nil {
+			return l.reject(r)
 		}
 		leave := &Leave{Worker: w.ID, Cause: Absent, Text: fmt.Sprintf("replaced by process %d on the same device", h.PID)}
 		if p.disconnectReason != "" {
-			leave.Cause, leave.Text = p.disconnectCause(s, w.ID)
+			leave.Cause, leave.Text = p.disconnectCause(w.ID)
 			leave.DetectSeconds = (now - p.disconnectedAt).Seconds()
 		}
 		l.recordDeviceFailure(now, w, leave.Cause)
@@ -70,12 +68,12 @@ func (l *Leader) Admit(now time.Duration, s *State, h Hello) Admission {
 		text := fmt.Sprintf("%s still owns %s; its last heartbeat was %s ago", w.shortName(), h.Device, silence)
 		return Admission{Refusal: &Refusal{Kind: RefuseFenced, Text: text, Advice: "retry shortly"}}
 	}
-	return l.reject(h, deviceInUse(w, h))
+	return l.reject(deviceInUse(w, h))
 }
 
 // checkReachable returns a refusal if the worker would form a ring between two machines of which
 // one listens only on loopback. It is not among the checks that State.Apply repeats
-// (checkCompatible), because the logs of earlier versions contain such joins and must still apply.
+// (applyJoin), because the logs of earlier versions contain such joins and must still apply.
 func (s *State) checkReachable(h Hello) *Refusal {
 	for _, w := range s.Workers {
 		if w.Hello.Machine == h.Machine || w.Hello.isLoopback() == h.isLoopback() {
@@ -106,18 +104,10 @@ func (h *Hello) isLoopback() bool {
 
 // reject returns the admission that rejects a worker with r, and queues a warning for the event
 // log.
-func (l *Leader) reject(h Hello, r *Refusal) Admission {
-	prefix := "rejected: "
-	if r.Kind == RefuseRetryLater {
-		if l.deferralLogged[h.deviceKey()] { // the worker retries every second, so log only the first attempt
-			return Admission{Refusal: r}
-		}
-		prefix = "not admitted yet: "
-		l.deferralLogged[h.deviceKey()] = true
-	}
+func (l *Leader) reject(r *Refusal) Admission {
 	if len(l.pendingNotes) < 100 {
 		l.pendingNotes = append(l.pendingNotes, Command{Note: &Note{
-			Topic: TopicJoin, Text: prefix + r.Text, Advice: r.Advice, Warning: true,
+			Topic: TopicJoin, Text: "rejected: " + r.Text, Advice: r.Advice, Warning: true,
 		}})
 	}
 	return Admission{Refusal: r}

@@ -50,7 +50,7 @@ func (a *applier) applyAdopt(c *Adopt) Result {
 		j.Binding = c.Binding.restrictTo(j)
 	}
 	var changes string
-	if a.Level >= ReshardLevel && json.Unmarshal(c.Options[ShardChangesOption], &changes) == nil {
+	if a.Level >= reshardLevel && json.Unmarshal(c.Options[ShardChangesOption], &changes) == nil {
 		_ = j.recordShardChanges(changes) // the backup may already have them
 	}
 

@@ -45,16 +45,7 @@ func (s *State) Apply(index uint64, c Command) Result {
 	}
 
 	a := &applier{State: s, time: c.Time}
-	if s.Level < ConcurrentLevel {
-		c.downgrade()
-	}
-	if s.Level < libtorchLevel {
-		c.dropLibtorch()
-	}
-	if s.Level < identityLevel && c.Submit != nil { // older coordinators do not decode the job's unique ID and options hash
-		c.Submit = new(*c.Submit)
-		c.Submit.Identity = Identity{}
-	}
+	c.downgrade(s.Level)
 
 	switch {
 	case c.Progress != nil:
@@ -137,7 +128,7 @@ func (a *applier) emit(e Event) {
 	e.Time = a.time
 	e.Text = truncate(e.Text, maxText)
 	e.Advice = truncate(e.Advice, maxText)
-	if a.Level < typedLevel { // older coordinators do not store these typed fields
+	if a.Level < typedLevel {
 		e.JobState = ""
 		e.Waiting = ""
 		e.OutageSeconds = 0
@@ -175,7 +166,7 @@ func (a *applier) applyNote(n *Note) Result {
 		View:          a.LatestView(n.Job).Number,
 		OutageSeconds: finiteOrZero(n.OutageSeconds),
 	}
-	if archived := a.findArchived(n.Job); archived != nil && n.Copied && a.Level >= DeliveryLevel {
+	if archived := a.findArchived(n.Job); archived != nil && n.Copied && a.Level >= deliveryLevel {
 		archived.Uncopied = "" // the event has no job, because its logs are final
 	} else if archived != nil && n.Topic == TopicResult && a.Level >= resultsLevel {
 		e.Job = n.Job

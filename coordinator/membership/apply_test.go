@@ -68,7 +68,7 @@ func (r commandGenerator) command() Command {
 		switch r.IntN(17) {
 		case 0:
 			c.Join = &Join{Hello{
-				Protocol: 1, Version: []string{"1", "1", "2"}[r.IntN(3)], Host: r.word(), Machine: r.word(), Device: fmt.Sprint(r.IntN(9)),
+				Version: []string{"1", "1", "2"}[r.IntN(3)], Host: r.word(), Machine: r.word(), Device: fmt.Sprint(r.IntN(9)),
 				Address: r.word(), Data: r.data(), Name: r.word(),
 			}}
 		case 1:
@@ -333,7 +333,7 @@ func newRunningState(t *testing.T) (s *State, apply func(Command) Result) {
 
 func testHello(machine, device string) Hello {
 	return Hello{
-		Protocol: 1, Version: "1", Host: machine, Machine: machine, Device: device, Address: "x:1", Arithmetic: "a CPU with AVX2",
+		Version: "1", Host: machine, Machine: machine, Device: device, Address: "x:1", Arithmetic: "a CPU with AVX2",
 		Data: Dataset{TrainSHA256: "t", ValSHA256: "v", TrainImages: 25, ValImages: 5, Classes: 10},
 	}
 }
@@ -380,7 +380,6 @@ func TestApplyRejectsInvalidCommands(t *testing.T) {
 		{"a device in use", with(func(h *Hello) { h.Machine = "a" }), ErrRefused},
 		{"another version", with(func(h *Hello) { h.Version = "2" }), ErrRefused},
 		{"another kind of processor", with(func(h *Hello) { h.Arithmetic = "a CPU with AVX512" }), ErrRefused},
-		{"another protocol", with(func(h *Hello) { h.Protocol = 2 }), ErrRefused},
 		{"other training images", with(func(h *Hello) { h.Data.TrainSHA256 = "u" }), ErrRefused},
 		{"other validation images", with(func(h *Hello) { h.Data.ValSHA256 = "u" }), ErrRefused},
 		{"fewer images", with(func(h *Hello) { h.Data.TrainImages = 24 }), ErrRefused},

@@ -10,9 +10,6 @@ import (
 	"mp/internal/rundir"
 )
 
-// archiveLevel is the Level from which old jobs are archived. Below it they are discarded.
-const archiveLevel = 4
-
 // logsTimeout is how long after its end a job may stay unarchived because its logs are not recorded.
 const logsTimeout = 10 * time.Minute
 
@@ -120,7 +117,7 @@ func (a *applier) archiveEndedJobs() (records []JobRecord) {
 			a.dropDeliveries(j.ID)
 			continue
 		}
-		if j.Uncopied != "" && a.Level < DeliveryLevel { // nothing could clear it
+		if j.Uncopied != "" && a.Level < deliveryLevel { // nothing could clear it
 			j.Reason += "; " + j.Uncopied
 			j.Uncopied = ""
 		}
@@ -140,7 +137,7 @@ func (s *State) awaitsLogs(j *Job) bool {
 		_, ok := j.findFile(path)
 		return !ok
 	}
-	hasReplicas := s.Level >= DeliveryLevel && s.Destinations[TargetReplicas] != ""
+	hasReplicas := s.Level >= deliveryLevel && s.Destinations[TargetReplicas] != ""
 	return hasReplicas && j.HasTrained() && slices.ContainsFunc(rundir.LogFiles(), isUnrecorded)
 }
 

@@ -105,7 +105,7 @@ func (l *Leader) RenewLease(now time.Duration, j *Job, done uint64, have []uint6
 	reply.Downloaded = ls.markDownloaded(done, have)
 	reply.Failures = slices.Clone(ls.failures)
 	for _, p := range l.peerList {
-		if j.Binding.matches(p.binding()) && !l.isOtherVersion(p.worker.Hello.Version) {
+		if j.Binding.matches(p.binding()) {
 			reply.Present++
 			if !slices.Contains(ls.excluded, p.worker.ID) {
 				reply.Usable++
@@ -265,8 +265,7 @@ func (l *Leader) attackCandidates(s *State, j *Job) (candidates []int) {
 		if !p.isAvailable() && !reconnecting {
 			continue
 		}
-		compatible := !l.isOtherVersion(p.worker.Hello.Version) && j.Binding.matches(p.binding())
-		if !compatible || slices.Contains(l.leases[j.ID].excluded, p.worker.ID) {
+		if !j.Binding.matches(p.binding()) || slices.Contains(l.leases[j.ID].excluded, p.worker.ID) {
 			continue
 		}
 

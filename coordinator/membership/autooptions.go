@@ -57,14 +57,13 @@ func (l *Leader) waitForMoreWorkers(now time.Duration, j *Job, ready int, purpos
 // dataset and its possible bindings, g the workers and the binding that it was allocated, and o how
 // well each worker suits that binding. The automatic options are resolved for all workers that the
 // job could use, not only those in g.
-func (l *Leader) buildStart(s *State, r request, o *choice, g grant) *Start {
+func (l *Leader) buildStart(r request, o *choice, g grant) *Start {
 	l.gatheringSince = 0
 	j := r.job
 	first := l.peerList[g.workers[0]]
 	start := &Start{Job: j.ID, Data: r.data, Version: first.worker.Hello.Version, Binding: r.bindings[g.choice]}
 	start.Data.LeftOut = max(r.data.LeftOut, first.datasetFor(j).LeftOut)
-	// Level 1 introduced automatic options.
-	if !j.hasAutoOptions() || s.Level < 1 {
+	if !j.hasAutoOptions() {
 		return start
 	}
 	var suitable []Hello

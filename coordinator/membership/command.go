@@ -46,15 +46,13 @@ type Join struct {
 
 // Hello is a worker's description of itself, sent when it connects.
 type Hello struct {
-	Protocol   uint32  `json:"protocol"`             // version of the wire protocol
-	Version    string  `json:"version"`              // of mp
-	Host       string  `json:"host"`                 // host name, for display
-	Machine    string  `json:"machine"`              // an ID that all workers of one machine share
-	Device     string  `json:"device"`               // such as "cpu:0" or "cuda:1"
-	Address    string  `json:"address"`              // host:port at which other workers reach it
-	UnixSocket string  `json:"unixSocket,omitempty"` // sent by earlier versions: its socket for workers of the same machine
-	Data       Dataset `json:"data"`                 // its local dataset; may be zero
-	Previous   uint64  `json:"previous,omitempty"`   // its worker ID in an earlier session; 0: none
+	Version    string  `json:"version"`            // of mp
+	Host       string  `json:"host"`               // host name, for display
+	Machine    string  `json:"machine"`            // an ID that all workers of one machine share
+	Device     string  `json:"device"`             // such as "cpu:0" or "cuda:1"
+	Address    string  `json:"address"`            // host:port at which other workers reach it
+	Data       Dataset `json:"data"`               // its local dataset; may be zero
+	Previous   uint64  `json:"previous,omitempty"` // its worker ID in an earlier session; 0: none
 	PID        uint32  `json:"pid,omitempty"`
 	Name       string  `json:"name,omitempty"` // for display; may be empty
 	Arithmetic string  `json:"arithmetic,omitempty"`
@@ -122,7 +120,7 @@ type Leave struct {
 }
 
 // SetView replaces the current view whose number is Base. It fails with ErrStale if there is no
-// such view. From the level at which several jobs can run at once (ConcurrentLevel), Base is 0 for
+// such view. From the level at which several jobs can run at once (concurrentLevel), Base is 0 for
 // a job that has no view.
 type SetView struct {
 	Base    uint64     `json:"base"`
@@ -137,7 +135,7 @@ type SetView struct {
 
 	DatasetFailed bool `json:"datasetFailed,omitempty"` // if it waits for workers: one failed to get the dataset
 
-	// From ReshardLevel on:
+	// From reshardLevel on:
 	Shards       uint32 `json:"shards,omitempty"`       // replaces the job's Plan.Shards; 0: unchanged
 	ShardChanges string `json:"shardChanges,omitempty"` // replaces that option of the job; empty: unchanged
 }

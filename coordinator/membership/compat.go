@@ -1,45 +1,42 @@
 package membership
 
 import (
-	"fmt"
+	"cmp"
 	"slices"
+
+	"mp/internal/legacytext"
 )
 
-// downgrade drops the fields that older coordinators do not decode, so that all have the same
-// state: the extra data, the job's priority and limits (Sharing), and its binding. They came with
-// ConcurrentLevel, the level from which several jobs can run at once.
-func (c *Command) downgrade() {
+// This file replays the raft logs of earlier releases. Their entries must have the effect that they had then.
+
+// downgrade drops the fields of a command that were not stored at a level.
+func (c *Command) downgrade(level uint32) {
+	if level >= libtorchLevel {
+		return
+	}
+
+	data := new(Dataset)
+	binding := new(Binding)
 	switch {
 	case c.Join != nil:
 		c.Join = new(*c.Join)
-		c.Join.Hello.Data.ExtraSHA256 = ""
-		c.Join.Hello.Data.ExtraImages = 0
+		data = &c.Join.Hello.Data
 	case c.Submit != nil:
 		c.Submit = new(*c.Submit)
-		c.Submit.Data.ExtraSHA256 = ""
-		c.Submit.Data.ExtraImages = 0
-		c.Submit.Sharing = Sharing{}
+		data = &c.Submit.Data
+		if level < concurrentLevel {
+			c.Submit.Sharing = Sharing{}
+		}
+		if level < identityLevel {
+			c.Submit.Identity = Identity{}
+		}
 	case c.Start != nil:
 		c.Start = new(*c.Start)
-		c.Start.Data.ExtraSHA256 = ""
-		c.Start.Data.ExtraImages = 0
-		c.Start.Binding = Binding{}
+		data = &c.Start.Data
+		binding = &c.Start.Binding
 	case c.SetView != nil:
 		c.SetView = new(*c.SetView)
-		c.SetView.Binding = Binding{}
-	}
-}
-
-// dropLibtorch drops the version of libtorch, which coordinators below libtorchLevel do not decode. The leader
-// still keeps other versions out of a running job, whose next view records it.
-func (c *Command) dropLibtorch() {
-	switch {
-	case c.Start != nil:
-		c.Start = new(*c.Start)
-		c.Start.Binding.Libtorch = ""
-	case c.SetView != nil:
-		c.SetView = new(*c.SetView)
-		c.SetView.Binding.Libtorch = ""
+		binding = &c.SetView.Binding
 	case c.SetAttack != nil:
 		c.SetAttack = new(*c.SetAttack)
 		c.SetAttack.Binding.Libtorch = ""
@@ -47,44 +44,61 @@ func (c *Command) dropLibtorch() {
 		c.Adopt = new(*c.Adopt)
 		c.Adopt.Binding.Libtorch = ""
 	}
+
+	binding.Libtorch = ""
+	if level < concurrentLevel {
+		*binding = Binding{}
+		data.ExtraSHA256 = ""
+		data.ExtraImages = 0
+	}
 }
 
-// isLegacy reports whether the worker's version predates the credentials that the leader issues at
-// admission, so that it cannot prove its previous ID. Such versions report no arithmetic.
-func (h *Hello) isLegacy() bool { return h.Arithmetic == "" }
+// replayRefusal returns a refusal if a Join failed at the state's level because the worker differed from the others: in
+// its version below oneVersionLevel, and in its arithmetic, libraries or dataset below concurrentLevel.
+func (s *State) replayRefusal(h Hello) *Refusal {
+	if s.Level >= oneVersionLevel {
+		return nil
+	}
 
-// HasLegacyWorkers reports whether a job's workers predate credentials, and so upload its
-// checkpoints without one.
-func (s *State) HasLegacyWorkers(j *Job) bool {
-	return j.isActive() && slices.ContainsFunc(s.Workers, func(w *Worker) bool { return w.Hello.isLegacy() && w.Hello.Version == j.Version })
-}
-
-// describeMismatch describes how a worker's arithmetic, libraries or dataset differ from the
-// cluster's, or returns "". Below ConcurrentLevel all workers must agree in them.
-func (s *State) describeMismatch(h Hello) string {
-	data := Dataset{}
-	owner := ""
+	var others Hello
+	if len(s.Workers) > 0 {
+		others = s.Workers[0].Hello
+	}
 	if j := s.Running(); j != nil {
-		data = j.Data
-		owner = j.ID
+		others.Version = cmp.Or(j.Version, others.Version)
+		others.Data = cmp.Or(j.Data, others.Data)
 	}
-	for i, w := range s.Workers {
-		a, b := w.Hello.Arithmetic, h.Arithmetic
-		bothKnown := a != "" && b != ""
-		if i == 0 && bothKnown && a != b {
-			return fmt.Sprintf("processor mismatch: %s on host %s uses %s, %s uses %s", h.Device, h.Host, b, w.shortName(), a)
+
+	differs := others.Version != "" && h.Version != others.Version
+	if s.Level < concurrentLevel {
+		hasOtherArithmetic := others.Arithmetic != "" && h.Arithmetic != "" && h.Arithmetic != others.Arithmetic
+		hasOtherLibraries := slices.ContainsFunc(s.Workers, func(w *Worker) bool { return h.Difference(w.Hello.Versions) != "" })
+		differs = differs || hasOtherArithmetic || hasOtherLibraries || others.Data.describeDifference(h.Data) != ""
+	}
+	if !differs {
+		return nil
+	}
+	return &Refusal{Kind: RefuseConfiguration, Text: "the worker differs from the others"}
+}
+
+// raiseLevel raises State.Level, and migrates the state.
+func (s *State) raiseLevel(level uint32) {
+	if s.Level < typedLevel && level >= typedLevel {
+		for _, j := range s.Jobs {
+			if j.State == JobQueued && j.Attack == nil {
+				j.Wait = WaitReason(legacytext.WaitReason(j.Reason))
+			}
+			if j.State == JobPaused && j.Parked {
+				j.RequeueFor = legacytext.RequeueFor(j.Reason)
+			}
 		}
-		if d := h.Difference(w.Hello.Versions); d != "" {
-			return fmt.Sprintf("%s on host %s has %s, which %s has", h.Device, h.Host, d, w.shortName())
-		}
-		if i == 0 && data == (Dataset{}) {
-			data = w.Hello.Data
-			owner = w.shortName()
+		for v := range s.Views() {
+			v.DatasetFailed = len(v.Members) == 0 && legacytext.DatasetFailed(v.Reason)
 		}
 	}
-	if diff := data.describeDifference(h.Data); diff != "" {
-		return fmt.Sprintf("dataset mismatch: the images of %s on host %s (%s) differ from those of %s: %s",
-			h.Device, h.Host, h.Data.Directory, owner, diff)
+	if s.Level < deliveryLevel && level >= deliveryLevel { // they may differ between coordinators; SetTarget rebuilds them
+		s.Deliveries = nil
+		s.Destinations = nil
 	}
-	return ""
+	s.Level = max(s.Level, level)
 }

@@ -90,9 +90,6 @@ func (jc *controller) syncView(now time.Duration, s *State, j *Job, workersChang
 	c := s.findView(func(v *View) bool { return v.Job == j.ID })
 	if c == nil {
 		c = &Current{}
-		if s.Level < ConcurrentLevel { // the job's first view replaces the cluster's only one
-			c.View.Number = s.View.Number
-		}
 	}
 
 	previous := jc.view.Number
@@ -295,12 +292,9 @@ func (jc *controller) proposeEnd(now time.Duration, s *State, j *Job) []Command 
 	for _, warning := range jc.results.findings.Warnings {
 		reason += "; " + warning
 	}
-	uncopied := jc.results.findings.Uncopied
-	if uncopied != "" && s.Level < copyLevel {
-		reason += "; " + uncopied
-		uncopied = ""
-	}
-	return []Command{{End: &End{Job: j.ID, State: JobDone, Worker: jc.view.Members[0].Worker, Outcome: outcome, Reason: reason, Uncopied: uncopied}}}
+	return []Command{{End: &End{
+		Job: j.ID, State: JobDone, Worker: jc.view.Members[0].Worker, Outcome: outcome, Reason: reason, Uncopied: jc.results.findings.Uncopied,
+	}}}
 }
 
 // hasRankZeroFinished reports whether rank 0 of the current view is connected and has reported the job as finished.

@@ -6,13 +6,8 @@ import (
 	"slices"
 )
 
-// revokeTimeLevel is the Level that introduced Revoke.Time.
-const revokeTimeLevel = 8
-
-// CanRestoreRevocation reports whether a Revoke with a Time may be proposed.
-func (s *State) CanRestoreRevocation() bool {
-	return s.Level >= revokeTimeLevel && len(s.Revoked) < maxRevoked
-}
+// CanRevoke reports whether the list of revocations has room for another name.
+func (s *State) CanRevoke() bool { return len(s.Revoked) < maxRevoked }
 
 // applyRevoke records the revocation of the access tokens issued to a name, or of all tokens,
 // replacing an earlier one for the same name.

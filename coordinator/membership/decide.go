@@ -118,14 +118,7 @@ func (l *Leader) syncState(now time.Duration, s *State) {
 		interval = max(interval, jc.viewHeartbeat)
 	}
 
-	// Below ConcurrentLevel the running job comes first, and all priorities are equal.
-	slices.SortStableFunc(l.jobs, func(x, y *Job) int {
-		activeFirst := 0
-		if s.Level < ConcurrentLevel {
-			activeFirst = boolToInt(y.isActive()) - boolToInt(x.isActive())
-		}
-		return cmp.Or(cmp.Compare(y.Priority, x.Priority), activeFirst)
-	})
+	slices.SortStableFunc(l.jobs, func(x, y *Job) int { return cmp.Compare(y.Priority, x.Priority) })
 
 	if l.newestView != s.View.Number {
 		l.newestView = s.View.Number

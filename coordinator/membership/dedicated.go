@@ -44,7 +44,7 @@ func (l *Leader) offerFinishedWorkers(s *State) {
 			}
 			p.offeredTo = append(p.offeredTo, j.ID)
 			x := p.preparedFor(j)
-			awaitsDataset := x != nil && x.delay() == DatasetPending
+			awaitsDataset := x != nil && x.Delay == DatasetPending
 			if isMember || awaitsDataset {
 				p.awaitsJobSince = 0
 			}

@@ -7,9 +7,6 @@ import (
 	"mp/internal/rundir"
 )
 
-// The queue of deliveries is also kept below DeliveryLevel, where older coordinators ignore its commands. Nothing else
-// in the state depends on it there, and it is rebuilt when the cluster reaches that level.
-
 // Target is a place to which runs are delivered.
 type Target string
 

@@ -32,13 +32,12 @@ func isBeingRemoved(removals []pendingRemoval, worker uint64) bool {
 // findRemovals returns the workers to remove from the cluster, in order of detection, and records their failures.
 func (l *Leader) findRemovals(now time.Duration, s *State) []pendingRemoval {
 	hasWork := slices.ContainsFunc(s.Jobs, func(j *Job) bool { return !j.State.Ended() })
-	upgradeSaved := l.findOutdatedJob(s) == nil
 	var removals []pendingRemoval
 	for _, p := range l.peerList {
 		w := p.worker
 		r := l.detectFailure(now, w, p, s)
 		if r.leave == nil && p.memberOf == nil { // a healthy worker must first be out of its view
-			r.leave = l.orderlyLeave(p, upgradeSaved, l.isSurplus(now, s, p, hasWork))
+			r.leave = l.orderlyLeave(p, l.isSurplus(now, s, p, hasWork))
 		}
 		if r.leave == nil {
 			continue
@@ -56,11 +55,9 @@ func (l *Leader) findRemovals(now time.Duration, s *State) []pendingRemoval {
 	return removals
 }
 
-// orderlyLeave returns the Leave for a healthy worker outside any view that is draining, outdated
-// or no longer needed, or nil. A draining worker stays while its job must still save the state that
-// it has (holdForSave). upgradeSaved is true if no active job still has workers of another version,
-// and dismiss if this worker is to be released.
-func (l *Leader) orderlyLeave(p *peer, upgradeSaved, dismiss bool) *Leave {
+// orderlyLeave returns the Leave for a healthy worker outside any view that is draining or no longer
+// needed (dismiss), or nil. A draining worker stays while its job must still save the state that it has (holdForSave).
+func (l *Leader) orderlyLeave(p *peer, dismiss bool) *Leave {
 	isHeldForSave := p.ownedBy != nil && p.ownedBy.holdForSave
 	switch {
 	case p.status.Leaving && !isHeldForSave:
@@ -72,8 +69,6 @@ func (l *Leader) orderlyLeave(p *peer, upgradeSaved, dismiss bool) *Leave {
 			leave.Text = fmt.Sprintf("saving has stalled, so update %d is in no checkpoint", p.status.Update)
 		}
 		return leave
-	case p.connected && l.isOtherVersion(p.worker.Hello.Version) && upgradeSaved:
-		return &Leave{Cause: Drained, Text: "the coordinators run version " + l.config.Version}
 	case dismiss:
 		return &Leave{Cause: Finished}
 	}
@@ -95,8 +90,10 @@ func (l *liveness) detectFailure(now time.Duration, w *Worker, p *peer, s *State
 	accusation := func() string { return fmt.Sprintf(", and %s reports: %s", s.Name(report.reporter), report.fault.Text) }
 
 	switch {
+	case versionsDiffer(l.config.Version, w.Hello.Version): // it cannot reconnect, and has not failed
+		return pendingRemoval{detectedAt: now, leave: &Leave{Cause: Drained, Text: "the coordinators run version " + l.config.Version}}
 	case !p.connected && p.disconnectReason != "":
-		cause, text := p.disconnectCause(s, w.ID)
+		cause, text := p.disconnectCause(w.ID)
 		leave := &Leave{Cause: cause, Text: text, DetectSeconds: max(0, (p.disconnectedAt - p.lastHeartbeat).Seconds())}
 		return pendingRemoval{detectedAt: p.disconnectedAt, order: p.disconnectOrder, leave: leave}
 	case !p.connected && silence > t.Grace:

@@ -30,7 +30,7 @@ func (j *Job) findFile(path string) (int, bool) {
 // reason of a queued job that awaits its upload. Without c.Node, it removes the file and the
 // checkpoints that need it.
 func (a *applier) applyFile(c *File) Result {
-	if archived := a.findArchived(c.Job); archived != nil && a.Level >= DeliveryLevel {
+	if archived := a.findArchived(c.Job); archived != nil && a.Level >= deliveryLevel {
 		return a.addArchivedResult(archived, c)
 	}
 	j := a.Job(c.Job)
@@ -118,7 +118,7 @@ func (a *applier) applyCheckpoint(c *Checkpoint) Result {
 // compareCheckpoints orders checkpoints from oldest to newest. At the same update, one that was
 // saved before the epoch's validation ("-unvalidated") is the older.
 func (a *applier) compareCheckpoints(x, y StoredCheckpoint) int {
-	validated := func(s StoredCheckpoint) int { // older coordinators, below identityLevel, compare only the names
+	validated := func(s StoredCheckpoint) int { // below identityLevel only the names count
 		return boolToInt(a.Level < identityLevel || !strings.Contains(s.Name, "-unvalidated"))
 	}
 	return cmp.Or(cmp.Compare(x.Update, y.Update), cmp.Compare(validated(x), validated(y)), cmp.Compare(x.Name, y.Name))

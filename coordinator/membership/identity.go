@@ -6,10 +6,6 @@ import (
 	"slices"
 )
 
-// identityLevel is the level from which a job's Identity is recorded, and newer checkpoints in its
-// run directory can be taken over with the command Adopt.
-const identityLevel = 6
-
 // maxExplicit bounds Identity.Explicit.
 const maxExplicit = 512
 
@@ -30,11 +26,5 @@ func (j *Job) UID() string {
 	if j.RandomUID != "" {
 		return j.RandomUID
 	}
-	return DeriveUID(j.ID, j.Submitted)
-}
-
-// DeriveUID returns the unique ID of a job that was submitted below identityLevel. submitted is in
-// Unix nanoseconds.
-func DeriveUID(id string, submitted int64) string {
-	return fmt.Sprintf("%.16x", sha256.Sum256(fmt.Appendf(nil, "%s %d", id, submitted)))
+	return fmt.Sprintf("%.16x", sha256.Sum256(fmt.Appendf(nil, "%s %d", j.ID, j.Submitted))) // submitted below identityLevel
 }

@@ -17,7 +17,6 @@ func applyAll(t *testing.T, s *State, commands ...Command) {
 
 const smallSpec = `{"shards":1,"batch-size":4,"epochs":9,"keep-checkpoints":1,"precision":"fp32"}`
 
-// Coordinators of an earlier version drop the Identity, so below its level all must.
 func TestJobHasUniqueIDAtEveryLevel(t *testing.T) {
 	submit := func(level uint32, time int64) *Job {
 		s := &State{Level: level}

@@ -26,12 +26,6 @@ type specFields struct {
 	DropLast bool `json:"drop-last"`
 }
 
-// DropsLast reports whether a specification has --drop-last, which needs DropLastLevel.
-func DropsLast(spec json.RawMessage) bool {
-	var f specFields
-	return json.Unmarshal(spec, &f) == nil && f.DropLast
-}
-
 // applySubmit validates a job and appends it to the queue. A repeated request, one with the same
 // idempotency key, returns the existing job.
 func (a *applier) applySubmit(c *Submit) Result {
@@ -249,7 +243,7 @@ func (a *applier) applyControlJob(c *ControlJob) Result {
 }
 
 // applyStart moves a queued job to JobRunning, and records its automatic options, dataset, worker
-// version and binding, and the hash that each epoch's ledger must reach. Below ConcurrentLevel, the
+// version and binding, and the hash that each epoch's ledger must reach. Below concurrentLevel, the
 // level that introduced concurrent jobs, it fails while another job runs.
 func (a *applier) applyStart(c *Start) Result {
 	j := a.Job(c.Job)
@@ -258,7 +252,7 @@ func (a *applier) applyStart(c *Start) Result {
 		return failf("start job %q: %w", truncate(c.Job, maxName), ErrUnknown)
 	case j.State != JobQueued || j.Attack != nil:
 		return failf("start %s: it is %s: %w", j.ID, j.State, ErrState)
-	case a.Level < ConcurrentLevel && a.Running() != nil:
+	case a.Level < concurrentLevel && a.Running() != nil:
 		return failf("start %s: %s is still running: %w", j.ID, a.Running().ID, ErrState)
 	case len(j.MissingInputs()) > 0:
 		return failf("start %s: %s: %w", j.ID, uploadWaitText(j.MissingInputs()), ErrState)
@@ -290,7 +284,7 @@ func (a *applier) applyStart(c *Start) Result {
 		j.Started = a.time
 	} else {
 		from := j.Update
-		if a.Level >= ConcurrentLevel { // events are replicated, and older coordinators log j.Update
+		if a.Level >= concurrentLevel {
 			from = max(from, j.checkpointUpdate())
 		}
 		text += " again from update " + strconv.FormatUint(from, 10)

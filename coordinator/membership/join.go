@@ -13,12 +13,12 @@ func (a *applier) applyJoin(j *Join) Result {
 	}
 	h := j.Hello
 	for _, field := range []*string{
-		&h.Version, &h.Host, &h.Machine, &h.Device, &h.DeviceUUID, &h.Address, &h.UnixSocket, &h.Name, &h.Arithmetic, &h.Processor,
+		&h.Version, &h.Host, &h.Machine, &h.Device, &h.DeviceUUID, &h.Address, &h.Name, &h.Arithmetic, &h.Processor,
 		&h.CuDNN, &h.CuBLAS, &h.Data.TrainSHA256, &h.Data.ValSHA256, &h.Data.ExtraSHA256, &h.Data.Directory,
 	} {
 		*field = truncate(*field, maxName)
 	}
-	if r := a.checkCompatible(h); r != nil {
+	if r := cmp.Or(h.checkComplete(), a.replayRefusal(h)); r != nil {
 		return Result{Refusal: r, Err: fmt.Errorf("%s: %w", r.Text, ErrRefused)}
 	}
 	if w := a.deviceOwner(h); w != nil {
@@ -37,46 +37,13 @@ func (a *applier) applyJoin(j *Join) Result {
 	return Result{Worker: w.ID, Events: a.events}
 }
 
-// checkCompatible returns a refusal if a worker's Hello is incomplete or its protocol or version
-// differs from the cluster's, or nil. Below ConcurrentLevel its arithmetic, libraries and dataset
-// must match too.
-func (s *State) checkCompatible(h Hello) *Refusal {
-	reject := func(advice, format string, args ...any) *Refusal {
-		return &Refusal{Kind: RefuseConfiguration, Text: truncate(fmt.Sprintf(format, args...), maxText), Advice: advice}
-	}
-	if h.Machine == "" || h.Device == "" || h.Address == "" {
-		return reject("this is a bug in the worker; please report it",
-			"a worker on host %s has an empty machine ID, device or address (%q, %q, %q)", h.Host, h.Machine, h.Device, h.Address)
-	}
-
-	version := ""
-	if j := s.Running(); j != nil {
-		version = j.Version
-	}
-	if len(s.Workers) > 0 {
-		w := s.Workers[0]
-		if h.Protocol != w.Hello.Protocol {
-			return reject("run the same version of mp on all machines",
-				"protocol mismatch: %s on host %s uses protocol %d, %s uses %d",
-				h.Device, h.Host, h.Protocol, w.shortName(), w.Hello.Protocol)
-		}
-		version = cmp.Or(version, w.Hello.Version)
-	}
-	if version != "" && h.Version != version {
-		return reject("run the same version of mp on all machines; to change versions, drain the job and restart all workers",
-			"version mismatch: %s on host %s runs %s, the other workers run %s", h.Device, h.Host, h.Version, version)
-	}
-
-	if s.Level >= ConcurrentLevel {
+// checkComplete returns a refusal if a worker's Hello is incomplete, or nil.
+func (h *Hello) checkComplete() *Refusal {
+	if h.Machine != "" && h.Device != "" && h.Address != "" {
 		return nil
 	}
-	if text := s.describeMismatch(h); text != "" {
-		return &Refusal{
-			Kind: RefuseRetryLater, Text: truncate(text, maxText),
-			Advice: "such workers can join once every coordinator is upgraded and running",
-		}
-	}
-	return nil
+	text := fmt.Sprintf("a worker on host %s has an empty machine ID, device or address (%q, %q, %q)", h.Host, h.Machine, h.Device, h.Address)
+	return &Refusal{Kind: RefuseConfiguration, Text: truncate(text, maxText), Advice: "this is a bug in the worker; please report it"}
 }
 
 // describeDifference describes the first difference between two datasets, or returns "". Unknown

@@ -11,7 +11,6 @@ import (
 type LeaderConfig struct {
 	Timeouts        TimeoutConfig
 	MinWorkers      int    // default for the minimum number of workers of a job; values below 1 count as 1
-	Protocol        uint32 // workers with another protocol version are rejected
 	Version         string // workers with another version of mp are rejected; empty: not checked
 	Node            string // this coordinator's name, for the event log
 	Dismiss         bool   // release the workers once all jobs have ended
@@ -42,7 +41,6 @@ type Leader struct {
 	workersVersion uint64                // State's count of changes to its workers when peerList was built
 	newestView     uint64                // number of the newest view
 	newestViewAt   time.Duration         // when this leader first saw that view
-	deferralLogged map[deviceKey]bool    // devices whose postponed admission has been logged
 	restarts       map[deviceKey]restart // workers that are restarting with another arithmetic
 	emptyQueue     emptyQueue            // the latest after a grid's job
 	leases         map[string]*lease     // by ID of an attack job: its parts, and when its client last reported
@@ -71,11 +69,10 @@ func NewLeader(c LeaderConfig, s *State, now time.Duration) *Leader {
 			accusations:       map[uint64][]time.Duration{},
 			quarantineTimers:  map[deviceKey]*quarantineTimer{},
 		},
-		controllers:    map[string]*controller{},
-		deferralLogged: map[deviceKey]bool{},
-		restarts:       map[deviceKey]restart{},
-		leases:         map[string]*lease{},
-		unschedulable:  map[string]bool{},
+		controllers:   map[string]*controller{},
+		restarts:      map[deviceKey]restart{},
+		leases:        map[string]*lease{},
+		unschedulable: map[string]bool{},
 	}
 
 	for _, r := range s.Quarantines {

@@ -19,7 +19,7 @@ type leaderTest struct {
 func newLeaderTest(t *testing.T) (c *leaderTest, sessions [2]uint64) {
 	s, _ := newRunningState(t)
 	c = &leaderTest{t: t, state: s, now: time.Second, index: s.Index}
-	c.leader = NewLeader(LeaderConfig{Timeouts: Timeouts(time.Second), MinWorkers: 1, Protocol: 1}, s, c.now)
+	c.leader = NewLeader(LeaderConfig{Timeouts: Timeouts(time.Second), MinWorkers: 1}, s, c.now)
 	for i, id := range []uint64{10, 11} {
 		sessions[i] = c.leader.Connected(c.now, id)
 		c.sendStatus(id, Status{CaughtUp: true, Phase: Computing})

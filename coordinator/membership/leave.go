@@ -70,8 +70,8 @@ func (a *applier) applyLeave(l *Leave) Result {
 		j = a.activeJob(current.View.Job)
 		view = &current.View
 	}
-	// Below ConcurrentLevel only one job runs at a time.
-	if a.Level < ConcurrentLevel {
+	// Below concurrentLevel only one job runs at a time.
+	if a.Level < concurrentLevel {
 		j = a.Running()
 	}
 

@@ -1,40 +1,20 @@
 package membership
 
-// Level is the highest feature level that this version can apply. A leader uses a feature only once
-// State.Level shows that every coordinator supports it, because an older one would ignore it and
-// diverge. The levels add:
-//
-//  1. automatic options, chosen when a job starts
-//  2. deleting ended jobs (the action Remove)
-//  3. removing workers whose token was revoked (the cause Expelled)
-//  4. summaries of old jobs in State.Archive (archiveLevel)
-//  5. concurrent jobs (ConcurrentLevel)
-//  6. unique job IDs, and taking over newer checkpoints from a run directory (identityLevel)
-//  7. typed fields in addition to the text of reasons (typedLevel)
-//  8. epochs without their incomplete batch (DropLastLevel), changes to the number of shards (ReshardLevel),
-//     and the time of a revocation (revokeTimeLevel)
-//  9. jobs that have ended before their copy (copyLevel)
-//  10. the version of libtorch in a job's Binding (libtorchLevel)
-//  11. the queue of deliveries, and the late results of archived jobs (DeliveryLevel)
-//  12. deliveries of results to MLflow and their events in archived jobs (resultsLevel); Reconcile, which follows only
-//     a restore, and so needs no check
-const Level = 12
+// Level is the revision of the commands that this version proposes. A leader commits it (SetLevel) before any other
+// command, so only Apply sees a lower State.Level, while it replays the log of an earlier release. A coordinator
+// refuses a state with a higher one. Raise it whenever the effect of a command changes.
+const Level = oneVersionLevel
 
-// resultsLevel is the Level from which a new result enqueues its run for MLflow, and its event may name an archived job.
-const resultsLevel = 12
-
-// DeliveryLevel is the Level from which all coordinators have the same State.Deliveries, and summaries of archived jobs
-// have Uncopied and Results.
-const DeliveryLevel = 11
-
-// libtorchLevel is the Level from which Binding.Libtorch is recorded.
-const libtorchLevel = 10
-
-// copyLevel is the Level from which Job.Uncopied is recorded.
-const copyLevel = 9
-
-// DropLastLevel is the Level from which all coordinators count the updates of a job with Plan.DropLast alike.
-const DropLastLevel = 8
-
-// ConcurrentLevel is the Level from which several jobs run, each with its own dataset and arithmetic.
-const ConcurrentLevel = 5
+// The levels from which Apply has a feature.
+const (
+	removeLevel     = 2  // the action Remove
+	archiveLevel    = 4  // summaries of old jobs in State.Archive
+	concurrentLevel = 5  // several jobs at once, each with its own dataset and Binding
+	identityLevel   = 6  // a job's Identity, and the command Adopt
+	typedLevel      = 7  // typed fields of jobs, views and events, in addition to their text
+	reshardLevel    = 8  // changes to the number of shards
+	libtorchLevel   = 10 // Binding.Libtorch
+	deliveryLevel   = 11 // the same State.Deliveries on all coordinators, and the late results of archived jobs
+	resultsLevel    = 12 // a new result enqueues its run for MLflow, and its event may name an archived job
+	oneVersionLevel = 13 // only the leader checks a worker's version
+)

@@ -131,12 +131,9 @@ const TokenRevoked = "its token was revoked"
 
 // disconnectCause returns why the session of the worker with the given ID ended, as a cause and a
 // text. A failure that the worker reported itself takes precedence over the connection error.
-func (p *peer) disconnectCause(s *State, id uint64) (Cause, string) {
-	switch {
-	case p.disconnectReason == TokenRevoked && s.Level >= 3: // level 3 introduced the cause Expelled
+func (p *peer) disconnectCause(id uint64) (Cause, string) {
+	if p.disconnectReason == TokenRevoked {
 		return Expelled, p.disconnectReason
-	case p.disconnectReason == TokenRevoked: // older coordinators would reject the cause
-		return Drained, p.disconnectReason
 	}
 	if f := p.status.Fault; f != nil && f.Suspect == id && f.Kind == kindLocal {
 		return Failed, f.Text
@@ -156,9 +153,4 @@ func (l *liveness) minWorkers(j *Job) int {
 		return int(j.MinWorkers)
 	}
 	return min(max(l.config.MinWorkers, 1), int(cmp.Or(j.MaxWorkers, maxWorkers)))
-}
-
-// isOtherVersion reports whether a version differs from this coordinator's.
-func (l *liveness) isOtherVersion(version string) bool {
-	return l.config.Version != "" && version != "" && version != l.config.Version
 }

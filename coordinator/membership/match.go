@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"mp/internal/cudalibs"
-	"mp/internal/legacytext"
 )
 
 // This file decides which workers suit a job: they must have its dataset and the same floating-point behaviour as its
@@ -53,7 +52,7 @@ func (b Binding) restrictTo(j *Job) Binding {
 }
 
 // Capabilities holds the fields of a worker's first message, its Hello, that are not in the raft
-// log, because older coordinators would drop them.
+// log. A worker repeats them to every leader.
 type Capabilities struct {
 	Prepares    bool     // it replies to a Need with Prepared
 	Arithmetics []string // that it can restart with, newest first
@@ -86,35 +85,12 @@ type Prepared struct {
 // Delay is why a worker is not ready for a job.
 type Delay int32
 
-// The delays. Earlier versions report none, but only the text in Prepared.Waiting.
+// The delays. A worker that is ready has none.
 const (
 	DatasetPending Delay = iota + 1 // it is getting the dataset
 	DatasetFailed                   // it tried to get the dataset and failed
 	Declined                        // for any other reason
 )
-
-// delay returns why the worker is not ready, or 0 if it is. For an earlier version it decodes the
-// text.
-func (x *Prepared) delay() Delay {
-	switch {
-	case x.Delay != 0 || x.Waiting == "":
-		return x.Delay
-	case legacytext.DatasetPending(x.Waiting):
-		return DatasetPending
-	case legacytext.DatasetFailed(x.Waiting):
-		return DatasetFailed
-	}
-	return Declined
-}
-
-// reason returns Waiting without the progress that earlier versions append, which would flood the
-// log.
-func (x *Prepared) reason() string {
-	if x.Delay == 0 {
-		return legacytext.TrimProgress(x.Waiting)
-	}
-	return x.Waiting
-}
 
 // maxNeeds bounds the queued jobs that a worker prepares for, not counting those that cannot start.
 const maxNeeds = 16
@@ -151,7 +127,7 @@ func (l *Leader) requiredBinding(j *Job) Binding {
 	switch {
 	case l.config.Embedded: // `mp train` resumes with the machine's own workers
 		return Binding{}
-	case l.isOtherVersion(j.Version): // the next version may come with other libraries
+	case versionsDiffer(l.config.Version, j.Version): // the next version may come with other libraries
 		return Binding{Arithmetic: j.Binding.Arithmetic}
 	}
 	return j.Binding
@@ -198,7 +174,7 @@ func (jc *controller) describeMissingDataset(j *Job) (text string, failed bool) 
 		}
 		if p.isAvailable() && p.lostDataset(j) {
 			x := p.preparedFor(j)
-			return p.worker.displayName() + ": " + x.reason(), x.delay() == DatasetFailed
+			return p.worker.displayName() + ": " + x.Waiting, x.Delay == DatasetFailed
 		}
 	}
 	return text, false
@@ -300,9 +276,6 @@ func (l *Leader) matchWorkers(now time.Duration, s *State, j *Job) (r request, c
 		if !p.isAvailable() || !p.mayTrain(j) || !wanted.accepts(p) {
 			continue
 		}
-		if jc == nil && l.isOtherVersion(p.worker.Hello.Version) {
-			continue
-		}
 		fits[i] = l.dataFit(now, p, j, &r.data)
 		if fits[i] == fitReady && !r.data.isIdentified() {
 			r.data = *p.datasetFor(j)
@@ -313,13 +286,13 @@ func (l *Leader) matchWorkers(now time.Duration, s *State, j *Job) (r request, c
 	ready := slices.DeleteFunc(slices.Clone(fits), func(f fitness) bool { return f != fitReady })
 	if len(ready) >= l.minWorkers(j) {
 		for i, p := range l.peerList {
-			if x := p.preparedFor(j); x != nil && p.isAvailable() && wanted.accepts(p) && x.delay() == DatasetPending {
+			if x := p.preparedFor(j); x != nil && p.isAvailable() && wanted.accepts(p) && x.Delay == DatasetPending {
 				fits[i] = fitEventually
 			}
 		}
 	}
 
-	r.bindings = l.candidateBindings(s, j, fits)
+	r.bindings = l.candidateBindings(j, fits)
 	for _, b := range r.bindings {
 		o := choice{fits: make([]fitness, len(fits))}
 		for i, p := range l.peerList {
@@ -351,12 +324,11 @@ func (d *Dataset) isIdentified() bool {
 
 // candidateBindings returns the bindings that a job can still choose among the workers with its
 // dataset, newest instruction set first. There is at least one.
-func (l *Leader) candidateBindings(s *State, j *Job, fits []fitness) []Binding {
+func (l *Leader) candidateBindings(j *Job, fits []fitness) []Binding {
 	required := l.requiredBinding(j)
 	if jc := l.controllers[j.ID]; jc != nil {
 		if i := slices.IndexFunc(l.peerList, func(p *peer) bool { return p.ownedBy == jc }); i >= 0 {
-			isOwned := func(i int) bool { return l.peerList[i].ownedBy == jc }
-			return []Binding{l.withLibtorch(required.withDefaults(l.peerList[i].binding()).restrictTo(j), isOwned)}
+			return []Binding{required.withDefaults(l.peerList[i].binding()).restrictTo(j)}
 		}
 	}
 
@@ -372,7 +344,7 @@ func (l *Leader) candidateBindings(s *State, j *Job, fits []fitness) []Binding {
 
 	// Add the instruction sets that workers can restart with.
 	homogeneous := len(bindings) == 1
-	canSwitch := s.Level >= ConcurrentLevel && required.Arithmetic == "" && !j.MixedDevices
+	canSwitch := required.Arithmetic == "" && !j.MixedDevices
 	generation := map[string]int{}
 	for i, p := range l.peerList {
 		for k, name := range p.capabilities.Arithmetics {
@@ -393,23 +365,8 @@ func (l *Leader) candidateBindings(s *State, j *Job, fits []fitness) []Binding {
 	if len(bindings) == 0 {
 		return []Binding{required}
 	}
-	for i, b := range bindings {
-		bindings[i] = l.withLibtorch(b, usable)
-	}
 	slices.SortStableFunc(bindings, func(x, y Binding) int { return generation[y.Arithmetic] - generation[x.Arithmetic] })
 	return bindings
-}
-
-// withLibtorch returns b with the version of the first eligible worker that matches it, if it has none. Otherwise
-// a worker that reports no version would let two versions into one job. isEligible takes an index of peerList.
-func (l *Leader) withLibtorch(b Binding, isEligible func(int) bool) Binding {
-	for i := 0; i < len(l.peerList) && b.Libtorch == ""; i++ {
-		p := l.peerList[i]
-		if p.capabilities.Libtorch != "" && isEligible(i) && b.matches(p.binding()) {
-			b.Libtorch = p.capabilities.Libtorch
-		}
-	}
-	return b
 }
 
 // otherDeviceRemedy is appended to the wait reason of a job for which no worker has the right
@@ -430,16 +387,16 @@ func (l *Leader) explainMismatch(j *Job, b Binding) (WaitReason, string) {
 		if p.connected && p.isSetAside() {
 			reason = "waiting for workers that can train it; " + p.describeSetAside()
 		}
-		if !p.isAvailable() || !p.mayTrain(j) || !wanted.accepts(p) || l.isOtherVersion(h.Version) {
+		if !p.isAvailable() || !p.mayTrain(j) || !wanted.accepts(p) {
 			continue
 		}
 		switch {
 		case p.deviceFit(j, b) != fitNone && x != nil && x.Waiting != "":
 			wait := WaitWorkers
-			if x.delay() == DatasetFailed {
+			if x.Delay == DatasetFailed {
 				wait = WaitDataset
 			}
-			return wait, "waiting for workers that can train it; " + p.worker.displayName() + ": " + x.reason()
+			return wait, "waiting for workers that can train it; " + p.worker.displayName() + ": " + x.Waiting
 		case p.deviceFit(j, b) != fitNone:
 			detail := cmp.Or(j.Data.describeDifference(h.Data), "it has not opened the dataset")
 			return WaitWorkers, "waiting for workers that have the job's dataset; " + p.worker.displayName() + ": " + detail

@@ -39,13 +39,11 @@ func (jc *controller) nextView(now time.Duration, s *State, j *Job, removals []p
 	switch {
 	case j.State == JobDraining:
 		return jc.drain(now, j, h)
-	case jc.isOtherVersion(j.Version):
-		reason := fmt.Sprintf("saving %s for an upgrade: its workers run version %s, the coordinators run %s",
-			j.ID, j.Version, jc.config.Version)
-		return jc.checkpointAndRequeue(now, s, j, h, requeueForUpgrade, reason)
+	case versionsDiffer(jc.config.Version, j.Version): // no worker has its state, so there is no save view
+		return jc.checkpointAndRequeue(now, j, h, requeueForUpgrade, "")
 	case jc.isDisplaced(j):
 		h.any = h.any && !jc.saveAbandoned
-		return jc.checkpointAndRequeue(now, s, j, h, jc.preemptedBy, "saving "+j.ID+": "+jc.preemptedBy+" needs its workers")
+		return jc.checkpointAndRequeue(now, j, h, jc.preemptedBy, "saving "+j.ID+": "+jc.preemptedBy+" needs its workers")
 	case jc.wouldLoseState(j, h) && !jc.isSaveStalled(now):
 		return jc.saveBeforeLeaving(now, j)
 	case j.State == JobPaused:
@@ -334,7 +332,7 @@ func (jc *controller) hasLostMembers() bool {
 // checkpointAndRequeue returns the next commands that save a job that cannot continue with its
 // workers and return it to the queue. purpose names what it makes way for: the preempting job's ID,
 // an upgrade or the next job. reason is the text of the save view.
-func (jc *controller) checkpointAndRequeue(now time.Duration, s *State, j *Job, h holderSummary, purpose, reason string) []Command {
+func (jc *controller) checkpointAndRequeue(now time.Duration, j *Job, h holderSummary, purpose, reason string) []Command {
 	saved := j.checkpointUpdate()
 	isSaved := h.newest <= saved && jc.isStopped(h)
 	if h.any && !isSaved {
@@ -355,7 +353,7 @@ func (jc *controller) checkpointAndRequeue(now time.Duration, s *State, j *Job, 
 	out := []Command{{ControlJob: &ControlJob{Job: j.ID, Action: Drain, By: purpose}}, {End: end}}
 	if j.State == JobRunning {
 		end.RequeueFor = purpose
-		end.Reason = s.requeueReason(purpose, end.Reason)
+		end.Reason = fmt.Sprintf("saved for %s; %s", purpose, end.Reason)
 		out = append(out, Command{ControlJob: &ControlJob{Job: j.ID, Action: Resume, By: purpose}})
 	}
 	return out

@@ -30,8 +30,7 @@ func (l *Leader) scanQueue(now time.Duration, s *State, requests []request, dema
 	var starved []string // jobs that could run with other jobs' workers
 	skipped := false     // an earlier job is unschedulable
 	gathering := false   // an earlier job waits for more workers to join
-	// No further job may start once blocked is set.
-	blocked := s.Level < ConcurrentLevel && len(l.controllers) > 0
+	blocked := false     // no further job may start
 	for i, r := range requests {
 		j := r.job
 		d := &demands[i]
@@ -55,7 +54,7 @@ func (l *Leader) scanQueue(now time.Duration, s *State, requests []request, dema
 		case capable < d.min:
 			reason = shortageText(capable, d.min) + " (--min-workers)"
 		case lacksWorkers:
-			if s.WaitOf(j) != "" && len(l.controllers) > 0 {
+			if j.Wait != "" && len(l.controllers) > 0 {
 				wait = WaitBusy
 				reason = "waiting for workers that other jobs use"
 			}
@@ -70,7 +69,7 @@ func (l *Leader) scanQueue(now time.Duration, s *State, requests []request, dema
 				reason = l.waitForMoreWorkers(now, j, capable, "before passing earlier jobs")
 			}
 			if reason == "" {
-				return append(out, Command{Start: l.buildStart(s, r, o, g)})
+				return append(out, Command{Start: l.buildStart(r, o, g)})
 			}
 			wait = WaitGathering
 			blocked = true
@@ -116,7 +115,7 @@ func (s *State) Waiting(j *Job) string {
 		return v.Reason
 	case j.State != JobQueued:
 		return ""
-	case s.WaitOf(j) != "" && s.WaitOf(j) != WaitBusy:
+	case j.Wait != "" && j.Wait != WaitBusy:
 		return j.Reason
 	}
 
@@ -132,9 +131,6 @@ func (s *State) Waiting(j *Job) string {
 	slices.SortFunc(ahead, func(x, y string) int { return cmp.Compare(jobNumber(x), jobNumber(y)) })
 	if len(ahead) > 6 {
 		ahead = []string{quantity.Count(len(ahead), "job")}
-	}
-	if s.Level < ConcurrentLevel {
-		return "waiting for " + formatList(ahead) + " to end; jobs run concurrently once every coordinator is upgraded"
 	}
 	return "waiting for the workers of " + formatList(ahead) + s.pausedRemedy(j)
 }

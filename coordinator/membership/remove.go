@@ -10,12 +10,11 @@ type Removal struct {
 }
 
 // removeJob deletes an ended job from the state, and records its run directory for deletion unless
-// another job uses it. by names the requester. Removal was introduced with level 2.
+// another job uses it. by names the requester.
 func (a *applier) removeJob(j *Job, by string) Result {
 	switch {
-	case a.Level < 2:
-		return failf("remove %s: a coordinator runs an older version or has been down since the upgrade; "+
-			"run this version on all coordinators: %w", j.ID, ErrState)
+	case a.Level < removeLevel:
+		return failf("remove %s at level %d: %w", j.ID, a.Level, ErrState)
 	case !j.State.Ended():
 		return failf("remove %s: it is %s; cancel it first: %w", j.ID, j.State, ErrState)
 	}

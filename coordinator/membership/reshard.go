@@ -16,8 +16,6 @@ import (
 // options, for a step that no worker has reached, and is never revoked. The weights thus remain a function of the options.
 
 const (
-	// ReshardLevel is the Level from which a view may change the number of shards.
-	ReshardLevel = 8
 	// reshardLead is the number of steps from the last reported one to a change. A GPU may be two ahead of its report.
 	reshardLead = 3
 	// reshardPatience is the number of delays after which a job is resharded although its workers keep changing.
@@ -50,9 +48,6 @@ func parseShardOptions(spec json.RawMessage) shardOptions {
 	o.delay, _ = time.ParseDuration(f.Delay)
 	return o
 }
-
-// Reshards reports whether a job's number of shards may change.
-func Reshards(spec json.RawMessage) bool { return !parseShardOptions(spec).isFixed() }
 
 func (o shardOptions) isFixed() bool { return o.delay <= 0 && len(o.changes) == 0 }
 
@@ -146,7 +141,7 @@ func (jc *controller) reshard(now time.Duration, s *State, j *Job, isIntact bool
 	r := &jc.resharder
 	wasStopping := r.stopping && jc.view.Save
 	r.stopping = false
-	if r.isFixed() || s.Level < ReshardLevel {
+	if r.isFixed() {
 		return nil, false
 	}
 	lacksState := func(p *peer) bool { return !p.hasState(j) }

@@ -22,8 +22,8 @@ func (s *State) ResetAfterRestore(gap uint64, from string) {
 	s.Workers = nil
 	s.CredentialKey = nil
 	s.RestoredFrom = from
-	s.raiseLevel(Level) // this version restores every coordinator
-	s.Removals = nil    // a new data directory has no record of which were executed, and a run may have been restored since
+	s.raiseLevel(Level)
+	s.Removals = nil // a new data directory has no record of which were executed, and a run may have been restored since
 	for _, j := range s.Jobs {
 		j.AwaitsCopy = j.Attack == nil
 	}

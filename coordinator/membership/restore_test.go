@@ -25,7 +25,7 @@ func TestRestoredJobWaitsForItsCopy(t *testing.T) {
 		}
 		for name, release := range releases {
 			t.Run(state+" until "+name, func(t *testing.T) {
-				s := mustApply(t, New(), waitCommands(DeliveryLevel, releasedTexts)...)
+				s := mustApply(t, New(), waitCommands(deliveryLevel, releasedTexts)...)
 				s.ResetAfterRestore(1000, "a backup")
 				if isScheduled(s, job) {
 					t.Error("the job is scheduled at once")
@@ -44,7 +44,7 @@ func TestRestoredJobWaitsForItsCopy(t *testing.T) {
 
 func TestRestoreIsLoggedOnceWithTheFirstLeadersTime(t *testing.T) {
 	const start = int64(24 * time.Hour)
-	s := mustApply(t, New(), waitCommands(DeliveryLevel, releasedTexts)...)
+	s := mustApply(t, New(), waitCommands(deliveryLevel, releasedTexts)...)
 	s.ResetAfterRestore(1000, "a backup")
 	for i := range int64(2) {
 		s.Apply(s.Index+1, Command{Time: start + i, SetCredentialKey: &SetCredentialKey{Key: make([]byte, minCredentialKeyBytes)}})

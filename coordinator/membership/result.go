@@ -40,7 +40,6 @@ const (
 	RefuseFenced        RefusalKind = "fenced"        // it lost its membership, and may join again as a new worker
 	RefuseDrained       RefusalKind = "drained"       // it was drained and must exit
 	RefuseFinished      RefusalKind = "finished"      // no work is left, so it exits
-	RefuseRetryLater    RefusalKind = "later"         // it should retry shortly
 )
 
 // Refusal is the last message of a worker's session: why it ends, and what the worker does next.
@@ -50,6 +49,8 @@ type Refusal struct {
 	Advice  string
 	Unsaved bool // with RefuseDrained: the job's newest state is in no checkpoint, and is lost with the worker
 }
+
+func (r *Refusal) Error() string { return r.Text + "; " + r.Advice }
 
 // Topics of events.
 const (

@@ -3,7 +3,6 @@ package membership
 import (
 	"cmp"
 	"maps"
-	"math"
 	"slices"
 	"time"
 )
@@ -110,9 +109,6 @@ func (l *Leader) buildDemand(now time.Duration, s *State, j *Job, choices []choi
 		jc.pending += boolToInt(r.job == j.ID)
 	}
 	switch {
-	case s.Level < ConcurrentLevel:
-		d.priority = math.MaxInt32
-		d.want = d.max
 	case j.State == JobDraining && len(d.owned) == 0 && jc.hasHolderSetAside(j): // another worker must save its state
 		d.min = 1
 		d.want = 1

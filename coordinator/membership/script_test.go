@@ -101,14 +101,11 @@ func (s *testCluster) exec(args []string) error {
 		s.electLeader("")
 	}
 	switch command {
-	case "cluster": // [min=N] [dismiss=yes] [embedded=yes] [crew=N] [version=V] [early=EPOCHS] [level=N] [standby=SECONDS]
+	case "cluster": // [min=N] [dismiss=yes] [embedded=yes] [crew=N] [version=V] [early=EPOCHS] [standby=SECONDS]
 		s.config.MinWorkers, s.config.Dismiss, s.config.ExpectedWorkers, s.config.Version = atoi(o["min"], 1), o["dismiss"] != "", atoi(o["crew"], 0), o["version"]
 		s.config.StandbyAfter = time.Duration(atoi(o["standby"], 0)) * time.Second
 		s.config.Embedded = o["embedded"] != ""
 		s.earlyStopEpochs = uint32(atoi(o["early"], 0))
-		if level := atoi(o["level"], 0); level > 0 {
-			s.apply(Command{SetLevel: &SetLevel{Level: uint32(level)}})
-		}
 		s.electLeader("a")
 		s.converge()
 	case "leader": // NAME [version=V]: another coordinator becomes leader, and every live worker reconnects
@@ -210,9 +207,6 @@ func (s *testCluster) exec(args []string) error {
 			s.printf("%s %s%s update %d of %d, %d epochs done: %s",
 				j.ID, j.State, map[bool]string{true: " (parked)"}[j.Parked], j.Update, j.Updates(), j.EpochsDone, j.Reason)
 		}
-	case "level": // N
-		s.apply(Command{SetLevel: &SetLevel{Level: uint32(atoi(words[0], 0))}})
-		s.converge()
 	case "waiting":
 		for _, j := range s.state.Jobs {
 			if why := s.state.Waiting(j); why != "" {

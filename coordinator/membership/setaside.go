@@ -16,8 +16,8 @@ func (p *peer) describeSetAside() string {
 // with a full cache. It returns "" if it is not.
 func (s Status) DescribeFault() string {
 	for _, x := range s.Prepared {
-		if s.DiskFault == "" && x.delay() == DatasetFailed {
-			return "for " + x.Job + ", it " + x.reason()
+		if s.DiskFault == "" && x.Delay == DatasetFailed {
+			return "for " + x.Job + ", it " + x.Waiting
 		}
 	}
 	return s.DiskFault

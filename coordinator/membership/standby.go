@@ -52,7 +52,7 @@ func (jc *controller) isOnStandby(now time.Duration, p *peer) bool {
 	return now < jc.standbys[p.worker.ID].until
 }
 
-// restoreStandby reads earlier leaders' decisions from the event log, which coordinators of every version replicate.
+// restoreStandby reads earlier leaders' decisions from the event log.
 func (jc *controller) restoreStandby(now time.Duration, s *State, j *Job) {
 	for i := range s.Events {
 		e := &s.Events[i]

@@ -18,7 +18,7 @@ import (
 type State struct {
 	Index       uint64              `json:"index"`   // raft index of the last applied entry
 	Workers     []*Worker           `json:"workers"` // sorted by ID
-	Current                         // the newest view; the only one below ConcurrentLevel
+	Current                         // the newest view; the only one below concurrentLevel
 	Others      []Current           `json:"others,omitempty"`     // the current views of other jobs, sorted by number
 	Jobs        []*Job              `json:"jobs"`                 // in submission order; about 100 have ended
 	Archive     []Archived          `json:"archive,omitempty"`    // older ended jobs, sorted by number
@@ -31,7 +31,7 @@ type State struct {
 	Deliveries  []Delivery          `json:"deliveries,omitempty"` // sorted by job, then target
 	// Destinations names the targets to which the latest leader delivers.
 	Destinations map[Target]string `json:"destinations,omitempty"`
-	// Level is the newest level that every coordinator supports.
+	// Level is the revision of the commands that follow in the log.
 	Level uint32 `json:"level,omitempty"`
 	// CredentialKey is the random key with which any coordinator can verify a worker credential that
 	// another one issued. It is empty until the first leader sets it.
@@ -67,7 +67,6 @@ type View struct {
 	Fault   bool       `json:"fault,omitempty"`   // the view is a response to a fault
 	Waiting WaitReason `json:"waiting,omitempty"` // what a view without members waits for
 	// DatasetFailed is set if the view has no members because a worker failed to get the dataset.
-	// It is recorded from typedLevel on.
 	DatasetFailed bool `json:"datasetFailed,omitempty"`
 	// Save marks a save view: the members stop training, rank 0 uploads a checkpoint to the
 	// coordinators, and then all wait.
@@ -130,7 +129,6 @@ type Job struct {
 	Reason    string   `json:"reason"`            // why it is in its state, for display
 	Outcome   *Outcome `json:"outcome,omitempty"` // final accuracy and checksums, once it is done
 
-	// These are set from typedLevel on. Read them with State.WaitOf and State.requeueFor.
 	Wait       WaitReason `json:"wait,omitempty"`       // what a queued training job waits for
 	Uncopied   string     `json:"uncopied,omitempty"`   // with JobDone: why its copy to --checkpoints is incomplete
 	RequeueFor string     `json:"requeueFor,omitempty"` // why the leader drained it; any leader requeues it
@@ -241,7 +239,7 @@ func (s *State) Job(id string) *Job {
 	return nil
 }
 
-// Running returns the first job that is running, paused or draining, or nil. Below ConcurrentLevel it is the only one.
+// Running returns the first job that is running, paused or draining, or nil. Below concurrentLevel it is the only one.
 func (s *State) Running() *Job {
 	for _, j := range s.Jobs {
 		if j.isActive() {

@@ -49,7 +49,6 @@ type testWorker struct {
 	shardSeconds   float64
 	pid            uint32
 	refused        string
-	retryAt        time.Duration // when it retries a postponed Hello; 0: it is not waiting
 	saved          bool
 	skew, inbound  float64
 	link           float64 // seconds that the gradient takes over its machine's link
@@ -72,8 +71,8 @@ const tick = 100 * time.Millisecond
 func newTestCluster(t *testing.T) *testCluster {
 	return &testCluster{
 		t:      t,
-		config: LeaderConfig{Timeouts: Timeouts(time.Second), MinWorkers: 1, Protocol: 1, ResolveOptions: resolveTestOptions},
-		state:  New(), twin: New(), remainingTicks: map[string]float64{},
+		config: LeaderConfig{Timeouts: Timeouts(time.Second), MinWorkers: 1, ResolveOptions: resolveTestOptions},
+		state:  &State{Level: Level}, twin: &State{Level: Level}, remainingTicks: map[string]float64{},
 	}
 }
 
@@ -108,7 +107,7 @@ func (s *testCluster) startWorker(name string, o map[string]string) {
 		return fallback
 	}
 	a.hello = Hello{
-		Protocol: uint32(atoi(o["protocol"], 1)), Version: or("version", "1.0"), Host: or("host", hello.Host),
+		Version: or("version", "1.0"), Host: or("host", hello.Host),
 		Device: or("device", hello.Device), Address: or("address", "host:"+name), PID: a.pid, Name: "worker " + name,
 		Previous: id, Arithmetic: o["arith"],
 		Data: Dataset{
@@ -131,15 +130,7 @@ func (s *testCluster) sendHello(a *testWorker) {
 		a.hello.Previous = a.id
 	}
 	r := s.leader.Admit(s.now, s.state, a.hello)
-	waited := a.retryAt > 0
-	a.retryAt = 0
 	switch {
-	case r.Refusal != nil && r.Refusal.Kind == RefuseRetryLater:
-		if !waited {
-			s.printf("%6.1f worker %s waits: %s", s.now.Seconds(), a.name, r.Refusal.Text)
-		}
-		a.retryAt, a.id = s.now+time.Second, 0
-		return
 	case r.Refusal != nil:
 		s.printf("%6.1f worker %s is refused (%s): %s; %s", s.now.Seconds(), a.name, r.Refusal.Kind, r.Refusal.Text, r.Refusal.Advice)
 		a.alive, a.id = false, 0
@@ -259,9 +250,6 @@ func (s *testCluster) step() {
 		if !a.alive || a.stopped {
 			continue
 		}
-		if a.retryAt > 0 && s.now >= a.retryAt {
-			s.sendHello(a)
-		}
 		switch a.refused { // a worker notices a closed session only while it runs
 		case "fenced":
 			a.refused = ""
@@ -313,7 +301,8 @@ func (s *testCluster) handleAssignments(a *testWorker) {
 	for _, n := range needs {
 		p := Prepared{Job: n.Job, Data: a.hello.Data}
 		if p.Data.TrainSHA256 = cmp.Or(n.Data.TrainSHA256, p.Data.TrainSHA256); p.Data.TrainSHA256 == a.options["lacks"] {
-			p.Waiting = fmt.Sprintf("downloading the dataset: %d%%", s.now/time.Second)
+			p.Waiting = "downloading the dataset"
+			p.Delay = DatasetPending
 		}
 		if n.Attack {
 			p = Prepared{Job: n.Job, Part: uint64(max(n.Part, 0)), Waiting: a.attackError}

@@ -6,7 +6,7 @@ import (
 )
 
 func TestLongFailAfterDoesNotDelayTheFirstJob(t *testing.T) {
-	l := NewLeader(LeaderConfig{Timeouts: Timeouts(time.Minute), MinWorkers: 1, Protocol: 1}, &State{}, 0)
+	l := NewLeader(LeaderConfig{Timeouts: Timeouts(time.Minute), MinWorkers: 1}, &State{}, 0)
 	if l.waitForMoreWorkers(time.Second, &Job{}, 1, "") == "" {
 		t.Error("the job does not wait for more workers")
 	}

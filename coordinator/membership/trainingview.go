@@ -32,7 +32,7 @@ func (jc *controller) proposeTrainingView(now time.Duration, s *State, j *Job, f
 		jc.belowMinSince = cmp.Or(jc.belowMinSince, max(now, 1))
 		if jc.blocksOtherJob && now > jc.belowMinSince+t.Window {
 			reason = "saving " + j.ID + " so that the next job can run: " + reason
-			return jc.checkpointAndRequeue(now, s, j, jc.summarizeHolders(), requeueForNextJob, reason)
+			return jc.checkpointAndRequeue(now, j, jc.summarizeHolders(), requeueForNextJob, reason)
 		}
 		if n == 0 {
 			reason = "no workers are left"

@@ -13,7 +13,7 @@ import (
 // also lets the members upload the job's files, and logs an event.
 func (a *applier) applySetView(v *SetView) Result {
 	replaced := a.findView(func(c *View) bool { return c.Number == v.Base })
-	isJobsFirstView := v.Base == 0 && v.Job != "" && a.Level >= ConcurrentLevel
+	isJobsFirstView := v.Base == 0 && v.Job != "" && a.Level >= concurrentLevel
 	if replaced == nil && isJobsFirstView {
 		replaced = &Current{}
 	}

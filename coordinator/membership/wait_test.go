@@ -2,8 +2,6 @@ package membership
 
 import (
 	"encoding/json"
-	"os"
-	"path/filepath"
 	"regexp"
 	"testing"
 )
@@ -44,8 +42,8 @@ func mustApply(t *testing.T, s *State, commands ...Command) *State {
 
 func checkWaits(t *testing.T, s *State) {
 	t.Helper()
-	if queued := s.Job("job-1"); s.WaitOf(queued) != WaitDataset || !s.DatasetFailed(queued) || s.Waiting(queued) != queued.Reason {
-		t.Errorf("job-1 waits for %q (%s), want its dataset", s.WaitOf(queued), s.Waiting(queued))
+	if queued := s.Job("job-1"); queued.Wait != WaitDataset || !s.DatasetFailed(queued) || s.Waiting(queued) != queued.Reason {
+		t.Errorf("job-1 waits for %q (%s), want its dataset", queued.Wait, s.Waiting(queued))
 	}
 	if !s.DatasetFailed(s.Job("job-2")) || s.DatasetFailed(s.Job("job-3")) {
 		t.Error("want a failed dataset for job-2, and none for job-3")
@@ -73,44 +71,22 @@ func TestDecisionsDoNotDependOnText(t *testing.T) {
 }
 
 func TestReleasedTextIsDecoded(t *testing.T) {
-	for name, upgrade := range map[string]func(*State){
-		"before the upgrade": func(*State) {},
-		"after the upgrade":  func(s *State) { mustApply(t, s, Command{SetLevel: &SetLevel{Level: typedLevel}}) },
-	} {
-		t.Run(name, func(t *testing.T) {
-			s := mustApply(t, New(), waitCommands(typedLevel-1, releasedTexts)...)
-			upgrade(s)
-			checkWaits(t, s)
-		})
-	}
+	s := mustApply(t, New(), waitCommands(typedLevel-1, releasedTexts)...)
+	checkWaits(t, mustApply(t, s, Command{SetLevel: &SetLevel{Level: Level}}))
+
 	restored := mustApply(t, New(), waitCommands(typedLevel-1, releasedTexts)...)
-	if restored.ResetAfterRestore(1000, "a backup"); restored.requeueFor(restored.Job("job-3")) != requeueForNextJob {
+	if restored.ResetAfterRestore(1000, "a backup"); restored.Job("job-3").RequeueFor != requeueForNextJob {
 		t.Error("a job that was drained for requeueing stays paused after a restore")
 	}
 }
 
-// Coordinators of released versions drop the fields that they do not know, and all replicas must have the same state.
+// A replayed entry must have the effect that it had in the release that wrote it.
 func TestTypedFieldsAreNotStoredBelowTheirLevel(t *testing.T) {
 	typed := regexp.MustCompile(`"(wait|requeueFor|datasetFailed|jobState|outageSeconds)":|"topic":[^}]*"waiting":`)
 	for level, want := range map[uint32]bool{typedLevel - 1: false, typedLevel: true} {
 		state := encodeJSON(t, mustApply(t, New(), waitCommands(level, releasedTexts)...))
 		if found := typed.FindAllString(state, -1); (found != nil) != want {
 			t.Errorf("level %d: the state has the typed fields %q", level, found)
-		}
-	}
-}
-
-func TestTypedDelayOverridesText(t *testing.T) {
-	for prepared, want := range map[Prepared]Delay{
-		{}: 0,
-		{Waiting: "anything", Delay: DatasetPending}:       DatasetPending,
-		{Waiting: "checking is disabled", Delay: Declined}: Declined,
-		{Waiting: "packing the dataset: 3%"}:               DatasetPending,
-		{Waiting: "cannot get the dataset: disk full"}:     DatasetFailed,
-		{Waiting: "another job's dataset needs the space"}: Declined,
-	} {
-		if got := prepared.delay(); got != want {
-			t.Errorf("%q: got %d, want %d", prepared.Waiting, got, want)
 		}
 	}
 }
@@ -122,28 +98,4 @@ func encodeJSON(t *testing.T, v any) string {
 		t.Fatal(err)
 	}
 	return string(text)
-}
-
-// The scripts run below typedLevel, where the text is decoded. The typed fields must lead to the same transcripts.
-func TestScriptsAtTypedLevel(t *testing.T) {
-	files, err := filepath.Glob("testdata/*.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	concurrent, played := regexp.MustCompile(`(?m)^(> cluster .*level=)[56]`), 0
-	for _, file := range files {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if script := concurrent.ReplaceAllString(string(text), "${1}7"); script != string(text) {
-			played++
-			if got := runScript(t, script); got != script {
-				t.Errorf("%s differs at level 7:\n%s", file, got)
-			}
-		}
-	}
-	if played == 0 {
-		t.Error("no script runs at level 5 or 6")
-	}
 }

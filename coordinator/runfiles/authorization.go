@@ -38,9 +38,6 @@ func (svc *Service) authorizeUpload(ctx context.Context, job string, m files.Des
 			}
 			return
 		}
-		if svc.isLegacyUpload(s, j, credential) {
-			return
-		}
 		switch worker, valid := rpc.VerifyCredential(s.CredentialKey, credential); {
 		case !valid:
 			denied = status.Errorf(codes.PermissionDenied,

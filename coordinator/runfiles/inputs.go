@@ -43,8 +43,7 @@ func (svc *Service) ValidateInputs(req *mppb.SubmitRequest) ([]membership.FileSt
 		uploaded := slices.ContainsFunc(inputs, func(f membership.FileState) bool { return f.Path == path })
 		if path != "" && !uploaded && !slices.Contains(svc.cfg.LocalPaths, path) {
 			return nil, status.Errorf(codes.InvalidArgument,
-				"--%s %s was not uploaded with the job, so workers cannot read it; submit with the same version of "+
-					"mp as the coordinators", option, path)
+				"--%s %s was not uploaded with the job, so workers cannot read it", option, path)
 		}
 	}
 	return inputs, svc.packs.makeRoom(inputs...)

@@ -18,7 +18,7 @@ import (
 )
 
 // snapshotPath is the format of a virtual path for the first N bytes of a log. Logs only grow, so
-// its content never changes, and clients of earlier releases can fetch it like any file.
+// its content never changes, and clients can fetch it like any file.
 const snapshotPath = rundir.LogParts + "/first-%d/%s"
 
 // isServedUnrecorded reports whether a file may be served from this node's disk before it is

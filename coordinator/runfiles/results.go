@@ -64,12 +64,7 @@ func (svc *Service) recordAuthor(ctx context.Context, job, p string) error {
 	}
 
 	text := fmt.Sprintf("%s %s", client.DescribeCaller(ctx), svc.describeRecord(job, f.directory, p))
-	note := &membership.Note{Topic: membership.TopicResult, Job: job, Text: text}
-	outcome, err := svc.node.Propose(ctx, membership.Command{Note: note})
-	if errors.Is(outcome.Err, membership.ErrUnknown) { // during an upgrade, an archived job has no events
-		return svc.commit(ctx, membership.Command{Note: &membership.Note{Topic: note.Topic, Text: text}})
-	}
-	return rpc.ProposalError(outcome, err, svc.notLeader)
+	return svc.commit(ctx, membership.Command{Note: &membership.Note{Topic: membership.TopicResult, Job: job, Text: text}})
 }
 
 // describeRecord returns what a record does to a job, such as "withdrew result 0a1b2c3d of job-1".
@@ -118,13 +113,9 @@ func (svc *Service) putArchivedResult(stream mppb.Control_PutFileServer, first *
 	if err := svc.recordAuthor(ctx, file.Job, file.Path); err != nil {
 		return err
 	}
-	canRecord := false
-	svc.node.ReadState(func(s *membership.State) { canRecord = s.Level >= membership.DeliveryLevel })
-	if canRecord {
-		state := membership.FileState{Path: file.Path, Size: file.Size, SHA256: file.Sha256}
-		if err := svc.commit(ctx, membership.Command{File: &membership.File{Job: file.Job, Node: svc.cfg.ID, File: state}}); err != nil {
-			return err
-		}
+	state := membership.FileState{Path: file.Path, Size: file.Size, SHA256: file.Sha256}
+	if err := svc.commit(ctx, membership.Command{File: &membership.File{Job: file.Job, Node: svc.cfg.ID, File: state}}); err != nil {
+		return err
 	}
 
 	var failures []error

@@ -128,7 +128,7 @@ func (c *copier) Send(ctx context.Context, a delivery.Attempt) error {
 // isSuperseded reports whether a copy was refused with err because another run has continued it after the job's end.
 // Such a job was copied completely, even if a restored cluster does not know that.
 func (c *copier) isSuperseded(ctx context.Context, j *mppb.Job, err error) bool {
-	return errors.Is(err, checkpoint.ErrContinued) && c.hasEndedInCopy(ctx, j.Directory, UIDOf(j))
+	return errors.Is(err, checkpoint.ErrContinued) && c.hasEndedInCopy(ctx, j.Directory, j.Uid)
 }
 
 // warnOfContinuation reports once that a job is no longer copied.

@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"mp/coordinator/membership"
@@ -21,11 +20,6 @@ const copyNoteDelay = 2 * time.Second
 
 // topicUncopied is the topic of the event that a job has stopped waiting for its copy.
 const topicUncopied = "uncopied"
-
-// HasIncompleteCopy reports whether a job has recently stopped waiting for its copy.
-func HasIncompleteCopy(d *mppb.JobDetail) bool {
-	return slices.ContainsFunc(d.Events, func(e *mppb.Event) bool { return e.Topic == topicUncopied })
-}
 
 // deliverResults implements coordinator.Config.DeliverResults.
 func (srv *Server) deliverResults(ctx context.Context, j *mppb.Job, findings *membership.ResultFindings) {

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"strings"
@@ -133,18 +132,15 @@ type (
 	}
 )
 
-// UIDOf returns a job's unique ID. It derives one if the coordinator's version reports none.
-func UIDOf(j *mppb.Job) string { return cmp.Or(j.Uid, membership.DeriveUID(j.Id, j.Submitted)) }
-
 // RunInfoOf returns what identifies a job as the owner of its run directory.
 func RunInfoOf(j *mppb.Job) checkpoint.RunInfo {
-	return checkpoint.RunInfo{UID: UIDOf(j), Job: j.Id, Fingerprint: j.Fingerprint}
+	return checkpoint.RunInfo{UID: j.Uid, Job: j.Id, Fingerprint: j.Fingerprint}
 }
 
 // NewJobInfo converts a job to its JSON form.
 func NewJobInfo(j *mppb.Job) JobInfo {
 	i := JobInfo{
-		ID: j.Id, UID: UIDOf(j), Fingerprint: j.Fingerprint, State: client.FormatState(j), Reason: j.Reason,
+		ID: j.Id, UID: j.Uid, Fingerprint: j.Fingerprint, State: client.FormatState(j), Reason: j.Reason,
 		Directory: j.Directory, Update: j.Update, Updates: j.Updates,
 		EpochsDone: j.EpochsDone, Workers: j.Workers, View: j.View, ImagesPerSecond: j.ImagesPerSecond, Decided: j.Decided,
 		Submitted: optionalTime(j.Submitted), Started: optionalTime(j.Started), Ended: optionalTime(j.Ended),

@@ -100,7 +100,7 @@ func checkReadOnlyNATS(t *testing.T, tunnel bool) {
 	}
 }
 
-// The tunnel requires the token. If a coordinator has no tunnel, as in earlier releases, the client
+// The tunnel requires the token. If a coordinator has no tunnel, the client
 // connects directly.
 func TestTunnelNeedsTheTokenAndFallsBack(t *testing.T) {
 	t.Parallel()

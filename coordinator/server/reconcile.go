@@ -95,7 +95,7 @@ func (c *copier) adoptCopy(ctx context.Context, j *mppb.Job) error {
 	copies := checkpoint.NewCopies(c.config.Copies.to)
 	reading, cancel := transfer.WithIdleTimeout(ctx, downloadIdleTimeout)
 	defer cancel()
-	progress, isOwn, err := copies.ReadProgress(reading, j.Directory, UIDOf(j))
+	progress, isOwn, err := copies.ReadProgress(reading, j.Directory, j.Uid)
 	if err != nil || !isOwn {
 		return err
 	}

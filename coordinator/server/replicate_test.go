@@ -366,7 +366,7 @@ func (c *cluster) jobUID() string {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	return server.UIDOf(j)
+	return j.Uid
 }
 
 // writeCopy writes a copy of a job's run whose logs have these events.

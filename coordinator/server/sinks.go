@@ -113,7 +113,7 @@ func (r *runSinks) open(job string) (*runLog, error) {
 		return nil, err
 	}
 	all := metrics.Tee{metrics.NewSampleImageWriter(dir, files), file}
-	l := &runLog{run: run, jobFile: file, uid: UIDOf(j), tail: metrics.Tail{Dir: dir}, seen: map[uint64]bool{}, refs: 1}
+	l := &runLog{run: run, jobFile: file, uid: j.Uid, tail: metrics.Tail{Dir: dir}, seen: map[uint64]bool{}, refs: 1}
 	l.mayHaveLostEvents.Store(j.Update > 0)
 	// Every node writes under one name, so that the copy recorded at the end replaces the others.
 	curves, err := tensorboard.New(tensorboard.Config{

@@ -1,4 +1,4 @@
-// Package legacytext decodes the messages that released versions of mp stored or send in place of typed fields. It is the only code that
+// Package legacytext decodes the messages that released versions of mp stored in place of typed fields. It is the only code that
 // may match mp's own message text. Callers use it only where the typed field is absent.
 //
 // The strings are frozen copies of what those versions wrote. Never reword them, and add none for new messages.
@@ -63,12 +63,10 @@ func WaitReason(reason string) string {
 	return ""
 }
 
-const requeuePrefix = "saved for "
-
 // RequeueFor returns why the leader drained a job that it will requeue, such as a preempting job's ID,
 // according to the job's reason text. It returns "" if a user drained the job.
 func RequeueFor(reason string) string {
-	rest, ok := strings.CutPrefix(reason, requeuePrefix)
+	rest, ok := strings.CutPrefix(reason, "saved for ")
 	if !ok {
 		return ""
 	}
@@ -76,40 +74,11 @@ func RequeueFor(reason string) string {
 	return purpose
 }
 
-// RequeueReason is the inverse of RequeueFor, for a cluster in which a released version may become the leader.
-func RequeueReason(purpose, detail string) string { return requeuePrefix + purpose + "; " + detail }
-
 // DatasetFailed reports whether a message contains a worker's report that it could not get a job's dataset.
 func DatasetFailed(text string) bool { return strings.Contains(text, "cannot get the dataset: ") }
-
-// DatasetPending reports whether a worker's reason for not being ready means that it is still getting the dataset.
-func DatasetPending(waiting string) bool {
-	verb, _, _ := strings.Cut(waiting, " ")
-	return verb == "downloading" || verb == "packing" || verb == "checking"
-}
-
-// TrimProgress removes the ": 40%" that workers appended to their reason for not being ready.
-func TrimProgress(waiting string) string {
-	if i := strings.LastIndex(waiting, ": "); i > 0 && strings.HasSuffix(waiting, "%") {
-		return waiting[:i]
-	}
-	return waiting
-}
 
 // OverfittingHeadline returns the part of a warning about catastrophic overfitting that names the epoch.
 func OverfittingHeadline(text string) string {
 	headline, _, _ := strings.Cut(text, ":")
 	return headline
-}
-
-// IsVersionRefusal reports whether advice, the text of a refusal, comes from a coordinator that
-// refused a worker of another version as misconfigured, although the worker only has to wait for the
-// upgrade.
-func IsVersionRefusal(advice string) bool {
-	return strings.HasPrefix(advice, "start the same version of mp everywhere")
-}
-
-// IsDatasetRejection reports whether err comes from a coordinator that does not store datasets and therefore rejected the path of a pack.
-func IsDatasetRejection(err error) bool {
-	return err != nil && strings.HasSuffix(err.Error(), " with inputs/")
 }

@@ -1,9 +1,6 @@
 package legacytext
 
-import (
-	"errors"
-	"testing"
-)
+import "testing"
 
 // All texts in this file are as released versions wrote them.
 
@@ -60,38 +57,10 @@ func TestWaitReason(t *testing.T) {
 
 func TestRequeueFor(t *testing.T) {
 	const reason = "saved for the upgrade of mp; it will resume from update 7"
-	if got := RequeueReason(RequeueFor(reason), "it will resume from update 7"); got != reason {
-		t.Errorf("got %q, want %q", got, reason)
+	if got, want := RequeueFor(reason), "the upgrade of mp"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 	if got := RequeueFor("it will resume from update 7"); got != "" {
 		t.Errorf("drained by a user: got %q", got)
-	}
-}
-
-func TestWorkerReports(t *testing.T) {
-	for _, c := range []struct {
-		waiting, trimmed string
-		pending, failed  bool
-	}{
-		{"downloading the dataset: 40%", "downloading the dataset", true, false},
-		{"packing the dataset: 0%", "packing the dataset", true, false},
-		{"checking the dataset", "checking the dataset", true, false},
-		{"cannot get the dataset: disk full", "cannot get the dataset: disk full", false, true},
-	} {
-		trimmed, pending, failed := TrimProgress(c.waiting), DatasetPending(c.waiting), DatasetFailed(c.waiting)
-		if trimmed != c.trimmed || pending != c.pending || failed != c.failed {
-			t.Errorf("got %q, %t, %t, want %+v", trimmed, pending, failed, c)
-		}
-	}
-}
-
-func TestRefusals(t *testing.T) {
-	if !IsVersionRefusal("start the same version of mp everywhere; to change it, drain the job") ||
-		IsVersionRefusal("run the same version of mp on all machines") {
-		t.Error("IsVersionRefusal must match only the advice of the coordinators that cannot be upgraded one by one")
-	}
-	if !IsDatasetRejection(errors.New("its path must begin with inputs/")) ||
-		IsDatasetRejection(errors.New("the queue is full")) || IsDatasetRejection(nil) {
-		t.Error("IsDatasetRejection must match only the rejection of a path")
 	}
 }

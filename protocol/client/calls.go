@@ -55,7 +55,7 @@ func ShowJob(ctx context.Context, leader *Client, id string) (*mppb.JobDetail, e
 	return d, err
 }
 
-// IsActive reports whether s is a non-terminal job state. One that only a newer version knows counts as active.
+// IsActive reports whether s is a non-terminal job state.
 func IsActive(s mppb.Job_State) bool {
 	return !jobstate.HasEnded(s.Name())
 }

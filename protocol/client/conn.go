@@ -29,6 +29,7 @@ import (
 // error messages.
 type clientConn struct {
 	*grpc.ClientConn
+	version        string          // ClientConfig.Version
 	probeInterval  adaptiveTimeout // how long a call may run before health checks start
 	connectTimeout adaptiveTimeout // until the server's first frame
 
@@ -42,6 +43,7 @@ type clientConn struct {
 // newClientConn creates a connection to address. It dials on first use.
 func newClientConn(cfg ClientConfig, address string) (*clientConn, error) {
 	c := &clientConn{
+		version:        cfg.Version,
 		probeInterval:  adaptiveTimeout{initial: cfg.FailAfter},
 		connectTimeout: adaptiveTimeout{initial: max(cfg.FailAfter, time.Second)},
 	}

@@ -166,7 +166,7 @@ func (c *clientConn) unaryInterceptor(
 	if method != healthpb.Health_Check_FullMethodName {
 		defer c.startHealthChecks(ctx)()
 	}
-	return invoker(ctx, method, req, reply, cc, opts...)
+	return invoker(c.withVersion(ctx, method), method, req, reply, cc, opts...)
 }
 
 // streamInterceptor runs health checks during streams. It skips sessions, which have their own
@@ -174,6 +174,7 @@ func (c *clientConn) unaryInterceptor(
 func (c *clientConn) streamInterceptor(
 	ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, streamer grpc.Streamer, opts ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
+	ctx = c.withVersion(ctx, method)
 	if method == mppb.Control_Session_FullMethodName || method == mppb.Cluster_Tunnel_FullMethodName {
 		return streamer(ctx, desc, cc, method, opts...)
 	}

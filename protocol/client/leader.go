@@ -28,11 +28,10 @@ var ErrNotCoordinator = errors.New("not an mp coordinator")
 
 // gRPC metadata keys.
 const (
-	TokenKey      = "mp-token"    // cluster secret, sent with every call without TLS
-	ProtocolKey   = "mp-protocol" // mppb.Protocol, sent with every call
-	CredentialKey = "mp-pass"     // worker credential; see WithCredential
-	PeerKey       = "mp-peer"     // shared secret that authenticates workers to each other
-	RelayKey      = "mp-relay"    // address of the coordinator to which a Relay call connects
+	TokenKey      = "mp-token" // cluster secret, sent with every call without TLS
+	CredentialKey = "mp-pass"  // worker credential; see WithCredential
+	PeerKey       = "mp-peer"  // shared secret that authenticates workers to each other
+	RelayKey      = "mp-relay" // address of the coordinator to which a Relay call connects
 )
 
 // WithCredential returns a context whose RPCs carry a worker's credential, the proof of its ID that
@@ -48,6 +47,8 @@ type ClientConfig struct {
 	Addresses []string
 	// Token is the cluster secret. It may be empty.
 	Token string
+	// Version is that of mp. A coordinator rejects the calls of another. Empty skips the check.
+	Version string
 	// FailAfter is the initial connection timeout. It is also the basis of the heartbeat timeout of a worker's stream
 	// until the coordinator sets one. Zero means one second.
 	FailAfter time.Duration
@@ -219,7 +220,7 @@ func NotLeader(l *mppb.Leader) error {
 func annotateError(address string, err error) error {
 	switch status.Code(err) {
 	case codes.Unimplemented:
-		return fmt.Errorf("the gRPC server at %s does not implement this call: %w, or a different version (%w)", address, ErrNotCoordinator, err)
+		return fmt.Errorf("the gRPC server at %s does not implement this call: %w (%w)", address, ErrNotCoordinator, err)
 	case codes.ResourceExhausted:
 		if strings.Contains(err.Error(), "message larger than max") {
 			return fmt.Errorf("a message to or from %s exceeds the limit of %d bytes: %w", address, mppb.MaxMessageBytes, err)
@@ -229,11 +230,10 @@ func annotateError(address string, err error) error {
 }
 
 func (c ClientConfig) metadata() []string {
-	kv := []string{ProtocolKey, fmt.Sprint(mppb.Protocol)}
-	if c.Token != "" {
-		kv = append(kv, TokenKey, c.Token)
+	if c.Token == "" {
+		return nil
 	}
-	return kv
+	return []string{TokenKey, c.Token}
 }
 
 // nextConn returns the address and connection to try next.

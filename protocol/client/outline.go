@@ -8,7 +8,7 @@ import (
 
 const outlineKey = "mp-outline"
 
-// WithOutline lets GetFile return the metrics.Outline of a log in its place. Earlier versions return the log.
+// WithOutline lets GetFile return the metrics.Outline of a log in its place.
 func WithOutline(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, outlineKey, "1")
 }

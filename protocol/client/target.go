@@ -15,6 +15,7 @@ type Target struct {
 	Coordinator string        // comma-separated HOST:PORT; one reachable coordinator is enough
 	Trust       Credentials   // the token and TLS flags
 	Wait        time.Duration // timeout of each call, including the wait for a leader
+	Version     string        // of mp
 }
 
 // Ask connects and runs call against the leader. It retries across leader changes for at most
@@ -99,7 +100,7 @@ func (t Target) ConfigOf(identity *trust.Identity) (ClientConfig, error) {
 	if err != nil {
 		return ClientConfig{}, err
 	}
-	config := ClientConfig{Addresses: all, Token: t.Trust.RPCToken(identity), Dial: Dialer(identity, trust.Coordinator)}
+	config := ClientConfig{Addresses: all, Version: t.Version, Token: t.Trust.RPCToken(identity), Dial: Dialer(identity, trust.Coordinator)}
 	config.Dial = relayDialer{direct: config.withDefaults(), identity: identity}.dial
 	return config, nil
 }

@@ -23,10 +23,9 @@ const (
 
 type AttendRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Job           string                 `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`         // empty: submit one with the next four fields
-	Key           string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`         // as in SubmitRequest
-	Spec          []byte                 `protobuf:"bytes,3,opt,name=spec,proto3" json:"spec,omitempty"`       // JSON, for display
-	Version       string                 `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"` // of the client; it must be the coordinator's
+	Job           string                 `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`   // empty: submit one with the next four fields
+	Key           string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`   // as in SubmitRequest
+	Spec          []byte                 `protobuf:"bytes,3,opt,name=spec,proto3" json:"spec,omitempty"` // JSON, for display
 	Parts         uint64                 `protobuf:"varint,5,opt,name=parts,proto3" json:"parts,omitempty"`
 	Done          uint64                 `protobuf:"varint,6,opt,name=done,proto3" json:"done,omitempty"`                    // the client has the results of the parts up to this one,
 	Have          []uint64               `protobuf:"varint,10,rep,packed,name=have,proto3" json:"have,omitempty"`            // and of these
@@ -86,13 +85,6 @@ func (x *AttendRequest) GetSpec() []byte {
 		return x.Spec
 	}
 	return nil
-}
-
-func (x *AttendRequest) GetVersion() string {
-	if x != nil {
-		return x.Version
-	}
-	return ""
 }
 
 func (x *AttendRequest) GetParts() uint64 {
@@ -225,19 +217,18 @@ var File_mppb_attack_proto protoreflect.FileDescriptor
 
 const file_mppb_attack_proto_rawDesc = "" +
 	"\n" +
-	"\x11mppb/attack.proto\x12\x05mp.v1\x1a\rmppb/mp.proto\"\xfa\x01\n" +
+	"\x11mppb/attack.proto\x12\x05mp.v1\x1a\rmppb/mp.proto\"\xe6\x01\n" +
 	"\rAttendRequest\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x12\n" +
-	"\x04spec\x18\x03 \x01(\fR\x04spec\x12\x18\n" +
-	"\aversion\x18\x04 \x01(\tR\aversion\x12\x14\n" +
+	"\x04spec\x18\x03 \x01(\fR\x04spec\x12\x14\n" +
 	"\x05parts\x18\x05 \x01(\x04R\x05parts\x12\x12\n" +
 	"\x04done\x18\x06 \x01(\x04R\x04done\x12\x12\n" +
 	"\x04have\x18\n" +
 	" \x03(\x04R\x04have\x12\"\n" +
 	"\x03end\x18\b \x01(\x0e2\x10.mp.v1.Job.StateR\x03end\x12\x16\n" +
 	"\x06reason\x18\t \x01(\tR\x06reason\x12\x17\n" +
-	"\ajob_uid\x18\v \x01(\tR\x06jobUidJ\x04\b\a\x10\b\"\xb3\x01\n" +
+	"\ajob_uid\x18\v \x01(\tR\x06jobUidJ\x04\b\x04\x10\x05J\x04\b\a\x10\b\"\xb3\x01\n" +
 	"\vAttendReply\x12\x1c\n" +
 	"\x03job\x18\x01 \x01(\v2\n" +
 	".mp.v1.JobR\x03job\x12\x18\n" +

@@ -26,7 +26,6 @@ type Memory struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Fresh         bool                   `protobuf:"varint,2,opt,name=fresh,proto3" json:"fresh,omitempty"` // nothing has happened yet, as far as its log knows
-	Level         uint32                 `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"` // membership.Level of its program: which commands it can apply
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -73,13 +72,6 @@ func (x *Memory) GetFresh() bool {
 		return x.Fresh
 	}
 	return false
-}
-
-func (x *Memory) GetLevel() uint32 {
-	if x != nil {
-		return x.Level
-	}
-	return 0
 }
 
 type JoinRequest struct {
@@ -354,11 +346,10 @@ var File_mppb_coordinators_proto protoreflect.FileDescriptor
 
 const file_mppb_coordinators_proto_rawDesc = "" +
 	"\n" +
-	"\x17mppb/coordinators.proto\x12\x05mp.v1\"D\n" +
+	"\x17mppb/coordinators.proto\x12\x05mp.v1\"4\n" +
 	"\x06Memory\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
-	"\x05fresh\x18\x02 \x01(\bR\x05fresh\x12\x14\n" +
-	"\x05level\x18\x03 \x01(\rR\x05level\"M\n" +
+	"\x05fresh\x18\x02 \x01(\bR\x05freshJ\x04\b\x03\x10\x04\"M\n" +
 	"\vJoinRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05fresh\x18\x02 \x01(\bR\x05fresh\x12\x18\n" +

@@ -2,7 +2,8 @@
 // documented in mp.proto, from which `make proto` generates the Go files.
 package mppb
 
-// Protocol is the protocol version. Peers with a different version are rejected.
+// Protocol is recorded in backups and sent in a Hello, and does not change: peers compare their versions of mp instead.
+// With this value, a coordinator of any release names both versions when it refuses a worker.
 const Protocol = 1
 
 // PartBytes is the maximum size of the data field of a FilePart or StatePart, the messages that carry

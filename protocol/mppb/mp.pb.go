@@ -94,7 +94,7 @@ func (Phase) EnumDescriptor() ([]byte, []int) {
 type Prepared_Delay int32
 
 const (
-	Prepared_UNSPECIFIED     Prepared_Delay = 0 // it is ready, or the worker is of an earlier version
+	Prepared_UNSPECIFIED     Prepared_Delay = 0 // it is ready
 	Prepared_DATASET_PENDING Prepared_Delay = 1 // it is downloading, packing or checking the dataset
 	Prepared_DATASET_FAILED  Prepared_Delay = 2 // it tried to get the dataset and failed
 	Prepared_DECLINED        Prepared_Delay = 3 // for any other reason
@@ -151,7 +151,6 @@ const (
 	Refusal_FENCED        Refusal_Kind = 2 // you were removed from the view; say Hello again for a new identity
 	Refusal_DRAINED       Refusal_Kind = 3 // as you asked, or were told: your shards are with others (exit 85)
 	Refusal_FINISHED      Refusal_Kind = 4 // nothing is left to do (exit 0)
-	Refusal_LATER         Refusal_Kind = 5 // the cluster is being upgraded to your version: say Hello again in a moment
 )
 
 // Enum value maps for Refusal_Kind.
@@ -162,7 +161,6 @@ var (
 		2: "FENCED",
 		3: "DRAINED",
 		4: "FINISHED",
-		5: "LATER",
 	}
 	Refusal_Kind_value = map[string]int32{
 		"UNKNOWN":       0,
@@ -170,7 +168,6 @@ var (
 		"FENCED":        2,
 		"DRAINED":       3,
 		"FINISHED":      4,
-		"LATER":         5,
 	}
 )
 
@@ -736,7 +733,7 @@ type Need struct {
 	TestVector    string                 `protobuf:"bytes,4,opt,name=test_vector,json=testVector,proto3" json:"test_vector,omitempty"` // that a worker with that arithmetic must reproduce; empty: unknown
 	Attack        bool                   `protobuf:"varint,5,opt,name=attack,proto3" json:"attack,omitempty"`                          // the worker is lent to this attack job, which has none of the fields above
 	Part          int64                  `protobuf:"varint,6,opt,name=part,proto3" json:"part,omitempty"`                              // with attack: to compute. 0: none; -1: the one that it has
-	Packing       []byte                 `protobuf:"bytes,7,opt,name=packing,proto3" json:"packing,omitempty"`                         // the options of its spec that decide its packs, as JSON. Empty from coordinators of earlier versions
+	Packing       []byte                 `protobuf:"bytes,7,opt,name=packing,proto3" json:"packing,omitempty"`                         // the options of its spec that decide its packs, as JSON
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -898,16 +895,15 @@ func (x *Prepared) GetDelay() Prepared_Delay {
 }
 
 type Hello struct {
-	state      protoimpl.MessageState `protogen:"open.v1"`
-	Protocol   uint32                 `protobuf:"varint,1,opt,name=protocol,proto3" json:"protocol,omitempty"`                      // mppb.Protocol
-	Version    string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`                         // of the program; workers of one job must agree
-	Host       string                 `protobuf:"bytes,3,opt,name=host,proto3" json:"host,omitempty"`                               // its name, for people
-	Machine    string                 `protobuf:"bytes,4,opt,name=machine,proto3" json:"machine,omitempty"`                         // the same for all workers of one machine; device claims are compared within it
-	Device     string                 `protobuf:"bytes,5,opt,name=device,proto3" json:"device,omitempty"`                           // "cpu:0", "cuda:1"; two workers of a machine cannot claim one. The number of a cpu is arbitrary
-	Address    string                 `protobuf:"bytes,6,opt,name=address,proto3" json:"address,omitempty"`                         // host:port where peers reach it
-	UnixSocket string                 `protobuf:"bytes,7,opt,name=unix_socket,json=unixSocket,proto3" json:"unix_socket,omitempty"` // of earlier versions: path where peers of the same machine reach it
-	Data       *Dataset               `protobuf:"bytes,8,opt,name=data,proto3" json:"data,omitempty"`                               // its local dataset; may be empty with prepares
-	Token      string                 `protobuf:"bytes,9,opt,name=token,proto3" json:"token,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Protocol uint32                 `protobuf:"varint,1,opt,name=protocol,proto3" json:"protocol,omitempty"` // mppb.Protocol
+	Version  string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`    // of the program; it must be the coordinator's
+	Host     string                 `protobuf:"bytes,3,opt,name=host,proto3" json:"host,omitempty"`          // its name, for people
+	Machine  string                 `protobuf:"bytes,4,opt,name=machine,proto3" json:"machine,omitempty"`    // the same for all workers of one machine; device claims are compared within it
+	Device   string                 `protobuf:"bytes,5,opt,name=device,proto3" json:"device,omitempty"`      // "cpu:0", "cuda:1"; two workers of a machine cannot claim one. The number of a cpu is arbitrary
+	Address  string                 `protobuf:"bytes,6,opt,name=address,proto3" json:"address,omitempty"`    // host:port where peers reach it
+	Data     *Dataset               `protobuf:"bytes,8,opt,name=data,proto3" json:"data,omitempty"`          // its local dataset; may be empty with prepares
+	Token    string                 `protobuf:"bytes,9,opt,name=token,proto3" json:"token,omitempty"`
 	// Who it was before its last session broke, if anyone: for the story only.
 	Previous uint64 `protobuf:"varint,10,opt,name=previous,proto3" json:"previous,omitempty"`
 	Pid      uint32 `protobuf:"varint,11,opt,name=pid,proto3" json:"pid,omitempty"`
@@ -1001,13 +997,6 @@ func (x *Hello) GetDevice() string {
 func (x *Hello) GetAddress() string {
 	if x != nil {
 		return x.Address
-	}
-	return ""
-}
-
-func (x *Hello) GetUnixSocket() string {
-	if x != nil {
-		return x.UnixSocket
 	}
 	return ""
 }
@@ -1606,7 +1595,6 @@ type Member struct {
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"` // for people: "worker 3 (host b, cuda:0)"
 	Address       string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
 	Machine       string                 `protobuf:"bytes,4,opt,name=machine,proto3" json:"machine,omitempty"`
-	UnixSocket    string                 `protobuf:"bytes,5,opt,name=unix_socket,json=unixSocket,proto3" json:"unix_socket,omitempty"`
 	Shards        []uint32               `protobuf:"varint,6,rep,packed,name=shards,proto3" json:"shards,omitempty"` // may be empty: it keeps up and computes nothing (a joiner that still copies)
 	ValShards     []uint32               `protobuf:"varint,7,rep,packed,name=val_shards,json=valShards,proto3" json:"val_shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1667,13 +1655,6 @@ func (x *Member) GetAddress() string {
 func (x *Member) GetMachine() string {
 	if x != nil {
 		return x.Machine
-	}
-	return ""
-}
-
-func (x *Member) GetUnixSocket() string {
-	if x != nil {
-		return x.UnixSocket
 	}
 	return ""
 }
@@ -2745,45 +2726,44 @@ func (x *JobName) GetId() string {
 }
 
 type Job struct {
-	state            protoimpl.MessageState `protogen:"open.v1"`
-	Id               string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	State            Job_State              `protobuf:"varint,2,opt,name=state,proto3,enum=mp.v1.Job_State" json:"state,omitempty"`
-	Spec             []byte                 `protobuf:"bytes,3,opt,name=spec,proto3" json:"spec,omitempty"`
-	Directory        string                 `protobuf:"bytes,4,opt,name=directory,proto3" json:"directory,omitempty"`
-	Update           uint64                 `protobuf:"varint,5,opt,name=update,proto3" json:"update,omitempty"`
-	Updates          uint64                 `protobuf:"varint,6,opt,name=updates,proto3" json:"updates,omitempty"` // of the whole job; 0: not known yet
-	EpochsDone       uint32                 `protobuf:"varint,7,opt,name=epochs_done,json=epochsDone,proto3" json:"epochs_done,omitempty"`
-	View             uint64                 `protobuf:"varint,8,opt,name=view,proto3" json:"view,omitempty"`
-	Workers          uint32                 `protobuf:"varint,9,opt,name=workers,proto3" json:"workers,omitempty"`      // in the view
-	Submitted        int64                  `protobuf:"varint,10,opt,name=submitted,proto3" json:"submitted,omitempty"` // Unix nanoseconds
-	Started          int64                  `protobuf:"varint,11,opt,name=started,proto3" json:"started,omitempty"`
-	Ended            int64                  `protobuf:"varint,12,opt,name=ended,proto3" json:"ended,omitempty"`
-	Reason           string                 `protobuf:"bytes,13,opt,name=reason,proto3" json:"reason,omitempty"` // of its state
-	Outcome          *Outcome               `protobuf:"bytes,14,opt,name=outcome,proto3" json:"outcome,omitempty"`
-	ImagesPerSecond  float64                `protobuf:"fixed64,15,opt,name=images_per_second,json=imagesPerSecond,proto3" json:"images_per_second,omitempty"`
-	Files            []*FileState           `protobuf:"bytes,17,rep,name=files,proto3" json:"files,omitempty"`                              // of its SubmitRequest; whole: a coordinator has it
-	Decided          string                 `protobuf:"bytes,18,opt,name=decided,proto3" json:"decided,omitempty"`                          // which open options the coordinator set when the job started, and why
-	Kind             string                 `protobuf:"bytes,19,opt,name=kind,proto3" json:"kind,omitempty"`                                // "attack"; empty: training
-	MinWorkers       uint32                 `protobuf:"varint,20,opt,name=min_workers,json=minWorkers,proto3" json:"min_workers,omitempty"` // as submitted, as are the next three
-	MaxWorkers       uint32                 `protobuf:"varint,21,opt,name=max_workers,json=maxWorkers,proto3" json:"max_workers,omitempty"`
-	Priority         int32                  `protobuf:"varint,22,opt,name=priority,proto3" json:"priority,omitempty"`
-	MixedDevices     bool                   `protobuf:"varint,23,opt,name=mixed_devices,json=mixedDevices,proto3" json:"mixed_devices,omitempty"`
-	Arithmetic       string                 `protobuf:"bytes,24,opt,name=arithmetic,proto3" json:"arithmetic,omitempty"` // that it is bound to; empty before it starts, and with mixed devices
-	Data             *Dataset               `protobuf:"bytes,25,opt,name=data,proto3" json:"data,omitempty"`
-	WorkerIds        []uint64               `protobuf:"varint,26,rep,packed,name=worker_ids,json=workerIds,proto3" json:"worker_ids,omitempty"` // of its workers, in rank order
-	WorkerNames      []string               `protobuf:"bytes,27,rep,name=worker_names,json=workerNames,proto3" json:"worker_names,omitempty"`   // of the same
-	Waiting          string                 `protobuf:"bytes,28,opt,name=waiting,proto3" json:"waiting,omitempty"`                              // why a queued or running job has no workers; empty: it has some
-	Uid              string                 `protobuf:"bytes,29,opt,name=uid,proto3" json:"uid,omitempty"`                                      // unique across clusters, unlike id. Empty from coordinators of earlier versions
-	Fingerprint      string                 `protobuf:"bytes,30,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`                      // as submitted, as is explicit. Empty: neither was recorded
-	Explicit         []string               `protobuf:"bytes,31,rep,name=explicit,proto3" json:"explicit,omitempty"`
-	Open             []string               `protobuf:"bytes,32,rep,name=open,proto3" json:"open,omitempty"`                                                  // options that are still to be chosen when it starts, including "shards"
-	CoordinatorLevel uint32                 `protobuf:"varint,33,opt,name=coordinator_level,json=coordinatorLevel,proto3" json:"coordinator_level,omitempty"` // membership.Level of the program that answers. 0 below level 8
-	Uncopied         bool                   `protobuf:"varint,34,opt,name=uncopied,proto3" json:"uncopied,omitempty"`                                         // with DONE: its copy to --checkpoints is incomplete, and users see the state "copying"
-	Key              string                 `protobuf:"bytes,35,opt,name=key,proto3" json:"key,omitempty"`                                                    // as submitted. Empty from coordinators of earlier versions
-	Libtorch         string                 `protobuf:"bytes,36,opt,name=libtorch,proto3" json:"libtorch,omitempty"`                                          // the version that it is bound to; empty before it starts, and for a job of an earlier version
-	Deliveries       []*Delivery            `protobuf:"bytes,37,rep,name=deliveries,proto3" json:"deliveries,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Id              string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	State           Job_State              `protobuf:"varint,2,opt,name=state,proto3,enum=mp.v1.Job_State" json:"state,omitempty"`
+	Spec            []byte                 `protobuf:"bytes,3,opt,name=spec,proto3" json:"spec,omitempty"`
+	Directory       string                 `protobuf:"bytes,4,opt,name=directory,proto3" json:"directory,omitempty"`
+	Update          uint64                 `protobuf:"varint,5,opt,name=update,proto3" json:"update,omitempty"`
+	Updates         uint64                 `protobuf:"varint,6,opt,name=updates,proto3" json:"updates,omitempty"` // of the whole job; 0: not known yet
+	EpochsDone      uint32                 `protobuf:"varint,7,opt,name=epochs_done,json=epochsDone,proto3" json:"epochs_done,omitempty"`
+	View            uint64                 `protobuf:"varint,8,opt,name=view,proto3" json:"view,omitempty"`
+	Workers         uint32                 `protobuf:"varint,9,opt,name=workers,proto3" json:"workers,omitempty"`      // in the view
+	Submitted       int64                  `protobuf:"varint,10,opt,name=submitted,proto3" json:"submitted,omitempty"` // Unix nanoseconds
+	Started         int64                  `protobuf:"varint,11,opt,name=started,proto3" json:"started,omitempty"`
+	Ended           int64                  `protobuf:"varint,12,opt,name=ended,proto3" json:"ended,omitempty"`
+	Reason          string                 `protobuf:"bytes,13,opt,name=reason,proto3" json:"reason,omitempty"` // of its state
+	Outcome         *Outcome               `protobuf:"bytes,14,opt,name=outcome,proto3" json:"outcome,omitempty"`
+	ImagesPerSecond float64                `protobuf:"fixed64,15,opt,name=images_per_second,json=imagesPerSecond,proto3" json:"images_per_second,omitempty"`
+	Files           []*FileState           `protobuf:"bytes,17,rep,name=files,proto3" json:"files,omitempty"`                              // of its SubmitRequest; whole: a coordinator has it
+	Decided         string                 `protobuf:"bytes,18,opt,name=decided,proto3" json:"decided,omitempty"`                          // which open options the coordinator set when the job started, and why
+	Kind            string                 `protobuf:"bytes,19,opt,name=kind,proto3" json:"kind,omitempty"`                                // "attack"; empty: training
+	MinWorkers      uint32                 `protobuf:"varint,20,opt,name=min_workers,json=minWorkers,proto3" json:"min_workers,omitempty"` // as submitted, as are the next three
+	MaxWorkers      uint32                 `protobuf:"varint,21,opt,name=max_workers,json=maxWorkers,proto3" json:"max_workers,omitempty"`
+	Priority        int32                  `protobuf:"varint,22,opt,name=priority,proto3" json:"priority,omitempty"`
+	MixedDevices    bool                   `protobuf:"varint,23,opt,name=mixed_devices,json=mixedDevices,proto3" json:"mixed_devices,omitempty"`
+	Arithmetic      string                 `protobuf:"bytes,24,opt,name=arithmetic,proto3" json:"arithmetic,omitempty"` // that it is bound to; empty before it starts, and with mixed devices
+	Data            *Dataset               `protobuf:"bytes,25,opt,name=data,proto3" json:"data,omitempty"`
+	WorkerIds       []uint64               `protobuf:"varint,26,rep,packed,name=worker_ids,json=workerIds,proto3" json:"worker_ids,omitempty"` // of its workers, in rank order
+	WorkerNames     []string               `protobuf:"bytes,27,rep,name=worker_names,json=workerNames,proto3" json:"worker_names,omitempty"`   // of the same
+	Waiting         string                 `protobuf:"bytes,28,opt,name=waiting,proto3" json:"waiting,omitempty"`                              // why a queued or running job has no workers; empty: it has some
+	Uid             string                 `protobuf:"bytes,29,opt,name=uid,proto3" json:"uid,omitempty"`                                      // unique across clusters, unlike id
+	Fingerprint     string                 `protobuf:"bytes,30,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`                      // as submitted, as is explicit. Empty: neither was recorded
+	Explicit        []string               `protobuf:"bytes,31,rep,name=explicit,proto3" json:"explicit,omitempty"`
+	Open            []string               `protobuf:"bytes,32,rep,name=open,proto3" json:"open,omitempty"`          // options that are still to be chosen when it starts, including "shards"
+	Uncopied        bool                   `protobuf:"varint,34,opt,name=uncopied,proto3" json:"uncopied,omitempty"` // with DONE: its copy to --checkpoints is incomplete, and users see the state "copying"
+	Key             string                 `protobuf:"bytes,35,opt,name=key,proto3" json:"key,omitempty"`            // as submitted
+	Libtorch        string                 `protobuf:"bytes,36,opt,name=libtorch,proto3" json:"libtorch,omitempty"`  // the version that it is bound to; empty before it starts
+	Deliveries      []*Delivery            `protobuf:"bytes,37,rep,name=deliveries,proto3" json:"deliveries,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
@@ -3031,13 +3011,6 @@ func (x *Job) GetOpen() []string {
 		return x.Open
 	}
 	return nil
-}
-
-func (x *Job) GetCoordinatorLevel() uint32 {
-	if x != nil {
-		return x.CoordinatorLevel
-	}
-	return 0
 }
 
 func (x *Job) GetUncopied() bool {
@@ -4504,7 +4477,7 @@ func (x *FilePart) GetCrc32C() uint32 {
 type FileList struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Files         []*FileState           `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"`
-	Job           *JobDetail             `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"`                              // that they belong to, with its checkpoints; unset from earlier versions
+	Job           *JobDetail             `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"`                              // that they belong to, with its checkpoints
 	UserFiles     []string               `protobuf:"bytes,3,rep,name=user_files,json=userFiles,proto3" json:"user_files,omitempty"` // the first entries of this node's run directory that removing the job would keep
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4785,16 +4758,14 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\vUNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fDATASET_PENDING\x10\x01\x12\x12\n" +
 	"\x0eDATASET_FAILED\x10\x02\x12\f\n" +
-	"\bDECLINED\x10\x03\"\xf4\x05\n" +
+	"\bDECLINED\x10\x03\"\xd9\x05\n" +
 	"\x05Hello\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x12\n" +
 	"\x04host\x18\x03 \x01(\tR\x04host\x12\x18\n" +
 	"\amachine\x18\x04 \x01(\tR\amachine\x12\x16\n" +
 	"\x06device\x18\x05 \x01(\tR\x06device\x12\x18\n" +
-	"\aaddress\x18\x06 \x01(\tR\aaddress\x12\x1f\n" +
-	"\vunix_socket\x18\a \x01(\tR\n" +
-	"unixSocket\x12\"\n" +
+	"\aaddress\x18\x06 \x01(\tR\aaddress\x12\"\n" +
 	"\x04data\x18\b \x01(\v2\x0e.mp.v1.DatasetR\x04data\x12\x14\n" +
 	"\x05token\x18\t \x01(\tR\x05token\x12\x1a\n" +
 	"\bprevious\x18\n" +
@@ -4820,7 +4791,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\x10expected_workers\x18\x19 \x01(\rR\x0fexpectedWorkers\x12\x1d\n" +
 	"\n" +
 	"then_share\x18\x1a \x01(\bR\tthenShare\x12\x1a\n" +
-	"\blibtorch\x18\x1b \x01(\tR\blibtorch\"\xa6\x02\n" +
+	"\blibtorch\x18\x1b \x01(\tR\blibtorchJ\x04\b\a\x10\b\"\xa6\x02\n" +
 	"\aDataset\x12!\n" +
 	"\ftrain_sha256\x18\x01 \x01(\tR\vtrainSha256\x12\x1d\n" +
 	"\n" +
@@ -4841,20 +4812,19 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\bnats_url\x18\x05 \x01(\tR\anatsUrl\x12\x16\n" +
 	"\x06leader\x18\x06 \x01(\tR\x06leader\x12\x12\n" +
 	"\x04pass\x18\a \x01(\tR\x04pass\x12\x19\n" +
-	"\bpeer_key\x18\b \x01(\tR\apeerKey\"\xd2\x01\n" +
+	"\bpeer_key\x18\b \x01(\tR\apeerKey\"\xcd\x01\n" +
 	"\aRefusal\x12'\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x13.mp.v1.Refusal.KindR\x04kind\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12\x16\n" +
 	"\x06advice\x18\x03 \x01(\tR\x06advice\x12\x18\n" +
-	"\aunsaved\x18< \x01(\bR\aunsaved\"X\n" +
+	"\aunsaved\x18< \x01(\bR\aunsaved\"S\n" +
 	"\x04Kind\x12\v\n" +
 	"\aUNKNOWN\x10\x00\x12\x11\n" +
 	"\rCONFIGURATION\x10\x01\x12\n" +
 	"\n" +
 	"\x06FENCED\x10\x02\x12\v\n" +
 	"\aDRAINED\x10\x03\x12\f\n" +
-	"\bFINISHED\x10\x04\x12\t\n" +
-	"\x05LATER\x10\x05\"\xd7\x03\n" +
+	"\bFINISHED\x10\x04\"\x04\b\x05\x10\x05\"\xd7\x03\n" +
 	"\x04View\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12'\n" +
@@ -4874,17 +4844,15 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\x04data\x18\x0f \x01(\v2\x0e.mp.v1.DatasetR\x04data\x12#\n" +
 	"\rmixed_devices\x18\x10 \x01(\bR\fmixedDevices\x12\x17\n" +
 	"\ajob_uid\x18\x11 \x01(\tR\x06jobUidJ\x04\b\n" +
-	"\x10\v\"\xc0\x01\n" +
+	"\x10\v\"\xa5\x01\n" +
 	"\x06Member\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\x04R\x06worker\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x18\n" +
-	"\amachine\x18\x04 \x01(\tR\amachine\x12\x1f\n" +
-	"\vunix_socket\x18\x05 \x01(\tR\n" +
-	"unixSocket\x12\x16\n" +
+	"\amachine\x18\x04 \x01(\tR\amachine\x12\x16\n" +
 	"\x06shards\x18\x06 \x03(\rR\x06shards\x12\x1d\n" +
 	"\n" +
-	"val_shards\x18\a \x03(\rR\tvalShards\"\xa7\x06\n" +
+	"val_shards\x18\a \x03(\rR\tvalShardsJ\x04\b\x05\x10\x06\"\xa7\x06\n" +
 	"\x06Status\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x12\n" +
 	"\x04view\x18\x02 \x01(\x04R\x04view\x12\"\n" +
@@ -4985,7 +4953,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	".mp.v1.JobR\x04jobs\x12\x1b\n" +
 	"\tnext_page\x18< \x01(\x04R\bnextPage\"\x19\n" +
 	"\aJobName\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\x98\t\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xf1\b\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12&\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x10.mp.v1.Job.StateR\x05state\x12\x12\n" +
@@ -5024,8 +4992,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\x03uid\x18\x1d \x01(\tR\x03uid\x12 \n" +
 	"\vfingerprint\x18\x1e \x01(\tR\vfingerprint\x12\x1a\n" +
 	"\bexplicit\x18\x1f \x03(\tR\bexplicit\x12\x12\n" +
-	"\x04open\x18  \x03(\tR\x04open\x12+\n" +
-	"\x11coordinator_level\x18! \x01(\rR\x10coordinatorLevel\x12\x1a\n" +
+	"\x04open\x18  \x03(\tR\x04open\x12\x1a\n" +
 	"\buncopied\x18\" \x01(\bR\buncopied\x12\x10\n" +
 	"\x03key\x18# \x01(\tR\x03key\x12\x1a\n" +
 	"\blibtorch\x18$ \x01(\tR\blibtorch\x12/\n" +
@@ -5042,7 +5009,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\x04DONE\x10\x04\x12\n" +
 	"\n" +
 	"\x06FAILED\x10\x05\x12\r\n" +
-	"\tCANCELLED\x10\x06J\x04\b\x10\x10\x11\"N\n" +
+	"\tCANCELLED\x10\x06J\x04\b\x10\x10\x11J\x04\b!\x10\"\"N\n" +
 	"\bDelivery\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x14\n" +
 	"\x05since\x18\x02 \x01(\x03R\x05since\x12\x14\n" +

@@ -6,8 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"reflect"
-	"slices"
-	"strings"
 
 	"mp/data/input"
 )
@@ -192,23 +190,7 @@ func (s Spec) BiasedSumWarning(classes int) string {
 		"a new run is unbiased (see mp help upgrading)", s.SumBits, classes, shards)
 }
 
-// lateUnguardedOptions came after release 88f985b, but before guards. A guard would make the versions in between
-// reject options that they have.
-const lateUnguardedOptions = "color-jitter erase-mode lighting mix-mode"
-
-// ListLateUnguardedFlags returns the job's flags that a cluster without guards may ignore.
-func (s Spec) ListLateUnguardedFlags() []string {
-	var flags []string
-	for _, o := range Options() {
-		if !o.IsZero(s) && slices.Contains(strings.Fields(lateUnguardedOptions), o.Name) {
-			flags = append(flags, "--"+o.Name)
-		}
-	}
-	return flags
-}
-
-// adversarialByMethod is the value of Adversarial with which a job with a training method is submitted. Unlike a guard,
-// it is accepted by all releases that have training methods.
+// adversarialByMethod is the value of Adversarial with which earlier releases submitted a job with a training method.
 const adversarialByMethod = "training-method (upgrade the cluster)"
 
 // WrongGPUGradients explains why a run for which MayMeetLibtorchBugs is true may not be reproducible.

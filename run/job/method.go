@@ -64,7 +64,7 @@ func methodOptions() []Option {
 		{
 			Name: "method-code", Field: func(s *Spec) any { return &s.MethodCode }, Hidden: true, Optional: true,
 			Help:    "hash of the training method's Python code, whatever its hyperparameters",
-			applies: withMethod, traits: NotInFingerprint | NotAChange | SafeToIgnore,
+			applies: withMethod, traits: NotInFingerprint | NotAChange,
 		},
 		{
 			Name: "teacher-sha256", Field: func(s *Spec) any { return &s.TeacherSHA256 }, Hidden: true, Optional: true,

@@ -1,7 +1,6 @@
 package job
 
 import (
-	"encoding/json"
 	"strings"
 	"testing"
 )
@@ -16,24 +15,6 @@ func resolveMethodJob(t *testing.T, options string) Spec {
 		t.Fatal(err)
 	}
 	return s
-}
-
-// Workers of earlier versions drop the options that they lack, and must not train such a job without its method.
-func TestSubmittedMethodIsInvalidWithoutItsOptions(t *testing.T) {
-	s := resolveMethodJob(t, "")
-	text, err := json.Marshal(s.ForSubmission())
-	if err != nil {
-		t.Fatal(err)
-	}
-	var received Spec
-	if err := json.Unmarshal(text, &received); err != nil || received != s {
-		t.Errorf("the job changed on its way: %v, %v", s.Changes(received), err)
-	}
-	earlier := s.ForSubmission()
-	earlier.MethodOptions = MethodOptions{}
-	if err := earlier.Validate(); err == nil || !strings.Contains(err.Error(), "upgrade the cluster") {
-		t.Errorf("got %v, want advice to upgrade", err)
-	}
 }
 
 func TestMethodReplacesTheRecipesLoss(t *testing.T) {

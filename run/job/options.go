@@ -120,10 +120,6 @@ const (
 	// KeptWhenExtended keeps a derived value when an adversarial run gets more epochs, so that
 	// attacks that have started are not postponed.
 	KeptWhenExtended
-
-	// SafeToIgnore lets a version without the option train the job; see Spec.ForSubmission. It is for options that mp sets
-	// by itself, and without which a run is as that version would have made it.
-	SafeToIgnore
 )
 
 // Traits for parsing, defaults and display.

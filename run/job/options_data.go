@@ -1,8 +1,6 @@
 package job
 
-import (
-	"mp/data/input"
-)
+import "mp/data/input"
 
 // This file has the option table's rows for the dataset, augmentation and validation.
 
@@ -71,17 +69,17 @@ func imageOptions() []Option {
 			Name: "reading-revisions", Field: func(s *Spec) any { return &s.ReadingRevisions }, Hidden: true, Optional: true,
 			Help: "the corrections of splits and classes that apply to the dataset",
 			// Workers identify packs by their hashes, so none can train on another reading.
-			traits: NotInFingerprint | NotAChange | AffectsPacking | SafeToIgnore,
+			traits: NotInFingerprint | NotAChange | AffectsPacking,
 		},
 		{
 			Name: "class-numbers", Field: func(s *Spec) any { return &s.ClassNumbers }, Hidden: true, Optional: true,
 			Help:   "the numeric labels that stand for the dataset's classes",
-			traits: NotInFingerprint | NotAChange | SafeToIgnore | DescribesInput,
+			traits: NotInFingerprint | NotAChange | DescribesInput,
 		},
 		{
 			Name: "relative-val-data", Field: func(s *Spec) any { return &s.RelativeValData }, Hidden: true, Optional: true,
 			Help:   "--val-data relative to the directory in which the run was trained",
-			traits: NotInFingerprint | NotAChange | SafeToIgnore | DescribesInput,
+			traits: NotInFingerprint | NotAChange | DescribesInput,
 		},
 		{
 			Name: "hold-out-versions", Field: func(s *Spec) any { return &s.HoldOutVersions }, Hidden: true, Optional: true,

@@ -114,12 +114,12 @@ func lengthOptions() []Option {
 		{
 			Name: "ties-by-loss", Field: func(s *Spec) any { return &s.TiesByLoss }, Hidden: true, Optional: true,
 			Help:   "the lower validation loss selects among epochs of equal accuracy",
-			traits: NotInFingerprint | NotAChange | SafeToIgnore,
+			traits: NotInFingerprint | NotAChange,
 		},
 		{
 			Name: "method-start", Field: func(s *Spec) any { return &s.MethodStart }, Hidden: true, Optional: true,
 			Help:   "first epoch that can be the best, after a change of the training method",
-			bounds: between(0, 1e9), traits: NotInFingerprint | NotAChange | SafeToIgnore,
+			bounds: between(0, 1e9), traits: NotInFingerprint | NotAChange,
 		},
 	})
 }
@@ -162,7 +162,7 @@ func machineOptions() []Option {
 		{
 			Name: "skip-gpu-check", Field: func(s *Spec) any { return &s.SkipGPUCheck }, Optional: true,
 			Help:   SkipGPUCheckHelp,
-			traits: NotInFingerprint | NotAChange | SafeToIgnore,
+			traits: NotInFingerprint | NotAChange,
 		},
 		{
 			Name: "sum-bits", Field: func(s *Spec) any { return &s.SumBits }, Optional: true,
@@ -216,12 +216,12 @@ func startOptions() []Option {
 		{
 			Name: "class-aliases", Field: func(s *Spec) any { return &s.ClassAliases }, Hidden: true, Optional: true,
 			Help:   "the classes of --init are also matched by their ImageNet aliases",
-			traits: NotInFingerprint | NotAChange | SafeToIgnore,
+			traits: NotInFingerprint | NotAChange,
 		},
 		{
 			Name: "class-indices", Field: func(s *Spec) any { return &s.ClassIndices }, Hidden: true, Optional: true,
 			Help:   "numeric labels are indices of the classes of --init, and one logit stands for two classes",
-			traits: NotInFingerprint | NotAChange | SafeToIgnore,
+			traits: NotInFingerprint | NotAChange,
 		},
 		{
 			Name: "pretrained", Field: func(s *Spec) any { return &s.Pretrained },

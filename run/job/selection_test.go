@@ -92,8 +92,4 @@ func TestRunsKeepTheirRuleForTies(t *testing.T) {
 			t.Errorf("resumed: got %v, want %v", resumed.TiesByLoss, want)
 		}
 	}
-
-	if got := current.ForSubmission().Conv; got != current.Conv {
-		t.Errorf("earlier workers would reject the job: conv is %q", got)
-	}
 }

@@ -118,7 +118,9 @@ func (c *FakeCluster) Steer(_ context.Context, r *mppb.SteerRequest) (*mppb.Job,
 }
 
 func (c *FakeCluster) ListFiles(context.Context, *mppb.JobName) (*mppb.FileList, error) {
-	l := &mppb.FileList{}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	l := &mppb.FileList{Job: c.Detail}
 	for path := range c.Files {
 		l.Files = append(l.Files, c.fileState(path))
 	}

@@ -12,7 +12,6 @@ import (
 	"testing"
 
 	"mp/app/eval/adversarial"
-	"mp/cmd/cli"
 	"mp/internal/exitcode"
 	"mp/run/checkpoint"
 	"mp/test/testcluster"
@@ -180,7 +179,7 @@ func TestAttackGraphsYieldMemory(t *testing.T) {
 // startGPUCluster starts a cluster with one worker on a simulated GPU, and returns its addresses.
 func startGPUCluster(t *testing.T, settings ...string) string {
 	t.Helper()
-	k := testcluster.New(t, testcluster.Config{Version: cli.Version()})
+	k := testcluster.New(t, testcluster.Config{})
 	program, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)

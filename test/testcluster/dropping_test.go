@@ -29,7 +29,7 @@ func TestDropLastAndDropPathSurviveACrash(t *testing.T) {
 	k := New(t, Config{})
 	_, two := k.startTwoWorkers()
 	k.AtUpdate(4, two.Crash)
-	id := k.Submit(s.ForSubmission())
+	id := k.Submit(s)
 	CheckBitIdentical(t, "two workers and a crash", k.Finish(id), want) // Finish also verifies the ledger.
 	detail := k.Show(id)
 	if detail.Job.Updates != 9 {

@@ -34,7 +34,7 @@ type attacker struct {
 
 func newAttacker(t *testing.T, k *Cluster) attacker {
 	return attacker{k, remote.Cluster{
-		Client: k.Client(), Version: "test", Networks: []network.Network{networktest.Untrained(t, 4, 3)},
+		Client: k.Client(), Networks: []network.Network{networktest.Untrained(t, 4, 3)},
 		Precision: job.FP32, Threads: 1, Wait: waitTimeout, Logger: k.logger("client"),
 	}}
 }

@@ -21,6 +21,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"mp/cmd/cli"
 	"mp/coordinator"
 	"mp/coordinator/membership"
 	"mp/data/pack"
@@ -36,10 +37,9 @@ import (
 
 // Config describes the cluster to start.
 type Config struct {
-	Coordinators int    // 0: one
-	MinWorkers   int    // 0: one
-	Version      string // mp version; empty: "test"
-	Secure       bool   // use TLS, with certificates from the cluster's own authority
+	Coordinators int  // 0: one
+	MinWorkers   int  // 0: one
+	Secure       bool // use TLS, with certificates from the cluster's own authority
 }
 
 // failAfter is the heartbeat timeout. It is long, so that a busy machine causes no false failures.
@@ -95,9 +95,6 @@ func New(t testing.TB, c Config) *Cluster {
 	if c.MinWorkers == 0 {
 		c.MinWorkers = 1
 	}
-	if c.Version == "" {
-		c.Version = "test"
-	}
 	k := &Cluster{t: t, config: c, dir: t.TempDir(), workers: map[string]*Worker{}}
 	if c.Secure {
 		var err error
@@ -137,7 +134,7 @@ func (k *Cluster) identity(role trust.Role, name string) *trust.Identity {
 }
 
 func (k *Cluster) newClient(addresses ...string) (*client.Client, error) {
-	c := client.ClientConfig{Addresses: addresses, FailAfter: time.Second}
+	c := client.ClientConfig{Addresses: addresses, Version: cli.Version(), FailAfter: time.Second}
 	if who := k.identity(trust.Client, "test"); who != nil {
 		c.Dial = who.WrapDialer(trust.DialTCP, trust.Coordinator)
 	}
@@ -169,7 +166,7 @@ func (k *Cluster) StartCoordinator(i int) {
 	n := k.nodes[i]
 	c := coordinator.DefaultConfig()
 	c.ID, c.Listen, c.FailAfter, c.Timeouts = n.id, n.address, failAfter, testTimeouts()
-	c.MinWorkers, c.Version = k.config.MinWorkers, k.config.Version
+	c.MinWorkers, c.Version = k.config.MinWorkers, cli.Version()
 	c.DataDir, c.RunsDir = filepath.Join(k.dir, n.id, "raft"), filepath.Join(k.dir, n.id, "runs")
 	c.Logger = k.logger(n.id)
 	if c.Trust = k.identity(trust.Coordinator, n.id); c.Trust != nil {
@@ -493,7 +490,7 @@ func (k *Cluster) StartWorker(name string, options ...func(*worker.Config)) *Wor
 		c.Coordinators = append(c.Coordinators, n.address)
 	}
 	c.Listen, c.Host, c.Machine = testutil.FreeAddress(k.t), "host-"+name, "machine-"+name
-	c.DeviceName, c.Name, c.Version = "cpu:0", "worker "+name, k.config.Version
+	c.DeviceName, c.Name, c.Version = "cpu:0", "worker "+name, cli.Version()
 	c.Device, c.Data.Train, c.Data.Val, c.Scratch, c.Logger = device, k.train, k.val, filepath.Join(k.dir, "scratch-"+name), k.logger(name)
 	c.Trust = k.identity(trust.Worker, name)
 	ctx, cancel := context.WithCancel(context.Background())

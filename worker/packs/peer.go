@@ -41,7 +41,7 @@ func (p Peer) requestDescription(ctx context.Context, want Hashes) (datasetDescr
 		if err != nil {
 			return o, err
 		}
-		isOtherPack := hash != nil && !bytes.Equal(hash, part.File.GetSha256()) // older releases ignore the requested hash
+		isOtherPack := hash != nil && !bytes.Equal(hash, part.File.GetSha256())
 		if !isValidPackFile(part.File) || isOtherPack {
 			return o, fmt.Errorf("invalid description of the %s pack: %v", split, part.File)
 		}

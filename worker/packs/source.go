@@ -186,7 +186,7 @@ func linkOrCopy(p *pack.Pack, folder string) error {
 // hash. With --store auto it tries both encodings, raw and JPEG.
 func (s *Source) packSplit(ctx context.Context, d deriveRequest, split data.Split, folder string) error {
 	if len(d.need.Packing) == 0 {
-		return errors.New("this version of the coordinator does not send a job's packing options")
+		return errors.New("the job's packing options are unknown")
 	}
 	packs, err := s.Open(ctx, d.need.Packing)
 	if err != nil {

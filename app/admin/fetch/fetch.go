@@ -124,11 +124,7 @@ func removeAbandonedCheckpoints(dir string, earlier, current *mppb.FileList) err
 // individual coordinators into one. It does nothing if the destination is already up to date. With
 // a fileError, the result still names the directory.
 func (d download) fetchListed(ctx context.Context, list *mppb.FileList) (Result, error) {
-	detail, err := d.jobDetail(ctx, list)
-	if err != nil {
-		return Result{}, err
-	}
-
+	detail := list.Job
 	out := cmp.Or(d.Out, filepath.Join("runs", detail.Job.Directory))
 	result := Result{Job: d.Job, Directory: out}
 	var paths []string

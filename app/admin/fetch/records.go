@@ -14,7 +14,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mp/coordinator/server"
 	"mp/internal/perm"
 	"mp/internal/rundir"
 	"mp/internal/transfer"
@@ -114,7 +113,7 @@ func UploadResults(ctx context.Context, cluster client.Target, job, dir string) 
 		if status.Code(err) == codes.NotFound {
 			return nil
 		}
-		isSameRun = err == nil && server.UIDOf(detail.Job) == info.UID
+		isSameRun = err == nil && detail.Job.Uid == info.UID
 		return err
 	})
 	if !isSameRun {
@@ -150,8 +149,5 @@ func uploadRecord(ctx context.Context, leader *client.Client, name *mppb.FileNam
 		return err
 	}
 	_, err = leader.Upload(ctx, name, file)
-	if isRejectedByB4f0a12(err) {
-		return uploadToB4f0a12(ctx, leader, name, file)
-	}
 	return err
 }

@@ -134,7 +134,7 @@ func updateDeliveries(ctx context.Context, c mppb.ClusterClient, j *mppb.Job) er
 	switch status.Code(err) {
 	case codes.OK:
 		j.Deliveries = checked.Deliveries
-	case codes.InvalidArgument, codes.PermissionDenied: // an earlier release, or a viewer, who can only preview
+	case codes.PermissionDenied: // a viewer, who can only preview
 		return nil
 	}
 	return err
@@ -157,11 +157,8 @@ func (j *Job) inspectFiles(ctx context.Context, c mppb.ClusterClient) error {
 // actions on a job. A job that is already gone is not an error.
 func (j Job) remove(ctx context.Context, c mppb.ClusterClient) error {
 	_, err := c.Steer(ctx, &mppb.SteerRequest{Id: j.ID, Verb: mppb.SteerRequest_REMOVE})
-	switch status.Code(err) {
-	case codes.NotFound: // the reply to an earlier attempt was lost
+	if status.Code(err) == codes.NotFound { // the reply to an earlier attempt was lost
 		return nil
-	case codes.InvalidArgument:
-		return fmt.Errorf("%w: this version of the coordinator cannot remove jobs: upgrade the coordinators", client.ErrRefused)
 	}
 	return err
 }

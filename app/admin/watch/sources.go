@@ -195,7 +195,9 @@ func (w *Watcher) newFollower(url string, addresses []string) (*nats.Follower, *
 	}
 
 	c := nats.FollowConfig{Credentials: nats.Credentials{File: w.nats.File}, Job: w.id, Kinds: kinds, Logger: w.log}
-	node, err := client.NewClient(client.ClientConfig{Addresses: addresses, Token: w.clientConfig.Token, Dial: w.clientConfig.Dial})
+	config := w.clientConfig
+	config.Addresses = addresses
+	node, err := client.NewClient(config)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -251,9 +253,10 @@ func (w *Watcher) findNATSServers(ctx context.Context) (urls map[string][]string
 func (w *Watcher) queryNATSURL(ctx context.Context, node string) string {
 	ctx, cancel := context.WithTimeout(ctx, w.nodeTimeout)
 	defer cancel()
-	leader, err := client.NewClient(client.ClientConfig{
-		Addresses: []string{node}, Token: w.clientConfig.Token, Dial: w.clientConfig.Dial, FailAfter: w.nodeTimeout,
-	})
+	config := w.clientConfig
+	config.Addresses = []string{node}
+	config.FailAfter = w.nodeTimeout
+	leader, err := client.NewClient(config)
 	if err != nil {
 		return ""
 	}

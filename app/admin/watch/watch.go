@@ -42,8 +42,7 @@ type Watcher struct {
 	nodeTimeout  time.Duration // for connecting to one coordinator; longer if finding the job was slow, as through a relay
 	id           string        // the job's name, such as job-1; the protocol calls it Id
 
-	initial    *mppb.Job // its state when Open returned
-	isUncopied bool      // it has stopped waiting for its copy; set by pollJob
+	initial *mppb.Job // its state when Open returned
 	// stops renewing the client certificate
 	stopRenewal func()
 
@@ -133,9 +132,7 @@ func (w *Watcher) Run(ctx context.Context, out metrics.Sink) error {
 	w.warnOfMissingEpochs(last)
 	w.out.Emit(w.summaryEvent(last))
 
-	// Older coordinators report an incomplete copy only as an event, which says nothing about a later time.
-	isUncopiedByEvent := w.isUncopied && client.IsActive(w.initial.State) && !w.opts.WaitForCopy
-	if last.Uncopied || isUncopiedByEvent {
+	if last.Uncopied {
 		return fmt.Errorf("%s is trained: %s", w.id, last.Reason)
 	}
 	return nil
@@ -205,7 +202,7 @@ const (
 
 // emitUntilFinished emits past events and then live ones until the job finishes. It returns the job's final state.
 func (w *Watcher) emitUntilFinished(ctx context.Context, initial *mppb.Job) (*mppb.Job, error) {
-	w.uid = server.UIDOf(initial)
+	w.uid = initial.Uid
 	logged, next, err := w.readEventLog(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("watch %s: %w", w.id, err)
@@ -306,11 +303,10 @@ func (w *Watcher) pollJob(ctx context.Context, states chan<- *mppb.Job, cancel c
 			continue
 		}
 
-		if server.UIDOf(d.Job) != w.uid {
+		if d.Job.Uid != w.uid {
 			cancel(fmt.Errorf("watch %s: the coordinators have lost it, and another job has its name now", w.id))
 			return
 		}
-		w.isUncopied = w.isUncopied || server.HasIncompleteCopy(d)
 
 		select {
 		case states <- d.Job:

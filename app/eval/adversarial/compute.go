@@ -142,7 +142,6 @@ func (ev *evaluation) attackOnCluster(ctx context.Context) error {
 	}
 	defer disconnect()
 
-	c.Version = ev.session.Version
 	c.Precision = ev.Precision
 	c.SkipGPUCheck = ev.SkipGPUCheck
 	for _, n := range ev.session.Networks {

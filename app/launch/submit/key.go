@@ -110,9 +110,7 @@ func (s *submission) compareScheduling(existing *mppb.Job) (differences []string
 			differences = append(differences, fmt.Sprintf("%s: %v, now %v", name, before, now))
 		}
 	}
-	if existing.Uid != "" { // not all earlier coordinators report it
-		compare("min-workers", existing.MinWorkers, s.request.MinWorkers)
-	}
+	compare("min-workers", existing.MinWorkers, s.request.MinWorkers)
 	compare("max-workers", existing.MaxWorkers, s.request.MaxWorkers)
 	compare("priority", existing.Priority, s.request.Priority)
 	compare("mixed-devices", existing.MixedDevices, s.request.MixedDevices)
@@ -126,7 +124,7 @@ func (s *submission) hasDataset(existing *mppb.Job, stored job.Spec, d *mppb.Dat
 	switch {
 	case d == nil:
 		return !wasNamed
-	case existing.Data == nil: // it has not started, or the coordinator's version reports no datasets
+	case existing.Data == nil: // it has not started
 		return wasNamed && stored.Data == s.spec.Data
 	}
 	return slices.Equal(launch.DatasetHashes(existing.Data), launch.DatasetHashes(d))

@@ -6,14 +6,12 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 
 	"mp/app/launch"
 	"mp/coordinator/server"
 	"mp/data/pack"
-	"mp/internal/legacytext"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/run/job"
@@ -58,17 +56,11 @@ func Run(ctx context.Context, c Config, plan launch.Plan) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	created, err := s.send(ctx, s.dataset)
-	// An old coordinator, recognized by the text of its error, rejects the dataset's files.
-	if len(s.dataset) > 0 && legacytext.IsDatasetRejection(err) {
-		fmt.Fprintln(c.Host.Out, "warning: this version of the coordinator does not store datasets, so the workers need this one as --data")
-		created, err = s.send(ctx, nil)
-	}
+	created, err := s.send(ctx)
 	if err != nil {
 		return Result{}, err
 	}
 
-	s.warnOfIgnoredOptions(created)
 	result := Result{Job: server.NewJobInfo(created), Spec: s.spec, Open: s.open}
 	if c.Key != "" {
 		if err := s.checkSameJob(ctx, created); err != nil {
@@ -146,31 +138,22 @@ func newSubmission(ctx context.Context, c Config, plan launch.Plan) (s *submissi
 		s.request.Key = rand.Text()
 		s.request.Continue = true
 	}
-	if s.request.Spec, err = json.Marshal(s.spec.ForSubmission()); err != nil {
+	if s.request.Spec, err = json.Marshal(s.spec); err != nil {
 		return nil, fmt.Errorf("write job as JSON: %w", err)
 	}
 	return s, nil
 }
 
 // send creates the job, or finds the one with the same idempotency key, and returns it. The request
-// announces the checkpoint's files and those in dataset. send cancels a new job (with the Steer
-// RPC) if an old coordinator has ignored its files or scheduling options.
-func (s *submission) send(ctx context.Context, dataset []inputFile) (created *mppb.Job, err error) {
-	s.request.Files = nil
-	for _, f := range slices.Concat(s.checkpoint, dataset) {
+// announces the files of the checkpoint and the dataset.
+func (s *submission) send(ctx context.Context) (created *mppb.Job, err error) {
+	for _, f := range slices.Concat(s.checkpoint, s.dataset) {
 		s.request.Files = append(s.request.Files, f.remote)
 	}
 
-	err = s.Cluster.Ask(ctx, func(ctx context.Context, c mppb.ClusterClient) error {
-		var err error
-		if created, err = c.Submit(ctx, s.request); err != nil {
-			return err
-		}
-		if err = s.checkAccepted(created); err == nil {
-			return nil
-		}
-		_, cancelErr := c.Steer(ctx, &mppb.SteerRequest{Id: created.Id, Verb: mppb.SteerRequest_CANCEL})
-		return errors.Join(err, cancelErr)
+	err = s.Cluster.Ask(ctx, func(ctx context.Context, c mppb.ClusterClient) (err error) {
+		created, err = c.Submit(ctx, s.request)
+		return err
 	})
 	if err != nil {
 		return nil, fmt.Errorf("submit job: %w", err)

@@ -154,9 +154,6 @@ func (w *world) checkView(v *membership.View) {
 		}
 	}
 	w.result.Concurrent = max(w.result.Concurrent, training)
-	if training > 1 && s.Level < membership.Level {
-		w.failf("%d jobs run before every coordinator is upgraded", training)
-	}
 
 	assigned := uint64(0) // bit set of shards
 	for _, m := range v.Members {

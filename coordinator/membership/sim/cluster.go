@@ -34,7 +34,8 @@ type member struct {
 // with one shard each.
 func NewCluster(workers int) (*Cluster, error) {
 	c := &Cluster{State: membership.New(), steps: 100, batch: uint64(workers)}
-	config := membership.LeaderConfig{Timeouts: membership.Timeouts(time.Second), MinWorkers: 1, Protocol: 1, Node: "coordinator-1"}
+	c.State.Level = membership.Level
+	config := membership.LeaderConfig{Timeouts: membership.Timeouts(time.Second), MinWorkers: 1, Node: "coordinator-1"}
 	c.leader = membership.NewLeader(config, c.State, 0)
 	spec := fmt.Appendf(nil, `{"shards":%d,"batch-size":%d,"epochs":1000000}`, workers, workers)
 	if r := c.apply(membership.Command{Submit: &membership.Submit{Spec: spec}}); r.Err != nil {
@@ -60,9 +61,9 @@ func NewCluster(workers int) (*Cluster, error) {
 func (c *Cluster) join(device int) error {
 	host := fmt.Sprintf("host-%03d", device/8)
 	h := membership.Hello{
-		Protocol: 1, Version: "1.0", Host: host, Machine: fmt.Sprintf("%032x", device/8), Device: fmt.Sprintf("cuda:%d", device%8),
-		Address: fmt.Sprintf("10.0.%d.%d:7071", device/8, device%8), UnixSocket: fmt.Sprintf("/tmp/mp-worker-%d.sock", device),
-		PID: uint32(1000 + device), Name: fmt.Sprintf("worker %d", device),
+		Version: "1.0", Host: host, Machine: fmt.Sprintf("%032x", device/8), Device: fmt.Sprintf("cuda:%d", device%8),
+		Address: fmt.Sprintf("10.0.%d.%d:7071", device/8, device%8),
+		PID:     uint32(1000 + device), Name: fmt.Sprintf("worker %d", device),
 		Data: membership.Dataset{TrainSHA256: "t", ValSHA256: "v", TrainImages: uint32(c.batch * c.steps), ValImages: 1000, Classes: 100},
 	}
 	a := c.leader.Admit(c.now, c.State, h)

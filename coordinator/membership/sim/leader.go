@@ -219,7 +219,7 @@ func (w *world) openSession(h pendingHello, worker uint64) {
 	}
 	s := &session{conn: h.conn, slot: h.slot, worker: worker, sentView: &membership.View{}}
 	s.id = leader.decider.Connected(time.Duration(w.now), worker)
-	if c := w.hardwareOf(w.workers[h.slot]); !c.legacy { // a legacy worker runs an older version, which reports no capabilities
+	if c := w.hardwareOf(w.workers[h.slot]); !c.passive {
 		// Prepares means that the worker replies to needs. TestVector is normally the hash of a fixed
 		// computation, in which a job's workers must agree; the arithmetic's name stands in for it.
 		leader.decider.SetCapabilities(worker, membership.Capabilities{Prepares: true, Arithmetics: c.arithmetics, TestVector: h.hello.Arithmetic})

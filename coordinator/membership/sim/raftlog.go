@@ -26,7 +26,7 @@ func (w *world) electLeader() {
 	w.pending = nil
 	w.term++
 	w.result.Leaders++
-	config := membership.LeaderConfig{Timeouts: w.timeouts, MinWorkers: 1, Protocol: 1, StandbyAfter: 200 * time.Millisecond}
+	config := membership.LeaderConfig{Timeouts: w.timeouts, MinWorkers: 1, StandbyAfter: 200 * time.Millisecond}
 	w.leader = &leaderLoop{
 		term: w.term, decider: membership.NewLeader(config, w.state, time.Duration(w.now)),
 		sessions: map[uint64]*session{}, byConn: map[uint64]*session{},

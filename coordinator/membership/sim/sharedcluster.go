@@ -14,19 +14,19 @@ const (
 	unobtainable = numDatasets // index of a dataset that no worker can get
 )
 
-// hardware describes a simulated device and its worker's version.
+// hardware describes a simulated device and its worker.
 type hardware struct {
 	arithmetics    []string // best first
 	gpu            bool
 	missingDataset int  // a dataset that it cannot get
-	legacy         bool // an older version, which does not support Needs and has only dataset 0
+	passive        bool // it gets no Needs, like the workers of `mp bench`, and has only dataset 0
 }
 
 // hardwareOf returns a worker's hardware, which is the same for all workers unless the cluster is
 // shared.
 func (w *world) hardwareOf(wk *worker) hardware {
 	if !w.sharedCluster {
-		return hardware{arithmetics: []string{"avx2"}, legacy: true}
+		return hardware{arithmetics: []string{"avx2"}, passive: true}
 	}
 	avx512 := []string{"avx512", "avx2"}
 	avx2 := []string{"avx2"}
@@ -38,7 +38,7 @@ func (w *world) hardwareOf(wk *worker) hardware {
 		{arithmetics: sm86, missingDataset: unobtainable, gpu: true},
 		{arithmetics: sm89, missingDataset: unobtainable, gpu: true},
 		{arithmetics: avx512, missingDataset: 2},
-		{arithmetics: avx2, missingDataset: unobtainable, legacy: true},
+		{arithmetics: avx2, missingDataset: unobtainable, passive: true},
 		{arithmetics: sm86, missingDataset: 1, gpu: true},
 		{arithmetics: avx512, missingDataset: unobtainable},
 	}[wk.slot]
@@ -48,7 +48,7 @@ func (h hardware) canDownload(dataset int) bool {
 	if dataset == 0 {
 		return true
 	}
-	return !h.legacy && dataset != h.missingDataset && dataset != unobtainable
+	return !h.passive && dataset != h.missingDataset && dataset != unobtainable
 }
 
 // dataset returns the description of the simulated dataset with index i.
@@ -111,7 +111,7 @@ func (w *world) sendAssignments(s *session) {
 // restart with another arithmetic.
 func (w *world) handleAssignments(wk *worker, m message) {
 	lacksArithmetic := m.switchTo != "" && !slices.Contains(w.hardwareOf(wk).arithmetics, m.switchTo)
-	if w.hardwareOf(wk).legacy || lacksArithmetic {
+	if w.hardwareOf(wk).passive || lacksArithmetic {
 		w.failf("worker %d got assignments that it does not support: %v %q", wk.id, m.needs, m.switchTo)
 	}
 	wk.needs = m.needs
@@ -229,7 +229,7 @@ func (w *world) isSettled() bool {
 		return false
 	}
 	inTransition := func(wk *worker) bool { return !w.hasSession(wk) || wk.leaving }
-	gathering := func(j *membership.Job) bool { return w.state.WaitOf(j) == membership.WaitGathering }
+	gathering := func(j *membership.Job) bool { return j.Wait == membership.WaitGathering }
 	return !slices.ContainsFunc(w.workers, inTransition) && !slices.ContainsFunc(w.state.Jobs, gathering)
 }
 

@@ -225,19 +225,14 @@ func newWorld(seed uint64, c Config) *world {
 	w.sharedCluster = seed%3 != 0
 	w.images = 20 + w.rng.intN(60)
 
-	level := []membership.Command{{SetLevel: &membership.SetLevel{Level: membership.Level}}}
+	w.apply(&proposal{commands: []membership.Command{{SetLevel: &membership.SetLevel{Level: membership.Level}}}})
 	workers := 1 + w.rng.intN(5)
 	if w.sharedCluster {
-		w.apply(&proposal{commands: level})
 		workers += 3
 		if w.rng.chance(20) {
 			w.faultsLeft = 0
 			w.flakySessions = false
 		}
-	} else if w.rng.chance(50) { // the last coordinator is upgraded while a job runs
-		p := &proposal{commands: level}
-		w.registerProposal(p)
-		w.schedule(w.rng.millisBetween(0, 5000), event{kind: eventClient, arg: p.number})
 	}
 
 	w.electLeader()

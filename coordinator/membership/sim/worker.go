@@ -121,7 +121,7 @@ func (w *world) dial(wk *worker) {
 	wk.welcomedAt = 0
 	host := string(rune('a' + wk.slot/2))
 	h := membership.Hello{
-		Protocol: 1, Version: "1", Host: host, Machine: host, Device: "cpu:" + string(rune('0'+wk.slot)), Address: host,
+		Version: "1", Host: host, Machine: host, Device: "cpu:" + string(rune('0'+wk.slot)), Address: host,
 		PID: wk.incarnation, Previous: wk.id, Data: w.dataset(0), Arithmetic: wk.arithmetic,
 	}
 	if w.hardwareOf(wk).gpu {
