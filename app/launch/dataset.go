@@ -127,13 +127,13 @@ func (b *builder) openPacks(ctx context.Context) (*layout.Root, error) {
 	}
 	// The path in a run's job file may now refer to other images, or be relative to another
 	// directory.
-	if b.usesResumedDataset() && b.previous.spec.SamePacking(b.Spec) && !b.previous.usedPack(b.Data.Train) {
+	if b.usesResumedDataset() && b.keepsTrainingPack(requested) && !b.previous.usedPack(b.Data.Train) {
 		return nil, data.Errorf("%s does not have the training images that %s was trained on: "+
 			"pass the run's dataset as DATA, or pass %[1]s to continue on these", b.Spec.Data, b.previous.dir)
 	}
 
 	if b.keepsImages() {
-		b.warnOfOtherImages()
+		b.warnOfOtherImages(requested)
 	}
 	if b.Request.Cluster != nil {
 		b.warnOfSecondResize(found)

@@ -141,9 +141,7 @@ func describeDatasetChanges(ctx context.Context, found pack.Packs, own pack.Data
 
 // needsSamePacks reports whether next would pack the same images as earlier did.
 func needsSamePacks(earlier, next job.Spec) bool {
-	before, _ := PackOptionsFor(earlier) // both are valid
-	after, _ := PackOptionsFor(next)
-	if max(before.MaxImageSize, data.ImageSize) == max(after.MaxImageSize, data.ImageSize) {
+	if haveSamePackSize(earlier, next) {
 		next.ImageSize = earlier.ImageSize
 	}
 	if next.Store == job.StoreAuto {
@@ -153,10 +151,29 @@ func needsSamePacks(earlier, next job.Spec) bool {
 	return earlier.SamePacking(next) && earlier.Interpolation == next.Interpolation
 }
 
-// warnOfOtherImages reports that a resumed run gets other images under the path that it had, because its packs are gone.
-func (b *builder) warnOfOtherImages() {
+// haveSamePackSize reports whether the image sizes of two valid jobs need the same size in a pack.
+func haveSamePackSize(a, b job.Spec) bool {
+	first, _ := PackOptionsFor(a)
+	second, _ := PackOptionsFor(b)
+	return max(first.MaxImageSize, data.ImageSize) == max(second.MaxImageSize, data.ImageSize)
+}
+
+// keepsTrainingPack reports whether the command's options leave the resumed run's training pack as it is. requested is
+// the job before it was adapted to the dataset, because other images may change its options.
+func (b *builder) keepsTrainingPack(requested job.Spec) bool {
 	earlier := b.previous.spec
-	asksForSame := isSamePath(earlier.Data, b.Spec.Data) && earlier.SamePacking(b.Spec) && needsSamePacks(earlier, b.Spec)
+	requested.ValSize = earlier.ValSize
+	requested.Scale = earlier.Scale
+	if haveSamePackSize(earlier, b.Spec) {
+		requested.ImageSize = earlier.ImageSize
+	}
+	return earlier.SamePacking(requested)
+}
+
+// warnOfOtherImages reports that a resumed run gets other images under the path that it had, because its packs are gone.
+func (b *builder) warnOfOtherImages(requested job.Spec) {
+	earlier := b.previous.spec
+	asksForSame := isSamePath(earlier.Data, b.Spec.Data) && b.keepsTrainingPack(requested) && needsSamePacks(earlier, requested)
 	if !asksForSame || earlier.ValFrom != b.Spec.ValFrom {
 		return
 	}
