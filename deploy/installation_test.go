@@ -92,11 +92,6 @@ func TestJobOnAnInstallation(t *testing.T) {
 		scaled := mustPrint(t)(installation.RenderJob(larger, mustParseLive(t, admitted)))
 		wantTexts(t, scaled, "key: spot\n", "parallelism: 4\n", "minAvailable: 1\n")
 	})
-	t.Run("keeps its status Job through an upgrade", func(t *testing.T) {
-		upgraded := installation
-		upgraded.Image = "mp:2"
-		wantTexts(t, mustPrint(t)(upgraded.RenderJob(config, mustParseLive(t, job))), "image: mp:1\n        name: submit", "image: mp:2\n")
-	})
 
 	sharedPatch, err := readPatchFile(t, "{kind: StatefulSet, metadata: {name: mp-coordinator}, spec: {replicas: 1}}")
 	if err != nil {

@@ -114,7 +114,7 @@ func (c Config) renameObjects(k *types.Kustomization) {
 		kind = "JobSet"
 		name = "mp"
 	}
-	// A Job's image is immutable. After an upgrade the new Job runs next to the old one, whose workers the coordinators dismiss.
+	// A Job's image is immutable, so another image needs another Job.
 	if c.Image != defaultImage {
 		imageSuffix = fmt.Sprintf("-%.4x", sha256.Sum256([]byte(c.Image)))
 		addOperations(k, selectResource(kind, name), setField("/spec/ttlSecondsAfterFinished", 24*60*60))

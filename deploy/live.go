@@ -1,7 +1,6 @@
 package deploy
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"reflect"
@@ -115,7 +114,7 @@ func (l Live) Preserve(rendered resmap.ResMap) (err error) {
 		case r.GetKind() == "Namespace":
 			err = preservePodSecurity(&r.RNode, existing)
 		case r.GetKind() == "Job":
-			err = errors.Join(preserveTemplate(&r.RNode, existing), preserveFailurePolicy(&r.RNode, existing))
+			err = preserveTolerations(&r.RNode, existing)
 		}
 		if err != nil {
 			return fmt.Errorf("keep the fields of %s %s: %w", r.GetKind(), r.GetName(), err)
@@ -132,20 +131,11 @@ func preservePodSecurity(rendered, existing *kyaml.RNode) error {
 	return rendered.SetLabels(labels)
 }
 
-// preserveTemplate keeps what differs in a Job's immutable pod template although the user has changed nothing.
-func preserveTemplate(rendered, existing *kyaml.RNode) error {
+// preserveTolerations keeps those that Kueue has appended to a Job's immutable pod template for a ResourceFlavor, because
+// `kubectl apply` replaces the list as a whole.
+func preserveTolerations(rendered, existing *kyaml.RNode) error {
 	pod := readPod(existing)
 	spec := kyaml.Lookup("spec", "template", "spec")
-
-	// The status Job outlives an upgrade.
-	if image := pod.findContainer("submit").Image; image != "" {
-		err := rendered.PipeE(spec, kyaml.Lookup("containers", "[name=submit]"), kyaml.SetField("image", kyaml.NewStringRNode(image)))
-		if err != nil {
-			return err
-		}
-	}
-
-	// Kueue appends the tolerations of a ResourceFlavor, and `kubectl apply` replaces the list as a whole.
 	wanted := readPod(rendered).Tolerations
 	if existing.GetLabels()[queueLabel] == "" || len(pod.Tolerations) <= len(wanted) {
 		return nil
@@ -158,15 +148,6 @@ func preserveTemplate(rendered, existing *kyaml.RNode) error {
 		return err
 	}
 	return rendered.PipeE(spec, kyaml.SetField("tolerations", tolerations))
-}
-
-// preserveFailurePolicy keeps the immutable policy of a Job that a release has rendered for Kueue.
-func preserveFailurePolicy(rendered, existing *kyaml.RNode) error {
-	policy, err := existing.Pipe(kyaml.Lookup("spec", "podFailurePolicy"))
-	if err != nil || policy == nil || existing.GetLabels()[queueLabel] == "" {
-		return err
-	}
-	return rendered.PipeE(kyaml.Lookup("spec"), kyaml.SetField("podFailurePolicy", policy))
 }
 
 // ListCoordinatorChanges names the settings in which the rendered coordinators differ from the existing ones.

@@ -158,6 +158,6 @@ kube-check: image-root gpu-pretend peers ## run the manual's commands and the ma
 		EARLIER_IMAGE=$(abspath $(EARLIER_IMAGE)) MP_PYTHON=$(BUILD)/pretrained/bin/python go test -count=1 -timeout 90m -v -run '$(ONLY)' ./...
 
 # The earlier version is built once, in a checkout of its own.
-EARLIER ?= a38c6559
-upgrade-check: all ## upgrade a training cluster from the latest release, ten minutes (EARLIER=COMMIT)
+EARLIER ?= 4cec4eef
+upgrade-check: all ## upgrade a training cluster from the latest release, three minutes (EARLIER=COMMIT)
 	scripts/upgrade/check.sh "$$(scripts/upgrade/earlier.sh $(EARLIER) $(BUILD) $(LIBTORCH))"

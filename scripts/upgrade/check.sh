@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Upgrades a cluster from an earlier version while it trains: `make upgrade-check`. Each job must end with the weights of a run that was left alone.
+# Upgrades a cluster from an earlier version while it trains: `make upgrade-check`. It follows docs/upgrading.md, and downgrades again.
 #
 #   scripts/upgrade/check.sh EARLIER      the earlier version's mp
 set -euo pipefail
@@ -42,103 +42,83 @@ coordinator() {
 	pids[$1]=$!
 	running+=($!)
 }
-ready() { curl -sf "http://127.0.0.1:${monitor[$1]}/readyz" >/dev/null; }
-restart() { # restart ID: with the new version
-	kill "${pids[$1]}"
-	wait "${pids[$1]}" || :
-	coordinator "$1" "$new"
-	until_ "coordinator $1 is back" 120 ready "$1"
-}
+ready() { curl -sfk "https://127.0.0.1:${monitor[$1]}/readyz" >/dev/null; }
 
-# worker NAME: what systemd does with one. ./installed is the version that it starts, and NAME.pid the process.
+# worker NAME PROGRAM
 worker() {
-	(
-		trap 'kill "$(cat "$1.pid")" 2>/dev/null; exit' TERM
-		while :; do
-			"$(readlink installed)" worker --cpu --name "$1" --slot "${1#w}" --coordinator "$MP_COORDINATOR" --data photos >>"$1.log" 2>&1 &
-			echo $! >"$1.pid"
-			code=0
-			wait $! || code=$?
-			echo "$1 exited with $code" >>"$1.log"
-			case $code in 0 | 64) exit ;; esac
-			sleep 1
-		done
-	) &
+	"$2" worker --cpu --name "$1" --slot "${1#w}" --coordinator "$MP_COORDINATOR" --data photos >>"$1.log" 2>&1 &
+	pids[$1]=$!
 	running+=($!)
 }
-says() { grep -q "$2" "$1.log"; }
-has() { # has EXPRESSION: of the job, as `mp jobs show --json` prints it
-	"$new" jobs show 1 --json | python3 -c 'import json, sys; j = json.load(sys.stdin)["job"]; sys.exit(not eval(sys.argv[1]))' "$1"
+halt() { # halt NAME...: stops them at once, and waits until they have exited
+	local name
+	for name; do kill "${pids[$name]}"; done
+	for name; do wait "${pids[$name]}" || :; done
 }
-sum() { "$new" jobs show 1 --json | python3 -c 'import json, sys; print(json.load(sys.stdin)["job"]["outcome"]["sha256"])'; }
-
-# start ID...: a cluster of the earlier version with two workers, which trains.
-start() {
-	local id numbers
-	declare -gA at=() monitor=() pids=()
-	read -ra numbers <<<"$(ports $((2 * $#)))"
-	peers= MP_COORDINATOR=
-	for id; do
-		at[$id]=${numbers[0]} monitor[$id]=${numbers[1]} numbers=("${numbers[@]:2}")
-		peers=$peers,$id=127.0.0.1:${at[$id]} MP_COORDINATOR=$MP_COORDINATOR,127.0.0.1:${at[$id]}
-	done
-	peers=${peers#,}
-	export MP_COORDINATOR=${MP_COORDINATOR#,}
-	rm -rf data-* runs-* ./*.log
-	ln -sfn "$old" installed
-	for id; do coordinator "$id" "$old"; done
-	worker w1
-	worker w2
-	until_ "the job is accepted" 120 "$old" submit photos "${job[@]}" --key this --quiet
-	until_ "the job is training" 300 has 'j["update"] > 5 and j["state"] == "running"'
+has() { # has PROGRAM EXPRESSION: of the job, as `mp jobs show --json` prints it
+	"$1" jobs show 1 --json | python3 -c 'import json, sys; j = json.load(sys.stdin)["job"]; sys.exit(not eval(sys.argv[1]))' "$2"
 }
-finish() {
-	has 'j["state"] == "running"' || { echo "FAILED  the job finished before the upgrade: increase EPOCHS" >&2; exit 1; }
-	until_ "the job finishes" 1800 has 'j["state"] == "done"'
-	if [ "$(sum)" != "$want" ]; then echo "FAILED  the weights differ from those of an uninterrupted run" >&2; exit 1; fi
-	if "$new" jobs show 1 --ledger | grep -E "NOT (PROVEN|VERIFIED)"; then exit 1; fi
-	for pid in "${running[@]}"; do kill "$pid" 2>/dev/null || :; done
-	wait
-	running=()
+refused() { # refused TEXT COMMAND...: it exits with 64 and that text
+	local text=$1 code=0
+	shift
+	timeout 60 "$@" >refused.log 2>&1 || code=$?
+	until_ "$2 is refused: $(tail -n 1 refused.log)" 0 test "$code/$(grep -cF -m 1 "$text" refused.log)" = 64/1
 }
 
+declare -A at=() monitor=() pids=()
+read -ra numbers <<<"$(ports 6)"
+peers= MP_COORDINATOR=
+for id in a b c; do
+	at[$id]=${numbers[0]} monitor[$id]=${numbers[1]} numbers=("${numbers[@]:2}")
+	peers=$peers,$id=127.0.0.1:${at[$id]} MP_COORDINATOR=$MP_COORDINATOR,127.0.0.1:${at[$id]}
+done
+peers=${peers#,}
+MP_TOKEN=$(python3 -c 'import secrets; print(secrets.token_hex(32))')
+export MP_COORDINATOR=${MP_COORDINATOR#,} MP_TOKEN MP_TLS=on MP_FAIL_AFTER=${MP_FAIL_AFTER:-3s} XDG_CACHE_HOME=$dir/cache
+old_version=$("$old" version --json | python3 -c 'import json, sys; print(json.load(sys.stdin)["version"])')
+new_version=$("$new" version --json | python3 -c 'import json, sys; print(json.load(sys.stdin)["version"])')
+
+echo "a cluster of $old_version trains"
 "$old" data synth photos --classes 4 --train-images 200 --val-images 20 --quiet
-job=(--model simplenet --image-size 32 --batch-size 8 --shards 4 --threads 1 --pictures=false --precision fp32)
-alone() { "$new" train photos "${job[@]}" --workers 2 --runs "$1" --http none --quiet --json | python3 -c 'import json, sys; print(json.load(sys.stdin)["sha256"])'; }
+for id in a b c; do coordinator "$id" "$old"; done
+worker w1 "$old"
+worker w2 "$old"
+until_ "the job is accepted" 120 "$old" submit photos --model simplenet --image-size 32 --batch-size 8 --shards 4 --threads 1 --pictures=false \
+	--precision fp32 --epochs "${EPOCHS:-40}" --key this --quiet
+until_ "the job is training" 300 has "$old" 'j["update"] > 5 and j["state"] == "running"'
+"$old" coordinator backup mp.backup --quiet
+halt w1 w2
+until_ "the job is unfinished (otherwise increase EPOCHS)" 0 has "$old" 'j["state"] == "running"'
+refused "$new_version" "$new" jobs
+refused "$new_version, the coordinator runs $old_version" "$new" worker --cpu --slot 3
+halt a b c
 
-# The job takes two workers a minute and a half: coordinators are restarted meanwhile.
-if [ ! "${EPOCHS:-}" ]; then
-	job+=(--epochs 1)
-	alone short >/dev/null
-	EPOCHS=$(python3 - short/*/metrics.jsonl <<-'PY'
-		import datetime, json, sys
-		steps = [e for e in map(json.loads, open(sys.argv[1])) if e["kind"] == "step"]
-		time = lambda e: datetime.datetime.fromisoformat(e["time"][:19]).timestamp() + float("0" + e["time"][19:-1])
-		epoch = 25 * (time(steps[-1]) - time(steps[0])) / (steps[-1]["step"]["update"] - steps[0]["step"]["update"])
-		print(min(max(4, round(90 / epoch)), 5000))
-	PY
-	)
-fi
-job+=(--epochs "$EPOCHS")
-want=$(alone alone)
+echo "it is upgraded to $new_version, except for one coordinator at first"
+coordinator a "$new"
+coordinator b "$new"
+coordinator c "$old"
+until_ "the old coordinator is rejected" 120 grep -qF "the peer runs an earlier release, and the coordinator runs $new_version" a.log b.log
+halt c
+coordinator c "$new"
+for id in a b c; do
+	until_ "coordinator $id is ready" 120 ready "$id"
+	until_ "coordinator $id has a snapshot" 60 compgen -G "data-$id/raft/snapshots/*/state.bin"
+done
+refused "the coordinator runs $new_version" "$old" jobs
+refused "$old_version, and the coordinator runs $new_version" "$old" worker --cpu --slot 3
+worker w1 "$new"
+worker w2 "$new"
+until_ "the job finishes" 1800 has "$new" 'j["state"] == "done"'
+if "$new" jobs show 1 --ledger | grep -E "NOT (PROVEN|VERIFIED)" || grep "rolled back" ./?.log; then exit 1; fi
+halt w1 w2 a b c
 
-echo "rolling upgrade of three coordinators, then the workers"
-start a b c
-ln -sfn "$new" installed
-restart c
-restart b
-restart a
-until_ "the workers save a checkpoint and exit" 120 says w1 "exited with 85"
-until_ "the job resumes on the new version" 120 has 'j["state"] == "running" and j["workers"] > 0'
-finish
-
-echo "workers first, then the only coordinator"
-start a
-ln -sfn "$new" installed
-kill "$(cat w1.pid)" "$(cat w2.pid)"
-until_ "workers of the new version wait" 120 says w1 "waiting for the cluster's upgrade"
-restart a
-until_ "the workers resume the job" 120 has 'j["state"] == "running" and j["workers"] > 0'
-finish
+echo "it is downgraded"
+refused "newer version" "$old" coordinator --id a --listen "127.0.0.1:${at[a]}" --peers "$peers" --data-dir data-a --runs runs-a --http none
+rm -r data-? runs-?
+for id in a b c; do
+	"$old" coordinator restore mp.backup --data-dir "data-$id" --runs "runs-$id" --quiet
+	coordinator "$id" "$old"
+done
+until_ "the job is restored" 120 has "$old" 'j["state"] == "running"'
 held=1
-echo "all checks passed: weights $want"
+echo "all checks passed"

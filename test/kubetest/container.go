@@ -49,7 +49,7 @@ func (p *process) signal(s syscall.Signal) { _ = p.cmd.Process.Signal(s) } // it
 
 // start runs the container with its output going to out. It gets its own mount, UTS, PID and IPC
 // namespaces, and joins the pod's network. in may be nil.
-func (c container) start(in io.Reader, out io.Writer) (*process, error) {
+func (c container) start(in io.Reader, out, errs io.Writer) (*process, error) {
 	spec, err := json.Marshal(c)
 	if err != nil {
 		return nil, err
@@ -59,7 +59,7 @@ func (c container) start(in io.Reader, out io.Writer) (*process, error) {
 		return nil, err
 	}
 	cmd := exec.Command(program, ContainerInitArg, string(spec))
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = in, out, out
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = in, out, errs
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWUTS | syscall.CLONE_NEWPID | syscall.CLONE_NEWIPC,
 		Pdeathsig:  syscall.SIGKILL, Setpgid: true,

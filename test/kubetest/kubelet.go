@@ -75,23 +75,23 @@ func (n *Node) findRunning(name string) (*podRunner, error) {
 // combined output and the exit code.
 func (n *Node) Exec(ctx context.Context, name string, args ...string) (string, int, error) {
 	var out strings.Builder
-	code, err := n.execute(ctx, name, append([]string{n.cfg.Program}, args...), nil, &out)
+	code, err := n.execute(ctx, name, append([]string{n.cfg.Program}, args...), nil, &out, &out)
 	return out.String(), code, err
 }
 
-// ExecInContainer implements remotecommand.Executor. It writes both output streams to out.
+// ExecInContainer implements remotecommand.Executor.
 func (n *Node) ExecInContainer(
-	ctx context.Context, name, _, _ string, command []string, in io.Reader, out, _ io.WriteCloser,
+	ctx context.Context, name, _, _ string, command []string, in io.Reader, out, errs io.WriteCloser,
 	_ bool, _ <-chan remotecommand.TerminalSize, _ time.Duration,
 ) error {
-	code, err := n.execute(ctx, name, command, in, out)
+	code, err := n.execute(ctx, name, command, in, out, errs)
 	if code != 0 {
 		return utilexec.CodeExitError{Err: fmt.Errorf("exit code %d", code), Code: code}
 	}
 	return err
 }
 
-func (n *Node) execute(ctx context.Context, name string, command []string, in io.Reader, out io.Writer) (code int, err error) {
+func (n *Node) execute(ctx context.Context, name string, command []string, in io.Reader, out, errs io.Writer) (code int, err error) {
 	r, err := n.findRunning(name)
 	if err != nil {
 		return 0, err
@@ -104,7 +104,7 @@ func (n *Node) execute(ctx context.Context, name string, command []string, in io
 	if d.Scratch, err = os.MkdirTemp(filepath.Dir(d.Scratch), "exec-"); err != nil {
 		return 0, err
 	}
-	p, err := d.start(in, out)
+	p, err := d.start(in, out, errs)
 	if err != nil {
 		return 0, err
 	}

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -37,6 +38,12 @@ func readWalkThrough(t *testing.T) (sections []manualSection) {
 		sections = append(sections, manualSection{title: title, commands: parseCommands(body)})
 	}
 	return sections
+}
+
+// readUpgradeCommands returns the commands of the walk-through's upgrade.
+func readUpgradeCommands(t *testing.T) []manualCommand {
+	sections := readWalkThrough(t)
+	return sections[slices.IndexFunc(sections, func(s manualSection) bool { return s.title == "Upgrade" })].commands
 }
 
 // parseCommands reads indented code blocks. In a block with prompts, the other lines are output.
@@ -195,6 +202,7 @@ func TestManual(t *testing.T) {
 		"Upgrade": func() {
 			wantOutput(t, w.run("kubectl -n mp exec mp-coordinator-2 -- /usr/bin/mp jobs fetch 3 --out /tmp/third"), "/tmp/third")
 			wantOutput(t, w.run("kubectl -n mp exec mp-coordinator-0 -- /usr/bin/mp version"), "next")
+			wantOutput(t, w.run("mp coordinator restore before-upgrade.backup --data-dir downgraded --runs downgraded-runs && ls downgraded-runs"), "resnet8")
 		},
 		"Remove the cluster": func() {
 			wantOutput(t, w.run("kubectl get pv,pods,validatingadmissionpolicy --all-namespaces"), "No resources found")
@@ -263,13 +271,11 @@ func TestEarlierReleaseIsUpgraded(t *testing.T) {
 	w.run("kubectl create namespace mp && earlier deploy secrets | kubectl create -f -")
 	w.run("earlier" + flags + " --job job.yaml | kubectl apply -f -")
 	const inPod = "kubectl -n mp exec mp-coordinator-0 -- /usr/bin/mp "
-	w.run("until kubectl -n mp logs -l app.kubernetes.io/component=coordinator --tail=-1 2>&1 | grep 'starts with'; do sleep 1; done; " + inPod + "jobs drain 1")
-	for _, s := range readWalkThrough(t) {
-		if s.title == "Upgrade" {
-			w.runSection(s)
-		}
+	w.run("until kubectl -n mp logs -l app.kubernetes.io/component=coordinator --tail=-1 2>&1 | grep 'starts with'; do sleep 1; done")
+	for _, c := range readUpgradeCommands(t) {
+		w.runCommand(c)
 	}
-	w.run(inPod + "jobs resume 1 && " + inPod + "watch 1 --history 0")
+	w.run(inPod + "watch 1 --history 0")
 	w.run("echo 'epochs: 1' > short.yaml && mp deploy job --workers 1 --job job.yaml --job short.yaml --job-key next | kubectl apply -f -")
 	w.run("kubectl -n mp wait job/mp-submit-next --for=condition=Complete --timeout=5m")
 

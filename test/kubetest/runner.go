@@ -185,7 +185,7 @@ func (r *podRunner) startContainer(d container) (*process, error) {
 	}
 	defer log.Close()
 	d.Network = r.network.path()
-	return d.start(nil, log)
+	return d.start(nil, log, log)
 }
 
 // updateStatus writes the pod's status to the API server.

@@ -7,15 +7,13 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
-	"slices"
+	"strings"
 	"testing"
 	"time"
-
-	corev1 "k8s.io/api/core/v1"
 )
 
-// A job that a pod without a GPU submits uses all eight GPU workers. It survives `kubectl apply` of
-// another version, whose pods must wait for the same GPUs.
+// A job that a pod without a GPU submits uses all eight GPU workers. It resumes after the manual's
+// upgrade, when its manifests are applied again.
 func TestEightGPUsAreUpgraded(t *testing.T) {
 	requireEnv(t, "NEXT_IMAGE")
 	requireEnv(t, "PRETEND")
@@ -32,14 +30,16 @@ func TestEightGPUsAreUpgraded(t *testing.T) {
 		apply("--image", firstImage, "--job", "job.yaml")
 		return f.waitForAllGPUs()
 	})
-	f.runStep("the image of another version is applied", nodeGPUs, func() string {
+	f.runStep("the cluster is upgraded", nodeGPUs, func() string {
 		old := f.runningPods(t.Context(), "worker")
-		apply("--image", nextImage)
-		waitUntil(t, 10*time.Minute, "all running pods have the next image", func(ctx context.Context) bool {
-			all := append(f.runningPods(ctx, "coordinator"), f.runningPods(ctx, "worker")...)
-			hasOldImage := func(p corev1.Pod) bool { return p.Spec.Containers[0].Image != nextImage }
-			return len(all) == 3+nodeGPUs && !slices.ContainsFunc(all, hasOldImage)
-		})
+		shell := f.startShell(p)
+		for _, c := range readUpgradeCommands(t) {
+			if strings.HasPrefix(c.text, "installation") {
+				break
+			}
+			shell.run(c.text)
+		}
+		apply("--image", nextImage, "--job", "job.yaml")
 		for _, pod := range old {
 			if code := f.waitForExit(pod.Name); code != 85 {
 				t.Errorf("%s of the previous version exited with %d, want 85", pod.Name, code)
