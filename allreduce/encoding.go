@@ -15,8 +15,6 @@ const (
 	Int32 Encoding = 0
 	// Int16 needs partial sums of at most 32767 in magnitude. It can be combined with Dithered8 or Dithered6.
 	Int16 Encoding = 1
-	// Int8 is Int16 with a result that is rounded to nearest even, within 127. Its divisor is a uint16.
-	Int8 Encoding = 2 | Int16
 	// Dithered8 and Dithered6 round the result down after adding a dither, within 127 and 31. Their divisor is an int32.
 	Dithered8 Encoding = 4
 	Dithered6 Encoding = 8
@@ -34,8 +32,6 @@ func (e Encoding) Layout() (integerBytes, divisorBytes int) {
 		return 4, 0
 	case Int16:
 		return 2, 0
-	case Int8:
-		return 1, 2
 	}
 	return 1, 4
 }
@@ -89,13 +85,6 @@ func refRoundBlock(encoded []byte, block []int32, e Encoding) {
 	}
 	divisor := (largest-1)/limit + 1
 
-	if e == Int8 {
-		binary.LittleEndian.PutUint16(encoded, uint16(divisor))
-		for i, v := range block {
-			encoded[2+i] = byte(int8(math.RoundToEven(float64(v) / float64(divisor))))
-		}
-		return
-	}
 	binary.LittleEndian.PutUint32(encoded, uint32(divisor))
 	for i, v := range block {
 		dither := uint64(hashDither(seed, i)) * uint64(divisor) >> 32
@@ -118,13 +107,11 @@ func refDecode(q []int32, encoded []byte, e Encoding) {
 		}
 		return
 	}
-	_, divisorBytes := e.Layout()
 	for b := range len(q) / Block {
 		in := encoded[e.Bytes(b*Block):][:e.Bytes(Block)]
-		var divisor [4]byte
-		copy(divisor[:], in[:divisorBytes])
-		for i, quotient := range in[divisorBytes:] {
-			q[b*Block+i] = int32(int8(quotient)) * int32(binary.LittleEndian.Uint32(divisor[:]))
+		divisor := int32(binary.LittleEndian.Uint32(in))
+		for i, quotient := range in[4:] {
+			q[b*Block+i] = int32(int8(quotient)) * divisor
 		}
 	}
 }

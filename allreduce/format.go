@@ -24,14 +24,14 @@ type Format struct {
 	NarrowEncoding  Encoding
 }
 
-// MaxFineShards is the largest number of shards whose format is never coarse.
+// MaxFineShards is the largest number of shards whose format is not coarse.
 const MaxFineShards = 4
 
-// NewFormat returns the format of a sum over total shards. If coarse is set, it allows so few
+// NewFormat returns the format of a sum over total shards. Beyond MaxFineShards it is coarse: it allows so few
 // exponents that 64 bits hold an element's partial sum for all of them; see DESIGN.md.
-func NewFormat(total int, coarse bool) Format {
+func NewFormat(total int) Format {
 	carryBits := bits.Len(uint(total))
-	if !coarse || total <= MaxFineShards {
+	if total <= MaxFineShards {
 		return Format{Quantizer: Quantizer{Bits: 31 - carryBits, Step: 1}}
 	}
 	// With as many bits as a float32 has, no value rounds up to 2^Bits, so one more shard fits.

@@ -6,22 +6,22 @@ import (
 	"testing"
 )
 
-// Stored runs depend on these values.
+// A change of these values needs a new arithmetic.Revision.
 func TestFormatsAreStable(t *testing.T) {
-	for total, want := range map[int][2][2]int{
-		1: {{30, 1}, {30, 1}}, 4: {{28, 1}, {28, 1}}, 5: {{28, 1}, {28, 3}}, 8: {{27, 1}, {28, 3}}, 16: {{26, 1}, {27, 4}},
-		64: {{24, 1}, {25, 5}}, 128: {{23, 1}, {24, 5}}, 256: {{22, 1}, {22, 6}}, MaxShards: {{15, 1}, {15, 6}},
+	for total, want := range map[int][2]int{
+		1: {30, 1}, 4: {28, 1}, 5: {28, 3}, 8: {28, 3}, 16: {27, 4},
+		64: {25, 5}, 128: {24, 5}, 256: {22, 6}, MaxShards: {15, 6},
 	} {
-		fine, coarse := NewFormat(total, false), NewFormat(total, true)
-		if got := [2][2]int{{fine.Bits, fine.Step}, {coarse.Bits, coarse.Step}}; got != want {
-			t.Errorf("%d shards have the formats %v, want %v", total, got, want)
+		f := NewFormat(total)
+		if got := [2]int{f.Bits, f.Step}; got != want {
+			t.Errorf("%d shards have the format %v, want %v", total, got, want)
 		}
 	}
 }
 
 func TestCoarseFormatsNeverOverflow(t *testing.T) {
 	for total := MaxFineShards + 1; total <= MaxShards; total++ {
-		f, largest := NewFormat(total, true), make([]int32, 1)
+		f, largest := NewFormat(total), make([]int32, 1)
 		refQuantize(largest, []float32{math.MaxFloat32}, []byte{254}, f.Bits, 0, false)
 		if int(largest[0])*total > math.MaxInt32 {
 			t.Fatalf("%d shards of %d overflow an int32", total, largest[0])

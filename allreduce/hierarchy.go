@@ -88,16 +88,12 @@ func NewHierarchy(machines [][]int, rank, length int) *Hierarchy {
 
 func ceilDiv(a, b int) int { return (a + b - 1) / b }
 
-// Connect forms the rings of the lanes. They close with g. With ringPerBucket, which must be the same on all members,
-// all buckets can be in flight at once. Otherwise a lane has one ring, as in releases up to a38c6559.
-func (h *Hierarchy) Connect(ctx context.Context, g Splitter, ringPerBucket bool) error {
+// Connect forms the rings of the lanes. They close with g. Each bucket has its own, so that all can be in flight at once.
+func (h *Hierarchy) Connect(ctx context.Context, g Splitter) error {
 	lanes, ctx := errgroup.WithContext(ctx)
 	for i := range h.Lanes {
 		l := &h.Lanes[i]
 		lanes.Go(func() error {
-			if !ringPerBucket {
-				return l.wrapError(l.formRings(ctx, g, 1))
-			}
 			if err := l.formRings(ctx, g, h.Buckets); err != nil {
 				return l.wrapError(err)
 			}

@@ -9,12 +9,10 @@ import (
 type Narrowing struct {
 	Len  int // elements; those of an incomplete last block keep 32 bits
 	Bits int // 16, 8 or 6; 0: none
-	// Nearest selects the biased rounding of releases up to a38c6559, for 16 or 8 bits and at most MaxShortShards.
-	Nearest bool
 }
 
-// MaxShortShards is the largest number of shards that leaves each 8 magnitude bits in a 16-bit sum.
-const MaxShortShards = 127
+// maxShortShards is the largest number of shards that leaves each 8 magnitude bits in a 16-bit sum.
+const maxShortShards = 127
 
 const (
 	// offsetBits is the number of fractional bits of a shard's offset.
@@ -31,13 +29,7 @@ func (f Format) Narrow(total int, n Narrowing) Format {
 		return f
 	}
 	f.NarrowLen = n.Len / Block * Block
-	f.NarrowQuantizer = newShortQuantizer(min(total, MaxShortShards), f.CanAccumulate())
-	if n.Nearest {
-		f.NarrowEncoding = map[int]Encoding{16: Int16, 8: Int8}[n.Bits]
-		return f
-	}
-
-	q := f.NarrowQuantizer
+	q := newShortQuantizer(min(total, maxShortShards), f.CanAccumulate())
 	q.OffsetShards = total
 	if n.Bits == 6 {
 		q.Bits -= 2
@@ -55,7 +47,7 @@ func (f Format) Narrow(total int, n Narrowing) Format {
 	return f
 }
 
-// newShortQuantizer returns the quantizer that rounds to nearest with as many bits as a 16-bit sum allows.
+// newShortQuantizer returns the quantizer with as many bits as a 16-bit sum allows.
 func newShortQuantizer(total int, accumulates bool) Quantizer {
 	carryBits := bits.Len(uint(total))
 	q := Quantizer{Bits: 15 - carryBits, Step: 1}

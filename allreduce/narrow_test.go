@@ -10,22 +10,21 @@ import (
 
 func newNarrowFormat(total int, n Narrowing) Format {
 	n.Len = 2*Block - 1
-	return NewFormat(total, true).Narrow(total, n)
+	return NewFormat(total).Narrow(total, n)
 }
 
-// Stored runs depend on these values.
+// A change of these values needs a new arithmetic.Revision.
 func TestNarrowFormatsAreStable(t *testing.T) {
 	for narrowing, formats := range map[Narrowing]map[int][2]int{
-		{Bits: 16, Nearest: true}: {1: {14, 1}, 2: {13, 1}, 8: {11, 1}, 16: {10, 2}, 64: {8, 2}, MaxShortShards: {8, 2}},
-		{Bits: 16}:                {1: {14, 1}, 8: {11, 1}, 12: {12, 2}, 16: {10, 2}, 64: {8, 2}, 128: {8, 2}, 256: {9, 3}, MaxShards: {15, 6}},
-		{Bits: 6}:                 {1: {12, 1}, 8: {9, 1}, 64: {6, 2}, 256: {6, 2}},
+		{Bits: 16}: {1: {14, 1}, 8: {11, 1}, 12: {12, 2}, 16: {10, 2}, 64: {8, 2}, 128: {8, 2}, 256: {9, 3}, MaxShards: {15, 6}},
+		{Bits: 6}:  {1: {12, 1}, 8: {9, 1}, 64: {6, 2}, 256: {6, 2}},
 	} {
 		for total, want := range formats {
 			f := newNarrowFormat(total, narrowing)
 			if got := f.At(Block - 1); [2]int{got.Bits, got.Step} != want {
 				t.Errorf("%+v: %d shards have the format %v, want %v", narrowing, total, got, want)
 			}
-			if got := f.At(Block); got != NewFormat(total, true).Quantizer {
+			if got := f.At(Block); got != NewFormat(total).Quantizer {
 				t.Errorf("an incomplete block of %d shards has the format %v, want 32 bits", total, got)
 			}
 		}
@@ -34,7 +33,7 @@ func TestNarrowFormatsAreStable(t *testing.T) {
 
 func TestNarrowSumsCannotOverflow(t *testing.T) {
 	for total := 1; total <= 600; total++ {
-		for _, n := range []Narrowing{{Bits: 16, Nearest: total <= MaxShortShards}, {Bits: 8}, {Bits: 6}} {
+		for _, n := range []Narrowing{{Bits: 16}, {Bits: 8}, {Bits: 6}} {
 			f := newNarrowFormat(total, n)
 			sums := make([]int32, 2)
 			for shard := range total {
@@ -50,12 +49,9 @@ func TestNarrowSumsCannotOverflow(t *testing.T) {
 func TestOffsetsCostNoPrecision(t *testing.T) {
 	for total := 1; total <= MaxShards; total += 1 + total/128*(total/8) {
 		got := newNarrowFormat(total, Narrowing{Bits: 16}).At(0)
-		released := newNarrowFormat(min(total, MaxShortShards), Narrowing{Bits: 16, Nearest: true}).At(0)
-		if worst, floor := got.Bits-got.Step, released.Bits-released.Step; worst < floor {
-			t.Errorf("%d shards have %v, which is coarser than %v", total, got, released)
-		}
-		if total <= MaxShortShards && got.Step != released.Step && released.Step != 1 {
-			t.Errorf("%d shards have other exponents than before, and so fewer bits at some scales", total)
+		nearest := newShortQuantizer(min(total, maxShortShards), NewFormat(total).CanAccumulate())
+		if worst, floor := got.Bits-got.Step, nearest.Bits-nearest.Step; worst < floor {
+			t.Errorf("%d shards have %v, which is coarser than %v", total, got, nearest)
 		}
 	}
 }

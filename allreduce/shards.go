@@ -45,10 +45,7 @@ type Terms struct {
 	// Total is the number of shards in the step, over all members. It must be the same on every
 	// member and at most MaxShards.
 	Total int
-	// Coarse selects the format that allows an Accumulator; see NewFormat. It must be the same on every member.
-	Coarse bool
-
-	// Narrowing must also be the same on every member.
+	// Narrowing must be the same on every member.
 	Narrowing Narrowing
 	// Shards lists the indices of this member's shards, which select their offsets. It may be empty.
 	Shards []int
@@ -96,7 +93,7 @@ func SumShards(ctx context.Context, g Group, t Terms, out []float32) error {
 	if err := t.validate(len(out)); err != nil {
 		return err
 	}
-	s := shardSum{Terms: t, group: g, out: out, format: NewFormat(t.Total, t.Coarse).Narrow(t.Total, t.Narrowing),
+	s := shardSum{Terms: t, group: g, out: out, format: NewFormat(t.Total).Narrow(t.Total, t.Narrowing),
 		exponents: make([]byte, numBlocks(len(out))), readyFrom: len(out)}
 	s.Kernels = t.Kernels.WithDefaults()
 	if s.Source == nil {
@@ -147,8 +144,6 @@ func (t Terms) validate(length int) error {
 	switch {
 	case t.Total < 1 || t.Total > MaxShards:
 		return fmt.Errorf("sum %d shards: want 1 to %d", t.Total, MaxShards)
-	case t.Narrowing.Nearest && t.Total > MaxShortShards:
-		return fmt.Errorf("sum %d shards in 16 bits: want at most %d", t.Total, MaxShortShards)
 	case t.Source != nil && !suitsSource:
 		return fmt.Errorf("sum %d shards from a source with %d vectors in a step of %d shards: want no vectors and no extra shards",
 			len(t.Shards), len(t.Vectors), t.Total)

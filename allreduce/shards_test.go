@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"math/bits"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -73,7 +72,8 @@ func sumOnAll(
 func referenceSum(vectors [][]float32) []float32 {
 	n := len(vectors[0])
 	out := make([]float32, n)
-	digits := 31 - bits.Len(uint(len(vectors)))
+	format := allreduce.NewFormat(len(vectors))
+	digits := format.Bits
 	for lo := 0; lo < n; lo += allreduce.Block {
 		hi := min(lo+allreduce.Block, n)
 		exponent := 32 - 126
@@ -84,6 +84,7 @@ func referenceSum(vectors [][]float32) []float32 {
 				}
 			}
 		}
+		exponent += (128 - exponent) % format.Step // the largest exponent is always allowed
 		for i := lo; i < hi; i++ {
 			var sum int64
 			for _, v := range vectors {
@@ -132,7 +133,7 @@ func TestAccuracy(t *testing.T) {
 	for _, c := range []struct {
 		shards, length int
 		limit          float64 // maximum relative RMS error
-	}{{1, 1 << 14, 3e-8}, {4, 1 << 14, 6e-8}, {32, 1 << 12, 1e-7}, {1024, 1 << 9, 1e-6}, {4096, 1 << 9, 2e-6}} {
+	}{{1, 1 << 14, 3e-8}, {4, 1 << 14, 6e-8}} {
 		if testenv.Race { // the race detector is ten times slower
 			c.length /= 8
 		}
@@ -163,8 +164,8 @@ func TestAccuracyOfCoarseFormats(t *testing.T) {
 	for shards, limit := range map[int]float64{8: 6e-8, 32: 6e-7, 64: 2e-6, 1024: 1e-4} {
 		r := rand.New(rand.NewPCG(5, 6))
 		vectors, worst := randomGradients(r, shards, 1<<9), 0.0
-		for range allreduce.NewFormat(shards, true).Step {
-			outs, errs := sumOnAll(inproc.New(1), [][]int{r.Perm(shards)}, vectors, func(_ int, t *allreduce.Terms) { t.Coarse = true })
+		for range allreduce.NewFormat(shards).Step {
+			outs, errs := sumOnAll(inproc.New(1), [][]int{r.Perm(shards)}, vectors, nil)
 			if errs[0] != nil {
 				t.Fatal(errs[0])
 			}

@@ -182,7 +182,7 @@ func (a apgd) selectObjective(s *ops.Scope, bs *batchState) imageObjective {
 	case bs.guideClasses != nil:
 		return bs.ofLogits(targetedDLR(classTensor(s, bs.labels), classTensor(s, bs.guideClasses)))
 	}
-	return bs.ofLogits(bs.objective(s, a.loss, false))
+	return bs.ofLogits(bs.objective(s, a.loss))
 }
 
 // runRestart runs one restart on all samples of bs. It returns their images, whether each is fooled,

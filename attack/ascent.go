@@ -11,13 +11,12 @@ import (
 
 // ascent is projected gradient ascent on a loss. It is the loop that FGSM, BIM, PGD and their variants share.
 type ascent struct {
-	ball      ball
-	steps     int
-	stepSize  float64
-	restarts  int // each has its own random start; the best result per sample is kept
-	goal      Goal
-	loss      Loss
-	plainLoss bool // use the unmodified cross-entropy or KL divergence, whose gradient vanishes at high confidence
+	ball     ball
+	steps    int
+	stepSize float64
+	restarts int // each has its own random start; the best result per sample is kept
+	goal     Goal
+	loss     Loss
 
 	customLoss Function // replaces loss; may be nil
 
@@ -148,18 +147,10 @@ func (a ascent) selectObjective(s *ops.Scope, bs *batchState) imageObjective {
 // on the clean images.
 func (a ascent) selectLoss(s *ops.Scope, bs *batchState) lossFunc {
 	if a.loss != KL {
-		return bs.objective(s, a.loss, a.plainLoss)
+		return bs.objective(s, a.loss)
 	}
 	var clean torch.Tensor
 	s.NoGrad(func() { clean = atLeastFloat32(s, bs.query(s, bs.x)) })
-	return a.divergenceFrom(clean)
-}
-
-// divergenceFrom returns the KL loss for the clean images' logits [N K].
-func (a ascent) divergenceFrom(clean torch.Tensor) lossFunc {
-	if a.plainLoss {
-		return plainKLDivergence(clean)
-	}
 	return klDivergence(clean)
 }
 

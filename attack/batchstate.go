@@ -182,12 +182,12 @@ func (bs *batchState) noiseKeys() []uint64 {
 }
 
 // objective returns the loss l, other than KL, for the samples' goal. It is valid as long as s.
-func (bs *batchState) objective(s *ops.Scope, l Loss, plain bool) lossFunc {
+func (bs *batchState) objective(s *ops.Scope, l Loss) lossFunc {
 	var targets torch.Tensor
 	if bs.targets != nil {
 		targets = classTensor(s, bs.targets)
 	}
-	return objective(l, classTensor(s, bs.labels), targets, plain)
+	return objective(l, classTensor(s, bs.labels), targets)
 }
 
 // checkErr fails the scope if the context is cancelled, and returns the scope's error.

@@ -51,7 +51,7 @@ func (a gapSearch) selectProfile() annealingProfile {
 func (a gapSearch) run(s *ops.Scope, bs *batchState) (x, gaps torch.Tensor) {
 	st := &gapSearchState{gapSearch: a, batch: bs, labels: classTensor(s, bs.labels)}
 	defer st.free()
-	st.loss = deviceCrossEntropy(st.labels, false)
+	st.loss = deviceCrossEntropy(st.labels)
 	if bs.guideClasses != nil {
 		st.loss = logitGap(st.labels, classTensor(s, bs.guideClasses))
 	}

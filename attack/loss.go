@@ -18,8 +18,8 @@ func classTensor(s *ops.Scope, classes []int64) torch.Tensor {
 }
 
 // objective returns the loss l, other than KL, that moves images away from their labels or, if targets is defined,
-// towards those. plain is Options.PlainLoss.
-func objective(l Loss, labels, targets torch.Tensor, plain bool) lossFunc {
+// towards those.
+func objective(l Loss, labels, targets torch.Tensor) lossFunc {
 	classes := labels
 	targeted := ops.Defined(targets)
 	if targeted {
@@ -34,7 +34,7 @@ func objective(l Loss, labels, targets torch.Tensor, plain bool) lossFunc {
 		return marginLoss(classes, targeted)
 	}
 	return func(s *ops.Scope, logits torch.Tensor) torch.Tensor {
-		return negateIf(s, deviceCrossEntropy(classes, plain)(s, logits), targeted)
+		return negateIf(s, deviceCrossEntropy(classes)(s, logits), targeted)
 	}
 }
 
@@ -42,16 +42,13 @@ func objective(l Loss, labels, targets torch.Tensor, plain bool) lossFunc {
 // gradient does not vanish at high confidence; see useLogOddsIfSaturated.
 func crossEntropy(classes []int64, targeted bool) lossFunc {
 	return func(s *ops.Scope, logits torch.Tensor) torch.Tensor {
-		return negateIf(s, deviceCrossEntropy(classTensor(s, classes), false)(s, logits), targeted)
+		return negateIf(s, deviceCrossEntropy(classTensor(s, classes))(s, logits), targeted)
 	}
 }
 
 // deviceCrossEntropy returns the cross-entropy for classes [N] that are already on the device.
-func deviceCrossEntropy(classes torch.Tensor, plain bool) lossFunc {
+func deviceCrossEntropy(classes torch.Tensor) lossFunc {
 	return func(s *ops.Scope, logits torch.Tensor) torch.Tensor {
-		if plain {
-			return s.CrossEntropy(logits, classes, 0, ops.ReduceNone)
-		}
 		z := atLeastFloat32(s, logits)
 		return useLogOddsIfSaturated(s, s.CrossEntropy(z, classes, 0, ops.ReduceNone), z, s.Reshape(classes, -1, 1))
 	}
@@ -158,22 +155,15 @@ func checkedClassCount(s *ops.Scope, logits torch.Tensor) int64 {
 	return k
 }
 
-// plainKLDivergence returns the loss KL(softmax(clean) || softmax(logits)) for clean logits [N K].
-func plainKLDivergence(clean torch.Tensor) lossFunc {
-	return func(s *ops.Scope, logits torch.Tensor) torch.Tensor {
-		p := s.Softmax(clean, 1)
-		d := s.Sub(s.LogSoftmax(clean, 1), s.LogSoftmax(atLeastFloat32(s, logits), 1))
-		return s.Sum(s.Mul(p, d), 1)
-	}
-}
-
-// klDivergence is plainKLDivergence with a gradient that does not vanish at high confidence. If the
-// clean prediction is saturated, the divergence equals the cross-entropy of the predicted class.
+// klDivergence returns the loss KL(softmax(clean) || softmax(logits)) for clean logits [N K]. Its gradient does not vanish at
+// high confidence: if the clean prediction is saturated, the divergence equals the cross-entropy of the predicted class.
 func klDivergence(clean torch.Tensor) lossFunc {
 	return func(s *ops.Scope, logits torch.Tensor) torch.Tensor {
 		z := atLeastFloat32(s, logits)
 		_, predicted := s.TopK(clean, 1)
-		return useLogOddsIfSaturated(s, plainKLDivergence(clean)(s, z), z, predicted)
+		p := s.Softmax(clean, 1)
+		d := s.Sub(s.LogSoftmax(clean, 1), s.LogSoftmax(z, 1))
+		return useLogOddsIfSaturated(s, s.Sum(s.Mul(p, d), 1), z, predicted)
 	}
 }
 

@@ -29,10 +29,6 @@ type Options struct {
 	// EarlyStop stops attacking a sample once it is fooled. This saves steps and does not change the
 	// top-1 accuracy. It must be off in training, because it lowers the loss.
 	EarlyStop bool `json:"Leave"`
-	// PlainLoss makes PGD and its variants use the unmodified cross-entropy and KL divergence,
-	// whose gradients vanish where the softmax saturates. Jobs of earlier versions set it to stay
-	// bit-identical.
-	PlainLoss bool `json:",omitempty"`
 
 	// Variants of the course attack. By default, each of its steps selects the class with the
 	// lowest logit and decreases that class's cross-entropy.

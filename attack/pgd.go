@@ -10,7 +10,7 @@ import (
 func ascentFromOptions(o Options) ascent {
 	a := ascent{
 		ball: ball{o.Norm, o.Eps}, steps: o.Steps, stepSize: o.stepSize(), restarts: max(o.Restarts, 1), goal: o.Goal, loss: o.Loss,
-		decay: o.Decay, eot: max(o.EOT, 1), earlyStop: o.EarlyStop, plainLoss: o.PlainLoss,
+		decay: o.Decay, eot: max(o.EOT, 1), earlyStop: o.EarlyStop,
 	}
 	switch o.Start {
 	case StartUniform:

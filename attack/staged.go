@@ -261,9 +261,9 @@ func (a *Staged) takeStep(parent *ops.Scope, host *batchState) {
 	if host.targets != nil {
 		targets = a.input(s, inputTargets, ops.Int64)
 	}
-	loss := objective(a.ascent.loss, labels, targets, a.ascent.plainLoss)
+	loss := objective(a.ascent.loss, labels, targets)
 	if a.ascent.loss == KL {
-		loss = a.ascent.divergenceFrom(w.Get(stagedKLTarget))
+		loss = klDivergence(w.Get(stagedKLTarget))
 	}
 	eval := bs.lossAndGradEOT(s, x, bs.ofLogits(loss), a.ascent.eot)
 

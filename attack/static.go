@@ -112,7 +112,7 @@ func (a *Static) selectLoss(s *ops.Scope, bs *batchState, b StaticBatch) lossFun
 	case a.ascent.loss == KL:
 		return a.ascent.selectLoss(s, bs)
 	}
-	return deviceCrossEntropy(b.Labels, a.ascent.plainLoss)
+	return deviceCrossEntropy(b.Labels)
 }
 
 // staticState is the state of one call of Static.Perturb.

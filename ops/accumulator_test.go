@@ -42,13 +42,9 @@ func TestAccumulatorEqualsSeparateVectors(t *testing.T) {
 	}
 	var sums []sum
 	for _, total := range []int{5, 7, 8, 9, 15, 16, 32, 64, 127, 128, 255, 511, 1023, 4095} {
-		wide := allreduce.NewFormat(total, true)
+		wide := allreduce.NewFormat(total)
 		sums = append(sums, sum{total, wide})
-		narrowings := []allreduce.Narrowing{{Bits: 16}, {Bits: 6}}
-		if total <= allreduce.MaxShortShards {
-			narrowings = append(narrowings, allreduce.Narrowing{Bits: 16, Nearest: true})
-		}
-		for _, n := range narrowings {
+		for _, n := range []allreduce.Narrowing{{Bits: 16}, {Bits: 6}} {
 			n.Len = FixedBlock
 			sums = append(sums, sum{total, allreduce.Format{Quantizer: wide.Narrow(total, n).At(0)}})
 		}
@@ -94,7 +90,7 @@ func TestAccumulatorEqualsSeparateVectors(t *testing.T) {
 
 func TestAccumulatorKeepsTheFirstNonFiniteValue(t *testing.T) {
 	const length = 3 * FixedBlock
-	format := allreduce.NewFormat(8, true)
+	format := allreduce.NewFormat(8)
 	withCPUScope(t, func(s *Scope) error {
 		a := NewAccumulator(s, length, format)
 		for index, c := range []struct{ nan, wantElement, wantIndex int }{{-1, -1, -1}, {300, 300, 1}, {290, 290, 2}, {290, 290, 2}, {-1, 290, 2}} {
@@ -121,7 +117,7 @@ func BenchmarkAccumulate(b *testing.B) {
 	for _, total := range []int{8, 64} {
 		b.Run(fmt.Sprint(total, " shards"), func(b *testing.B) {
 			withCPUScope(b, func(s *Scope) error {
-				a := NewAccumulator(s, length, allreduce.NewFormat(total, true))
+				a := NewAccumulator(s, length, allreduce.NewFormat(total))
 				x := From(s, slices.Repeat([]float32{0.3}, length), length)
 				b.SetBytes(4 * length)
 				for i := range b.N {

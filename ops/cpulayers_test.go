@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	torch "github.com/wangkuiyi/gotorch"
+
+	"mp/internal/arithmetic"
 )
 
 // uniformTensor returns the same values in [-1, 1) on every processor, channels last if it has four dimensions.
@@ -24,7 +26,7 @@ func uniformTensor(s *Scope, seed uint64, shape ...int64) torch.Tensor {
 // cpuLayer is a custom CPU layer with its inputs. Its result has the shape of the first.
 type cpuLayer struct {
 	name     string
-	checksum uint32 // of the result and the gradients, as release 88f985b computes them
+	checksum uint32 // of the result and the gradients, in checksumRevision
 	inputs   []torch.Tensor
 	apply    func() torch.Tensor
 }
@@ -62,8 +64,14 @@ func cpuLayers(s *Scope) []cpuLayer {
 	}
 }
 
-// A released run resumes and verifies only while the kernels round as they did.
-func TestCPULayersMatchReleasedReferenceBitForBit(t *testing.T) {
+// checksumRevision is the arithmetic.Revision for which the checksums of cpuLayers were recorded.
+const checksumRevision = 1
+
+// `mp verify` replays every run of its revision, so the kernels must round alike within one.
+func TestCPULayersRoundAsTheirRevision(t *testing.T) {
+	if arithmetic.Revision != checksumRevision {
+		t.Errorf("record the checksums for revision %d", arithmetic.Revision)
+	}
 	withPackedLayers(t, 2, func(s *Scope) {
 		for _, l := range cpuLayers(s) {
 			y, hash := l.apply(), crc32.NewIEEE()
@@ -71,7 +79,7 @@ func TestCPULayersMatchReleasedReferenceBitForBit(t *testing.T) {
 				s.Fail(binary.Write(hash, binary.LittleEndian, Values[float32](s, s.Contiguous(result))))
 			}
 			if hash.Sum32() != l.checksum {
-				t.Errorf("%s: checksum %#08x, want %#08x", l.name, hash.Sum32(), l.checksum)
+				t.Errorf("%s: checksum %#08x, want %#08x: another rounding needs a new arithmetic.Revision", l.name, hash.Sum32(), l.checksum)
 			}
 		}
 	})

@@ -176,7 +176,7 @@ func TestFixedEncodingsMatchReference(t *testing.T) {
 			q = append(q, r.Int32N(2*largest+1)-largest)
 		}
 	}
-	for _, e := range []allreduce.Encoding{allreduce.Int16, allreduce.Int8, allreduce.Dithered8, allreduce.Dithered6 | allreduce.Int16} {
+	for _, e := range []allreduce.Encoding{allreduce.Int16, allreduce.Dithered8, allreduce.Dithered6 | allreduce.Int16} {
 		q := q
 		if e.Partial() == allreduce.Int16 {
 			q = q[:10*FixedBlock]

@@ -110,7 +110,7 @@ func differentiateCrossEntropy(logits []float32, label int) (loss float64) {
 func trainMLP(t *testing.T, shards int, narrowing allreduce.Narrowing) float64 {
 	m := newMLP()
 	narrowing.Len = len(m.weights)
-	terms := allreduce.Terms{Total: shards, Coarse: true, Narrowing: narrowing, Kernels: FixedKernels()}
+	terms := allreduce.Terms{Total: shards, Narrowing: narrowing, Kernels: FixedKernels()}
 	for shard := range shards {
 		terms.Shards = append(terms.Shards, shard)
 		terms.Vectors = append(terms.Vectors, make([]float32, len(m.weights)))
@@ -153,11 +153,4 @@ func TestNarrowSumsKeepTheLossOfManyClasses(t *testing.T) {
 			})
 		}
 	}
-	t.Run("rounding to nearest does not", func(t *testing.T) {
-		got := trainMLP(t, 64, allreduce.Narrowing{Bits: 8, Nearest: true})
-		t.Logf("the loss is %.4f", got)
-		if got < exact*1.05 {
-			t.Error("the task does not show the bias")
-		}
-	})
 }

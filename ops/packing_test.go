@@ -11,7 +11,7 @@ import (
 	"mp/allreduce"
 )
 
-var packedEncodings = []allreduce.Encoding{allreduce.Int32, allreduce.Int16, allreduce.Int8, allreduce.Dithered6}
+var packedEncodings = []allreduce.Encoding{allreduce.Int32, allreduce.Int16, allreduce.Dithered8 | allreduce.Int16, allreduce.Dithered6}
 
 // encodeRandom returns n integers in e. Their groups of 32 have all widths from least to most.
 func encodeRandom(n, least, most int, e allreduce.Encoding) []byte {

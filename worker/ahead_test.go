@@ -17,7 +17,6 @@ func aheadJob(t *testing.T, s job.Spec, strategy string) job.Spec {
 	s.AdvAhead = true
 	s.AdvSteps = 2
 	s.SumBits = 8
-	s.UnbiasedSum = strategy != job.AdversarialTRADES
 	return s
 }
 
@@ -35,7 +34,7 @@ func TestAttackAheadIsIndependentOfWorkerCount(t *testing.T) {
 		job.AdversarialPGD:    func(s *job.Spec) { s.AdvWarmup, s.AdvClean, s.Mixup = 1.5, 0.2, 1 },
 		job.AdversarialAPGD:   func(s *job.Spec) { s.AdvStart, s.SumBits, s.ChannelsLast = 1, 16, !s.ChannelsLast },
 		job.AdversarialTRADES: func(s *job.Spec) { s.AdvAWP, s.AdvBatchNorm = 0.005, job.NormTrain },
-		job.AdversarialMART:   func(s *job.Spec) { s.Shards, s.BatchSize, s.CoarseSum = 10, 20, true },
+		job.AdversarialMART:   func(s *job.Spec) { s.Shards, s.BatchSize = 10, 20 },
 	} {
 		t.Run(strategy, func(t *testing.T) {
 			s := aheadJob(t, batchNormJob(t), strategy)
@@ -100,7 +99,6 @@ func TestSixBitsOn256ShardsSurviveFaults(t *testing.T) {
 	s.Epochs = 1
 	s.ImageSize = "16"
 	s.SumBits = 6
-	s.CoarseSum = true
 	want := standaloneResult(t, s, p)
 
 	resumed := s

@@ -12,7 +12,7 @@ import (
 func TestAccumulatedShardsGiveTheSameWeights(t *testing.T) {
 	t.Parallel()
 	p, s := testjob.Images(t), testjob.Cheap(t)
-	s.Shards, s.BatchSize, s.Epochs, s.CoarseSum = 9, 10, 1, true
+	s.Shards, s.BatchSize, s.Epochs = 9, 10, 1
 	want := standaloneResult(t, s, p)
 	for _, onGPU := range []bool{false, true} {
 		t.Run(fmt.Sprint("workers die, device buffers ", onGPU), func(t *testing.T) {
@@ -32,13 +32,6 @@ func TestAccumulatedShardsGiveTheSameWeights(t *testing.T) {
 			}
 		})
 	}
-	t.Run("the earlier rounding differs", func(t *testing.T) {
-		s := s
-		s.CoarseSum = false
-		if standaloneResult(t, s, p).SHA256 == want.SHA256 {
-			t.Error("the option has no effect")
-		}
-	})
 }
 
 // The dataset is smaller than a batch, so some shards are empty.
@@ -49,7 +42,6 @@ func TestOffsetsOfManyShardsGiveTheSameWeights(t *testing.T) {
 	s.Shards = 256
 	s.BatchSize = 256
 	s.Epochs = 3
-	s.CoarseSum = true
 	s.SumBits = 6
 	want := standaloneResult(t, s, p)
 	for _, onGPU := range []bool{false, true} {
@@ -75,7 +67,7 @@ func TestInterruptedSumOfALoneWorker(t *testing.T) {
 	for _, shards := range []int{4, 9} {
 		t.Run(fmt.Sprint(shards, " shards"), func(t *testing.T) {
 			s := testjob.Cheap(t)
-			s.Shards, s.BatchSize, s.Epochs, s.CoarseSum = shards, 10, 1, true
+			s.Shards, s.BatchSize, s.Epochs = shards, 10, 1
 			c := newTestCluster(t, s, p)
 			c.add(onceAt(1, moment{"during", 1}, func(h *testWorker) {
 				h.group.Close()
@@ -93,7 +85,7 @@ func TestInterruptedSumOfALoneWorker(t *testing.T) {
 func TestAccumulatedShardsKeepTheirSampleState(t *testing.T) {
 	t.Parallel()
 	p, s := testjob.Images(t), testjob.Adversarial(t, testjob.Cheap(t), job.AdversarialFree)
-	s.Shards, s.Epochs, s.CoarseSum = 5, 1, true
+	s.Shards, s.Epochs = 5, 1
 	c := newTestCluster(t, s, p)
 	c.add(nil)
 	c.add(nil)

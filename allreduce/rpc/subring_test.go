@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"net"
 	"slices"
@@ -181,7 +180,7 @@ func newHostMachines(ctx context.Context, machines string, length int) []*hostMa
 	for _, ranks := range byMachine {
 		for i, local := range inproc.New(len(ranks)) {
 			m := &hostMachine{
-				ctx: ctx, plan: allreduce.NewHierarchy(byMachine, ranks[i], length), local: local, format: allreduce.NewFormat(len(names), true),
+				ctx: ctx, plan: allreduce.NewHierarchy(byMachine, ranks[i], length), local: local, format: allreduce.NewFormat(len(names)),
 				in: make([]float32, length), out: make([]float32, length), exponents: map[int][]byte{}, integers: map[int][]int32{},
 			}
 			for block := range slices.Chunk(m.in, allreduce.Block) {
@@ -212,10 +211,10 @@ func TestHierarchyEqualsFlatRing(t *testing.T) {
 			members := newHostMachines(ctx, machines, length)
 			mustOnRanks(t, len(groups), func(rank int) error {
 				m, want := members[rank], make([]float32, length)
-				if err := m.plan.Connect(ctx, groups[rank].(allreduce.Splitter), true); err != nil {
+				if err := m.plan.Connect(ctx, groups[rank].(allreduce.Splitter)); err != nil {
 					return err
 				}
-				terms := allreduce.Terms{Total: len(groups), Coarse: true, Shards: []int{rank}, Vectors: [][]float32{m.in}}
+				terms := allreduce.Terms{Total: len(groups), Shards: []int{rank}, Vectors: [][]float32{m.in}}
 				err := errors.Join(m.plan.Sum(ctx, m, m.format), allreduce.SumShards(ctx, groups[rank], terms, want))
 				if !slices.Equal(m.out, want) {
 					t.Errorf("rank %d: the sum differs from the flat ring's", rank)
@@ -247,7 +246,7 @@ func TestAllBucketsAreInFlight(t *testing.T) {
 	members := newHostMachines(ctx, "ab", length)
 	mustOnRanks(t, 2, func(rank int) error {
 		m := members[rank]
-		if err := m.plan.Connect(ctx, groups[rank].(allreduce.Splitter), true); err != nil {
+		if err := m.plan.Connect(ctx, groups[rank].(allreduce.Splitter)); err != nil {
 			return err
 		}
 
@@ -272,33 +271,6 @@ func TestAllBucketsAreInFlight(t *testing.T) {
 	})
 }
 
-// Releases have one ring for all buckets. The narrow part ends within a bucket, whose rest then shares a ring with another.
-func TestBucketsGiveTheSameSumOnOneRing(t *testing.T) {
-	const length = 600_000
-	sums := map[bool][]float32{}
-	for _, ringPerBucket := range []bool{false, true} {
-		groups := formGroup(t, newNodes(t, 3, ""), Config{})
-		members := newHostMachines(t.Context(), "abc", length)
-		mustOnRanks(t, 3, func(rank int) error {
-			m := members[rank]
-			m.format = m.format.Narrow(3, allreduce.Narrowing{Len: length / 2, Bits: 8})
-			if err := m.plan.Connect(t.Context(), groups[rank].(allreduce.Splitter), ringPerBucket); err != nil {
-				return err
-			}
-			return m.plan.Sum(t.Context(), m, m.format)
-		})
-		sums[ringPerBucket] = members[0].out
-
-		names := slices.Collect(maps.Keys(groups[0].(*group).subrings))
-		if want := []string{"lane 0"}; !ringPerBucket && !slices.Equal(names, want) {
-			t.Errorf("got the subrings %q, want %q as in releases", names, want)
-		}
-	}
-	if !slices.Equal(sums[false], sums[true]) {
-		t.Error("the sums differ")
-	}
-}
-
 func TestFlatRingSurvivesFailedLanes(t *testing.T) {
 	for _, fault := range []string{"unreachable", "reset"} {
 		t.Run(fault, func(t *testing.T) {
@@ -319,7 +291,7 @@ func TestFlatRingSurvivesFailedLanes(t *testing.T) {
 			errs := onRanks(4, func(rank int) error {
 				defer abort() // as the vote would
 				m := members[rank]
-				if err := m.plan.Connect(ctx, groups[rank].(allreduce.Splitter), true); err != nil {
+				if err := m.plan.Connect(ctx, groups[rank].(allreduce.Splitter)); err != nil {
 					return err
 				}
 				if rank == 1 {

@@ -50,7 +50,7 @@ func serveReplay(ctx context.Context, h Host, spec ringSpec, tasks io.Reader) er
 	}
 	defer leave()
 	r.hierarchy = allreduce.NewHierarchy(allreduce.RanksByMachine(make([]string, spec.Size)), spec.Rank, r.laneLength())
-	if err := r.hierarchy.Connect(ctx, group, true); err != nil {
+	if err := r.hierarchy.Connect(ctx, group); err != nil {
 		return err
 	}
 	if r.voter, err = group.FormVoter(ctx); err != nil {
@@ -143,7 +143,7 @@ type replayMachine struct {
 }
 
 func (r *replayRank) newMachine(sumBits int) *replayMachine {
-	format := allreduce.NewFormat(r.totalShards, true)
+	format := allreduce.NewFormat(r.totalShards)
 	if sumBits != 32 {
 		format = format.Narrow(r.totalShards, allreduce.Narrowing{Len: r.LaneGradients, Bits: sumBits})
 	}

@@ -68,7 +68,6 @@ func scalingSystems() []scalingSystem {
 func (s scalingSystem) calculateEfficiency(ratio float64) float64 {
 	spec := job.Spec{Adversarial: job.AdversarialPGD, AdvSteps: scalingAttackSteps, AdvAhead: s.advAhead, SumBits: s.sumBits}
 	spec.Shards = scalingWorkers
-	spec.UnbiasedSum = true
 	return 1 / spec.EstimateStep(job.StepCost{Compute: 1, Wire: ratio, Shards: 1, NCCL: s.isTorch})
 }
 

@@ -111,7 +111,6 @@ func (s stepSpec) jobSpec() (job.Spec, error) {
 	if s.Linked {
 		j.AdvAhead = s.AdvAhead
 		j.SumBits = s.SumBits
-		j.UnbiasedSum = j.HasNarrowSum()
 	}
 	return j, j.Validate()
 }

@@ -13,7 +13,6 @@ import (
 	"mp/data"
 	"mp/data/augment"
 	"mp/data/container"
-	"mp/data/input"
 	"mp/data/layout"
 	"mp/data/layout/miniplaces"
 	"mp/data/layout/naming"
@@ -67,7 +66,7 @@ func (m Image) Read(transforms ...augment.EvalTransform) ([][]byte, error) {
 		if m.pack != nil && !m.pack.HasWholeImages() {
 			out[i], err = transforms[i].Apply(m.pack.Record(m.record), m.pack.ImageSize(), m.ID)
 		} else {
-			out[i], err = decodeAndTransform(transforms[i], file, m.ID)
+			out[i], err = transforms[i].Decode(file, m.ID)
 		}
 	}
 	if err != nil {
@@ -98,21 +97,6 @@ func hashPixels(original pixel.Image) []byte {
 	fmt.Fprintf(h, "%dx%d\n", original.W, original.H)
 	h.Write(original.Pix)
 	return h.Sum(nil)
-}
-
-// decodeAndTransform decodes and preprocesses an image file. For runs of earlier releases, it uses their
-// resize filter on square images that their packs stored unchanged. Those were resampled only once,
-// so their validation can be reproduced exactly.
-func decodeAndTransform(transform augment.EvalTransform, file []byte, id int32) ([]byte, error) {
-	if transform.LegacyResize && transform.Input.Conversion == (input.Conversion{}) {
-		m, err := pixel.DecodeFile(file)
-		storedUnchanged := m.W == m.H && m.W >= input.MinSize && m.W <= transform.Input.Size
-		if err == nil && storedUnchanged {
-			return transform.Apply(m.Pix, m.W, id)
-		}
-	}
-	transform.LegacyResize = false
-	return transform.Decode(file, id)
 }
 
 // sourceDataset is the dataset that a session's images come from.

@@ -157,9 +157,8 @@ func (s *Session) completeInputs(o Options, d input.DatasetInfo) error {
 		}
 
 		if in.Size == 0 {
-			fromFirstRelease := hasJob && spec.Legacy().ValSizeFromPack // it had a single size and did not store it
 			isFromCourse := n.IsCourseCheckpoint() && !smallImages
-			if fromFirstRelease || isFromCourse {
+			if hasJob || isFromCourse { // a run that stores no size validated at this one
 				in.Size = input.MiniPlacesSize
 			} else {
 				in.Size = input.DefaultSize(d)
@@ -171,7 +170,7 @@ func (s *Session) completeInputs(o Options, d input.DatasetInfo) error {
 
 		if o.Size != 0 {
 			in = in.WithSize(o.Size)
-		} else if text := spec.ValSizeWarning(in.Size, d); hasJob && text != "" {
+		} else if text := spec.ValSizeWarning(); hasJob && text != "" {
 			s.warn("%s: %s", n.Path, text)
 		}
 
@@ -206,8 +205,7 @@ func (s *Session) completeInputs(o Options, d input.DatasetInfo) error {
 			s.Note(n.DescribeDefaultNormalization() + "; override with --mean and --std")
 		}
 
-		legacyResize := hasJob && spec.Legacy().ResizeWithoutPillow && o.Size == 0
-		n.Transform = augment.EvalTransform{Input: in, Seed: n.Meta.Seed, Epoch: max(n.Meta.Epoch-1, 0), LegacyResize: legacyResize}
+		n.Transform = augment.EvalTransform{Input: in, Seed: n.Meta.Seed, Epoch: max(n.Meta.Epoch-1, 0)}
 		if o.Seed != nil {
 			n.Transform.Seed = *o.Seed
 			n.Transform.Epoch = 0

@@ -34,7 +34,7 @@ func (r resolver) findUnfinishedRun(ctx context.Context, runs string) (string, e
 	if err != nil {
 		return "", err
 	}
-	return r.findUnfinishedRunOf(runs, wanted, r.resolveLegacy(ctx, wanted))
+	return r.findUnfinishedRunOf(runs, wanted)
 }
 
 // noteInterruptedRun suggests --resume if the command repeats an unfinished run.
@@ -43,7 +43,7 @@ func (b *builder) noteInterruptedRun(r resolver) {
 	if !isNewLocalRun || b.Request.ListGridJobs != nil { // a grid continues its runs itself
 		return
 	}
-	dir, _ := r.findUnfinishedRunOf(b.Request.Local.Runs, b.Spec, b.LegacySpec) // it is only advice
+	dir, _ := r.findUnfinishedRunOf(b.Request.Local.Runs, b.Spec) // it is only advice
 	if dir == "" || run.InUse(dir) || !checkpoint.HasAny(dir) {
 		return
 	}
@@ -51,8 +51,8 @@ func (b *builder) noteInterruptedRun(r resolver) {
 		stored.DescribeUnfinished(dir), shell.Command("mp train --resume {}", dir))))
 }
 
-// findUnfinishedRunOf is findUnfinishedRun for a resolved job. legacy is the same job with the default recipe of earlier versions.
-func (r resolver) findUnfinishedRunOf(runs string, wanted, legacy job.Spec) (string, error) {
+// findUnfinishedRunOf is findUnfinishedRun for a resolved job.
+func (r resolver) findUnfinishedRunOf(runs string, wanted job.Spec) (string, error) {
 	explicit, err := r.readExplicit()
 	if err != nil {
 		return "", err
@@ -76,8 +76,7 @@ func (r resolver) findUnfinishedRunOf(runs string, wanted, legacy job.Spec) (str
 			continue
 		}
 		spec.ValData = run.LocateValData(dir, spec)
-		matches := isSameJob(spec, wanted, explicit) || isSameJob(spec, legacy, explicit)
-		if matches && !isFinished(dir, spec) {
+		if isSameJob(spec, wanted, explicit) && !isFinished(dir, spec) {
 			newest = dir
 			newestTime = info.ModTime()
 		}
@@ -168,22 +167,12 @@ func mayDiffer(o job.Option, stored, explicit job.Spec) bool {
 	case o.Has(job.DefaultFromInput):
 		isOmitted := unset && !explicit.IsExplicit(o.Name)
 		automatic := isOmitted || o.Value(explicit) == job.Auto
-		return automatic && hasInputDefault(stored, o)
+		return automatic && !stored.IsExplicit(o.Name)
 	case o.Has(job.DefaultFromData):
 		adaptsToData := stored.Recipe == job.RecipeFinetune || stored.Recipe == job.RecipeFast
 		return unset && adaptsToData && !stored.IsExplicit(o.Name)
 	}
 	return false
-}
-
-// hasInputDefault reports whether a job took an option of its input specification (image size and
-// preprocessing) from the model, the data or the defaults of its version.
-func hasInputDefault(s job.Spec, o job.Option) bool {
-	// Jobs of earlier versions do not record which of these options were explicit.
-	if s.Legacy().ImplicitInputOptions {
-		return o.Name == "val-size" || s.IsDerived(o)
-	}
-	return !s.IsExplicit(o.Name)
 }
 
 // isSamePath reports whether two paths or lists of paths, which may be empty, are equal when made absolute.

@@ -46,13 +46,11 @@ func (b *builder) openDataset(ctx context.Context) error {
 	b.recordClassNumbers(root)
 	b.noteSkippedImages()
 	b.fitToDataset()
-	b.chooseHoldOutVersions()
 	b.warnOfRunsInDataset()
 	if err := b.warnOfDuplicates(ctx, root); err != nil {
 		return err
 	}
 
-	b.host.warn(b.Spec.BiasedSumWarning(len(b.trainImages().Classes())))
 	b.host.warn(b.Spec.DataWarning(b.trainImages().DatasetInfo(), len(b.trainImages().Classes())))
 	if err := checkWeightsAfterHoldOut(b.Spec, b.trainImages()); err != nil {
 		return err
@@ -225,24 +223,15 @@ func (b *builder) fitToDataset() {
 	}
 }
 
-// chooseHoldOutVersions sets Spec.HoldOutVersions only where it matters, so that earlier versions can read other
-// jobs. A run that is resumed or repeated keeps its held-out images.
-func (b *builder) chooseHoldOutVersions() {
-	s := &b.Spec
+// groupHeldOutVersions is the stage of Prepare that sets Spec.HoldOutVersions, unless a run that is resumed or repeated
+// must keep its held-out images.
+func (b *builder) groupHeldOutVersions(context.Context) error {
 	earlier, isRepeated := b.findEarlierJob()
 	keepsHeldOut := isRepeated && !b.hasOtherDataset && earlier.AdvWatchImages > 0
-	if keepsHeldOut || b.listed != nil {
-		return
+	if !keepsHeldOut {
+		b.Spec.HoldOutVersions = true
 	}
-
-	s.HoldOutVersions = false
-	if s.AdvWatchImages == 0 || s.GroupColumn == reading.None {
-		return
-	}
-	if versions := b.Data.Train.GroupVersions(); len(versions) > 0 {
-		_, err := data.HoldOutGroups(b.Data.Train, s.AdvWatchImages, versions)
-		s.HoldOutVersions = err == nil // otherwise all photos of a class had the same name
-	}
+	return nil
 }
 
 // shrinkHoldOut lowers the number of held-out images, --adv-watch-images, to a tenth of the images

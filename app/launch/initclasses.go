@@ -3,14 +3,11 @@ package launch
 import (
 	"context"
 	"fmt"
-	"slices"
-	"strconv"
 
 	"mp/data/imagenet"
 	"mp/data/input"
 	"mp/model/network"
 	"mp/run/checkpoint"
-	"mp/run/job"
 	"mp/worker/train"
 )
 
@@ -40,7 +37,8 @@ func (b *builder) inspectInit(context.Context) error {
 		return err
 	}
 	s.InitBySeed = state.HasSeeds()
-	b.chooseClassMatching(n)
+	s.ClassAliases = true
+	s.ClassIndices = true
 	b.checkInitInput(n)
 	if !s.LinearProbe { // which replaces the head
 		b.host.warn(b.formatOrderWarning(n))
@@ -50,39 +48,6 @@ func (b *builder) inspectInit(context.Context) error {
 
 // hasDataset reports whether the job's dataset is on this machine.
 func (b *builder) hasDataset() bool { return b.Data.Train != nil || b.listed != nil }
-
-// chooseClassMatching sets ClassAliases and ClassIndices only where they can matter, so that earlier versions can
-// still read other jobs.
-func (b *builder) chooseClassMatching(n network.Network) {
-	numbers := make([]string, max(n.Outputs(), 2))
-	for i := range numbers {
-		numbers[i] = strconv.Itoa(i)
-	}
-	datasets := [][]string{imagenet.IDs()[:2], imagenet.Names(), numbers} // examples of what the workers may have
-	if b.hasDataset() {
-		datasets = [][]string{b.trainImages().Classes()}
-	}
-
-	matchDifferently := func(older, newer job.Spec) bool {
-		return slices.ContainsFunc(datasets, func(dataset []string) bool {
-			before, _ := train.MatchInit(n, older, dataset)
-			after, classes := train.MatchInit(n, newer, dataset)
-			return !slices.Equal(before.Classes, after.Classes) || !slices.Equal(classes, dataset)
-		})
-	}
-
-	b.Spec.ClassAliases = matchDifferently(job.Spec{}, job.Spec{ClassAliases: true})
-	hasFolderNames := !slices.Equal(b.numberClasses(n).Classes, n.Classes)
-	b.Spec.ClassIndices = hasFolderNames || matchDifferently(job.Spec{ClassAliases: true}, job.Spec{ClassIndices: true})
-}
-
-// numberClasses is train.NumberClasses, if the job's dataset is on this machine.
-func (b *builder) numberClasses(n network.Network) network.Network {
-	if !b.hasDataset() {
-		return n
-	}
-	return train.NumberClasses(n, b.trainImages())
-}
 
 // checkInitInput reports where the job's preprocessing is a guess, or differs from that with which n would be evaluated.
 func (b *builder) checkInitInput(n network.Network) {

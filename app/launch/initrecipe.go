@@ -7,7 +7,7 @@ import "mp/run/job"
 // listFinetuneDefaults returns the layers to try as the defaults of such a run, in order of preference, and nil for
 // other runs. Some options conflict with the linear probe, and others, such as --momentum, with the whole recipe.
 func (r resolver) listFinetuneDefaults(explicit job.Spec) []job.Layer {
-	if explicit.Recipe != "" || explicit.Init == "" || r.ignoreInitRecipe {
+	if explicit.Recipe != "" || explicit.Init == "" {
 		return nil
 	}
 	parent := readResumedCheckpoint(explicit.Init)

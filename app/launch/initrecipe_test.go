@@ -63,9 +63,6 @@ func TestInitKeepsFineTuning(t *testing.T) {
 			if s.Recipe != c.want {
 				t.Errorf("got the recipe %s, want %s", s.Recipe, c.want)
 			}
-			if legacy := r.resolveLegacy(t.Context(), s); legacy.Recipe != job.RecipeBest {
-				t.Errorf("--resume auto looks for a released run with the recipe %s, want best", legacy.Recipe)
-			}
 		})
 	}
 }

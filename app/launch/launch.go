@@ -106,8 +106,6 @@ type Plan struct {
 	Explicit job.Spec
 	// ExplicitNames names the explicit options, including those that were set to zero.
 	ExplicitNames []string
-	// LegacySpec is Spec as resolved by the versions that never defaulted to the recipe `fast`, or to that of --init.
-	LegacySpec job.Spec
 
 	Devices Devices  // of a local job
 	Open    []string // of a cluster job: the options that the coordinator chooses, except shards
@@ -136,8 +134,8 @@ func Prepare(ctx context.Context, host Host, r Request) (Plan, error) {
 		{b.resolveOptions, ""},
 		{b.chooseDevices, sourceDevices},
 		{b.openDataset, sourceDataset},
+		{b.groupHeldOutVersions, ""},
 		{b.revisitDevices, sourceDevices},
-		{b.chooseSumFormat, ""},
 		{b.inspectInit, ""},
 		{b.resolveMethod, sourceMethod},
 		{b.chooseMethodStart, ""},
@@ -165,9 +163,8 @@ type builder struct {
 
 	hasOtherDataset bool // the job resumes a run on other images than its own
 
-	named            map[string]bool // the options of flags, variables and job files, except those that a run wrote
-	repeatedFile     string          // the last of the job files that a run wrote; may be empty
-	hasLegacySumFile bool            // --job names a run with the earlier rounding of the sum
+	named        map[string]bool // the options of flags, variables and job files, except those that a run wrote
+	repeatedFile string          // the last of the job files that a run wrote; may be empty
 }
 
 // addNote adds a note, unless text is empty.

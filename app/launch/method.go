@@ -224,3 +224,11 @@ func (b *builder) checkAutoResumedMethod() error {
 	return fmt.Errorf("%w: --resume auto: the training method or the teacher has changed since %s was started: "+
 		"remove --resume to start a new run, or pass --resume %[2]s to continue that one", job.ErrConfig, b.previous.dir)
 }
+
+// numberClasses is train.NumberClasses, if the job's dataset is on this machine.
+func (b *builder) numberClasses(n network.Network) network.Network {
+	if !b.hasDataset() {
+		return n
+	}
+	return train.NumberClasses(n, b.trainImages())
+}

@@ -215,8 +215,7 @@ func inputSpecOf(state *checkpoint.State) input.Spec {
 	var run job.Spec
 	switch {
 	case json.Unmarshal(state.Meta.Job, &run) == nil:
-		// A run of an earlier version gets the validation size of a new job; for others this is 0.
-		in = in.WithSize(cmp.Or(run.RecommendedValSize(input.DatasetInfo{MiniPlaces: true}), in.Size))
+		in = in.WithSize(cmp.Or(run.RecommendedValSize(), in.Size))
 	case state.Meta.Network != "" && in.Channels == 0 && in.Size == input.MiniPlacesSize:
 		in.Size = 0 // an earlier exporter wrote this size by default
 	}

@@ -133,10 +133,9 @@ func (b *builder) findJobPacks(ctx context.Context, without reading.Revisions) (
 		return packs, err
 	}
 	// When validating from files, build the validation pack at the model's input size: packs.Val is
-	// the input specification that it is resized for. Jobs of earlier versions (Legacy) keep their old
-	// validation size.
+	// the input specification that it is resized for.
 	packs.MaxInputSize = o.MaxImageSize
-	if s.ValFrom == job.ValFromFiles && !s.Legacy().ValSizeFromPack {
+	if s.ValFrom == job.ValFromFiles {
 		packs.Val = s.Input()
 	}
 	return packs, s.Validate()

@@ -19,7 +19,7 @@ import (
 )
 
 // resolveOptions is the first stage of Prepare. It combines the recipe, the resumed run, the job
-// file and the flags into a valid job, b.Spec. It also sets the explicit options, LegacySpec and,
+// file and the flags into a valid job, b.Spec. It also sets the explicit options and,
 // if a job is resumed, b.previous.
 func (b *builder) resolveOptions(ctx context.Context) (err error) {
 	r := newResolver(b.host, b.Request)
@@ -52,9 +52,6 @@ func (b *builder) resolveOptions(ctx context.Context) (err error) {
 	if b.openGPULayers, err = job.LeavesGPULayersOpen(layers...); err != nil {
 		return err
 	}
-	if b.hasLegacySumFile, err = job.KeepsLegacySum(layers...); err != nil {
-		return err
-	}
 
 	if b.Request.Cluster != nil {
 		// Without DATA, a cluster job trains on the dataset of its first worker.
@@ -71,7 +68,6 @@ func (b *builder) resolveOptions(ctx context.Context) (err error) {
 	}
 	b.resolveShardChanges()
 
-	b.LegacySpec = r.resolveLegacy(ctx, b.Spec)
 	if b.previous == nil && !r.forbidFastRecipe {
 		b.addNote(b.Spec.RecipeNote(b.Explicit))
 	}
@@ -103,7 +99,6 @@ type resolver struct {
 	data             string // the argument DATA
 	valData          string // the flag --val-data, before it is made absolute
 	forbidFastRecipe bool   // the default recipe must be `best`, not `fast`
-	ignoreInitRecipe bool   // the recipe of --init is not the default
 }
 
 func newResolver(host Host, r Request) resolver {
@@ -152,9 +147,6 @@ func (r resolver) resolveLayers(ctx context.Context, layers []job.Layer) (job.Sp
 		return job.Spec{}, err
 	}
 	if s, err = resolveNetwork(s, layers); err != nil {
-		return job.Spec{}, err
-	}
-	if err := s.ChooseNarrowRounding(layers...); err != nil {
 		return job.Spec{}, err
 	}
 

@@ -185,7 +185,6 @@ func (r resolver) withPreviousRun(p *previousRun) (resolver, error) {
 		return r, err
 	}
 
-	next.UnbiasedSum = !p.spec.HasBiasedSum() || next.SumBits != p.spec.SumBits
 	last, _ := p.readMeta() // without one, the run starts over
 	if next, err = p.spec.Reconfigure(next, last.Epoch); err != nil {
 		return r, err

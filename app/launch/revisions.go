@@ -150,3 +150,23 @@ func (b *builder) rereadOtherDataset(ctx context.Context, requested job.Spec, fo
 	b.Spec = requested
 	return b.findJobPacks(ctx, b.chooseWithheldRevisions()&^reading.ResolvedColumns)
 }
+
+// warnOfKeptReading warns if a flag has no effect because it had none in the earlier run. root may be nil.
+func (b *builder) warnOfKeptReading(root *layout.Root) {
+	if root == nil || b.isRepacking {
+		return
+	}
+	const advice = "; it keeps its split, so start a new run from flags to change that"
+	if root.WithheldRevisions()&reading.ReservedTest != 0 && hasOwnValSplit(b.Spec) {
+		b.host.warn("--val-split has no effect, because the run has validated on the test split" + advice)
+	}
+	if root.WithheldRevisions()&reading.ResolvedColumns != 0 {
+		b.host.warn("the run may have taken other labels or images from its files than a new run would: " + root.Layout() + advice)
+	}
+	if root.WithheldRevisions()&reading.PhotoVersions != 0 {
+		b.host.warn("the run may validate on other versions of its training photos" + advice)
+	}
+	if root.WithheldRevisions()&reading.NamedTable != 0 {
+		b.host.warn("the run may have taken its splits from other tables than --labels, --split-column and --val-data name: " + root.Layout() + advice)
+	}
+}

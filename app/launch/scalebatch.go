@@ -108,8 +108,5 @@ func (b *builder) describeEnlargedShards(recipeBatch int) string {
 	}
 	text := fmt.Sprintf("--scale-batch %g makes shards larger than the recipe's batch of %d%s; they need more memory, and batch norm statistics are per shard",
 		s.ScaleBatch, recipeBatch, condition)
-	if needed > s.MaxShards() {
-		return text
-	}
 	return fmt.Sprintf("%s: use --shards %d or more", text, needed)
 }

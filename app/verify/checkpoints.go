@@ -19,7 +19,6 @@ import (
 	"mp/data"
 	"mp/data/layout/reading"
 	"mp/data/pack"
-	"mp/internal/cudalibs"
 	"mp/internal/exitcode"
 	"mp/internal/glob"
 	"mp/internal/rundir"
@@ -90,7 +89,7 @@ func (r *recording) readCheckpoints() error {
 			beginsEarlier := s.begin.update < c.Update
 			beginsHere := s.begin.update == c.Update && !c.isStartOf(s)
 			afterStart := beginsEarlier || beginsHere
-			fits := len(s.job.Changes(c.job)) == 0 && afterStart
+			fits := s.hasJob(c.job) && afterStart
 			isLoggedEarlier := c.segment != nil && c.segment.logged[statePosition(c.State)].SHA256 == c.SHA256
 			if fits && !isLoggedEarlier {
 				c.segment = s
@@ -219,6 +218,9 @@ func (r *recording) checkBest(ctx context.Context, v *result.VerifyResult, o Opt
 	case recorded == nil, superseded && r.history.Includes(recorded):
 		v.Checks = append(v.Checks, newCheck(what, "the log does not record it as the best"))
 		return nil
+	case s.rerunProblem != "":
+		v.Unchecked = append(v.Unchecked, what+": its checksums are valid, but its validation cannot be repeated either")
+		return nil
 	case c.job.Noise > 0: // mp evaluate measures clean images
 		// "replay" means a rerun by mp verify.
 		v.Unchecked = append(v.Unchecked, what+": its checksums are valid, but only a replay of its epoch repeats a validation with --noise")
@@ -249,14 +251,9 @@ func (r *recording) checkBest(ctx context.Context, v *result.VerifyResult, o Opt
 		problem = cmp.Or(problem, found)
 	}
 
-	if problem != "" {
-		if d := r.describeOtherLibraries(s); d != "" {
-			v.Unchecked = append(v.Unchecked, what+": its checksums are valid, but it was validated with "+d)
-			return nil
-		}
-		if err := compareLibraries(cudalibs.Versions{Libtorch: o.Libtorch}, assumedVersions(s.startEvent)); err != nil {
-			return err
-		}
+	if d := r.describeOtherLibraries(s); problem != "" && d != "" {
+		v.Unchecked = append(v.Unchecked, what+": its checksums are valid, but it was validated with "+d)
+		return nil
 	}
 
 	check := newCheck(what, problem)

@@ -29,5 +29,5 @@ func compareLibraries(machine, run cudalibs.Versions) error {
 
 // describeOtherLibraries returns how the libraries of s differ from those of the run's last segment, or "".
 func (r *recording) describeOtherLibraries(s *segment) string {
-	return assumedVersions(s.startEvent).Difference(assumedVersions(r.lastSegment().startEvent))
+	return s.startEvent.Difference(r.lastSegment().startEvent.Versions)
 }

@@ -88,10 +88,6 @@ func readSegments(dir string, each func(metrics.Event)) ([]*segment, error) {
 		}
 		early = nil
 	}
-
-	for _, s := range all {
-		s.dropMidBatchState() // removes a last state that older versions logged at the wrong position
-	}
 	return all, nil
 }
 
@@ -111,6 +107,8 @@ func (r *recording) resolveOrigin(s *segment) {
 		s.rerunProblem = "the version that trained them did not record weight digests"
 	case s.startEvent.Arithmetic == job.MixedArithmetic:
 		s.rerunProblem = "they were trained with --mixed-devices, which is not reproducible bit for bit"
+	case s.hasOtherRevision():
+		s.rerunProblem = "this version's arithmetic may differ, so replay them with the one that trained them, mp " + s.startEvent.Version
 	case p == nil && s.resumed():
 		if !r.hasInput(r.job.Resume) {
 			s.originProblem = "the checkpoint that the run started from is not available"
@@ -119,8 +117,6 @@ func (r *recording) resolveOrigin(s *segment) {
 		if init := r.initPath(s); init != "" && !r.hasInput(init) {
 			s.originProblem = fmt.Sprintf("the initial weights %q are not available", init)
 		}
-	case s.startEvent.From == nil:
-		r.resolveLegacyOrigin(s)
 	}
 }
 
@@ -166,7 +162,11 @@ func (r *recording) missingEpochs() []string {
 		}
 	}
 	missing := r.history.Coverage.Missing(done)
-	if missing == "" || slices.ContainsFunc(r.segments, func(s *segment) bool { return s.rerunProblem == withoutValidations }) {
+	// Versions that logged no origin could stop validating after a change of the batch size.
+	mayLackValidations := func(s *segment) bool {
+		return s.hasOtherRevision() && s.parent != nil && s.startEvent.From == nil && !s.parent.job.SameBatches(s.job)
+	}
+	if missing == "" || slices.ContainsFunc(r.segments, mayLackValidations) {
 		return nil
 	}
 	return []string{"the metrics of " + missing + " are missing"}
@@ -212,8 +212,9 @@ func (r *recording) checkLogs() (problems []string) {
 					fmt.Sprintf("training that starts at update %d has digests, but does not record its processor", s.begin.update))
 				break
 			}
-			// c is from the log, which has another state at the same position.
-			if c.checkpoint == "" && s.contradicts(c) {
+			// Other versions may have logged a stop between the replays of a batch at the position before it.
+			mayBeMisplaced := s.hasOtherRevision() && s.job.Replays() > 1
+			if c.checkpoint == "" && s.contradicts(c) && !mayBeMisplaced {
 				problems = append(problems, fmt.Sprintf("different weights are recorded for update %d", c.Update))
 				break
 			}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"mp/internal/arithmetic"
 	"mp/run/job"
 	"mp/run/metrics"
 )
@@ -51,7 +52,7 @@ type recordedState struct {
 // older checkpoint branches off before the end of its parent.
 type segment struct {
 	job        job.Spec
-	startEvent metrics.Start // the first; its From is nil for a fresh start and in the logs of older versions
+	startEvent metrics.Start // the first, with the Version of the last; its From is nil for a fresh start and in the logs of older versions
 	steps      int           // steps per epoch
 
 	parent     *segment // nil: it starts from initial weights or from a checkpoint of another run
@@ -62,7 +63,6 @@ type segment struct {
 	states   []recordedState            // from the log, then from checkpoints
 	logged   map[position]recordedState // the log's first state at each position
 	handoffs []int                      // updates after which another worker or process took over
-	midBatch bool                       // the last of states may be a mid-batch state that is not marked as one
 
 	viewChanges     int  // views with members, other than a cluster's first
 	roundingChanged bool // a worker logged metrics.TopicRounding
@@ -76,6 +76,14 @@ type segment struct {
 func (s *segment) resumed() bool { return s.startEvent.From != nil || s.startEvent.Update > 0 }
 
 func (s *segment) finished() bool { return s.end.epoch >= s.job.Epochs }
+
+// hasJob reports whether s has the options and the arithmetic revision of a logged or saved job.
+func (s *segment) hasJob(spec job.Spec) bool {
+	return len(s.job.Changes(spec)) == 0 && s.job.ArithmeticRevision == spec.ArithmeticRevision
+}
+
+// hasOtherRevision reports whether this version may compute other bits than the one that trained s.
+func (s *segment) hasOtherRevision() bool { return s.job.ArithmeticRevision != arithmetic.Revision }
 
 // applyStart returns all, updated for a start event. The latest segment continues if the event
 // resumes it with the same job, datasets, arithmetic and versions; otherwise a new one is appended.
@@ -98,9 +106,10 @@ func applyStart(all []*segment, start metrics.Start, spec job.Spec) []*segment {
 	if len(all) > 0 {
 		newest := all[len(all)-1]
 		previous := newest.startEvent
-		sameEnvironment := previous.Arithmetic == start.Arithmetic && assumedVersions(previous).Matches(assumedVersions(start))
-		same := len(newest.job.Changes(spec)) == 0 && sameEnvironment && sameDatasets(previous, start)
+		sameEnvironment := previous.Arithmetic == start.Arithmetic && previous.Matches(start.Versions)
+		same := newest.hasJob(spec) && sameEnvironment && sameDatasets(previous, start)
 		if same && (s.parent == newest || s.sameOrigin(newest)) {
+			newest.startEvent.Version = start.Version
 			newest.handoffs = append(newest.handoffs, start.Update)
 			newest.setShardChanges(spec.RecordedShardChanges(), start.Update)
 			return all
@@ -138,13 +147,11 @@ func (s *segment) sameOrigin(o *segment) bool {
 	return s.resumed() == o.resumed() && s.from.update == o.from.update
 }
 
-// add applies the next event of the logs to s. A view event is a handoff, and a start event ends
-// the previous process's events.
+// add applies the next event of the logs to s. A view event is a handoff.
 func (s *segment) add(e metrics.Event) {
 	p, _ := eventPosition(e)
 	switch {
-	case e.Start != nil:
-		s.dropMidBatchState()
+	case e.Start != nil: // see applyStart
 	case e.ChangesRounding():
 		s.roundingChanged = true
 	case hasShardChanges(e):
@@ -157,11 +164,6 @@ func (s *segment) add(e metrics.Event) {
 		}
 	case e.State != nil:
 		s.addState(recordedState{State: *e.State})
-		// UnrecordedReplayStop marks the jobs of versions with the flaw that dropMidBatchState
-		// describes. job.Replay is set only in reruns by mp verify; Replays is the number of
-		// updates per batch.
-		mayStopMidBatch := s.job.Legacy().UnrecordedReplayStop && s.job.Replay == "" && s.job.Replays() > 1
-		s.midBatch = mayStopMidBatch && e.State.Replay == 0 && e.State.Epoch < s.job.Epochs
 	default:
 		s.events = append(s.events, e)
 		if s.end.before(p) {

@@ -85,7 +85,7 @@ func (r *recording) allSpans() []*span {
 	for _, s := range r.segments {
 		next := &span{segment: s, from: s.begin}
 		i := slices.IndexFunc(out, func(x *span) bool { return x.segment == s.parent && x.to == s.from })
-		if i >= 0 && !assumedVersions(s.startEvent).Matches(assumedVersions(s.parent.startEvent)) {
+		if i >= 0 && !s.startEvent.Matches(s.parent.startEvent.Versions) {
 			i = -1 // no machine can rerun both
 		}
 

@@ -60,19 +60,9 @@ func Run(ctx context.Context, dir string, o Options) (result.VerifyResult, error
 	if err != nil {
 		return result.VerifyResult{}, err
 	}
-	if err := compareLibraries(cudalibs.Versions{Libtorch: o.Libtorch}, r.lastSegment().startEvent.Versions); err != nil {
-		return result.VerifyResult{}, err
-	}
-
-	if data := cmp.Or(o.Data, r.located.Data); !fspath.Exists(data) {
-		return result.VerifyResult{}, fmt.Errorf("%w: the run's dataset was not found at %q; pass its directory with --data", job.ErrConfig, data)
-	}
-	if o.ExtraData != "" && r.job.ExtraData == "" {
-		return result.VerifyResult{}, fmt.Errorf("%w: --extra-data: the run has no extra data", job.ErrConfig)
-	}
-	for _, extra := range job.SplitPaths(cmp.Or(o.ExtraData, r.located.ExtraData)) {
-		if !fspath.Exists(extra) {
-			return result.VerifyResult{}, fmt.Errorf("%w: the run's extra data was not found at %q; pass its path with --extra-data", job.ErrConfig, extra)
+	if slices.ContainsFunc(r.segments, func(s *segment) bool { return s.rerunProblem == "" }) { // otherwise nothing is computed
+		if err := o.checkRequirements(r); err != nil {
+			return result.VerifyResult{}, err
 		}
 	}
 
@@ -87,8 +77,11 @@ func Run(ctx context.Context, dir string, o Options) (result.VerifyResult, error
 		v.Recorded += s.end.update - s.begin.update // the run's updates; v.Updates counts those that are rerun
 		if s.parent != nil {
 			changes := cmp.Or(strings.Join(s.parent.job.Changes(s.job), ", "), "the same options")
-			if d := assumedVersions(s.startEvent).Difference(assumedVersions(s.parent.startEvent)); d != "" {
+			if d := s.startEvent.Difference(s.parent.startEvent.Versions); d != "" {
 				changes += ", and " + d
+			}
+			if s.job.ArithmeticRevision != s.parent.job.ArithmeticRevision {
+				changes += ", in mp " + s.startEvent.Version
 			}
 			v.Segments = append(v.Segments, fmt.Sprintf("segment %d resumes after update %d with %s", i+1, s.from.update, changes))
 		}
@@ -141,9 +134,29 @@ func Run(ctx context.Context, dir string, o Options) (result.VerifyResult, error
 	v.Seconds = time.Since(start).Seconds()
 	v.Passed = !slices.ContainsFunc(v.Checks, func(c result.VerifyCheck) bool { return !c.Passed })
 	if v.Passed && v.Updates == 0 {
-		return result.VerifyResult{}, cannotVerify(r, v.Unchecked)
+		return result.VerifyResult{}, fmt.Errorf("%w: %s has consistent logs and checkpoints, but cannot be verified by a replay: %s",
+			job.ErrConfig, dir, cmp.Or(strings.Join(v.Unchecked, "; "), noUpdates))
 	}
 	return v, nil
+}
+
+// checkRequirements returns an error unless this machine has the run's version of libtorch and its datasets.
+func (o Options) checkRequirements(r *recording) error {
+	if err := compareLibraries(cudalibs.Versions{Libtorch: o.Libtorch}, r.lastSegment().startEvent.Versions); err != nil {
+		return err
+	}
+	if data := cmp.Or(o.Data, r.located.Data); !fspath.Exists(data) {
+		return fmt.Errorf("%w: the run's dataset was not found at %q; pass its directory with --data", job.ErrConfig, data)
+	}
+	if o.ExtraData != "" && r.job.ExtraData == "" {
+		return fmt.Errorf("%w: --extra-data: the run has no extra data", job.ErrConfig)
+	}
+	for _, extra := range job.SplitPaths(cmp.Or(o.ExtraData, r.located.ExtraData)) {
+		if !fspath.Exists(extra) {
+			return fmt.Errorf("%w: the run's extra data was not found at %q; pass its path with --extra-data", job.ErrConfig, extra)
+		}
+	}
+	return nil
 }
 
 // describeSlimming returns what cannot be checked in a slimmed run.
@@ -175,9 +188,6 @@ func (r *recording) checkSpan(ctx context.Context, v *result.VerifyResult, x *sp
 	if err == nil {
 		differences, unlogged = compareRerun(x, rerunLog)
 	}
-	if len(differences) > 0 {
-		err = compareLibraries(rerunLog.startEvent.Versions, assumedVersions(x.startEvent))
-	}
 	if d := r.describeOtherLibraries(x.segment); d != "" && errors.As(err, new(libraryError)) {
 		return skip("they were computed with " + d)
 	}
@@ -208,8 +218,6 @@ func (r *recording) checkSpan(ctx context.Context, v *result.VerifyResult, x *sp
 	case rerunLog.roundingChanged:
 		return fmt.Errorf("%w: the replay lacked GPU memory for a convolution's workspace, which changes the rounding; "+
 			"verify the run on a GPU with more free memory", job.ErrConfig)
-	case x.segment.mayPredateGuards():
-		differences = append(differences, "possible cause: "+correctedGradients)
 	}
 
 	for _, name := range unlogged {
@@ -236,8 +244,8 @@ func (o Options) workerFlags() []string {
 }
 
 // selectSpans returns the spans to rerun: the whole run with --all, or else about one epoch from
-// its start and from each checkpoint. --stretches keeps a random subset. It fails if nothing can be
-// verified.
+// its start and from each checkpoint. --stretches keeps a random subset. It fails if the run has
+// never started.
 func (o Options) selectSpans(r *recording) ([]*span, error) {
 	conflictsWithAll := o.All && o.MaxSpans > 0
 	if o.MaxSpans < 0 || conflictsWithAll {
@@ -248,9 +256,8 @@ func (o Options) selectSpans(r *recording) ([]*span, error) {
 	if o.All {
 		spans = r.allSpans()
 	}
-	hasNothingToCheck := len(r.segments) > 0 && len(spans) == 0 && len(r.checkLogs()) == 0
-	if len(r.segments) == 0 || hasNothingToCheck {
-		return nil, cannotVerify(r, append(r.missingEpochs(), r.describeUnverifiable()...))
+	if len(r.segments) == 0 {
+		return nil, fmt.Errorf("%w: %s cannot be verified: %s", job.ErrConfig, r.dir, cmp.Or(strings.Join(r.missingEpochs(), "; "), noUpdates))
 	}
 
 	for o.MaxSpans > 0 && len(spans) > o.MaxSpans { // the author of a run must not be able to predict them
@@ -263,9 +270,7 @@ func (o Options) selectSpans(r *recording) ([]*span, error) {
 	return spans, nil
 }
 
-func cannotVerify(r *recording, why []string) error {
-	return fmt.Errorf("%w: %s cannot be verified: %s", job.ErrConfig, r.dir, cmp.Or(strings.Join(why, "; "), "its logs record no update"))
-}
+const noUpdates = "its logs record no update"
 
 // WriteResult saves v as JSON in the run directory.
 func WriteResult(v result.VerifyResult, dir string) error {

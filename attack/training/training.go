@@ -41,7 +41,6 @@ type Config struct {
 	Steps     int     // attack steps
 	Beta      float64 // weight of the robust term of TRADES and MART
 	Smoothing float64 // label smoothing, in [0, 1)
-	PlainLoss bool    // attack the unmodified loss, whose gradient can vanish, as earlier versions did
 }
 
 // Method is a validated Config. It is stateless.
@@ -84,7 +83,7 @@ func (r *Method) Attack(eps float64) (*attack.Static, error) {
 // options returns the name and options of the attack for radius eps. The name is empty if the
 // strategy has no attack.
 func (r *Method) options(eps float64) (name string, o attack.Options) {
-	o = attack.Options{Norm: r.Norm, Eps: eps, Steps: r.Steps, StepSize: r.StepSize * eps / r.Eps, Start: r.Start, PlainLoss: r.PlainLoss}
+	o = attack.Options{Norm: r.Norm, Eps: eps, Steps: r.Steps, StepSize: r.StepSize * eps / r.Eps, Start: r.Start}
 	switch r.Strategy {
 	case PGD, MART:
 		return "pgd", o

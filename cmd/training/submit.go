@@ -2,7 +2,6 @@ package training
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -11,7 +10,6 @@ import (
 	"mp/app/launch"
 	"mp/app/launch/submit"
 	"mp/cmd/cli"
-	"mp/coordinator/server"
 	"mp/internal/shell"
 	"mp/run/job"
 )
@@ -132,9 +130,8 @@ func printSubmission(e *cli.Env, r submit.Result, sources job.Sources, coordinat
 		fmt.Fprintln(e.Human(), r.Spec.Table(e.Width(e.Stdout), sources))
 	}
 	fmt.Fprint(e.Human(), r.Spec.Summary("", r.Open...))
-	isHidden := func(name string) bool { return name == server.OpenCoarseSum }
-	if open := slices.DeleteFunc(slices.Clone(r.Open), isHidden); len(open) > 0 {
-		fmt.Fprintf(e.Human(), "chosen by the coordinator when the job starts: %s\n", strings.Join(open, ", "))
+	if len(r.Open) > 0 {
+		fmt.Fprintf(e.Human(), "chosen by the coordinator when the job starts: %s\n", strings.Join(r.Open, ", "))
 	}
 	_, err := fmt.Fprintf(e.Stdout, "%s is %s; run directory: %s\nNext: %s\n",
 		r.Job.ID, r.Job.State, r.Job.Directory, shell.Command("mp watch {} --coordinator {}", r.Job.ID, coordinator))

@@ -28,7 +28,6 @@ const (
 // shardOptions are a job's options for its number of shards.
 type shardOptions struct {
 	initial int
-	limit   int
 	changes sharding.Changes
 	delay   time.Duration // of --reshard-after; 0: the job allows no further change
 }
@@ -36,14 +35,12 @@ type shardOptions struct {
 // parseShardOptions reads a job.Spec. It ignores invalid values, with which the workers fail the job.
 func parseShardOptions(spec json.RawMessage) shardOptions {
 	var f struct {
-		Shards   int    `json:"shards"`
-		SumBits  int    `json:"sum-bits"`
-		Unbiased bool   `json:"unbiased-sum"`
-		Changes  string `json:"shard-changes"`
-		Delay    string `json:"reshard-after"`
+		Shards  int    `json:"shards"`
+		Changes string `json:"shard-changes"`
+		Delay   string `json:"reshard-after"`
 	}
 	_ = json.Unmarshal(spec, &f)
-	o := shardOptions{initial: f.Shards, limit: sharding.Limit(f.SumBits, f.Unbiased)}
+	o := shardOptions{initial: f.Shards}
 	o.changes, _ = sharding.ParseChanges(f.Changes)
 	o.delay, _ = time.ParseDuration(f.Delay)
 	return o
@@ -111,7 +108,7 @@ func (r *resharder) findFasterShards(j *Job) int {
 	}
 	split := func(shards int) sharding.Split { return sharding.Split{Batch: int(j.Plan.Batch), Shards: shards} }
 	latest := r.changes.At(r.changes.LastStep(), r.initial)
-	next := split(r.initial).Reshard(r.workers, r.limit)
+	next := split(r.initial).Reshard(r.workers)
 	if split(next).Utilization(r.workers) > split(latest).Utilization(r.workers) {
 		return next
 	}

@@ -19,8 +19,6 @@ const (
 
 	// OpenGPULayers is not among OpenOptions, because whether it is open depends on the job's source.
 	OpenGPULayers = "gpu-layers"
-	// OpenCoarseSum is not either.
-	OpenCoarseSum = "coarse-sum"
 )
 
 // OpenOptions lists the options, other than the number of shards, that a job leaves for the
@@ -62,10 +60,6 @@ func resolveDeviceOptions(o membership.UnresolvedJob) (options map[string]json.R
 	if slices.Contains(o.AutoOptions, OpenGPULayers) && s.GPULayers != "" {
 		options[OpenGPULayers] = fmt.Appendf(nil, "%q", s.GPULayers)
 		reasons = append(reasons, s.GPULayers+" GPU layers") // without a reason, job.yaml would stay as submitted
-	}
-	if slices.Contains(o.AutoOptions, OpenCoarseSum) && s.NeedsCoarseSum() {
-		options[OpenCoarseSum] = json.RawMessage("true")
-		reasons = append(reasons, "bounded gradient memory")
 	}
 	if slices.Contains(o.AutoOptions, openThreads) {
 		n := threadsPerWorker(o, s.Shards)

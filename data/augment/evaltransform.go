@@ -16,18 +16,14 @@ type EvalTransform struct {
 	Input input.Spec
 	Seed  uint64 // seed of random interpolation
 	Epoch int    // epoch of random interpolation, from 0
-	// LegacyResize selects the resize of jobs that predate val-size, so that their runs resume and
-	// verify bit for bit.
-	LegacyResize bool
 }
 
 // Recipe returns the transform as a recipe for a loader.
 func (v EvalTransform) Recipe() (Recipe, error) {
-	if err := v.Input.Validate(); err != nil && !v.LegacyResize {
+	if err := v.Input.Validate(); err != nil {
 		return Recipe{}, err
 	}
 	r, err := NewValRecipe(v.Input.Resize, v.Input.Interpolation)
-	r.val.pillowResize = !v.LegacyResize
 	r.val.gray = v.Input.Channels == 1
 	r.eval = &v
 	r.val.hubPreprocessor = v.Input.Preprocessor != ""

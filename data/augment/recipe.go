@@ -107,8 +107,7 @@ func NewRecipe(name string) (Recipe, error) {
 //
 // interpolation is the upscaling method: nearest, bilinear, bicubic, or random, which picks one of
 // the three per image and epoch like the MiniPlaces course code. Downscaling is antialiased like
-// torchvision's Resize, except that records of data.ImageSize are interpolated, for compatibility
-// with earlier versions.
+// torchvision's Resize.
 func NewValRecipe(scale int, interpolation string) (Recipe, error) {
 	if scale != 0 && (scale < 1 || scale > 1024) {
 		return Recipe{}, data.Errorf("invalid validation resize of %d pixels: choose 1 to 1024, or none", scale)

@@ -12,8 +12,7 @@ import (
 	"mp/ops/pixel"
 )
 
-// Runs on 128-pixel packs must reproduce those of all earlier versions, so their warps must never
-// change.
+// A change of these warps needs a new arithmetic.Revision.
 func TestWarpsGolden(t *testing.T) {
 	if runtime.GOARCH != "amd64" {
 		t.Skip("other architectures use fused multiply-add, which rounds some coordinates differently")

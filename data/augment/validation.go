@@ -13,7 +13,6 @@ type valTransform struct {
 	resize              int // short side before the crop; 0: no resize
 	interpolation       pixel.Interpolation
 	randomInterpolation bool
-	pillowResize        bool // resize like torchvision instead of like earlier releases
 	gray                bool
 	hubPreprocessor     bool // from the preprocessor of a Hugging Face model, so never the course transform
 	aspect              pixel.Aspect
@@ -62,19 +61,8 @@ func (v valTransform) sample(r *data.Rand, from, size int) pixel.Warp {
 
 // NeedsResize reports whether the caller must use ResizeAndCrop instead of the recipe's warps.
 func (p *Recipe) NeedsResize(size int) bool {
-	from := p.recordSize()
-	scale := p.val.resize
-	switch {
-	case p.kind != kindValidation:
-		return false
-	case p.val.pillowResize:
-		return from != size || scale > size || p.val.gray
-	case from == data.ImageSize: // for compatibility, only warps downscale these records
-		return scale >= data.ImageSize && size == data.ImageSize
-	case scale == 0:
-		return size < from
-	}
-	return size <= scale
+	changesPixels := p.recordSize() != size || p.val.resize > size || p.val.gray
+	return p.kind == kindValidation && changesPixels
 }
 
 // BufferBytes returns the buffer size in bytes for one image before normalisation: the larger of its
@@ -87,17 +75,13 @@ func (p *Recipe) BufferBytes(size int) int {
 }
 
 // ResizeAndCrop resizes and centre-crops the records ids to size x size pixels, and writes them
-// contiguously to dst. Downscaling is antialiased, unlike a warp. Upscaling matches OpenCV exactly,
-// and the warp to within one grey level. dst may alias records if ids is 0, 1, 2, ...
+// contiguously to dst. It matches Pillow, or OpenCV for the course's transform.
+// dst may alias records if ids is 0, 1, 2, ...
 //
 // It takes about 0.1 ms per image, ten times as long as a warp, so only validation uses it.
 func (p *Recipe) ResizeAndCrop(dst, records []byte, ids []int32, warps []pixel.Warp, size int) error {
 	from := p.recordSize()
 	bytes := p.recordBytes()
-	scale := p.val.resize
-	if scale == 0 {
-		scale = size
-	}
 
 	for i := range ids {
 		if size > from { // backwards, so that no image overwrites a record that is still needed
@@ -107,13 +91,10 @@ func (p *Recipe) ResizeAndCrop(dst, records []byte, ids []int32, warps []pixel.W
 		offset := int(ids[i]) * bytes
 		m := pixel.Image{Pix: records[offset : offset+bytes], W: from, H: from}
 		var err error
-		switch {
-		case p.val.pillowResize && !p.val.isCourse(from, size):
+		if p.val.isCourse(from, size) {
+			m, err = pixel.ScaleShort(m, p.val.resize, warps[i].Interpolation)
+		} else {
 			m, err = p.val.window(size).Apply(m)
-		case scale < from:
-			m, err = pixel.Fit(m, scale)
-		default:
-			m, err = pixel.ScaleShort(m, scale, warps[i].Interpolation)
 		}
 		if err == nil {
 			m, err = pixel.CropCenter(m, size, size)

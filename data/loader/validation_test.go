@@ -1,6 +1,7 @@
 package loader
 
 import (
+	"cmp"
 	"encoding/binary"
 	"math"
 	"math/rand/v2"
@@ -25,7 +26,7 @@ func TestEvalTransformMatchesValidationBatches(t *testing.T) {
 		{160, augment.EvalTransform{Input: input.Spec{Size: 128, Resize: 144}}},
 		{160, augment.EvalTransform{Input: input.Spec{Size: 160}}},
 		{64, augment.EvalTransform{Input: input.Spec{Size: 128, Resize: 144}}},
-		{32, augment.EvalTransform{Input: input.Spec{Size: 128}, LegacyResize: true}},
+		{32, augment.EvalTransform{Input: input.Spec{Size: 128}}},
 		{40, augment.EvalTransform{Input: input.Spec{Size: 28, Interpolation: "bicubic"}}},
 	} {
 		const n = 5
@@ -89,36 +90,14 @@ func float32At(x []byte, i int) float64 {
 	return float64(math.Float32frombits(binary.LittleEndian.Uint32(x[4*i:])))
 }
 
-// Validation downscales records of any size with antialiasing, and upscales them like 128-pixel
-// records.
+// Validation resizes and crops records of any size as torchvision does.
 func TestValidationResizesAnyRecordSize(t *testing.T) {
 	const side, n = 40, 3
 	records := make([]byte, n*side*side*3)
 	for i := range records {
 		records[i] = byte(i * i >> 7)
 	}
-	for _, c := range []struct {
-		scale, size int
-		want        func(m pixel.Image) (pixel.Image, error)
-	}{
-		{0, side, func(m pixel.Image) (pixel.Image, error) { return m, nil }},
-		{0, 24, func(m pixel.Image) (pixel.Image, error) { return pixel.Fit(m, 24) }},
-		{0, 60, func(m pixel.Image) (pixel.Image, error) { return pixel.Resize(m, 60, 60, pixel.Bilinear) }},
-		{32, 24, func(m pixel.Image) (pixel.Image, error) {
-			m, err := pixel.Fit(m, 32)
-			if err != nil {
-				return m, err
-			}
-			return pixel.CropCenter(m, 24, 24)
-		}},
-		{64, 50, func(m pixel.Image) (pixel.Image, error) {
-			m, err := pixel.Resize(m, 64, 64, pixel.Bilinear)
-			if err != nil {
-				return m, err
-			}
-			return pixel.CropCenter(m, 50, 50)
-		}},
-	} {
+	for _, c := range []struct{ scale, size int }{{0, side}, {0, 24}, {0, 60}, {32, 24}, {64, 50}} {
 		p, err := augment.NewValRecipe(c.scale, "bilinear")
 		if err != nil {
 			t.Fatal(err)
@@ -141,7 +120,7 @@ func TestValidationResizesAnyRecordSize(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i, id := range b.IDs {
-			want, err := c.want(pixel.Image{Pix: records[int(id)*side*side*3:][:side*side*3], W: side, H: side})
+			want, err := pixel.Window{Resize: cmp.Or(c.scale, c.size), Size: c.size, Crop: c.size, Interpolation: pixel.Bilinear}.Apply(pixel.Image{Pix: records[int(id)*side*side*3:][:side*side*3], W: side, H: side})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -6,21 +6,11 @@ package sharding
 const (
 	// Max is the largest number of shards.
 	Max = 1 << 16
-	// maxBiased is allreduce.MaxShortShards, which schedulers cannot import.
-	maxBiased = 127
 	// CPUDefault is the number of shards for up to that many CPU workers, so that all these cluster sizes give the same weights.
 	CPUDefault = 4
 	// MinGPUImages is the size below which a shard leaves much of a GPU idle, and gives batch norm noisy statistics.
 	MinGPUImages = 32
 )
-
-// Limit returns the largest number of shards for a job's sum-bits and unbiased-sum.
-func Limit(sumBits int, isUnbiased bool) int {
-	if !isUnbiased && (sumBits == 16 || sumBits == 8) {
-		return maxBiased
-	}
-	return Max
-}
 
 // ForGPUs returns the number of shards of a new job: one per GPU, and at most one per image.
 func ForGPUs(gpus, batch int) int { return max(1, min(gpus, batch, Max)) }
@@ -45,11 +35,11 @@ func (s Split) Utilization(workers int) float64 {
 
 // Reshard returns the number of shards for a job that started with s and now has the given workers. It is the multiple
 // of workers nearest to s.Shards, except that shards grow by at most a third, since they must fit the same memory. They
-// do not shrink below two images, which mixup and batch norm need, and their number does not exceed limit.
-func (s Split) Reshard(workers, limit int) int {
-	nearest := min(s.Shards+workers/2, limit) / workers
+// do not shrink below two images, which mixup and batch norm need, and their number does not exceed Max.
+func (s Split) Reshard(workers int) int {
+	nearest := min(s.Shards+workers/2, Max) / workers
 	fitting := divideUp(3*s.Shards, 4*workers)
-	return min(max(nearest, fitting)*workers, max(s.Shards, s.Batch/2), limit)
+	return min(max(nearest, fitting)*workers, max(s.Shards, s.Batch/2), Max)
 }
 
 func divideUp(a, b int) int { return (a + b - 1) / b }

@@ -40,7 +40,7 @@ func TestReshardingKeepsRemainingGPUsBusy(t *testing.T) {
 		if fixed := s.Utilization(left); fixed > 0.58 {
 			t.Errorf("%+v on %d GPUs: got %.3f with fixed shards, want about half", s, left, fixed)
 		}
-		if got := countUtilization(Split{s.Batch, s.Reshard(left, Max)}, left); got < 0.95 {
+		if got := countUtilization(Split{s.Batch, s.Reshard(left)}, left); got < 0.95 {
 			t.Errorf("%+v on %d GPUs: got %.3f, want at least 0.95", s, left, got)
 		}
 	}
@@ -50,7 +50,7 @@ func TestReshard(t *testing.T) {
 	for _, c := range []struct{ shards, workers, want int }{
 		{8, 7, 7}, {8, 6, 6}, {8, 5, 10}, {8, 4, 8}, {8, 3, 9}, {8, 1, 8}, {8, 12, 12}, {1, 5, 5}, {64, 7, 63}, {8, 500, 128},
 	} {
-		if got := (Split{256, c.shards}).Reshard(c.workers, Max); got != c.want {
+		if got := (Split{256, c.shards}).Reshard(c.workers); got != c.want {
 			t.Errorf("%+v: got %d", c, got)
 		}
 	}

@@ -100,22 +100,15 @@ typedef int16_t __attribute__((may_alias, aligned(1))) half_word;
 
 typedef int32_t __attribute__((may_alias, aligned(1))) whole_word;
 
-MP_INLINE int divisor_bytes(int encoding) { return encoding == MP_INT8 ? 2 : 4; }
-
 MP_INLINE void encode_loop(uint8_t *__restrict encoded, const int32_t *__restrict q, int64_t n, int encoding) {
   if (encoding == MP_INT16) {
     for (int64_t i = 0; i < n; i++) reinterpret_cast<half_word *>(encoded)[i] = static_cast<int16_t>(q[i]);
     return;
   }
-  for (; n > 0; n -= MP_FIXED_BLOCK, q += MP_FIXED_BLOCK, encoded += divisor_bytes(encoding) + MP_FIXED_BLOCK) {
+  for (; n > 0; n -= MP_FIXED_BLOCK, q += MP_FIXED_BLOCK, encoded += sizeof(whole_word) + MP_FIXED_BLOCK) {
     uint32_t largest = 0;
     for (int i = 0; i < MP_FIXED_BLOCK; i++) largest = std::max(largest, mp::fixed::magnitude(q[i]));
     const int32_t divisor = mp::fixed::byte_divisor(largest, encoding);
-    if (encoding == MP_INT8) {
-      *reinterpret_cast<half_word *>(encoded) = static_cast<int16_t>(divisor);
-      for (int i = 0; i < MP_FIXED_BLOCK; i++) encoded[2 + i] = static_cast<uint8_t>(mp::fixed::byte_quotient(q[i], divisor));
-      continue;
-    }
     uint32_t seed = 0;
     for (int i = 0; i < MP_FIXED_BLOCK; i++) seed += mp::fixed::seed_term(q[i], i);
     *reinterpret_cast<whole_word *>(encoded) = divisor;
@@ -130,8 +123,8 @@ MP_INLINE void decode_loop(int32_t *__restrict q, const uint8_t *__restrict enco
     return;
   }
   for (; n > 0; n -= MP_FIXED_BLOCK, q += MP_FIXED_BLOCK, encoded += MP_FIXED_BLOCK) {
-    const uint32_t divisor = encoding == MP_INT8 ? *reinterpret_cast<const half_word *>(encoded) : *reinterpret_cast<const whole_word *>(encoded);
-    encoded += divisor_bytes(encoding);
+    const uint32_t divisor = *reinterpret_cast<const whole_word *>(encoded);
+    encoded += sizeof(whole_word);
     for (int i = 0; i < MP_FIXED_BLOCK; i++) q[i] = static_cast<int32_t>(static_cast<int8_t>(encoded[i]) * divisor);
   }
 }

@@ -55,7 +55,7 @@ __global__ void round_to_bytes(int32_t *q, int encoding) {
   const int64_t at = static_cast<int64_t>(blockIdx.x) * MP_FIXED_BLOCK + threadIdx.x;
   const int32_t divisor = mp::fixed::byte_divisor(block_max(mp::fixed::magnitude(q[at])), encoding);
   const uint32_t seed = block_sum(mp::fixed::seed_term(q[at], threadIdx.x));
-  const int32_t quotient = encoding == MP_INT8 ? mp::fixed::byte_quotient(q[at], divisor) : mp::fixed::dithered_quotient(q[at], divisor, seed, threadIdx.x);
+  const int32_t quotient = mp::fixed::dithered_quotient(q[at], divisor, seed, threadIdx.x);
   q[at] = static_cast<int32_t>(static_cast<uint32_t>(quotient) * divisor);
 }
 

@@ -45,8 +45,8 @@ MP_HOST_DEVICE inline int32_t offset_integer(float scaled, int offset, int shift
   return ((static_cast<int32_t>(floorf(scaled * power(kOffsetBits))) >> shift) + offset) >> kOffsetBits;
 }
 
-// The bits of a sum that are left for adding shards that are rounded to nearest. Only a 16-bit sum has fewer than 15 magnitude bits.
-MP_HOST_DEVICE inline int carry_bits(const mp_quantizer &f) { return (f.bits < 15 ? 15 : 31) - f.bits; }
+// The bits of a sum that are left for adding shards that are rounded to nearest.
+MP_HOST_DEVICE inline int carry_bits(const mp_quantizer &f) { return 31 - f.bits; }
 
 MP_HOST_DEVICE inline bool rounds_result(int encoding) { return (encoding & ~MP_INT16) != 0; }
 
@@ -54,7 +54,6 @@ MP_HOST_DEVICE inline bool rounds_result(int encoding) { return (encoding & ~MP_
 MP_HOST_DEVICE inline int32_t byte_divisor(uint32_t largest, int encoding) {
   return largest == 0 ? 1 : static_cast<int32_t>((largest - 1) / (encoding & MP_DITHERED6 ? 31 : 127) + 1);
 }
-MP_HOST_DEVICE inline int32_t byte_quotient(int32_t q, int32_t divisor) { return static_cast<int32_t>(rintf(static_cast<float>(q) / static_cast<float>(divisor))); }
 // What element i adds to its block's seed.
 MP_HOST_DEVICE inline uint32_t seed_term(int32_t q, uint32_t i) { return static_cast<uint32_t>(q) * (2 * i + 1); }
 MP_HOST_DEVICE inline int32_t dithered_quotient(int32_t q, int32_t divisor, uint32_t seed, uint32_t i) {

@@ -195,7 +195,7 @@ int mp_trace_stop(mp_cost *rows, int max, int *n, int64_t *busy, char *err);
 // The loops of the sum over shards (package allreduce, Kernels), on host memory; n elements in blocks of MP_FIXED_BLOCK that
 // share an exponent, the last perhaps short. They cannot fail. No two vectors overlap.
 enum { MP_FIXED_BLOCK = 256, MP_FIXED_MAX_DIGITS = 20 };
-enum { MP_INT16 = 1, MP_INT8 = 3, MP_DITHERED8 = 4, MP_DITHERED6 = 8 };  // allreduce.Encoding
+enum { MP_INT16 = 1, MP_DITHERED8 = 4, MP_DITHERED6 = 8 };  // allreduce.Encoding
 typedef struct {
   int bits, step, offset_shards, digits;
   uint8_t digit_starts[MP_FIXED_MAX_DIGITS + 1];

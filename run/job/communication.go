@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"mp/allreduce"
-	"mp/internal/sharding"
 )
 
 // This file has the rules of the options that reduce or hide the time of the all-reduce.
@@ -18,15 +17,7 @@ func (s Spec) SumNarrowing(gradients int) allreduce.Narrowing {
 	if !s.HasNarrowSum() {
 		return allreduce.Narrowing{}
 	}
-	return allreduce.Narrowing{Len: gradients, Bits: s.SumBits, Nearest: s.HasBiasedSum()}
-}
-
-// MaxShards returns the largest number of shards that the job's sum allows.
-func (s Spec) MaxShards() int { return sharding.Limit(s.SumBits, s.UnbiasedSum) }
-
-// describeShardLimit explains why GPUs beyond MaxShards are idle.
-func (s Spec) describeShardLimit() string {
-	return fmt.Sprintf("the earlier rounding of --sum-bits %d allows at most %d shards; a new run can use more GPUs", s.SumBits, s.MaxShards())
+	return allreduce.Narrowing{Len: gradients, Bits: s.SumBits}
 }
 
 func checkSumBits(value string) error {
@@ -36,13 +27,8 @@ func checkSumBits(value string) error {
 	return nil
 }
 
-// checkCommunication reports a job that --sum-bits or --adv-ahead cannot serve.
+// checkCommunication reports a job that --adv-ahead cannot serve.
 func (s Spec) checkCommunication(report func(string, ...any)) {
-	shards := s.RecordedShardChanges().Most(s.Shards)
-	if s.HasBiasedSum() && shards > s.MaxShards() {
-		report("this job keeps the earlier rounding of --sum-bits %d, which leaves too few bits for each of %d shards: "+
-			"use at most --shards %d, or start a new run", s.SumBits, shards, s.MaxShards())
-	}
 	attacks := s.IsAdversarial() || s.hasMethod() // otherwise checkAdversarial reports the option
 	if obstacle := s.FindAheadObstacle(); s.AdvAhead && attacks && obstacle != "" {
 		report("--adv-ahead cannot be used %s, or remove --adv-ahead", obstacle)

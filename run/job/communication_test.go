@@ -4,20 +4,15 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-
-	"mp/allreduce"
 )
 
 func TestScalingOptionsAreRefusedWithAReason(t *testing.T) {
 	const accepted = "<nil>"
 	for options, want := range map[string]string{
 		"sum-bits: 4":                                  "must be 32, 16, 8 or 6",
-		"sum-bits: 16, shards: 127":                    accepted,
 		"sum-bits: 32, shards: 128":                    accepted,
 		"sum-bits: 6, shards: 256":                     accepted,
 		"sum-bits: 8, shards: 256, unbiased-sum: true": accepted,
-		"sum-bits: 16, shards: 128":                    "at most --shards 127",
-		"sum-bits: 8, shard-changes: 128@9":            "at most --shards 127",
 
 		"adv-ahead: true":                                           "or remove --adv-ahead",
 		"adv-ahead: true, adversarial: trades":                      accepted,
@@ -49,19 +44,11 @@ func TestDeviceDefaultsSuitTheCommunicationOptions(t *testing.T) {
 	if err := s.Validate(); err != nil {
 		t.Error(err)
 	}
-	if s.Shards != allreduce.MaxShortShards {
-		t.Errorf("got %d shards, want %d", s.Shards, allreduce.MaxShortShards)
+	if s.Shards != gpus {
+		t.Errorf("got %d shards, want %d", s.Shards, gpus)
 	}
 	if !strings.Contains(plan.Format, "--adv-ahead") {
 		t.Errorf("got the reason %q, want --adv-ahead", plan.Format)
-	}
-
-	s.Shards = 64
-	advice := s.EstimateGPUUse(gpus, 0).String()
-	for _, want := range []string{"--shards 127 would", "at most 127 shards", "--batch-size 4064"} {
-		if !strings.Contains(advice, want) {
-			t.Errorf("got %q, want %q", advice, want)
-		}
 	}
 }
 

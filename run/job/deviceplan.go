@@ -60,7 +60,7 @@ func (s *Spec) PlanDevices(o DeviceOffer) DevicePlan {
 	}
 
 	onGPUs := slices.ContainsFunc(processors, Processor.IsGPU)
-	switch workers := min(cmp.Or(o.Workers, len(p.Used)), s.MaxShards()); {
+	switch workers := cmp.Or(o.Workers, len(p.Used)); {
 	case o.OpenShards && onGPUs:
 		s.Shards = sharding.ForGPUs(workers, s.BatchSize)
 	case o.OpenShards:

@@ -1,7 +1,6 @@
 package job
 
 import (
-	"strings"
 	"testing"
 )
 
@@ -11,13 +10,6 @@ func TestFinetuneJobFileRoundTrip(t *testing.T) {
 	text, _ := s.YAML()
 	if got, err := Resolve(File("job.yaml", text)); err != nil || len(s.Changes(got)) > 0 {
 		t.Errorf("got changes %v, %v; want none", s.Changes(got), err)
-	}
-	s, _ = Default(Spec{})
-	text, _ = s.YAML()
-	for _, key := range []string{"linear-probe", "freeze-stats", "layer-decay", "pretrained"} {
-		if strings.Contains(string(text), key) {
-			t.Errorf("the default job has %s, which earlier versions reject", key)
-		}
 	}
 }
 

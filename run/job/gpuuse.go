@@ -24,7 +24,7 @@ type GPUUse struct {
 func (s Spec) EstimateGPUUse(gpus, step int) *GPUUse {
 	split := s.split(s.ShardsAt(step))
 	u := &GPUUse{GPUs: gpus, Shards: split.Shards, BatchSize: s.BatchSize, Utilization: split.Utilization(gpus)}
-	better := s.split(s.split(s.Shards).Reshard(gpus, s.MaxShards()))
+	better := s.split(s.split(s.Shards).Reshard(gpus))
 	if u.Utilization < goodUtilization && better.Utilization(gpus) > u.Utilization {
 		split = better
 		busy := formatPercent(better.Utilization(gpus))
@@ -33,9 +33,6 @@ func (s Spec) EstimateGPUUse(gpus, step int) *GPUUse {
 			text = fmt.Sprintf("after %s with these GPUs, the job changes to %d shards, which keep them %s busy", s.ReshardAfter, better.Shards, busy)
 		}
 		u.Advice = append(u.Advice, text)
-	}
-	if gpus > s.MaxShards() {
-		u.Advice = append(u.Advice, s.describeShardLimit())
 	}
 	switch smallest, _ := split.Sizes(); {
 	case smallest >= sharding.MinGPUImages:

@@ -17,8 +17,7 @@ import (
 // courseInput returns the validation resize and crop of the MiniPlaces course.
 func courseInput() input.Spec { return input.Spec{Size: input.MiniPlacesSize, Resize: 144} }
 
-// Input returns the job's validation preprocessing. Its Size is 0 while val-size is auto, and in a
-// legacy job.
+// Input returns the job's validation preprocessing. Its Size is 0 while val-size is auto.
 func (s Spec) Input() input.Spec {
 	in := input.Spec{Channels: s.Channels, Interpolation: s.Interpolation, Preprocessor: s.Preprocessor, Conversion: s.Conversion().Canonical()}
 	in.Orientation = s.Orientation       // An explicit exif overrides the default of evaluations on ImageNet.
@@ -131,8 +130,7 @@ func (s Spec) ForData(d input.DatasetInfo) Spec {
 		s.Interpolation = input.Bilinear
 	}
 
-	// Earlier versions reject this key, so it is omitted unless validation may shrink the images.
-	// Workers check the pack's actual size.
+	// Antialiasing applies only if validation may shrink the images. Workers check the pack's actual size.
 	isRequested := s.Antialias && s.IsExplicit("antialias")
 	s.Antialias = s.Antialiases(s.estimateStoredSize()) || isRequested
 	return s
@@ -162,6 +160,25 @@ func (s Sizes) valSize(miniPlaces bool) int {
 		return max(s.Max(), input.MiniPlacesSize)
 	}
 	return s.Max()
+}
+
+// RecommendedValSize returns the largest training size if the job validates at over twice that, although the user did not
+// choose so. Otherwise it returns 0.
+func (s Spec) RecommendedValSize() int {
+	sizes, _ := ParseSizes(s.ImageSize) // nil for auto
+	if s.IsExplicit("val-size") || s.Input().Size <= 2*sizes.Max() {
+		return 0
+	}
+	return sizes.Max()
+}
+
+// ValSizeWarning returns a warning if there is a RecommendedValSize, and otherwise "".
+func (s Spec) ValSizeWarning() string {
+	if s.RecommendedValSize() == 0 {
+		return ""
+	}
+	return fmt.Sprintf("the run trains at %d px but validates at %s px, so the reported accuracy may be misleading: use --val-size %[1]d",
+		s.RecommendedValSize(), s.ValSize)
 }
 
 // defaultImageSize returns the recipe's image-size for a given validation size. At the size of
@@ -225,7 +242,7 @@ func (s Spec) checkInput(report func(string, ...any)) {
 	fixedSize := FindModel(s.Model).ImageSize
 
 	switch {
-	case !s.Legacy().ValSizeFromPack && !isSize(s.ValSize):
+	case !isSize(s.ValSize):
 		report("--val-size %q: must be auto, or %d to %d pixels", s.ValSize, input.MinSize, input.MaxSize)
 	case s.Scale != ScaleNone && !isSize(s.Scale):
 		report("--scale %q: must be none, or %d to %d pixels", s.Scale, input.MinSize, input.MaxSize)

@@ -2,6 +2,7 @@ package job
 
 import (
 	"encoding/json"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -101,26 +102,26 @@ func TestNormalization(t *testing.T) {
 	}
 }
 
-func TestLegacyJobKeepsValSizeWithWarning(t *testing.T) {
-	const rest = "val-batch: 100\nscale: none\ninterpolation: bilinear\nprint-freq: 10\nkeep-checkpoints: 2\n"
-	for _, c := range []struct {
-		size string
-		data input.DatasetInfo
-		flag string
-	}{
-		{"32", cifar, "--val-size 32"}, {"64", photos, "--val-size 64"}, {"224", cifar, "--val-size 224"},
-		{"64", miniPlaces, ""}, {"128", cifar, ""}, {`"64:0-2,96:3-"`, photos, ""},
+func TestJobWithoutValSizeIsMigrated(t *testing.T) {
+	const rest = "val-batch: 100\ninterpolation: bilinear\nprint-freq: 10\nkeep-checkpoints: 2\n"
+	for _, c := range []struct{ size, scale, want string }{
+		{"32", "none", "128 none 32"}, {"64:0-2,96:3-", "none", "128 none 0"}, {"128", "144", "128 144 0"}, {"224", "144", "224 none 0"},
 	} {
-		s := resolveWithInput(t, "image-size: "+c.size+"\n"+rest, input.Spec{Mean: []float64{0}, Std: []float64{1}}, c.data)
-		if !s.Legacy().ValSizeFromPack || s.ValFrom != ValFromPack || s.Mean != "0.485,0.456,0.406" {
-			t.Errorf("size %s: got %+v, want a legacy job", c.size, s)
-		}
-		if got := s.ValSizeWarning(128, c.data); (got == "") != (c.flag == "") || !strings.Contains(got, c.flag) {
-			t.Errorf("size %s, data %+v: got warning %q, want one with %q", c.size, c.data, got, c.flag)
-		}
-	}
-	var s Spec
-	if err := json.Unmarshal([]byte(`{"image-size": "32"}`), &s); err != nil || !s.Legacy().ValSizeFromPack || s.Input().Mean[0] != 0.485 {
-		t.Errorf("a legacy job as JSON: got %+v (%v)", s, err)
+		t.Run(c.size, func(t *testing.T) {
+			file := fmt.Sprintf("image-size: %q\nscale: %s\n%s", c.size, c.scale, rest)
+			fromFile := resolveWithInput(t, file, input.Spec{Mean: []float64{0}, Std: []float64{1}}, cifar)
+			var fromJSON Spec
+			if err := json.Unmarshal(fmt.Appendf(nil, `{"image-size": %q, "scale": %q}`, c.size, c.scale), &fromJSON); err != nil {
+				t.Fatal(err)
+			}
+			for _, s := range []Spec{fromFile, fromJSON} {
+				if got := fmt.Sprint(s.ValSize, " ", s.Scale, " ", s.RecommendedValSize()); got != c.want {
+					t.Errorf("got the size, scale and recommended size %s, want %s", got, c.want)
+				}
+				if got, want := s.ValFrom+" "+s.Mean, "pack 0.485,0.456,0.406"; got != want {
+					t.Errorf("got the source and mean %s, want %s", got, want)
+				}
+			}
+		})
 	}
 }

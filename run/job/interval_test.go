@@ -21,7 +21,7 @@ func TestSaveInterval(t *testing.T) {
 		t.Fatal(err)
 	}
 	if text, _ := s.YAML(); strings.Contains(string(text), "checkpoint-interval") {
-		t.Error("the default is in job.yaml, which earlier versions then reject")
+		t.Error("the default is in job.yaml")
 	}
 	for _, bad := range []string{"5", "-1m", "soon"} {
 		s.CheckpointInterval = bad

@@ -14,7 +14,7 @@ import (
 // ErrConfig is wrapped by every error about invalid options. Retrying does not help.
 var ErrConfig = badinput.New("bad configuration")
 
-// Spec is the complete description of a run: two runs of the same Spec on the same kind of device
+// Spec is the complete description of a run: two runs of the same Spec with one version and kind of device
 // produce bit-identical weights. The zero value is not valid; use Resolve. Options documents the
 // meaning and unit of every field.
 type Spec struct {
@@ -160,7 +160,7 @@ type Spec struct {
 
 	ValSplit      string `yaml:"val-split" json:"val-split"`
 	ValBatch      int    `yaml:"val-batch" json:"val-batch"`
-	ValSize       string `yaml:"val-size,omitempty" json:"val-size,omitempty"` // empty in older jobs: see Legacy
+	ValSize       string `yaml:"val-size,omitempty" json:"val-size,omitempty"`
 	ValFrom       string `yaml:"val-from,omitempty" json:"val-from,omitempty"` // resize from the original files or a pack
 	Scale         string `yaml:"scale" json:"scale"`                           // short side before the center crop
 	Interpolation string `yaml:"interpolation" json:"interpolation"`
@@ -178,11 +178,7 @@ type Spec struct {
 
 	SkipGPUCheck bool `yaml:"skip-gpu-check,omitempty" json:"skip-gpu-check,omitempty"`
 
-	// CoarseSum selects the rounding of the gradient sum that lets a worker accumulate its shards; see allreduce.NewFormat.
-	CoarseSum bool `yaml:"coarse-sum,omitempty" json:"coarse-sum,omitempty"`
-	SumBits   int  `yaml:"sum-bits,omitempty" json:"sum-bits,omitempty"` // see SumNarrowing; 0: 32
-	// UnbiasedSum is set in every new job with a narrow sum; see HasBiasedSum.
-	UnbiasedSum bool `yaml:"unbiased-sum,omitempty" json:"unbiased-sum,omitempty"`
+	SumBits int `yaml:"sum-bits,omitempty" json:"sum-bits,omitempty"` // see SumNarrowing; 0: 32
 
 	Resume      string `yaml:"resume" json:"resume"`
 	Init        string `yaml:"init" json:"init"` // checkpoint whose weights the run starts from
@@ -213,6 +209,10 @@ type Spec struct {
 
 	Pictures   bool `yaml:"pictures" json:"pictures"`     // save sample images after each validation
 	Histograms int  `yaml:"histograms" json:"histograms"` // epochs between histograms of the weights
+
+	// ArithmeticRevision is the arithmetic.Revision of the worker that logged the job or saved it in a checkpoint, and 0
+	// if that recorded none. It is not an option, so job files lack it.
+	ArithmeticRevision int `yaml:"-" json:"arithmetic-revision,omitempty"`
 }
 
 // DatasetOverrides holds the options that override dataset detection. It is convertible to reading.Choices, the

@@ -13,7 +13,7 @@ import (
 
 func TestOptionsNameEveryFieldOnce(t *testing.T) {
 	var s Spec
-	fields := slices.DeleteFunc(reflect.VisibleFields(reflect.TypeOf(s)), func(f reflect.StructField) bool { return f.Anonymous })
+	fields := slices.DeleteFunc(reflect.VisibleFields(reflect.TypeOf(s)), func(f reflect.StructField) bool { return f.Anonymous || f.Tag.Get("yaml") == "-" })
 	byPointer := map[any]string{}
 	for _, o := range Options() {
 		p := o.Field(&s)

@@ -25,7 +25,7 @@ func (s Spec) EstimateStep(c StepCost) float64 {
 func (s Spec) EstimateTraffic(c StepCost) float64 {
 	const n = allreduce.Block
 	shards := max(1, s.Shards)
-	format := allreduce.NewFormat(shards, true).Narrow(shards, s.SumNarrowing(n))
+	format := allreduce.NewFormat(shards).Narrow(shards, s.SumNarrowing(n))
 	if c.NCCL {
 		return float64(format.NarrowEncoding.Partial().Bytes(n)) / float64(allreduce.Int32.Bytes(n))
 	}
@@ -78,7 +78,6 @@ func (s Spec) AdviseOnNetwork(c StepCost, wait float64) string {
 	for _, bits := range []int{16, 8, 6} {
 		narrower := s
 		narrower.SumBits = bits
-		narrower.UnbiasedSum = true
 		if minGain*narrower.EstimateStep(c) <= narrow.EstimateStep(c) {
 			narrow = narrower
 			suggest(fmt.Sprint("--sum-bits ", bits), narrow.EstimateStep(c))

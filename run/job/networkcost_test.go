@@ -22,7 +22,7 @@ func TestStepEstimate(t *testing.T) {
 		"NCCL":         {8, true, StepCost{Compute: 9, Wire: 40, Shards: 1, NCCL: true}, 21},
 		"fully hidden": {0, true, StepCost{Compute: 9, Wire: 5, Shards: 1}, 9},
 	} {
-		s := Spec{Adversarial: AdversarialPGD, AdvSteps: 3, SumBits: c.bits, AdvAhead: c.ahead, Shards: 64, UnbiasedSum: true}
+		s := Spec{Adversarial: AdversarialPGD, AdvSteps: 3, SumBits: c.bits, AdvAhead: c.ahead, Shards: 64}
 		if got := s.EstimateStep(c.cost); math.Abs(got-c.want) > 0.05 {
 			t.Errorf("%s: got %g s, want %g", name, got, c.want)
 		}

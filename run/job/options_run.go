@@ -155,8 +155,8 @@ func machineOptions() []Option {
 		},
 		{
 			Name: "gpu-layers", Field: func(s *Spec) any { return &s.GPULayers }, Optional: true,
-			Help: "GPU kernels; fused joins batch norm, residual addition and ReLU, and has its own max pooling; tuned adds SiLU, " +
-				"layer scale, fp32 attention and more blocks for small shards; the final weights depend on it; default: tuned for a new run on GPUs",
+			Help: "GPU kernels; tuned joins batch norm, residual addition and ReLU or SiLU, and has its own max pooling, layer scale and " +
+				"fp32 attention; fused is another name of it; the final weights depend on it; default: tuned for a new run on GPUs",
 			Choices: GPULayersChoices(), display: displayUnmarked, traits: DefaultFromMachine,
 		},
 		{
@@ -169,16 +169,6 @@ func machineOptions() []Option {
 			Help: "precision of the gradient sum; 16, 8 and 6 send less between machines (see mp help scaling); the final " +
 				"weights depend on it, but not on the number of workers; default: 32",
 			check: checkSumBits,
-		},
-		{
-			Name: "unbiased-sum", Field: func(s *Spec) any { return &s.UnbiasedSum }, Hidden: true, Optional: true,
-			Help:   "a narrow sum rounds each shard with its own offset",
-			traits: NotInFingerprint | NotAChange | DefaultFromMachine,
-		},
-		{
-			Name: "coarse-sum", Field: func(s *Spec) any { return &s.CoarseSum }, Hidden: true, Optional: true,
-			Help:   "the sum of more than four shards is rounded so that their number does not affect memory",
-			traits: NotInFingerprint | NotAChange | DefaultFromMachine,
 		},
 		{
 			Name: "threads", Field: func(s *Spec) any { return &s.Threads },

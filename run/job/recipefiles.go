@@ -67,8 +67,9 @@ var recipes = sync.OnceValue(func() map[string]RecipeInfo {
 		if err == nil {
 			err = yaml.UnmarshalWithOptions([]byte(header), &r, yaml.Strict())
 		}
-		if err == nil {
-			err = File(name, text)(&r.spec)
+		mapping, parseErr := ParseFile(name, text)
+		if err = cmp.Or(err, parseErr); err == nil {
+			err = setEntries(&r.spec, name, mapping, r.spec.MarkExplicit)
 		}
 		if err != nil {
 			panic(fmt.Sprintf("job: embedded recipe %s: %v", name, err))
@@ -234,7 +235,7 @@ func (s Spec) ShardWarning(shards int) string {
 	if shards > 0 {
 		actual = "shards have " + describeShardSize(s.split(shards))
 	}
-	if s.BatchSize%perGPU == 0 && s.BatchSize/perGPU <= s.MaxShards() {
+	if s.BatchSize%perGPU == 0 {
 		fix = fmt.Sprintf("--shards %d", s.BatchSize/perGPU)
 	}
 	return fmt.Sprintf("%s, but recipe %s has %d per GPU; batch norm statistics are per shard, so results may differ: %s matches the authors",

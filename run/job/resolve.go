@@ -58,37 +58,45 @@ func File(name string, content []byte) Layer {
 
 // applyFile sets the options of a parsed job file.
 func applyFile(s *Spec, name string, mapping *ast.MappingNode) error {
-	// A run's job.yaml lists the defaults too, so its keys do not count as explicit.
-	isRunFile := listsDefaults(mapping)
-	stopOnPlateau := s.StopOnPlateau
-	if isRunFile {
-		// Options that the run's version lacked get the values that it used.
-		s.fillMissingKeys(hasKeys(mapping, "val-size"))
+	if !listsDefaults(mapping) {
+		return setEntries(s, name, mapping, s.MarkExplicit)
 	}
 
+	stopOnPlateau := s.StopOnPlateau
+	s.fillMissingKeys(hasKeys(mapping, "val-size"))
+	// A run's job.yaml lists the defaults too, so its keys do not count as explicit.
+	if err := setEntries(s, name, mapping, func(Option) {}); err != nil {
+		return err
+	}
+	s.migrateInputOptions()
+	if s.EarlyStop == 0 { // a run without early stopping has no rule for it to keep
+		s.StopOnPlateau = stopOnPlateau
+	}
+	return nil
+}
+
+// setEntries applies the entries of a job file to s, and calls onSet after each.
+func setEntries(s *Spec, name string, mapping *ast.MappingNode, onSet func(Option)) error {
 	anchors := make(map[string]string)
 	for _, entry := range mapping.Values {
 		if err := setEntry(s, entry, anchors); err != nil {
 			return fmt.Errorf("%w: job file %s line %d: %w", ErrConfig, name, lineNumber(entry.Key), err)
 		}
 		o, _ := FindOption(entry.Key.GetToken().Value)
-		if !isRunFile {
-			s.MarkExplicit(o)
-		}
-	}
-
-	if isRunFile && s.EarlyStop == 0 { // a run without early stopping has no rule for it to keep
-		s.StopOnPlateau = stopOnPlateau
+		onSet(o)
 	}
 	return nil
 }
 
 // ParseFile returns the entries of a job file, or nil if it is empty or invalid.
-func ParseFile(name string, content []byte) (*ast.MappingNode, error) {
-	if mapping := parseFlatFile(string(content)); mapping != nil {
-		return mapping, nil
+func ParseFile(name string, content []byte) (mapping *ast.MappingNode, err error) {
+	if mapping = parseFlatFile(string(content)); mapping == nil {
+		mapping, err = parseYAML(name, content)
 	}
-	return parseYAML(name, content)
+	if mapping != nil {
+		dropRetiredKeys(mapping)
+	}
+	return mapping, err
 }
 
 func parseYAML(name string, content []byte) (*ast.MappingNode, error) {
@@ -266,14 +274,13 @@ func wrapYAMLError(name string, err error) error {
 	return fmt.Errorf("%w: job file %s: %w", ErrConfig, name, err)
 }
 
-// YAML encodes s as a job file, which File decodes to the same Spec. It omits keys that have no effect and that
-// earlier versions reject.
+// YAML encodes s as a job file, which File decodes to the same Spec.
 func (s Spec) YAML() ([]byte, error) {
 	out, err := yaml.Marshal(s)
 	if err != nil {
 		return nil, fmt.Errorf("write job as YAML: %w", err)
 	}
-	return s.omitKeysForDowngrade(out), nil
+	return out, nil
 }
 
 // IsRunFile reports whether a job file lists the defaults too, as those that runs of all versions write.

@@ -127,17 +127,12 @@ func (s Spec) shrinksNothing() bool {
 }
 
 // updateDerivedSizes updates val-size after a change of image-size, and scale after a change of val-size, unless
-// they are explicit. resized reports whether the user changed image-size. A job that gets its first val-size
-// switches to validating from the original files.
+// they are explicit. resized reports whether the user changed image-size.
 func (s *Spec) updateDerivedSizes(before Spec, resized bool) {
-	if before.Legacy().ValSizeFromPack && !s.Legacy().ValSizeFromPack {
-		s.ValFrom = ValFromFiles
-	}
-
 	old, _ := ParseSizes(before.ImageSize)
 	sizes, _ := ParseSizes(s.ImageSize) // nil for auto
 	scaleFollows := s.Input().Resize != 0 && !s.IsExplicit("scale") && s.Scale == before.Scale
-	valSizeFollows := !s.Legacy().ValSizeFromPack && !s.IsExplicit("val-size") && s.ValSize == before.ValSize
+	valSizeFollows := !s.IsExplicit("val-size") && s.ValSize == before.ValSize
 	if resized && sizes.Max() != old.Max() && valSizeFollows {
 		s.ValSize = Auto
 		if scaleFollows && s.Recipe != RecipeCourse && sizes != nil { // with a resize, validate at the largest training size

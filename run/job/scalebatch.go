@@ -58,7 +58,7 @@ func roundScaled(v float64) float64 {
 // SuggestBatch returns the flags for a batch whose shards fill a GPU. Unlike --scale-batch, they also override
 // the values of job files and of resumed runs.
 func (s Spec) SuggestBatch(shards int) string {
-	batch := sharding.MinGPUImages * min(shards, s.MaxShards())
+	batch := sharding.MinGPUImages * shards
 	scaled := s.withScaledBatch(float64(batch) / float64(s.BatchSize))
 
 	flags := fmt.Sprintf("--batch-size %d --lr %.3g", scaled.BatchSize, scaled.LR)

@@ -7,8 +7,7 @@ import (
 	"strings"
 )
 
-// This file accepts the spellings that users know from other tools. Jobs store the canonical form,
-// which earlier versions can read.
+// This file accepts the spellings that users know from other tools. Jobs store the canonical form.
 
 var (
 	cudaDevice   = regexp.MustCompile(`^cuda(?::(\d+))?$`)

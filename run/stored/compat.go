@@ -67,6 +67,15 @@ func rehashModels(ancestors []ancestor, s Source, spec job.Spec) {
 	}
 }
 
+// dropUncomparedOptions removes the options that releases up to 4cec4eef recorded for ancestors, and tables do not compare.
+func dropUncomparedOptions(ancestors []ancestor) {
+	for _, a := range ancestors {
+		for _, name := range []string{"class-aliases", "class-indices", "unbiased-sum"} {
+			delete(a.Training.Options, name)
+		}
+	}
+}
+
 // readInputGraph returns the graph in the run's copy of a checkpoint, or "".
 func readInputGraph(s Source, path string) string {
 	name, err := filepath.Rel(s.Dir, path)

@@ -35,8 +35,9 @@ const (
 
 // ignoredOptions returns the options that do not define an experiment, or that others stand for.
 func ignoredOptions() []string {
-	return append(incidentalOptions(), strings.Fields(`name seed coarse-sum shard-changes resume given series replay
-		graph hyperparameters method-graph method-source method-code init-by-seed ties-by-loss method-start revised-reading reading-revisions hold-out-versions`)...)
+	return append(incidentalOptions(), strings.Fields(`name seed shard-changes resume given series replay
+		graph hyperparameters method-graph method-source method-code init-by-seed ties-by-loss method-start revised-reading reading-revisions hold-out-versions
+		class-aliases class-indices`)...)
 }
 
 // incidentalOptions returns the user's options that affect only the rounding, or what a run writes.
@@ -50,7 +51,7 @@ func machineOptions() []string { return []string{"shards", "reshard-after", "val
 // inputOptions returns the options that are read from the job file, because workers log their own paths, and
 // no initial weights after a resume.
 func inputOptions() []string {
-	return strings.Fields("data val-data labels extra-data teacher init init-partial pretrained class-aliases class-indices")
+	return strings.Fields("data val-data labels extra-data teacher init init-partial pretrained")
 }
 
 // namesByHash returns, for each hash of an input's content, the options that only name that input.

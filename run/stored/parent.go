@@ -131,6 +131,7 @@ func (r *Run) readAncestors(s Source, spec job.Spec) {
 	}
 
 	rehashModels(record.Ancestors, s, spec)
+	dropUncomparedOptions(record.Ancestors)
 	r.ancestors = selectBranch(record.Ancestors, parentPath)
 	if len(r.ancestors) == 0 {
 		r.ancestors = r.deriveAncestors(s, spec)

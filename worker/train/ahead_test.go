@@ -83,7 +83,7 @@ func TestAttackAheadWithNarrowSumsMatchesPyTorch(t *testing.T) {
 	})
 	t.Run("unbiased", func(t *testing.T) {
 		rule := sumRule{Shards: 16, Bits: 8, Step: 2, Offsets: true, Limit: 31, Dither: true}
-		compareAheadWithPyTorch(t, "batch-size: 16; sum-bits: 6; unbiased-sum: true; coarse-sum: true", rule)
+		compareAheadWithPyTorch(t, "batch-size: 16; sum-bits: 6", rule)
 	})
 }
 

@@ -22,7 +22,7 @@ func (v *Validator) isBest(val score.Score, robust score.BatchMetrics) bool {
 	j := v.state.Job
 	history := &v.state.History
 	if !j.canBeBest(v.state.Position.Epoch + 1) {
-		return j.usesLegacyBest() // That rule keeps the latest non-adversarial epoch until there is an adversarial one.
+		return false
 	}
 	best := &history.Best
 	noBestYet := best.Epoch == 0 && best.Top1 == 0
@@ -146,9 +146,6 @@ func (j *Job) canBeBest(epochs int) bool {
 	}
 	if !j.Spec.IsAdversarial() || epochs >= j.Spec.Epochs {
 		return true
-	}
-	if j.usesLegacyBest() {
-		return epochs > j.Spec.AdvStart
 	}
 	updatesPerEpoch := j.StepsPerEpoch() * j.Spec.Replays()
 	return float64((epochs-j.Spec.AdvStart)*updatesPerEpoch-1) >= j.Spec.AdvWarmup*float64(updatesPerEpoch)

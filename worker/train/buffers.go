@@ -92,7 +92,6 @@ type Buffers struct {
 
 	env         *Env
 	totalShards int                 // of the job
-	coarse      bool                // job.Spec.CoarseSum
 	narrowing   allreduce.Narrowing // of the gradients; the rest of a vector keeps 32 bits
 
 	shards   map[int]*Vector // reserved for the current step, by shard
@@ -109,7 +108,6 @@ type Buffers struct {
 // allocate sets the layout and creates the report.
 func (b *Buffers) allocate(s *ops.Scope, st *State) {
 	b.Layout = newLayout(st)
-	b.coarse = st.Job.Spec.CoarseSum
 	b.narrowing = st.Job.Spec.SumNarrowing(b.Layout.Grads)
 	b.report = s.Release(s.Zeros(ops.Float64, int64(reportOffset(b.totalShards))))
 }

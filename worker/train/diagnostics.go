@@ -90,17 +90,12 @@ func EpochWarnings(st *State, d Diagnostics) []string {
 	if 2*d.Training.ZeroGradient <= d.Training.Images {
 		d.Training.ZeroGradient = 0
 	}
-	out := slices.Concat(
+	return slices.Concat(
 		AttackSettingWarnings(st),
 		withSubject("training attack", d.Training.Warnings(className)),
 		withSubject(heldOutAttackName+" on held-out images", d.HeldOut.Warnings(className)),
 		withSubject("validation", d.Clean.Warnings(className)),
 	)
-	bestEpoch := st.History.Best.Epoch
-	if bestEpoch == st.Position.Epoch && float64(bestEpoch-spec.AdvStart) < spec.AdvWarmup {
-		out = append(out, "best checkpoint: eps warm-up: it was trained with less than the final eps; this job is from an earlier version and keeps that version's choice")
-	}
-	return out
 }
 
 // AttackSettingWarnings returns the EpochWarnings that follow from the settings of the training attack alone.

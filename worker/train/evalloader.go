@@ -30,8 +30,7 @@ func evalLoaderConfig(st *State) EvalLoaderConfig {
 	spec := &st.Job.Spec
 	return EvalLoaderConfig{
 		BatchSize: spec.ValBatch, totalShards: st.Job.ShardsAt(st.Position),
-		// Jobs of earlier releases resize with the training filter instead of Pillow's.
-		View:     augment.EvalTransform{Input: st.Job.Input, Seed: spec.Seed, Epoch: st.Position.Epoch, LegacyResize: spec.Legacy().ResizeWithoutPillow},
+		View:     augment.EvalTransform{Input: st.Job.Input, Seed: spec.Seed, Epoch: st.Position.Epoch},
 		BFloat16: spec.Precision == job.BF16, ChannelsLast: spec.ChannelsLast, Device: st.env.Device,
 	}
 }

@@ -62,9 +62,8 @@ func heldOutAttackConfig(j *Job) (c training.Config, err error) {
 
 // heldOutAttackOptions returns the options of PGD, with the norm and final eps of the training attack.
 func (j *Job) heldOutAttackOptions() attack.Options {
-	// PlainLoss selects the unmodified loss, which jobs of earlier releases attack.
 	return attack.Options{
-		Norm: j.heldOutAttack.Norm, Eps: j.heldOutAttack.Eps, PlainLoss: j.heldOutAttack.PlainLoss, Start: attack.StartUniform, EarlyStop: true,
+		Norm: j.heldOutAttack.Norm, Eps: j.heldOutAttack.Eps, Start: attack.StartUniform, EarlyStop: true,
 		Steps: HeldOutAttackSteps, StepSize: heldOutTotalStepSize * j.heldOutAttack.Eps / HeldOutAttackSteps,
 	}
 }
@@ -100,7 +99,7 @@ func (v *Validator) evalRobustBatch(ctx context.Context, b *loader.Batch) (EvalR
 		if err := s.Err(); err != nil {
 			return err
 		}
-		out.HeldOut = HeldOutMetrics{Clean: v.scoreLogits(clean, b.Labels), Robust: v.scoreLogits(attacked, b.Labels)}
+		out.HeldOut = HeldOutMetrics{Clean: score.Evaluate(clean, b.Labels), Robust: score.Evaluate(attacked, b.Labels)}
 		out.Diagnostics.Clean = attack.DiagnosePredictions(clean, b.Labels)
 		return nil
 	})

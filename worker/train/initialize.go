@@ -98,7 +98,7 @@ func logInputFormat(env *Env, j *Job) {
 	if j.hadAutoSize { // The job was submitted without its dataset, so the format has not been printed yet.
 		env.Log("input", fmt.Sprintf("input %s; image-size %s", j.Input, j.Spec.ImageSize), false)
 	}
-	if warning := j.Spec.ValSizeWarning(j.Input.Size, j.Data.Train.DatasetInfo()); warning != "" {
+	if warning := j.Spec.ValSizeWarning(); warning != "" {
 		env.Log("images", warning, true)
 	}
 }

@@ -9,7 +9,9 @@ import (
 	"mp/attack/training"
 	"mp/data"
 	"mp/data/input"
+	"mp/data/layout/reading"
 	"mp/data/pack"
+	"mp/internal/arithmetic"
 	"mp/internal/sharding"
 	"mp/model/optim"
 	"mp/run/job"
@@ -40,6 +42,7 @@ func newJob(c Config) (*Job, error) {
 	if err := j.Spec.Validate(); err != nil {
 		return nil, err
 	}
+	j.Spec.ArithmeticRevision = arithmetic.Revision
 	j.shardChanges = j.Spec.RecordedShardChanges()
 	if t, v := len(c.Data.Train.Classes()), len(c.Data.Val.Classes()); t != v {
 		return nil, fmt.Errorf("train: %s has %d classes and %s has %d; pack both from the same folder: %w",
@@ -61,16 +64,8 @@ func newJob(c Config) (*Job, error) {
 	}
 	j.Spec.Orientation = packed.Orientation
 	j.Input = packed.Input()
-	// Jobs of earlier releases derive the validation size from the pack.
-	if j.Spec.Legacy().ValSizeFromPack {
-		j.Input.Size = j.Sizes.LegacyValSize(j.Data.Val.ImageSize())
-	}
 
-	var versions map[int32][]int32
-	if j.Spec.HoldOutVersions {
-		versions = j.Data.Train.GroupVersions()
-	}
-	if j.HeldOut, err = data.HoldOutGroups(j.Data.Train, j.Spec.AdvWatchImages, versions); err != nil {
+	if j.HeldOut, err = selectHeldOut(j); err != nil {
 		return nil, fmt.Errorf("--adv-watch-images: %w", err)
 	}
 	if j.Sampler, err = newSampler(j); err != nil {
@@ -93,6 +88,17 @@ func newJob(c Config) (*Job, error) {
 		return j, err
 	}
 	return j, j.method.CheckStateSize(classes, j.Sampler.DatasetLen())
+}
+
+// selectHeldOut returns the held-out images. The versions of a photo stay together, unless that would take a whole class.
+func selectHeldOut(j *Job) ([]int32, error) {
+	spec := &j.Spec
+	if spec.HoldOutVersions && spec.AdvWatchImages > 0 && spec.GroupColumn != reading.None {
+		if heldOut, err := data.HoldOutGroups(j.Data.Train, spec.AdvWatchImages, j.Data.Train.GroupVersions()); err == nil {
+			return heldOut, nil
+		}
+	}
+	return data.HoldOut(j.Data.Train, spec.AdvWatchImages)
 }
 
 // newSampler returns the sampler over the training images that are not held out, and the extra data.
@@ -126,7 +132,7 @@ func newAttackMethods(spec job.Spec) (own, pgd *training.Method, err error) {
 	starts := map[string]attack.Start{job.InitUniform: attack.StartUniform, job.InitNormal: attack.StartNormal}
 	c := training.Config{
 		Strategy: spec.Adversarial, Steps: spec.AdvSteps, Beta: spec.AdvBeta, Smoothing: spec.LabelSmoothing,
-		PlainLoss: spec.Legacy().PlainAttackLoss, KeepBest: spec.KeepsBestIterate(), Start: starts[spec.AttackInit()],
+		KeepBest: spec.KeepsBestIterate(), Start: starts[spec.AttackInit()],
 	}
 	if spec.AdvNorm == job.AdvL2 {
 		c.Norm = attack.L2

@@ -12,6 +12,7 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/data/input"
+	"mp/internal/arithmetic"
 	"mp/internal/plain"
 	"mp/model/network"
 	"mp/ops"
@@ -70,9 +71,10 @@ func (r *resumer) restore(s *ops.Scope) error {
 	if d := st.env.Device.Libraries().Difference(meta.Versions); d != "" {
 		st.env.Log("resume", fmt.Sprintf("resuming with %s: the weights may differ in the last bits from those of an uninterrupted run", d), true)
 	}
-	isEarlierGPURun := meta.Libtorch == "" && !st.env.Device.IsCPU()
-	if isEarlierGPURun && r.saved.MayMeetLibtorchBugs() {
-		st.env.Log("resume", "this run may have to be repeated: "+job.WrongGPUGradients, true)
+	hasOtherArithmetic := len(meta.Job) > 0 && r.saved.ArithmeticRevision != arithmetic.Revision
+	if hasOtherArithmetic && meta.Epoch < r.job.Spec.Epochs {
+		st.env.Log("resume", "another version of mp trained this run so far: it continues with this version's arithmetic, "+
+			"so its weights may differ from those of an uninterrupted run (see `mp help upgrading`)", true)
 	}
 	st.Origin.Checkpoint = &metrics.State{Epoch: meta.Epoch, Update: meta.Step, Replay: savedReplay(r.ckpt), SHA256: checkpoint.Digest(r.ckpt.Model)}
 	if len(meta.Ledger) > 0 {
@@ -189,7 +191,7 @@ func (r *resumer) restoreReplay() error {
 func (r *resumer) restoreBest(inRunDir bool) error {
 	history := &r.state.History
 	meta := r.ckpt.Meta
-	// Jobs of earlier releases have no ValSize, so compare the effective sizes.
+	// The checkpoint has the size at which it was validated, which a migrated job only estimates.
 	saved := r.saved
 	current := r.job.Spec
 	saved.ValSize = strconv.Itoa(cmp.Or(meta.Images.Size, input.MiniPlacesSize))

@@ -178,7 +178,7 @@ func (b *Buffers) releaseShardsIf(selected func(shard int) bool) {
 
 // Format returns the fixed-point format of the current step's sum.
 func (b *Buffers) Format() allreduce.Format {
-	return allreduce.NewFormat(b.totalShards, b.coarse).Narrow(b.totalShards, b.narrowing)
+	return allreduce.NewFormat(b.totalShards).Narrow(b.totalShards, b.narrowing)
 }
 
 // DeviceTerms returns the terms of a sum on the device: the vectors of Terms.Shards, and then any accumulator.
@@ -198,7 +198,7 @@ func (b *Buffers) DeviceTerms(shards []int) ops.FixedTerms {
 // Terms returns this worker's contribution to a sum over the ring. shards must be reserved, and either none or all of its
 // non-empty ones, in the order of computing. For vectors in device memory the caller sets Source.
 func (b *Buffers) Terms(shards []int) allreduce.Terms {
-	terms := allreduce.Terms{Total: b.totalShards, Coarse: b.coarse, Narrowing: b.narrowing, Shards: shards}
+	terms := allreduce.Terms{Total: b.totalShards, Narrowing: b.narrowing, Shards: shards}
 	if last := len(shards) - 1; b.memory.storage == accumulated && last > 0 {
 		terms.Shards = shards[last:]
 		terms.Accumulator = accumulatedShards{b.memory.accumulator, b.env.Device, shards[:last]}

@@ -44,7 +44,7 @@ func TestShardsTakeAtMostFourGradients(t *testing.T) {
 	for shards, assignments := range map[int][][2]int{4: {{1, 4}, {0, 4}, {0, 2}}, 5: {{0, 5}}, 32: {{0, 3}, {3, 6}, {0, 32}, {4, 8}, {1, 4}}} {
 		t.Run(fmt.Sprint(shards, " shards"), func(t *testing.T) {
 			s := testjob.Cheap(t)
-			s.Shards, s.BatchSize, s.CoarseSum = shards, shards, true
+			s.Shards, s.BatchSize = shards, shards
 			r := newReplica(t, s, p)
 			gradient := int64(4 * r.Stepper.Buffers.Layout.Length)
 			without := ops.HostMemory().Used - gradient // The sum exists already.

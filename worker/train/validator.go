@@ -70,7 +70,7 @@ func (v *Validator) evalBatch(ctx context.Context, b *loader.Batch) (EvalResult,
 	if err != nil {
 		return EvalResult{}, err
 	}
-	out := EvalResult{Val: v.scoreLogits(logits, b.Labels)}
+	out := EvalResult{Val: score.Evaluate(logits, b.Labels)}
 	if v.state.Job.Spec.SelectsByClassMetric() {
 		out.Predictions = predictClasses(logits, b.Labels)
 	}
@@ -95,14 +95,6 @@ func (v *Validator) computeLogits(ctx context.Context, b *loader.Batch) (logits 
 		return nil
 	})
 	return logits, err
-}
-
-// scoreLogits computes the metrics of logits [N K], with the job's rule for ties.
-func (v *Validator) scoreLogits(logits []float32, labels []int64) score.BatchMetrics {
-	if v.state.Job.Spec.Legacy().TiesCountAsCorrect {
-		return score.EvaluateWithTies(logits, labels)
-	}
-	return score.Evaluate(logits, labels)
 }
 
 // commit records a validation, advances the epoch and updates the best result. After catastrophic

@@ -162,8 +162,7 @@ func TestBestEpochHasFinalEps(t *testing.T) {
 		start       int
 		warmup      float64
 		stop        int
-		resumedBest int  // the run is resumed after this epoch, which is its best
-		released    bool // the job is from an earlier version
+		resumedBest int // the run is resumed after this epoch, which is its best
 		best, ended int
 	}{
 		{name: "no warm-up", best: 1, ended: 6},
@@ -173,14 +172,9 @@ func TestBestEpochHasFinalEps(t *testing.T) {
 		{name: "warm-up to the end", warmup: 6, best: 6, ended: 6},
 		{name: "early stopping", warmup: 3, stop: 1, best: 4, ended: 5},
 		{name: "resumed with a best from the warm-up", warmup: 3, stop: 1, resumedBest: 1, best: 4, ended: 5},
-		{name: "released", warmup: 3, released: true, best: 4, ended: 6},
-		{name: "released, whose weights depend on its best", warmup: 3, stop: 1, released: true, best: 1, ended: 2},
 	} {
 		s := testjob.WithHeldOut(t, job.WatchWarn)
 		s.Epochs, s.AdvStart, s.AdvWarmup, s.EarlyStop, s.ValSize = 6, c.start, c.warmup, c.stop, "32"
-		if c.released {
-			s.ValSize = ""
-		}
 		r := newReplica(t, s, testjob.Images(t))
 		r.State.Position = train.Position{Step: c.resumedBest * r.Job.StepsPerEpoch(), Epoch: c.resumedBest}
 		if c.resumedBest > 0 {
@@ -195,10 +189,6 @@ func TestBestEpochHasFinalEps(t *testing.T) {
 			}
 			if e := r.State.History.Best.Epoch; e != c.resumedBest && e != c.best {
 				t.Errorf("%s: after epoch %d the best is %d, want none or %d", c.name, r.State.Position.Epoch, e, c.best)
-			}
-			warned := strings.Contains(strings.Join(train.EpochWarnings(r.State, train.Diagnostics{}), ""), "eps warm-up")
-			if want := r.State.Position.Epoch == 1 && c.released && c.stop > 0; warned != want {
-				t.Errorf("%s: epoch %d warns of the warm-up: %t", c.name, r.State.Position.Epoch, warned)
 			}
 		}
 		if r.State.History.Best.Epoch != c.best || r.State.Position.Epoch != c.ended {

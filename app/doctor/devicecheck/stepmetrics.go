@@ -51,9 +51,9 @@ func computeStepMetrics(ctx context.Context, d *ops.Device) (out []float64, err 
 		s.WriteMetrics(logits, ops.From(s, labels, images), loss, ops.From(s, []int64{1<<40 + 3}, 1), report, 1, limbBuffer)
 
 		var sums []float64
-		for _, narrowing := range []allreduce.Narrowing{{Bits: 8, Nearest: true}, {Bits: 6}} {
+		for _, narrowing := range []allreduce.Narrowing{{Bits: 8}, {Bits: 6}} {
 			narrowing.Len = 2 * ops.FixedBlock
-			sumFourShards(s, sum, allreduce.NewFormat(8, true).Narrow(8, narrowing), report)
+			sumFourShards(s, sum, allreduce.NewFormat(8).Narrow(8, narrowing), report)
 			sums = append(sums, ops.Values[float64](s, sum)...)
 		}
 

@@ -56,9 +56,6 @@ func (s *submission) checkSameJob(ctx context.Context, existing *mppb.Job) error
 func (s *submission) compareOptions(existing *mppb.Job, stored job.Spec) (differences []string) {
 	hasFingerprint := existing.Fingerprint != ""
 	differing := launch.DifferingOptions(stored, s.spec, s.plan.Explicit)
-	if legacy := launch.DifferingOptions(stored, s.plan.LegacySpec, s.plan.Explicit); len(legacy) < len(differing) {
-		differing = legacy
-	}
 
 	sameExplicit := slices.Equal(existing.Explicit, s.request.Explicit)
 	for _, o := range job.Options() {

@@ -130,16 +130,8 @@ func (s Score) Validation(epoch, epochs, update int) metrics.Validation {
 
 // Evaluate computes the accuracy and loss of logits [N K]. The prediction is the argmax, so only one
 // of several tied classes is correct.
-func Evaluate(logits []float32, labels []int64) BatchMetrics { return evaluate(logits, labels, true) }
-
-// EvaluateWithTies is like Evaluate, but every class that ties for the highest logit counts as a
-// prediction.
-func EvaluateWithTies(logits []float32, labels []int64) BatchMetrics {
-	return evaluate(logits, labels, false)
-}
-
-func evaluate(logits []float32, labels []int64, argmax bool) BatchMetrics {
-	t := countCorrect(logits, labels, argmax)
+func Evaluate(logits []float32, labels []int64) BatchMetrics {
+	t := countCorrect(logits, labels)
 	t.SetLoss(CrossEntropy(logits, labels), len(labels))
 	return t
 }
@@ -170,7 +162,7 @@ func CrossEntropy(logits []float32, labels []int64) float64 {
 // countCorrect counts the top-1 and top-5 hits of logits [N K]. An image is a top-1 hit if no class
 // has a greater logit than its label. A NaN logit ranks above the label, and a label's NaN logit
 // below every class. With argmax, a tie goes to the lower class index, as in PyTorch.
-func countCorrect(logits []float32, labels []int64, argmax bool) BatchMetrics {
+func countCorrect(logits []float32, labels []int64) BatchMetrics {
 	var t BatchMetrics
 	if len(labels) == 0 {
 		return t
@@ -182,7 +174,7 @@ func countCorrect(logits []float32, labels []int64, argmax bool) BatchMetrics {
 		labelLogit := row[label]
 		above := 0
 		for class, v := range row {
-			winsTie := argmax && v == labelLogit && int64(class) < label
+			winsTie := v == labelLogit && int64(class) < label
 			if !(v <= labelLogit) || winsTie { // true if either is NaN
 				above++
 			}

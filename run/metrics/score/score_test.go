@@ -8,7 +8,7 @@ import (
 )
 
 func TestAccuracy(t *testing.T) {
-	got := score.EvaluateWithTies([]float32{3, 1, 2, 0, 5, 9}, []int64{0, 1}).Score()
+	got := score.Evaluate([]float32{3, 1, 2, 0, 5, 9}, []int64{0, 1}).Score()
 	if got.Top1 != 50 || got.Top5 != 100 || got.Images != 2 {
 		t.Errorf("got %+v, want one of two images correct", got)
 	}
