@@ -245,9 +245,6 @@ func (m *Model) Forward(s *ops.Scope, x torch.Tensor, mode Mode) torch.Tensor {
 	if m.options.Kernels.TunedGPULayers {
 		return s.WithTunedGPULayers(forward)
 	}
-	if m.options.Kernels.FusedGPULayers {
-		return s.WithFusedGPULayers(forward)
-	}
 	return s.Run(forward)
 }
 

@@ -53,7 +53,7 @@ func (s *Scope) BatchNorm(x torch.Tensor, n Norm, training bool) torch.Tensor {
 
 // BatchNormReLU returns max(BatchNorm(x) + residual, 0); residual may be undefined. For
 // channels-last float32 on a CPU it is one fused kernel, bit-identical to the three separate
-// operations. For a GPU, see WithFusedGPULayers.
+// operations. For a GPU, see WithTunedGPULayers.
 func (s *Scope) BatchNormReLU(x torch.Tensor, n Norm, residual torch.Tensor, training bool) torch.Tensor {
 	if y, ok := s.tryFusedNorm(x, n, residual, training, activationReLU); ok {
 		return y

@@ -2,38 +2,27 @@ package ops
 
 import torch "github.com/wangkuiyi/gotorch"
 
-// WithFusedGPULayers is like Run, but on a GPU the batch norms and max pools that f calls use mp's fused kernels
-// (csrc/fusedgpu.cc) for channels-last inputs. They move less memory than libtorch's layers and round differently.
-// It has no effect on a CPU, under WithDoubleBackward, or after Device.DisableKernels.
-func (s *Scope) WithFusedGPULayers(f func(c *Scope) torch.Tensor) torch.Tensor {
-	return s.Run(func(c *Scope) torch.Tensor {
-		c.fusedGPULayers = true
-		return f(c)
-	})
-}
-
-// WithTunedGPULayers is like WithFusedGPULayers, and also fuses BatchNormSiLU, LayerScale and float32 attention, and spreads
-// the sums of small batch norms over more blocks. Each of these changes the rounding.
+// WithTunedGPULayers is like Run, but on a GPU the batch norms, layer scales and max pools that f calls use mp's fused kernels
+// (csrc/fusedgpu.cc) for channels-last inputs, and float32 attention is fused. They move less memory than libtorch's layers
+// and round differently. It has no effect on a CPU, under WithDoubleBackward, or after Device.DisableKernels.
 func (s *Scope) WithTunedGPULayers(f func(c *Scope) torch.Tensor) torch.Tensor {
-	return s.WithFusedGPULayers(func(c *Scope) torch.Tensor {
+	return s.Run(func(c *Scope) torch.Tensor {
 		c.tunedGPULayers = true
 		return f(c)
 	})
 }
 
 // UsesTunedGPULayers reports whether WithTunedGPULayers is in effect.
-func (s *Scope) UsesTunedGPULayers() bool { return s.tunedGPULayers && s.usesFusedGPULayers() }
-
-func (s *Scope) usesFusedGPULayers() bool {
+func (s *Scope) UsesTunedGPULayers() bool {
 	d := s.device
-	return s.fusedGPULayers && !d.IsCPU() && !d.doubleBackward && d.recorder == nil
+	return s.tunedGPULayers && !d.IsCPU() && !d.doubleBackward && d.recorder == nil
 }
 
 // Fork returns x for the second of two layers that read it, such as a residual block's shortcut. If a fused GPU layer
 // computed x, the result is an alias, and that layer's backward kernel adds the two gradients. The gradient with
 // respect to x itself then lacks the alias's part. Otherwise the result is x.
 func (s *Scope) Fork(x torch.Tensor) torch.Tensor {
-	if !s.usesFusedGPULayers() {
+	if !s.UsesTunedGPULayers() {
 		return x
 	}
 	return s.call("mp::fork", x)
@@ -41,7 +30,7 @@ func (s *Scope) Fork(x torch.Tensor) torch.Tensor {
 
 // tryFusedGPULayer runs an operation of csrc/fusedgpu.cc. ok is false if the caller must use libtorch's layers.
 func (s *Scope) tryFusedGPULayer(name string, args ...any) (y torch.Tensor, ok bool) {
-	if !s.usesFusedGPULayers() {
+	if !s.UsesTunedGPULayers() {
 		return torch.Tensor{}, false
 	}
 	y = s.callMulti(name, 1, args...)[0]
@@ -50,8 +39,7 @@ func (s *Scope) tryFusedGPULayer(name string, args ...any) (y torch.Tensor, ok b
 
 // tryFusedGPUNorm is tryFusedNorm on a GPU.
 func (s *Scope) tryFusedGPUNorm(x torch.Tensor, n Norm, residual torch.Tensor, training bool, activation int) (y torch.Tensor, ok bool) {
-	hasKernel := activation != activationSiLU || s.tunedGPULayers
-	if !s.usesFusedGPULayers() || !hasKernel {
+	if !s.UsesTunedGPULayers() {
 		return torch.Tensor{}, false
 	}
 
@@ -64,7 +52,7 @@ func (s *Scope) tryFusedGPUNorm(x torch.Tensor, n Norm, residual torch.Tensor, t
 	}
 
 	out := s.callMulti("mp::fused_batch_norm", 2, x, n.Weight, n.Bias, n.Mean, n.Var, &residual,
-		training, n.constants().Momentum, n.constants().Eps, activation, s.tunedGPULayers, &known)
+		training, n.constants().Momentum, n.constants().Eps, activation, &known)
 	y = out[0]
 	constants := out[1]
 	if usesCache && !Defined(known) {
@@ -76,10 +64,8 @@ func (s *Scope) tryFusedGPUNorm(x torch.Tensor, n Norm, residual torch.Tensor, t
 // LayerScale returns x * scale + residual for a scale of C elements (Touvron et al., 2021). x is [N C H W] if isImages, and
 // otherwise [... C].
 func (s *Scope) LayerScale(x, scale, residual torch.Tensor, isImages bool) torch.Tensor {
-	if s.tunedGPULayers {
-		if y, ok := s.tryFusedGPULayer("mp::fused_layer_scale", x, scale, residual, isImages); ok {
-			return y
-		}
+	if y, ok := s.tryFusedGPULayer("mp::fused_layer_scale", x, scale, residual, isImages); ok {
+		return y
 	}
 	shape := []int64{-1}
 	if isImages {

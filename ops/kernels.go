@@ -8,6 +8,5 @@ type Kernels struct {
 	TunedProducts  bool // custom CPU matrix products for Muon and convolutions; see ConvGeometry.Tuned
 	PackedLayers   bool // packed CPU kernels for exported graphs and for frozen weights; see PackedLayer
 	FreeRounding   bool // packed kernels that no run uses, so that their rounding may change between versions
-	FusedGPULayers bool // fused batch norm and max pool on a GPU; see Scope.WithFusedGPULayers
-	TunedGPULayers bool // the same and more; see Scope.WithTunedGPULayers
+	TunedGPULayers bool // fused batch norm, layer scale, max pool and attention on a GPU; see Scope.WithTunedGPULayers
 }

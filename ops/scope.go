@@ -29,7 +29,6 @@ type Scope struct {
 	err    error
 	noise  *noiseStream // see KeyNoise; nil means the device's
 
-	fusedGPULayers bool         // see WithFusedGPULayers
 	tunedGPULayers bool         // see WithTunedGPULayers
 	weights        *WeightCache // may be nil
 
@@ -59,7 +58,7 @@ func (s *Scope) Fail(err error) {
 func (s *Scope) Child() *Scope {
 	return &Scope{
 		device: s.device, parent: s, err: s.err, noise: s.noise,
-		fusedGPULayers: s.fusedGPULayers, tunedGPULayers: s.tunedGPULayers, weights: s.weights,
+		tunedGPULayers: s.tunedGPULayers, weights: s.weights,
 		thirdDerivatives: s.thirdDerivatives, observer: s.observer,
 	}
 }

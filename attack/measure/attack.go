@@ -158,11 +158,7 @@ func (n Networks) net(m *model.Model, mode model.Mode, o Config, beforeForward f
 	if !o.LibraryGPULayers && !mode.DoubleBackward {
 		forward := net.Forward
 		net.Forward = func(s *ops.Scope, z torch.Tensor) torch.Tensor {
-			withLayers := s.WithTunedGPULayers
-			if o.UntunedGPULayers {
-				withLayers = s.WithFusedGPULayers
-			}
-			return withLayers(func(c *ops.Scope) torch.Tensor { return forward(c, z) })
+			return s.WithTunedGPULayers(func(c *ops.Scope) torch.Tensor { return forward(c, z) })
 		}
 	}
 	if beforeForward != nil {

@@ -30,7 +30,7 @@ func (n Networks) CheckGPU(ctx context.Context, s *ops.Scope, checker gpucheck.C
 		}
 		isOnlyEvaluated := m == n.Models[0] && m != n.attacked()
 		return gpucheck.Network{
-			Role: role, Model: m, Variant: fmt.Sprint(in.Size, o.LibraryGPULayers, o.UntunedGPULayers),
+			Role: role, Model: m, Variant: fmt.Sprint(in.Size, o.LibraryGPULayers),
 			Forward:  func(s *ops.Scope, z torch.Tensor, _ model.Mode) torch.Tensor { return net.Forward(s, z) },
 			Channels: o.Images().Channels, Size: size, ChannelsLast: true, TF32: n.computesInTF32(s.Device()),
 			Passes: []gpucheck.Pass{{DType: cmp.Or(net.DType, dtype(n.Precision)), ImageGradient: !isOnlyEvaluated, BatchSizes: sizes}},

@@ -41,8 +41,6 @@ type Config struct {
 	Smoothing *Smoothing `json:",omitempty"`
 	// LibraryGPULayers uses libtorch's batch norm and max pool on a GPU, instead of the fused ones.
 	LibraryGPULayers bool `json:",omitempty"`
-	// UntunedGPULayers uses the kernels of --gpu-layers fused instead of tuned.
-	UntunedGPULayers bool `json:",omitempty"`
 }
 
 // Images returns the size and channels of the attacked images, to which eps refers.
@@ -51,10 +49,7 @@ func (o Config) Images() input.Spec {
 }
 
 // SetGPULayers selects the kernels of a value of --gpu-layers. An empty one means tuned.
-func (o *Config) SetGPULayers(name string) {
-	o.LibraryGPULayers = name == job.LayersLibrary
-	o.UntunedGPULayers = name == job.LayersFused
-}
+func (o *Config) SetGPULayers(name string) { o.LibraryGPULayers = name == job.LayersLibrary }
 
 // IsClean reports whether o leaves the images unchanged, as at the origin of a curve.
 func (o Config) IsClean() bool {

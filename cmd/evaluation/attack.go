@@ -162,7 +162,7 @@ func (o *attackFlags) addFlags(f *pflag.FlagSet) {
 	f.BoolVar(&o.Graphs, "cuda-graphs", true, "capture pgd and similar attacks as CUDA graphs; does not affect the results; with --coordinator, each worker's own flag applies")
 	f.IntVarP(&o.Batch, "batch-size", "b", 50, "images per batch")
 	f.Uint64Var(&o.AttackSeed, "seed", 0, "random seed")
-	f.StringVar(&o.GPULayers, "gpu-layers", job.LayersTuned, "GPU kernels, as in mp train: fused, library or tuned; they round differently")
+	f.StringVar(&o.GPULayers, "gpu-layers", job.LayersTuned, "GPU kernels, as in mp train: library or tuned, which round differently; fused is another name of tuned")
 	f.Lookup("gpu-layers").Annotations = map[string][]string{cli.FlagChoices: job.GPULayersChoices()}
 	f.BoolVar(&o.SkipGPUCheck, "skip-gpu-check", false, job.SkipGPUCheckHelp)
 

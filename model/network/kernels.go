@@ -21,8 +21,7 @@ const (
 // SelectKernels is the only translation of --conv, --layers and --gpu-layers into kernels. spec is zero for a network
 // without a job.
 //
-// The exceptions to training's choice preserve released results, so they must not be made uniform; see Kernels in
-// docs/reproducibility.md.
+// Kernels in docs/reproducibility.md lists the exceptions to training's choice.
 func SelectKernels(spec job.Spec, purpose Purpose) ops.Kernels {
 	// Each value of --layers includes the one before it: fused, tuned, packed.
 	packed := spec.Layers == job.LayersPacked
@@ -33,8 +32,7 @@ func SelectKernels(spec job.Spec, purpose Purpose) ops.Kernels {
 		LibtorchLayers: !fused,
 		TunedProducts:  tuned,
 		PackedLayers:   packed,
-		FusedGPULayers: spec.GPULayers == job.LayersFused,
-		TunedGPULayers: spec.GPULayers == job.LayersTuned,
+		TunedGPULayers: spec.GPULayers == job.LayersTuned || spec.GPULayers == job.LayersFused,
 	}
 	switch purpose {
 	case ForTeacher: // ignores --conv own and --layers library
@@ -48,7 +46,7 @@ func SelectKernels(spec job.Spec, purpose Purpose) ops.Kernels {
 		}
 		k.FreeRounding = purpose == ForPrediction
 	case ForAttack: // the same CPU kernels, however the network was trained
-		k = ops.Kernels{PackedLayers: true, FreeRounding: true, FusedGPULayers: k.FusedGPULayers, TunedGPULayers: k.TunedGPULayers}
+		k = ops.Kernels{PackedLayers: true, FreeRounding: true, TunedGPULayers: k.TunedGPULayers}
 	case ForExplanation:
 		k = ops.Kernels{}
 	}

@@ -18,7 +18,6 @@ func TestSelectKernelsKeepsReleasedChoices(t *testing.T) {
 		packed   = ops.Kernels{TunedProducts: true, PackedLayers: true}
 		untuned  = ops.Kernels{PackedLayers: true}
 		own      = ops.Kernels{OwnConv: true}
-		gpu      = ops.Kernels{FusedGPULayers: true}
 		tunedGPU = ops.Kernels{TunedGPULayers: true}
 		fastest  = ops.Kernels{PackedLayers: true, TunedGPULayers: true}
 	)
@@ -34,7 +33,7 @@ func TestSelectKernelsKeepsReleasedChoices(t *testing.T) {
 		{"fused", "own", "", own, fused, own, untuned},
 		{"", "own", "", ops.Kernels{OwnConv: true, LibtorchLayers: true}, fused, ops.Kernels{OwnConv: true, PackedLayers: true, TunedGPULayers: true}, untuned},
 		{"fused", "library", "library", fused, fused, fused, untuned},
-		{"fused", "library", "fused", gpu, gpu, gpu, ops.Kernels{PackedLayers: true, FusedGPULayers: true}},
+		{"fused", "library", "fused", tunedGPU, tunedGPU, tunedGPU, ops.Kernels{PackedLayers: true, TunedGPULayers: true}},
 		{"fused", "library", "tuned", tunedGPU, tunedGPU, tunedGPU, fastest},
 	} {
 		spec := job.Spec{Layers: c.layers, Conv: c.conv, GPULayers: c.gpuLayers}

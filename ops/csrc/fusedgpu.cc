@@ -151,10 +151,10 @@ bool is_per_channel(const at::Tensor &t, const at::Tensor &x) {
 }
 
 // Batch norm of x [N C H W], then the residual's addition and an Activation. A residual requires ReLU. The second result is the
-// constants, which a later call in evaluation mode may pass as known_constants. spread_sums changes the rounding; see kSumSpread.
+// constants, which a later call in evaluation mode may pass as known_constants.
 std::vector<at::Tensor> batch_norm(const at::Tensor &x, const at::Tensor &weight, const at::Tensor &bias, const at::Tensor &running_mean,
                                    const at::Tensor &running_var, const std::optional<at::Tensor> &optional_residual, bool training, double momentum,
-                                   double eps, int64_t activation_code, bool spread_sums, const std::optional<at::Tensor> &known_constants) {
+                                   double eps, int64_t activation_code, const std::optional<at::Tensor> &known_constants) {
   const auto activation = static_cast<Activation>(activation_code);
   const bool relu = activation == Activation::relu;
   const std::optional<DType> dtype = activation_dtype(x);
@@ -165,7 +165,7 @@ std::vector<at::Tensor> batch_norm(const at::Tensor &x, const at::Tensor &weight
   const bool residual_fits = !residual.defined() || (relu && activation_dtype(residual) == dtype && residual.device() == x.device() && residual.sizes() == x.sizes());
   if (!has_parameters || !residual_fits || (training && rows == 1)) return {};
 
-  const Tiling tiling = make_tiling(*dtype, rows, c, spread_sums ? kSumSpread : kNoSpread);
+  const Tiling tiling = make_tiling(*dtype, rows, c, kSumSpread);
   const bool needs_backward = ag::compute_requires_grad(x, weight, bias, residual);
   const at::Tensor input = aligned(x), shortcut = aligned(residual), y = allocate_if(true, x.sizes(), x.options());
   const at::Tensor partial = allocate_if(training, {tiling.chunks, 2, c}, weight.options());
@@ -285,7 +285,7 @@ std::vector<at::Tensor> max_pool(const at::Tensor &x, int64_t window, int64_t st
 TORCH_LIBRARY_FRAGMENT(mp, library) {
   library.def(
       "fused_batch_norm(Tensor x, Tensor weight, Tensor bias, Tensor running_mean, Tensor running_var, Tensor? residual, bool training, "
-      "float momentum, float eps, int activation, bool spread_sums, Tensor? known_constants) -> Tensor[]",
+      "float momentum, float eps, int activation, Tensor? known_constants) -> Tensor[]",
       &mp::fused::batch_norm);
   library.def("fused_layer_scale(Tensor x, Tensor scale, Tensor residual, bool is_images) -> Tensor[]", &mp::fused::layer_scale);
   library.def("fused_max_pool(Tensor x, int window, int stride, int padding) -> Tensor[]", &mp::fused::max_pool);

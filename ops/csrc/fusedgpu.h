@@ -35,7 +35,6 @@ struct Tiling {
 };
 
 // The blocks that a small matrix is spread over. It gets more than half as many, unless every thread is down to one row.
-constexpr int64_t kNoSpread = 1;             // for the sums of --gpu-layers fused, whose order must not change
 constexpr int64_t kSumSpread = 288;          // one or two per multiprocessor, because each chunk lengthens the final sum
 constexpr int64_t kElementwiseSpread = 576;  // for kernels without sums, whose results do not depend on the tiling
 

@@ -170,5 +170,5 @@ const (
 // DefaultSkipBad is the default of --skip-bad, the fraction of unreadable images that may be skipped.
 const DefaultSkipBad = "0.1%"
 
-// GPULayersChoices returns the values of --gpu-layers. See ops.Scope.WithFusedGPULayers and WithTunedGPULayers.
+// GPULayersChoices returns the values of --gpu-layers. fused is another name of tuned; see ops.Scope.WithTunedGPULayers.
 func GPULayersChoices() []string { return []string{LayersFused, LayersLibrary, LayersTuned} }

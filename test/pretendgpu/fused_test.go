@@ -67,7 +67,7 @@ func traceGraph(t *testing.T, host *ops.Device, arch string, classes int) *model
 func computeOn(t *testing.T, d *ops.Device, f func(s *ops.Scope) []torch.Tensor) (values [][]float32) {
 	t.Helper()
 	err := d.Do(t.Context(), func(s *ops.Scope) error {
-		s.WithFusedGPULayers(func(c *ops.Scope) torch.Tensor {
+		s.WithTunedGPULayers(func(c *ops.Scope) torch.Tensor {
 			for _, result := range f(c) {
 				values = append(values, ops.Values[float32](c, result))
 			}

@@ -45,7 +45,7 @@ func TestActivationTraffic(t *testing.T) {
 			o.Graph = traceGraph(t, host, c.arch, o.Classes)
 		}
 		library := c.countGB(t, gpu, o)
-		o.Kernels.FusedGPULayers = true
+		o.Kernels.TunedGPULayers = true
 		fused := c.countGB(t, gpu, o)
 		fmt.Fprintf(table, "%s\t%t\t%t\t%.2f\t%.2f\t%.1f\t\n", c.arch, c.exported, c.attack, library, fused, c.target)
 		if math.Abs(library-c.library) > .1 || fused > c.target || fused < c.target-.3 {

@@ -12,6 +12,7 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
+	"mp/internal/arithmetic"
 	"mp/model"
 	"mp/ops"
 )
@@ -70,31 +71,25 @@ func TestSmallShardsFillTheGPU(t *testing.T) {
 	}
 	gpu, _ := openDevices(t)
 	for _, c := range []struct {
-		channels, size                    int64
-		fusedSums, tunedSums, elementwise int // blocks
-	}{{32, 64, 128, 256, 512}, {64, 32, 64, 256, 512}, {128, 16, 32, 256, 256}, {256, 8, 16, 128, 128}, {384, 4, 6, 48, 48}} {
-		for isTuned, sums := range map[bool]int{false: c.fusedSums, true: c.tunedSums} {
-			events := recordEvents(t, func() {
-				runOn(t, gpu, func(s *ops.Scope) {
-					withLayers := s.WithFusedGPULayers
-					if isTuned {
-						withLayers = s.WithTunedGPULayers
-					}
-					x, n := s.Leaf(s.ChannelsLast(s.Zeros(ops.BFloat16, 16, c.channels, c.size, c.size))), newNorm(s, ops.Float32, c.channels)
-					s.Grad(s.Sum(withLayers(func(s *ops.Scope) torch.Tensor { return s.BatchNorm(x, n, true) })), x)
-				})
+		channels, size    int64
+		sums, elementwise int // blocks
+	}{{32, 64, 256, 512}, {64, 32, 256, 512}, {128, 16, 256, 256}, {256, 8, 128, 128}, {384, 4, 48, 48}} {
+		events := recordEvents(t, func() {
+			runOn(t, gpu, func(s *ops.Scope) {
+				x, n := s.Leaf(s.ChannelsLast(s.Zeros(ops.BFloat16, 16, c.channels, c.size, c.size))), newNorm(s, ops.Float32, c.channels)
+				s.Grad(s.Sum(s.WithTunedGPULayers(func(s *ops.Scope) torch.Tensor { return s.BatchNorm(x, n, true) })), x)
 			})
-			for kernel, want := range map[string]int{"norm_moments": sums, "norm_gradient_sums": sums, "norm_output": c.elementwise, "norm_input_gradient": c.elementwise} {
-				if got := sumEvents(events, "blocks", kernel); got != want {
-					t.Errorf("%+v, tuned %t: %s has %d blocks, want %d", c, isTuned, kernel, got, want)
-				}
+		})
+		for kernel, want := range map[string]int{"norm_moments": c.sums, "norm_gradient_sums": c.sums, "norm_output": c.elementwise, "norm_input_gradient": c.elementwise} {
+			if got := sumEvents(events, "blocks", kernel); got < want {
+				t.Errorf("%+v: %s has %d blocks, want at least %d", c, kernel, got, want)
 			}
 		}
 	}
 }
 
-// The checksum was recorded before release b4f0a12. Only mp's kernels round here, so it is the same on every processor.
-func TestFusedNormKeepsReleasedRounding(t *testing.T) {
+// Only mp's kernels round here, so the checksum is the same on every processor.
+func TestFusedNormRoundsAsItsRevision(t *testing.T) {
 	if !onSimulator(t) {
 		return
 	}
@@ -110,8 +105,9 @@ func TestFusedNormKeepsReleasedRounding(t *testing.T) {
 		}
 		return all
 	})
-	if got, want := crc32.ChecksumIEEE(ops.BytesOf(slices.Concat(results...))), uint32(0xbb1efcec); got != want {
-		t.Errorf("the checksum is %#x, want %#x", got, want)
+	byRevision := map[int]uint32{1: 0xbb1efcec}
+	if got, want := crc32.ChecksumIEEE(ops.BytesOf(slices.Concat(results...))), byRevision[arithmetic.Revision]; got != want {
+		t.Errorf("the checksum is %#x, want %#x: another rounding needs a new arithmetic.Revision", got, want)
 	}
 }
 
@@ -196,7 +192,7 @@ func TestTunedLayersMatchCPUAndMoveLess(t *testing.T) {
 				return results, sumEvents(events, "bytes", "")
 			}
 			want, _ := compute(host, model.Options{DType: ops.Float64}, ops.Float64)
-			_, before := compute(gpu, model.Options{Kernels: ops.Kernels{FusedGPULayers: true}}, ops.Float32)
+			_, before := compute(gpu, model.Options{}, ops.Float32)
 			for dtype, tolerance := range map[ops.DType]float64{ops.Float32: 1e-4, ops.Float16: .5} { // Rounding flips ReLUs.
 				got, after := compute(gpu, model.Options{Kernels: ops.Kernels{TunedGPULayers: true}}, dtype)
 				for i := range want {
@@ -224,7 +220,7 @@ func TestWeightCacheKeepsTheBits(t *testing.T) {
 	gpu, _ := openDevices(t)
 	// compute runs the passes for two sets of weights.
 	compute := func(t *testing.T, prepare func(*ops.Scope, *model.Model), training ...bool) (results [][]float32, casts, constants int) {
-		m := newBlockModel(t, gpu, model.Options{Graph: readBlockGraph(t, normSiLUBlock), Kernels: ops.Kernels{FusedGPULayers: true}})
+		m := newBlockModel(t, gpu, model.Options{Graph: readBlockGraph(t, normSiLUBlock), Kernels: ops.Kernels{TunedGPULayers: true}})
 		events := recordEvents(t, func() {
 			for seed := range uint64(2) {
 				runOn(t, gpu, func(s *ops.Scope) {

@@ -71,7 +71,7 @@ func TestEveryScopeMethodHasACase(t *testing.T) {
 		"KeyNoise FreshKeys WithDoubleBackward AllowThirdDerivatives RetainedGrad Record Release Run Share FreeExcept To ToDevice Wrap Zeros " +
 		"Grad GradInto GradIntoWithInput Pullback Jacobian Gather Update StartExponents StartQuantize WriteMetrics FixedSum ReadAsync " +
 		"Records CopyPinned StartCopyBack AwaitCopyBack StartClock TF32 LibtorchConv2d " +
-		"CopyToDevice Keys GatherOnDevice GatherResident Replay Capture ViewAs WithFusedGPULayers Fork Try " +
+		"CopyToDevice Keys GatherOnDevice GatherResident Replay Capture ViewAs Fork Try " +
 		"CaptureWith WithTunedGPULayers UsesTunedGPULayers SetWeightCache WeightCache " +
 		"Observe Dispatch LayoutOf WithLayout FreeCachedMemory ReturnsValues")
 	// These run only on a CPU.

@@ -22,7 +22,7 @@ type fusedCase struct {
 	tuned string // normSiLU, layerScale or ""
 }
 
-// The layers that only --gpu-layers tuned fuses.
+// The values of fusedCase.tuned.
 const normSiLU, layerScale = "batch norm and SiLU", "layer scale"
 
 func (f fusedCase) String() string {
@@ -167,18 +167,14 @@ func (f fusedCase) compute(ctx context.Context, d *ops.Device, dtype ops.DType) 
 			}
 		}
 
-		withLayers := s.WithFusedGPULayers
-		if f.tuned != "" {
-			withLayers = s.WithTunedGPULayers
-		}
-		y := withLayers(layer)
+		y := s.WithTunedGPULayers(layer)
 		if s.Err() != nil {
 			return s.Err()
 		}
 
 		loss := s.Sum(s.Mul(y, activation("dy", y.Shape())))
 		if f.fork {
-			alias := s.WithFusedGPULayers(func(c *ops.Scope) torch.Tensor { return c.Fork(y) })
+			alias := s.WithTunedGPULayers(func(c *ops.Scope) torch.Tensor { return c.Fork(y) })
 			loss = s.Add(loss, s.Sum(s.Mul(alias, activation("second dy", y.Shape()))))
 		}
 		for _, t := range append(append(s.Grad(loss, inputs...), y), state...) {
