@@ -109,6 +109,10 @@ func (v *viewRun) emitStart() {
 	if v.view.MixedDevices {
 		v.emitMessage(metrics.Message{Topic: "devices", Text: "with --mixed-devices, this run is not reproducible bit for bit"})
 	}
+	if v.replica.State.Origin.HasOtherArithmetic && start.Update < start.Updates {
+		v.emitMessage(metrics.Message{Topic: "resume", Warning: true, Text: "another version of mp trained this run so far: it continues with " +
+			"this version's arithmetic, so its weights may differ from those of an uninterrupted run (see `mp help upgrading`)"})
+	}
 	v.emit(metrics.Event{Kind: metrics.KindStart, Start: start})
 }
 

@@ -71,11 +71,7 @@ func (r *resumer) restore(s *ops.Scope) error {
 	if d := st.env.Device.Libraries().Difference(meta.Versions); d != "" {
 		st.env.Log("resume", fmt.Sprintf("resuming with %s: the weights may differ in the last bits from those of an uninterrupted run", d), true)
 	}
-	hasOtherArithmetic := len(meta.Job) > 0 && r.saved.ArithmeticRevision != arithmetic.Revision
-	if hasOtherArithmetic && meta.Epoch < r.job.Spec.Epochs {
-		st.env.Log("resume", "another version of mp trained this run so far: it continues with this version's arithmetic, "+
-			"so its weights may differ from those of an uninterrupted run (see `mp help upgrading`)", true)
-	}
+	st.Origin.HasOtherArithmetic = len(meta.Job) > 0 && r.saved.ArithmeticRevision != arithmetic.Revision
 	st.Origin.Checkpoint = &metrics.State{Epoch: meta.Epoch, Update: meta.Step, Replay: savedReplay(r.ckpt), SHA256: checkpoint.Digest(r.ckpt.Model)}
 	if len(meta.Ledger) > 0 {
 		if err := json.Unmarshal(meta.Ledger, &st.History.Ledger); err != nil {

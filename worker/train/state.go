@@ -49,6 +49,8 @@ type Origin struct {
 	Checkpoint *metrics.State
 	// Step is Position.Step after the resume. It differs from Checkpoint.Update if the batches have changed.
 	Step int
+	// HasOtherArithmetic reports whether Checkpoint was trained with another arithmetic.Revision.
+	HasOtherArithmetic bool
 	// Advanced reports whether the state has had a commit since it was initialized, or was copied from another worker.
 	Advanced bool
 	// WeightsModified reports whether the seeded initial weights have been overwritten.
