@@ -68,6 +68,7 @@ func (c *accessCluster) check(err error) {
 func startAccessCluster(t *testing.T) *accessCluster {
 	const secret = "the secret of the access table"
 	c := &accessCluster{t: t, config: servertest.Config(t.TempDir()), pages: map[string]*web.Server{}}
+	c.config.Coordinator.Version = "test"
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
 	node := &c.config.Coordinator

@@ -20,7 +20,7 @@ func (n *ncclGroup) connectSubrings(ctx context.Context) (allreduce.Voter, error
 	ctx, cancel := context.WithTimeout(ctx, ops.NCCLInitTimeout)
 	defer cancel()
 	if h := n.hierarchy; h != nil {
-		if err := h.Connect(ctx, group, true); err != nil {
+		if err := h.Connect(ctx, group); err != nil {
 			return nil, err
 		}
 		for _, lane := range h.Lanes {

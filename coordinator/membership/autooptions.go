@@ -88,7 +88,7 @@ func (l *Leader) buildStart(r request, o *choice, g grant) *Start {
 	}
 	if j.AutoShards {
 		if json.Unmarshal(start.Options["shards"], &start.Shards) != nil {
-			usable := min(workers, parseShardOptions(j.Spec).limit)
+			usable := min(workers, sharding.Max)
 			start.Shards = uint32(sharding.ForCPUs(usable, int(j.Plan.Batch)))
 		}
 		text := fmt.Sprintf("%s for %s; %s", quantity.Count(int(start.Shards), "shard"), quantity.Count(workers, "worker"), start.Resolution)

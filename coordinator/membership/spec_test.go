@@ -32,7 +32,7 @@ func TestOptionNamesMatchJobSpec(t *testing.T) {
 		}
 	})
 	t.Run("shardOptions", func(t *testing.T) {
-		want := shardOptions{initial: 2, limit: 127, changes: changes, delay: time.Minute}
+		want := shardOptions{initial: 2, changes: changes, delay: time.Minute}
 		if got := parseShardOptions(spec); !reflect.DeepEqual(got, want) {
 			t.Errorf("got %+v, want %+v", got, want)
 		}
