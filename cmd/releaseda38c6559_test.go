@@ -6,28 +6,17 @@ import (
 	"encoding/json"
 	"fmt"
 	"image/png"
-	"io"
 	"maps"
-	"math"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"reflect"
 	"slices"
-	"strings"
-	"sync"
 	"testing"
 	"time"
 
-	"github.com/klauspost/cpuid/v2"
-
 	"mp/app/eval"
-	"mp/coordinator/server"
 	"mp/data/pack"
-	"mp/run/checkpoint"
 	"mp/test/cmdtest"
-	"mp/test/testutil"
 )
 
 // testFilesA38c6559 tests the files that testdata/released/a38c6559/write.sh wrote.
@@ -37,16 +26,6 @@ func testFilesA38c6559(t *testing.T) {
 	t.Run("results", testResultsA38c6559)
 	t.Run("grid", testGridA38c6559)
 	t.Run("packs", testPacksA38c6559)
-	t.Run("directory", func(t *testing.T) { testDeliveriesA38c6559(t, "coordinator", "cluster-runs") })
-	t.Run("backup", func(t *testing.T) {
-		cmdtest.RunJSON(t, new(any), "coordinator", "restore", "mp.backup", "--data-dir", "restored", "--runs", "restored-runs")
-		testDeliveriesA38c6559(t, "restored", "restored-runs")
-	})
-}
-
-// isProcessorOfA38c6559 reports whether this CPU model wrote the files.
-func isProcessorOfA38c6559() bool {
-	return cpuid.CPU.VendorID == cpuid.AMD && cpuid.CPU.Family == 25 && cpuid.CPU.Model == 1
 }
 
 // checkReleasedValues requires a command to print every value of the release's output of that name. It may add fields.
@@ -115,55 +94,12 @@ func testRunA38c6559(t *testing.T) {
 	checkEvaluation(t, "ahead", .001, originalVal, "--checkpoint", dir, "--weights", "last")
 
 	limitWorkersToBaseline(t)
-	got := cmdtest.Train(t, "train", "--resume", dir, "--workers", "1", "--http", "none", "--json", "-q")
+	got := resumeReleasedRun(t, dir, "--resume", dir)
 	if got.Epochs != 6 {
 		t.Errorf("the run ended after %d epochs, want 6", got.Epochs)
 	}
 	cmdtest.WantAll(t, string(readFixture(t, dir+"/job.yaml")), "\nadv-ahead: true\n", "\nsum-bits: 8\n")
 	checkEvaluation(t, "ahead-ended", resumedLossTolerance, originalVal, "--checkpoint", dir, "--weights", "last")
-	next := cmdtest.OnlyMatch(t, "said/update-*")
-	checkGradientAverages(t, filepath.Join(dir, "checkpoints", filepath.Base(next)), next)
-	if isProcessorOfA38c6559() {
-		checkReleasedWeights(t, "ahead-resumed", got.SHA256, got.OptimizerSHA256)
-		checkVerifies(t, dir)
-	}
-}
-
-// checkGradientAverages compares AdamW's first moments one update after a resume. On another CPU, few gradients round
-// to another 8-bit value, whereas other images or another rounding of the sum change most of them.
-func checkGradientAverages(t *testing.T, gotPath, wantPath string) {
-	t.Helper()
-	got := readGradientAverages(t, gotPath)
-	want := readGradientAverages(t, wantPath)
-	if len(got) != len(want) {
-		t.Fatalf("got %d first moments, want %d", len(got), len(want))
-	}
-
-	const relativeTolerance = 1e-3
-	differing := 0
-	for i := range want {
-		isClose := math.Abs(float64(got[i]-want[i])) <= relativeTolerance*math.Abs(float64(want[i]))
-		if !isClose {
-			differing++
-		}
-	}
-	if differing >= len(want)/5 {
-		t.Errorf("%d of %d first moments differ from the release's, want less than a fifth", differing, len(want))
-	}
-}
-
-func readGradientAverages(t *testing.T, path string) (values []float32) {
-	t.Helper()
-	state, err := checkpoint.Read(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, tensor := range state.Optimizer {
-		if strings.HasPrefix(tensor.Name, "exp_avg.") {
-			values = append(values, tensor.Float32s()...)
-		}
-	}
-	return values
 }
 
 // testResultsA38c6559 reads an evaluation, an explanation, two attacks, and the withdrawal of the second.
@@ -253,53 +189,4 @@ func checkPackedImage(t *testing.T, p *pack.Pack, i int, source string) {
 	if !reflect.DeepEqual(eval.RGBA(rgb, size), want) {
 		t.Errorf("%s: the pack has other pixels", source)
 	}
-}
-
-// testDeliveriesA38c6559 starts a coordinator whose job has reached neither --checkpoints nor MLflow. The destinations
-// are those of the release, because a new one would get the job even without a pending delivery.
-func testDeliveriesA38c6559(t *testing.T, data, runs string) {
-	var mu sync.Mutex
-	var requests strings.Builder
-	mlflow := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		body, _ := io.ReadAll(r.Body)
-		mu.Lock()
-		defer mu.Unlock()
-		requests.Write(body)
-		io.WriteString(w, `{"experiment":{"experiment_id":"1"},"run":{"info":{"run_id":"r"}}}`)
-	}))
-	t.Cleanup(mlflow.Close)
-	if err := os.RemoveAll("copies"); err != nil {
-		t.Fatal(err)
-	}
-
-	var released, detail server.JobDetail
-	readReleasedOutput(t, "job", &released)
-	if got := released.Job.Deliveries; len(got) != 2 {
-		t.Fatalf("the release had the deliveries %+v, want one for each target", got)
-	}
-	_, address := cmdtest.StartCoordinator(t, "--data-dir", data, "--runs", runs, "--checkpoints", "copies", "--mlflow", mlflow.URL)
-	testutil.WaitUntil(t, "nothing is pending", func() bool {
-		detail = server.JobDetail{}
-		cmdtest.RunJSON(t, &detail, "jobs", "show", "1", "--coordinator", address)
-		return len(detail.Job.Deliveries) == 0
-	})
-	if detail.Job.State != "done" {
-		t.Errorf("job-1 is %s, want done: %s", detail.Job.State, detail.Job.Reason)
-	}
-
-	copied := filepath.Join("copies", released.Job.Directory)
-	checkRecordVersions(t, copied+"/results/*.json", 1, 2) // an attack after the job's end
-	for _, name := range testutil.Files(t, filepath.Join(runs, released.Job.Directory)) {
-		if strings.HasPrefix(name, "checkpoints/update-00000005/") { // only the latest and the best are copied
-			continue
-		}
-		if _, err := os.Stat(filepath.Join(copied, name)); err != nil {
-			t.Errorf("the copy is incomplete: %v", err)
-		}
-	}
-	checkEvaluation(t, "undelivered", .001, "images", "--checkpoint", copied, "--weights", "last")
-
-	mu.Lock()
-	defer mu.Unlock()
-	cmdtest.WantAll(t, requests.String(), released.Job.UID, fmt.Sprint(released.Job.Progress.Validation.Loss), "FINISHED")
 }

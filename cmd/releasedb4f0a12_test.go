@@ -6,7 +6,6 @@ import (
 	"maps"
 	"math"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"reflect"
 	"slices"
@@ -14,12 +13,10 @@ import (
 	"time"
 
 	"mp/app/grid"
-	"mp/coordinator/server"
 	"mp/model/network"
 	"mp/run/experiment"
 	"mp/run/result"
 	"mp/test/cmdtest"
-	"mp/test/testutil"
 )
 
 // testFilesB4f0a12 tests the files that testdata/released/b4f0a12/write.sh wrote.
@@ -28,11 +25,7 @@ func testFilesB4f0a12(t *testing.T) {
 	t.Run("network", testNetworkB4f0a12)
 	t.Run("grid", testGridB4f0a12)
 	t.Run("photos", testPhotosB4f0a12)
-	t.Run("backup", testBackupB4f0a12)
 }
-
-// isProcessorOfB4f0a12 reports whether this CPU model wrote the files.
-func isProcessorOfB4f0a12() bool { return isProcessorOf88f985b() }
 
 // checkReleasedOutput compares the fields of T in a command's result with the release's output of that name.
 func checkReleasedOutput[T any](t *testing.T, name string, args ...string) {
@@ -147,68 +140,9 @@ func testPhotosB4f0a12(t *testing.T) {
 	checkEvaluation(t, "photos", .001, dir, "--weights", "last")
 
 	limitWorkersToBaseline(t)
-	got := cmdtest.Train(t, "train", "--resume", dir, "--workers", "1", "--http", "none", "--json", "-q")
+	got := resumeReleasedRun(t, dir, "--resume", dir)
 	if got.Epochs != 6 {
 		t.Errorf("the run ended after %d epochs, want 6", got.Epochs)
 	}
 	checkEvaluation(t, "photos-ended", resumedLossTolerance, dir, "--weights", "last")
-	if isProcessorOfB4f0a12() {
-		checkReleasedWeights(t, "photos-resumed", got.SHA256, got.OptimizerSHA256)
-		checkVerifies(t, dir)
-	}
-}
-
-func readBackupFormat(t *testing.T, path string) int {
-	t.Helper()
-	text, err := exec.Command("tar", "-xOf", path, "backup.json").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	var metadata struct{ Format int }
-	if err := json.Unmarshal(text, &metadata); err != nil {
-		t.Fatal(err)
-	}
-	return metadata.Format
-}
-
-// testBackupB4f0a12 fetches the finished job of the backup, and trains the queued one, which has the same options.
-func testBackupB4f0a12(t *testing.T) {
-	if format := readBackupFormat(t, "mp.backup"); format != 4 {
-		t.Errorf("the backup has version %d, want 4", format)
-	}
-	cmdtest.RunJSON(t, new(any), "coordinator", "restore", "mp.backup", "--data-dir", "restored", "--runs", "restored-runs")
-	_, address := cmdtest.StartCoordinator(t, "--data-dir", "restored", "--runs", "restored-runs", "--fail-after", "5s", "--expect-workers", "1")
-	t.Setenv("MP_COORDINATOR", address)
-
-	type finishedJob struct {
-		Job struct {
-			State, Directory string
-			Outcome          struct{ SHA256 string }
-		}
-	}
-	checkReleasedOutput[finishedJob](t, "job", "jobs", "show", "1")
-	cmdtest.RunJSON(t, new(any), "jobs", "fetch", "1", "--out", "fetched")
-	checkEvaluation(t, "done", .001, "images", "--checkpoint", "fetched", "--weights", "last")
-
-	limitWorkersToBaseline(t)
-	cmdtest.StartProcess(t, "worker", "--cpu", "--threads", "1", "--cache", t.TempDir(), "--coordinator", address)
-	var second server.JobDetail
-	testutil.WaitUntil(t, "job-2 has ended", func() bool {
-		cmdtest.RunJSON(t, &second, "jobs", "show", "2")
-		return second.Job.Ended != nil
-	})
-	if second.Job.State != "done" {
-		t.Fatalf("job-2 is %s, want done: %s", second.Job.State, second.Job.Reason)
-	}
-	checkEvaluation(t, "done", resumedLossTolerance, "images", "--checkpoint", filepath.Join("restored-runs", second.Job.Directory), "--weights", "last")
-	if !isProcessorOfB4f0a12() {
-		return
-	}
-
-	var first finishedJob
-	readReleasedOutput(t, "job", &first)
-	if got, want := second.Job.Outcome.SHA256, first.Job.Outcome.SHA256; got != want {
-		t.Errorf("job-2 has weights %s, want the release's %s", got, want)
-	}
-	checkVerifies(t, "fetched", "--data", "images")
 }

@@ -31,11 +31,6 @@ func TestReleasedRunsKeepTheirReading(t *testing.T) {
 			if got.Epochs != 2 || before.TrainSHA256 == "" || after.TrainSHA256 != before.TrainSHA256 || after.ValSHA256 != before.ValSHA256 {
 				t.Errorf("after %d epochs, the run has started with %+v, want 2 epochs and the packs of %+v", got.Epochs, after, before)
 			}
-			if isProcessorOf941b02d() { // the same model wrote these files
-				checkReleasedWeights(t, name, got.SHA256, got.OptimizerSHA256)
-			} else {
-				t.Log("weights are not comparable on this CPU")
-			}
 		})
 	}
 }

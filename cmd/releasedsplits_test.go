@@ -41,9 +41,7 @@ func TestReleasedRunsKeepTheirSplits(t *testing.T) {
 			if got.SHA256 != want.SHA256 || len(got.Warnings) > 0 {
 				t.Errorf("evaluated %d images with the warnings %q, want the recorded %d and none", got.Images, got.Warnings, want.Images)
 			}
-			if isLimited := os.Getenv("ONEDNN_MAX_CPU_ISA")+os.Getenv("ATEN_CPU_CAPABILITY") != ""; isProcessorOf88f985b() && !isLimited { // the same model wrote these files
-				checkVerifies(t, run)
-			}
+			checkNotReplayed(t, run)
 			repack()
 			cmdtest.Train(t, append(strings.Fields("train --epochs 2 --workers 1 --http none --json -q "+flags), "--resume", run)...)
 			if after := metrics.LastStart(run); after.TrainSHA256 != before.TrainSHA256 || after.ValSHA256 != before.ValSHA256 {

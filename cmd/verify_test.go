@@ -114,3 +114,13 @@ func TestVerifyAcceptsACheckpointWithASuffix(t *testing.T) {
 	}
 	checkVerifies(t, run)
 }
+
+// checkVerifies replays a complete run.
+func checkVerifies(t *testing.T, run string) {
+	t.Helper()
+	var v result.VerifyResult
+	cmdtest.RunJSON(t, &v, "verify", run, "--all", "--workers", "1")
+	if !v.Passed || v.Updates != v.Recorded {
+		t.Errorf("verify %s: %+v", run, v)
+	}
+}
