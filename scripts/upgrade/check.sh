@@ -42,7 +42,7 @@ coordinator() {
 	pids[$1]=$!
 	running+=($!)
 }
-ready() { curl -sfk "https://127.0.0.1:${monitor[$1]}/readyz" >/dev/null; }
+ready() { curl -sf "http://127.0.0.1:${monitor[$1]}/readyz" >/dev/null; }
 
 # worker NAME PROGRAM
 worker() {
