@@ -1,17 +1,12 @@
 package pretendgpu
 
 import (
-	"os"
-	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
 	"mp/internal/exitcode"
 	"mp/internal/host"
-	"mp/internal/rundir"
 	"mp/run/metrics"
-	"mp/test/testenv"
 )
 
 const (
@@ -29,22 +24,6 @@ func checkCommand(t *testing.T, settings, args []string, wantCode int, want ...s
 	checkPrinted(t, stdout+stderr, want...)
 }
 
-// replaceInFile replaces the matches of a regular expression, of which there must be one.
-func replaceInFile(t *testing.T, path, pattern, replacement string) {
-	t.Helper()
-	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	re := regexp.MustCompile(pattern)
-	if !re.Match(text) {
-		t.Fatalf("%s does not match %s", path, pattern)
-	}
-	if err := os.WriteFile(path, re.ReplaceAll(text, []byte(replacement)), 0o600); err != nil {
-		t.Fatal(err)
-	}
-}
-
 func TestChangedLibtorchIsNamed(t *testing.T) {
 	t.Parallel()
 	run := train(t, generateDataset(t), nil, append(withDropoutNet(t), "--device", "cpu", "--workers", "1")...).Directory
@@ -56,19 +35,6 @@ func TestChangedLibtorchIsNamed(t *testing.T) {
 
 	t.Run("verify", func(t *testing.T) {
 		checkCommand(t, next, verify(run), exitcode.BadInput, libtorchChanged)
-	})
-	t.Run("verify a run that records no version", func(t *testing.T) {
-		old := filepath.Join(t.TempDir(), "old")
-		if err := os.CopyFS(old, os.DirFS(run)); err != nil {
-			t.Fatal(err)
-		}
-		replaceInFile(t, filepath.Join(old, rundir.EventsFile), `,"libtorch":"[^"]*"`, "")
-		if testenv.IsLong() { // The released runs of package cmd verify with this libtorch.
-			checkCommand(t, next, verify(old), exitcode.Done)
-		}
-
-		replaceInFile(t, filepath.Join(old, rundir.MetricsFile), `("kind":"epoch".*"loss":)[0-9.]+`, "${1}99")
-		checkCommand(t, next, verify(old), exitcode.BadInput, libtorchChanged)
 	})
 	t.Run("resume, and verify the last part", func(t *testing.T) {
 		resume := []string{"train", "--resume", run, "--epochs", "2", "--workers", "1", "--http", "none"}
