@@ -190,7 +190,7 @@ func (c container) mountDevices() error {
 			return err
 		}
 	}
-	return nil
+	return os.Symlink("/proc/self/fd/1", filepath.Join(c.Scratch, "dev", "stdout")) // as the OCI runtime specification requires
 }
 
 // bindMount mounts a path of the node into the container's root.

@@ -161,6 +161,11 @@ func (w *walkThrough) wantWorkersReleased(key string) {
 	w.run("kubectl -n mp wait job -l app.kubernetes.io/component=worker,job-key=" + key + " --for=condition=Complete --timeout=2m")
 }
 
+// wantRestorableBackup restores the backup of the upgrade with a program.
+func (w *walkThrough) wantRestorableBackup(program string) {
+	wantOutput(w.t, w.run(program+" coordinator restore before-upgrade.backup --data-dir downgraded --runs downgraded-runs"), "restored downgraded")
+}
+
 // wantWeightsOfTrain compares a job's weights with those of `mp train` with flags and the options that the coordinator chose.
 func (w *walkThrough) wantWeightsOfTrain(id, flags string) {
 	var shown struct {
@@ -202,7 +207,7 @@ func TestManual(t *testing.T) {
 		"Upgrade": func() {
 			wantOutput(t, w.run("kubectl -n mp exec mp-coordinator-2 -- /usr/bin/mp jobs fetch 3 --out /tmp/third"), "/tmp/third")
 			wantOutput(t, w.run("kubectl -n mp exec mp-coordinator-0 -- /usr/bin/mp version"), "next")
-			wantOutput(t, w.run("mp coordinator restore before-upgrade.backup --data-dir downgraded --runs downgraded-runs && ls downgraded-runs"), "resnet8")
+			w.wantRestorableBackup("mp")
 		},
 		"Remove the cluster": func() {
 			wantOutput(t, w.run("kubectl get pv,pods,validatingadmissionpolicy --all-namespaces"), "No resources found")
@@ -275,6 +280,7 @@ func TestEarlierReleaseIsUpgraded(t *testing.T) {
 	for _, c := range readUpgradeCommands(t) {
 		w.runCommand(c)
 	}
+	w.wantRestorableBackup("earlier")
 	w.run(inPod + "watch 1 --history 0")
 	w.run("echo 'epochs: 1' > short.yaml && mp deploy job --workers 1 --job job.yaml --job short.yaml --job-key next | kubectl apply -f -")
 	w.run("kubectl -n mp wait job/mp-submit-next --for=condition=Complete --timeout=5m")
