@@ -18,7 +18,7 @@ func newInstallCommand(e *cli.Env) *cobra.Command {
 		Long: "Print manifests for an administrator's `kubectl apply -f -`: coordinators, network policies, the data volume, and the settings that `mp deploy job` inherits. " +
 			"An admission policy keeps `mp deploy render` from overwriting them.\n" +
 			"\n" +
-			"Create the namespace and the Secrets of `mp deploy secrets` first. To upgrade or to change a setting, repeat the command with all its flags.",
+			"Create the namespace and the Secrets of `mp deploy secrets` first. To change a setting, repeat the command with all its flags. To upgrade, stop all pods first.",
 		Example: "  mp deploy install --image repo/mp:1 --gpus-per-pod 8 | kubectl apply -f -\n" +
 			"  mp deploy install --image mp:dev --overlay local --data /srv/photos",
 		Args: cobra.NoArgs,
