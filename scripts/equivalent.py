@@ -229,19 +229,9 @@ def observe_own(build: Build) -> None:
 
 
 def observe_other(build: Build, other: Build) -> None:
-    """Continues what the other build has left. A build that rejects it as too new continues its own instead."""
-    taken_over = build.directory / "taken-over"
-    resume = f"train --resume taken-over/run --epochs 2 --workers 1 {LOCAL}"
-    shutil.copytree(other.directory / "handed-over", taken_over)
-    try:
-        build.record_json("run of the other build", resume)
-    except SetupError as error:
-        if not any(reason in str(error) for reason in ("is from a newer version of mp", "unknown key")):
-            raise
-        print(f"downgrade not compared: {error}".strip())
-        shutil.rmtree(taken_over)
-        shutil.copytree(build.directory / "handed-over", taken_over)
-        build.record_json("run of the other build", resume)
+    """Continues what the other build has left."""
+    shutil.copytree(other.directory / "handed-over", build.directory / "taken-over")
+    build.record_json("run of the other build", f"train --resume taken-over/run --epochs 2 --workers 1 {LOCAL}")
     with build.cluster("taken-over") as cluster:
         build.finish_job("queued job of the other build", "2", cluster)
 

@@ -33,8 +33,8 @@ func (c Cluster) validate(s job.Spec) error {
 }
 
 // withClusterDefaults sets the open options of a cluster job, such as the precision, shards and
-// threads, as for the machine m. Only coordinators of earlier versions use these values; the others
-// choose for their own workers. It also makes the job validate on a plain pack, which chooseStorage
+// threads, as for the machine m. These values only make the job valid: a coordinator
+// chooses for its own workers. It also makes the job validate on a plain pack, which chooseStorage
 // revises if the images are on this machine.
 func withClusterDefaults(s, explicit job.Spec, m Machine) job.Spec {
 	device := m.CPU

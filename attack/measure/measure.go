@@ -86,7 +86,7 @@ func CheckPrecision(precision string) error {
 type ImageSelection struct {
 	All bool
 	// First is a number of images that the evaluated model classifies correctly before the attack. They are of
-	// different classes if possible. Workers of earlier releases, which read the field by its name, take the first.
+	// different classes if possible.
 	First int
 }
 

@@ -8,17 +8,13 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
-	"strings"
 	"syscall"
 
 	"mp/internal/perm"
 )
 
-// Names of the folders. mp_trainer uses the same form. Earlier releases omitted the process ID.
-var (
-	folderName   = regexp.MustCompile(`^mp-[a-z-]+-pid(\d+)-\w+$`)
-	releasedName = regexp.MustCompile(`^mp-(bench(-[a-z]+)?|doctor|drill|export|fonts|grid|hub|method|python|record|results|stage|table|verify|worker)-\d{5,10}$`)
-)
+// folderName matches the folders. mp_trainer uses the same form.
+var folderName = regexp.MustCompile(`^mp-[a-z-]+-pid(\d+)-\w+$`)
 
 // New creates a folder that the caller removes. purpose has only lower-case letters and hyphens.
 func New(purpose string) (string, error) {
@@ -31,10 +27,9 @@ func List(parent string) (abandoned, active []string) {
 	for _, e := range entries {
 		path := filepath.Join(parent, e.Name())
 		parts := folderName.FindStringSubmatch(e.Name())
-		isOurs := parts != nil || releasedName.MatchString(e.Name())
 		switch {
-		case !isOurs || !e.IsDir() || !perm.IsOwn(path):
-		case parts != nil && hasExited(parts[1]), parts == nil && !isOtherMPRunning():
+		case parts == nil || !e.IsDir() || !perm.IsOwn(path):
+		case hasExited(parts[1]):
 			abandoned = append(abandoned, path)
 		default:
 			active = append(active, path)
@@ -46,20 +41,4 @@ func List(parent string) (abandoned, active []string) {
 func hasExited(pid string) bool {
 	number, err := strconv.Atoi(pid)
 	return err == nil && errors.Is(syscall.Kill(number, 0), syscall.ESRCH)
-}
-
-// isOtherMPRunning reports whether this user has another process whose name starts with mp.
-func isOtherMPRunning() bool {
-	entries, err := os.ReadDir("/proc")
-	for _, e := range entries {
-		pid, err := strconv.Atoi(e.Name())
-		dir := filepath.Join("/proc", e.Name())
-		if err != nil || pid == os.Getpid() || !perm.IsOwn(dir) {
-			continue
-		}
-		if name, _ := os.ReadFile(filepath.Join(dir, "comm")); strings.HasPrefix(string(name), "mp") {
-			return true
-		}
-	}
-	return err != nil
 }

@@ -46,7 +46,7 @@ func Interleave(events, metrics iter.Seq[Event]) iter.Seq[Event] {
 
 // Identity is a hash that is the same for every copy of an event, whichever NATS server and coordinator it passed through.
 func (e Event) Identity() uint64 {
-	// Older coordinators drop JobUID and the typed fields below, and a view's members are looked up in transit.
+	// Stored copies may lack JobUID and the typed fields below, and a view's members are looked up in transit.
 	e.Time = e.Time.UTC()
 	e.Origin = nil
 	e.JobUID = ""
