@@ -81,9 +81,8 @@ func TestCommandsAgreeOnRuns(t *testing.T) {
 					switch name {
 					case "ui":
 						got = strings.Contains(stderr, "--batch-size 0")
-					case "verify": // another CPU model may round differently
-						needsOtherCPU := strings.Contains(stderr, "verify it on the same type of hardware")
-						got = code != exitcode.BadInput || needsOtherCPU
+					case "verify": // only the release that trained the run can replay it
+						got = code != exitcode.BadInput || strings.Contains(stderr, "has consistent logs and checkpoints")
 					}
 					if want := slices.Contains(strings.Fields(c.accepting), name); got != want {
 						t.Errorf("accepted: got %t, want %t; code %d: %s", got, want, code, stderr)
