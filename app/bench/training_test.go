@@ -38,10 +38,10 @@ func TestBenchTrainingUsesTheDevice(t *testing.T) {
 		name, device         string
 		workers              int
 		wantGPU, wantWorkers int
-		wantWarning          bool
+		wantWarning, wantErr bool
 	}{
 		{name: "a GPU", device: "1", wantGPU: 1, wantWorkers: 1},
-		{name: "a missing GPU", device: "7", workers: 1, wantGPU: ops.CPU, wantWorkers: 1, wantWarning: true},
+		{name: "a missing GPU", device: "7", workers: 1, wantErr: true},
 		{name: "several workers", device: job.DeviceAuto, workers: 2, wantGPU: ops.CPU, wantWorkers: 2},
 		{name: "both", device: "1", workers: 2, wantGPU: ops.CPU, wantWorkers: 2, wantWarning: true},
 	} {
@@ -56,8 +56,11 @@ func TestBenchTrainingUsesTheDevice(t *testing.T) {
 			h := Host{Stderr: &stderr, PickGPU: pickGPU}
 			o := TrainingOptions{Size: 64, Workers: c.workers}
 			s, err := o.baseSpec(h, AttackOptions{StepOptions: StepOptions{stepSpec: stepSpec{Batch: 50}, Repetitions: 1, Device: c.device}})
-			if err != nil {
-				t.Fatal(err)
+			if (err != nil) != c.wantErr {
+				t.Fatalf("got the error %v, want one: %t", err, c.wantErr)
+			}
+			if c.wantErr {
+				return
 			}
 
 			if s.CUDA != c.wantGPU {
