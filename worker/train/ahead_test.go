@@ -78,10 +78,10 @@ func runAheadStep(t *testing.T, r *train.Replica, feed *train.ShardLoader, shard
 }
 
 func TestAttackAheadWithNarrowSumsMatchesPyTorch(t *testing.T) {
-	t.Run("released", func(t *testing.T) {
-		compareAheadWithPyTorch(t, "batch-size: 6; sum-bits: 8", sumRule{Shards: 2, Bits: 13, Step: 1, Limit: 127})
+	t.Run("8 bits", func(t *testing.T) {
+		compareAheadWithPyTorch(t, "batch-size: 6; sum-bits: 8", sumRule{Shards: 2, Bits: 13, Step: 1, Offsets: true, Limit: 127, Dither: true})
 	})
-	t.Run("unbiased", func(t *testing.T) {
+	t.Run("6 bits", func(t *testing.T) {
 		rule := sumRule{Shards: 16, Bits: 8, Step: 2, Offsets: true, Limit: 31, Dither: true}
 		compareAheadWithPyTorch(t, "batch-size: 16; sum-bits: 6", rule)
 	})
@@ -134,7 +134,8 @@ func compareAheadWithPyTorch(t *testing.T, sumOptions string, rule sumRule) {
 		ratios = append(ratios, d.Defined/d.Wide)
 		roundingRatios = append(roundingRatios, d.Defined/d.Rerounded)
 	}
-	if ratio := median.Lower(roundingRatios); ratio > 0.1 {
+	isCoarse := rule.Bits <= 8 // with more bits, the offsets change little more than float32's rounding does
+	if ratio := median.Lower(roundingRatios); isCoarse && ratio > 0.1 {
 		t.Errorf("the error is %.2f of that from the other rounding of shards, want at most 0.1", ratio)
 	}
 	if ratio := median.Lower(ratios); ratio > 0.1 {
