@@ -172,7 +172,7 @@ func TestGPUReportRejectsBadInput(t *testing.T) {
 		"--device 2":             "indices from 0 to 1",
 		"--device 0,1":           "of the same model",
 		"--only graph":           "choose from compute, graphs",
-		"--only attacks/pgd":     "or a part as the report names it",
+		"--only attacks/pgd":     "attacks/autoattack, attacks/fast",
 		"--out /dev/null/report": "choose another --out",
 	} {
 		t.Run(args, func(t *testing.T) {
