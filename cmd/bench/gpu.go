@@ -25,7 +25,7 @@ func newBenchGPUCommand(e *cli.Env) *cobra.Command {
 		Short: "Compare nine training workloads on a GPU with PyTorch's fastest",
 		Long: "gpu times natural and adversarial training in bf16, in turns with eager PyTorch and with torch.compile in one CUDA graph, and lists\n" +
 			"the kernels of mp's step. \"start\" is the time from mp train to its first step, and \"photos\" the speed of the loader on JPEG files.\n\n" +
-			"All peers first compile at once, which needs about 60 GiB on the GPU; select fewer with --only on a smaller one. Each result is\n" +
+			"All peers first compile at once, which needs an estimated 60 GiB on the GPU; select fewer with --only on a smaller one. Each result is\n" +
 			"printed as soon as it is known, and with --json those so far are printed after an interrupt.",
 		Example: "  mp bench gpu --python python3\n  mp bench gpu --only preact,wrn --peer=false",
 		Args:    cobra.NoArgs,
