@@ -44,7 +44,7 @@ func (s Store) traceImages() imageHistory {
 		}
 	}
 
-	h := imageHistory{newest: map[string]ImagesUsed{}, labels: map[string]string{}, isSuspect: map[string]bool{}}
+	h := newImageHistory()
 	for _, r := range s.Records {
 		// After a reverted edit, a grid returns to an older record without writing a new one.
 		isOverruled := s.IsOfGrid(r) && !s.isPlanned(r) && isPlanned[r.Images.identifySplit()]
@@ -53,6 +53,22 @@ func (s Store) traceImages() imageHistory {
 		}
 	}
 	return h
+}
+
+// isContradicted reports whether a command outside the grid has found that the images of a grid's record have changed.
+// The grid's other records are no evidence, because it compares their images itself.
+func (s Store) isContradicted(record Record) bool {
+	h := newImageHistory()
+	for _, r := range s.Records {
+		if r.Images.SHA256 != "" && (!s.IsOfGrid(r) || r.Request == record.Request) {
+			h.add(r.Images)
+		}
+	}
+	return h.hasChanged(record.Images)
+}
+
+func newImageHistory() imageHistory {
+	return imageHistory{newest: map[string]ImagesUsed{}, labels: map[string]string{}, isSuspect: map[string]bool{}}
 }
 
 func (u ImagesUsed) identifySplit() string { return cmp.Or(u.Split, u.Selection) }

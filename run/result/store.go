@@ -132,7 +132,7 @@ func (s *Store) assignStates(isWithdrawn map[string]bool) {
 	for i, r := range s.Records {
 		isSuperseded := images.hasChanged(r.Images)
 		if s.IsOfGrid(r) { // the grid compares the images itself, and reuses this record if an edit is reverted
-			isSuperseded = !s.isPlanned(r)
+			isSuperseded = !s.isPlanned(r) || s.isContradicted(r)
 		}
 
 		switch {
@@ -174,7 +174,7 @@ func (s Store) Current() []Record {
 func (s Store) HasRequest(request string) bool {
 	for _, r := range slices.Backward(s.Records) {
 		if r.Request == request && s.hasWeightsOf(r) {
-			return r.State != Withdrawn
+			return r.State != Withdrawn && !s.isContradicted(r)
 		}
 	}
 	return false

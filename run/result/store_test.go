@@ -106,6 +106,8 @@ func TestStates(t *testing.T) {
 		{"withdrawn edit", "measure a val 1; measure a val 2; withdraw", "[superseded withdrawn]"},
 		{"edit found by a removed entry", "measure a val 1; plan b; request b; plan", "[superseded superseded]"},
 		{"edit reverted for a grid", "request a; measure m val a; request b; plan a", "[current current superseded]"},
+		{"edit found outside a grid", "plan a; request a; measure m val b", "[superseded current]"},
+		{"grid repeated after that edit is reverted", "plan a; request a; measure m val b; request a", "[repeated superseded current]"},
 		{"subset", "select few 1 x; select val 2 x", "[current current]"},
 		{"subset before new labels", "select few 1 x; select val 2 y", "[superseded current]"},
 		{"subset finds new labels", "select val 2 x; select few 1 y", "[superseded current]"},
