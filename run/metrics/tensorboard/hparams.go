@@ -1,7 +1,9 @@
 package tensorboard
 
 import (
+	"crypto/sha256"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"math"
 	"slices"
@@ -9,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"mp/run/job"
 	"mp/run/metrics"
 )
 
@@ -31,7 +34,7 @@ const (
 	typeNumber = 3
 )
 
-// maxHParamLen is the maximum length of a string hyperparameter. Longer ones are omitted.
+// maxHParamLen is the maximum length of a string hyperparameter. Longer ones are replaced by a hash.
 const maxHParamLen = 200
 
 // resultMetrics returns the run, tag and display name of each scalar by which the tab compares
@@ -45,22 +48,23 @@ func resultMetrics() [][3]string {
 
 // hparamsValues returns the summary values that record the options of a starting job.
 func hparamsValues(at time.Time, s metrics.Start) []tagValue {
-	var job map[string]any
-	if json.Unmarshal(s.Job, &job) != nil || len(job) == 0 {
+	var options map[string]any
+	if json.Unmarshal(s.Job, &options) != nil || len(options) == 0 {
 		return nil
 	}
+	addOmittedOptions(options)
 
 	var experiment, session []byte // the plugin's Experiment and SessionStartInfo messages
-	for _, name := range orderedOptions(job) {
+	for _, name := range orderedOptions(options) {
 		var kind uint64
 		var v []byte // google.protobuf.Value
-		switch x := job[name].(type) {
+		switch x := options[name].(type) {
 		case float64:
 			kind = typeNumber
 			v = protowire.AppendFixed64(protowire.AppendTag(nil, 2, protowire.Fixed64Type), math.Float64bits(x))
 		case string:
 			if len(x) > maxHParamLen {
-				continue
+				x = fmt.Sprintf("%.4x", sha256.Sum256([]byte(x)))
 			}
 			kind = typeText
 			v = stringField(3, x)
@@ -87,10 +91,23 @@ func hparamsValues(at time.Time, s metrics.Start) []tagValue {
 
 // orderedOptions returns the names of a job's options, most important first. TensorBoard shows only
 // the first five by default.
-func orderedOptions(job map[string]any) []string {
+func orderedOptions(options map[string]any) []string {
 	first := []string{"model", "epochs", "lr", "batch-size", "adversarial"}
-	rest := slices.DeleteFunc(slices.Sorted(maps.Keys(job)), func(name string) bool { return slices.Contains(first, name) })
-	return append(slices.DeleteFunc(first, func(name string) bool { return job[name] == nil }), rest...)
+	rest := slices.DeleteFunc(slices.Sorted(maps.Keys(options)), func(name string) bool { return slices.Contains(first, name) })
+	return append(slices.DeleteFunc(first, func(name string) bool { return options[name] == nil }), rest...)
+}
+
+// addOmittedOptions adds the zero values that a job's JSON omits, because TensorBoard takes its columns from a single run.
+func addOmittedOptions(options map[string]any) {
+	for _, o := range job.Options() {
+		if _, isPresent := options[o.Name]; isPresent || o.Hidden {
+			continue
+		}
+		var zero any
+		if text, err := json.Marshal(o.Field(&job.Spec{})); err == nil && json.Unmarshal(text, &zero) == nil {
+			options[o.Name] = zero
+		}
+	}
 }
 
 // pluginValue wraps a message for the HParams plugin in a summary value. It adds a dummy tensor,

@@ -2,7 +2,6 @@ package tensorboard
 
 import (
 	"encoding/json"
-	"maps"
 	"os"
 	"os/exec"
 	"slices"
@@ -34,6 +33,11 @@ func TestHParamsAreWrittenOnce(t *testing.T) {
 	for _, want := range []string{"_hparams_/session_start_info", "simplenet"} {
 		if n := strings.Count(string(text), want); n != 1 {
 			t.Errorf("%s occurs %d times, want once", want, n)
+		}
+	}
+	for _, omitted := range []string{"adv-norm", "adv-ahead", "sum-bits"} {
+		if n := strings.Count(string(text), omitted); n != 2 {
+			t.Errorf("%s occurs %d times, want a column and a value", omitted, n)
 		}
 	}
 	if strings.Contains(string(text), "xxx") {
@@ -80,7 +84,7 @@ func TestRealTensorBoardComparesRuns(t *testing.T) {
 	if len(runs) != 2 {
 		t.Fatalf("got runs %+v, want two", runs)
 	}
-	firstMatches := maps.Equal(runs[0].Settings, map[string]any{"lr": .05, "model": "simplenet", "nesterov": true})
+	firstMatches := runs[0].Settings["lr"] == .05 && runs[0].Settings["model"] == "simplenet" && runs[0].Settings["nesterov"] == true
 	secondMatches := runs[1].Settings["lr"] == .1 && runs[1].Results["val/data/top1_accuracy"] == 25.
 	if !firstMatches || !secondMatches {
 		t.Errorf("TensorBoard shows %+v", runs)
