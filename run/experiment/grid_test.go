@@ -1,6 +1,7 @@
 package experiment
 
 import (
+	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -45,5 +46,28 @@ func TestNewestGridPlanSelectsTheRuns(t *testing.T) {
 				t.Errorf("excluded %v, want %v", got, c.notTrained)
 			}
 		})
+	}
+}
+
+func TestLaTeXKeepsOnlyTheUsersNames(t *testing.T) {
+	for labels, want := range map[[2]string]bool{{"Baseline", "Ours"}: true, {"lr0.1", "lr0.2"}: false} {
+		parent := t.TempDir()
+		for i, label := range labels {
+			name := fmt.Sprintf("g--%s-0000000%d", label, i)
+			newTestRun(t, parent, name, fmt.Sprintf("name: %s, lr: 0.%d", name, i+1))
+		}
+		text, err := readTable(t, parent, Config{}).Encode("latex")
+		check(t, err)
+		if got := strings.Contains(text, "\n"+labels[1]+" & "); got != want {
+			t.Errorf("a row starts with %s: %t, want %t:\n%s", labels[1], got, want, text)
+		}
+	}
+}
+
+func TestEpsHasFewDigits(t *testing.T) {
+	parent := t.TempDir()
+	newTestRun(t, parent, "a", "").attack(half, fmt.Sprint(8./255), fmt.Sprint(4./255/0.226))
+	if got := readTable(t, parent, Config{}).Rows[0].Threat; got != "linf 0.0694083 at 32 px" {
+		t.Errorf("got %s", got)
 	}
 }

@@ -21,8 +21,14 @@ func (t *Table) layOutForPaper() table.Layout {
 		removeColumn(&l, "n")
 		l.Notes[0] = strings.Replace(l.Notes[0], captionOfSeeds, "", 1)
 	}
-	if t.hasOptionsForNames() {
-		removeColumn(&l, "runs")
+	if grid := t.findCommonGrid(); grid != "" {
+		for _, row := range l.Rows[1:] {
+			row[0] = strings.ReplaceAll(row[0], grid+"--", "")
+		}
+		hasOptionColumns := 0 < len(t.Options) && len(t.Options) <= maxPaperOptions
+		if hasOptionColumns && !slices.ContainsFunc(t.Rows, func(r Row) bool { return r.hasOwnName(grid) }) {
+			removeColumn(&l, "runs")
+		}
 	}
 
 	mergeConditions(&l)
@@ -43,17 +49,29 @@ func (t *Table) layOutForPaper() table.Layout {
 	return l
 }
 
-// hasOptionsForNames reports whether all rows are of one grid, whose names only repeat the columns of options.
-func (t *Table) hasOptionsForNames() bool {
-	grids := map[string]bool{}
+// findCommonGrid returns the grid of all rows, or "" if there is none.
+func (t *Table) findCommonGrid() string {
+	var grids []string
 	for _, r := range t.Rows {
-		for _, run := range r.group.Runs {
-			grids[result.ParseGridRun(run.Spec.Name).Grid] = true
-		}
+		grids = append(grids, lists.Map(r.group.Runs, func(run *stored.Run) string { return result.ParseGridRun(run.Spec.Name).Grid })...)
 	}
-	hasOptionColumns := 0 < len(t.Options) && len(t.Options) <= maxPaperOptions
-	return hasOptionColumns && len(grids) == 1 && !grids[""]
+	if grids = slices.Compact(grids); len(grids) != 1 {
+		return ""
+	}
+	return grids[0]
 }
+
+// hasOwnName reports whether a label of the row has more than an option's name or value, as one that the user wrote does.
+func (r Row) hasOwnName(grid string) bool {
+	var known []string
+	for name, value := range r.Options {
+		known = append(known, word.FindAllString(name+" "+value, -1)...)
+	}
+	labels := strings.TrimPrefix(r.label, grid)
+	return slices.ContainsFunc(word.FindAllString(labels, -1), func(w string) bool { return !slices.Contains(known, w) })
+}
+
+var word = regexp.MustCompile(`[A-Za-z]+`)
 
 // mergeConditions joins the columns of the conditions, except the threat model, if there are several.
 func mergeConditions(l *table.Layout) {

@@ -95,9 +95,12 @@ func classifySettings(row result.Attack, record *result.Record) Attack {
 
 func DescribeImages(n int, split string) string { return fmt.Sprintf("%d of %s", n, split) }
 
-// describeBall returns text such as "linf 8/255". It does not round eps, because it is also compared.
+// describeBall returns text such as "linf 8/255". It is also compared, so it keeps more digits than a user types.
 func describeBall(norm string, eps float64) string {
-	return norm + " " + shortenFraction(strconv.FormatFloat(eps, 'g', 15, 64))
+	if fraction := shortenFraction(strconv.FormatFloat(eps, 'g', 15, 64)); strings.Contains(fraction, "/") {
+		return norm + " " + fraction
+	}
+	return norm + " " + strconv.FormatFloat(eps, 'g', 6, 64)
 }
 
 // describeThreat returns text such as "linf 8/255 at 32 px".
