@@ -131,7 +131,7 @@ func printRuns(e *cli.Env, result prune.RunList, deleted bool) error {
 	}
 
 	var legend experiment.Legend
-	rows := [][]string{{"run", "state", "best top-1", "robust", "model", "epochs", "size", "last modified", "", "options that differ"}}
+	rows := [][]string{{"run", "state", "best top-1", "clean / robust", "model", "epochs", "size", "last modified", "", "options that differ"}}
 	for _, r := range result.Runs {
 		r.Name = cmp.Or(r.Label, r.Name)
 		rows = append(rows, formatRunRow(r, legend.FormatRobust(r.Robust), describeRunState(r)))

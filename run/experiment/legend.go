@@ -14,7 +14,7 @@ type Legend struct {
 	hasWarnings bool
 }
 
-// FormatRobust returns a run's first robust accuracy with the number of its conditions, which it adds to the legend.
+// FormatRobust returns a run's headline, clean and robust, with the number of its conditions, which it adds to the legend.
 func (l *Legend) FormatRobust(all []RobustAccuracy) string {
 	if len(all) == 0 {
 		return ""
@@ -24,7 +24,7 @@ func (l *Legend) FormatRobust(all []RobustAccuracy) string {
 		l.conditions = append(l.conditions, first.Conditions)
 	}
 
-	text := fmt.Sprintf("%.2f %% [%d]", first.Top1, slices.Index(l.conditions, first.Conditions)+1)
+	text := fmt.Sprintf("%.2f / %.2f %% [%d]", first.Clean, first.Top1, slices.Index(l.conditions, first.Conditions)+1)
 	if len(first.Warnings) > 0 {
 		l.hasWarnings = true
 		return warningMark + " " + text
@@ -37,7 +37,7 @@ func (l *Legend) ListLines() []string {
 	if len(l.conditions) == 0 {
 		return nil
 	}
-	lines := []string{"", "Robust accuracy is the worst case of these attacks; `mp runs table` has all results."}
+	lines := []string{"", "Clean and robust accuracy are for these attacks, weights and images; `mp runs table` has all results."}
 	for i, c := range l.conditions {
 		text := fmt.Sprintf("[%d] %s: %s; %s weights; images: %s; %s", i+1, c.Threat, c.Attacks, c.Weights, c.Images, c.Evaluation)
 		lines = append(lines, strings.TrimSuffix(text, "; "))

@@ -1,7 +1,6 @@
 package experiment
 
 import (
-	"cmp"
 	"slices"
 	"strconv"
 
@@ -12,7 +11,7 @@ import (
 // Summary is what a list of runs shows of one run. Its figures are those that a Table averages.
 type Summary struct {
 	Label   string           `json:"label,omitempty"`   // see stored.LabelRuns
-	Robust  []RobustAccuracy `json:"robust,omitempty"`  // in the order of sortForList
+	Robust  []RobustAccuracy `json:"robust,omitempty"`  // starting with the headline
 	Options []stored.Option  `json:"options,omitempty"` // the user's choices that differ between the runs
 	Parents []stored.Parent  `json:"parents,omitempty"`
 
@@ -50,64 +49,20 @@ func Summarize(runs []*stored.Run) map[string]Summary {
 }
 
 func listRobustAccuracies(runs []*stored.Run) map[*stored.Run][]RobustAccuracy {
-	b := newBuilder(Config{})
-	all := slices.Concat(lists.Map(runs, b.measure)...)
-	d := newDescriber(all)
-	sets := lists.GroupBy(all, measurement.Key)
-	sortForList(sets)
+	var all []measurement
+	for _, r := range runs {
+		if r.IsDone() {
+			ranked, _ := r.RankWorstCases() // each has its warnings
+			all = append(all, lists.Map(ranked, func(w stored.WorstCase) measurement { return newMeasurement(r, w) })...)
+		}
+	}
 
+	d := newDescriber(all)
 	byRun := map[*stored.Run][]RobustAccuracy{}
-	for _, m := range slices.Concat(sets...) {
+	for _, m := range all {
 		byRun[m.run] = append(byRun[m.run], RobustAccuracy{Conditions: d.describe(m), Accuracy: m.Summarize()})
 	}
 	return byRun
-}
-
-// sortForList puts first the sets of equal measurements that represent their runs best: those of full attacks on
-// enough held-out images, then those that most runs share, and of those a union. The stronger attack wins a tie.
-func sortForList(sets [][]measurement) {
-	all := slices.Concat(sets...)
-	runsByBall := countRuns(all, measurement.DescribeBall)
-	runsByConditions := countRuns(all, func(m measurement) string { return m.Conditions.Key() })
-	slices.SortFunc(sets, func(a, b []measurement) int {
-		x := a[0]
-		y := b[0]
-		return cmp.Or(
-			slices.Compare(rankEvidence(x.Attacks), rankEvidence(y.Attacks)),
-			cmp.Compare(runsByBall[y.DescribeBall()], runsByBall[x.DescribeBall()]),
-			cmp.Compare(runsByConditions[y.Conditions.Key()], runsByConditions[x.Conditions.Key()]),
-			cmp.Compare(len(y.Threats), len(x.Threats)),
-			cmp.Compare(len(b), len(a)),
-			cmp.Compare(x.Robust, y.Robust),
-			cmp.Compare(y.Attacks[0].Images, x.Attacks[0].Images),
-			stored.CompareWords(x.Key(), y.Key()))
-	})
-}
-
-// countRuns returns the number of runs that have a measurement with each key.
-func countRuns(all []measurement, key func(measurement) string) map[string]int {
-	counts := map[string]int{}
-	for _, same := range lists.GroupBy(all, key) {
-		counts[key(same[0])] = len(lists.GroupBy(same, func(m measurement) string { return m.run.Name }))
-	}
-	return counts
-}
-
-// rankEvidence is lowest for a split without training images, then for attacks that are not all weakened, and then for
-// a complete split or a large sample.
-func rankEvidence(attacks []stored.Attack) []int {
-	const largeSample = 500 // expensive attacks rarely get a complete split
-	a := attacks[0]
-	training := slices.Index([]string{"all", "train"}, a.Settings.Get("split"))
-
-	var weakened, small int
-	if !slices.ContainsFunc(attacks, stored.Attack.IsUntargetedAndDirect) {
-		weakened = 1
-	}
-	if a.Images < min(largeSample, a.Settings.Int("split_images")) {
-		small = 1
-	}
-	return []int{training, weakened, small}
 }
 
 // hasSeveralSeeds reports whether the seed is among the differences.

@@ -1,12 +1,14 @@
 package experiment
 
 import (
+	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
-	"mp/run/result"
 	"mp/run/stored"
 )
 
@@ -49,33 +51,76 @@ func TestListPrefersAFullAttackOnASampleToAWeakenedOne(t *testing.T) {
 	}
 }
 
-func TestListPrefersAStrongAttackOnALargeSample(t *testing.T) {
-	measure := func(images int, robust float64) []measurement {
-		var a stored.Attack
-		a.Images = images
-		a.Settings = result.Settings{"split": []byte(`"val"`), "split_images": []byte("5000")}
-		return []measurement{{WorstCase: stored.WorstCase{Robust: robust, Attacks: []stored.Attack{a}}, run: &stored.Run{}}}
+func TestHeadline(t *testing.T) {
+	const weak, strong = "1111111000", "1100000000"
+	sample := []string{`"images":10`, `"images":9`, "first", "other"}
+	l2 := []string{"linf", "l2"}
+	named := func(name string, changes ...string) []string { return append(changes, "pgd", name) }
+	type attack struct {
+		correct string
+		changes []string
 	}
-	sets := [][]measurement{measure(12, 0), measure(5000, 50), measure(1000, 10)}
-	sortForList(sets)
-	if got := sets[0][0].Attacks[0].Images; got != 1000 {
-		t.Errorf("got the attack on %d images, want 1000", got)
+	for name, c := range map[string]struct {
+		options string
+		attacks []attack
+		want    string
+	}{
+		"stronger attack on a sample": {"", []attack{{strong, named("fast", sample...)}, {weak, named("fgsm")}}, "88.9 22.2 fast (steps 20)"},
+		"stronger attack, higher":     {"", []attack{{weak, named("fast", sample...)}, {strong, nil}}, "88.9 77.8 fast (steps 20)"},
+		"more steps":                  {"", []attack{{half, append(sample, ":20", ":99")}, {weak, nil}}, "88.9 55.6 pgd (steps 99)"},
+		"more images":                 {"", []attack{{strong, sample}, {half, nil}}, "80.0 50.0 pgd (steps 20)"},
+		"best weights":                {"", []attack{{strong, []string{`"best"`, `"last"`}}, {half, nil}}, "80.0 50.0 pgd (steps 20)"},
+		"lowest threat model":         {"", []attack{{strong, l2}, {half, nil}}, "80.0 20.0 pgd (steps 20)"},
+		"threat model of training":    {"adversarial: pgd, adv-eps: 8/255", []attack{{strong, l2}, {half, nil}}, "80.0 50.0 pgd (steps 20)"},
+		"weak attack on that":         {"adversarial: pgd, adv-eps: 8/255", []attack{{strong, l2}, {half, named("fgsm")}}, "80.0 20.0 pgd (steps 20)"},
+		"nfgsm":                       {"", []attack{{strong, named("nfgsm")}, {half, named("fgsm")}}, "80.0 50.0 fgsm (steps 20)"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runs := t.TempDir()
+			r := newTestRun(t, runs, "a", c.options)
+			partner := newTestRun(t, runs, "b", "seed: 1")
+			for i, a := range c.attacks {
+				r.attack(a.correct, a.changes...)
+				if i == 0 {
+					partner.attack(a.correct, a.changes...)
+				}
+			}
+			first := readSummaries(t, runs)[r.dir].Robust[0]
+			if got := fmt.Sprintf("%.1f %.1f %s", first.Clean, first.Top1, first.Attacks); got != c.want {
+				t.Errorf("got %s, want %s", got, c.want)
+			}
+		})
 	}
 }
 
-func TestListPrefersASharedThreatModelToAUnion(t *testing.T) {
+func TestWeakerAttackNeverRaisesTheHeadline(t *testing.T) {
+	strongestFirst := []string{"autoattack", "fast", "apgd-ce", "pgd", "square", "fgsm"}
+	variants := [][]string{nil, {"linf", "l2"}, {`"best"`, `"last"`}, {`"images":10`, `"images":9`, "first", "other"}, {"fp32", "bf16"}}
+	for seed := range uint64(8) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		runs := t.TempDir()
+		r := newTestRun(t, runs, "a", "adversarial: pgd, adv-eps: 8/255")
+		lowest := 100.
+		for _, name := range strongestFirst {
+			changes := slices.Concat(variants[random.IntN(len(variants))], variants[random.IntN(len(variants))], []string{"pgd", name})
+			r.attack(fmt.Sprintf("%010b", random.IntN(1024)), changes...)
+			got := readSummaries(t, runs)[r.dir].Robust[0].Top1
+			if got > lowest {
+				t.Fatalf("seed %d: %v raises the headline from %.1f to %.1f", seed, changes, lowest, got)
+			}
+			lowest = got
+		}
+	}
+}
+
+func TestHeadlineIsAUnion(t *testing.T) {
 	runs := t.TempDir()
 	a := newTestRun(t, runs, "a", "")
 	a.requestUnion()
 	a.attack(half)
 	a.attack(half, "linf", "l2")
 	if got := readSummaries(t, runs)[a.dir].Robust[0].Threat; !strings.HasPrefix(got, unionTitle) {
-		t.Errorf("alone: got %s, want the union", got)
-	}
-
-	newTestRun(t, runs, "b", "seed: 1").attack(half, "pgd", "square", "first", "other")
-	if got := readSummaries(t, runs)[a.dir].Robust[0].Threat; !strings.HasPrefix(got, "linf") {
-		t.Errorf("got %s, want linf", got)
+		t.Errorf("got %s, want the union", got)
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 
 // attacksView is the response of /api/runs/NAME/attacks. It has only the results on the run's current weights.
 type attacksView struct {
-	WorstCases []worstCaseView      `json:"worst_cases"`
+	WorstCases []worstCaseView      `json:"worst_cases"` // starting with the headline
 	Charts     []stored.AttackChart `json:"charts"`
 	Notes      []string             `json:"notes"` // on the results that are left out
 }
@@ -37,12 +37,13 @@ type attackView struct {
 }
 
 func (s *Server) serveAttacks(w http.ResponseWriter, r *http.Request) {
-	s.withResults(w, r, func(results stored.Results) { writeJSON(w, newAttacksView(results)) })
+	s.withSource(w, r, func(source stored.Source) { writeJSON(w, newAttacksView(stored.Read(source))) })
 }
 
-func newAttacksView(results stored.Results) attacksView {
-	all, notes := results.ListWorstCases(stored.Filter{})
-	slices.SortStableFunc(all, func(a, b stored.WorstCase) int {
+func newAttacksView(run *stored.Run) attacksView {
+	results := run.Results
+	all, notes := run.RankWorstCases()
+	slices.SortStableFunc(all[min(1, len(all)):], func(a, b stored.WorstCase) int {
 		// Descending names give the customary order: linf, l2, l1.
 		return cmp.Or(cmp.Compare(b.Attacks[0].Norm, a.Attacks[0].Norm), stored.CompareWords(a.DescribeBall(), b.DescribeBall()))
 	})
@@ -50,7 +51,11 @@ func newAttacksView(results stored.Results) attacksView {
 
 	view := attacksView{WorstCases: []worstCaseView{}, Charts: cloneNonNil(results.ListAttackCharts())}
 	for _, w := range all {
-		shown := worstCaseView{Accuracy: w.Summarize(), Threat: w.Conditions[stored.ThreatKey], Conditions: describeConditions(w, differing)}
+		hasTwin := slices.ContainsFunc(all, func(other stored.WorstCase) bool {
+			isSameSize := other.Conditions[stored.ImagesKey] == w.Conditions[stored.ImagesKey]
+			return isSameSize && other.Conditions[stored.ImagesHash] != w.Conditions[stored.ImagesHash]
+		})
+		shown := worstCaseView{Accuracy: w.Summarize(), Threat: w.Conditions[stored.ThreatKey], Conditions: describeConditions(w, differing, hasTwin)}
 		if !w.IsUnion() {
 			for i, name := range stored.DescribeAttacks(w.Attacks) {
 				shown.Attacks = append(shown.Attacks, newAttackView(w.Attacks[i], name))
@@ -63,14 +68,18 @@ func newAttacksView(results stored.Results) attacksView {
 	return view
 }
 
-// describeConditions returns text such as "100 val images of cifar10, best weights of epoch 3".
-func describeConditions(w stored.WorstCase, others []string) string {
+// describeConditions returns text such as "100 val images of cifar10, best weights of epoch 3". hasTwin
+// adds the hash of the images.
+func describeConditions(w stored.WorstCase, others []string, hasTwin bool) string {
 	first := w.Attacks[0]
 	weights := w.Conditions[stored.WeightsKey] + " weights"
 	if epoch := first.Settings.Get("epoch"); epoch != "" {
 		weights += " of epoch " + epoch
 	}
 	images := fmt.Sprintf("%d %s images of %s", first.Images, first.Settings.Get("split"), cmp.Or(first.Record.Images.Dataset, "the dataset"))
+	if hasTwin {
+		images += " (" + w.Conditions.Format(stored.ImagesHash) + ")"
+	}
 	parts := []string{images, weights, w.Conditions.Describe(others)}
 	return strings.TrimSuffix(strings.Join(parts, ", "), ", ")
 }

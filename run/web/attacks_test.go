@@ -10,6 +10,7 @@ import (
 	"image/png"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"mp/internal/rundir"
@@ -67,8 +68,8 @@ func TestAttacksAreDrawn(t *testing.T) {
 
 	t.Run("run", func(t *testing.T) {
 		p := browser.Visit(t, b, h.URL+"/runs/run0#attacks", browser.Phone(false))
-		waitForTexts(p, ".worst-case h3", "linf 2/255 at 32 px|linf 8/255 at 32 px|linf 16/255 at 32 px")
-		waitForTexts(p, ".worst-case:first-child :is(small, .note)", "95 % interval 49.7–69.7|95 % interval 70.8–87.3|Warning: pgd: zero gradients: <b>3</b>")
+		waitForTexts(p, ".worst-case h3", strings.ReplaceAll("linf 16/255#|linf 2/255#|linf 8/255#", "#", " at 32 px on 100 test images of the dataset, best weights"))
+		waitForTexts(p, ".worst-case:nth-child(2) :is(small, .note)", "95 % interval 49.7–69.7|95 % interval 70.8–87.3|Warning: pgd: zero gradients: <b>3</b>")
 		waitForTexts(p, "#attack-charts :is(h3, .u-value)", "Accuracy against eps|last point|20.0|Accuracy against steps|last point|58.0")
 		waitForTexts(p, "#attack-charts .note", "Warning: pgd at steps 1: eps out of reach: short|Warning: pgd at steps 10: zero gradients: <b>3</b>")
 		waitForTexts(p, "#example-images bdi:is(figcaption *)", "<i>cat|dog")

@@ -26,6 +26,7 @@ type Run struct {
 	Undelivered []string `json:"undelivered,omitempty"` // see Job.Undelivered
 
 	Dataset       string     `json:"dataset,omitempty"` // path, as in the job
+	ValSHA256     string     `json:"val_sha256,omitempty"`
 	Model         string     `json:"model,omitempty"`
 	Recipe        string     `json:"recipe,omitempty"`
 	HasFewClasses bool       `json:"few_classes,omitempty"` // too few for top-5 accuracy
@@ -74,6 +75,7 @@ func (r *Run) apply(e metrics.Event) {
 		r.Device = e.Start.Device
 		r.Updates = e.Start.Updates
 		r.Version = e.Start.Version
+		r.ValSHA256 = e.Start.ValSHA256
 		r.Update = max(r.Update, e.Start.Update)
 		r.HasFewClasses = e.Start.HasFewClasses()
 		r.applySpec(e.Start.Job)
@@ -136,7 +138,6 @@ func (r *Run) applySpec(job json.RawMessage) {
 // resolveState sets the run's state. If known is true, j is its job in the cluster, whose state takes precedence
 // unless the logs already record the end of the job. It also takes the job's ID, progress and digest from j.
 func (r *Run) resolveState(j Job, known bool, dir string) {
-	r.State = r.logged.State
 	r.Reason = ""
 	r.Job = ""
 	r.Undelivered = j.Undelivered
@@ -146,8 +147,7 @@ func (r *Run) resolveState(j Job, known bool, dir string) {
 		r.Reason = cmp.Or(j.Waiting, j.Reason) // Waiting: why the job has no workers
 		r.Job = j.ID
 		if !jobstate.HasEnded(j.State) && jobstate.HasEnded(r.logged.State) {
-			r.State = r.logged.State
-			r.Reason = ""
+			r.State, r.Reason = r.logged.Resolve(stored.Source{Dir: dir})
 		}
 		r.Update = max(r.Update, int(j.Update))
 		r.Updates = max(r.Updates, int(j.Updates))
@@ -156,7 +156,7 @@ func (r *Run) resolveState(j Job, known bool, dir string) {
 		}
 	case r.StartTime == nil && r.logged.State == "":
 		r.State = stateUnknown
-	case !jobstate.HasEnded(r.logged.State):
+	default:
 		r.State, r.Reason = r.logged.Resolve(stored.Source{Dir: dir})
 	}
 }

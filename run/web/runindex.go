@@ -16,6 +16,7 @@ import (
 	"mp/internal/jobstate"
 	"mp/internal/lists"
 	"mp/internal/rundir"
+	"mp/internal/shell"
 	"mp/run"
 	"mp/run/metrics"
 	"mp/run/stored"
@@ -288,6 +289,7 @@ func (s *Server) serveRun(w http.ResponseWriter, r *http.Request) {
 
 	snapshot := b.snapshot(s.queryCluster(r.Context(), name), readJob(dir), s.runs.path(name))
 	snapshot.Tables = availableTables(dir)
+	snapshot.Command = shell.Command("mp ui {}", s.runs.path(name))
 	snapshot.IsLocal = run.IsLocal(s.runs.path(name))
 
 	described := s.tableRuns.read(s.runs.runDirs, snapshot.Run)

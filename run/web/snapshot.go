@@ -40,7 +40,8 @@ type Snapshot struct {
 
 	Chosen  []string        `json:"chosen"` // the options in Config that the user set
 	Parents []stored.Parent `json:"parents"`
-	IsLocal bool            `json:"local"` // trained by `mp train`
+	IsLocal bool            `json:"local"`   // trained by `mp train`
+	Command string          `json:"command"` // serves this page after the server has exited
 }
 
 // Columns holds the logged steps by column, in training order. Long runs are downsampled to one

@@ -10,6 +10,11 @@ import (
 
 // withResults calls serve with the results of the requested run, or responds with an error.
 func (s *Server) withResults(w http.ResponseWriter, r *http.Request, serve func(stored.Results)) {
+	s.withSource(w, r, func(source stored.Source) { serve(stored.ReadResults(source)) })
+}
+
+// withSource is withResults for the run's files.
+func (s *Server) withSource(w http.ResponseWriter, r *http.Request, serve func(stored.Source)) {
 	name := r.PathValue("name")
 	dir, err := s.runs.open(name)
 	if err != nil {
@@ -17,7 +22,7 @@ func (s *Server) withResults(w http.ResponseWriter, r *http.Request, serve func(
 		return
 	}
 	defer dir.Close()
-	serve(stored.ReadResults(stored.Source{Dir: s.runs.path(name), Files: dir.FS()}))
+	serve(stored.Source{Dir: s.runs.path(name), Files: dir.FS()})
 }
 
 func (s *Server) serveStoredResults(w http.ResponseWriter, r *http.Request) {

@@ -131,7 +131,7 @@ func TestTenUnlikeRunsFitTheScreen(t *testing.T) {
 		p := browser.Visit(t, b, h.URL+"/", screen)
 		waitUntilLive(p)
 		p.Click("[data-sort=robust] button")
-		waitForTexts(p, "#rows .robust div:first-child", "51.00 %|50.00 %|48.00 %")
+		waitForTexts(p, "#rows .robust div:first-child", "80.00 / 51.00 %|80.00 / 50.00 %|80.00 / 48.00 %")
 		checkFitsScreen(t, p, "unlike-list")
 		enter(p, "search", "nfgsm")
 		waitForTexts(p, "#rows .options", "--epochs 5, --adversarial nfgsm, --init "+started+"baseline at the best epoch")
@@ -149,7 +149,7 @@ func TestTenUnlikeRunsFitTheScreen(t *testing.T) {
 	t.Run("compare", func(t *testing.T) {
 		query := strings.ReplaceAll(" pgd hub own fast tuned study--trades_adv-beta6_seed0-3fa9c1d2", " ", "&run="+started)
 		p := browser.Visit(t, b, h.URL+"/compare?"+query, screen)
-		waitForTexts(p, "#results .robust div:first-child", "51.00 %|48.00 %")
+		waitForTexts(p, "#results .robust div:first-child", "80.00 / 51.00 %|80.00 / 48.00 %")
 		waitForTexts(p, "#differences tr:nth-child(-n+2) th", "data|model")
 		checkFitsScreen(t, p, "unlike-compare")
 	})

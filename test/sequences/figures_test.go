@@ -60,14 +60,16 @@ type attackKind struct {
 	name   string
 	threat string // equal for those that form a worst case
 	flags  string
+
+	strength int // 0 if it does not count
 }
 
 var attackKinds = []attackKind{
 	// A target may be the true class of a misclassified image, which is then correct only after the attack.
-	{"bim", "large", "--eps=128/255 --steps=4 --targeted=least-likely --every-step"},
-	{"pgd", "small", "--eps=4/255 --steps=2"},
-	{"fgsm", "small", "--eps=4/255"},
-	{"course", "normalized", ""},
+	{"bim", "large", "--eps=128/255 --steps=4 --targeted=least-likely --every-step", 0},
+	{"pgd", "small", "--eps=4/255 --steps=2", 2},
+	{"fgsm", "small", "--eps=4/255", 1},
+	{"course", "normalized", "", 1},
 }
 
 // countedAttack is one mp attack.
@@ -129,6 +131,7 @@ type wantedFigures struct {
 	states     map[string]string // of the results, by ID
 	attacks    []figure          // the current ones
 	worstCases []figure
+	headline   []figure // see listPossibleHeadlines
 }
 
 // listWithCombinations returns the attacks, and the worst cases of several.
@@ -160,8 +163,37 @@ func countFigures(attacks []*countedAttack, checkpoints map[string]string) wante
 			current = append(current, a)
 		}
 	}
-	for _, same := range lists.GroupBy(current, func(a *countedAttack) string { return a.weights + a.threat }) {
+	sets := lists.GroupBy(current, func(a *countedAttack) string { return a.weights + a.threat })
+	for _, same := range sets {
 		want.worstCases = append(want.worstCases, countFigure(same...))
 	}
+	want.headline = listPossibleHeadlines(sets)
 	return want
+}
+
+// listPossibleHeadlines applies the rules of docs/monitoring.md to the attacks of each worst case. None has the eps of
+// training. The result has several figures if they are equally low.
+func listPossibleHeadlines(sets [][]*countedAttack) []figure {
+	rank := func(same []*countedAttack) int {
+		strength := slices.Max(lists.Map(same, func(a *countedAttack) int { return a.strength }))
+		return 2*strength + strings.Count(same[0].weights, "best")
+	}
+	slices.SortFunc(sets, func(a, b []*countedAttack) int { return rank(b) - rank(a) })
+
+	var candidates []figure
+	for _, threat := range lists.GroupBy(sets, func(same []*countedAttack) string { return same[0].threat }) {
+		if counts := rank(threat[0]) > 1; counts || len(candidates) == 0 {
+			candidates = append(candidates, countFigure(threat[0]...))
+		}
+	}
+	robust := lists.Map(candidates, func(f figure) float64 { return f.robust })
+	return slices.DeleteFunc(candidates, func(f figure) bool { return f.robust > slices.Min(robust)+1e-9 })
+}
+
+// checkHeadline returns an error unless the figures of a view, if it has any, start with the headline.
+func (w wantedFigures) checkHeadline(view string, got []figure) error {
+	if len(got) > 0 && !slices.ContainsFunc(w.headline, got[0].matches) {
+		return fmt.Errorf("%s starts with %v, want one of %v", view, got[0], w.headline)
+	}
+	return nil
 }

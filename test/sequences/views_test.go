@@ -129,10 +129,11 @@ func (s *study) checkRunList(want wantedFigures) error {
 		return fmt.Errorf("mp runs --json lacks %s in the state %s: %+v", s.runName(), s.studied.state, list.Runs)
 	}
 
-	err := compareFigures("mp runs --json", list.Runs[i].listFigures(), s.listTableRows(want))
+	figures := list.Runs[i].listFigures()
+	err := errors.Join(compareFigures("mp runs --json", figures, s.listTableRows(want)), want.checkHeadline("mp runs --json", figures))
 	if robust := list.Runs[i].Robust; len(robust) > 0 {
 		printed := runUnlogged(args...).stdout
-		if cell := fmt.Sprintf(" %.2f %% [", robust[0].Top1); !strings.Contains(printed, cell) {
+		if cell := fmt.Sprintf(" %.2f / %.2f %% [", robust[0].Clean, robust[0].Top1); !strings.Contains(printed, cell) {
 			return errors.Join(err, fmt.Errorf("mp runs lacks %q:\n%s", cell, printed))
 		}
 	}
@@ -233,6 +234,8 @@ func (s *study) checkPage(want wantedFigures) error {
 		compareFigures("the page's attacks", attacks, want.attacks),
 		compareFigures("the page's worst cases", worstCases, want.worstCases),
 		compareFigures("the page's comparison", comparison.Runs[name].listFigures(), s.listTableRows(want)),
+		want.checkHeadline("the page's worst cases", worstCases),
+		want.checkHeadline("the page's comparison", comparison.Runs[name].listFigures()),
 		compareFigures("the page's table", table.listFigures(), s.listTableRows(want)))
 }
 

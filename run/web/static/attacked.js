@@ -14,6 +14,7 @@ export function showAttacked(results) {
     text(note, `Attacking images with ${results.attack}…`);
     try {
       const { images, total } = await ask(`${results.url}/attacked?version=${results.version}&page=${page}`);
+      if (more.onclick !== attackPage) return; // newer weights have replaced these
       page++;
       list.append(...images.map(image => createPair(results, image)));
       text(note, `${count(list.children.length)} of the ${count(total)} correctly classified validation images, attacked with ${results.attack}. ` +
@@ -26,7 +27,8 @@ export function showAttacked(results) {
     more.disabled = false;
   };
   $('attacked').hidden = false;
-  more.addEventListener('click', attackPage);
+  more.onclick = attackPage;
+  list.replaceChildren();
   attackPage();
 }
 

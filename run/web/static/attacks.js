@@ -7,18 +7,20 @@ import { $, ask, el, put, text } from './page.js';
 import { createWarnings } from './warnings.js';
 
 let shown; // the last response, as JSON
+let chosenExamples; // the entry that the user has selected
 
 // showAttacks reads the results of the run at address, and draws them if they have changed.
 export async function showAttacks(address) {
-  const view = await ask(`${address}/attacks`).catch(error => ({ worst_cases: [], charts: [], notes: [error.message] }));
+  const view = await ask(`${address}/attacks`).catch(error => ({ worst_cases: [], charts: [], notes: [], error: error.message }));
   if (JSON.stringify(view) === shown) return;
   shown = JSON.stringify(view);
 
   const isAttacked = view.worst_cases.length + view.charts.length > 0;
-  $('attacks-none').hidden = isAttacked;
+  $('attacks-none').hidden = isAttacked || 'error' in view;
   $('worst-cases-note').hidden = view.worst_cases.length === 0;
   $('attack-curves').hidden = !isAttacked;
-  put($('attacks-notes'), view.notes.map(note => el('p', { class: 'note warn' }, `Note: ${note}.`)));
+  put($('attacks-notes'), view.error && el('p', { class: 'note bad' }, `The attacks cannot be read: ${view.error}.`),
+    view.notes.map(note => el('p', { class: 'note warn' }, `Note: ${note}.`)));
   put($('worst-cases'), view.worst_cases.map(createWorstCase));
   showCharts(view.charts);
   showExampleChoice(address, view.worst_cases);
@@ -31,11 +33,10 @@ function createWorstCase(worst) {
     el('span', {}, attack.name),
     el('span', {}, percent(attack.top1, 1), attack.attacked_top1 != null && ` robust, ${percent(attack.attacked_top1, 1)} attacked`)));
   return el('article', { class: `answer worst-case ${worst.warnings ? 'warn' : ''}` },
-    el('h3', {}, worst.threat),
+    el('h3', {}, worst.threat, el('span', { class: 'conditions' }, ` on ${worst.conditions}`)),
     el('dl', {}, figure('Robust', worst.top1, worst.interval), figure('Clean', worst.clean_top1, worst.clean_interval)),
     createWarnings(worst.warnings),
-    attacks.length > 0 && el('ul', {}, attacks),
-    el('p', { class: 'conditions' }, worst.conditions));
+    attacks.length > 0 && el('ul', {}, attacks));
 }
 
 function showCharts(charts) {
@@ -61,10 +62,15 @@ function showExampleChoice(address, worstCases) {
   $('examples').hidden = choices.length === 0;
   if (choices.length === 0) return;
 
-  select.replaceChildren(...choices.map(({ worst, attack }) => el('option', {}, `${attack.name}, ${worst.threat}`)));
-  select.selectedIndex = choices.reduce((lowest, c, i) => (c.attack.top1 < choices[lowest].attack.top1 ? i : lowest), 0);
-  select.onchange = () => showExamples(address, choices[select.selectedIndex]);
-  select.onchange();
+  select.replaceChildren(...choices.map(({ worst, attack }) => el('option', {}, `${attack.name}, ${worst.threat}, on ${worst.conditions}`)));
+  const isStronger = (a, b) => a.worst === b.worst && a.attack.top1 < b.attack.top1; // the first worst case is the headline
+  const kept = [...select.options].findIndex(option => option.value === chosenExamples);
+  select.selectedIndex = kept >= 0 ? kept : choices.reduce((best, c, i) => (isStronger(c, choices[best]) ? i : best), 0);
+  select.onchange = () => {
+    chosenExamples = select.value;
+    showExamples(address, choices[select.selectedIndex]);
+  };
+  showExamples(address, choices[select.selectedIndex]);
 }
 
 function showExamples(address, { worst, attack }) {

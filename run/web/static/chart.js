@@ -30,7 +30,7 @@ export class Chart {
     this.data = null;
     this.plotBox.addEventListener('keydown', e => this.walk(e));
     matchMedia('(prefers-color-scheme: dark)').addEventListener('change', () => this.draw());
-    new ResizeObserver(() => this.plot?.setSize(this.size())).observe(this.plotBox); // draws, and so rests
+    this.resizes = new ResizeObserver(() => this.plot?.setSize(this.size())); // draws, and so rests
     this.show();
   }
 
@@ -44,7 +44,7 @@ export class Chart {
     if (series) this.options.series = series;
     this.data = data.slice(1).some(column => column.some(v => v != null)) ? data : null;
     if (others || !this.plot || !this.data) this.draw();
-    else this.plot.setData(this.plotted());
+    else this.keepZoom(() => this.plot.setData(this.plotted()));
     this.rest();
     this.describe();
   }
@@ -53,8 +53,24 @@ export class Chart {
     return this.log.checked ? withoutNonPositive(this.data) : this.data;
   }
 
-  // draw makes the plot anew.
+  // keepZoom calls change, and then restores the range that the user has selected.
+  keepZoom(change) {
+    const { min, max } = this.plot?.scales.x ?? {};
+    const x = this.plot?.data[0];
+    const isZoomed = min != null && (min > x[0] || max < x.at(-1));
+    change();
+    // A batch applies the new scales at once, for the next call to compare.
+    this.plot?.batch(() => isZoomed && this.plot.setScale('x', { min, max }));
+  }
+
   draw() {
+    this.keepZoom(() => this.createPlot());
+    // A neighbour that appears after this chart may restore the width that was last observed.
+    this.resizes.disconnect();
+    this.resizes.observe(this.plotBox);
+  }
+
+  createPlot() {
     this.plot?.destroy();
     this.plot = null;
     this.show();
@@ -77,7 +93,7 @@ export class Chart {
         })),
       ],
       axes: [
-        { ...axis, label: o.xLabel, values: (_, all) => all.map(o.tick), space: 60, size: 26, ...(o.whole && { incrs: wholes }),
+        { ...axis, label: o.xLabel, values: (_, all) => all.map(o.tick), space: (_, axisIndex, low, high) => Math.max(60, 20 + 8 * o.tick(Math.ceil(high)).length), size: 26, ...(o.whole && { incrs: wholes }),
           ...(o.logX && { splits: (_, axisIndex, low, high) => logTicks(low, high).filter(Number.isInteger), filter: (_, all) => all }) },
         { ...axis, label: o.yLabel, size: (_, labels) => 14 + 7 * Math.max(4, ...(labels ?? []).map(l => l?.length ?? 0)), values: (_, all, axisIndex, space, step) => log ? all.map(formatLogTick) : ticks(all, step),
           ...(log && { splits: (_, axisIndex, low, high) => logTicks(low, high), filter: (_, all) => all }) },

@@ -3,6 +3,7 @@
 import { styleOf } from './chart.js';
 import { showCurves } from './comparecurves.js';
 import { hasTop5 } from './epochcharts.js';
+import { patch } from './patch.js';
 import { lastElement, modelName } from './runlist.js';
 import { describeParent, robustCell, watchSummaries } from './summaries.js';
 import { showTradeoff } from './tradeoff.js';
@@ -19,11 +20,12 @@ function draw() {
     return { snapshot: all.get(name), summary, number: i + 1, label: summary?.label ?? name, ...styleOf(i) };
   });
   const shown = runs.map(run => run.snapshot);
-  $('datasets-differ').hidden = new Set(shown.map(s => s.dataset)).size < 2 && new Set(shown.filter(s => s.best).map(s => s.best.images)).size < 2;
+  const differs = read => new Set(shown.map(read).filter(Boolean)).size > 1;
+  $('datasets-differ').hidden = ![s => s.dataset, s => s.best?.images, s => s.val_sha256].some(differs);
 
   const hasCluster = shown.some(s => !s.local);
   for (const heading of document.querySelectorAll('.of-cluster')) heading.hidden = !hasCluster;
-  put($('results'), runs.map(run => result(run, hasCluster)));
+  patch($('results'), runs.map(run => result(run, hasCluster)));
   showTradeoff(runs);
   showCurves(runs);
   differences(runs);

@@ -1,7 +1,7 @@
 // Any logged curve of the compared runs, along epochs, updates or time.
 
 import { Chart, join } from './chart.js';
-import { count, figure, fixed, span } from './format.js';
+import { count, fixed, span } from './format.js';
 import { $, el, put } from './page.js';
 import { smooth, watchSmoothing } from './scales.js';
 
@@ -62,7 +62,7 @@ function findMinutes(s, update) {
 const axes = {
   epoch: { place: (s, p) => p.epoch ?? findEpoch(s, p.update), xLabel: 'epoch', whole: true, tick: count, x: v => `epoch ${Number(fixed(v, 2))}` },
   update: { place: (_, p) => p.update, xLabel: 'update', whole: true, tick: count, x: v => `update ${count(v)}` },
-  time: { place: (s, p) => findMinutes(s, p.update), xLabel: 'time since the start', whole: false, tick: v => `${figure(v)} min`, x: v => `after ${span(60 * v)}` },
+  time: { place: (s, p) => findMinutes(s, p.update), xLabel: 'minutes since the start', whole: false, tick: v => String(Number(v.toPrecision(6))), x: v => `after ${span(60 * v)}` },
 };
 
 const query = new URLSearchParams(location.search);

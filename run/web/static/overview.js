@@ -1,7 +1,8 @@
 // The list of runs: what goes on now, then all of them, to look at one or to compare several.
 
-import { $, ask, el, follow, foot, meter, notes, pill, put, root, say, stateWords, svg, text } from './page.js';
+import { $, ask, el, follow, foot, meter, notes, pill, root, say, stateWords, svg, text } from './page.js';
 import { count, dash, figure, moment, percent, span, times } from './format.js';
+import { patch } from './patch.js';
 import { lastElement, latestTraining, modelName, selectRuns } from './runlist.js';
 import { listOptions, robustCell, watchSummaries } from './summaries.js';
 
@@ -28,17 +29,17 @@ function show(listing) {
   notes(listing.trouble ? [{ kind: 'warn', text: `The coordinator is unreachable; showing data from the run directories: ${listing.trouble}` }] : []);
   const now = runs.filter(active);
   $('now').hidden = now.length === 0;
-  put($('now-list'), now.map(card));
+  patch($('now-list'), now.map(card));
   const jobs = listing.jobs ?? [];
   $('jobs').hidden = jobs.length < 2 && !jobs.some(j => j.waiting || j.kind); // a lone run's page lists its workers
-  put($('job-rows'), jobs.map(jobRow));
+  patch($('job-rows'), jobs.map(jobRow));
   for (const name of selected) if (!runs.some(r => r.name === name)) selected.delete(name);
   rows();
 }
 
 function card(r) {
   const done = 100 * share(r), rest = left(r);
-  return el('li', {},
+  return el('li', { 'data-key': r.name },
     el('div', { class: 'bar' }, el('a', { href: address(r) }, r.name), pill(r.state)),
     el('div', { class: 'track', role: 'progressbar', 'aria-label': `Progress of ${r.name}`, 'aria-valuemin': 0, 'aria-valuemax': 100, 'aria-valuenow': Math.round(done) },
       svg('svg', { width: '100%', height: 10, 'aria-hidden': 'true' }, svg('rect', { class: 'done', height: 10, width: `${done}%` }))),
@@ -64,13 +65,11 @@ function jobRow(j) {
 function rows() {
   const body = $('rows'), shown = select(runs.map(r => ({ ...r, summary: summaries[r.name] })));
   if (runs.length === 0) {
-    put(body, el('tr', {}, el('td', { colspan: 13, class: 'wrap' }, 'No runs yet. Start one with ', el('code', {}, 'mp train DATA'), ' or ', el('code', {}, 'mp submit DATA'), '.')));
+    patch(body, [el('tr', {}, el('td', { colspan: 13, class: 'wrap' }, 'No runs yet. Start one with ', el('code', {}, 'mp train DATA'), ' or ', el('code', {}, 'mp submit DATA'), '.'))]);
   } else if (shown.length === 0) {
-    put(body, el('tr', {}, el('td', { colspan: 13 }, 'No run matches the search.')));
+    patch(body, [el('tr', {}, el('td', { colspan: 13 }, 'No run matches the search.'))]);
   } else {
-    const at = document.activeElement?.dataset?.run;
-    body.replaceChildren(...shown.map(row));
-    if (at) body.querySelector(`input[data-run="${CSS.escape(at)}"]`)?.focus({ preventScroll: true });
+    patch(body, shown.map(row));
   }
   hint();
 }
@@ -78,14 +77,9 @@ function rows() {
 function row(r) {
   const box = el('input', { type: 'checkbox', 'aria-label': `Compare ${r.name}`, 'data-run': r.name });
   box.checked = selected.has(r.name);
-  box.addEventListener('change', () => {
-    if (box.checked) selected.add(r.name);
-    else selected.delete(r.name);
-    hint();
-  });
   const options = listOptions(r.summary).filter(o => !['data', 'model', 'recipe'].includes(o.name)); // these have columns
   const problem = r.problems?.length > 0 && r.state === 'unknown' ? el('span', { class: 'soft small' }, ' ', r.problems[0]) : null;
-  return el('tr', {},
+  return el('tr', { 'data-key': r.name },
     el('td', {}, box),
     el('th', { scope: 'row' }, el('a', { href: address(r), title: r.name }, r.summary?.label ?? r.name), problem),
     el('td', { class: 'num' }, r.best ? percent(r.best.top1) : dash),
@@ -108,6 +102,12 @@ function hint() {
   text($('compare-button'), n < 2 ? 'Compare' : `Compare ${n}`);
   text($('compare-hint'), n < 2 ? 'Select two or more' : '');
 }
+
+$('rows').addEventListener('change', ({ target: box }) => {
+  if (box.checked) selected.add(box.dataset.run);
+  else selected.delete(box.dataset.run);
+  hint();
+});
 
 $('compare').addEventListener('submit', e => {
   e.preventDefault();
@@ -134,4 +134,4 @@ watchSummaries('runs', [], response => {
   summaries = response.runs;
   rows();
 });
-setInterval(() => put($('now-list'), runs.filter(active).map(card)), 1000);
+setInterval(() => patch($('now-list'), runs.filter(active).map(card)), 1000);

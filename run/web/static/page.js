@@ -49,7 +49,9 @@ export function notes(list) {
 
 // ask gets or posts something. Errors carry the server's own sentence.
 export async function ask(path, options = {}) {
-  const answer = await fetch(path, { headers: { Accept: 'application/json' }, ...options });
+  const answer = await fetch(path, { headers: { Accept: 'application/json' }, ...options }).catch(() => {
+    throw new Error('mp does not answer; if it has exited, mp ui RUN serves this page');
+  });
   const body = await answer.json().catch(() => ({}));
   if (answer.status === 401) {
     await login();
@@ -57,6 +59,16 @@ export async function ask(path, options = {}) {
   }
   if (!answer.ok) throw Object.assign(new Error(body.error ?? `the server returned HTTP ${answer.status}`), { status: answer.status });
   return body;
+}
+
+const refreshMilliseconds = 2000; // no event announces a stored result
+const idleFactor = 10; // polling must not take the CPU from training
+
+// repeat awaits refresh, and then calls it again and again while the page is visible.
+export async function repeat(refresh, isFirst = true) {
+  const start = performance.now();
+  if (isFirst || !document.hidden) await refresh();
+  setTimeout(repeat, Math.max(refreshMilliseconds, idleFactor * (performance.now() - start)), refresh, false);
 }
 
 // login asks for a token until it is a right one.
@@ -94,6 +106,8 @@ export function link(state, words) {
   $('link').className = `link ${state}`;
   text($('link'), words);
 }
+
+export const hasLink = state => $('link').classList.contains(state);
 
 // follow listens to a stream and comes back after every break: where it was, by the id of the last event. address(id) is where;
 // on names what to do by the event's name; back is called when the server returned HTTP again.

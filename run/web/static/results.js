@@ -18,6 +18,8 @@ export class Results {
   constructor(address) {
     this.address = address;
     this.statuses = {}; // the server's last response for each split
+    this.versions = {}; // of the validation split when each other split was evaluated
+    this.polled = new Set();
     this.cellImages = new ImageList($('cell-images'));
     this.classes = new ClassTable(label => {
       this.matrix.focus(label);
@@ -26,39 +28,59 @@ export class Results {
     this.matrix = new ConfusionMatrix(cell => this.select(cell));
     $('split').addEventListener('change', () => {
       // Test images are evaluated only on request, because they should be looked at last.
-      if (selectedSplit() === 'test' && !this.statuses.test) {
-        this.statuses.test = { state: 'evaluating' };
-        this.poll('test');
-      }
+      if (selectedSplit() === 'test') this.followValidation('test');
       this.showSplit();
     });
   }
 
-  // load evaluates the validation and the training split, once. The smaller comes first.
-  async load() {
-    if (this.started) return;
-    this.started = true;
-    await this.poll('val');
-    if (this.statuses.val.state === 'unavailable') return;
-    this.statuses.train = { state: 'evaluating' };
-    this.showSuspects('train');
-    const { results } = this.statuses.val;
-    $('split-test').hidden = !results?.has_test;
-    if (results?.attack && results.has_images) showAttacked(results);
-    await this.poll('train');
+  // refresh evaluates the validation split if its weights or images have changed, and then the other splits.
+  async refresh() {
+    const hasChanged = await this.poll('val');
+    const { state, results } = this.statuses.val ?? {};
+    if (hasChanged) {
+      $('split-test').hidden = !results?.has_test;
+      $('attacked').hidden = true;
+      if (results?.attack && results.has_images) showAttacked(results);
+    }
+    if (state !== 'ready' && state !== 'failed') return;
+    this.followValidation('train');
+    if (this.statuses.test) this.followValidation('test');
   }
 
-  // poll follows the evaluation of a split to its end. The server delays each response, so no timer is needed.
+  // followValidation evaluates a split unless it has the same weights as the validation split, because that may take hours.
+  followValidation(split) {
+    const version = this.statuses.val?.results?.version ?? '';
+    if (this.versions[split] === version || this.polled.has(split)) return;
+    this.versions[split] = version;
+    this.showStatus(split, { state: 'evaluating' });
+    this.poll(split);
+  }
+
+  // poll follows the evaluation of a split to its end, and reports whether its status has changed. The server delays each
+  // response, so no timer is needed.
   async poll(split) {
+    if (this.polled.has(split)) return false;
+    this.polled.add(split);
     const url = `${this.address}/results/${split}`;
-    for (let query = '?refresh'; ; query = '') {
-      const status = await ask(url + query).catch(error => ({ state: 'failed', error: `${error.message}; reload the page to try again` }));
+    const identify = status => status?.results?.version ?? JSON.stringify(status);
+    let hasChanged = false;
+    for (let query = '?refresh', isBusy = true; isBusy; query = '') {
+      const status = await ask(url + query).catch(error => ({ state: 'failed', error: error.message }));
       if (status.results) Object.assign(status.results, { url, noun: `${splitNames[split]} image` });
-      this.statuses[split] = status;
-      if (split === selectedSplit()) this.showSplit();
-      if (split !== 'test') this.showSuspects(split);
-      if (status.state !== 'waiting' && status.state !== 'evaluating') return;
+      isBusy = status.state === 'waiting' || status.state === 'evaluating';
+      const mayBeUnchanged = isBusy && !status.total && this.statuses[split]?.results;
+      if (mayBeUnchanged || identify(status) === identify(this.statuses[split])) continue;
+      hasChanged = true;
+      this.showStatus(split, status);
     }
+    this.polled.delete(split);
+    return hasChanged;
+  }
+
+  showStatus(split, status) {
+    this.statuses[split] = status;
+    if (split === selectedSplit()) this.showSplit();
+    if (split !== 'test') this.showSuspects(split);
   }
 
   showSplit() {
@@ -79,6 +101,7 @@ export class Results {
   showSuspects(split) {
     const status = this.statuses[split];
     const box = $(`suspects-${split}`);
+    if (split === 'train') $('uncertain').hidden = true;
     if (status.results) {
       $('suspects').hidden = false;
       new ImageList(box).show(status.results, {});

@@ -14,7 +14,7 @@ import { showPictures } from './pictures.js';
 import { showCheckpoints, showConfig, showGoodput, showLedger } from './records.js';
 import { showWarnings } from './warnings.js';
 import { showWorkers } from './workers.js';
-import { $, ask, el, follow, foot, notes, put, root, say, stateWords, text } from './page.js';
+import { $, ask, el, follow, foot, hasLink, notes, put, repeat, root, say, stateWords, text } from './page.js';
 import { count, dash, percent, times } from './format.js';
 
 const name = decodeURIComponent(location.pathname.split('/').pop());
@@ -28,12 +28,17 @@ const results = new Results(address);
 
 document.title = `${name} · mp`;
 text($('name'), name);
+let shownTab;
 showTabs(tab => {
-  if (tab === 'attacks') showAttacks(address);
-  if (tab !== 'results') return;
-  showStored(address);
-  results.load();
+  shownTab = tab;
+  refreshResults();
 });
+
+// refreshResults reads what the shown tab needs besides the stream.
+async function refreshResults() {
+  if (shownTab === 'attacks') await showAttacks(address);
+  if (shownTab === 'results') await Promise.all([showStored(address), results.refresh()]);
+}
 
 // Pieces of the page that wait to be drawn.
 const due = new Set();
@@ -65,6 +70,9 @@ function drawState() {
   const validating = run.state === 'running' && work && work.title !== 'train';
   text($('work'), validating ? `${work.title}: ${count(work.done)} of ${count(work.total)}` : '');
   const list = [];
+  if (hasLink('ended')) list.push({ text: `mp has exited. To see this run again, run: ${run.command}` });
+  const earlyStop = run.state === 'done' && run.story.findLast(e => e.start || e.story?.topic === 'early stop')?.story;
+  if (earlyStop) list.push({ text: `Training ${earlyStop.text}.` });
   if (run.state === 'failed' || run.state === 'cancelled') list.push({ kind: 'bad', text: `The run ${run.state === 'failed' ? 'failed' : 'was cancelled'}${run.reason ? `: ${run.reason}` : ''}.` });
   else if (run.state !== 'running' && run.state !== 'done' && run.reason) list.push({ text: `${state[0].toUpperCase()}${state.slice(1)}: ${run.reason}.` });
   else if (run.state === 'paused' && run.cluster === 'none') list.push({ text: 'The run is unfinished. If it was interrupted, mp train --resume continues it.' });
@@ -176,6 +184,7 @@ try {
     reset: reload,
     trouble: t => notes([{ kind: 'bad', text: t.error }]),
   });
+  repeat(() => hasLink('live') && refreshResults());
   setInterval(() => { drawShort(); drawState(); }, 1000); // times go on
 } catch (error) {
   notes([{ kind: 'bad', text: `${error.message}.` }]);

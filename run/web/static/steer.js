@@ -1,6 +1,6 @@
 // Pause, resume, drain, cancel: each asks for confirmation and says what it does.
 
-import { $, ask, el, me, put, root, say } from './page.js';
+import { $, ask, el, hasLink, me, put, root, say } from './page.js';
 
 const verbs = {
   pause: { word: 'Pause', title: 'Pause this job?', text: 'Its workers finish the current step and wait. They keep the training state, so the job continues immediately when you resume it.' },
@@ -8,6 +8,7 @@ const verbs = {
   drain: { word: 'Drain', title: 'Drain this job?', text: 'Its workers finish the current step, save a checkpoint, and are free for the next job. When you resume it, it continues from there.' },
   cancel: { word: 'Cancel', danger: true, title: 'Cancel this job permanently?', text: 'It cannot be resumed. Its checkpoints are kept; a new run can start from them.' },
 };
+const localCancel = { ...verbs.cancel, title: 'Cancel this run?', text: 'mp train exits. mp train --resume continues the run from its last checkpoint.' };
 
 const allowed = { running: ['pause', 'drain', 'cancel'], paused: ['resume', 'cancel'], draining: ['resume', 'cancel'], queued: ['pause', 'cancel'] };
 
@@ -15,14 +16,14 @@ let shown = '';
 
 // controls offers what the job's state allows, to those who may control jobs.
 export async function controls(run) {
-  const list = run.job && (await me()).control ? allowed[run.state] ?? [] : [];
+  const list = run.job && hasLink('live') && (await me()).control ? allowed[run.state] ?? [] : [];
   const key = `${run.job} ${list}`;
   if (key === shown) return;
   shown = key;
   put($('controls'), '');
   $('controls').replaceChildren(...list.map(v => {
     const button = el('button', { type: 'button', class: verbs[v].danger ? 'danger' : null }, verbs[v].word);
-    button.addEventListener('click', () => steer(run.job, v, button));
+    button.addEventListener('click', () => steer(run, v, button));
     return button;
   }));
 }
@@ -51,8 +52,8 @@ function question(job, v) {
   });
 }
 
-async function steer(job, verb, button) {
-  if (!await question(job, verbs[verb])) return;
+async function steer({ job, local }, verb, button) {
+  if (!await question(job, local && verb === 'cancel' ? localCancel : verbs[verb])) return;
   button.disabled = true;
   try {
     const j = await ask(`${root}api/jobs/${encodeURIComponent(job)}/${verb}`, { method: 'POST' });

@@ -1,27 +1,18 @@
 // What the table over seeds knows about each run: its robust accuracy, the options that differ, and its parents.
 
-import { dash, percent } from './format.js';
-import { ask, el, root } from './page.js';
-
-const refreshMilliseconds = 5000; // no event announces the result of an attack
-const idleFactor = 10; // with many runs, polling must not take the CPU from training
+import { dash, fixed, percent } from './format.js';
+import { ask, el, repeat, root } from './page.js';
 
 // watchSummaries calls onChange with the response of /api/table for a view, and again whenever that changes.
-export async function watchSummaries(view, names, onChange, previous) {
-  const start = performance.now();
-  let current = previous;
-  try {
-    if (!document.hidden || previous === undefined) {
-      const query = new URLSearchParams([['view', view], ...names.map(name => ['run', name])]);
-      const response = await ask(`${root}api/table?${query}`);
-      current = JSON.stringify(response);
-      if (current !== previous) onChange(response);
-    }
-  } catch {
-    // The page reports a lost connection and missing runs itself.
-  }
-  const delay = Math.max(refreshMilliseconds, idleFactor * (performance.now() - start));
-  setTimeout(watchSummaries, delay, view, names, onChange, current);
+export function watchSummaries(view, names, onChange) {
+  const query = new URLSearchParams([['view', view], ...names.map(name => ['run', name])]);
+  let shown;
+  return repeat(async () => {
+    const response = await ask(`${root}api/table?${query}`).catch(() => null); // the page reports a lost connection and missing runs itself
+    if (!response || JSON.stringify(response) === shown) return;
+    shown = JSON.stringify(response);
+    onChange(response);
+  });
 }
 
 const describeConditions = r => [r.threat, r.attacks, `${r.weights} weights`, `images: ${r.images}`, r.evaluation].filter(Boolean).join('; ');
@@ -32,7 +23,7 @@ function summarizeSettings(settings) {
   return settings.includes('surrogate') ? ' (transferred)' : '';
 }
 
-// robustCell shows a run's first robust accuracy with its threat model and attacks. The tooltip has all of them.
+// robustCell shows a run's headline with its conditions. The tooltip has all worst cases.
 export function robustCell(summary) {
   const all = summary?.robust ?? [];
   if (all.length === 0) return el('td', { class: 'num robust' }, dash);
@@ -42,9 +33,10 @@ export function robustCell(summary) {
   const attacks = first.attacks.replace(/ \(.*?\)/g, summarizeSettings);
   const more = all.length > 1 ? ` (+${all.length - 1})` : '';
   return el('td', { class: 'num robust', title },
-    el('div', {}, percent(first.top1)),
+    el('div', {}, `${fixed(first.clean_top1, 2)} / ${percent(first.top1)}`),
     first.warnings && el('div', { class: 'unreliable small' }, 'has warnings'),
-    el('div', { class: 'soft small' }, `${first.threat.replace(/ at \d+ px/, '')}, ${attacks}${more}`));
+    el('div', { class: 'soft small' }, `${first.threat.replace(/ at \d+ px/, '')}, ${attacks}${more}`),
+    el('div', { class: 'soft small' }, `${first.images}, ${first.weights} weights`));
 }
 
 // listOptions returns a run's options as text, with the names of its parent and teacher.

@@ -11,8 +11,9 @@ let chosen; // the conditions that the user has selected
 // listAccuracies returns a run's robust accuracies: those of mp attack, then that of its training. Those with equal
 // conditions share a plot, although their methods may differ.
 function listAccuracies({ snapshot: { best }, summary }) {
-  const all = (summary?.robust ?? []).map(r => ({
+  const all = (summary?.robust ?? []).map((r, i) => ({
     ...r,
+    isHeadline: i === 0,
     conditions: `${r.threat}; images: ${r.images}; ${r.weights.replace(' (EMA)', '')} weights`,
     method: [r.attacks, r.evaluation].filter(Boolean).join('; '),
   }));
@@ -27,14 +28,13 @@ function listAccuracies({ snapshot: { best }, summary }) {
 
 const isMeasured = (run, conditions) => run.accuracies.some(a => a.conditions === conditions);
 
-const hasTrainingImages = conditions => /images: \d+ of (train|all)\b/.test(conditions);
-
-// showTradeoff takes the runs of compare.js. It starts with the conditions on held-out images that most of them share.
+// showTradeoff takes the runs of compare.js. It starts with the conditions of most headlines.
 export function showTradeoff(compared) {
   runs = compared.map(run => ({ ...run, accuracies: listAccuracies(run) }));
   const count = conditions => runs.filter(run => isMeasured(run, conditions)).length;
+  const countHeadlines = conditions => runs.filter(run => run.accuracies.some(a => a.isHeadline && a.conditions === conditions)).length;
   const choices = [...new Set(runs.flatMap(run => run.accuracies.map(a => a.conditions)))]
-    .sort((a, b) => hasTrainingImages(a) - hasTrainingImages(b) || count(b) - count(a));
+    .sort((a, b) => countHeadlines(b) - countHeadlines(a) || count(b) - count(a));
 
   put($('tradeoff-conditions'), choices.map(c => el('option', { value: c }, `${c} (${count(c)} of ${runs.length} runs)`)));
   $('tradeoff-conditions').value = choices.includes(chosen) ? chosen : choices[0];
