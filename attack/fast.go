@@ -67,10 +67,10 @@ func fastFromOptions(o Options) fast {
 	}
 }
 
-// extendForL1 returns longer and less selective rounds, of which the last three run twice. In l1, searches for the same
+// extendForL1 returns longer and less selective rounds, which repeat the more often the more selective they are. In l1, searches for the same
 // class end in very different local optima.
 func extendForL1(rounds []round) []round {
-	extended := slices.Concat(rounds, rounds[len(rounds)-3:])
+	extended := slices.Concat(rounds, rounds[1:], rounds[2:])
 	for i := range extended {
 		extended[i].steps *= 2
 		extended[i].reach *= 2
