@@ -1,11 +1,14 @@
 package worker
 
 import (
+	"context"
+	"fmt"
 	"math"
 	"slices"
 	"time"
 
 	"mp/run/checkpoint"
+	"mp/run/metrics"
 )
 
 // This file decides when the writer saves. What the job's options request is always saved, and the default
@@ -50,6 +53,11 @@ type saveRecord struct {
 type savePolicy struct {
 	last                 saveRecord // at first, only the time at which this worker started the job
 	checkpoints, digests stallBudget
+
+	waits        int // for kept checkpoints
+	waited       time.Duration
+	waitingSince time.Time // the end of the first
+	hasReported  bool
 }
 
 func newSavePolicy(now time.Time) savePolicy {
@@ -103,7 +111,10 @@ func (v *viewRun) isCheckpointDue() bool {
 }
 
 // saveAfterEpoch saves a checkpoint if one is due. Otherwise new best weights wait for the next one.
-func (v *viewRun) saveAfterEpoch() error {
+func (v *viewRun) saveAfterEpoch(ctx context.Context) error {
+	if v.spec().KeepsCheckpointOf(v.position().Epoch) {
+		return v.saveKept(ctx)
+	}
 	isRequested := v.spec().MustSaveAfter(v.position().Epoch) || v.isSaveIntervalElapsed()
 	if isRequested || v.saves.canAfford(v.runProgress(), time.Now()) {
 		return v.saveCheckpoint(v.view)
@@ -112,4 +123,34 @@ func (v *viewRun) saveAfterEpoch() error {
 		return v.digestCurrentState()
 	}
 	return nil
+}
+
+// saveKept stores a checkpoint of --keep-checkpoints before training continues. If this worker fails meanwhile, the others
+// still have that state.
+func (v *viewRun) saveKept(ctx context.Context) error {
+	start := time.Now()
+	if err := v.saveDurably(ctx); err != nil {
+		return err
+	}
+	if share, isCostly := v.saves.recordWait(start, time.Now()); isCostly {
+		v.emitMessage(metrics.Message{
+			Topic: "checkpoint", Warning: true, Text: fmt.Sprintf("training spends %.0f %% of its time waiting for the checkpoints that it must keep", 100*share),
+			Advice: "lower --keep-checkpoints, or use a faster disk",
+		})
+	}
+	return nil
+}
+
+// recordWait adds a wait for a kept checkpoint. It returns the fraction of the time that these take, and once whether that is too much.
+func (p *savePolicy) recordWait(start, end time.Time) (share float64, isCostly bool) {
+	const minWaits, maxShare = 3, 0.1 // the default of two checkpoints is not worth a warning
+	if p.waits++; p.waits == 1 {
+		p.waitingSince = end
+		return 0, false
+	}
+	p.waited += end.Sub(start)
+	share = p.waited.Seconds() / end.Sub(p.waitingSince).Seconds()
+	isCostly = !p.hasReported && p.waits >= minWaits && p.waited >= stallBurst && share > maxShare
+	p.hasReported = p.hasReported || isCostly
+	return share, isCostly
 }

@@ -56,16 +56,9 @@ type saveRequest struct {
 	name  string
 	state *checkpoint.State
 	best  bool
-	// isKept marks the end of an epoch whose checkpoint the finished run should have.
+	// isKept marks the end of an epoch whose checkpoint the finished run must have. Training waits for it.
 	isKept bool
 }
-
-// Limits of the queue, beyond which a kept request is replaced like any other. They bound the memory, and the delay of
-// a worker that must save and exit.
-const (
-	maxQueuedSaves = 32
-	maxQueuedBytes = 512 << 20
-)
 
 // size returns the bytes of the checkpoint's tensors.
 func (r saveRequest) size() (bytes uint64) {
@@ -86,8 +79,6 @@ func newSaver(store checkpointStore, onError func(string, error)) *saver {
 func (s *saver) enqueue(ctx context.Context, req saveRequest) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	hasRoom := len(s.queue) < maxQueuedSaves && uint64(len(s.queue))*req.size() <= maxQueuedBytes
-	req.isKept = req.isKept && hasRoom
 	s.queue = slices.DeleteFunc(s.queue, func(old saveRequest) bool {
 		isSameKind := old.best == req.best && jobKey(old.view) == jobKey(req.view)
 		return isSameKind && !old.isKept
@@ -106,9 +97,9 @@ func (s *saver) enqueue(ctx context.Context, req saveRequest) {
 	s.running.Go(func() { s.run(ctx) })
 }
 
-// releaseIfUrgent stops pacing if the job waits for the saver, or kept checkpoints could fill the queue. The caller holds mu.
+// releaseIfUrgent stops pacing if the job waits for the saver. The caller holds mu.
 func (s *saver) releaseIfUrgent() {
-	if s.waiters > 0 || slices.ContainsFunc(s.queue, func(r saveRequest) bool { return r.isKept }) {
+	if s.waiters > 0 {
 		s.pacer.release()
 	}
 }

@@ -59,11 +59,4 @@ func TestKeptCheckpointsAreNotReplacedInTheQueue(t *testing.T) {
 	if want := []string{"kept", "last"}; !slices.Equal(queued, want) {
 		t.Errorf("queued %v, want %v", queued, want)
 	}
-
-	for range 2 * maxQueuedSaves {
-		enqueue("more", true)
-	}
-	if len(s.queue) > maxQueuedSaves+1 {
-		t.Errorf("the queue has grown to %d requests", len(s.queue))
-	}
 }

@@ -100,14 +100,14 @@ func (v *viewRun) publishValidation(ctx context.Context, diagnostics train.Diagn
 	if !v.spec().ValidatesAfter(v.position().Epoch) {
 		v.logNewWarnings(train.EpochWarnings(v.replica.State, diagnostics))
 		v.emitHistograms(ctx)
-		return v.saveAfterEpoch()
+		return v.saveAfterEpoch(ctx)
 	}
 	result := v.replica.Validator.LastResult()
 	result.Seconds = elapsed.Seconds()
 	result.ImagesPerSecond = float64(result.Images) / max(elapsed.Seconds(), 1e-9)
 	result.Warnings = train.EpochWarnings(v.replica.State, diagnostics)
 	v.emit(metrics.Event{Kind: metrics.KindValidation, Validation: &result}) // First, so that no checkpoint is ahead of the log.
-	if err := v.saveAfterEpoch(); err != nil {
+	if err := v.saveAfterEpoch(ctx); err != nil {
 		return err
 	}
 	v.logNewWarnings(result.Warnings)

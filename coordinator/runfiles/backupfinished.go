@@ -135,7 +135,7 @@ func (svc *Service) listUncopiedUnits(j *membership.Job, copied checkpoint.CopyL
 		return units
 	}
 
-	// Only the latest checkpoint is uploaded, so an outage or a slow store skips some.
+	// The copy may be behind, and earlier releases copied only the latest checkpoint.
 	isLacking := func(f membership.FileState) bool { return lacksCheckpointFile(copied, f.Path, int64(f.Size)) }
 	intermediate := listIntermediate(j)
 	for _, saved := range j.Checkpoints {

@@ -56,7 +56,7 @@ const (
 	maxJob      = 1 << 20
 )
 
-// Sync uploads the run's job and inputs, its best and latest checkpoints, and then its other files, as far
+// Sync uploads the run's job and inputs, its best, latest and keep newest checkpoints, and then its other files, as far
 // as the store lacks them. It removes old copies except the keep newest resumable ones and the
 // pointers' targets. Corrupt local checkpoints are not uploaded. It returns the names of the uploaded
 // checkpoints, and does not access the store if the local pointers are unchanged.
@@ -66,6 +66,11 @@ func (c *Copies) Sync(ctx context.Context, runDir string, keep int) (copied []st
 		var again []string
 		again, err = c.syncPointers(ctx, runDir)
 		copied = append(copied, again...)
+	}
+	if err == nil {
+		var kept []string
+		kept, err = c.syncKept(ctx, runDir, keep)
+		copied = append(copied, kept...)
 	}
 
 	if len(copied) > 0 {
@@ -90,6 +95,42 @@ func (c *Copies) syncPointers(ctx context.Context, runDir string) (copied []stri
 		err = errors.Join(err, failure)
 		if failure != nil && !errors.Is(failure, ErrFormat) {
 			break
+		}
+	}
+	return copied, err
+}
+
+// syncKept copies the older of the keep newest resumable checkpoints, which a slow store has missed as the latest. New
+// checkpoints go first. It returns the names of those that it uploaded.
+func (c *Copies) syncKept(ctx context.Context, runDir string, keep int) (copied []string, err error) {
+	run := filepath.Base(runDir)
+	state := c.runs[run]
+	if state == nil { // it has no checkpoint
+		return nil, nil
+	}
+	all, err := listNewestFirst(checkpointsDir(runDir))
+	all = slices.DeleteFunc(all, func(e localCheckpoint) bool { return !e.resumable || !ownName.MatchString(filepath.Base(e.path)) })
+	for _, e := range all[:min(keep, len(all))] {
+		name := filepath.Base(e.path)
+		if state.kept[name] {
+			continue
+		}
+		newer, err := c.syncPointers(ctx, runDir)
+		copied = append(copied, newer...)
+		if err != nil {
+			return copied, err
+		}
+
+		uploaded, err := c.uploadCheckpoint(ctx, run, e.path)
+		if errors.Is(err, ErrFormat) || err != nil && !fspath.Exists(e.path) { // it is damaged, or was pruned meanwhile
+			continue
+		}
+		if err != nil {
+			return copied, err
+		}
+		state.kept[name] = true
+		if uploaded {
+			copied = append(copied, name)
 		}
 	}
 	return copied, err
@@ -142,6 +183,7 @@ func (c *Copies) syncPointer(ctx context.Context, runDir, pointer string) (strin
 			c.runs[run].latestDigest = copied.Digest
 		}
 		c.written[key] = name
+		c.runs[run].kept[name] = true
 		if uploaded {
 			return name, nil
 		}
@@ -239,7 +281,7 @@ func (c *Copies) prepareRun(ctx context.Context, run, runDir string) error {
 		if err != nil && !errors.Is(err, ErrFormat) { // a corrupt one is replaced
 			return err
 		}
-		c.runs[run] = &runCopy{index: index, synced: map[string]fs.FileInfo{}}
+		c.runs[run] = &runCopy{index: index, synced: map[string]fs.FileInfo{}, kept: map[string]bool{}}
 	}
 
 	isNeeded := func(k rundir.Kind) bool { return k <= rundir.Input }
@@ -371,7 +413,9 @@ func (c *Copies) listCheckpoints(ctx context.Context, run string) (all []remoteC
 		all = append(all, remote)
 	}
 
-	slices.SortStableFunc(all, func(a, b remoteCheckpoint) int { return cmp.Compare(b.manifest.Serial, a.manifest.Serial) })
+	slices.SortStableFunc(all, func(a, b remoteCheckpoint) int {
+		return cmp.Or(cmp.Compare(b.manifest.Serial, a.manifest.Serial), cmp.Compare(b.manifest.Meta.Step, a.manifest.Meta.Step))
+	})
 	slices.SortStableFunc(all, func(a, b remoteCheckpoint) int { return cmp.Compare(a.restoreRank(pointers), b.restoreRank(pointers)) })
 	return all, pointers, nil
 }

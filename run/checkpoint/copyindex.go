@@ -36,6 +36,7 @@ type runCopy struct {
 	latestDigest string                 // of the weights in the last checkpoint that LatestFile was set to
 	isIndexStale bool                   // the store has an older index
 	synced       map[string]fs.FileInfo // of each local file, when it was last compared with its copy
+	kept         map[string]bool        // the names of the checkpoints that are known to be copied
 	replaced     []string               // paths that have left index, and are still in the store
 }
 

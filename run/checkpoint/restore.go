@@ -1,6 +1,7 @@
 package checkpoint
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,7 +20,7 @@ import (
 )
 
 // Restore creates runDir from the copies of a run: the newest checkpoint whose checksums all match,
-// the best checkpoint, and the other files. runDir must not exist and is created atomically. Restore
+// the older and the best checkpoints, and the other files. runDir must not exist and is created atomically. Restore
 // returns the name of the checkpoint to resume from, and an error for each copy that it skipped.
 // err matches ErrFormat if no copy is valid.
 func (c *Copies) Restore(ctx context.Context, run, runDir string) (name string, skipped []error, err error) {
@@ -48,10 +49,13 @@ func (c *Copies) Restore(ctx context.Context, run, runDir string) (name string, 
 
 	dir := filepath.Join(temporary, rundir.CheckpointsFolder)
 	for _, o := range all {
+		if name != "" && !o.manifest.isResumable() {
+			continue
+		}
 		err := c.downloadCheckpoint(ctx, run, o, dir)
 		if err == nil {
-			name = o.name
-			break
+			name = cmp.Or(name, o.name)
+			continue
 		}
 		skipped = append(skipped, err)
 		if !errors.Is(err, ErrFormat) { // the copy may be valid, so do not fall back to an older one
@@ -70,7 +74,7 @@ func (c *Copies) Restore(ctx context.Context, run, runDir string) (name string, 
 		skipped = append(skipped, fmt.Errorf("%s: %w", path.Join(run, rundir.CheckpointsFolder, BestFile), damage))
 	}
 	if i >= 0 {
-		if all[i].name != name {
+		if !fspath.Exists(filepath.Join(dir, all[i].name)) {
 			err = c.downloadCheckpoint(ctx, run, all[i], dir)
 		}
 		if err == nil {

@@ -279,15 +279,15 @@ func testSync(t *testing.T, s checkpoint.Store) {
 
 	r.save(3, false)
 	r.save(4, false)
-	r.checkSync(checkpoint.NewCopies(s), "update-4") // another process takes over
-	if got := listCopies(t, s); got != "best-2 update-2 update-4" {
-		t.Errorf("copies are %q, want best-2 update-2 update-4", got)
+	r.checkSync(checkpoint.NewCopies(s), "update-4 update-3") // another process takes over
+	if got := listCopies(t, s); got != "best-2 update-3 update-4" {
+		t.Errorf("copies are %q, want best-2 update-3 update-4", got)
 	}
 
 	r.save(5, true)
 	r.checkSync(checkpoint.NewCopies(s), "best-5")
-	if got := listCopies(t, s); got != "best-5 update-2 update-4" {
-		t.Errorf("copies are %q, want best-5 update-2 update-4", got)
+	if got := listCopies(t, s); got != "best-5 update-3 update-4" {
+		t.Errorf("copies are %q, want best-5 update-3 update-4", got)
 	}
 
 	// A corrupt local checkpoint is not uploaded, and the remote pointer does not move.
@@ -324,6 +324,9 @@ func checkRestore(t *testing.T, s checkpoint.Store, wantName string, wantSkipped
 		t.Errorf("%s differs from the saved state", name)
 	}
 
+	if valid, err := checkpoint.ListValid(to); err != nil || valid[len(valid)-1].Name != "update-1" {
+		t.Errorf("restored %v, %v; want the oldest kept checkpoint too", valid, err)
+	}
 	if text, err := os.ReadFile(filepath.Join(to, rundir.JobFile)); err != nil || string(text) != "model: simplenet\n" {
 		t.Errorf("the job is %q, %v", text, err)
 	}
