@@ -70,7 +70,7 @@ func newMockHub(t *testing.T) (*mockHub, Client) {
 			w.Header().Set("X-Repo-Commit", revision)
 		}
 		switch {
-		case !ok || h.token != "" && r.Header.Get("Authorization") != "Bearer "+h.token:
+		case !ok || h.token != "" && r.Header.Get("Authorization") != "Bearer "+h.token, r.Header.Get("Authorization") == "Bearer expired":
 			w.WriteHeader(http.StatusUnauthorized)
 		case revision != "main" && !isHex(revision, 40):
 			w.Header().Set("X-Error-Code", "RevisionNotFound")
@@ -147,6 +147,15 @@ func TestTokenIsSentOnlyToHub(t *testing.T) {
 	h.wantFile(t, c, "owner/model", weightsFile, commitA)
 	if got := fmt.Sprintf("%q", h.log); got != `[""]` {
 		t.Errorf("the storage server received %s, want one request without a token", got)
+	}
+}
+
+func TestExpiredTokenBlocksOnlyPrivateModels(t *testing.T) {
+	h, c := newMockHub(t)
+	c.Token = "expired"
+	h.wantFile(t, c, "owner/model", weightsFile, commitA)
+	if _, err := fetch(t, c, "owner/private", weightsFile); !errors.Is(err, ErrModel) || !strings.Contains(err.Error(), "hf auth login") {
+		t.Errorf("got %v, want advice to log in", err)
 	}
 }
 

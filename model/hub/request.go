@@ -82,24 +82,46 @@ var etagPattern = regexp.MustCompile(`^\w[\w.-]{0,127}$`)
 // isValid reports whether commit and ETag are present and safe as file names.
 func (m metadata) isValid() bool { return isHex(m.commit, 40) && etagPattern.MatchString(m.etag) }
 
-// request sends a request for the bytes from offset on and follows redirects. It sends the token
-// only to the hub. A HEAD request stops at a redirect whose headers describe the file.
+// request is send with the user's token. The hub rejects an expired one even for a public model, so it then tries without.
 func (r *repo) request(ctx context.Context, method, address string, offset int64) (*http.Response, error) {
-	request, err := http.NewRequestWithContext(ctx, method, address, nil)
+	isUnauthorized := func(err error) bool {
+		refused, ok := errors.AsType[*responseError](err)
+		return ok && refused.status == http.StatusUnauthorized
+	}
+	response, err := r.send(ctx, fileRequest{method, address, offset, r.Token})
+	if r.Token == "" || !isUnauthorized(err) {
+		return response, err
+	}
+	if response, anonymousErr := r.send(ctx, fileRequest{method, address, offset, ""}); !isUnauthorized(anonymousErr) {
+		return response, anonymousErr
+	}
+	return nil, fmt.Errorf("%w; if your login has expired, run `hf auth login`", err)
+}
+
+// fileRequest asks for the bytes of a file from offset on.
+type fileRequest struct {
+	method, address string
+	offset          int64
+	token           string
+}
+
+// send follows redirects, and sends the token only to the hub. A HEAD request stops at a redirect whose headers describe the file.
+func (r *repo) send(ctx context.Context, f fileRequest) (*http.Response, error) {
+	request, err := http.NewRequestWithContext(ctx, f.method, f.address, nil)
 	if err != nil || request.URL.Host == "" {
 		return nil, fmt.Errorf("%w: HF_ENDPOINT must be a URL such as %s", ErrModel, publicEndpoint)
 	}
 
 	authorize := func(next *http.Request) {
 		next.Header.Del("Authorization")
-		if r.Token != "" && isHubOrigin(next.URL, request.URL) {
-			next.Header.Set("Authorization", "Bearer "+r.Token)
+		if f.token != "" && isHubOrigin(next.URL, request.URL) {
+			next.Header.Set("Authorization", "Bearer "+f.token)
 		}
 	}
 	authorize(request)
 	request.Header.Set("Accept-Encoding", "identity")
-	if offset > 0 {
-		request.Header.Set("Range", fmt.Sprintf("bytes=%d-", offset))
+	if f.offset > 0 {
+		request.Header.Set("Range", fmt.Sprintf("bytes=%d-", f.offset))
 	}
 
 	client := http.Client{CheckRedirect: func(next *http.Request, via []*http.Request) error {
@@ -109,7 +131,7 @@ func (r *repo) request(ctx context.Context, method, address string, offset int64
 		}
 		leavesHubWithMetadata := !isHubOrigin(next.URL, request.URL) && parseMetadata(next.Response).isValid()
 		describesFile := next.Response.Header.Get("X-Linked-Etag") != "" || leavesHubWithMetadata
-		if method == http.MethodHead && describesFile {
+		if f.method == http.MethodHead && describesFile {
 			return http.ErrUseLastResponse
 		}
 		return nil
