@@ -124,6 +124,16 @@ func targetByName(text string) (all []types.Patch, err error) {
 	return all, nil
 }
 
+// NewRuntimeClassPatch returns the patch with which the workers' pods use a RuntimeClass.
+func NewRuntimeClassPatch(class string) (types.Patch, error) {
+	if !dnsLabel.MatchString(class) {
+		return types.Patch{}, fmt.Errorf("%w: invalid --runtime-class %q: specify a RuntimeClass, such as nvidia", ErrConfig, class)
+	}
+	var k types.Kustomization
+	addOperations(&k, selectResource("Job", "mp-worker"), setField("/spec/template/spec/runtimeClassName", class))
+	return k.Patches[0], nil
+}
+
 // inspectPatches sets the fields of c that depend on the result of its Patches. It leaves errors to the final build.
 func (c *Config) inspectPatches() {
 	mayMatter := func(p types.Patch) bool {

@@ -24,6 +24,7 @@ type renderOptions struct {
 	jobFile          string
 	job              launch.PodJob // read from jobFile
 	patchFiles       []string
+	runtimeClass     string
 	kubeContext      string
 	installationFile string
 	out              string
@@ -66,6 +67,7 @@ func (o *renderOptions) addJobFlags(keyDefault string) {
 func (o *renderOptions) addCommonFlags(namespaceHelp string) {
 	f := o.flags
 	f.StringArrayVar(&o.patchFiles, "patch", nil, "file with Kustomize patches, such as for pull secrets, nodes, resources or storage; may be repeated; default: none")
+	f.StringVar(&o.runtimeClass, "runtime-class", "", "RuntimeClass of the workers' pods, such as nvidia on k3s; default: the installation's or the cluster's")
 	f.StringVar(&o.config.Namespace, "namespace", o.config.Namespace, namespaceHelp)
 	f.StringVar(&o.kubeContext, "context", "", "kubectl context in which to look up existing objects; default: the current one")
 }
@@ -101,6 +103,13 @@ func (o *renderOptions) readFiles() error {
 			return err
 		}
 		o.config.Patches = append(o.config.Patches, patches...)
+	}
+	if o.runtimeClass != "" {
+		patch, err := deploy.NewRuntimeClassPatch(o.runtimeClass)
+		if err != nil {
+			return err
+		}
+		o.config.Patches = append(o.config.Patches, patch)
 	}
 	return o.readJob()
 }

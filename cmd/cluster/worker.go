@@ -86,7 +86,8 @@ func NewWorkerCommand(e *cli.Env) *cobra.Command {
 		}
 		// Waiting here would not help: a container gets its driver when it starts. %v drops the mark of bad input.
 		if o.expectGPU && errors.Is(err, ops.ErrNoGPU) {
-			return fmt.Errorf("the GPU driver may not be ready yet: %v", err)
+			return fmt.Errorf("the GPU driver may not be ready yet, or the container runtime provides none "+
+				"(on k3s and similar clusters, pass `mp deploy` --runtime-class nvidia): %v", err)
 		}
 		return err
 	}
