@@ -5,10 +5,14 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+	"sync"
 
 	"mp/cmd/cli"
+	"mp/coordinator/membership"
 	"mp/coordinator/server"
 	"mp/internal/badinput"
+	"mp/internal/lists"
+	"mp/protocol/mppb"
 )
 
 var jobIDPattern = regexp.MustCompile(`^(?:job-)?(\d+)$`)
@@ -23,35 +27,69 @@ type jobFinder struct {
 
 // find accepts an ID, its number, a run directory's name, or a --name, which selects the newest job.
 func (f jobFinder) find(ctx context.Context, arg string) (id string, err error) {
-	if parts := jobIDPattern.FindStringSubmatch(arg); parts != nil {
-		return "job-" + parts[1], nil
-	}
-
-	leader, err := f.cluster.Client(ctx)
+	ids, err := f.findAll(ctx, []string{arg}, nil)
 	if err != nil {
-		return "", fmt.Errorf("find job %s: %w", arg, err)
+		return "", err
 	}
-	defer leader.Close()
-	all, err := f.cluster.Jobs(ctx, leader)
-	if err != nil {
-		return "", fmt.Errorf("find job %s: %w", arg, err)
-	}
+	return ids[0], nil
+}
 
-	var ids []string // oldest first
+// findAll is find for several arguments. With isWanted, the name of a grid stands for those of its jobs.
+func (f jobFinder) findAll(ctx context.Context, args []string, isWanted func(*mppb.Job) bool) (ids []string, err error) {
+	listJobs := sync.OnceValues(func() ([]*mppb.Job, error) {
+		leader, err := f.cluster.Client(ctx)
+		if err != nil {
+			return nil, err
+		}
+		defer leader.Close()
+		return f.cluster.Jobs(ctx, leader)
+	})
+	for _, arg := range args {
+		if parts := jobIDPattern.FindStringSubmatch(arg); parts != nil {
+			ids = append(ids, "job-"+parts[1])
+			continue
+		}
+		all, err := listJobs()
+		if err != nil {
+			return nil, fmt.Errorf("find job %s: %w", arg, err)
+		}
+		named, err := f.selectByName(all, arg, isWanted)
+		if err != nil {
+			return nil, err
+		}
+		ids = append(ids, named...)
+	}
+	return lists.Map(lists.GroupBy(ids, func(id string) string { return id }), func(same []string) string { return same[0] }), nil
+}
+
+func (f jobFinder) selectByName(all []*mppb.Job, name string, isWanted func(*mppb.Job) bool) ([]string, error) {
+	var named, ofGrid []string // oldest first
+	isGrid := false
 	for _, j := range all {
-		hasName := j.Directory == arg || server.NewJobInfo(j).Parsed.Name == arg
-		if arg != "" && hasName {
-			ids = append(ids, j.Id)
+		if name != "" && (j.Directory == name || server.NewJobInfo(j).Parsed.Name == name) {
+			named = append(named, j.Id)
+		}
+		if isWanted != nil && strings.HasPrefix(j.Key, membership.GridKeyPrefix+name+"/") {
+			isGrid = true
+			if isWanted(j) {
+				ofGrid = append(ofGrid, j.Id)
+			}
 		}
 	}
 
 	switch {
-	case len(ids) == 0:
-		return "", badinput.New(fmt.Sprintf("no job has the ID or name %q; `mp jobs` lists jobs", arg))
-	case len(ids) > 1 && f.mustBeUnique:
-		return "", badinput.New(fmt.Sprintf("%d jobs have the name %q: pass one of %s", len(ids), arg, strings.Join(ids, ", ")))
+	case isGrid && len(named) > 0:
+		return nil, badinput.New(fmt.Sprintf("%q names both a grid and %s: pass IDs", name, strings.Join(named, ", ")))
+	case isGrid && len(ofGrid) == 0:
+		return nil, badinput.New(fmt.Sprintf("no job of the grid %s is in a state to which this command applies; `mp jobs` lists them", name))
+	case isGrid:
+		return ofGrid, nil
+	case len(named) == 0:
+		return nil, badinput.New(fmt.Sprintf("no job has the ID or name %q; `mp jobs` lists jobs", name))
+	case len(named) > 1 && f.mustBeUnique:
+		return nil, badinput.New(fmt.Sprintf("%d jobs have the name %q: pass one of %s", len(named), name, strings.Join(named, ", ")))
 	}
-	id = ids[len(ids)-1]
-	f.env.ReportChoice("job", arg, id, len(ids))
-	return id, nil
+	newest := named[len(named)-1]
+	f.env.ReportChoice("job", name, newest, len(named))
+	return []string{newest}, nil
 }

@@ -2,7 +2,9 @@ package jobs
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -19,7 +21,7 @@ func NewJobsCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:     "jobs",
 		Short:   "List and manage a cluster's jobs",
-		Long:    "List and manage a cluster's jobs. ID is a job's number, or its --name or run directory.",
+		Long:    "List and manage a cluster's jobs. ID is a job's number, or its --name or run directory. Commands that take several also accept the name of a grid.",
 		Example: "  mp jobs --coordinator 10.0.0.1:7070\n  mp jobs show 1 --ledger\n  mp jobs fetch 1 --out runs/first",
 		Args:    cli.RejectUnknownCommand,
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -150,36 +152,74 @@ func newJobActionCommand(e *cli.Env, action mppb.SteerRequest_Verb, short, long 
 	var f cli.ClusterFlags
 	name := strings.ToLower(action.String())
 	c := &cobra.Command{
-		Use:     name + " ID",
+		Use:     name + " ID...",
 		Short:   short,
 		Long:    long,
 		Example: "  mp jobs " + name + " 1 --coordinator 10.0.0.1:7070",
-		Args:    cli.ExactArgs("ID"),
+		Args:    func(c *cobra.Command, args []string) error { return cli.ExactArgs("ID")(c, args[:min(len(args), 1)]) },
 	}
 
 	f.Add(c)
 
 	c.RunE = func(c *cobra.Command, args []string) error {
-		id, err := jobFinder{env: e, cluster: f, mustBeUnique: action == mppb.SteerRequest_CANCEL}.find(c.Context(), args[0])
+		finder := jobFinder{env: e, cluster: f, mustBeUnique: action == mppb.SteerRequest_CANCEL}
+		ids, err := finder.findAll(c.Context(), args, func(j *mppb.Job) bool { return isApplicable(action, j) })
 		if err != nil {
 			return err
 		}
+		if action != mppb.SteerRequest_RESUME { // otherwise each stopped job would start the next
+			slices.Reverse(ids)
+		}
+		jobs, failure := steerJobs(c.Context(), f, action, ids)
+		switch isSingle := len(ids) == 1; {
+		case e.JSON && isSingle && failure == nil:
+			return e.PrintJSON(jobs[0])
+		case e.JSON && !isSingle && len(jobs) > 0:
+			return errors.Join(failure, e.PrintJSON(jobList{Jobs: jobs}))
+		}
+		for _, j := range jobs {
+			fmt.Fprintln(e.Stdout, strings.TrimSuffix(fmt.Sprintf("%s is %s: %s", j.ID, j.State, j.Reason), ": "))
+		}
+		return failure
+	}
+	return c
+}
+
+// isApplicable reports whether an action on a grid concerns one of its jobs.
+func isApplicable(action mppb.SteerRequest_Verb, j *mppb.Job) bool {
+	isStopped := j.State == mppb.Job_PAUSED || j.State == mppb.Job_DRAINING
+	switch action {
+	case mppb.SteerRequest_RESUME:
+		return isStopped
+	case mppb.SteerRequest_PAUSE:
+		return client.IsActive(j.State) && !isStopped
+	}
+	return client.IsActive(j.State)
+}
+
+// steerJobs applies an action to each job that the leader does not refuse it for, and returns those.
+func steerJobs(ctx context.Context, f cli.ClusterFlags, action mppb.SteerRequest_Verb, ids []string) (jobs []server.JobInfo, failure error) {
+	leader, err := f.Client(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer leader.Close()
+	for _, id := range ids {
+		callCtx, cancel := context.WithTimeout(ctx, f.Wait)
 		var reply *mppb.Job
-		err = f.Ask(c.Context(), func(ctx context.Context, c mppb.ClusterClient) error {
-			var err error
+		err := client.CallLeader(callCtx, leader, func(ctx context.Context, c mppb.ClusterClient) (err error) {
 			reply, err = c.Steer(ctx, &mppb.SteerRequest{Id: id, Verb: action})
 			return err
 		})
-		if err != nil {
-			return fmt.Errorf("%s %s: %w", name, id, err)
+		cancel()
+		if err == nil {
+			jobs = append(jobs, server.NewJobInfo(reply))
+			continue
 		}
-
-		i := server.NewJobInfo(reply)
-		if e.JSON {
-			return e.PrintJSON(i)
+		failure = errors.Join(failure, fmt.Errorf("%s %s: %w", strings.ToLower(action.String()), id, err))
+		if !errors.Is(err, client.ErrRefused) {
+			break
 		}
-		_, err = fmt.Fprintln(e.Stdout, strings.TrimSuffix(fmt.Sprintf("%s is %s: %s", i.ID, i.State, i.Reason), ": "))
-		return err
 	}
-	return c
+	return jobs, failure
 }

@@ -11,6 +11,7 @@ import (
 	"mp/internal/plain"
 	"mp/internal/quantity"
 	"mp/internal/table"
+	"mp/protocol/mppb"
 )
 
 // newRemoveCommand returns `mp jobs remove`.
@@ -28,12 +29,10 @@ func newRemoveCommand(e *cli.Env) *cobra.Command {
 		Args:    cobra.ArbitraryArgs,
 		RunE: func(c *cobra.Command, args []string) error {
 			o.Cluster = cluster.Target
-			for _, arg := range args {
-				id, err := jobFinder{env: e, cluster: cluster, mustBeUnique: true}.find(c.Context(), arg)
-				if err != nil {
-					return err
-				}
-				o.IDs = append(o.IDs, id)
+			var err error
+			o.IDs, err = jobFinder{env: e, cluster: cluster, mustBeUnique: true}.findAll(c.Context(), args, func(*mppb.Job) bool { return true })
+			if err != nil {
+				return err
 			}
 
 			removed, err := prune.Jobs(c.Context(), o)

@@ -2,10 +2,12 @@ package jobs
 
 import (
 	"encoding/json"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 
+	"mp/coordinator/membership"
 	"mp/coordinator/server"
 	"mp/internal/exitcode"
 	"mp/protocol/mppb"
@@ -70,6 +72,22 @@ func TestJobsAreFoundByName(t *testing.T) {
 	}
 	if r := c.ControlRequest; r.GetId() != "job-1" || r.GetVerb() != mppb.SteerRequest_PAUSE {
 		t.Errorf("the last action was %v, want a pause of job-1", r)
+	}
+}
+
+func TestActionsTakeSeveralJobsOrAGrid(t *testing.T) {
+	c := &cmdtest.FakeCluster{JobList: []*mppb.Job{
+		{Id: "job-1", State: mppb.Job_DONE, Key: membership.GridKeyPrefix + "g/a"},
+		{Id: "job-2", State: mppb.Job_QUEUED, Key: membership.GridKeyPrefix + "g/b"},
+		{Id: "job-3", State: mppb.Job_PAUSED, Key: membership.GridKeyPrefix + "g/c"},
+		{Id: "job-4", State: mppb.Job_QUEUED, Key: membership.GridKeyPrefix + "g2/a"},
+	}}
+	address := c.Serve(t)
+	for line, want := range map[string]string{"cancel g": "job-3 job-2", "pause g 4 2": "job-4 job-2", "resume g": "job-3"} {
+		_, stdout, stderr := cmdtest.Run(strings.Fields("jobs " + line + " --coordinator " + address)...)
+		if got := strings.Join(regexp.MustCompile(`job-\d`).FindAllString(stdout, -1), " "); got != want {
+			t.Errorf("%s: got %q, want %q\n%s", line, got, want, stderr)
+		}
 	}
 }
 
