@@ -7,9 +7,12 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"mp/internal/quantity"
 	"mp/protocol/client"
@@ -48,9 +51,13 @@ func ExamineCluster(ctx context.Context, target client.Target) ([]Finding, error
 		return nil, fmt.Errorf("list the workers: %w", err)
 	}
 
+	var refusal atomic.Pointer[error]
 	c.probe = func(r *mppb.ProbeRequest) (reply *mppb.ProbeReply, failed error) {
 		err := callLeader(target.Wait+time.Minute, func(ctx context.Context, cluster mppb.ClusterClient) (err error) {
 			reply, err = cluster.Probe(ctx, r)
+			if status.Code(err) == codes.PermissionDenied {
+				refusal.Store(new(client.TranslateError(err)))
+			}
 			return err
 		})
 		if reply.GetError() != "" {
@@ -60,6 +67,9 @@ func ExamineCluster(ctx context.Context, target client.Target) ([]Finding, error
 	}
 
 	all := c.examine()
+	if err := refusal.Load(); err != nil {
+		return nil, fmt.Errorf("measure the network, which needs a token of the role client: %w", *err)
+	}
 	return all, ctx.Err()
 }
 
