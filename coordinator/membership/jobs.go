@@ -48,7 +48,7 @@ func (a *applier) applySubmit(c *Submit) Result {
 	hasMaxBelowMin := c.MaxWorkers != 0 && c.MaxWorkers < c.MinWorkers
 	switch {
 	case f.Shards < 1 || f.Shards > maxShards:
-		return failf("submit: %d shards; must be 1 to 65536: %w", f.Shards, ErrJob)
+		return failf("submit: %d shards; must be 1 to %d: %w", f.Shards, maxShards, ErrJob)
 	case f.Batch < 1 || f.Batch > 1<<30:
 		return failf("submit: batch size %d; must be at least 1: %w", f.Batch, ErrJob)
 	case f.Epochs < 1 || f.Epochs > 1<<30:

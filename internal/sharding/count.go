@@ -5,7 +5,7 @@ package sharding
 
 const (
 	// Max is the largest number of shards.
-	Max = 1 << 16
+	Max = 1<<16 - 1
 	// CPUDefault is the number of shards for up to that many CPU workers, so that all these cluster sizes give the same weights.
 	CPUDefault = 4
 	// MinGPUImages is the size below which a shard leaves much of a GPU idle, and gives batch norm noisy statistics.

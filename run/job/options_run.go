@@ -1,5 +1,7 @@
 package job
 
+import "mp/internal/sharding"
+
 // This file has the option table's rows for the run itself: its model, length, devices, start and logging.
 
 func runOptions() []Option {
@@ -80,7 +82,7 @@ func lengthOptions() []Option {
 			Name: "shards", Field: func(s *Spec) any { return &s.Shards },
 			Help: "number of parts into which each batch is split; their sizes differ by at most one image; the final weights depend on it, " +
 				"but not on the number of workers",
-			bounds: between(1, 65_536), traits: DefaultFromMachine | InDeviceSummary,
+			bounds: between(1, sharding.Max), traits: DefaultFromMachine | InDeviceSummary,
 		},
 		{
 			Name: "drop-last", Field: func(s *Spec) any { return &s.DropLast }, Optional: true,
