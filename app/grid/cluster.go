@@ -81,6 +81,7 @@ func (g *Grid) Submit(ctx context.Context, c ClusterConfig) (*Result, error) {
 		return nil, err
 	}
 	defer s.leader.Close()
+	s.Submit.Cluster.Shared = s.leader
 	defer client.StartRenewal(identity, c.Logger)()
 
 	if s.runs, err = s.findJobs(ctx); err != nil {

@@ -29,12 +29,13 @@ const (
 
 // Grid is the expanded grid of a request. Call Train or Submit once.
 type Grid struct {
-	name         string
-	releasedName string         // see adoptReleasedName
-	request      launch.Request // what all cells share
-	cells        []*cell
-	entries      []attack
-	datasets     map[string]pack.Dataset // the open packs by their hashes, which cells share
+	name          string
+	releasedName  string         // see adoptReleasedName
+	request       launch.Request // what all cells share
+	cells         []*cell
+	entries       []attack
+	datasets      map[string]pack.Dataset // the open packs by their hashes, which cells share
+	checkedModels map[string]bool         // see checkModel
 
 	attacker attacker
 	inputs   sync.Map // adversarial.Inputs by formatInputsKey
@@ -82,6 +83,7 @@ func Read(r launch.Request) (*Grid, error) {
 		delete(r.Flags.Set, "resume")
 	}
 
+	r.ParsedFiles = &sync.Map{}
 	common, err := r.ReadExplicit()
 	if err != nil {
 		return nil, err
@@ -90,7 +92,7 @@ func Read(r launch.Request) (*Grid, error) {
 		return nil, fmt.Errorf("%w: %w", job.ErrConfig, errResume)
 	}
 
-	g := &Grid{request: r, datasets: map[string]pack.Dataset{}}
+	g := &Grid{request: r, datasets: map[string]pack.Dataset{}, checkedModels: map[string]bool{}}
 	if g.name, err = chooseGridName(common.Name, filepath.Base(first.file)); err != nil {
 		return nil, err
 	}

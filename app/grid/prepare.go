@@ -128,7 +128,7 @@ func (g *Grid) prepareJob(ctx context.Context, host launch.Host, r launch.Reques
 		return plan, fmt.Errorf("%w: attacks read their images on this machine: pass DATA, or set \"data:\" in each attack", job.ErrConfig)
 	}
 	if r.Cluster != nil {
-		if err := plan.CheckModel(ctx, host); err != nil {
+		if err := g.checkModel(ctx, host, plan); err != nil {
 			return plan, err
 		}
 	}
@@ -136,6 +136,21 @@ func (g *Grid) prepareJob(ctx context.Context, host launch.Host, r launch.Reques
 		fmt.Fprintln(host.Out, note)
 	}
 	return plan, nil
+}
+
+// checkModel is Plan.CheckModel, once for the runs whose differences cannot keep a model from loading.
+func (g *Grid) checkModel(ctx context.Context, host launch.Host, plan launch.Plan) error {
+	ignored := []string{"name", "lr", "weight-decay", "epochs"}
+	if plan.Spec.Graph == "" { // an exported network has weights for only some seeds
+		ignored = append(ignored, "seed")
+	}
+	key := plan.Spec.Fingerprint(ignored, plan.HashInputs())
+	if g.checkedModels[key] {
+		return nil
+	}
+	err := plan.CheckModel(ctx, host)
+	g.checkedModels[key] = err == nil
+	return err
 }
 
 // completePlan sets what follows from c.plan, and plans the children of c.

@@ -9,6 +9,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"sync"
 
 	"mp/data/layout"
 	"mp/data/pack"
@@ -26,6 +27,8 @@ type Request struct {
 
 	// FindRun returns the path of the run that an option's value in a job file names, or else the value. It may be nil.
 	FindRun func(option, value string) (string, error)
+	// ParsedFiles has the job.Layer of each of JobFiles, so that a grid parses them once. It may be nil.
+	ParsedFiles *sync.Map
 	// ListGridJobs returns the existing jobs of the request's grid. It is nil without a grid.
 	ListGridJobs func() ([]job.Spec, error)
 

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 
 	"mp/data/layout/reading"
 	"mp/internal/bounded"
@@ -94,6 +95,7 @@ type resolver struct {
 	host             Host
 	base             job.Layer // the options of a resumed run; may be nil
 	jobFiles         []string
+	parsedFiles      *sync.Map // see Request
 	flags            Flags
 	findRun          func(option, value string) (string, error)
 	data             string // the argument DATA
@@ -106,7 +108,10 @@ func newResolver(host Host, r Request) resolver {
 	r.Flags.Values.DatasetOverrides = job.DatasetOverrides(reading.Choices(r.Flags.Values.DatasetOverrides).WithAbsolutePaths())
 	// The recipe `fast` uses the Muon optimizer, which cannot run on GPUs of different types.
 	forbidsMuon := r.Cluster != nil && r.Cluster.MixedDevices
-	return resolver{host: host, jobFiles: r.JobFiles, flags: r.Flags, findRun: r.FindRun, data: r.Data, valData: valData, forbidFastRecipe: forbidsMuon}
+	return resolver{
+		host: host, jobFiles: r.JobFiles, parsedFiles: r.ParsedFiles, flags: r.Flags, findRun: r.FindRun,
+		data: r.Data, valData: valData, forbidFastRecipe: forbidsMuon,
+	}
 }
 
 // resolve returns the valid job that the sources describe. It downloads a pretrained model, if one
@@ -214,12 +219,17 @@ func (r resolver) layers() ([]job.Layer, error) {
 	if r.base != nil {
 		layers = append(layers, r.base)
 	}
+	parsed := cmp.Or(r.parsedFiles, &sync.Map{})
 	for _, path := range r.jobFiles {
-		content, err := run.ReadJobFile(path)
-		if err != nil {
-			return nil, err
+		layer, isParsed := parsed.Load(path)
+		if !isParsed {
+			content, err := run.ReadJobFile(path)
+			if err != nil {
+				return nil, err
+			}
+			layer, _ = parsed.LoadOrStore(path, job.CommonOptions(path, content))
 		}
-		layers = append(layers, job.CommonOptions(path, content), locateInputs(path))
+		layers = append(layers, layer.(job.Layer), locateInputs(path))
 	}
 	return append(layers, r.locateNamedRuns, r.applyFlags), nil
 }

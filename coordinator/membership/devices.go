@@ -16,10 +16,20 @@ const (
 
 // findWantedDevice returns the kind of device that a job waits for. Once it has started, its binding decides instead.
 func (l *Leader) findWantedDevice(j *Job) wantedDevice {
-	var spec struct{ Device string }
-	if l.config.Embedded || j.Started != 0 || j.Binding.Arithmetic != "" || json.Unmarshal(j.Spec, &spec) != nil {
+	if l.config.Embedded || j.Started != 0 || j.Binding.Arithmetic != "" {
 		return anyDevice
 	}
+	wanted, isKnown := l.wantedDevices[j.ID]
+	if !isKnown {
+		wanted = parseWantedDevice(j.Spec)
+		l.wantedDevices[j.ID] = wanted
+	}
+	return wanted
+}
+
+func parseWantedDevice(text []byte) wantedDevice {
+	var spec struct{ Device string }
+	_ = json.Unmarshal(text, &spec) // a worker reports an invalid job
 	switch spec.Device {
 	case "", "auto":
 		return anyDevice

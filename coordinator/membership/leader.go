@@ -47,10 +47,11 @@ type Leader struct {
 
 	// State of the last scan of the queue for a job that can start.
 	queueScannedAt time.Duration
-	queueSequence  uint64          // number of the newest event at that time
-	queueDirty     bool            // the next Decide must scan again
-	unschedulable  map[string]bool // jobs for which the cluster has too few suitable workers
-	gatheringSince time.Duration   // when the next job, which could start, began to wait for more workers; 0: none waits
+	queueSequence  uint64                  // number of the newest event at that time
+	queueDirty     bool                    // the next Decide must scan again
+	unschedulable  map[string]bool         // jobs for which the cluster has too few suitable workers
+	wantedDevices  map[string]wantedDevice // by job, because each scan of the queue needs them
+	gatheringSince time.Duration           // when the next job, which could start, began to wait for more workers; 0: none waits
 }
 
 // NewLeader returns a Leader initialized from s alone. The workers in s must reconnect within
@@ -73,6 +74,7 @@ func NewLeader(c LeaderConfig, s *State, now time.Duration) *Leader {
 		restarts:      map[deviceKey]restart{},
 		leases:        map[string]*lease{},
 		unschedulable: map[string]bool{},
+		wantedDevices: map[string]wantedDevice{},
 	}
 
 	for _, r := range s.Quarantines {

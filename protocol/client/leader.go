@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -75,7 +76,8 @@ func (c ClientConfig) Validate() error {
 
 // Client sends RPCs to the current leader of a cluster. It is safe for concurrent use.
 type Client struct {
-	cfg ClientConfig
+	cfg       ClientConfig
+	borrowers atomic.Int64 // see Target.Shared
 
 	mu     sync.Mutex
 	conns  map[string]*clientConn
@@ -126,8 +128,11 @@ func dialSameUser(ctx context.Context, address string) (net.Conn, error) {
 	return conn, nil
 }
 
-// Close closes all connections, which aborts their calls and streams.
+// Close closes all connections, which aborts their calls and streams. A shared client stays open until its last user closes it.
 func (c *Client) Close() error {
+	if c.borrowers.Add(-1) >= 0 {
+		return nil
+	}
 	c.mu.Lock()
 	conns := c.conns
 	c.conns, c.closed = nil, true
@@ -150,7 +155,7 @@ func (c *Client) Close() error {
 // f may keep a stream open indefinitely. On a Session stream, Recv returns UNAVAILABLE when
 // heartbeats stop.
 func (c *Client) Do(ctx context.Context, f func(ctx context.Context, conn grpc.ClientConnInterface) error) error {
-	retry := retryState{client: c, lastResponse: time.Now()}
+	retry := retryState{client: c, lastResponse: time.Now(), replies: map[string]string{}}
 	for {
 		address, conn, err := c.nextConn()
 		if err != nil {
@@ -176,6 +181,7 @@ func (c *Client) Do(ctx context.Context, f func(ctx context.Context, conn grpc.C
 		}
 		if conn.foreignReason() == "" && leaderHint(err) != nil {
 			retry.recordResponse(address)
+			retry.replies[address] = status.Convert(err).Message()
 		}
 		if c.allServersForeign() {
 			return retry.giveUp(ErrNotCoordinator)
@@ -209,6 +215,15 @@ func NotLeader(l *mppb.Leader) error {
 	if l.GetAddress() != "" {
 		text = fmt.Sprintf("this coordinator is not the leader; the leader is %s at %s", l.Id, l.Address)
 	}
+	return newRedirect(text, l)
+}
+
+const cannotLead = "cannot be the leader: "
+
+// CannotLead is NotLeader for a coordinator that knows of no leader, and has a fault that users must repair.
+func CannotLead(reason string) error { return newRedirect(cannotLead+reason, &mppb.Leader{}) }
+
+func newRedirect(text string, l *mppb.Leader) error {
 	s, err := status.New(codes.Unavailable, text).WithDetails(l)
 	if err != nil { // a Leader message is always encodable
 		panic("mppb: attach a Leader: " + err.Error())
@@ -293,6 +308,7 @@ type retryState struct {
 	backoff      time.Duration // duration of the last backoff
 	lastResponse time.Time     // time of the last response, or the start of the call
 	warned       bool
+	replies      map[string]string // the last redirect from each address
 }
 
 const (
@@ -368,6 +384,8 @@ func (retry *retryState) describeAddresses() string {
 			messages = append(messages, fmt.Sprintf("the server at %s is not a coordinator of this cluster: %s", a, conn.foreignReason()))
 		case dialErr != "":
 			unreachable = append(unreachable, fmt.Sprintf("%s (%s)", a, dialErr))
+		case strings.Contains(retry.replies[a], cannotLead):
+			messages = append(messages, fmt.Sprintf("the coordinator at %s %s", a, retry.replies[a]))
 		case conn.GetState() == connectivity.Ready:
 			messages = append(messages, fmt.Sprintf("the coordinator at %s has no leader: leader election needs a quorum; "+
 				"check that a majority of the coordinators is running", a))

@@ -16,6 +16,7 @@ type Target struct {
 	Trust       Credentials   // the token and TLS flags
 	Wait        time.Duration // timeout of each call, including the wait for a leader
 	Version     string        // of mp
+	Shared      *Client       // if set, ClientAs returns it, which saves a command with many requests their connections
 }
 
 // Ask connects and runs call against the leader. It retries across leader changes for at most
@@ -65,6 +66,10 @@ func (t Target) Client(ctx context.Context) (*Client, error) {
 // ClientAs returns a client that authenticates with one of the given roles. The caller must close
 // it.
 func (t Target) ClientAs(ctx context.Context, roles ...trust.Role) (*Client, error) {
+	if t.Shared != nil {
+		t.Shared.borrowers.Add(1)
+		return t.Shared, nil
+	}
 	identity, err := t.Identity(ctx, roles...)
 	if err != nil {
 		return nil, err

@@ -18,12 +18,14 @@ func IsGridKey(key string) bool { return key == GridKey || key == StagesKey || k
 
 // CommonOptions is like File, but also accepts a grid, of which it sets the options that all runs share.
 func CommonOptions(name string, content []byte) Layer {
+	mapping, err := ParseFile(name, content)
+	if mapping != nil {
+		mapping.Values = slices.DeleteFunc(mapping.Values, func(v *ast.MappingValueNode) bool { return IsGridKey(v.Key.GetToken().Value) })
+	}
 	return func(s *Spec) error {
-		mapping, err := ParseFile(name, content)
 		if mapping == nil {
 			return err
 		}
-		mapping.Values = slices.DeleteFunc(mapping.Values, func(v *ast.MappingValueNode) bool { return IsGridKey(v.Key.GetToken().Value) })
 		return applyFile(s, name, mapping)
 	}
 }
