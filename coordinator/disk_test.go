@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/test/testutil"
 )
@@ -25,6 +26,15 @@ func TestSingleNodeRecoversFromFullDisk(t *testing.T) {
 	id, view := a.current()
 	n.faults.full.Store(true)
 	testutil.WaitUntil(t, "the node steps down", func() bool { return n.logs.failureCause() != "" && !n.IsLeader() })
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	defer cancel()
+	err := client.CallLeader(ctx, c.client(), func(ctx context.Context, cluster mppb.ClusterClient) error {
+		_, err := cluster.Steer(ctx, &mppb.SteerRequest{Id: job.Id, Verb: mppb.SteerRequest_CHECK_COPY})
+		return err
+	})
+	if err == nil || !strings.Contains(err.Error(), "the disk that contains "+n.cfg.DataDir) {
+		t.Errorf("got %v, want an error that names the disk", err)
+	}
 	// The workers keep training, and nothing is lost once there is space again.
 	step := func() uint64 { a.mu.Lock(); defer a.mu.Unlock(); return a.status.Update }
 	before := step()

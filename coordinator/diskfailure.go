@@ -4,12 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"slices"
 	"syscall"
+	"time"
 
+	"golang.org/x/sys/unix"
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/membership"
 	"mp/coordinator/runfiles"
+	"mp/internal/ctxtime"
+	"mp/internal/diskfull"
 )
 
 // yieldAfterDiskError transfers the leadership after the disk failed to store a run file, because only the
@@ -48,5 +54,54 @@ func (loop *leaderLoop) reportLogOutage(ctx context.Context) {
 			Text:   fmt.Sprintf("coordinator %s could not write its raft log for %s: %s", loop.c.cfg.ID, o.length, o.cause),
 			Advice: "free up space in " + loop.c.cfg.DataDir + " on its host",
 		}})
+	}
+}
+
+// reportFullDisks adds a warning to the cluster's events whenever one of this node's disks becomes full, until ctx is done.
+func (loop *leaderLoop) reportFullDisks(ctx context.Context) {
+	const minFree = 256 << 10
+	cfg := loop.c.cfg
+	wasFull := false
+	for ctxtime.Sleep(ctx, time.Second) == nil {
+		full := slices.DeleteFunc([]string{cfg.RunsDir, cfg.DataDir}, func(dir string) bool {
+			var disk unix.Statfs_t
+			return unix.Statfs(dir, &disk) != nil || disk.Blocks == 0 || disk.Bavail*uint64(disk.Bsize) >= minFree
+		})
+		if len(full) > 0 && !wasFull {
+			loop.propose(ctx, membership.Command{Note: &membership.Note{
+				Topic: membership.TopicLeader, Warning: true,
+				Text:   fmt.Sprintf("the disk of coordinator %s that contains %s is full", cfg.ID, full[0]),
+				Advice: "free up space on its host, for example with `mp jobs remove`",
+			}})
+		}
+		wasFull = len(full) > 0
+	}
+}
+
+// logReserve allocates disk blocks beyond the end of the raft log. No other file can take them, so jobs can be listed
+// and removed while the disk is full. Only raft's writer may use it.
+type logReserve struct {
+	path    string
+	covered int64 // the size of the log for which the reserve was allocated
+}
+
+// extend restores the reserve after the log has grown. r may be nil.
+func (r *logReserve) extend() {
+	const reserveBytes = 16 << 20
+	if r == nil {
+		return
+	}
+	info, err := os.Stat(r.path)
+	if err != nil || info.Size() == r.covered {
+		return
+	}
+	f, err := os.OpenFile(r.path, os.O_WRONLY, 0)
+	if err != nil {
+		return
+	}
+	defer f.Close()
+	// Some file systems cannot allocate. On a full one, the next entry tries again.
+	if err := unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_KEEP_SIZE, 0, info.Size()+reserveBytes); !diskfull.Is(err) {
+		r.covered = info.Size()
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -295,4 +296,27 @@ func TestUploadFailsCleanlyOnFullDisk(t *testing.T) {
 func sha256Hex(content string) string {
 	h := sha256.Sum256([]byte(content))
 	return hex.EncodeToString(h[:])
+}
+
+func TestAbandonedUploadIsRemovedEverywhere(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3, nil)
+	job := c.submit(testSpec).Id
+	c.startUploader()
+	if err := c.upload(job, "checkpoints/update-00000001/model.safetensors", "weights"); err != nil {
+		t.Fatal(err)
+	}
+	c.awaitReplication()
+	const staged = "run/checkpoints/.arriving-update-00000001"
+	count := func() (n int) {
+		for _, node := range c.nodes {
+			if os.Chtimes(filepath.Join(node.cfg.RunsDir, staged), time.Time{}, time.Now().Add(-time.Minute)) == nil {
+				n++
+			}
+		}
+		return n
+	}
+	testutil.WaitUntil(t, "every node has the upload", func() bool { return count() == 3 })
+	c.cancelJob(job)
+	testutil.WaitUntil(t, "no node has it", func() bool { return count() == 0 })
 }

@@ -11,7 +11,10 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/codes"
+
 	"mp/coordinator/membership"
+	"mp/protocol/mppb"
 	"mp/test/testutil"
 )
 
@@ -33,9 +36,19 @@ func TestRealFullDisk(t *testing.T) {
 		}
 	})
 
-	t.Run("tmpfs", func(t *testing.T) {
-		t.Parallel()
-		if !isChild {
+	for name, test := range map[string]func(t *testing.T){
+		"tmpfs": func(t *testing.T) { // too small for a reserve
+			dir := mountDisk(t, "1500k")
+			testRecoveryFromFullDisk(t, dir, syscall.ENOSPC, func() func() error { return fillDisk(t, dir) })
+		},
+		"reserve": func(t *testing.T) { testRemovalFromFullDisk(t, mountDisk(t, "20m")) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			if isChild {
+				test(t)
+				return
+			}
 			err := runInChild(t, &syscall.SysProcAttr{
 				Cloneflags:  syscall.CLONE_NEWUSER | syscall.CLONE_NEWNS,
 				UidMappings: []syscall.SysProcIDMap{{HostID: os.Getuid(), Size: 1}},
@@ -44,14 +57,38 @@ func TestRealFullDisk(t *testing.T) {
 			if err != nil {
 				t.Skipf("needs user namespaces: %v", err)
 			}
-			return
-		}
-		dir := t.TempDir()
-		if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size=1500k"); err != nil {
-			t.Skipf("needs mounts in user namespaces: %v", err)
-		}
-		t.Cleanup(func() { syscall.Unmount(dir, syscall.MNT_DETACH) })
-		testRecoveryFromFullDisk(t, dir, syscall.ENOSPC, func() func() error { return fillDisk(t, dir) })
+		})
+	}
+}
+
+func mountDisk(t *testing.T, size string) string {
+	dir := t.TempDir()
+	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size="+size); err != nil {
+		t.Skipf("needs mounts in user namespaces: %v", err)
+	}
+	t.Cleanup(func() { syscall.Unmount(dir, syscall.MNT_DETACH) })
+	return dir
+}
+
+func testRemovalFromFullDisk(t *testing.T, dir string) {
+	c := newCluster(t, 1, func(cfg *Config) {
+		longHeartbeatTimeout(cfg)
+		cfg.DataDir = filepath.Join(dir, "raft")
+		cfg.RunsDir = filepath.Join(dir, "runs")
+	})
+	n := c.leader()
+	job := c.submit(testSpec).Id
+	fillDisk(t, dir)
+	testutil.WaitUntil(t, "an event names the disk", func() bool { return strings.Contains(c.eventLog(n), n.cfg.RunsDir+" is full") })
+	for range 300 {
+		c.controlJob(job, mppb.SteerRequest_PAUSE, codes.OK)
+		c.controlJob(job, mppb.SteerRequest_RESUME, codes.OK)
+	}
+	c.cancelJob(job)
+	c.controlJob(job, mppb.SteerRequest_REMOVE, codes.OK)
+	testutil.WaitUntil(t, "the run is deleted", func() bool {
+		left, err := os.ReadDir(filepath.Join(n.cfg.RunsDir, "run"))
+		return errors.Is(err, os.ErrNotExist) || err == nil && len(left) == 0
 	})
 }
 
@@ -89,7 +126,7 @@ func limitFileSize(t *testing.T) (undo func() error) {
 // fillDisk uses up the space of the small file system at dir.
 func fillDisk(t *testing.T, dir string) (undo func() error) {
 	filler := filepath.Join(dir, "filler")
-	if err := os.WriteFile(filler, make([]byte, 2<<20), 0o644); !errors.Is(err, syscall.ENOSPC) {
+	if err := os.WriteFile(filler, make([]byte, 20<<20), 0o644); !errors.Is(err, syscall.ENOSPC) {
 		t.Fatalf("fill the disk: got %v, want %v", err, syscall.ENOSPC)
 	}
 	return func() error { return os.Remove(filler) }

@@ -210,6 +210,9 @@ func (loop *leaderLoop) run(ctx context.Context) {
 	loop.c.log.Info("became leader", keyNode, cfg.ID, "term", loop.raft.CurrentTerm())
 	defer loop.c.log.Info("lost leadership", keyNode, cfg.ID)
 
+	if !cfg.Embedded {
+		wg.Go(func() { loop.reportFullDisks(ctx) })
+	}
 	wg.Go(func() {
 		loop.reportLogOutage(ctx)
 		loop.c.Files.TrackFileReplicas(ctx)

@@ -116,6 +116,7 @@ type retryingLog struct {
 	log          *slog.Logger
 	retry        time.Duration // interval between the test writes of awaitWritable
 	needsRestart chan struct{} // signalled when raft must be restarted
+	reserve      *logReserve   // nil within `mp train`
 
 	mu           sync.Mutex
 	failingSince time.Time // start of the current outage; zero if writes succeed
@@ -125,9 +126,13 @@ type retryingLog struct {
 }
 
 func newRetryingLog(inner raftStore, cfg Config) *retryingLog {
-	return &retryingLog{
+	s := &retryingLog{
 		raftStore: inner, dir: cfg.DataDir, log: cfg.logger(), retry: cfg.FailAfter / 4, needsRestart: make(chan struct{}, 1),
 	}
+	if !cfg.Embedded {
+		s.reserve = &logReserve{path: filepath.Join(cfg.DataDir, logFile)}
+	}
+	return s
 }
 
 func (s *retryingLog) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
@@ -140,6 +145,7 @@ func (s *retryingLog) StoreLogs(all []*raft.Log) error {
 	s.setWriteStart(time.Time{})
 	if err == nil {
 		s.noteRecovery()
+		s.reserve.extend()
 	}
 	return s.noteFailure(err)
 }
@@ -276,7 +282,7 @@ func diskAdvice(err error, dir string) string {
 
 // makeWritableDir creates a directory and checks that it is writable. Errors suggest changing flag.
 func makeWritableDir(dir, what, flag string, mode os.FileMode) error {
-	if err := os.MkdirAll(dir, mode); err != nil {
+	if err := perm.MkdirAll(dir, mode); err != nil {
 		return fmt.Errorf("%w: create the %s: %v; choose another location with %s", ErrConfig, what, err, flag)
 	}
 	f, err := os.CreateTemp(dir, ".writable-")

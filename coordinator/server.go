@@ -185,5 +185,8 @@ func sameToken(a, b string) bool { return subtle.ConstantTimeCompare([]byte(a), 
 // notLeader returns the error that redirects a client to the leader.
 func (c *Coordinator) notLeader() error {
 	id, address := c.Leader()
+	if cause := c.logs.failureCause(); cause != "" && (address == "" || id == c.cfg.ID) {
+		return client.CannotLead(fmt.Sprintf("it cannot write to the disk that contains %s: %s", c.cfg.DataDir, cause))
+	}
 	return client.NotLeader(&mppb.Leader{Id: id, Address: address})
 }

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"mp/internal/atomicfile"
 	"mp/internal/perm"
@@ -288,7 +289,49 @@ func (s *Store) RemoveCheckpoint(directory, name string) error {
 	if err := r.RemoveAll(trash); err != nil {
 		return err
 	}
-	return r.RemoveAll(path.Join(rundir.CheckpointsFolder, stagingPrefix+name))
+	for _, p := range listCheckpointUploads(r)[name] {
+		if err := r.RemoveAll(p); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// listCheckpointUploads returns the paths that each incomplete checkpoint of a run occupies, by its name.
+func listCheckpointUploads(r *os.Root) map[string][]string {
+	uploads := map[string][]string{}
+	staged, _ := fs.Glob(r.FS(), path.Join(rundir.CheckpointsFolder, stagingPrefix+"*")) // the patterns are valid
+	for _, p := range staged {
+		uploads[strings.TrimPrefix(path.Base(p), stagingPrefix)] = []string{p}
+	}
+	descriptors, _ := fs.Glob(r.FS(), path.Join(partialDir, "*.json"))
+	for _, p := range descriptors {
+		var m Descriptor
+		if text, err := r.ReadFile(p); err == nil && json.Unmarshal(text, &m) == nil && CheckpointOf(m.Path) != "" {
+			name := CheckpointOf(m.Path)
+			uploads[name] = append(uploads[name], partialPath(m.Path), p)
+		}
+	}
+	return uploads
+}
+
+// ListStalledCheckpoints names the incomplete checkpoints of a run that have received nothing since a time.
+func (s *Store) ListStalledCheckpoints(directory string, since time.Time) (names []string) {
+	r, err := s.openRunRoot(directory, false)
+	if err != nil {
+		return nil
+	}
+	defer r.Close()
+	isRecent := func(p string) bool {
+		info, err := r.Stat(p)
+		return err == nil && info.ModTime().After(since)
+	}
+	for name, paths := range listCheckpointUploads(r) {
+		if !slices.ContainsFunc(paths, isRecent) {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // RemoveRun removes a run directory, if it exists, except for its UserFiles.

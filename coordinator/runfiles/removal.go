@@ -3,6 +3,8 @@ package runfiles
 import (
 	"context"
 	"errors"
+	"slices"
+	"time"
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
@@ -51,6 +53,21 @@ func (m *mirror) removePrunedLocked() {
 			m.svc.log.Warn("cannot remove an old checkpoint", "checkpoint", name, "directory", directory, "error", err)
 		}
 		m.forget(directory, files.LatestPointer) // it may have counted as newer than the recorded one
+	}
+}
+
+// removeAbandonedUploads deletes the checkpoints of an ended job whose upload has stopped before their manifest, on every node.
+func (svc *Service) removeAbandonedUploads(ctx context.Context, job, directory string) {
+	const patience = 10 * time.Second // a worker may still finish the last checkpoint of a cancelled job
+	for _, name := range svc.files.ListStalledCheckpoints(directory, time.Now().Add(-patience)) {
+		isManifest := func(f membership.FileState) bool { return files.IsManifest(f.Path) }
+		if slices.ContainsFunc(svc.checkpointFiles(job, name), isManifest) { // this node is fetching it
+			continue
+		}
+		svc.ScheduleRemoval(job, []string{files.ManifestOf(name)}) // none of its files may be recorded
+		if err := svc.discardCheckpoint(ctx, job, name); err != nil {
+			svc.log.Debug("cannot remove an abandoned upload", "job", job, "checkpoint", name, "error", err)
+		}
 	}
 }
 

@@ -176,6 +176,7 @@ func (svc *Service) recordFinishedRuns(ctx context.Context, scans map[string]sca
 		first := cmp.Or(scans[j.id].first, now)
 		scans[j.id] = scanTimes{first, now}
 		svc.RemoveAttackFiles(j.id)
+		svc.removeAbandonedUploads(ctx, j.id, j.directory)
 		if repair := svc.cfg.RepairRun; repair != nil && slices.Contains(svc.OpenLogs(), j.id) && repair(j.id) != nil {
 			continue // a damaged file must not replace the other replicas
 		}

@@ -99,7 +99,7 @@ func HideDataDirFromGit(dir string) error {
 	if fspath.Exists(path) {
 		return nil
 	}
-	if err := os.MkdirAll(filepath.Dir(path), perm.PrivateDir); err != nil {
+	if err := perm.MkdirAll(filepath.Dir(path), perm.PrivateDir); err != nil {
 		return err
 	}
 	text := ignoreHeading

@@ -40,7 +40,7 @@ func ReadSecret(path string) (string, error) {
 
 // WriteSecret atomically writes a secret file.
 func WriteSecret(path, secret string) error {
-	if err := os.MkdirAll(filepath.Dir(path), perm.PrivateDir); err != nil {
+	if err := perm.MkdirAll(filepath.Dir(path), perm.PrivateDir); err != nil {
 		return fmt.Errorf("store the cluster secret: %w", err)
 	}
 	f, err := atomicfile.New(path, perm.PrivateFile)

@@ -56,3 +56,11 @@ func OpenLock(path string) (*os.File, error) {
 func IsPublic(mode fs.FileMode) bool { return mode&othersBits != 0 }
 
 const othersBits fs.FileMode = 0o007
+
+// MkdirAll is os.MkdirAll with a mode for the last folder only. The others are ordinary, because users share their other entries.
+func MkdirAll(dir string, mode fs.FileMode) error {
+	if err := os.MkdirAll(filepath.Dir(filepath.Clean(dir)), Dir); err != nil {
+		return err
+	}
+	return os.MkdirAll(dir, mode)
+}

@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/internal/localuser"
+	"mp/internal/shell"
 	"mp/protocol/mppb"
 	"mp/protocol/trust"
 )
@@ -132,6 +133,9 @@ func (c *clientConn) recordDialError(err error) {
 		c.foreignErr = other.Error() + ": start your own coordinator on another port " +
 			"(mp coordinator --listen 127.0.0.1:PORT) and select it with --coordinator, " +
 			"or pass that user's token with --token"
+		if localuser.Current() == 0 { // any user could have taken the port, so root must not send its data there unasked
+			c.foreignErr = fmt.Sprintf("%v: if that is intended, run this command as that user, with sudo -u %s", other, shell.Quote(other.User.String()))
+		}
 	}
 }
 
