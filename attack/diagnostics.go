@@ -62,9 +62,6 @@ func addCounts[K comparable](to *map[K]int, counts map[K]int) {
 	}
 }
 
-// WeakAttack is the kind of the warning that a stronger attack leaves a lower accuracy.
-const WeakAttack = "weak attack"
-
 // Thresholds of the warnings.
 const (
 	// maskingThreshold is the fraction of images that only Square may fool, as in AutoAttack's own checks.
@@ -114,7 +111,7 @@ func (d Diagnostics) Warnings(class func(int) string) []string {
 			"so the attack is ineffective", d.CorrectAttacked, d.Images, d.Correct)
 	allowed := weakAttackThreshold * float64(d.Images)
 	warn(d.Missed >= minEvidence && float64(d.Missed) > allowed+math.Sqrt(allowed),
-		WeakAttack+": a single step on the logit margin fools %d of %d images that resisted it; measure with fast or autoattack",
+		"weak attack: a single step on the logit margin fools %d of %d images that resisted it; measure with fast or autoattack",
 		d.Missed, d.Images)
 	warn(float64(d.FooledBy[blackBoxStage]) > maskingThreshold*float64(d.Images),
 		"gradient masking: square, which uses no gradient, fooled %d images that resisted the gradient attacks", d.FooledBy[blackBoxStage])

@@ -55,6 +55,12 @@ func Defaults(name string) (Options, error) {
 	return def.defaults, err
 }
 
+// SupportsNorm reports whether the named attack can run in a norm.
+func SupportsNorm(name string, norm Norm) bool {
+	def, _ := lookup(name) // New reports an unknown name
+	return slices.Contains(def.norms, norm)
+}
+
 // New validates o and returns the named attack.
 func New(name string, o Options) (Attack, error) {
 	def, err := lookup(name)

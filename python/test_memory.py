@@ -489,9 +489,10 @@ class Data(unittest.TestCase):
         net, x, y = make_problem()
         data = Pictures(x, y, transforms.RandomHorizontalFlip())
         with recording() as warned, contextlib.redirect_stdout(io.StringIO()) as shown:
-            mp_trainer.attack(net, data, eps=8 / 255, surrogate=copy.deepcopy(net), quiet=True)
+            [row] = mp_trainer.attack(net, data, eps=8 / 255, surrogate=copy.deepcopy(net), quiet=True)
+        self.assertEqual(row["eps"], 8 / 255)
         self.assertEqual(shown.getvalue(), "")
-        for want in "transform is random", "records no normalisation", '1.8/255 in pixels.*eps="8/255"':
+        for want in "transform is random", "records no normalisation":
             self.assertRegex("\n".join(warned), want)
 
 

@@ -183,7 +183,8 @@ func (s *Session) completeInputs(o Options, d input.DatasetInfo) error {
 		in.Conversion = o.Conversion.WithDefaults(in.Conversion)
 		in = in.WithDefaults(input.Default(in.Size))
 		cropsAgain := o.Scale == "" && d.Uniform && d.ImageSize == in.Size && in.ShortSide() > in.Size
-		if o.Scale == job.ScaleNone || cropsAgain && o.SkipsResizeAtInputSize {
+		isInput := cropsAgain && (o.SkipsResizeAtInputSize || s.hasMarkedInputs())
+		if o.Scale == job.ScaleNone || isInput {
 			in.Resize = 0
 		} else if cropsAgain && !s.dataset.isTrainingData {
 			s.warn("the images already have the input size of %s, %d px, but it enlarges them to %d px and crops them: if they are cropped already, pass --scale none",

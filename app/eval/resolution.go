@@ -63,7 +63,7 @@ func (s *Session) UseOriginalPixels() error {
 		s.OriginalSize = size
 	}
 	if p := s.Images[0].pack; p != nil {
-		s.warn("--original-pixels uses the %d px images of %s, which packing may have resized", size, p.Path())
+		s.warn("eps applies to the %d px images of %s, which packing may have resized", size, p.Path())
 	}
 	return nil
 }

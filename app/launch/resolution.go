@@ -16,6 +16,6 @@ func (b *builder) noteEnlargedEps() {
 	sizes, err := job.ParseSizes(s.ImageSize)
 	if original := b.trainImages().DatasetInfo().ImageSize; err == nil && original > 0 && original < sizes.Max() {
 		b.addNote(fmt.Sprintf("note: eps and noise apply at %d px, after enlarging the images from %d px; "+
-			"`mp attack --original-pixels` measures the robustness of the originals", sizes.Max(), original))
+			"`mp attack` measures the robustness of the originals", sizes.Max(), original))
 	}
 }

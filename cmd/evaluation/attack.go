@@ -42,6 +42,7 @@ type attackFlags struct {
 	steps, restarts, eot   int
 	targeted, courseTarget string // --targeted, and --target of the attack named course
 	everyStep              bool
+	originalPixels         bool
 }
 
 // NewAttackCommand returns `mp attack`.
@@ -59,10 +60,10 @@ func NewAttackCommand(e *cli.Env) *cobra.Command {
 		Long: "Generate adversarial examples and measure a model's accuracy on them. DATA is a folder or archive of images, a pack, or a single image.\n\n" +
 			"Attacks use pixel values in [0, 1], before normalization; only course uses normalized units. Available attacks:\n" + strings.Join(lines, "\n") +
 			"\n\n`mp help own-functions` shows how to write your own attack or loss. For an unlabeled image, the model's own prediction is used as the label. " +
-			"Unset options use each attack's defaults; norm and eps default to those of training for a run with a published recipe or --adv-norm, and otherwise to 8/255 in linf. " +
+			"Unset options use each attack's defaults; norm and eps default to those of the run's training, and otherwise to 8/255 in linf. " +
 			"With --coordinator, the attack is a job of the cluster, whose workers share the batches; the results equal those of one device of the same type with the same --threads. " +
 			"The output is a summary; --verbose and --json add the success rate, the size of the perturbations, the time and the worst classes.",
-		Example: "  mp attack RUN --attack fast --eps 8/255\n" +
+		Example: "  mp attack RUN --eps 8/255\n" +
 			"  mp attack photo.jpg --checkpoint RUN --attack pgd --eps 1/255 --out attacked\n" +
 			"  mp attack photos --checkpoint RUN --attack autoattack --eps 4/255 --images 200\n" +
 			"  mp attack RUN --attack autoattack --norm linf,l2,l1 --eps 8/255,0.5,12\n" +
@@ -122,7 +123,7 @@ func (o *attackFlags) addFlags(f *pflag.FlagSet) {
 	o.session.addDatasetFlags(f)
 	o.session.addSubsetFlags(f)
 
-	f.StringSliceVar(&o.attacks, "attack", nil, "comma-separated attacks, such as fast or autoattack; fast is a strong attack for everyday use; --help lists all; FILE.py:NAME is your own attack, and apgd+FILE.py:NAME is apgd with your own loss; default: course, and pgd at the same eps")
+	f.StringSliceVar(&o.attacks, "attack", nil, "comma-separated attacks, such as fast or autoattack; fast is a strong attack for everyday use; --help lists all; FILE.py:NAME is your own attack, and apgd+FILE.py:NAME is apgd with your own loss; default: fast, or pgd with an option that fast lacks")
 	f.StringVar(&o.Eps, "eps", "", "perturbation budget, such as 8/255; measured in --norm, with one value for each norm; default: as in the run's training, or the attack's own")
 	f.IntVar(&o.steps, "steps", 0, "number of gradient steps, or queries for square; 0 stands for the attack's default")
 	f.StringVar(&o.StepSize, "step-size", "", "step size, such as 2/255; one for each norm; the learning rate for cw; default: 2.5 eps / steps")
@@ -135,7 +136,7 @@ func (o *attackFlags) addFlags(f *pflag.FlagSet) {
 	f.Lookup("print-sizes").Hidden = true
 	f.BoolVar(&o.IsStrict, "strict-threat-model", false, "reject attacks that may leave the threat model, as mp_trainer's perturb and benchmark do")
 	f.Lookup("strict-threat-model").Hidden = true
-	f.BoolVar(&o.OriginalPixels, "original-pixels", false, "perturb the images before they are resized for the model; they must be squares of one size")
+	f.BoolVar(&o.originalPixels, "original-pixels", false, "perturb the images before they are resized for the model; they must be squares of one size; on by default if such images are enlarged")
 
 	f.IntVar(&o.eot, "eot", 0, "passes to average for each gradient of a randomized model, such as 20; with --smoothing, noisy copies for each step; 0 stands for the default: 1, or 8 with --smoothing")
 	f.Float64Var(&o.Smoothing, "smoothing", 0, "attack the smoothed classifier with this noise level (sigma); a standard deviation for pixel values in [0, 1], such as 0.25; 0 disables it")
@@ -195,6 +196,7 @@ func (o *attackFlags) complete(e *cli.Env, f *pflag.FlagSet) error {
 		o.EOT = &o.eot
 	}
 	o.EveryStep = explicitValue(f, "every-step", o.everyStep)
+	o.OriginalPixels = explicitValue(f, "original-pixels", o.originalPixels)
 	o.Targeted = explicitValue(f, "targeted", o.targeted)
 	o.CourseTarget = explicitValue(f, "target", o.courseTarget)
 

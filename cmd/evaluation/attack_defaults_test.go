@@ -1,6 +1,7 @@
 package evaluation
 
 import (
+	"encoding/json"
 	"fmt"
 	"image/png"
 	"math"
@@ -11,7 +12,6 @@ import (
 
 	"mp/app/eval/adversarial"
 	"mp/internal/exitcode"
-	"mp/run/checkpoint"
 	"mp/test/cmdtest"
 )
 
@@ -23,7 +23,7 @@ func newSmallAttackArgs(t *testing.T) (dir string, args []string) {
 	return dir, []string{"--checkpoint", writeUntrainedModel(t, filepath.Join(t.TempDir(), "net.safetensors"), 2), "--val-size", "32"}
 }
 
-func TestDefaultAttacksShareTheirEpsInEveryNormalization(t *testing.T) {
+func TestFractionsAreInPixelValuesInEveryNormalization(t *testing.T) {
 	t.Parallel()
 	dir, model := newSmallAttackArgs(t)
 	for _, c := range []struct {
@@ -35,11 +35,9 @@ func TestDefaultAttacksShareTheirEpsInEveryNormalization(t *testing.T) {
 	}{
 		{"1,1,1", []string{"--eps", "8/255", "--step-size", "8/255"}, 8. / 255, 8. / 255, 8. / 255},
 		{"0.1,0.5,0.2", []string{"--eps", "8/255", "--step-size", "8/255"}, 16. / 255, 8. / 255, 8. / 255},
-		{"0.5,0.5,0.5", []string{"--step-size", "0.1"}, .1, .05, .05},
-		{"0.25,0.25,0.25", []string{"--eps", "0.03", "--step-size", "0.03"}, .03, .0075, .0075},
 		{"0.229,0.224,0.225", []string{"--eps", "8/255", "--step-size", "1"}, 8. / 255 / .226, 8. / 255, 8. / 255 / .226 * .229},
 	} {
-		rows := runAttackRows(t, dir, slices.Concat(model, c.flags, []string{"--steps", "1", "--mean", "0.5,0.5,0.5", "--std", c.std})...)
+		rows := runAttackRows(t, dir, slices.Concat(model, c.flags, []string{"--attack", "course,pgd", "--steps", "1", "--mean", "0.5,0.5,0.5", "--std", c.std})...)
 		if len(rows) != 2 || rows[0].Attack != "course" || rows[1].Attack != "pgd" {
 			t.Fatalf("%+v", rows)
 		}
@@ -55,34 +53,47 @@ func TestDecimalDistancesAreExplained(t *testing.T) {
 	dir, model := newSmallAttackArgs(t)
 	args := slices.Concat([]string{"attack", dir, "--threads", "1", "--steps", "1", "--mean", "0.5,0.5,0.5", "--std", "0.25,0.25,0.25", "--eps", "0.04"}, model)
 	var got adversarial.Result
-	cmdtest.RunJSON(t, &got, slices.Concat(args, []string{"--curve", "eps", "--points", "0.02", "--out", t.TempDir()})...)
-	if len(got.Curve) != 2 || got.Curve[0].Eps != .02 || got.Curve[1].Eps != .005 {
-		t.Errorf("want the same budget for both curves: %+v", got.Curve)
+	cmdtest.RunJSON(t, &got, args...)
+	if len(got.Rows) != 1 || math.Abs(got.Rows[0].Linf-.04) > 1e-6 {
+		t.Errorf("want one attack at 0.04 in pixel values: %+v", got.Rows)
 	}
-	_, _, stderr := cmdtest.Run(args...)
-	cmdtest.WantAll(t, stderr, "both attacks use 2.55/255")
-	// Named attacks keep their own units.
+
 	_, stdout, stderr := cmdtest.Run(slices.Concat(args, []string{"--attack", "course,fgsm", "--verbose"})...)
 	cmdtest.WantAll(t, stderr, "2.55/255 for course", "10.2/255 for the other attacks")
 	cmdtest.WantAll(t, stdout, " 10.20 ")
 }
 
-func TestDefaultAttacksSaveTheCourseImages(t *testing.T) {
+func TestSavedPNGsFoolAsReported(t *testing.T) {
 	t.Parallel()
-	dir, model := newSmallAttackArgs(t)
-	var saved []string
-	for _, flags := range [][]string{nil, {"--attack", "course"}} {
-		path := filepath.Join(t.TempDir(), "set.safetensors")
-		runAttackRows(t, dir, slices.Concat(model, flags, []string{"--steps", "1", "--save", path})...)
-		state, err := checkpoint.Read(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		images, _ := checkpoint.Find(state.Model, "images")
-		saved = append(saved, string(images.Data))
-	}
-	if saved[0] == "" || saved[0] != saved[1] {
-		t.Error("the default attacks save other images than --attack course")
+	data := cmdtest.NoiseFolder(t, t.TempDir(), 0, 12, png.NoCompression)
+	run := cmdtest.Train(t, data, "--model=resnet8", "--epochs=6", "-b=4", "--augment=none", "--ema=0", "--val-split=none",
+		"--image-size=16", "--scale=24", "--threads=1", "--workers=1", "--http=none", "--pictures=false", "--runs", t.TempDir())
+
+	for name, flags := range map[string]string{
+		"cropped":           "--eps 32/255 --steps 5",
+		"original pixels":   "--eps 32/255 --steps 5 --val-size 32",
+		"undone, cropped":   "--attack deepfool",
+		"undone, originals": "--attack deepfool --val-size 32",
+	} {
+		t.Run(name, func(t *testing.T) {
+			folder := filepath.Join(t.TempDir(), "saved")
+			common := []string{"--checkpoint", run.Directory, "--threads=1", "--precision=fp32", "--json"}
+			_, stdout, stderr := cmdtest.Run(slices.Concat([]string{"attack", data, "--split=train", "--save", folder}, common, strings.Fields(flags))...)
+			var attacked adversarial.Result
+			if err := json.Unmarshal([]byte(stdout), &attacked); err != nil {
+				t.Fatalf("%v: %s", err, stderr)
+			}
+			undone := 0
+			if _, rest, found := strings.Cut(stderr, "undoes the attack on "); found {
+				_, _ = fmt.Sscan(rest, &undone)
+			}
+
+			row := attacked.Rows[0]
+			saved := cmdtest.Evaluate(t, slices.Concat([]string{folder, "--val-size", fmt.Sprint(row.Settings.Size)}, common)...)
+			if got, want := saved.Top1, row.Top1+100*float64(undone)/12; math.Abs(got-want) > 1e-6 {
+				t.Errorf("the files have %.1f %%, want %.1f %%: %s", got, want, stderr)
+			}
+		})
 	}
 }
 
@@ -106,8 +117,8 @@ func TestEOTAndSmoothingFlags(t *testing.T) {
 	run := func(flags ...string) []adversarial.Row {
 		return runAttackRows(t, dir, slices.Concat(model, []string{"--steps", "2", "--every-step=false"}, flags)...)
 	}
-	if rows := run("--eot", "3", "--loss", "cw"); rows[0].Queries != 2 || rows[0].Settings.Loss != "ce" || rows[1].Queries != 6 || rows[1].Settings.Loss != "cw" {
-		t.Errorf("want EOT and the margin loss for pgd alone, without early stopping: %+v", rows)
+	if rows := run("--eot", "3", "--loss", "cw"); rows[0].Queries != 6 || rows[0].Settings.Loss != "cw" {
+		t.Errorf("want EOT and the margin loss for pgd, without early stopping: %+v", rows)
 	}
 	rows := run("--smoothing", "0.25", "--eot", "2", "--smoothing-n0", "3")
 	if got := fmt.Sprint(len(rows), rows[0].Attack, rows[0].Settings.Smoothing); got != "1pgd&{0.25 2 3}" {

@@ -132,10 +132,7 @@ func writeNarrowTable(e *cli.Env, heading []string, cells [][]string) error {
 }
 
 func printResolution(e *cli.Env, r adversarial.Row) {
-	text := r.Settings.Describe()
-	if r.Settings.OriginalSize > 0 && !r.Settings.OriginalPixels {
-		printRemark(e, "%s; --original-pixels perturbs the originals", text)
-	} else if text != "" {
+	if text := r.Settings.Describe(); text != "" {
 		printRemark(e, "%s", text)
 	}
 }

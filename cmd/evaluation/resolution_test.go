@@ -14,8 +14,8 @@ func TestResultsStateResolutionOfEps(t *testing.T) {
 	t.Parallel()
 	attack, evaluate := newTinyCommand(t, "attack"), newTinyCommand(t, "evaluate")
 	for _, c := range []struct{ name, flags, want string }{
-		{"enlarged", "", "at 40 px, after enlarging the images from 32 px"},
-		{"original", " --original-pixels", "at the original 32 px"},
+		{"enlarged", " --original-pixels=false", "at 40 px, after enlarging the images from 32 px"},
+		{"original", "", "at the original 32 px"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			out := t.TempDir()

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from ._call import find_path, is_module, start_call
-from ._display import shorten_tracebacks, warn
+from ._display import shorten_tracebacks
 from ._method.options import attack_flags, method_flags
 from ._process import Error, InputError  # noqa: F401
 from ._training import add_training_inputs, name_class_weights
@@ -222,10 +222,9 @@ def attack(
 ) -> Attacks:
     """Measures robust accuracy in percent on 500 images, and returns a row for each attack and eps.
 
-    By default, the course's weak attack is followed by PGD. benchmark has the defaults of RobustBench instead.
+    The default attack is "fast". eps is in pixel values from 0 to 1; it and norm default to those of a run's training.
 
-    Without data, a run is attacked on its own dataset. Pass eps as a string such as "8/255" for pixel values: with
-    the default attacks, a number is in the course's normalized units. For a union of threat models, pass lists, as in
+    Without data, a run is attacked on its own dataset. For a union of threat models, pass lists, as in
     norm=["linf", "l2", "l1"], eps=["8/255", 0.5, 12].
 
     An attack or the loss can be your own function of a Shard. In a list of attacks, ("apgd", function) is APGD with
@@ -238,8 +237,6 @@ def attack(
         call.add_models(model)
         given = call.options | {"attack": attack, "loss": loss, "hyperparameters": hyperparameters}
         result = call.run("attack", attack_flags(given, call.scratch, lambda flags: call.run("attack", flags)))
-    if eps is not None and "/" not in str(eps):
-        _warn_of_course_units(result["rows"])
 
     rows = Attacks(result["rows"])
     rows.worst_cases = result.get("worst_cases", [])
@@ -271,16 +268,3 @@ def _name_by_position(row: Any) -> Any:
     """Returns the row of an image in memory without its temporary name."""
     index = int(re.findall(r"\d+", row["image"])[-1])
     return row | {"image": f"<image {index}>", "path": f"<image {index}>", "index": index}
-
-
-def _warn_of_course_units(rows: Sequence[Mapping[str, Any]]) -> None:
-    for row in rows:
-        settings = row["settings"]
-        pixels_per_unit = max(settings.get("surrogate", settings)["std"])
-        if row["unit"] == "normalised" and pixels_per_unit != 1:
-            warn(
-                f"eps={row['eps']:.4g} is in the course's normalised units, which is "
-                f"{255 * row['eps'] * pixels_per_unit:.1f}/255 in pixels: for pixel values, pass the string "
-                f'eps="{255 * row["eps"]:.4g}/255", name an attack such as attack="fast", or call benchmark'
-            )
-            return

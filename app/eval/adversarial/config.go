@@ -41,7 +41,7 @@ type Config struct {
 	GPULayers    string // see measure.Config.SetGPULayers
 	SkipGPUCheck bool   // see measure.Networks.CheckGPU
 
-	Attacks         []string // nil: the course attack, and PGD at the same eps
+	Attacks         []string // nil: see selectDefaultAttack
 	Universal       string   // instead of Attacks: attack.Universal, attack.Patch, or a file with a trained perturbation
 	Norm            string   // comma-separated
 	Eps, StepSize   string   // for each norm, a number or a fraction such as 8/255
@@ -53,7 +53,7 @@ type Config struct {
 	WantTop5        bool    // makes EveryStep the default
 	SmallestEps     bool    // also search for each image's minimal eps
 
-	OriginalPixels bool // perturb the images before the networks' resize and crop
+	OriginalPixels *bool // perturb the images before the networks' resize and crop; nil: see usesOriginalPixels
 
 	// IsStrict selects the conventions of mp_trainer's perturb and benchmark: every attack must stay in the threat
 	// model, and Save returns the images to the caller instead of storing them for other networks.

@@ -1,7 +1,6 @@
 package adversarial
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
@@ -12,12 +11,10 @@ import (
 
 // This file has the rules for a command that names no attack, and for the unit of the course attack.
 
-// Names of the default attacks. That of the MiniPlaces course has its eps in normalised units, and
-// is far weaker than PGD; it stays the first row for scripts.
-const (
-	course = result.CourseAttack
-	pgd    = "pgd"
-)
+const course = result.CourseAttack
+
+// defaultEOT is the number of passes for each gradient of the default attack on a randomised network.
+const defaultEOT = 20
 
 // courseStd is the mean of the per-channel standard deviations of the course's normalisation.
 const courseStd = .226
@@ -33,36 +30,28 @@ func pixelsPerUnit(in input.Spec) float64 {
 	return slices.Max(in.Std)
 }
 
-// selectDefaultAttacks sets c.Attacks for a command that names none.
-func (c *planner) selectDefaultAttacks() {
-	if c.Smoothing != 0 || namesFile(c.Loss) {
-		c.Attacks = []string{pgd}
-		return
+// selectDefaultAttack sets c.Attacks for a command that names none: to fast, unless that lacks a requested option.
+func (c *planner) selectDefaultAttack() {
+	isRandom := c.EOT != nil || c.Smoothing != 0
+	if c.isRandomized && !isRandom {
+		c.EOT = new(defaultEOT)
+		isRandom = true
 	}
-	c.Attacks = []string{course, pgd}
-	c.comparesWithCourse = true
-	if len(c.trainingThreats) > 0 && c.Eps == "" {
-		c.addNote("the default attacks do not use the norm and eps of training (%s): use --attack fast for those", c.trainingThreats[0])
-	}
-}
 
-// weakDefaultMargin is the number of points by which PGD must be stronger than the course attack for
-// a warning.
-const weakDefaultMargin = 5
-
-// warnIfWeaker warns in the row of the course attack if PGD leaves a clearly lower accuracy. That
-// tells readers of the first row alone. It replaces the more general warning of the diagnostics.
-func (r *Row) warnIfWeaker(other Row) {
-	if r.Top1 <= other.Top1+weakDefaultMargin {
-		return
+	// fast ends its search at the first weakness of an image, which seldom transfers.
+	hasOwnGoal := c.Targeted != nil || c.Loss != "" || c.Surrogate != ""
+	switch {
+	case !isRandom && !hasOwnGoal && c.StepSize == "":
+		c.Attacks = []string{"fast"}
+	case c.Norm == attack.L1.String(): // which pgd lacks
+		c.Attacks = []string{resolveAlias(apgd)}
+	default:
+		c.Attacks = []string{"pgd"}
 	}
-	r.Warnings = slices.DeleteFunc(r.Warnings, func(w string) bool { return strings.HasPrefix(w, attack.WeakAttack) })
-	r.Warnings = append(r.Warnings, fmt.Sprintf("%s: it leaves %.1f %%, but %s leaves %.1f %%", attack.WeakAttack, r.Top1, other.Attack, other.Top1))
 }
 
 // parseDistance parses the value of a flag in the unit of the named attack. A fraction is in pixel
-// values, and is converted for the course attack. A decimal number is in the attack's own unit, except
-// that the default attacks share that of the course attack, so that both have the same budget.
+// values, and is converted for the course attack. A decimal number is in the attack's own unit.
 func (c *planner) parseDistance(name, flag, text string) (float64, error) {
 	v, err := parseDistanceFlag(flag, text)
 	if err != nil {
@@ -76,10 +65,6 @@ func (c *planner) parseDistance(name, flag, text string) (float64, error) {
 	case isFraction && isNormalized:
 		v /= c.pixelsPerUnit
 		c.addNote("%s uses normalized units, in which %s is %s", name, text, result.FormatEps(v))
-	case isAmbiguous && !isNormalized && c.comparesWithCourse:
-		v *= c.pixelsPerUnit
-		c.addNote("--%s %s is in the normalized units of course, so both attacks use %.3g/255 in pixel values; for pixel values, pass a fraction such as 8/255, or --attack pgd",
-			flag, text, 255*v)
 	case isAmbiguous && !isNormalized:
 		c.addNote("--%s %s is %.3g/255 for course, which uses normalized units, but %.3g/255 for the other attacks; a fraction such as 8/255 means the same to all",
 			flag, text, 255*v*c.pixelsPerUnit, 255*v)

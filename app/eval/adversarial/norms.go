@@ -56,8 +56,6 @@ func (c *Config) checkNorms() error {
 		return eval.Invalid("--norm %s needs %d values of --eps in the same order, as in %s", c.Norm, len(norms), severalNormsExample)
 	case c.StepSize != "" && !hasValuePerNorm(c.StepSize):
 		return eval.Invalid("--norm %s needs %d values of --step-size in the same order, or none", c.Norm, len(norms))
-	case c.Attacks == nil:
-		return eval.Invalid("--norm %s needs --attack, such as fast or autoattack", c.Norm)
 	case c.Curve != "":
 		return eval.Invalid("--curve supports one norm, not %d: run a command for each", len(norms))
 	case c.Save != "":

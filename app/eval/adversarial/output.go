@@ -2,6 +2,7 @@ package adversarial
 
 import (
 	"cmp"
+	"context"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -17,13 +18,12 @@ import (
 
 // writeOutputs writes the files for Config.Save and Config.Out. It writes attack.json last, so that
 // its presence implies that the rest is complete.
-func (ev *evaluation) writeOutputs(r *Result) error {
+func (ev *evaluation) writeOutputs(ctx context.Context, r *Result) error {
 	var err error
 	if strings.HasSuffix(ev.Save, safetensors) {
 		err = ev.saveTensors()
 	} else if ev.Save != "" {
-		ev.warnOfUndoneImages()
-		err = ev.savePNGs()
+		err = ev.savePNGs(ctx)
 	}
 	if err != nil || ev.Out == "" {
 		return err

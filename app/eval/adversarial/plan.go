@@ -27,16 +27,15 @@ type plan struct {
 // planner turns a Config into plans.
 type planner struct {
 	*Config
-	trainingThreats    []threatModel // the norm and eps that each adversarially trained network was trained against
-	pixelsPerUnit      float64       // the pixel change that one normalised unit of the attacked network allows
-	comparesWithCourse bool          // the attacks are the default ones
-	isRandomized       bool          // the attacked network draws random numbers in each pass
-	usesOwnLoss        bool          // an attack maximises the function of Config.Loss
-	notes              []string      // messages for the user on how ambiguous values were interpreted
+	trainingThreats []threatModel // the norm and eps that each adversarially trained network was trained against
+	pixelsPerUnit   float64       // the pixel change that one normalised unit of the attacked network allows
+	isRandomized    bool          // the attacked network draws random numbers in each pass
+	usesOwnLoss     bool          // an attack maximises the function of Config.Loss
+	notes           []string      // messages for the user on how ambiguous values were interpreted
 }
 
 // plans returns a plan for each attack, followed by one for each point of their curves of accuracy
-// over eps or steps. If no attack is named, it sets c.Attacks to the default ones.
+// over eps or steps. If no attack is named, it sets c.Attacks to the default one.
 func (c *planner) plans() ([]plan, error) {
 	if c.HasSeveralNorms() {
 		return c.planEachNorm()
@@ -49,7 +48,7 @@ func (c *planner) plans() ([]plan, error) {
 	}
 
 	if c.Attacks == nil {
-		c.selectDefaultAttacks()
+		c.selectDefaultAttack()
 	}
 
 	var plans, points []plan
@@ -101,30 +100,15 @@ func (c *planner) options(name string) (attack.Options, error) {
 		return a, err
 	}
 
-	if c.comparesWithCourse && name == pgd {
-		courseDefaults, _ := attack.Defaults(course) // the name is known
-		a.Eps = courseDefaults.Eps * c.pixelsPerUnit
-	} else if fromTraining, err := c.withTrainingThreat(name, a); err != nil {
+	if err := c.applyThreatModel(name, &a); err != nil {
 		return a, err
-	} else if fromTraining != nil {
-		a = *fromTraining
-	} else if c.Norm != "" {
-		defaultNorm := a.Norm
-		if a.Norm, err = attack.ParseNorm(c.Norm); err != nil {
-			return a, err
-		}
-		if a.Norm != defaultNorm && c.Eps == "" {
-			return a, eval.Invalid("%s: the default eps %g is for %s: set --eps with --norm %s; typical values are 0.5 for l2 and 12 for l1",
-				name, a.Eps, defaultNorm, a.Norm)
-		}
 	}
-
 	if c.Eps != "" {
-		defaults := a
-		if err := c.setEps(name, "eps", c.Eps, &a); err != nil {
+		eps, err := c.parseEps(name, "eps", c.Eps, a.Norm)
+		if err != nil {
 			return a, err
 		}
-		a.StepSize = defaults.WithEps(name, a.Eps).StepSize
+		a = a.WithEps(name, eps)
 	}
 
 	if c.Steps != nil {
@@ -181,10 +165,8 @@ func (c *planner) limitSteps(name string, steps int) int {
 // network. One pass of a random classifier does not show that an image is fooled, so each disables early stopping.
 func (c *planner) applyRandomness(name string, a *attack.Options) error {
 	a.EarlyStop = a.EarlyStop && !c.isRandomized
-	isDefaultCourse := c.comparesWithCourse && name == course
-	usesEOT := c.EOT != nil && !isDefaultCourse
 	switch {
-	case c.Smoothing == 0 && !usesEOT:
+	case c.Smoothing == 0 && c.EOT == nil:
 		return nil
 	case name == attack.Custom:
 		if c.Smoothing == 0 {
@@ -213,35 +195,13 @@ func parseDistanceFlag(flag, text string) (float64, error) {
 	return v, nil
 }
 
-// setEps parses text, the value of a flag, and sets a.Eps in the unit of the named attack. A
-// fraction such as 8/255, or a value below 0.1, is interpreted as a per-pixel budget, which may
-// change a.Norm to linf.
-func (c *planner) setEps(name, flag, text string, a *attack.Options) error {
+// parseEps parses text, the value of a flag, as an eps in the unit of the named attack.
+func (c *planner) parseEps(name, flag, text string, norm attack.Norm) (float64, error) {
 	v, err := c.parseDistance(name, flag, text)
-	if err != nil {
-		return err
+	if norm == attack.Linf && v > 1 && !strings.Contains(text, "/") {
+		return 0, eval.Invalid("--%s %s exceeds the pixel range of 0 to 1: did you mean %s/255?", flag, text, text)
 	}
-
-	trainedL2 := len(c.trainingThreats) > 0 && c.trainingThreats[0].norm == attack.L2 // 128/255 is a usual L2 budget
-	fraction := strings.Contains(text, "/")
-	isPixelFraction := fraction && !trainedL2
-	looksPerPixel := isPixelFraction || v < .1
-	switch {
-	case a.Norm == attack.L2 && c.Norm == "" && looksPerPixel:
-		linf := *a
-		linf.Norm = attack.Linf
-		linf.Eps = v
-		if _, err := attack.New(name, linf); err != nil {
-			return eval.Invalid("%s is an L2 attack, for which %s %s is negligible: remove it to use the default (%g), or confirm it with --norm l2",
-				name, flag, text, a.Eps)
-		}
-		a.Norm = attack.Linf
-		c.addNote("%s runs in linf, since %s looks like a per-pixel budget; use --norm l2 for an L2 budget", name, text)
-	case a.Norm == attack.Linf && v > 1 && !fraction:
-		return eval.Invalid("--%s %s exceeds the pixel range of 0 to 1: did you mean %s/255?", flag, text, text)
-	}
-	a.Eps = v
-	return nil
+	return v, err
 }
 
 // addNote adds a message for the user to c.notes, unless it is there already.
@@ -260,15 +220,11 @@ func (c *planner) epsCurvePlans(p plan) ([]plan, error) {
 			radii = append(radii, 0)
 			continue
 		}
-		point := p.options
-		if err := c.setEps(p.name, "points", text, &point); err != nil {
+		eps, err := c.parseEps(p.name, "points", text, p.options.Norm)
+		if err != nil {
 			return nil, err
 		}
-		if point.Norm != p.options.Norm {
-			return nil, eval.Invalid("--points %s look like per-pixel budgets, but %s runs in %s: set --norm, or use the same unit as --eps",
-				c.Points, p.name, p.options.Norm)
-		}
-		radii = append(radii, point.Eps)
+		radii = append(radii, eps)
 	}
 
 	if radii == nil {

@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"mp/app/eval"
 	"mp/attack"
 	"mp/attack/measure"
 	"mp/attack/method"
+	"mp/data/input"
 	"mp/model/network"
 	"mp/run/result"
 )
@@ -42,7 +44,7 @@ func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
 	if c.Surrogate != "" {
 		files = append(files, network.File{Path: c.Surrogate, Arch: c.Arch})
 	}
-	c.SkipsResizeAtInputSize = c.IsStrict && c.OriginalPixels
+	c.SkipsResizeAtInputSize = c.IsStrict && c.OriginalPixels != nil && *c.OriginalPixels
 	s, err := eval.Open(ctx, host, c.Options, files)
 	if err != nil {
 		return nil, err
@@ -70,7 +72,6 @@ func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
 			return nil, err
 		}
 		notes = p.notes
-		ev.comparesWithCourse = p.comparesWithCourse
 		ev.session, err = s.Subset(group...)
 		if err == nil && c.goal() == attack.Targeted {
 			ev.target, err = ev.session.FindClass("targeted", *c.Targeted, ev.session.Outputs())
@@ -127,8 +128,6 @@ type evaluation struct {
 
 	teacher *teacher                  // may be nil
 	loaded  map[string]*method.Method // the functions of all evaluations, by their source
-
-	comparesWithCourse bool // the first two plans are the default attacks
 }
 
 // outcome holds the results of one plan for all images. Only some adversarial images are kept, for
@@ -211,7 +210,7 @@ func (ev *evaluation) execute(ctx context.Context, removeStale func() error) (*R
 
 	// A long attack is recorded even if its outputs fail, except for a grid, which would then never write them.
 	removeErr := removeStale()
-	writeErr := ev.writeOutputs(result)
+	writeErr := ev.writeOutputs(ctx, result)
 	if writeErr != nil && ev.Request != "" {
 		return result, cmp.Or(removeErr, writeErr)
 	}
@@ -233,13 +232,31 @@ func (ev *evaluation) scan(ctx context.Context) error {
 		s.Warn(fmt.Sprintf("skipped: %v", err))
 	}
 
-	if ev.OriginalPixels {
+	if ev.usesOriginalPixels() {
 		if err := s.UseOriginalPixels(); err != nil {
 			return err
 		}
 	}
 	s.UseExactPixels(1) // a surrogate gets the same images
 	return nil
+}
+
+// usesOriginalPixels reports whether eps applies before the resize. By default it does if all images are squares of one
+// size that are enlarged, as in published figures, unless the attack is defined on the network's input.
+func (ev *evaluation) usesOriginalPixels() bool {
+	if ev.OriginalPixels != nil {
+		return *ev.OriginalPixels
+	}
+
+	size := ev.session.Resolution().OriginalSize
+	first := ev.plans[0]
+	if first.name == attack.Patch || ev.Smoothing > 0 || slices.Contains(ev.Attacks, course) {
+		return false
+	}
+	if first.fromFile {
+		return size == first.universal.Size
+	}
+	return size > 0 && size <= input.MaxSize
 }
 
 func (ev *evaluation) partCount() int {
@@ -375,9 +392,6 @@ func (ev *evaluation) buildResult() *Result {
 	result.WorstCases = combineAttacks(result.Rows, ev.outcomes)
 	if ev.HasSeveralNorms() {
 		ev.addUnion(result)
-	}
-	if ev.comparesWithCourse {
-		result.Rows[0].warnIfWeaker(result.Rows[1])
 	}
 	return result
 }

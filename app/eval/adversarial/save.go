@@ -2,6 +2,7 @@ package adversarial
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"image"
@@ -59,7 +60,7 @@ func checkImageFolder(path string) error {
 
 // savePNGs writes the adversarial images as a dataset with the layout val/CLASS/NAME.png. The
 // folder is created atomically.
-func (ev *evaluation) savePNGs() (err error) {
+func (ev *evaluation) savePNGs(ctx context.Context) (err error) {
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("save the adversarial images: %w", err)
@@ -79,10 +80,14 @@ func (ev *evaluation) savePNGs() (err error) {
 	o := ev.outcomes[0]
 	in := ev.measureConfig(ev.plans[0]).Images()
 	classes := ev.session.ClassNames()
+	var files []string
 	for i, m := range ev.session.Images {
 		file, err := encodePNG(ev.quantizedImage(ev.plans[0], o, i), in.Size, in.Channels)
 		if err != nil {
 			return err
+		}
+		if ev.session.OriginalSize == 0 {
+			file = eval.MarkAsInput(file)
 		}
 		folder := filepath.Join(tmp, string(data.Val), strings.ReplaceAll(strings.Trim(classes[o.labels[i]], "/."), "/", "-"))
 		if err := os.MkdirAll(folder, perm.Dir); err != nil {
@@ -92,29 +97,37 @@ func (ev *evaluation) savePNGs() (err error) {
 		if err := os.WriteFile(filepath.Join(folder, name), file, perm.File); err != nil {
 			return err
 		}
+		files = append(files, filepath.Join(folder, name))
 	}
+
+	predicted := o.Quantized
+	if ev.session.OriginalSize > 0 && ev.Smoothing == 0 { // a file is rounded again after its resize
+		if predicted, err = ev.session.ClassifyFiles(ctx, files, ev.Batch); err != nil {
+			return err
+		}
+	}
+	ev.warnOfUndoneImages(predicted)
 
 	_ = syscall.Rmdir(path) // it may exist, but is empty
 	return atomicfile.Rename(tmp, path)
 }
 
 // warnOfUndoneImages reports the PNG files that are classified correctly, although the attack had fooled the network.
-func (ev *evaluation) warnOfUndoneImages() {
+func (ev *evaluation) warnOfUndoneImages(predicted []int) {
 	const advice = "save a .safetensors file to keep them exact"
 	if ev.measureConfig(ev.plans[0]).MaxLevels() == 0 {
 		ev.session.Warn(fmt.Sprintf("the images in %s equal the clean images, because 8 bits cannot store less than 1/255; %s", ev.Save, advice))
 		return
 	}
 
-	o := ev.outcomes[0]
-	if undone := o.countUndone(); undone > 0 {
-		ev.session.Warn(fmt.Sprintf("rounding to 8 bits undoes the attack on %d of the %d images in %s; %s", undone, len(o.Quantized), ev.Save, advice))
+	if undone := ev.outcomes[0].countUndone(predicted); undone > 0 {
+		ev.session.Warn(fmt.Sprintf("rounding to 8 bits undoes the attack on %d of the %d images in %s; %s", undone, len(predicted), ev.Save, advice))
 	}
 }
 
 // countUndone returns the number of images that fool the network only before rounding.
-func (o *outcome) countUndone() (undone int) {
-	for i, class := range o.Quantized {
+func (o *outcome) countUndone(predicted []int) (undone int) {
+	for i, class := range predicted {
 		if label := int(o.labels[i]); class == label && o.Attacked[i][0] != label {
 			undone++
 		}

@@ -3,7 +3,7 @@ package adversarial
 import (
 	"cmp"
 	"encoding/json"
-	"slices"
+	"strings"
 
 	"mp/app/eval"
 	"mp/attack"
@@ -19,21 +19,14 @@ type threatModel struct {
 
 func (t threatModel) String() string { return t.norm.String() + ", eps " + result.FormatEps(t.eps) }
 
-// trainingThreatModels returns the threat models that the networks were trained against. It skips
-// linf runs with this project's recipes: `mp attack` has always evaluated them at 8/255, and the
-// recipes robust and robust32 train at a different eps than they are evaluated at.
+// trainingThreatModels returns the threat models that the networks were trained against.
 func trainingThreatModels(networks []eval.Network) (all []threatModel) {
 	for _, n := range networks {
 		var spec struct {
-			Recipe string `json:"recipe"`
-			Norm   string `json:"adv-norm"`
-			Eps    string `json:"adv-eps"`
+			Norm string `json:"adv-norm"`
+			Eps  string `json:"adv-eps"`
 		}
 		_ = json.Unmarshal(n.Meta.Job, &spec) // other programs' files have no job
-		ownRecipe := spec.Recipe == "" || slices.Contains(job.OwnRecipeNames(), spec.Recipe)
-		if spec.Norm == "" && ownRecipe {
-			continue
-		}
 		norm, badNorm := attack.ParseNorm(cmp.Or(spec.Norm, attack.Linf.String()))
 		if eps, badEps := job.ParseDistance(spec.Eps); badNorm == nil && badEps == nil {
 			all = append(all, threatModel{norm, eps})
@@ -42,10 +35,48 @@ func trainingThreatModels(networks []eval.Network) (all []threatModel) {
 	return all
 }
 
-// withTrainingThreat returns a, the options of the named attack, with the norm and eps of training
-// in place of its defaults. It returns nil if there are none, explicit flags override them, or the
-// attack does not support them.
-func (c *planner) withTrainingThreat(name string, a attack.Options) (*attack.Options, error) {
+// applyThreatModel sets the norm of a, the defaults of the named attack, and its eps unless Config.Eps has one.
+// Both follow the training where the attack allows it.
+func (c *planner) applyThreatModel(name string, a *attack.Options) error {
+	trained, err := c.findTrainingThreat(name)
+	if err != nil {
+		return err
+	}
+
+	defaults := *a
+	isTrainedL2 := trained != nil && trained.norm == attack.L2 // 128/255 is a usual l2 radius
+	isPerPixel := strings.Contains(c.Eps, "/") && !isTrainedL2
+	switch {
+	case c.Norm != "":
+		if a.Norm, err = attack.ParseNorm(c.Norm); err != nil {
+			return err
+		}
+	case a.Norm == attack.L2 && isPerPixel: // cw and deepfool
+		if !attack.SupportsNorm(name, attack.Linf) {
+			return eval.Invalid("%s is an L2 attack, for which eps %s is negligible: remove it to use the default (%g), or confirm it with --norm l2",
+				name, c.Eps, a.Eps)
+		}
+		a.Norm = attack.Linf
+		c.addNote("%s runs in linf, since %s is a per-pixel budget; use --norm l2 for an L2 budget", name, c.Eps)
+	case isTrainedL2 && attack.SupportsNorm(name, attack.L2):
+		a.Norm = attack.L2
+	}
+
+	switch {
+	case c.Eps != "":
+	case trained != nil && trained.norm == a.Norm:
+		*a = a.WithEps(name, trained.eps)
+		c.addNote("using the norm and eps of training (%s); override them with --norm and --eps", trained)
+	case a.Norm != defaults.Norm:
+		return eval.Invalid("%s: the default eps %g is for %s: set --eps with --norm %s; typical values are 0.5 for l2 and 12 for l1",
+			name, a.Eps, defaults.Norm, a.Norm)
+	}
+	return nil
+}
+
+// findTrainingThreat returns the threat model that the networks were trained against. It returns nil if there is none,
+// or if the named attack does not need it.
+func (c *planner) findTrainingThreat(name string) (*threatModel, error) {
 	bothExplicit := c.Norm != "" && c.Eps != ""
 	if len(c.trainingThreats) == 0 || attack.HasNormalizedEps(name) || bothExplicit {
 		return nil, nil
@@ -59,17 +90,5 @@ func (c *planner) withTrainingThreat(name string, a attack.Options) (*attack.Opt
 				t, other)
 		}
 	}
-
-	a = a.WithEps(name, t.eps)
-	a.Norm = t.norm
-	otherNormExplicit := c.Norm != "" && c.Norm != t.norm.String()
-	linfEpsExplicit := c.Eps != "" && t.norm == attack.Linf
-	if _, err := attack.New(name, a); err != nil || otherNormExplicit || linfEpsExplicit {
-		return nil, nil
-	}
-
-	if c.Eps == "" {
-		c.addNote("using the norm and eps of training (%s); override them with --norm and --eps", t)
-	}
-	return &a, nil
+	return &t, nil
 }

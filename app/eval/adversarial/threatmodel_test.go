@@ -21,8 +21,8 @@ func TestDefaultsFollowTrainingThreatModel(t *testing.T) {
 		attack, norm, eps, want string
 	}{
 		{[]string{""}, "autoattack", "", "", "linf 8/255"},
-		{[]string{released}, "autoattack", "", "", "linf 8/255"},
-		{[]string{`{"recipe":"robust32","adversarial":"nfgsm","adv-eps":"7/255"}`}, "autoattack", "", "", "linf 8/255"},
+		{[]string{released}, "autoattack", "", "", "linf 4/255"},
+		{[]string{`{"recipe":"robust32","adversarial":"nfgsm","adv-eps":"7/255"}`}, "autoattack", "", "", "linf 7/255"},
 		{[]string{released}, "pgd", "l2", "", "set --eps"},
 		{[]string{linf}, "autoattack", "", "", "linf 4/255"},
 		{[]string{linf}, "fgsm-rs", "", "", "linf 4/255 step 5/255"},
@@ -36,7 +36,10 @@ func TestDefaultsFollowTrainingThreatModel(t *testing.T) {
 		{[]string{l2}, "autoattack", "linf", "", "linf 8/255"},
 		{[]string{l2}, "pgd", "", "2", "l2 2"},
 		{[]string{l2}, "pgd", "", "128/255", "l2 128/255"},
-		{[]string{l2}, "pgd", "", "8/255", "linf 8/255"},
+		{[]string{l2}, "pgd", "", "8/255", "l2 8/255"},
+		{[]string{l2}, "fast", "", "0.05", "l2 0.05"},
+		{[]string{linf}, "deepfool", "", "", "l2 3"},
+		{[]string{""}, "cw", "", "0.05", "l2 0.05"},
 		{[]string{l2}, "mifgsm", "", "", "linf 8/255"},
 		{[]string{"", linf}, "pgd", "", "", "linf 4/255"},
 		{[]string{linf, weaker}, "pgd", "", "", "different attacks"},
