@@ -6,6 +6,7 @@ image-size: 16:0-7,24:8-10,32:11-
 adv-start: 1
 adv-warmup: 1
 adv-eps: 8/255
+adv-watch-images: 0 # as measured; these settings do not collapse
 label-smoothing: 0.25
 pad-crop: 2
 val-split: 4%

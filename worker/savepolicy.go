@@ -1,10 +1,12 @@
 package worker
 
 import (
+	"context"
 	"math"
 	"slices"
 	"time"
 
+	"mp/internal/transfer"
 	"mp/run/checkpoint"
 )
 
@@ -23,6 +25,7 @@ const (
 	// uploadBudget is the size of a run's default checkpoints in bytes. It postpones none beyond maxUploadPause.
 	uploadBudget   = 400e9
 	maxUploadPause = time.Hour
+	maxBestWait    = 5 * time.Second
 )
 
 // stallBudget is a token bucket for pauses of training.
@@ -102,9 +105,30 @@ func (v *viewRun) isCheckpointDue() bool {
 	return scheduled || v.saveIntervalElapsed
 }
 
-// saveAfterEpoch saves a checkpoint if one is due. Otherwise new best weights wait for the next one.
+// hasNewSelectedBest reports whether a metric has made the last epoch the best, whose weights a kill must not lose.
+func (v *viewRun) hasNewSelectedBest() bool {
+	return v.replica.State.History.Best.Epoch == v.position().Epoch && v.spec().ExplainLastIsBest() == ""
+}
+
+// storeNewBest waits until new best weights are stored, so that they are announced only then. Slow storage must not
+// stop training, and checkSaveFailure reports an error.
+func (v *viewRun) storeNewBest(ctx context.Context) error {
+	if !v.hasNewSelectedBest() {
+		return nil
+	}
+	if err := v.saveBest(v.view); err != nil {
+		return err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, maxBestWait)
+	defer cancel()
+	_ = v.saver.flush(transfer.WithProgress(ctx, v.control.reportProgress))
+	return nil
+}
+
+// saveAfterEpoch saves a checkpoint if one is due.
 func (v *viewRun) saveAfterEpoch() error {
-	isRequested := v.spec().MustSaveAfter(v.position().Epoch) || v.isSaveIntervalElapsed()
+	isRequested := v.spec().MustSaveAfter(v.position().Epoch) || v.isSaveIntervalElapsed() || v.hasNewSelectedBest()
 	if isRequested || v.saves.canAfford(v.runProgress(), time.Now()) {
 		return v.saveCheckpoint(v.view)
 	}

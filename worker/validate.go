@@ -106,6 +106,9 @@ func (v *viewRun) publishValidation(ctx context.Context, diagnostics train.Diagn
 	result.Seconds = elapsed.Seconds()
 	result.ImagesPerSecond = float64(result.Images) / max(elapsed.Seconds(), 1e-9)
 	result.Warnings = train.EpochWarnings(v.replica.State, diagnostics)
+	if err := v.storeNewBest(ctx); err != nil {
+		return err
+	}
 	v.emit(metrics.Event{Kind: metrics.KindValidation, Validation: &result}) // First, so that no checkpoint is ahead of the log.
 	if err := v.saveAfterEpoch(); err != nil {
 		return err

@@ -172,7 +172,8 @@ func (s *Session) findTrainingSet(ctx context.Context, n Network, spec job.Spec)
 // It returns an error if a table has given them the labels of other images.
 func (s *Session) checkDuplicates(ctx context.Context) error {
 	c := s.dataset
-	if c.isTrainingData && s.Split == string(data.Test) {
+	spec, _ := s.Networks[0].Job()
+	if c.isTrainingData && s.Split == string(data.Test) && spec.SelectsByValidation() {
 		s.warnOfValidatedImages(ctx)
 	}
 	s.warnOfEditedImages()

@@ -33,6 +33,7 @@ func (b *builder) openDataset(ctx context.Context) error {
 	isLocal := b.Request.Local != nil || b.Request.Data != "" || dataExists
 	if !isLocal {
 		b.forgetClassNumbers()
+		b.recordValRole(nil)
 		return b.identifyRemoteDataset()
 	}
 
@@ -44,6 +45,7 @@ func (b *builder) openDataset(ctx context.Context) error {
 
 	b.PacksOnly = root == nil
 	b.recordClassNumbers(root)
+	b.recordValRole(root)
 	b.noteSkippedImages()
 	b.fitToDataset()
 	b.warnOfRunsInDataset()

@@ -139,6 +139,7 @@ func Prepare(ctx context.Context, host Host, r Request) (Plan, error) {
 		{b.inspectInit, ""},
 		{b.resolveMethod, sourceMethod},
 		{b.chooseMethodStart, ""},
+		{b.checkSelection, ""},
 		{b.preflight, ""},
 		{b.markPacksUsed, ""},
 	} {

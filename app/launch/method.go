@@ -59,6 +59,7 @@ func (r resolver) locateMethodFiles(ctx context.Context, s *job.Spec) (err error
 // and checks both against the options and the dataset.
 func (b *builder) resolveMethod(ctx context.Context) error {
 	s := &b.Spec
+	s.Objective = ""
 	if s.TrainingMethod == "" {
 		return nil
 	}
@@ -97,6 +98,7 @@ func (b *builder) resolveMethod(ctx context.Context) error {
 		return err
 	}
 
+	s.Objective = describeObjective(m)
 	b.fitRecipeToMethod(m)
 	if len(m.Hyperparameters) > 0 {
 		b.addNote(plain.Escape(fmt.Sprintf("hyperparameters of %s: %s", m.Name, m.FormatHyperparameters())))

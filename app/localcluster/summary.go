@@ -65,7 +65,7 @@ func (t *Trainer) summarize(j *mppb.Job) (Result, error) {
 
 	findings := t.filter.Findings(dir)
 	findings.Fill(s)
-	s.SelectionLoss = findings.SelectionLoss(t.Spec, s.BestEpoch)
+	findings.FillSelection(s, t.Spec)
 	t.filter.Emit(metrics.Event{Time: time.Now(), Kind: metrics.KindSummary, Summary: s})
 
 	return Result{

@@ -30,6 +30,19 @@ func (m *Method) UsesTeacherLogits() bool {
 	})
 }
 
+// TrainsHead reports whether the loss depends on more of s.net than its features.
+func (m *Method) TrainsHead() bool {
+	nodes := m.program.Nodes
+	isNet := func(i int) bool { return nodes[i].Op == opNet }
+	for i, use := range gradientUses(nodes, Training) {
+		passesGradient := use&forUpdate != 0 && nodes[i].Op != "detach"
+		if passesGradient && nodes[i].Op != opFeatures && slices.ContainsFunc(nodes[i].Inputs, isNet) {
+			return true
+		}
+	}
+	return false
+}
+
 // UsesNetFeatures reports whether the method reads the features of s.net.
 func (m *Method) UsesNetFeatures() bool { return m.readsFeaturesOf(opNet) }
 

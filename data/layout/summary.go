@@ -397,7 +397,7 @@ func (r *Root) describeTest(existing map[data.Split][]data.Entry) string {
 	labeled := slices.DeleteFunc(slices.Clone(test), func(e data.Entry) bool { return e.Label < 0 })
 	switch {
 	case r.ValidatesOnTest() && len(existing[data.Train]) > 0:
-		return "used for validation, so it selects the best checkpoint; --val-split 10% holds out training images instead"
+		return "used for validation, but not to select weights; --val-split 10% holds out training images instead"
 	case len(test) == 0:
 		return ""
 	case len(labeled) == 0:

@@ -2,7 +2,11 @@ package pack
 
 import (
 	"cmp"
+	"path"
+	"slices"
+	"strings"
 
+	"mp/data"
 	"mp/data/layout/naming"
 )
 
@@ -38,3 +42,14 @@ func (p *Pack) GroupVersions() map[int32][]int32 {
 	}
 	return groups
 }
+
+// HasTestNames reports whether the images are named as those of a test split, as in test/cat/1.png.
+func (p *Pack) HasTestNames() bool {
+	isTest := func(word string) bool {
+		split, _ := data.ParseSplit(word)
+		return split == data.Test
+	}
+	return p.Len() > 0 && slices.ContainsFunc(strings.FieldsFunc(path.Dir(p.Name(0)), isNameSeparator), isTest)
+}
+
+func isNameSeparator(r rune) bool { return strings.ContainsRune("/_-.", r) }

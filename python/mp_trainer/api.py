@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from ._call import find_path, is_module, start_call
-from ._display import shorten_tracebacks
+from ._display import shorten_tracebacks, warn
 from ._method.options import attack_flags, method_flags
 from ._process import Error, InputError  # noqa: F401
 from ._training import add_training_inputs, name_class_weights

@@ -50,6 +50,10 @@ type Spec struct {
 	StopOnPlateau bool `yaml:"stop-on-plateau,omitempty" json:"stop-on-plateau,omitempty"`
 	// TiesByLoss selects the lower validation loss among epochs of equal accuracy. Jobs of releases up to b4f0a12 lack it.
 	TiesByLoss bool `yaml:"ties-by-loss,omitempty" json:"ties-by-loss,omitempty"`
+	// ValRole is what the validation images are; see ValHeldOut. Jobs of releases up to 4cec4eef lack it, and always select by them.
+	ValRole string `yaml:"val-role,omitempty" json:"val-role,omitempty"`
+	// Objective is what a training method optimizes, unless that is the clean accuracy; see ObjectiveRobust.
+	Objective string `yaml:"objective,omitempty" json:"objective,omitempty"`
 	// MethodStart is the first epoch, from 1, that the current method trained in a run that was resumed with another one.
 	// No earlier epoch can be the best. Jobs of releases up to a38c6559 lack it.
 	MethodStart int `yaml:"method-start,omitempty" json:"method-start,omitempty"`

@@ -105,8 +105,8 @@ func adversarialOptions() []Option {
 		},
 		{
 			Name: "adv-watch-images", Field: func(s *Spec) any { return &s.AdvWatchImages },
-			Help: "training images to hold out and attack with PGD-10 after each epoch, to select the best checkpoint; 0 selects by " +
-				"validation top-1; default: 500 in adversarial training, 300 with --recipe robust, 0 with robust32, or 10% of a small dataset",
+			Help: "training images to hold out and attack with PGD-10 after each epoch, to select the best checkpoint; 0 keeps " +
+				"the last weights; default: 500 in adversarial training, 300 with the recipes robust and robust32, or 10% of a small dataset",
 			bounds: between(0, 1e9), applies: appliesIf(Spec.MeasuresRobustness),
 			traits: DefaultFromMachine | AffectsMetric | AffectsBatches,
 		},

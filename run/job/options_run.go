@@ -117,6 +117,16 @@ func lengthOptions() []Option {
 			traits: NotInFingerprint | NotAChange,
 		},
 		{
+			Name: "val-role", Field: func(s *Spec) any { return &s.ValRole }, Hidden: true, Optional: true,
+			Help:   "whether the validation images are held out, a test split or training images",
+			traits: NotInFingerprint | NotAChange,
+		},
+		{
+			Name: "objective", Field: func(s *Spec) any { return &s.Objective }, Hidden: true, Optional: true,
+			Help:   "what the training method optimizes",
+			traits: NotInFingerprint | NotAChange,
+		},
+		{
 			Name: "method-start", Field: func(s *Spec) any { return &s.MethodStart }, Hidden: true, Optional: true,
 			Help:   "first epoch that can be the best, after a change of the training method",
 			bounds: between(0, 1e9), traits: NotInFingerprint | NotAChange,

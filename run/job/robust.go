@@ -8,6 +8,9 @@ import "cmp"
 // The recipe trains at 1.5 times the eps of the threat.
 const robustEps, robustThreatEps = "3/255", "2/255"
 
+// robustHeldOutImages suffice to notice catastrophic overfitting.
+const robustHeldOutImages = 300
+
 // EvaluationEps returns the eps at which to evaluate the job's model: that of training, unless that
 // is a recipe's default for another threat.
 func (s Spec) EvaluationEps() string {
@@ -54,5 +57,5 @@ func setRobustSchedule(d *Spec, s Spec) {
 		d.AdvStart = d.Epochs / 3
 	}
 	d.AdvWarmup = min(2, float64(max(0, d.Epochs-cmp.Or(s.AdvStart, d.AdvStart)))/4)
-	d.AdvWatchImages = 300 // held-out images
+	d.AdvWatchImages = robustHeldOutImages
 }

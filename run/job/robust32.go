@@ -43,8 +43,8 @@ func robust32Settings(m Model, s Spec) (Spec, hyperparameters) {
 	return d, hyper
 }
 
-// setRobust32Schedule sets the start and warmup of the attacks in the defaults d of job s. Each takes an eighth of
-// the epochs. No images are held out.
+// setRobust32Schedule sets the held-out images, and the start and warmup of the attacks, in the defaults d of job s. Each
+// takes an eighth of the epochs.
 func setRobust32Schedule(d *Spec, s Spec) {
 	if !d.IsAdversarial() {
 		return
@@ -55,9 +55,7 @@ func setRobust32Schedule(d *Spec, s Spec) {
 
 	attackedEpochs := max(0, d.Epochs-cmp.Or(s.AdvStart, d.AdvStart))
 	d.AdvWarmup = min(float64(d.Epochs)/8, float64(attackedEpochs))
-	if cmp.Or(s.AdvWatch, WatchWarn) == WatchWarn { // the other actions need held-out images
-		d.AdvWatchImages = 0
-	}
+	d.AdvWatchImages = robustHeldOutImages
 }
 
 // robust32ImageSize returns the recipe's image-size for a given validation size. A randomly initialized smallnet

@@ -15,6 +15,43 @@ const (
 	MetricMacroF1          = "macro-f1"
 )
 
+// The values of Spec.ValRole.
+const (
+	ValHeldOut = "held-out"
+	ValTest    = "test"
+	ValTrained = "trained"
+)
+
+// The values of Spec.Objective.
+const (
+	ObjectiveRobust   = "robust"   // the method has an attack
+	ObjectiveFeatures = "features" // it does not train the head
+)
+
+// ExplainLastIsBest returns why no metric selects the best checkpoint, which is then the last one, or else "". Only a metric
+// of the job's objective may select, on images that are neither trained on nor a test split.
+func (s Spec) ExplainLastIsBest() string {
+	hasRobustObjective := s.IsAdversarial() || s.Objective == ObjectiveRobust
+	switch {
+	case s.ValRole == "":
+	case s.Objective == ObjectiveFeatures:
+		return "the training method does not train the head"
+	case !s.hasNoRobustSelection():
+	case hasRobustObjective && s.BestMetric == "":
+		return "no --adv-watch-images measure robustness"
+	case s.ValRole == ValTest:
+		return "the run validates on the test split; see --val-split"
+	case s.ValRole == ValTrained:
+		return "the run validates on training images; see --val-split"
+	}
+	return ""
+}
+
+// SelectsByValidation reports whether the validation images may affect which checkpoint is the best.
+func (s Spec) SelectsByValidation() bool {
+	return s.ExplainLastIsBest() == "" && s.ValRole != ValTest && s.ValRole != ValTrained
+}
+
 // SelectsByClassMetric reports whether a mean over classes selects the best checkpoint.
 func (s Spec) SelectsByClassMetric() bool {
 	return s.BestMetric == MetricBalancedAccuracy || s.BestMetric == MetricMacroF1
@@ -23,7 +60,7 @@ func (s Spec) SelectsByClassMetric() bool {
 // SelectsByLoss reports whether a fine-tuning has too few validation images to rank its epochs by
 // accuracy.
 func (s Spec) SelectsByLoss(valImages int) bool {
-	return s.Recipe == RecipeFinetune && s.BestMetric == "" && valImages < FewValidationImages
+	return s.Recipe == RecipeFinetune && s.BestMetric == "" && valImages < FewValidationImages && s.SelectsByValidation()
 }
 
 // hasNoRobustSelection is false if robust accuracy on held-out images selects the best checkpoint.

@@ -1,6 +1,7 @@
 package metrics
 
 import (
+	"encoding/json"
 	"fmt"
 	"io"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"mp/internal/plain"
 	"mp/internal/progressbar"
 	"mp/internal/quantity"
+	"mp/run/job"
 )
 
 // Level is the verbosity of a Console.
@@ -42,6 +44,7 @@ type ConsoleConfig struct {
 type Console struct {
 	cfg          ConsoleConfig
 	runBar       runBar
+	hidesBest    bool      // every epoch is the best, and may not be stored
 	bar          *Progress // nil if none is shown
 	rows         int       // rows since the last heading
 	epoch        int       // of the last step shown
@@ -65,6 +68,8 @@ func NewConsole(c ConsoleConfig) *Console {
 func (c *Console) Emit(e Event) {
 	if e.Start != nil {
 		c.hidesTop5 = e.Start.HasFewClasses()
+		var spec job.Spec
+		c.hidesBest = json.Unmarshal(e.Start.Job, &spec) == nil && spec.ExplainLastIsBest() != ""
 	}
 	if c.cfg.Level == Quiet && e.Kind != KindSummary {
 		return
@@ -219,7 +224,7 @@ func (c *Console) validationRow(v Validation) string {
 		}
 		text += " robust " + formatPercent(v.Robust.Top1)
 	}
-	if v.Best {
+	if v.Best && !c.hidesBest {
 		return c.colorize(bold, text) + c.colorize(green, "  best")
 	}
 	return c.colorize(bold, text)
@@ -285,6 +290,9 @@ func (c *Console) summaryBox(s Summary) string {
 	}
 	if s.SelectionLoss > 0 {
 		lines = append([]string{"best by      validation loss, " + formatLoss(s.SelectionLoss)}, lines...)
+	}
+	if hasValue := s.SelectionLoss > 0 || len(s.ClassMetric.List()) > 0; !hasValue && s.Selection != "" {
+		lines = append(strings.Split("best by      "+strings.Replace(s.Selection, ", because ", "\nbecause      ", 1), "\n"), lines...)
 	}
 	title = plain.Escape(title)
 	lines = append(s.robustLines(), lines...)

@@ -281,7 +281,8 @@ type Summary struct {
 	Next            []string `json:"next"`              // commands to try
 	ClassMetric              // of the best epoch
 
-	SelectionLoss Value `json:"selection_loss,omitempty"` // the best epoch's validation loss, if that selected it
+	Selection     string `json:"selection,omitempty"`      // what selected the best epoch
+	SelectionLoss Value  `json:"selection_loss,omitempty"` // the best epoch's validation loss, if that selected it
 
 	Adversarial string   `json:"adversarial,omitempty"` // the attack that the run trained against, with its eps; empty in natural training
 	Robust      *Robust  `json:"robust,omitempty"`      // of the best epoch; nil if it was not measured

@@ -103,13 +103,32 @@ func (s Step) warnOfSkippedUpdates() []string {
 	return []string{fmt.Sprintf("fp16: %d of %d updates were skipped: values overflowed; use --precision fp32", s.SkippedSteps, s.Update)}
 }
 
-// SelectionLoss returns the validation loss of a run's best epoch if the loss selected it, and otherwise 0.
-func (f Findings) SelectionLoss(spec job.Spec, bestEpoch int) Value {
-	best := f.validations[bestEpoch]
-	if best.Robust != nil || !spec.SelectsByLoss(best.Images) {
-		return 0
+// FillSelection sets what selected the best epoch of a summary.
+func (f Findings) FillSelection(s *Summary, spec job.Spec) {
+	best, ok := f.validations[s.BestEpoch]
+	if ok {
+		s.Selection, _ = best.DescribeSelection(spec)
 	}
-	return best.Loss
+	if best.Robust == nil && spec.SelectsByLoss(best.Images) {
+		s.SelectionLoss = best.Loss
+	}
+}
+
+// DescribeSelection names the metric and the images by which a job selects among validations such as v.
+func (v Validation) DescribeSelection(spec job.Spec) (text string, usesValidation bool) {
+	metric := "top-1 accuracy"
+	switch {
+	case spec.ExplainLastIsBest() != "":
+		return "taking the last epoch, because " + spec.ExplainLastIsBest(), false
+	case v.Robust != nil && v.Robust.Images > 0:
+		attack := strings.Join(strings.Fields(v.Robust.Attack+" "+v.Robust.Norm+" "+v.Robust.Eps), " ")
+		return fmt.Sprintf("accuracy under %s on %d held-out training images", cmp.Or(attack, "attack"), v.Robust.Images), false
+	case spec.SelectsByClassMetric():
+		metric = spec.BestMetric
+	case spec.SelectsByLoss(v.Images):
+		metric = "loss"
+	}
+	return fmt.Sprintf("%s on the %d validation images", metric, v.Images), true
 }
 
 // Threat names the attack of a robust accuracy, with its norm and eps where the event has them.

@@ -57,7 +57,9 @@ func TestSummaryNamesSelectionByLoss(t *testing.T) {
 			f.Add(Event{Validation: &Validation{Epoch: 1, Images: test.images, Top1: 80, Loss: 0.47, Robust: test.robust}})
 			f.Add(Event{Validation: &Validation{Epoch: 2, Images: test.images, Top1: 75, Loss: 0.49, Robust: test.robust}})
 
-			got := summaryText(Summary{BestTop1: 75, BestEpoch: 2, SelectionLoss: f.SelectionLoss(test.spec, 2)})
+			s := Summary{BestTop1: 75, BestEpoch: 2}
+			f.FillSelection(&s, test.spec)
+			got := summaryText(s)
 			if strings.Contains(got, "best by      validation loss, 0.4900\n") != test.want {
 				t.Errorf("got%swant the loss of epoch 2: %t", got, test.want)
 			}

@@ -1,10 +1,8 @@
 package stored
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
 	"mp/run/checkpoint"
 	"mp/run/metrics"
@@ -23,17 +21,7 @@ func (r *Run) DescribeSelection() (text string, usesValidation bool) {
 		v = r.Validations[len(r.Validations)-1]
 	}
 
-	metric := "top-1 accuracy"
-	switch {
-	case v.Robust != nil && v.Robust.Images > 0:
-		attack := strings.Join(strings.Fields(v.Robust.Attack+" "+v.Robust.Norm+" "+v.Robust.Eps), " ")
-		return fmt.Sprintf("accuracy under %s on %d held-out training images", cmp.Or(attack, "attack"), v.Robust.Images), false
-	case r.Spec.SelectsByClassMetric():
-		metric = r.Spec.BestMetric
-	case r.Spec.SelectsByLoss(v.Images):
-		metric = "loss"
-	}
-	return fmt.Sprintf("%s on the %d validation images", metric, v.Images), true
+	return v.DescribeSelection(r.Spec)
 }
 
 // hasInheritedBest reports whether the run's best checkpoint is the one that it took over from a resumed parent.

@@ -26,11 +26,11 @@ func (v *Validator) isBest(val score.Score, robust score.BatchMetrics) bool {
 	}
 	best := &history.Best
 	noBestYet := best.Epoch == 0 && best.Top1 == 0
-	if noBestYet || !j.canBeBest(best.Epoch) {
+	if noBestYet || !j.canBeBest(best.Epoch) || j.Spec.ExplainLastIsBest() != "" {
 		return true
 	}
-	if order := v.compareRobustWithBest(robust); order != 0 {
-		return order > 0
+	if order := v.compareRobustWithBest(robust); order != 0 || !j.Spec.SelectsByValidation() {
+		return order >= 0
 	}
 	if tied := v.findTiedBest(val, robust); tied != nil {
 		return val.Loss < float64(tied.Validation.Loss)
@@ -75,6 +75,7 @@ func (v *Validator) findTiedBest(val score.Score, robust score.BatchMetrics) *Le
 	if spec.SelectsByClassMetric() {
 		isEqual = math.Abs(history.LastClassMetric-history.Ledger.classMetricAfter(history.Best.Epoch)) < classMetricRounding
 	}
+	isEqual = isEqual || !spec.SelectsByValidation()
 	if !isEqual || v.compareRobustWithBest(robust) != 0 {
 		return nil
 	}

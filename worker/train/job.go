@@ -43,6 +43,9 @@ func newJob(c Config) (*Job, error) {
 		return nil, err
 	}
 	j.Spec.ArithmeticRevision = arithmetic.Revision
+	if j.Spec.ValRole == job.ValHeldOut && j.Spec.Data == job.WorkersDataset && c.Data.Val.HasTestNames() { // unknown when it was submitted
+		j.Spec.ValRole = job.ValTest
+	}
 	j.shardChanges = j.Spec.RecordedShardChanges()
 	if t, v := len(c.Data.Train.Classes()), len(c.Data.Val.Classes()); t != v {
 		return nil, fmt.Errorf("train: %s has %d classes and %s has %d; pack both from the same folder: %w",

@@ -49,7 +49,7 @@ func (w *Watcher) summaryEvent(j *mppb.Job) metrics.Event {
 	s.Adversarial = spec.TrainingAttack()
 	s.Resumed = spec.Resume != ""
 	w.findings.Fill(s)
-	s.SelectionLoss = w.findings.SelectionLoss(spec, s.BestEpoch)
+	w.findings.FillSelection(s, spec)
 	if g := w.computeGoodput(); g.CommittedSteps > 0 || g.Faults > 0 {
 		s.Goodput = &g
 	}

@@ -6,8 +6,7 @@
 # cost: 7 PFLOP
 # gpu-batch: 400
 # differences:
-#   - The authors report the last checkpoint; the best checkpoint of mp is the one with the highest validation
-#     accuracy under noise.
+#   - The authors report the last checkpoint; mp does too, unless the dataset has a validation split.
 #   - Batch norm uses the statistics of a shard, which are those of the whole batch only with --shards 1.
 #   - The authors compute in fp32; mp uses bf16 where it is faster, unless you pass --precision fp32.
 recipe: cohen2019

@@ -12,8 +12,6 @@
 #     own mean and deviation. mp uses the usual WRN-34-10 and the statistics of the dataset.
 #   - The authors run 80,000 updates and drop the partial batch of each epoch. This recipe keeps it, so 205 epochs are
 #     80,155 updates; the milestones fall on the same updates as theirs, 40,001 and 60,001.
-#   - The authors report the last checkpoint; the best checkpoint of mp is the one with the highest clean validation
-#     accuracy.
 #   - Batch norm uses the statistics of a shard, which are those of the whole batch only with --shards 1.
 #   - The authors compute in fp32; mp uses bf16 where it is faster, unless you pass --precision fp32.
 recipe: madry2018

@@ -6,8 +6,6 @@
 # cost: 8 PFLOP
 # gpu-batch: 128
 # differences:
-#   - The authors report the last checkpoint; the best checkpoint of mp is the one with the highest clean validation
-#     accuracy.
 #   - Batch norm uses the statistics of a shard, which are those of the whole batch only with --shards 1.
 #   - The authors compute in fp32; mp uses bf16 where it is faster, unless you pass --precision fp32.
 recipe: nfgsm2022

@@ -25,8 +25,6 @@
 #     the image with the fill color, and use the bicubic filter of OpenCV instead of that of Pillow. The fill color
 #     is the mean of ImageNet, and black for the authors.
 #   - The authors compute in fp16; mp uses bf16 or fp32, by device.
-#   - The authors report the last checkpoint; the best checkpoint of mp is the one with the highest clean validation
-#     accuracy.
 recipe: singh2023
 model: timm/convnext_tiny.fb_in1k
 epochs: 300

@@ -8,8 +8,6 @@
 # differences:
 #   - The authors pass the clean batch through the network twice, so it counts twice in the running statistics.
 #   - mp clips the random start of the attack to [0, 1]; the authors clip only after the first step.
-#   - The authors report the last checkpoint; the best checkpoint of mp is the one with the highest clean validation
-#     accuracy.
 #   - Batch norm uses the statistics of a shard, which are those of the whole batch only with --shards 1.
 #   - The authors compute in fp32; mp uses bf16 where it is faster, unless you pass --precision fp32.
 recipe: trades2019

@@ -12,8 +12,6 @@
 #   - Batch norm uses the statistics of a shard, which are those of the whole batch only with --shards 1.
 #   - The authors compute in fp16 with Apex, without fp32 master weights; mp uses bf16 or fp32, by device, and keeps
 #     the weights in fp32.
-#   - The authors report the last checkpoint; the best checkpoint of mp is the one with the highest clean validation
-#     accuracy.
 recipe: wong2020
 model: preactresnet18-rawskip
 epochs: 15
