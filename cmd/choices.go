@@ -38,7 +38,7 @@ func flagChoices() map[string][]string {
 	return map[string][]string{
 		"allreduce": words("auto ring nccl"), "background": words("white black gray none"), "compute": devices, "device": devices,
 		"fit": input.Fits(), "interpolation": input.Interpolations(), "model": job.ModelChoices(), "split": words("train val test all"),
-		"store": words("auto raw jpeg"), "tls": words("auto on off"), "weights": words("best last"), "orientation": input.Orientations(),
+		"store": words("auto raw jpeg"), "tls": words("auto on off"), "weights": words("best last raw"), "orientation": input.Orientations(),
 		"conv": words("library own"), "precision": words("fp32 tf32 bf16 fp16"), "class-weights": words("balanced"),
 		"attack": attack.Names(), "corruptions": corruptions, "explain --method": methods, "severity": words("1 2 3 4 5"),
 

@@ -25,7 +25,8 @@ type Recorder struct {
 // NewRecorder must be called before the measurement, during which training may replace the checkpoint.
 func NewRecorder(n Network) Recorder {
 	dir := n.locateRun()
-	if n.Selected.Weights == "" || !rundir.Is(dir) {
+	isValidated := n.Selected.Weights == checkpoint.WeightsBest || n.Selected.Weights == checkpoint.WeightsLast
+	if !isValidated || !rundir.Is(dir) {
 		return Recorder{}
 	}
 	header, err := checkpoint.ReadHeader(os.DirFS(dir), n.Selected.Weights)

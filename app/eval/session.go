@@ -27,7 +27,7 @@ type Options struct {
 	Choices reading.Choices // overrides how the labels and splits of Data are found; default: as in the first network's run
 	Labels  LabelPolicy
 	Arch    string // for files that do not name their architecture
-	Weights string // for runs: checkpoint.WeightsBest or WeightsLast; for PyTorch files: an entry
+	Weights string // see checkpoint.WeightsHelp
 
 	ImageList string // a file that lists the images of the split to use; default: all
 	Logits    string // for a dataset with only some of the networks' classes; default: AllLogits
@@ -319,7 +319,7 @@ func (s *Session) AddWarning(text string) { s.warn("%s", text) }
 
 // NetworkInfo records which weights were evaluated, and with which input specification.
 type NetworkInfo struct {
-	Weights  string `json:"weights"`         // best or last of a run, or file
+	Weights  string `json:"weights"`         // best, last or raw of a run, or file
 	Entry    string `json:"entry,omitempty"` // their key, if the file has several sets of weights
 	Averaged bool   `json:"averaged"`        // whether they are a run's EMA
 	Epoch    int    `json:"epoch,omitempty"` // epochs that they were trained for

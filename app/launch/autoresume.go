@@ -115,6 +115,9 @@ func DifferingOptions(stored, wanted, explicit job.Spec) (names []string) {
 		if o.Name == "hyperparameters" && a != b && hasSameHyperparameters(stored, wanted) {
 			continue
 		}
+		if o.Name == "init" && rundir.Is(a) && isSamePath(a, rundir.FindByCheckpoint(b)) { // earlier releases recorded the run
+			continue
+		}
 		// NamesFile marks an option whose value is a path.
 		if a != b && !(o.Has(job.NamesFile) && isSamePath(a, b)) {
 			names = append(names, o.Name)

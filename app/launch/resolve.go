@@ -98,7 +98,8 @@ type resolver struct {
 	findRun          func(option, value string) (string, error)
 	data             string // the argument DATA
 	valData          string // the flag --val-data, before it is made absolute
-	forbidFastRecipe bool   // the default recipe must be `best`, not `fast`
+	isGrid           bool
+	forbidFastRecipe bool // the default recipe must be `best`, not `fast`
 }
 
 func newResolver(host Host, r Request) resolver {
@@ -106,7 +107,10 @@ func newResolver(host Host, r Request) resolver {
 	r.Flags.Values.DatasetOverrides = job.DatasetOverrides(reading.Choices(r.Flags.Values.DatasetOverrides).WithAbsolutePaths())
 	// The recipe `fast` uses the Muon optimizer, which cannot run on GPUs of different types.
 	forbidsMuon := r.Cluster != nil && r.Cluster.MixedDevices
-	return resolver{host: host, jobFiles: r.JobFiles, flags: r.Flags, findRun: r.FindRun, data: r.Data, valData: valData, forbidFastRecipe: forbidsMuon}
+	return resolver{
+		host: host, jobFiles: r.JobFiles, flags: r.Flags, findRun: r.FindRun, data: r.Data, valData: valData,
+		isGrid: r.ListGridJobs != nil, forbidFastRecipe: forbidsMuon,
+	}
 }
 
 // resolve returns the valid job that the sources describe. It downloads a pretrained model, if one

@@ -2,7 +2,10 @@ package launch
 
 import (
 	"fmt"
+	"slices"
 
+	"mp/internal/rundir"
+	"mp/run/checkpoint"
 	"mp/run/job"
 )
 
@@ -22,5 +25,22 @@ func (r resolver) locateNamedRuns(s *job.Spec) (err error) {
 			return fmt.Errorf("%s in the job file: %w", option.name, err)
 		}
 	}
-	return nil
+
+	if !r.flags.Set["init"] && !r.isGrid && !slices.ContainsFunc(r.jobFiles, isRunFile) {
+		s.Init, err = SelectInit(s.Init)
+	}
+	return err
+}
+
+// SelectInit returns the best checkpoint if path is a run, and otherwise path. A run that stays in a job, as in
+// those of grids and of earlier releases, stands for its last checkpoint.
+func SelectInit(path string) (string, error) {
+	if path == "" || !rundir.Is(path) {
+		return path, nil
+	}
+	selected, err := checkpoint.Select(path, "", checkpoint.WeightsBest)
+	if err != nil {
+		return "", fmt.Errorf("--init: %w", err)
+	}
+	return selected.Path, nil
 }

@@ -20,8 +20,8 @@ func newConvertCommand(e *cli.Env) *cobra.Command {
 		Short: "Convert a checkpoint to another format",
 		Long: "Convert a checkpoint or run to the format that the name OUT implies: .safetensors (for safetensors.torch.load_file), .pth, .pt or .pth.tar (for " +
 			"torch.load), or otherwise a checkpoint directory, the only format that keeps the optimizer state. OUT must not exist.\n\n" +
-			"For a run, the last weights are converted; --weights best selects those that `mp evaluate` uses.",
-		Example: "  mp checkpoint convert checkpoint.pth.tar imported\n  mp checkpoint convert runs/*-first first.safetensors --weights best",
+			"A file gets the weights that `mp evaluate` uses, and a directory gets the last training state.",
+		Example: "  mp checkpoint convert checkpoint.pth.tar imported\n  mp checkpoint convert runs/*-first first.safetensors",
 		Args:    cli.ExactArgs("FILE", "OUT"),
 		RunE: func(c *cobra.Command, args []string) error {
 			o.From = args[0]
@@ -34,7 +34,7 @@ func newConvertCommand(e *cli.Env) *cobra.Command {
 		},
 	}
 
-	c.Flags().StringVar(&o.Weights, "weights", "", "weights to take from a run: best or last, or from a PyTorch file: the name of an entry; default: last")
+	c.Flags().StringVar(&o.Weights, "weights", "", checkpoint.WeightsHelp+", or last for a checkpoint directory")
 	return c
 }
 
@@ -47,6 +47,9 @@ func printConverted(e *cli.Env, r export.Converted) error {
 	} else if r.Optimizer < len(s.Optimizer) {
 		fmt.Fprintf(e.Stderr, "the optimizer state (%d tensors) was not converted: only a checkpoint directory stores it\n", len(s.Optimizer))
 	}
+	if r.Selected.Warning != "" {
+		fmt.Fprintln(e.Stderr, "warning:", r.Selected.Warning)
+	}
 	if choice := r.State.DescribeEntries(r.Source, r.State.ModelEntry); choice != "" && r.Selected.Entry == "" {
 		fmt.Fprintf(e.Stderr, "warning: %s; --weights selects another\n", choice)
 	}
@@ -54,7 +57,7 @@ func printConverted(e *cli.Env, r export.Converted) error {
 	if e.JSON {
 		return e.PrintJSON(r)
 	}
-	if text := describeWeights(r.Selected, r.State); text != "" {
+	if text := describeWeights(r); text != "" {
 		fmt.Fprintln(e.Stdout, "converted", text)
 	}
 	_, err := fmt.Fprintf(e.Stdout, "%s: %d tensors, %s parameters, %d optimizer tensors, sha256 of weights %s\n",
@@ -62,31 +65,16 @@ func printConverted(e *cli.Env, r export.Converted) error {
 	return err
 }
 
-// describeWeights describes which weights were converted: from is the checkpoint that was selected
-// in a run, and s is its content. It returns "" if the source has only one set of weights.
-func describeWeights(from checkpoint.Selection, s *checkpoint.State) string {
-	switch {
-	// a PyTorch file with both last and best weights, the best under the key s.Entry
-	case s.Best != nil:
-		return fmt.Sprintf("the last weights; `mp evaluate` uses entry %s of the file", quoteIfUnsafe(s.Entry))
-	case from.Weights == "" && !from.UsesEMA:
+// describeWeights describes which weights were converted. It returns "" if the source has only one set of weights.
+func describeWeights(r export.Converted) string {
+	if r.Weights == "" && !r.UsesEMA {
 		return ""
 	}
 
-	text := fmt.Sprintf("the %s (%s, %s)", strings.TrimSpace(from.Weights+" weights"),
-		quantity.Count(s.Meta.Epoch, "epoch"), quantity.Count(s.Meta.Step, "step"))
-	switch {
-	case from.Weights == checkpoint.WeightsBest && from.UsesEMA:
+	text := fmt.Sprintf("the %s (%s, %s)", strings.TrimSpace(r.Weights+" weights"),
+		quantity.Count(r.Epoch, "epoch"), quantity.Count(r.State.Meta.Step, "step"))
+	if r.UsesEMA {
 		return text + ", averaged (EMA)"
-	case from.Weights == checkpoint.WeightsBest:
-		return text + ", not averaged"
-	case from.UsesEMA:
-		text += ", not averaged, although the run validates their EMA"
-	default:
-		text += ", not averaged"
 	}
-	if s.Meta.BestEpoch > 0 {
-		text += fmt.Sprintf("; --weights best selects those of epoch %d, which `mp evaluate` uses", s.Meta.BestEpoch)
-	}
-	return text
+	return text + ", not averaged"
 }

@@ -134,13 +134,14 @@ func TestConvertReportsSelectedWeights(t *testing.T) {
 		flag, weights, text string
 		want                *checkpoint.State
 	}{
-		{"", "last", "not averaged, although the run validates their EMA; --weights best", last},
-		{"last", "last", "the last weights (2 epochs", last},
+		{"", "best", "averaged (EMA)", best},
+		{"last", "last", "the last weights (2 epochs, 0 steps), averaged", &checkpoint.State{Model: tensor("w", 3), Meta: last.Meta}},
+		{"raw", "raw", "not averaged", last},
 		{"best", "best", "averaged (EMA)", best},
 	} {
 		var got export.Converted
 		cmdtest.RunJSON(t, &got, "checkpoint", "convert", run, filepath.Join(t.TempDir(), "out.pth"), "--weights="+c.flag)
-		metaMatches := got.Weights == c.weights && got.UsesEMA == (c.want == best) && got.Epoch == c.want.Meta.Epoch
+		metaMatches := got.Weights == c.weights && got.UsesEMA == (c.want != last) && got.Epoch == c.want.Meta.Epoch
 		if got.SHA256 != checkpoint.Digest(c.want.Model) || !metaMatches {
 			t.Errorf("--weights=%s: got %+v, want the %s weights", c.flag, got, c.weights)
 		}

@@ -52,7 +52,7 @@ func NewExportCommand(e *cli.Env) *cobra.Command {
 		},
 	}
 
-	c.Flags().StringVar(&o.Weights, "weights", "", "weights to take from a run: best or last, or from a PyTorch file: the name of an entry; default: best")
+	c.Flags().StringVar(&o.Weights, "weights", "", checkpoint.WeightsHelp)
 	c.Flags().StringVar(&o.Arch, "model", "", "architecture, if the checkpoint does not record it; default: from the checkpoint")
 	cli.AddInputFlags(c.Flags(), &o.Input)
 	c.MarkFlagsRequiredTogether("mean", "std")

@@ -16,6 +16,7 @@ import (
 	"mp/data/layout/reading"
 	"mp/internal/plain"
 	"mp/ops"
+	"mp/run/checkpoint"
 	"mp/run/job"
 )
 
@@ -31,7 +32,7 @@ type sessionFlags struct {
 
 // addFlags declares the flags that all of these commands have.
 func (o *sessionFlags) addFlags(f *pflag.FlagSet) {
-	f.StringVar(&o.Weights, "weights", "", "weights to take from a run: best or last, or from a PyTorch file: the name of an entry; default: best")
+	f.StringVar(&o.Weights, "weights", "", checkpoint.WeightsHelp)
 	f.IntVar(&o.Size, "val-size", 0, "input size in pixels, keeping the model's crop ratio; 0 uses the model's input size, else the dataset's")
 	f.StringVar(&o.device, "device", job.DeviceAuto, "cpu, a GPU index, or auto")
 	f.IntVar(&o.threads, "threads", 0, "CPU threads per operation; 0 uses one per core")

@@ -87,6 +87,11 @@ func (j *jobFlags) buildRequest(e *cli.Env, args []string) (launch.Request, erro
 		r.Data = args[0]
 	}
 
+	var err error
+	if r.Flags.Values.Init, err = launch.SelectInit(j.values.Init); err != nil {
+		return r, err
+	}
+
 	for _, o := range job.Options() {
 		r.Flags.Set[o.Name] = !o.Hidden && changed(o.Name)
 		r.Flags.Variables[o.Name] = e.AppliedEnvVar(o.Name)

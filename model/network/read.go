@@ -31,7 +31,7 @@ var ErrAmbiguous = badinput.New("two architectures have the file's tensors")
 type File struct {
 	Path    string // a run directory, or any path that checkpoint.Read accepts
 	Arch    string // a built-in architecture or an exported network; empty: detect it from the file
-	Weights string // for a run: checkpoint.WeightsBest (default) or WeightsLast; for a PyTorch file: an entry
+	Weights string // see checkpoint.WeightsHelp
 }
 
 // Read reads a network with the weights that validation uses. It does not load the optimizer state. The result's Warnings
@@ -46,6 +46,10 @@ func Read(f File) (Network, error) {
 		return Network{}, err
 	}
 	defer state.Close()
+
+	if selected.Weights == checkpoint.WeightsRaw {
+		state.Optimizer = nil // which has the EMA
+	}
 
 	var exported Network
 	if job.IsExported(f.Arch) {
@@ -86,6 +90,9 @@ func Read(f File) (Network, error) {
 			n.Arch = cmp.Or(state.Meta.Arch, n.Graph.Name)
 		} else if err == nil {
 			n.Arch, err = GuessArch(state.State)
+		}
+		if err == nil && n.Graph == nil && job.IsExported(n.Arch) {
+			err = fmt.Errorf("the file has the weights of %s, but not its graph: pass that file as --model: %w", n.Arch, job.ErrConfig)
 		}
 		if text := FormatActivationWarning(f.Path, n.Arch, state.Meta); text != "" && n.Graph == nil {
 			n.Warnings = append(n.Warnings, text)

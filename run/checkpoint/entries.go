@@ -86,7 +86,7 @@ func findStateDicts(root any, want string) (stateDicts, error) {
 		return stateDicts{model: entries[i], names: w.names, parent: all, isAlternative: want != w.model.name}, nil
 	case want == WeightsBest && w.best.weights != nil:
 		return findStateDicts(root, w.best.name)
-	case want == WeightsLast && w.best.weights != nil:
+	case (want == WeightsLast || want == WeightsRaw) && w.best.weights != nil:
 		return findStateDicts(root, w.model.name)
 	case len(w.names) < 2:
 		return w, newSingleCheckpointError(want, "the file")

@@ -12,13 +12,18 @@ import (
 const (
 	WeightsBest = "best" // from the epoch with the best validation result
 	WeightsLast = "last" // from the newest checkpoint
+	WeightsRaw  = "raw"  // likewise, but never their EMA
 )
+
+// WeightsHelp describes --weights.
+const WeightsHelp = "weights to take from a run: best or last, which are averaged if it has an EMA, or raw, the last without the EMA; " +
+	"from a PyTorch file: the name of an entry; default: best"
 
 // Selection is the checkpoint that a path and --weights resolve to.
 type Selection struct {
 	Path    string
 	Entry   string // the weights to take from a PyTorch file; empty: the default ones
-	Weights string // WeightsBest or WeightsLast; empty if Path is neither
+	Weights string // a value of --weights; empty if Path is none of them
 	// UsesEMA reports whether the run validates an EMA of its weights. The best checkpoint then
 	// stores the EMA as the model, and the others store it with the optimizer state. It is false
 	// for single files.
@@ -34,8 +39,12 @@ func Select(path, want, byDefault string) (Selection, error) {
 	if dir, err := resolveDir(path); err == nil && dir == "" {
 		return Selection{Path: path, Entry: want}, nil
 	}
+	if want == WeightsRaw {
+		s, err := Select(path, WeightsLast, "")
+		return Selection{Path: s.Path, Weights: WeightsRaw}, err
+	}
 	if want != "" && want != WeightsBest && want != WeightsLast {
-		return Selection{}, malformed("invalid --weights %q: expected %s or %s", want, WeightsBest, WeightsLast)
+		return Selection{}, malformed("invalid --weights %q: expected %s, %s or %s", want, WeightsBest, WeightsLast, WeightsRaw)
 	}
 
 	dir := checkpointsDir(path)

@@ -163,7 +163,7 @@ def _has_contrast(cams: Tensor) -> bool:
 
 def _check_update(net: nn.Module, images: Tensor, result: Result) -> None:
     run = _run_mp(f"train data --model {_FILE} {_ONE_STEP}")["directory"]
-    _run_mp(f"checkpoint convert {run} trained.pth --weights last")
+    _run_mp(f"checkpoint convert {run} trained.pth --weights raw")
     trained = copy.deepcopy(net)
     before = {name: t.clone() for name, t in net.state_dict().items()}
     trained.load_state_dict(torch.load("trained.pth")["state_dict"], strict=True)

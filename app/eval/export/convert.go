@@ -17,7 +17,7 @@ import (
 type ConvertOptions struct {
 	From    string // a checkpoint or a run
 	To      string // its extension selects the format
-	Weights string // of a run: best or last; of a PyTorch file: an entry; empty: last
+	Weights string // see checkpoint.WeightsHelp; for a checkpoint directory, the default is last
 }
 
 // Converted describes a converted checkpoint.
@@ -28,8 +28,8 @@ type Converted struct {
 	Optimizer  int    `json:"optimizer_tensors"`
 	SHA256     string `json:"sha256"`
 	Source     string `json:"source"`            // the checkpoint that was read
-	Weights    string `json:"weights,omitempty"` // best or last, for a checkpoint of a run
-	UsesEMA    bool   `json:"averaged"`          // the weights written are a run's EMA
+	Weights    string `json:"weights,omitempty"` // best, last or raw, for a checkpoint of a run
+	UsesEMA    bool   `json:"averaged"`          // commands that open it use a run's EMA
 	Epoch      int    `json:"epoch"`             // epochs completed; 0: none, or unknown
 
 	Selected checkpoint.Selection `json:"-"`
@@ -43,7 +43,13 @@ func Convert(ctx context.Context, o ConvertOptions) (Converted, error) {
 		return Converted{}, err
 	}
 
-	selected, err := checkpoint.Select(o.From, o.Weights, checkpoint.WeightsLast)
+	isSafetensors := strings.HasSuffix(to, ".safetensors")
+	isFile := isSafetensors || checkpoint.HasTorchExtension(to)
+	byDefault := checkpoint.WeightsLast
+	if isFile {
+		byDefault = checkpoint.WeightsBest
+	}
+	selected, err := checkpoint.Select(o.From, o.Weights, byDefault)
 	if err != nil {
 		return Converted{}, err
 	}
@@ -52,11 +58,20 @@ func Convert(ctx context.Context, o ConvertOptions) (Converted, error) {
 		return Converted{}, err
 	}
 
-	isSafetensors := strings.HasSuffix(to, ".safetensors")
 	graph, err := network.GraphOf(s)
 	if err != nil {
 		return Converted{}, fmt.Errorf("convert %s: %w", o.From, err)
 	}
+	if selected.Weights == checkpoint.WeightsRaw {
+		s.Optimizer = nil // which has the EMA
+	}
+	if isFile && s.Best != nil {
+		s.Model = s.Best
+		s.ModelEntry = s.Entry
+	} else if isFile && selected.UsesEMA {
+		s.Model = network.CompleteStateDict(graph, network.ValidationWeights(s)) // aliases take the EMA too
+	}
+
 	if graph != nil { // so that the file is usable without its run
 		s.Meta.Network = graph.Text
 	} else if job.IsBuiltIn(s.Meta.Arch) && isSafetensors {
@@ -71,7 +86,7 @@ func Convert(ctx context.Context, o ConvertOptions) (Converted, error) {
 		s.ModuleVersions = graph.Structure.Versions
 	}
 
-	if isSafetensors || checkpoint.HasTorchExtension(to) {
+	if isFile {
 		err = checkpoint.Export(to, s)
 	} else {
 		_, err = checkpoint.Write(filepath.Dir(to), filepath.Base(to), s)
@@ -98,7 +113,7 @@ func Convert(ctx context.Context, o ConvertOptions) (Converted, error) {
 	return Converted{
 		Checkpoint: to, SHA256: digest, Epoch: s.Meta.Epoch,
 		Tensors: len(written.Model), Parameters: checkpoint.CountParameters(written.Model), Optimizer: len(written.Optimizer),
-		Source: selected.Path, Weights: selected.Weights, UsesEMA: selected.UsesEMA && selected.Weights == checkpoint.WeightsBest,
+		Source: selected.Path, Weights: selected.Weights, UsesEMA: selected.UsesEMA,
 		Selected: selected, State: s,
 	}, nil
 }
