@@ -9,6 +9,7 @@ import (
 	"mp/data/layout"
 	"mp/data/layout/reading"
 	"mp/data/pack"
+	"mp/data/symmetry"
 	"mp/internal/fspath"
 	"mp/internal/host"
 	"mp/protocol/mppb"
@@ -65,6 +66,9 @@ func (b *builder) openDataset(ctx context.Context) error {
 
 	if b.listed != nil {
 		return b.checkExtraDataExists()
+	}
+	if err := b.chooseFlip(ctx); err != nil {
+		return err
 	}
 	if err := b.openExtraData(ctx); err != nil {
 		return err
@@ -223,6 +227,19 @@ func (b *builder) fitToDataset() {
 	} else if b.named["adv-watch-images"] && !b.Request.Flags.Set["adv-watch-images"] { // a job file may serve several datasets
 		b.host.warn(shrinkHoldOut(&b.Spec, b.trainImages()))
 	}
+}
+
+// chooseFlip turns the default mirroring of a new job off if the classes depend on direction.
+func (b *builder) chooseFlip(ctx context.Context) error {
+	if _, isRepeated := b.findEarlierJob(); isRepeated || !b.Spec.LeavesFlipOpen() {
+		return nil
+	}
+	isDirected, err := symmetry.DependsOnDirection(ctx, b.Data.Train)
+	if isDirected {
+		b.Spec.Flip = false
+		b.addNote(job.NoFlipNote)
+	}
+	return err
 }
 
 // groupHeldOutVersions is the stage of Prepare that sets Spec.HoldOutVersions, unless a run that is resumed or repeated

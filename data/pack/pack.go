@@ -312,6 +312,15 @@ func (p *Pack) ResizedRecord(i, size int) ([]byte, error) {
 	return m.Pix, nil
 }
 
+// Thumbnail is ResizedRecord after Check. It returns nil for a damaged record.
+func (p *Pack) Thumbnail(i, size int) []byte {
+	if p.Check([]int32{int32(i)}) != nil {
+		return nil
+	}
+	rgb, _ := p.ResizedRecord(i, size)
+	return rgb
+}
+
 // Records returns the page-aligned pixels of all images in NHWC order. It returns nil unless the pack is
 // raw; use Read.
 func (p *Pack) Records() []byte {

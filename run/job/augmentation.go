@@ -7,6 +7,17 @@ import (
 	"strings"
 )
 
+// LeavesFlipOpen reports whether the job mirrors images only by default, so that the dataset decides. The course's and the
+// published recipes keep their authors' setting.
+func (s Spec) LeavesFlipOpen() bool {
+	namesMirroring := s.IsExplicit("augment") && s.Augment == AugmentMirror
+	isChosen := s.IsExplicit("flip") || namesMirroring || s.Recipe == RecipeCourse || FindRecipe(s.Recipe).isPublished()
+	return s.Flip && s.Augment != AugmentNone && !isChosen
+}
+
+// NoFlipNote reports that the dataset has decided against mirroring.
+const NoFlipNote = "using --flip=false: the classes look different when they are mirrored; --flip overrides this"
+
 // describeAugmentations lists the training augmentations for the summary.
 func (s Spec) describeAugmentations() string {
 	const flip, jitter = "horizontal flip (--flip=false disables it)", "color jitter"

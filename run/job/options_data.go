@@ -167,8 +167,9 @@ func imageOptions() []Option {
 		},
 		{
 			Name: "flip", Field: func(s *Spec) any { return &s.Flip },
-			Help: "let the augmentation mirror images; use --flip=false for text, digits, arrows or other images whose class " +
-				"depends on direction",
+			Help: "let the augmentation mirror images; it is turned off if a test finds that the classes depend on direction, " +
+				"as those of digits and arrows do",
+			traits: DefaultFromInput,
 		},
 		{
 			Name: "antialias", Field: func(s *Spec) any { return &s.Antialias }, Optional: true,

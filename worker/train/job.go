@@ -1,6 +1,7 @@
 package train
 
 import (
+	"context"
 	"errors"
 	"fmt"
 
@@ -11,6 +12,7 @@ import (
 	"mp/data/input"
 	"mp/data/layout/reading"
 	"mp/data/pack"
+	"mp/data/symmetry"
 	"mp/internal/arithmetic"
 	"mp/internal/sharding"
 	"mp/model/optim"
@@ -43,9 +45,7 @@ func newJob(c Config) (*Job, error) {
 		return nil, err
 	}
 	j.Spec.ArithmeticRevision = arithmetic.Revision
-	if j.Spec.ValRole == job.ValHeldOut && j.Spec.Data == job.WorkersDataset && c.Data.Val.HasTestNames() { // unknown when it was submitted
-		j.Spec.ValRole = job.ValTest
-	}
+	adaptToWorkersDataset(&j.Spec, c.Data)
 	j.shardChanges = j.Spec.RecordedShardChanges()
 	if t, v := len(c.Data.Train.Classes()), len(c.Data.Val.Classes()); t != v {
 		return nil, fmt.Errorf("train: %s has %d classes and %s has %d; pack both from the same folder: %w",
@@ -91,6 +91,20 @@ func newJob(c Config) (*Job, error) {
 		return j, err
 	}
 	return j, j.method.CheckStateSize(classes, j.Sampler.DatasetLen())
+}
+
+// adaptToWorkersDataset makes the choices for which a job that was submitted without its dataset lacked the images.
+func adaptToWorkersDataset(s *job.Spec, d pack.Dataset) {
+	if s.Data != job.WorkersDataset || s.ValRole == "" { // jobs of earlier releases keep their options
+		return
+	}
+	if d.Val.HasTestNames() {
+		s.ValRole = job.ValTest
+	}
+	if s.LeavesFlipOpen() {
+		isDirected, _ := symmetry.DependsOnDirection(context.Background(), d.Train) // it is never canceled
+		s.Flip = !isDirected
+	}
 }
 
 // selectHeldOut returns the held-out images. The versions of a photo stay together, unless that would take a whole class.
