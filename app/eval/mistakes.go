@@ -180,8 +180,8 @@ func formatMistakesCSV(splits []SplitMistakes) []byte {
 	for _, split := range splits {
 		for _, m := range split.Contradicted {
 			rows = append(rows, []string{
-				m.Image, table.EscapePath(m.Path), split.Split, table.EscapeName(m.Class), formatNumber(m.ClassProbability),
-				table.EscapeName(m.Predicted), formatNumber(m.Probability), m.OriginalName,
+				m.Image, table.EscapePath(m.Path), split.Split, m.Class, formatNumber(m.ClassProbability),
+				m.Predicted, formatNumber(m.Probability), m.OriginalName,
 			})
 		}
 	}

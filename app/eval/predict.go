@@ -41,10 +41,18 @@ type Prediction struct {
 	Probabilities []float64 `json:"probabilities"`
 }
 
+// SkippedInput locates an unreadable image among all inputs.
+type SkippedInput struct {
+	Index int    `json:"index"`
+	Image string `json:"image"`
+	Path  string `json:"path,omitempty"`
+}
+
 // Predictions is the result of Predict.
 type Predictions struct {
-	Images  []Prediction `json:"images"`
-	Skipped []string     `json:"skipped"` // unreadable images, with the reason
+	Images        []Prediction   `json:"images"`
+	Skipped       []string       `json:"skipped"`                  // unreadable images, with the reason
+	SkippedInputs []SkippedInput `json:"skipped_inputs,omitempty"` // one for each of Skipped
 	Measurement
 
 	Unreadable error `json:"-"` // describes Skipped; nil if it is empty
@@ -108,6 +116,7 @@ func Predict(ctx context.Context, host Host, c PredictConfig) (*Predictions, err
 	predictions := []Prediction{}
 	top := cmp.Or(c.Top, s.Outputs())
 
+	inputs := s.Images
 	bar := s.Progress("predict", int64(len(s.Images)))
 	defer bar.Finish()
 	err = s.Batches(ctx, e.limitBatch(c.Batch), func(b Batch) error {
@@ -160,6 +169,11 @@ func Predict(ctx context.Context, host Host, c PredictConfig) (*Predictions, err
 	if s.Networks[0].HasClasses() {
 		result.classes = s.ClassNames()
 	}
+	for i, m := range inputs {
+		if read := i - len(result.SkippedInputs); read == len(s.Images) || s.Images[read].ID != m.ID {
+			result.SkippedInputs = append(result.SkippedInputs, SkippedInput{Index: i, Image: m.Name, Path: m.filePath()})
+		}
+	}
 	return result, err
 }
 
@@ -201,7 +215,6 @@ func (r *Predictions) WriteCSV(w io.Writer) error {
 		header = append(header, "path")
 	}
 
-	names := table.EscapeNames(r.classes)
 	out := bufio.NewWriter(w) // Flush returns the first error
 	_, _ = out.Write(table.CSV([][]string{header}))
 	for _, p := range r.Images {
@@ -217,7 +230,7 @@ func (r *Predictions) WriteCSV(w io.Writer) error {
 		for rank, label := range p.Labels {
 			probability := formatNumber(p.Probabilities[rank])
 			if rank < ranks {
-				row[1+2*rank] = names[label]
+				row[1+2*rank] = r.classes[label]
 				row[2+2*rank] = probability
 			}
 			if columns != nil {

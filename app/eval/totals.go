@@ -116,7 +116,7 @@ func formatClassesCSV(classes []classification.Class) []byte {
 			auc = formatNumber(*c.AUC)
 		}
 		rows = append(rows, []string{
-			table.EscapeName(c.Name), strconv.Itoa(c.Support), strconv.Itoa(c.Predicted), formatNumber(c.Precision), formatNumber(c.Recall), formatNumber(c.F1), auc,
+			c.Name, strconv.Itoa(c.Support), strconv.Itoa(c.Predicted), formatNumber(c.Precision), formatNumber(c.Recall), formatNumber(c.F1), auc,
 		})
 	}
 	return table.CSV(rows)

@@ -24,8 +24,6 @@ func CSV(rows [][]string) []byte {
 
 var (
 	signedNumber = regexp.MustCompile(`^[+-]\d+(\.\d+)?(e[+-]?\d+)?$`)
-	// A spreadsheet shows an integer of up to 11 digits as it is written.
-	plainInteger = regexp.MustCompile(`^(0|[1-9]\d{0,10})$`)
 	// convertedName matches what a spreadsheet reads as a number, time, date or Boolean: 007, 1e5, 3-9, MAR1.
 	convertedName = regexp.MustCompile(`(?i)^ *([-+$(]?\.?\d[\d.,:/ -]*(e[+-]?\d+)?[%)]?|true|false|` +
 		`\d+[ -]?` + monthName + `|` + monthName + `[ -]?\d+) *$`)
@@ -33,32 +31,13 @@ var (
 
 const monthName = `(jan(uary)?|feb(ruary)?|mar(ch)?|apr(il)?|may|june?|july?|aug(ust)?|sep(t|tember)?|oct(ober)?|nov(ember)?|dec(ember)?)`
 
-// EscapeName prepares a class name for CSV: it prefixes an apostrophe if a spreadsheet would convert
-// the name to a value. Class indices stay as they are. The CSV files of mp report and mp attack do not
-// use it, because programs already read names such as 007 from them.
-func EscapeName(name string) string {
-	if convertedName.MatchString(name) && !plainInteger.MatchString(name) {
-		return "'" + name
-	}
-	return name
-}
-
-// UnescapeName removes an apostrophe that a class name has gained in CSV.
+// UnescapeName removes an apostrophe that a class name has gained in CSV. Earlier releases also added one to a convertedName.
 func UnescapeName(text string) string {
 	name, _ := strings.CutPrefix(text, "'")
-	if escapeFormula(EscapeName(name)) == text {
+	if escapeFormula(name) == text || convertedName.MatchString(name) {
 		return name
 	}
 	return text
-}
-
-// EscapeNames applies EscapeName to a copy of names.
-func EscapeNames(names []string) []string {
-	escaped := make([]string, len(names))
-	for i, name := range names {
-		escaped[i] = EscapeName(name)
-	}
-	return escaped
 }
 
 // EscapePath prepares a path for CSV. One that starts like a formula gets the prefix "./" instead of an apostrophe, so that it still opens.

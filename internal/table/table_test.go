@@ -37,13 +37,13 @@ func TestCSVEscapesFormulas(t *testing.T) {
 	}
 }
 
-func TestClassNamesStayText(t *testing.T) {
+func TestOnlyFormulasAreEscaped(t *testing.T) {
 	for prefix, names := range map[string][]string{
-		"'": {"=1+1", "-inf", "+Inf", "-0x1p2", "-1", "+1", "007", "1.10", "1e5", "3-9", "1/2", "12:30", "50%", "TRUE", "MARCH1", "2-Sep", "123456789012"},
-		"":  {"0", "7", "1000", "cat", "n01440764", "001.Albatross", "3_cat", "4x4", "may", "marmot1", "inf"},
+		"'": {"=1+1", "-inf", "+Inf", "-0x1p2", "@a"},
+		"":  {"0", "-1", "00014", "20-29", "1e5", "TRUE", "MARCH1", "cat"},
 	} {
-		for i, escaped := range EscapeNames(names) {
-			if got, want := string(CSV([][]string{{escaped}})), prefix+names[i]+"\n"; got != want {
+		for _, name := range names {
+			if got, want := string(CSV([][]string{{name}})), prefix+name+"\n"; got != want {
 				t.Errorf("got %q, want %q", got, want)
 			}
 		}
