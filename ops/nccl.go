@@ -29,6 +29,9 @@ func NCCLEnvironment(loopback bool) map[string]string {
 		env["NCCL_NET_PLUGIN"] = "none"
 		env["NCCL_IB_DISABLE"] = "1"
 		env["NCCL_RAS_ENABLE"] = "0"
+		// NCCL would give these buffers to any local user who asks for them on its abstract Unix socket.
+		env["NCCL_CUMEM_ENABLE"] = "0"
+		env["NCCL_CUMEM_HOST_ENABLE"] = "0"
 	}
 	return env
 }
