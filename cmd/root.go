@@ -163,13 +163,19 @@ func newTree(e *cli.Env) *cobra.Command {
 		Short: "Train, evaluate and attack image classifiers",
 		Long: "mp trains, evaluates and attacks image classifiers.\n\n" +
 			"Every flag can also be set by an environment variable: MP_BATCH_SIZE=64 is the same as --batch-size 64.",
-		Example:           "  mp train photos --name first\n  mp predict first photo.jpg\n  mp help quickstart",
-		Version:           cli.Version(),
-		SilenceErrors:     true,
-		SilenceUsage:      true,
-		Args:              cli.RejectUnknownCommand,
-		RunE:              cli.ShowHelp,
-		PersistentPreRunE: func(c *cobra.Command, _ []string) error { return e.ApplyEnvVars(c) },
+		Example:       "  mp train photos --name first\n  mp predict first photo.jpg\n  mp help quickstart",
+		Version:       cli.Version(),
+		SilenceErrors: true,
+		SilenceUsage:  true,
+		Args:          cli.RejectUnknownCommand,
+		RunE:          cli.ShowHelp,
+		PersistentPreRunE: func(c *cobra.Command, _ []string) error {
+			err := e.ApplyEnvVars(c)
+			if !strings.HasPrefix(c.CommandPath(), "mp coordinator") { // its folder is part of its state
+				cli.MoveDefaultRuns(c, false)
+			}
+			return err
+		},
 	}
 
 	root.SetVersionTemplate("{{.Name}} {{.Version}}\n")

@@ -2,7 +2,7 @@ package launch
 
 import "mp/data/layout/filetree"
 
-// warnOfRunsInDataset warns if --runs is next to class folders, as it is by default after `cd photos; mp train .`.
+// warnOfRunsInDataset warns if --runs is next to class folders.
 func (b *builder) warnOfRunsInDataset() {
 	if b.Request.Local == nil {
 		return

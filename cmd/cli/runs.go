@@ -7,6 +7,9 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/spf13/cobra"
+
+	"mp/data/layout/filetree"
 	"mp/internal/badinput"
 	"mp/internal/fspath"
 	"mp/internal/glob"
@@ -23,6 +26,20 @@ import (
 
 // DefaultRuns is the default of --runs.
 const DefaultRuns = "runs"
+
+// MoveDefaultRuns changes the default of c's --runs to the folder beside the working directory, if other tools would take
+// it for a class there. Only training on that directory creates the folder, and other commands then find it.
+func MoveDefaultRuns(c *cobra.Command, mayCreate bool) (isMoved bool) {
+	f := c.Flags().Lookup("runs")
+	beside := filepath.Join("..", DefaultRuns)
+	if f == nil || f.Changed || fspath.Exists(DefaultRuns) {
+		return false
+	}
+	if !mayCreate && !fspath.Exists(beside) {
+		return false
+	}
+	return filetree.DescribeStrayFolder(DefaultRuns, "") != "" && f.Value.Set(beside) == nil
+}
 
 // FindRun returns the run directory that text names: by its path, by its name in the directory
 // runs, or by a pattern that no shell has expanded. It returns text itself if that is a file or a model's directory, or

@@ -19,6 +19,7 @@ import (
 	"mp/coordinator"
 	"mp/coordinator/server"
 	"mp/data/layout"
+	"mp/internal/fspath"
 	"mp/internal/plain"
 	"mp/protocol/health"
 	"mp/run/job"
@@ -99,6 +100,9 @@ func NewTrainCommand(e *cli.Env) *cobra.Command {
 			return fmt.Errorf("%w: --stop-after %s: must be a duration such as 11h, or 0 for no limit", job.ErrConfig, o.stopAfter)
 		}
 
+		if len(args) > 0 && fspath.Resolve(args[0]) == fspath.Resolve(".") && cli.MoveDefaultRuns(c, true) {
+			args = []string{fspath.Resolve(".")} // a run's relative DATA starts at the parent of its runs folder
+		}
 		request, err := flags.buildRequest(e, args)
 		if err != nil {
 			return err

@@ -12,7 +12,7 @@ import (
 )
 
 // DescribeStrayFolder returns a warning if a folder that mp creates by default is among or in a dataset's class folders,
-// and otherwise "". option moves the folder. Scripts rely on default paths, so they are neither moved nor refused.
+// and otherwise "". option moves the folder.
 func DescribeStrayFolder(path, option string) string {
 	folder := outputs.Follow(path)
 	parent := filepath.Dir(folder)
