@@ -109,7 +109,7 @@ class Interface(unittest.TestCase):
         pathlib.Path("empty.jpg").touch()
         with self.assertWarnsRegex(UserWarning, "skipped 1 of 2 images"):
             got = mp_trainer.predict(run, ["empty.jpg", "image.bmp"], top=1)
-        self.assertEqual([(p["image"], len(p["labels"])) for p in got], [("image.bmp", 1)])
+        self.assertEqual([(p["image"], len(p["labels"])) for p in got], [("empty.jpg", 0), ("image.bmp", 1)])
         self.assertIn("empty.jpg", got.skipped[0])
         with self.assertRaisesRegex(mp_trainer.Error, "none of the images"):
             mp_trainer.predict(run, "empty.jpg")

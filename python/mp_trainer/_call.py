@@ -114,8 +114,10 @@ class Call:
         from ._store import store_splits
 
         columns = [self.options.get(name) for name in ("image_column", "label_column")]
-        samples = {name: Samples(split, *columns) for name, split in splits.items()}
+        samples = {name: Samples(split, *columns, is_training=name == "train") for name, split in splits.items()}
         stored = store_splits(samples, folder, is_strict=self._purpose == "pixels", keeps_exif=self.applies_exif)
+        if any(split.is_balanced for split in samples.values()):
+            self.options.setdefault("sampling", "balanced")
         if stored.normalization and stored.size is None and "fit" not in self.options and self._purpose != "pixels":
             warn("the images are not square, so mp crops their centre: pass fit='pad' or fit='squash' to keep all")
         return stored

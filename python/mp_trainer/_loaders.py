@@ -3,12 +3,14 @@
 A pass of a loader is a random draw, but the stored copy serves every epoch, and results refer to its positions.
 """
 
+import collections
 import contextlib
 import sys
 from typing import Any
 
 from ._display import warn
 
+_BALANCE_TOLERANCE = 0.05  # weights are often rounded
 _RANDOM_SAMPLERS = ("RandomSampler", "SubsetRandomSampler", "WeightedRandomSampler")
 
 
@@ -50,13 +52,29 @@ def _list_indices(sampler: Any) -> Any | None:
     if kind is data.SubsetRandomSampler:
         return sorted({index.item() if hasattr(index, "item") else index for index in sampler.indices})
     if kind is data.WeightedRandomSampler:
-        indices = sampler.weights.nonzero().flatten().tolist()
-        warn(
-            f"the weights of the WeightedRandomSampler are ignored, and each of the {len(indices)} images of nonzero "
-            'weight is read once: to balance the classes, pass sampling="balanced" to train'
-        )
-        return indices
+        return sampler.weights.nonzero().flatten().tolist()
     return None
+
+
+def _find_sampler(loader: Any) -> Any:
+    sampler = getattr(getattr(loader, "batch_sampler", None), "sampler", getattr(loader, "sampler", None))
+    return getattr(sampler, "sampler", sampler)  # with batch_size=None, it may be a BatchSampler
+
+
+def find_weights(loader: Any) -> list[float] | None:
+    """Returns the nonzero weights of a loader's WeightedRandomSampler, or None if they do not differ."""
+    sampler = _find_sampler(loader)
+    if not any(kind.__name__ == "WeightedRandomSampler" for kind in type(sampler).__mro__):
+        return None
+    weights = [weight for weight in sampler.weights.tolist() if weight]
+    return weights if len(set(weights)) > 1 else None
+
+
+def are_balancing(weights: list[float], labels: list[int]) -> bool:
+    """Whether the weights of the images give each class the same probability, and its images too."""
+    counts = collections.Counter(labels)
+    totals = [weight * counts[label] for weight, label in zip(weights, labels, strict=True)]
+    return max(totals) <= min(totals) * (1 + _BALANCE_TOLERANCE)
 
 
 def warn_of_single_pass(loader: Any, count: int, distinct: int) -> None:
@@ -64,8 +82,7 @@ def warn_of_single_pass(loader: Any, count: int, distinct: int) -> None:
     total = None
     with contextlib.suppress(AttributeError, TypeError, NotImplementedError):  # a stream may have no length
         total = len(loader.dataset)
-    sampler = getattr(getattr(loader, "batch_sampler", None), "sampler", getattr(loader, "sampler", None))
-    sampler = getattr(sampler, "sampler", sampler)  # with batch_size=None, it may be a BatchSampler
+    sampler = _find_sampler(loader)
 
     if total is not None and distinct < total:
         problem = f"has {count} images, with only {distinct} distinct ones of the {total} in its dataset"

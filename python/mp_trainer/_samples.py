@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 
 from ._display import warn
-from ._loaders import order_loader, warn_of_single_pass
+from ._loaders import are_balancing, find_weights, order_loader, warn_of_single_pass
 from ._process import InputError
 from .inputs import is_path, is_pillow
 
@@ -60,7 +60,11 @@ def name_splits(data: Any, default: str) -> dict[str, Any]:
 class Samples:
     """The images and labels of one split. Iterating reads each sample once."""
 
-    def __init__(self, data: Any, image_column: str | None = None, label_column: str | None = None) -> None:
+    def __init__(
+        self, data: Any, image_column: str | None = None, label_column: str | None = None, *, is_training: bool = False
+    ) -> None:
+        self.is_balanced = False  # whether the sampler of training data balances the classes; set by iterating
+        self._is_training = is_training
         self.has_labels = False  # whether any sample so far had a label, even NO_LABEL
         self._labels = None  # if they are separate from the images
         if _is_pair_of_columns(data):
@@ -73,6 +77,7 @@ class Samples:
         self._data = data if ordered is None else ordered
         self._has_batches = getattr(data, "batch_sampler", None) is not None  # or else _read_pairs finds out
 
+        self._weights = find_weights(_unwrap_progress_bar(data))
         self._dataset = _unwrap(data)
         self._steps = _list_steps(_find_transform(_find_transformed(self._dataset)))
 
@@ -127,12 +132,18 @@ class Samples:
             return False
 
     def __iter__(self) -> Iterator[tuple[Any, int]]:
+        random_steps = [name for step in self._steps if (name := type(step).__name__).startswith("Rand")]
+        if random_steps:
+            self._report_random_transform(f" ({random_steps[0]})")
+
         before = _read_generators()
         pairs = self._read_pairs() if self._labels is None else self._join_labels()
         digests = []
+        labels = []
         for index, (image, given) in enumerate(pairs):
             self.has_labels |= given is not None
             label = _convert_label(given, index)
+            labels.append(label)
             yield image, label
             if self._is_single_pass:  # its indices are hidden, so repeats are found by content
                 digests.append(hashlib.sha256(b"%d " % label + to_numpy(image).tobytes()).digest())
@@ -140,12 +151,27 @@ class Samples:
         if self._is_single_pass and digests:
             warn_of_single_pass(_unwrap_progress_bar(self._data), len(digests), len(set(digests)))
 
-        random_steps = [name for step in self._steps if (name := type(step).__name__).startswith("Rand")]
         has_drawn = not self._is_single_pass and _read_generators() != before  # such a loader draws a seed
-        if random_steps or has_drawn:
-            warn(
-                f"the dataset's transform is random{''.join(f' ({name})' for name in random_steps[:1])}, "
-                "but each image is read only once: remove the augmentation, and pass augment= to train"
+        if has_drawn and not random_steps:
+            self._report_random_transform("")
+        if self._weights:
+            self._interpret_weights(self._weights, labels)
+
+    def _report_random_transform(self, step: str) -> None:
+        problem = f"the dataset's transform is random{step}, but each image is read only once: remove the augmentation"
+        if self._is_training:
+            raise InputError(f'{problem}, and pass augment= to train, such as augment="flip" or "crop"')
+        warn(problem)
+
+    def _interpret_weights(self, weights: list[float], labels: list[int]) -> None:
+        if not self._is_training:
+            warn(f"the weights of the WeightedRandomSampler are ignored, and {len(labels)} images are read once")
+            return
+        self.is_balanced = not self._is_single_pass and are_balancing(weights, labels)
+        if not self.is_balanced:
+            raise InputError(
+                "mp cannot draw images by the weights of this WeightedRandomSampler: "
+                'pass the dataset itself, with sampling="balanced" or class_weights='
             )
 
     def _join_labels(self) -> Iterator[tuple[Any, Any]]:

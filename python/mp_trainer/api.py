@@ -149,8 +149,8 @@ def predict(
     """Returns the most likely classes of image files, the images in a folder, Pillow images, tensors, arrays or a
     dataset: five, or top=K, or all with top=0.
 
-    Unreadable images are left out with a warning, unless none is readable. A Pillow image is named after its file, or
-    else "<image N>" by its position, like any other image in memory.
+    There is one entry for each image. That of an unreadable one has an "error" and no labels, unless none is readable.
+    A Pillow image is named after its file, or else "<image N>" by its position, like any other image in memory.
     """
     options |= {"top": top, "val_size": val_size, "mean": mean, "std": std}
     with start_call("inference", options, batch_size=batch_size, device=device, quiet=quiet) as call:
@@ -161,16 +161,21 @@ def predict(
         call.arguments = arguments.paths
         if others is not None:
             call.add_data(others, has_labels=False)
-        if not call.arguments:
-            raise InputError("\n".join(["mp predict: there is no readable image", *arguments.skipped]))
+        if not call.arguments or arguments.has_only_errors:
+            raise InputError("\n".join(["mp predict: there is no readable image", *arguments.errors.values()]))
         call.add_models(model)
         result = call.run("predict", is_usable=lambda partial: bool(partial["images"]))
 
-    predictions = Predictions(map(_name_by_position if call.stored else arguments.restore_name, result["images"]))
-    predictions.skipped = arguments.skipped + result["skipped"]
-    if predictions.skipped:
-        total = len(predictions) + len(predictions.skipped)
-        warn(f"skipped {len(predictions.skipped)} of {total} images (see .skipped), such as {predictions.skipped[0]}")
+    rows = result["images"]
+    skipped = []
+    for unread, reason in zip(result.get("skipped_inputs", []), result["skipped"], strict=True):
+        skipped.append(arguments.errors.get(unread["image"], reason))
+        rows.insert(unread.pop("index"), unread | {"labels": [], "classes": [], "probabilities": [], "error": skipped[-1]})
+
+    predictions = Predictions(map(_name_by_position if call.stored else arguments.restore_name, rows))
+    predictions.skipped = skipped
+    if skipped:
+        warn(f"skipped {len(skipped)} of {len(rows)} images (see .skipped), such as {skipped[0]}")
     return predictions
 
 

@@ -46,13 +46,16 @@ class ImageArguments:
         self._keeps_exif = keeps_exif
         self.paths: list[str | os.PathLike[str]] = []
         self._names: dict[str, str] = {}  # from mp's name for a stored image to the caller's
-        self.skipped: list[str] = []  # Pillow images that cannot be decoded, with the reason
+        self.errors: dict[str, str] = {}  # of the Pillow images that are unreadable, by temporary file
+        count = 0
         for are_paths, group in itertools.groupby(enumerate(images), lambda item: is_path(item[1])):
             items: list[tuple[int, Any]] = list(group)
             if are_paths:
                 self.paths += [path for _, path in items]
             else:
                 self._store(items, folder / f"{folder.name}-{items[0][0]}")
+            count += len(items)
+        self.has_only_errors = 0 < count == len(self.errors)
 
     def restore_name(self, row: Any) -> Any:
         """Returns a prediction with the caller's name in place of the temporary file of a Pillow image."""
@@ -68,16 +71,16 @@ class ImageArguments:
                     "pass either paths and Pillow images, or only arrays"
                 )
             name = os.fsdecode(getattr(image, "filename", "") or f"<image {index}>")
+            file = f"{index:010}.png"
+            key = f"{folder.name}/{file}"
             try:
                 content = encode_png(image, keeps_exif=self._keeps_exif)
             except (OSError, ValueError) as error:  # Pillow decodes a file when its pixels are first used
-                self.skipped.append(f"{name}: {error}")
-                continue
-            file = f"{index:010}.png"
+                self.errors[key] = f"{name}: {error}"
+                content = b"unreadable"  # keeps its position
             (folder / file).write_bytes(content)
-            self._names[f"{folder.name}/{file}"] = name
-        if any(folder.iterdir()):
-            self.paths.append(folder)
+            self._names[key] = name
+        self.paths.append(folder)
 
 
 def list_files_and_pillow_images(images: Any) -> tuple[Iterable[Any], Any]:

@@ -88,6 +88,6 @@ class Attacks(list[Attack]):
 
 
 class Predictions(list[Prediction]):
-    """The predictions for the readable images, in order. skipped lists the other images, each with the reason."""
+    """An entry for each image, in order. skipped lists the unreadable ones, each with the reason."""
 
     skipped: list[str]
