@@ -131,7 +131,7 @@ func (s *Session) openForJob(ctx context.Context, spec job.Spec, explicit readin
 
 	current := reading.NamedTable | reading.ResolvedColumns
 	if spec.Data != "" { // otherwise inferAutomaticSplit decides
-		current |= reading.Stratified | reading.PhotoVersions
+		current |= reading.Stratified | reading.PhotoVersions | reading.IdenticalFiles
 	}
 	root, err := s.openWithJobChoices(ctx, addRevisions(spec, current), explicit)
 	isRevised := err != nil || root.Revisions()&reading.ListUnrecorded(spec.ReadingRevisions) != 0

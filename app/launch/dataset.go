@@ -73,6 +73,9 @@ func (b *builder) openDataset(ctx context.Context) error {
 	if err := b.openExtraData(ctx); err != nil {
 		return err
 	}
+	if root != nil {
+		b.groups = root.Groups()
+	}
 	b.DataID = identifyDataset(b.Data, b.Spec.Data)
 	return b.warnOfTrainedValidation(ctx, root)
 }
@@ -240,17 +243,6 @@ func (b *builder) chooseFlip(ctx context.Context) error {
 		b.addNote(job.NoFlipNote)
 	}
 	return err
-}
-
-// groupHeldOutVersions is the stage of Prepare that sets Spec.HoldOutVersions, unless a run that is resumed or repeated
-// must keep its held-out images.
-func (b *builder) groupHeldOutVersions(context.Context) error {
-	earlier, isRepeated := b.findEarlierJob()
-	keepsHeldOut := isRepeated && !b.hasOtherDataset && earlier.AdvWatchImages > 0
-	if !keepsHeldOut {
-		b.Spec.HoldOutVersions = true
-	}
-	return nil
 }
 
 // shrinkHoldOut lowers the number of held-out images, --adv-watch-images, to a tenth of the images

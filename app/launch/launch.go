@@ -134,7 +134,7 @@ func Prepare(ctx context.Context, host Host, r Request) (Plan, error) {
 		{b.resolveOptions, ""},
 		{b.chooseDevices, sourceDevices},
 		{b.openDataset, sourceDataset},
-		{b.groupHeldOutVersions, ""},
+		{b.groupHeldOutImages, ""},
 		{b.revisitDevices, sourceDevices},
 		{b.inspectInit, ""},
 		{b.resolveMethod, sourceMethod},
@@ -162,7 +162,8 @@ type builder struct {
 	plannedBatch  int  // the batch size for which the devices were chosen
 	isRepacking   bool // Spec has the resolved packing options of an existing job
 
-	hasOtherDataset bool // the job resumes a run on other images than its own
+	hasOtherDataset bool              // the job resumes a run on other images than its own
+	groups          map[string]uint64 // see layout.Root.Groups
 
 	named        map[string]bool // the options of flags, variables and job files, except those that a run wrote
 	repeatedFile string          // the last of the job files that a run wrote; may be empty

@@ -163,8 +163,8 @@ func (b *builder) warnOfKeptReading(root *layout.Root) {
 	if root.WithheldRevisions()&reading.ResolvedColumns != 0 {
 		b.host.warn("the run may have taken other labels or images from its files than a new run would: " + root.Layout() + advice)
 	}
-	if root.WithheldRevisions()&reading.PhotoVersions != 0 {
-		b.host.warn("the run may validate on other versions of its training photos" + advice)
+	if root.WithheldRevisions()&(reading.PhotoVersions|reading.IdenticalFiles) != 0 {
+		b.host.warn("the run may validate on copies or other versions of its training photos" + advice)
 	}
 	if root.WithheldRevisions()&reading.NamedTable != 0 {
 		b.host.warn("the run may have taken its splits from other tables than --labels, --split-column and --val-data name: " + root.Layout() + advice)

@@ -418,7 +418,7 @@ func (r *opener) readDataset(ctx context.Context, d reading.Description) (*Root,
 		m.Description.Ignore = append(m.Description.Ignore, reading.JoinEscaped([]string{name}))
 	}
 
-	return buildRoot(m, r.validation)
+	return buildRoot(ctx, m, r.validation)
 }
 
 // maxLeftOutSteps bounds the filters that suggestFilters combines. Each opens the dataset again.

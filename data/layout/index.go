@@ -27,7 +27,7 @@ import (
 const (
 	indexPrefix = ".mp-index."
 	// indexVersion must change with the format, and whenever shards give another Root or other facts.
-	indexVersion     = 3
+	indexVersion     = 4
 	minIndexedImages = 1000
 )
 
@@ -45,6 +45,7 @@ type savedRoot struct {
 	Counts                                   map[data.Split]int
 	Origins                                  map[data.Split]string
 	Missing                                  map[string]bool
+	Groups                                   map[string]uint64
 	SampledVal, TestIsVal, DiffersFromLegacy bool
 }
 
@@ -164,7 +165,7 @@ func (x *index) restore(ctx context.Context, f *indexFile) *Root {
 
 	options := container.Options{ImageColumn: s.ImageColumn, SpoolBytes: x.options.SpoolBytes}
 	root := &Root{
-		dir: x.dir, classes: s.Classes, summary: s.Summary, description: s.Description, missing: s.Missing,
+		dir: x.dir, classes: s.Classes, summary: s.Summary, description: s.Description, missing: s.Missing, groups: s.Groups,
 		containers: x.listing.Restore(ctx, options, f.readShard), differsFromLegacy: s.DiffersFromLegacy,
 	}
 
@@ -220,7 +221,7 @@ func (x *index) save(root *Root, r *opener) {
 	s := savedRoot{
 		ID: rand.Text(), Stamp: x.stamp, Validation: r.validationSource,
 		Classes: root.classes, Summary: root.summary, Description: root.description, ImageColumn: r.Containers.ImageColumn,
-		Counts: map[data.Split]int{}, Origins: map[data.Split]string{}, Missing: root.missing,
+		Counts: map[data.Split]int{}, Origins: map[data.Split]string{}, Missing: root.missing, Groups: root.groups,
 		SampledVal: l.sampledVal, TestIsVal: l.testIsVal, DiffersFromLegacy: root.differsFromLegacy,
 	}
 

@@ -2,6 +2,7 @@ package layout
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"path"
@@ -61,7 +62,7 @@ func (l *listedLayout) origin(split data.Split) string { return l.origins[split]
 // buildRoot turns the assignments into splits, and checks that they are usable for training. If
 // there is no validation split, it uses a labelled test split or holds out training images.
 // validation provides the embedded validation images, and may be nil.
-func buildRoot(m *inventory.Labeler, validation *Root) (*Root, error) {
+func buildRoot(ctx context.Context, m *inventory.Labeler, validation *Root) (*Root, error) {
 	l := &listedLayout{Mounts: m.Mounts, bySplit: map[data.Split][]data.Entry{}, origins: map[data.Split]string{}}
 	var groups []uint64
 	splitOfGroup := map[uint64]data.Split{}
@@ -167,6 +168,15 @@ func buildRoot(m *inventory.Labeler, validation *Root) (*Root, error) {
 	}
 	prefix = strings.TrimPrefix(prefix+"/", "/")
 
+	groupsByName := nameGroups(l.bySplit[data.Train], groups)
+	mayGroup := m.Description.Primary().GroupColumn != reading.None
+	var copies map[string]uint64
+	if mayGroup && len(l.bySplit[data.Val]) == 0 {
+		if copies, err = findCopies(ctx, &Root{layout: l, containers: m.Containers}, l.bySplit[data.Train]); err != nil {
+			return nil, err
+		}
+	}
+
 	valFraction, _ := m.Options.ValFraction() // Open has checked it
 	m.Summary.Validation = l.holdOut(valFraction, func(fraction float64) (_, _ []data.Entry) {
 		byName := splitByName
@@ -176,11 +186,20 @@ func buildRoot(m *inventory.Labeler, validation *Root) (*Root, error) {
 			byGroup = stratifyByGroup
 		}
 
-		mayGroup := m.Description.Primary().GroupColumn != reading.None
-		if images := l.bySplit[data.Train]; mayGroup && hasVersions(images, versions) && m.AppliesRevision(reading.PhotoVersions) {
-			train, val := byGroup(images, mergeVersions(images, groups, versions, prefix), len(classes), fraction)
-			if len(val) > 0 { // otherwise all photos of a class had the same name
-				m.Summary.AddNote("images that are named as versions of one photo are held out together")
+		images := l.bySplit[data.Train]
+		merged := groups
+		var notes []string
+		if mayGroup && hasVersions(images, versions) && m.AppliesRevision(reading.PhotoVersions) {
+			merged = mergeVersions(images, merged, versions, prefix)
+			notes = append(notes, "images that are named as versions of one photo")
+		}
+		if len(copies) > 0 && m.AppliesRevision(reading.IdenticalFiles) {
+			merged = mergeVersions(images, merged, copies, prefix)
+			notes = append(notes, "identical files")
+		}
+		if notes != nil {
+			if train, val := byGroup(images, merged, len(classes), fraction); len(val) > 0 { // otherwise each class is one photo
+				m.Summary.AddNote("%s are held out together", strings.Join(notes, " and "))
 				return train, val
 			}
 		}
@@ -208,7 +227,7 @@ func buildRoot(m *inventory.Labeler, validation *Root) (*Root, error) {
 
 	return &Root{
 		dir: m.Dir, classes: classes, layout: l, summary: m.Summary, description: m.Description.String(),
-		containers: m.Containers, validation: validation, missing: absent, differsFromLegacy: m.DiffersFromLegacy,
+		containers: m.Containers, validation: validation, missing: absent, groups: groupsByName, differsFromLegacy: m.DiffersFromLegacy,
 	}, nil
 }
 

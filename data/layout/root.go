@@ -32,6 +32,7 @@ type Root struct {
 	validation  *Root              // provides the images whose names start with ValDataPrefix; may be nil
 
 	missing           map[string]bool // listed images that do not exist; they are entries, so that packing reports them
+	groups            map[string]uint64
 	differsFromLegacy bool
 
 	facts *factCache // nil unless the dataset has an index

@@ -1,7 +1,10 @@
 package pack
 
 import (
+	"bytes"
 	"cmp"
+	"iter"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -34,8 +37,63 @@ func (p *Pack) GroupVersions() map[int32][]int32 {
 		}
 	}
 
+	return indexGroups(maps.Values(versions))
+}
+
+// GroupRelated is like GroupVersions, but also joins identical images of a class, and those with the same value in groups,
+// which is by name.
+func (p *Pack) GroupRelated(groups map[string]uint64) map[int32][]int32 {
+	parents := make([]int32, p.Len()) // a union-find forest
+	for i := range parents {
+		parents[i] = int32(i)
+	}
+	findRoot := func(i int32) int32 {
+		for parents[i] != i {
+			parents[i] = parents[parents[i]]
+			i = parents[i]
+		}
+		return i
+	}
+	join := func(a, b int32) { parents[findRoot(a)] = findRoot(b) }
+
+	for id, versions := range p.GroupVersions() {
+		join(id, versions[0])
+	}
+	lastOfGroup := map[uint64]int32{}
+	similar := map[[2]uint64][]int32{}
+	for i := range p.Len() {
+		id := int32(i)
+		if group := groups[p.Name(i)]; group != 0 {
+			if other, ok := lastOfGroup[group]; ok {
+				join(id, other)
+			}
+			lastOfGroup[group] = id
+		}
+
+		key := [2]uint64{uint64(p.Label(i)), uint64(len(p.storedBytes(i)))}
+		if p.Encoding() == Pixels { // all have one length
+			p.limitResidentPages(i)
+			key[1] = contentChecksum(p.storedBytes(i))
+		}
+		isCopy := func(other int32) bool { return bytes.Equal(p.storedBytes(i), p.storedBytes(int(other))) }
+		if k := slices.IndexFunc(similar[key], isCopy); k >= 0 {
+			join(id, similar[key][k])
+		} else {
+			similar[key] = append(similar[key], id)
+		}
+	}
+
+	members := map[int32][]int32{}
+	for i := range parents {
+		members[findRoot(int32(i))] = append(members[findRoot(int32(i))], int32(i))
+	}
+	return indexGroups(maps.Values(members))
+}
+
+// indexGroups returns the group of each image that is not alone in it.
+func indexGroups(all iter.Seq[[]int32]) map[int32][]int32 {
 	groups := map[int32][]int32{}
-	for _, ids := range versions {
+	for ids := range all {
 		for i := 0; i < len(ids) && len(ids) > 1; i++ {
 			groups[ids[i]] = ids
 		}

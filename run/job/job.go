@@ -97,6 +97,8 @@ type Spec struct {
 	RevisedReading bool `yaml:"revised-reading,omitempty" json:"revised-reading,omitempty"`
 	// HoldOutVersions keeps the versions of a photo together among the images of AdvWatchImages.
 	HoldOutVersions bool `yaml:"hold-out-versions,omitempty" json:"hold-out-versions,omitempty"`
+	// HeldOutIDs lists the images of AdvWatchImages, separated by spaces. It is empty unless the dataset has groups or copies.
+	HeldOutIDs string `yaml:"held-out-ids,omitempty" json:"held-out-ids,omitempty"`
 	// ReadingRevisions lists the later corrections that apply to the dataset; see reading.Revisions.
 	ReadingRevisions string `yaml:"reading-revisions,omitempty" json:"reading-revisions,omitempty"`
 	// ClassNumbers lists the numeric label of each class, as in 1-4,7. It is empty unless the dataset names numeric labels.

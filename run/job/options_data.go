@@ -87,6 +87,11 @@ func imageOptions() []Option {
 			traits: NotInFingerprint | NotAChange,
 		},
 		{
+			Name: "held-out-ids", Field: func(s *Spec) any { return &s.HeldOutIDs }, Hidden: true, Optional: true,
+			Help:   "the images of --adv-watch-images, if the dataset has groups or copies",
+			traits: NotInFingerprint | NotAChange,
+		},
+		{
 			Name: "channels", Field: func(s *Spec) any { return &s.Channels }, Hidden: true,
 			Help: "number of input channels",
 		},

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
+	"strings"
 
 	"mp/attack"
 	"mp/attack/method"
@@ -110,12 +112,29 @@ func adaptToWorkersDataset(s *job.Spec, d pack.Dataset) {
 // selectHeldOut returns the held-out images. The versions of a photo stay together, unless that would take a whole class.
 func selectHeldOut(j *Job) ([]int32, error) {
 	spec := &j.Spec
+	if ids := parseHeldOutIDs(spec.HeldOutIDs, j.Data.Train.Len()); len(ids) > 0 && len(ids) == spec.AdvWatchImages {
+		return ids, nil
+	}
 	if spec.HoldOutVersions && spec.AdvWatchImages > 0 && spec.GroupColumn != reading.None {
 		if heldOut, err := data.HoldOutGroups(j.Data.Train, spec.AdvWatchImages, j.Data.Train.GroupVersions()); err == nil {
 			return heldOut, nil
 		}
 	}
 	return data.HoldOut(j.Data.Train, spec.AdvWatchImages)
+}
+
+// parseHeldOutIDs parses job.Spec.HeldOutIDs. It returns nil unless they ascend within a dataset, which may have changed.
+func parseHeldOutIDs(text string, images int) (ids []int32) {
+	previous := -1
+	for word := range strings.FieldsSeq(text) {
+		id, err := strconv.Atoi(word)
+		if err != nil || id <= previous || id >= images {
+			return nil
+		}
+		ids = append(ids, int32(id))
+		previous = id
+	}
+	return ids
 }
 
 // newSampler returns the sampler over the training images that are not held out, and the extra data.

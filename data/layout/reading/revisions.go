@@ -24,16 +24,18 @@ const (
 	ResolvedColumns
 	// PhotoVersions holds out the versions of a photo together.
 	PhotoVersions
+	// IdenticalFiles holds out the copies of a file together. Release 4cec4eef lacks only this.
+	IdenticalFiles
 
 	// LatestRevisions are those that release a38c6559 lacks.
-	LatestRevisions = ResolvedColumns | PhotoVersions
+	LatestRevisions = ResolvedColumns | PhotoVersions | IdenticalFiles
 	// DefaultRevisions apply without any flag.
 	DefaultRevisions = Stratified | LabelsFromOne | ImageNetParts | LatestRevisions
 	AllRevisions     = NamedTable | ReservedTest | DefaultRevisions
 )
 
 // revisionNames are stored in jobs. They are in the order of the bits.
-const revisionNames = "named-table reserved-test stratified labels-from-one imagenet-parts resolved-columns photo-versions"
+const revisionNames = "named-table reserved-test stratified labels-from-one imagenet-parts resolved-columns photo-versions identical-files"
 
 // String returns the form in which a job records r.
 func (r Revisions) String() string {
@@ -47,7 +49,9 @@ func (r Revisions) String() string {
 }
 
 // ListEarlierReadings returns the revisions that earlier releases lack, the newest release first.
-func ListEarlierReadings() []Revisions { return []Revisions{LatestRevisions, DefaultRevisions} }
+func ListEarlierReadings() []Revisions {
+	return []Revisions{IdenticalFiles, LatestRevisions, DefaultRevisions}
+}
 
 // ListUnrecorded returns the revisions that are missing from the record of a job.
 func ListUnrecorded(record string) (missing Revisions) {
