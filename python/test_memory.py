@@ -531,7 +531,29 @@ class Loaders(unittest.TestCase):
     def test_weights_only_select(self):
         indices, warned = self.read(DataLoader(self.data, 5, sampler=WeightedRandomSampler([0, 9, 1] * 8, 24)))
         self.assertEqual(indices, [i for i in range(24) if i % 3])
-        self.assertRegex(warned, 'weights .* are ignored.* 16 images.*sampling="balanced"')
+        self.assertRegex(warned, "weights .* are ignored.* 16 images")
+
+    def test_training_balances_or_refuses_weights(self):
+        labels = (torch.arange(24) < 6).long()
+        data = TensorDataset(self.x, labels)
+        balancing = WeightedRandomSampler(1 / labels.bincount()[labels], 24)
+        with recording():
+            run = mp_trainer.train(DataLoader(data, 4, sampler=balancing), "resnet8", quiet=True, **SMALL)
+            self.assertIn("sampling: balanced", pathlib.Path(run["directory"], "job.yaml").read_text())
+            with self.assertRaisesRegex(mp_trainer.Error, 'sampling="balanced"'):
+                mp_trainer.train(DataLoader(data, 4, sampler=WeightedRandomSampler(range(1, 25), 24)), "resnet8")
+
+    def test_training_refuses_a_random_transform(self):
+        for transform in transforms.RandomHorizontalFlip(), transforms.ColorJitter(0.5):
+            with self.subTest(transform), self.assertRaisesRegex(mp_trainer.Error, "augment="):
+                mp_trainer.train(Pictures(self.x, self.y, transform), "resnet8")
+
+    def test_predict_keeps_the_positions_of_unreadable_images(self):
+        good = Image.new("RGB", (16, 16))
+        with recording():
+            rows = mp_trainer.predict(self.net, [good, Image.new("F", (16, 16)), good], val_size=16)
+        self.assertEqual([row["image"] for row in rows], ["<image 0>", "<image 1>", "<image 2>"])
+        self.assertEqual(["error" in row for row in rows], [False, True, False])
 
     def test_other_loaders_keep_one_pass_and_warn_of_its_faults(self):
         class Subclass(DataLoader):

@@ -373,6 +373,19 @@ class Seeds(Case):
         table = json.loads(subprocess.check_output(["mp", "runs", "table", "--json"]))
         self.assertEqual([row["count"] for row in table["rows"]], [2])
 
+    def test_train_exports_the_seeds_of_a_constructor(self) -> None:
+        def build() -> nn.Module:
+            return nn.Sequential(nn.Flatten(), nn.Linear(3 * SIZE * SIZE, 2))
+
+        pathlib.Path("grid.yaml").write_text("grid:\n  seed: [2, 7]\n")
+        data = torch.rand(8, 3, SIZE, SIZE), torch.arange(8) % 2
+        options: dict[str, Any] = {"epochs": 1, "lr": 1e-12, "ema": 0, "mean": 0, "std": 1, "threads": 1, "quiet": True}
+        grid: Any = mp_trainer.train(data, build, job="grid.yaml", workers=1, http="none", **options)
+        for run in grid["runs"]:
+            torch.manual_seed(run["seed"])
+            want = build().state_dict()["1.weight"]
+            torch.testing.assert_close(mp_trainer.load(run).state_dict()["1.weight"], want)
+
     def test_an_export_repeats_and_restores_the_generator(self) -> None:
         state = torch.get_rng_state()
         files = set()

@@ -3,6 +3,7 @@ package worker
 import (
 	"context"
 	"errors"
+	"os"
 	"slices"
 	"testing"
 	"time"
@@ -44,17 +45,50 @@ func TestSavingALargeModelFor2400Epochs(t *testing.T) {
 	}
 }
 
+// announcementSink reads the run's best checkpoint whenever an epoch is announced as the best.
+type announcementSink struct {
+	recordingSink
+	dir               string
+	announced, stored []int // epochs
+}
+
+func (s *announcementSink) Emit(e metrics.Event) {
+	if e.Validation == nil || !e.Validation.Best {
+		return
+	}
+	header, _ := checkpoint.ReadHeader(os.DirFS(s.dir), checkpoint.WeightsBest) // epoch 0 if there is none
+	s.announced = append(s.announced, e.Validation.Epoch)
+	s.stored = append(s.stored, header.Meta.Epoch)
+}
+
+func TestBestWeightsAreStoredBeforeTheyAreAnnounced(t *testing.T) {
+	t.Parallel()
+	s := plateauJob(t)
+	s.Model, s.ImageSize, s.ValSize = "resnet8", "16", "16"
+	s.Epochs, s.EarlyStop, s.BatchSize, s.Shards = 11, 2, 45, 1
+	sink := &announcementSink{dir: t.TempDir()}
+	w := newStandaloneWorker(t, s, sink.dir, testjob.Images(t), sink)
+	w.engine.saves.record(saveRecord{at: time.Now().Add(-time.Hour), stall: time.Minute})
+	if _, err := w.Run(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+
+	if len(sink.announced) == 0 || !slices.Equal(sink.stored, sink.announced) {
+		t.Errorf("epochs %v were announced while %v were stored", sink.announced, sink.stored)
+	}
+}
+
 func TestExpensiveCheckpointsAreSkippedUnlessRequested(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		change func(*job.Spec)
-		first  int // epoch with a logged state
+		first  int // epoch with a logged state, after the best
 	}{
 		"default":             {func(*job.Spec) {}, 10},
 		"keep-checkpoints":    {func(s *job.Spec) { s.KeepCheckpoints = 5 }, 7},
-		"checkpoint-every":    {func(s *job.Spec) { s.CheckpointEvery = 1000 }, 1},
-		"checkpoint-interval": {func(s *job.Spec) { s.CheckpointInterval = "1m" }, 1},
-		"rerun by mp verify":  {func(s *job.Spec) { s.Replay = "99/99/0" }, 1},
+		"checkpoint-every":    {func(s *job.Spec) { s.CheckpointEvery = 1000 }, 2},
+		"checkpoint-interval": {func(s *job.Spec) { s.CheckpointInterval = "1m" }, 2},
+		"rerun by mp verify":  {func(s *job.Spec) { s.Replay = "99/99/0" }, 2},
 		"early-stop":          {func(s *job.Spec) { s.EarlyStop = 2 }, 3},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -68,7 +102,7 @@ func TestExpensiveCheckpointsAreSkippedUnlessRequested(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			first := sink.events[slices.IndexFunc(sink.events, func(e metrics.Event) bool { return e.State != nil })]
+			first := sink.events[slices.IndexFunc(sink.events, func(e metrics.Event) bool { return e.State != nil && e.State.Epoch > 1 })]
 			if first.State.Epoch != c.first {
 				t.Errorf("the first logged state is of epoch %d, want %d", first.State.Epoch, c.first)
 			}

@@ -27,3 +27,19 @@ func TestThirdDerivativesAreRecognized(t *testing.T) {
 		})
 	}
 }
+
+func TestTrainingOfTheHeadIsRecognized(t *testing.T) {
+	const start = `{"version":1,"name":"m","hyperparameters":{},"values":[["mp.images",0],["mp.net","%0","train",null],["mp.features","%1"],`
+	const end = `,["mp.result","%3","%1",[]]]}`
+	for loss, want := range map[string]bool{`["square","%1"]`: true, `["square","%2"]`: false} {
+		t.Run(loss, func(t *testing.T) {
+			m, err := Read(start + loss + end)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got := m.TrainsHead(); got != want {
+				t.Errorf("got %t, want %t", got, want)
+			}
+		})
+	}
+}

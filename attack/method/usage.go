@@ -35,8 +35,9 @@ func (m *Method) TrainsHead() bool {
 	nodes := m.program.Nodes
 	isNet := func(i int) bool { return nodes[i].Op == opNet }
 	for i, use := range gradientUses(nodes, Training) {
-		passesGradient := use&forUpdate != 0 && nodes[i].Op != "detach"
-		if passesGradient && nodes[i].Op != opFeatures && slices.ContainsFunc(nodes[i].Inputs, isNet) {
+		n := nodes[i]
+		passesGradient := use&forUpdate != 0 && n.Op != "detach"
+		if passesGradient && n.Op != opFeatures && slices.ContainsFunc(n.Inputs, isNet) {
 			return true
 		}
 	}

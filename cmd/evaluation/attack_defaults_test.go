@@ -66,7 +66,7 @@ func TestDecimalDistancesAreExplained(t *testing.T) {
 func TestSavedPNGsFoolAsReported(t *testing.T) {
 	t.Parallel()
 	data := cmdtest.NoiseFolder(t, t.TempDir(), 0, 12, png.NoCompression)
-	run := cmdtest.Train(t, data, "--model=resnet8", "--epochs=6", "-b=4", "--augment=none", "--ema=0", "--val-split=none",
+	run := cmdtest.Train(t, "train", data, "--json", "--cpu", "--model=resnet8", "--epochs=6", "-b=4", "--augment=none", "--ema=0", "--val-split=none",
 		"--image-size=16", "--scale=24", "--threads=1", "--workers=1", "--http=none", "--pictures=false", "--runs", t.TempDir())
 
 	for name, flags := range map[string]string{

@@ -21,7 +21,7 @@ from .resulttypes import Model, Path
 if TYPE_CHECKING:
     from torch import nn
 
-    from ._modules import ModuleFile
+    from ._modules import Constructor, ModuleFile
     from ._samples import Normalization
     from ._store import Stored
 
@@ -163,11 +163,11 @@ class Call:
         self.options.pop("image_column", None)
         self.options.pop("label_column", None)
 
-    def add_model(self, model: Model | nn.Module) -> Path:
+    def add_model(self, model: Model | nn.Module, constructor: Constructor | None = None) -> Path:
         """Returns the path of a model. A module for training stays next to the runs, as their input."""
         if not is_module(model):
             return find_path(model)
-        file = self._export(model)
+        file = self._export(model, constructor)
         self._modules += 1
         if self._modules == 1:
             self.module_classes = file.classes
@@ -186,7 +186,7 @@ class Call:
         folder.mkdir(parents=True, exist_ok=True)
         return folder
 
-    def _export(self, module: Any) -> ModuleFile:
+    def _export(self, module: Any, constructor: Constructor | None) -> ModuleFile:
         from ._modules import export_module, read_own_input, specify_input
         from .export import ShapeError, Usage
 
@@ -207,7 +207,7 @@ class Call:
                 classes=classes,
             )
             try:
-                return export_module(module, spec, usage)
+                return export_module(module, spec, usage, constructor)
             except ShapeError as error:
                 problems.append(error)
         raise ShapeError(str(problems[0]).replace("give size and", f"give {self._size_keyword} and"))

@@ -3,6 +3,7 @@
 import collections
 import contextlib
 import warnings
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -12,7 +13,7 @@ from ._display import warn
 from ._export.check import example_images
 from ._export.fingerprint import fingerprint_module
 from ._samples import IDENTITY
-from .export import DEFAULT_SIZE, Usage, describe_with_input, serialize
+from .export import DEFAULT_SIZE, Usage, describe_seeds, describe_with_input, serialize
 from .inputspec import InputSpec, checked, pretrained_cfg
 
 _MAX_CACHED_BYTES = 1 << 30  # the latest export is kept even if it is larger
@@ -27,6 +28,14 @@ class ModuleFile:
     parts: tuple[bytes | memoryview, ...]
     classes: list[str] | None
     warnings: tuple[str, ...]
+
+
+@dataclass(frozen=True)
+class Constructor:
+    """A class or a function that builds a network, and the seeds for which to call it."""
+
+    build: Callable[[], nn.Module]
+    seeds: list[int]
 
 
 _cache: collections.OrderedDict[str, ModuleFile] = collections.OrderedDict()  # least recently used first
@@ -44,16 +53,22 @@ def specify_input(**given: Any) -> InputSpec:
     return checked(**dict.fromkeys(("size", "channels", "mean", "std", "resize", "interpolation")) | given)
 
 
-def export_module(module: nn.Module, given: InputSpec, usage: Usage) -> ModuleFile:
-    """Exports a module and issues the warnings. For inference, it reuses the export of an equal module."""
+def export_module(
+    module: nn.Module, given: InputSpec, usage: Usage, constructor: Constructor | None = None
+) -> ModuleFile:
+    """Exports a module, or else its constructor, and issues the warnings. Inference reuses an equal module's export."""
     key = _identify_export(module, given, usage) if usage.is_inference else None
     file = _cache.pop(key, None) if key else None
     if file is None:
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("always", UserWarning)
-            described, tensors, images = describe_with_input(module, given, usage)
+            if constructor:
+                described, tensors, images = describe_seeds(constructor.build, constructor.seeds, given, usage)
+            else:
+                described, tensors, images = describe_with_input(module, given, usage)
         texts = dict.fromkeys(str(w.message) for w in caught if issubclass(w.category, UserWarning))
-        file = ModuleFile(serialize(described, tensors, images), images.get("classes"), tuple(texts))
+        seeds = constructor.seeds if constructor else ()
+        file = ModuleFile(serialize(described, tensors, images, seeds), images.get("classes"), tuple(texts))
     if key:
         _remember(key, file)
 

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import pathlib
 import tempfile
+import warnings
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
 from ._call import Call, avoid_foreign, is_module
 from ._display import warn
+from ._method.options import METHOD_OPTIONS
 from ._process import InputError
 from .inputs import is_path
 
@@ -24,6 +27,12 @@ def add_training_inputs(call: Call, data: Any, model: Any) -> None:
         raise TypeError(
             "model is a run: pass it as init=run to start from its weights, or as resume=run to continue it"
         )
+    build = model if callable(model) and not is_module(model) else None
+    if build:
+        from ._export.seeds import seed_generators
+
+        with seed_generators(0):
+            model = build()
     if is_module(model):
         from ._modules import warn_of_training_hooks
 
@@ -68,6 +77,21 @@ def add_training_inputs(call: Call, data: Any, model: Any) -> None:
     _add_other_data(call)
     if call.stored:
         call.remove_columns()
+    if build:
+        from ._modules import Constructor
+
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore")  # the first export has given them
+            options["model"] = call.add_model(model, Constructor(build, _list_seeds(call)))
+
+
+def _list_seeds(call: Call) -> list[int]:
+    """Returns the seed of the job, or those of its grid."""
+    if "job" not in call.options:
+        return [int(call.options.get("seed", os.environ.get("MP_SEED") or 0))]
+    options = {name: value for name, value in call.options.items() if name not in METHOD_OPTIONS}
+    plan = call.run("train", options | {"dry_run": True, "quiet": True})
+    return sorted({run["seed"] for run in plan["runs"]} if "grid" in plan else {plan["job"]["seed"]})
 
 
 def name_class_weights(call: Call, weights: Any) -> Mapping[Any, float]:

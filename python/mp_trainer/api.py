@@ -45,7 +45,7 @@ if TYPE_CHECKING:
 @shorten_tracebacks
 def train(
     data: Data | None = None,
-    model: Path | nn.Module | None = None,
+    model: Path | nn.Module | Callable[[], nn.Module] | None = None,
     *,
     val_data: Data | None = None,
     name: str | None = None,
@@ -71,6 +71,8 @@ def train(
     **options: Option,
 ) -> Run:
     """Trains a built-in model, a Hugging Face model or a copy of a module, and shows progress.
+
+    If model is a class or a function that builds a module, the seed also determines the initial weights.
 
     load returns the trained module, and history its curves. data is a path, a pair (images, labels), a Dataset or a
     Hugging Face dataset; data in memory is stored next to the runs. The result's local paths are absolute.
@@ -170,7 +172,9 @@ def predict(
     skipped = []
     for unread, reason in zip(result.get("skipped_inputs", []), result["skipped"], strict=True):
         skipped.append(arguments.errors.get(unread["image"], reason))
-        rows.insert(unread.pop("index"), unread | {"labels": [], "classes": [], "probabilities": [], "error": skipped[-1]})
+        empty: dict[str, list[Any]] = {"labels": [], "classes": [], "probabilities": []}
+        index = unread.pop("index")
+        rows.insert(index, unread | empty | {"error": skipped[-1]})
 
     predictions = Predictions(map(_name_by_position if call.stored else arguments.restore_name, rows))
     predictions.skipped = skipped

@@ -115,16 +115,23 @@ def export(
         return
 
     seeds = check_seeds(net, seeds)
+    write(path, *describe_seeds(net, seeds, given), seeds)
+
+
+def describe_seeds(
+    build: Callable[[], nn.Module], seeds: Sequence[int], *arguments: Any
+) -> tuple[Mapping[str, Any], dict[str, torch.Tensor], Mapping[str, Any]]:
+    """Like describe_with_input, with the initial weights that build gives for each seed."""
     with seed_generators(seeds[0]):
-        described, tensors, images = describe_with_input(net(), given)
+        described, tensors, images = describe_with_input(build(), *arguments)
 
     for seed in seeds[1:]:
         with seed_generators(seed), warnings.catch_warnings():
             warnings.simplefilter("ignore")  # the first seed has given them
-            graph, weights, _ = describe_with_input(net(), given)
+            graph, weights, _ = describe_with_input(build(), *arguments)
         check_same_graph(described, graph, seed)
         tensors |= select_changed_tensors(tensors, weights, seed)
-    write(path, described, tensors, images, seeds)
+    return described, tensors, images
 
 
 def describe_with_input(

@@ -11,9 +11,20 @@ Robust = TypedDict("Robust", {"images": int, "top1": float, "clean_top1": float}
 ClassMetrics = TypedDict(
     "ClassMetrics", {"name": str, "support": int, "precision": float, "recall": float, "f1": float, "auc": float | None}
 )
-Prediction = TypedDict(
-    "Prediction", {"image": str, "path": str, "labels": list[int], "classes": list[str], "probabilities": list[float]}
-)
+
+
+class _Unreadable(TypedDict, total=False):
+    error: str  # why the image is unreadable; the lists are then empty
+
+
+class Prediction(_Unreadable):
+    image: str
+    path: str
+    labels: list[int]
+    classes: list[str]
+    probabilities: list[float]
+
+
 ClassAccuracy = TypedDict("ClassAccuracy", {"name": str, "support": int, "clean_top1": float, "top1": float})
 Mistake = TypedDict(
     "Mistake",

@@ -10,10 +10,10 @@ import (
 
 var cifarImages = input.DatasetInfo{ImageSize: 32, Uniform: true}
 
-// These are the options of the run in docs/recipes.md.
+// These are the options of the run in docs/recipes.md, with held-out images.
 func TestRobust32RecipeMatchesMeasuredRun(t *testing.T) {
 	want := resolveRecipe(t, RecipeFast, "model=smallnet epochs=8 batch-size=256 image-size=16:0-3,32:4- augment=flip pad-crop=1 pad-mode=reflect "+
-		"label-smoothing=0 adversarial=nfgsm adv-eps=7/255 adv-start=1 adv-warmup=1 adv-watch-images=0").ForData(cifarImages)
+		"label-smoothing=0 adversarial=nfgsm adv-eps=7/255 adv-start=1 adv-warmup=1 adv-watch-images=300").ForData(cifarImages)
 	got := resolveRecipe(t, RecipeRobust32, "").ForData(cifarImages)
 	if want.Recipe, want.ExplicitOptions = RecipeRobust32, got.ExplicitOptions; got != want {
 		t.Errorf("the recipe differs from the run: %q", want.Changes(got))
@@ -27,7 +27,7 @@ func TestRobust32RecipeAdaptsToOptions(t *testing.T) {
 		"epochs=16 adv-start=15":      "adv-warmup=1",
 		"adv-start=0":                 "adv-start=0 adv-warmup=1",
 		"adv-eps=4/255":               "adv-step-size=4/255",
-		"adv-watch=stop":              "adv-watch-images=500",
+		"adv-watch=stop":              "adv-watch-images=300",
 		"adversarial=free":            "adv-start=0 epochs=1",
 		"adversarial=pgd adv-norm=l2": "adv-eps=128/255",
 		"init=weights.pth":            "image-size=32 adv-start=0",

@@ -14,7 +14,7 @@ from typing import Any, Literal
 
 from ..inputs import find_runs
 
-_METHOD_OPTIONS = ("training_method", "hyperparameters", "teacher", "adv_watch_images", "adv_eps", "adv_norm")
+METHOD_OPTIONS = ("training_method", "hyperparameters", "teacher", "adv_watch_images", "adv_eps", "adv_norm")
 _TRACE_PER_NORM = 'a function that depends on the norm or step size needs a trace per norm: pass it as "FILE.py:NAME"'
 
 
@@ -34,7 +34,7 @@ def method_flags(options: Mapping[str, Any], dry_run: Callable[[Mapping[str, Any
     try:
         described = describe(method, hyperparameters, {})
     except SizeError:
-        plan = dry_run({name: value for name, value in options.items() if name not in _METHOD_OPTIONS})
+        plan = dry_run({name: value for name, value in options.items() if name not in METHOD_OPTIONS})
         if "grid" in plan:
             raise TypeError('in a grid, a method that depends on sizes must be given as "FILE.py:NAME"') from None
         sizes = {point["size"] for point in plan["facts"]["rates"]}
