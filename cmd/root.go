@@ -171,9 +171,7 @@ func newTree(e *cli.Env) *cobra.Command {
 		RunE:          cli.ShowHelp,
 		PersistentPreRunE: func(c *cobra.Command, _ []string) error {
 			err := e.ApplyEnvVars(c)
-			if !strings.HasPrefix(c.CommandPath(), "mp coordinator") { // its folder is part of its state
-				cli.MoveDefaultRuns(c, false)
-			}
+			cli.MoveDefaultRuns(c, false)
 			return err
 		},
 	}

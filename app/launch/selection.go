@@ -47,7 +47,8 @@ func describeObjective(m *method.Method) string {
 // checkSelection is the stage of Prepare that rejects options for a selection that the job cannot make.
 func (b *builder) checkSelection(context.Context) error {
 	if reason := b.Spec.ExplainLastIsBest(); reason != "" && asksForSelection(b.Spec) {
-		return fmt.Errorf("%w: --early-stop and --best-metric need a metric that selects the best checkpoint, but %s: change that, or remove them",
+		return fmt.Errorf("%w: --early-stop and --best-metric need a metric that selects the best checkpoint, but %s: "+
+			"hold out images with --val-split or --adv-watch-images in a new run, or remove them",
 			job.ErrConfig, reason)
 	}
 	return nil

@@ -32,7 +32,8 @@ const DefaultRuns = "runs"
 func MoveDefaultRuns(c *cobra.Command, mayCreate bool) (isMoved bool) {
 	f := c.Flags().Lookup("runs")
 	beside := filepath.Join("..", DefaultRuns)
-	if f == nil || f.Changed || fspath.Exists(DefaultRuns) {
+	isCoordinator := c.Flags().Lookup("data-dir") != nil // its folder is part of its state
+	if f == nil || f.Changed || isCoordinator || fspath.Exists(DefaultRuns) {
 		return false
 	}
 	if !mayCreate && !fspath.Exists(beside) {

@@ -24,8 +24,8 @@ func listTinyFlags(data string, flags ...string) []string {
 	return slices.Concat(common, flags)
 }
 
-// planJob returns the job that mp train would run.
-func planJob(t *testing.T, data string, flags ...string) job.Spec {
+// planTinyJob returns the job that mp train would run.
+func planTinyJob(t *testing.T, data string, flags ...string) job.Spec {
 	t.Helper()
 	var plan struct{ Job job.Spec }
 	cmdtest.RunJSON(t, &plan, listTinyFlags(data, append(flags, "--dry-run")...)...)
@@ -42,7 +42,7 @@ func TestTestSplitNeverSelects(t *testing.T) {
 		"--seed=0": job.ValTest, "--early-stop=2": job.ValHeldOut, "--best-metric=macro-f1": job.ValHeldOut, "--val-split=none": job.ValTest,
 	} {
 		t.Run(flag, func(t *testing.T) {
-			if got := planJob(t, data, flag).ValRole; got != want {
+			if got := planTinyJob(t, data, flag).ValRole; got != want {
 				t.Errorf("the validation images are %q, want %q", got, want)
 			}
 		})
@@ -80,7 +80,7 @@ func TestInitTakesTheBestWeights(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got := planJob(t, data, append(c.flags, "--job", file)...).Init; got != best {
+			if got := planTinyJob(t, data, append(c.flags, "--job", file)...).Init; got != best {
 				t.Errorf("got %s, want %s", got, best)
 			}
 		})
@@ -107,7 +107,7 @@ func TestDirectedClassesAreNotMirrored(t *testing.T) {
 
 	for flag, want := range map[string]bool{"--seed=0": false, "--flip": true, "--recipe=rice2020": true} {
 		t.Run(flag, func(t *testing.T) {
-			if got := planJob(t, data, flag).Flip; got != want {
+			if got := planTinyJob(t, data, flag).Flip; got != want {
 				t.Errorf("got flip %t, want %t", got, want)
 			}
 		})
@@ -115,7 +115,7 @@ func TestDirectedClassesAreNotMirrored(t *testing.T) {
 	t.Run("resumed", func(t *testing.T) {
 		runs := t.TempDir()
 		first := cmdtest.Train(t, listTinyFlags(data, "--json", "--runs", runs, "--epochs=1")...)
-		if planJob(t, data, "--resume", first.Directory).Flip {
+		if planTinyJob(t, data, "--resume", first.Directory).Flip {
 			t.Error("the resumed run mirrors")
 		}
 	})
@@ -148,7 +148,7 @@ func TestCopiesAreHeldOutTogether(t *testing.T) {
 			}
 
 			counts := map[int]int{}
-			for word := range strings.FieldsSeq(planJob(t, data, flags...).HeldOutIDs) {
+			for word := range strings.FieldsSeq(planTinyJob(t, data, flags...).HeldOutIDs) {
 				var id int
 				if _, err := fmt.Sscan(word, &id); err != nil {
 					t.Fatal(err)

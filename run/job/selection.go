@@ -40,9 +40,9 @@ func (s Spec) ExplainLastIsBest() string {
 	case hasRobustObjective && s.BestMetric == "":
 		return "no --adv-watch-images measure robustness"
 	case s.ValRole == ValTest:
-		return "the run validates on the test split; see --val-split"
+		return "validation uses the test split"
 	case s.ValRole == ValTrained:
-		return "the run validates on training images; see --val-split"
+		return "validation uses training images"
 	}
 	return ""
 }

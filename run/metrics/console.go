@@ -292,7 +292,7 @@ func (c *Console) summaryBox(s Summary) string {
 		lines = append([]string{"best by      validation loss, " + formatLoss(s.SelectionLoss)}, lines...)
 	}
 	if hasValue := s.SelectionLoss > 0 || len(s.ClassMetric.List()) > 0; !hasValue && s.Selection != "" {
-		lines = append(strings.Split("best by      "+strings.Replace(s.Selection, ", because ", "\nbecause      ", 1), "\n"), lines...)
+		lines = append([]string{"best by      " + s.Selection}, lines...)
 	}
 	title = plain.Escape(title)
 	lines = append(s.robustLines(), lines...)

@@ -119,7 +119,7 @@ func (v Validation) DescribeSelection(spec job.Spec) (text string, usesValidatio
 	metric := "top-1 accuracy"
 	switch {
 	case spec.ExplainLastIsBest() != "":
-		return "taking the last epoch, because " + spec.ExplainLastIsBest(), false
+		return "taking the last epoch, since " + spec.ExplainLastIsBest(), false
 	case v.Robust != nil && v.Robust.Images > 0:
 		attack := strings.Join(strings.Fields(v.Robust.Attack+" "+v.Robust.Norm+" "+v.Robust.Eps), " ")
 		return fmt.Sprintf("accuracy under %s on %d held-out training images", cmp.Or(attack, "attack"), v.Robust.Images), false
