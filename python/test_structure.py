@@ -109,7 +109,7 @@ class Case(unittest.TestCase):
 
     def train(self, options: str = "", name: str = "run") -> dict[str, Tensor]:
         self.mp(f"{TRAIN} {ONE_UPDATE} --name {name} {options}")
-        self.mp(f"checkpoint convert {name} {name}.pth")
+        self.mp(f"checkpoint convert {name} {name}.pth --weights raw")
         return torch.load(f"{name}.pth")["state_dict"]
 
     def check_update(self, net: nn.Module, got: dict[str, Tensor]) -> None:
@@ -365,7 +365,7 @@ class Seeds(Case):
         self.mp(f"{TRAIN} {ONE_UPDATE} --job grid.yaml")
         for seed in 2, 7:
             (run,) = pathlib.Path("runs").glob(f"*seed{seed}*")
-            self.mp(f"checkpoint convert {run} {seed}.pth")
+            self.mp(f"checkpoint convert {run} {seed}.pth --weights raw")
             torch.manual_seed(seed)
             np.random.seed(seed)
             self.check_update(build_partly_pretrained(), torch.load(f"{seed}.pth")["state_dict"])

@@ -59,7 +59,7 @@ func TestStagesGiveTheWeightsOfSeparateCommands(t *testing.T) {
 	first := cmdtest.Train(t, append(f.write(t, common+"seed: 5"), "--epochs", "4", "--lr", "0.05", "--keep-checkpoints", "9", "--name", "by-hand")...).Directory
 	tuned := cmdtest.Train(t, "train", f.data, "--resume", filepath.Join(first, "checkpoints", "update-00000003"),
 		"--adversarial", "pgd", "--adv-steps", "2", "--adv-watch-images", "0", "--runs", f.runs, "--http", "none", "--json").Directory
-	restarted := cmdtest.Train(t, append(f.write(t, common+"seed: 5"), "--init", first)...).Directory
+	restarted := cmdtest.Train(t, append(f.write(t, common+"seed: 5"), "--init", filepath.Join(first, "checkpoints", "update-00000012"))...).Directory
 
 	const firstStage = common + "grid: {seed: [5]}\nstages:\n- {name: first, epochs: 4, lr: 0.05}\n"
 	const allStages = firstStage + "- {from-epoch: 1, adversarial: pgd, adv-steps: 2, adv-watch-images: 0}\n- {init: first}"

@@ -22,7 +22,7 @@ var studyMethods = []string{
 }
 
 func (s *study) train() error {
-	flags := "--name=study --epochs=3 --batch-size=8 --shards=1 --threads=1 --device=cpu --pictures=false --adv-eps=2/255 --adv-watch-images=0 "
+	flags := "--name=study --epochs=3 --batch-size=8 --shards=1 --threads=1 --device=cpu --pictures=false --adv-eps=2/255 --adv-watch-images=0 --best-metric=top1 "
 	args := append(strings.Fields(flags+studyMethods[0]), s.path("images"), "--model="+s.path(modelFile), fmt.Sprint("--seed=", s.r.IntN(100)))
 	return s.finishTraining(args...)
 }
