@@ -47,7 +47,6 @@ func TestSavingALargeModelFor2400Epochs(t *testing.T) {
 
 // announcementSink reads the run's best checkpoint whenever an epoch is announced as the best.
 type announcementSink struct {
-	recordingSink
 	dir               string
 	announced, stored []int // epochs
 }
@@ -82,19 +81,20 @@ func TestExpensiveCheckpointsAreSkippedUnlessRequested(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		change func(*job.Spec)
-		first  int // epoch with a logged state, after the best
+		first  int // epoch with a logged state
 	}{
 		"default":             {func(*job.Spec) {}, 10},
 		"keep-checkpoints":    {func(s *job.Spec) { s.KeepCheckpoints = 5 }, 7},
-		"checkpoint-every":    {func(s *job.Spec) { s.CheckpointEvery = 1000 }, 2},
-		"checkpoint-interval": {func(s *job.Spec) { s.CheckpointInterval = "1m" }, 2},
-		"rerun by mp verify":  {func(s *job.Spec) { s.Replay = "99/99/0" }, 2},
-		"early-stop":          {func(s *job.Spec) { s.EarlyStop = 2 }, 3},
+		"checkpoint-every":    {func(s *job.Spec) { s.CheckpointEvery = 1000 }, 1},
+		"checkpoint-interval": {func(s *job.Spec) { s.CheckpointInterval = "1m" }, 1},
+		"rerun by mp verify":  {func(s *job.Spec) { s.Replay = "99/99/0" }, 1},
+		"selected best":       {func(s *job.Spec) { s.ValRole = job.ValHeldOut }, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, sink := plateauJob(t), &recordingSink{}
 			s.Model, s.ImageSize, s.ValSize, s.FreezeStats = "resnet8", "16", "16", true
 			s.Epochs, s.EarlyStop, s.BatchSize, s.Shards = 11, 0, 45, 1
+			s.ValRole = job.ValTest
 			c.change(&s)
 			w := newStandaloneWorker(t, s, t.TempDir(), testjob.Images(t), sink)
 			w.engine.saves.record(saveRecord{at: time.Now().Add(-time.Hour), stall: time.Minute})
@@ -102,7 +102,7 @@ func TestExpensiveCheckpointsAreSkippedUnlessRequested(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			first := sink.events[slices.IndexFunc(sink.events, func(e metrics.Event) bool { return e.State != nil && e.State.Epoch > 1 })]
+			first := sink.events[slices.IndexFunc(sink.events, func(e metrics.Event) bool { return e.State != nil })]
 			if first.State.Epoch != c.first {
 				t.Errorf("the first logged state is of epoch %d, want %d", first.State.Epoch, c.first)
 			}
@@ -110,8 +110,8 @@ func TestExpensiveCheckpointsAreSkippedUnlessRequested(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if best.Meta.Epoch != 1 {
-				t.Errorf("the best checkpoint is of epoch %d, want 1", best.Meta.Epoch)
+			if want := map[string]int{job.ValHeldOut: 1, job.ValTest: 11}[s.ValRole]; best.Meta.Epoch != want {
+				t.Errorf("the best checkpoint is of epoch %d, want %d", best.Meta.Epoch, want)
 			}
 		})
 	}

@@ -92,14 +92,11 @@ func TestCSVFilesKeepNumericClassNames(t *testing.T) {
 			t.Fatalf("%v: %s", args, stderr)
 		}
 	}
-	// Programs already read the unescaped names from the last four files.
-	for name, escaped := range map[string]bool{
-		"p": true, "m": true, "classes": true, "fgsm-classes": false, "images": false, "confusion": false, "predictions": false,
-	} {
+	for _, name := range []string{"p", "m", "classes", "fgsm-classes", "images", "confusion", "predictions"} {
 		cells := slices.Concat(readCSV(t, filepath.Join(out, name+".csv"))...)
 		for _, class := range []string{"-1", "007", "3-9"} {
-			if slices.Contains(cells, class) == escaped || slices.Contains(cells, "'"+class) != escaped {
-				t.Errorf("%s.csv: want %s escaped: %v, got %q", name, class, escaped, cells)
+			if !slices.Contains(cells, class) {
+				t.Errorf("%s.csv lacks the class %s: %q", name, class, cells)
 			}
 		}
 	}

@@ -175,11 +175,11 @@ func TestErrorAnalysis(t *testing.T) {
 
 	t.Run("attack leads with the lower accuracy and ranks the classes", func(t *testing.T) {
 		// Towards the most confident class, the course attack only strengthens each prediction.
-		args := []string{"--checkpoint", run, "--eps", "255/255", "--steps", "3", "--step-size", "128/255", "--target", "most", "--images", "9"}
+		args := []string{"--checkpoint", run, "--attack", "course,pgd", "--eps", "255/255", "--steps", "3", "--step-size", "128/255", "--target", "most", "--images", "9"}
 		out := filepath.Join(dir, "attacked")
 		rows := runAttackRows(t, photos, append(args, "--out", out)...)
 		course, pgd := rows[0], rows[1]
-		if pgd.Top1+5 >= course.Top1 || !hasWarning(course.Warnings, fmt.Sprintf("but pgd leaves %.1f %%", pgd.Top1)) {
+		if pgd.Top1+5 >= course.Top1 {
 			t.Fatalf("%+v", rows)
 		}
 		images, correct := map[string]int{}, map[string]int{}

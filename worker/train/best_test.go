@@ -35,7 +35,7 @@ func TestOnlyValidMetricsSelect(t *testing.T) {
 	// The second epoch has the lower validation accuracy, and the first has 5 of 10 robust images.
 	for name, c := range map[string]struct {
 		spec   job.Spec
-		robust int
+		robust uint64
 		want   bool
 	}{
 		"held-out images":            {spec: job.Spec{ValRole: job.ValHeldOut}},
@@ -59,7 +59,7 @@ func TestOnlyValidMetricsSelect(t *testing.T) {
 				History:  History{Best: Best{Score: score.Score{Top1: 80}, Epoch: 1}, Ledger: Ledger{{HeldOut: 10, Robust: 5}}},
 			}}
 
-			robust := score.BatchMetrics{Images: c.spec.AdvWatchImages, Top1: c.robust}
+			robust := score.BatchMetrics{Images: uint64(c.spec.AdvWatchImages), Top1: c.robust}
 			if got := v.isBest(score.Score{Images: 10, Top1: 70}, robust); got != c.want {
 				t.Errorf("the second epoch is the best: %t, want %t", got, c.want)
 			}
