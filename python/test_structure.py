@@ -382,7 +382,7 @@ class Seeds(Case):
         options: dict[str, Any] = {"epochs": 1, "lr": 1e-12, "ema": 0, "mean": 0, "std": 1, "threads": 1, "quiet": True}
         grid: Any = mp_trainer.train(data, build, job="grid.yaml", workers=1, http="none", **options)
         for run in grid["runs"]:
-            torch.manual_seed(run["seed"])
+            torch.manual_seed(int(run["values"]["seed"]))
             want = build().state_dict()["1.weight"]
             torch.testing.assert_close(mp_trainer.load(run).state_dict()["1.weight"], want)
 

@@ -29,7 +29,6 @@ type Result struct {
 type RunStatus struct {
 	Name      string            `json:"name"`
 	Values    map[string]string `json:"values"` // those that the grid sets
-	Seed      uint64            `json:"seed"`
 	State     string            `json:"state"`
 	Attacks   int               `json:"attacks"`             // number of finished ones
 	Job       string            `json:"job,omitempty"`       // on a cluster
@@ -49,7 +48,6 @@ func (g *Grid) buildResult() *Result {
 				r.Attacks = append(r.Attacks, text)
 			}
 		}
-		c.status.Seed = c.plan.Spec.Seed
 		c.status.MissingAttacks = len(c.attacks) - c.status.Attacks
 		if c.parent != nil {
 			c.status.Parent = c.parent.status.Name

@@ -87,11 +87,14 @@ def add_training_inputs(call: Call, data: Any, model: Any) -> None:
 
 def _list_seeds(call: Call) -> list[int]:
     """Returns the seed of the job, or those of its grid."""
+    seed = int(call.options.get("seed", os.environ.get("MP_SEED") or 0))
     if "job" not in call.options:
-        return [int(call.options.get("seed", os.environ.get("MP_SEED") or 0))]
+        return [seed]
     options = {name: value for name, value in call.options.items() if name not in METHOD_OPTIONS}
     plan = call.run("train", options | {"dry_run": True, "quiet": True})
-    return sorted({run["seed"] for run in plan["runs"]} if "grid" in plan else {plan["job"]["seed"]})
+    if "grid" not in plan:
+        return [plan["job"]["seed"]]
+    return sorted({int(run["values"].get("seed", seed)) for run in plan["runs"]})
 
 
 def name_class_weights(call: Call, weights: Any) -> Mapping[Any, float]:
