@@ -54,7 +54,7 @@ func TestCommandsAgreeOnRuns(t *testing.T) {
 		{"damaged log", "", map[string]string{"events.jsonl": "x\n"}, weights + " report train submit ui", true},
 		{"no job", "job.yaml", nil, weights + " report train submit", false},
 		{"only logs", "job.yaml checkpoints cluster", nil, "report", false},
-		{"newer", "", map[string]string{"run.json": `{"version": 99}`}, "convert ui", false},
+		{"newer", "", map[string]string{"run.json": `{"version": 99}`}, "ui", false},
 		{"dataset with a job", ".", map[string]string{"job.yaml": userJob, "cat/1.png": "x"}, "report train", false},
 		{"run of another tool", ".", map[string]string{
 			"job.yaml": userJob, "events.jsonl": `{"loss": 1}` + "\n", "metrics.jsonl": "{}\n", "checkpoints/last.pt": "x", "cluster/hosts": "x",

@@ -35,7 +35,7 @@ func (b *builder) chooseWithheldRevisions() reading.Revisions {
 	}
 
 	isRecorded := reading.ListUnrecorded(b.Spec.ReadingRevisions)&reading.ReservedTest == 0
-	if !hasOwnValSplit(b.Spec) && !asksForSelection(b.Spec) && !isRecorded {
+	if !hasOwnValSplit(b.Spec) && !needsValidationImages(b.Spec) && !isRecorded {
 		without |= reading.ReservedTest
 	}
 	return without

@@ -15,6 +15,9 @@ import (
 // asksForSelection reports whether a job needs images that may select its best checkpoint.
 func asksForSelection(s job.Spec) bool { return s.EarlyStop > 0 || s.BestMetric != "" }
 
+// needsValidationImages reports whether such a job lacks the images of --adv-watch-images, which would select instead.
+func needsValidationImages(s job.Spec) bool { return asksForSelection(s) && s.AdvWatchImages == 0 }
+
 // recordValRole sets Spec.ValRole, unless the job continues or repeats one that lacks it. root is nil if there are no image files.
 func (b *builder) recordValRole(root *layout.Root) {
 	s := &b.Spec
