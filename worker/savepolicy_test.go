@@ -3,6 +3,7 @@ package worker
 import (
 	"context"
 	"errors"
+	"os"
 	"slices"
 	"testing"
 	"time"
@@ -44,6 +45,38 @@ func TestSavingALargeModelFor2400Epochs(t *testing.T) {
 	}
 }
 
+// announcementSink reads the run's best checkpoint whenever an epoch is announced as the best.
+type announcementSink struct {
+	dir               string
+	announced, stored []int // epochs
+}
+
+func (s *announcementSink) Emit(e metrics.Event) {
+	if e.Validation == nil || !e.Validation.Best {
+		return
+	}
+	header, _ := checkpoint.ReadHeader(os.DirFS(s.dir), checkpoint.WeightsBest) // epoch 0 if there is none
+	s.announced = append(s.announced, e.Validation.Epoch)
+	s.stored = append(s.stored, header.Meta.Epoch)
+}
+
+func TestBestWeightsAreStoredBeforeTheyAreAnnounced(t *testing.T) {
+	t.Parallel()
+	s := plateauJob(t)
+	s.Model, s.ImageSize, s.ValSize = "resnet8", "16", "16"
+	s.Epochs, s.EarlyStop, s.BatchSize, s.Shards = 11, 2, 45, 1
+	sink := &announcementSink{dir: t.TempDir()}
+	w := newStandaloneWorker(t, s, sink.dir, testjob.Images(t), sink)
+	w.engine.saves.record(saveRecord{at: time.Now().Add(-time.Hour), stall: time.Minute})
+	if _, err := w.Run(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+
+	if len(sink.announced) == 0 || !slices.Equal(sink.stored, sink.announced) {
+		t.Errorf("epochs %v were announced while %v were stored", sink.announced, sink.stored)
+	}
+}
+
 func TestExpensiveCheckpointsAreSkippedUnlessRequested(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -55,12 +88,13 @@ func TestExpensiveCheckpointsAreSkippedUnlessRequested(t *testing.T) {
 		"checkpoint-every":    {func(s *job.Spec) { s.CheckpointEvery = 1000 }, 1},
 		"checkpoint-interval": {func(s *job.Spec) { s.CheckpointInterval = "1m" }, 1},
 		"rerun by mp verify":  {func(s *job.Spec) { s.Replay = "99/99/0" }, 1},
-		"early-stop":          {func(s *job.Spec) { s.EarlyStop = 2 }, 3},
+		"selected best":       {func(s *job.Spec) { s.ValRole = job.ValHeldOut }, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, sink := plateauJob(t), &recordingSink{}
 			s.Model, s.ImageSize, s.ValSize, s.FreezeStats = "resnet8", "16", "16", true
 			s.Epochs, s.EarlyStop, s.BatchSize, s.Shards = 11, 0, 45, 1
+			s.ValRole = job.ValTest
 			c.change(&s)
 			w := newStandaloneWorker(t, s, t.TempDir(), testjob.Images(t), sink)
 			w.engine.saves.record(saveRecord{at: time.Now().Add(-time.Hour), stall: time.Minute})
@@ -76,8 +110,8 @@ func TestExpensiveCheckpointsAreSkippedUnlessRequested(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if best.Meta.Epoch != 1 {
-				t.Errorf("the best checkpoint is of epoch %d, want 1", best.Meta.Epoch)
+			if want := map[string]int{job.ValHeldOut: 1, job.ValTest: 11}[s.ValRole]; best.Meta.Epoch != want {
+				t.Errorf("the best checkpoint is of epoch %d, want %d", best.Meta.Epoch, want)
 			}
 		})
 	}

@@ -9,6 +9,7 @@ import (
 	"mp/data/layout"
 	"mp/data/layout/reading"
 	"mp/data/pack"
+	"mp/data/symmetry"
 	"mp/internal/fspath"
 	"mp/internal/host"
 	"mp/protocol/mppb"
@@ -33,6 +34,7 @@ func (b *builder) openDataset(ctx context.Context) error {
 	isLocal := b.Request.Local != nil || b.Request.Data != "" || dataExists
 	if !isLocal {
 		b.forgetClassNumbers()
+		b.recordValRole(nil)
 		return b.identifyRemoteDataset()
 	}
 
@@ -44,6 +46,7 @@ func (b *builder) openDataset(ctx context.Context) error {
 
 	b.PacksOnly = root == nil
 	b.recordClassNumbers(root)
+	b.recordValRole(root)
 	b.noteSkippedImages()
 	b.fitToDataset()
 	b.warnOfRunsInDataset()
@@ -64,8 +67,14 @@ func (b *builder) openDataset(ctx context.Context) error {
 	if b.listed != nil {
 		return b.checkExtraDataExists()
 	}
+	if err := b.chooseFlip(ctx); err != nil {
+		return err
+	}
 	if err := b.openExtraData(ctx); err != nil {
 		return err
+	}
+	if root != nil {
+		b.groups = root.Groups()
 	}
 	b.DataID = identifyDataset(b.Data, b.Spec.Data)
 	return b.warnOfTrainedValidation(ctx, root)
@@ -223,15 +232,17 @@ func (b *builder) fitToDataset() {
 	}
 }
 
-// groupHeldOutVersions is the stage of Prepare that sets Spec.HoldOutVersions, unless a run that is resumed or repeated
-// must keep its held-out images.
-func (b *builder) groupHeldOutVersions(context.Context) error {
-	earlier, isRepeated := b.findEarlierJob()
-	keepsHeldOut := isRepeated && !b.hasOtherDataset && earlier.AdvWatchImages > 0
-	if !keepsHeldOut {
-		b.Spec.HoldOutVersions = true
+// chooseFlip turns the default mirroring of a new job off if the classes depend on direction.
+func (b *builder) chooseFlip(ctx context.Context) error {
+	if _, isRepeated := b.findEarlierJob(); isRepeated || !b.Spec.LeavesFlipOpen() {
+		return nil
 	}
-	return nil
+	isDirected, err := symmetry.DependsOnDirection(ctx, b.Data.Train)
+	if isDirected {
+		b.Spec.Flip = false
+		b.addNote(job.NoFlipNote)
+	}
+	return err
 }
 
 // shrinkHoldOut lowers the number of held-out images, --adv-watch-images, to a tenth of the images

@@ -30,6 +30,20 @@ func (m *Method) UsesTeacherLogits() bool {
 	})
 }
 
+// TrainsHead reports whether the loss depends on more of s.net than its features.
+func (m *Method) TrainsHead() bool {
+	nodes := m.program.Nodes
+	isNet := func(i int) bool { return nodes[i].Op == opNet }
+	for i, use := range gradientUses(nodes, Training) {
+		n := nodes[i]
+		passesGradient := use&forUpdate != 0 && n.Op != "detach"
+		if passesGradient && n.Op != opFeatures && slices.ContainsFunc(n.Inputs, isNet) {
+			return true
+		}
+	}
+	return false
+}
+
 // UsesNetFeatures reports whether the method reads the features of s.net.
 func (m *Method) UsesNetFeatures() bool { return m.readsFeaturesOf(opNet) }
 

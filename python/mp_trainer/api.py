@@ -45,7 +45,7 @@ if TYPE_CHECKING:
 @shorten_tracebacks
 def train(
     data: Data | None = None,
-    model: Path | nn.Module | None = None,
+    model: Path | nn.Module | Callable[[], nn.Module] | None = None,
     *,
     val_data: Data | None = None,
     name: str | None = None,
@@ -71,6 +71,8 @@ def train(
     **options: Option,
 ) -> Run:
     """Trains a built-in model, a Hugging Face model or a copy of a module, and shows progress.
+
+    If model is a class or a function that builds a module, the seed also determines the initial weights.
 
     load returns the trained module, and history its curves. data is a path, a pair (images, labels), a Dataset or a
     Hugging Face dataset; data in memory is stored next to the runs. The result's local paths are absolute.
@@ -149,8 +151,8 @@ def predict(
     """Returns the most likely classes of image files, the images in a folder, Pillow images, tensors, arrays or a
     dataset: five, or top=K, or all with top=0.
 
-    Unreadable images are left out with a warning, unless none is readable. A Pillow image is named after its file, or
-    else "<image N>" by its position, like any other image in memory.
+    There is one entry for each image. That of an unreadable one has an "error" and no labels, unless none is readable.
+    A Pillow image is named after its file, or else "<image N>" by its position, like any other image in memory.
     """
     options |= {"top": top, "val_size": val_size, "mean": mean, "std": std}
     with start_call("inference", options, batch_size=batch_size, device=device, quiet=quiet) as call:
@@ -161,16 +163,23 @@ def predict(
         call.arguments = arguments.paths
         if others is not None:
             call.add_data(others, has_labels=False)
-        if not call.arguments:
-            raise InputError("\n".join(["mp predict: there is no readable image", *arguments.skipped]))
+        if not call.arguments or arguments.has_only_errors:
+            raise InputError("\n".join(["mp predict: there is no readable image", *arguments.errors.values()]))
         call.add_models(model)
         result = call.run("predict", is_usable=lambda partial: bool(partial["images"]))
 
-    predictions = Predictions(map(_name_by_position if call.stored else arguments.restore_name, result["images"]))
-    predictions.skipped = arguments.skipped + result["skipped"]
-    if predictions.skipped:
-        total = len(predictions) + len(predictions.skipped)
-        warn(f"skipped {len(predictions.skipped)} of {total} images (see .skipped), such as {predictions.skipped[0]}")
+    rows = result["images"]
+    skipped = []
+    for unread, reason in zip(result.get("skipped_inputs", []), result["skipped"], strict=True):
+        skipped.append(arguments.errors.get(unread["image"], reason))
+        empty: dict[str, list[Any]] = {"labels": [], "classes": [], "probabilities": []}
+        index = unread.pop("index")
+        rows.insert(index, unread | empty | {"error": skipped[-1]})
+
+    predictions = Predictions(map(_name_by_position if call.stored else arguments.restore_name, rows))
+    predictions.skipped = skipped
+    if skipped:
+        warn(f"skipped {len(skipped)} of {len(rows)} images (see .skipped), such as {skipped[0]}")
     return predictions
 
 
@@ -222,10 +231,9 @@ def attack(
 ) -> Attacks:
     """Measures robust accuracy in percent on 500 images, and returns a row for each attack and eps.
 
-    By default, the course's weak attack is followed by PGD. benchmark has the defaults of RobustBench instead.
+    The default attack is "fast". eps is in pixel values from 0 to 1; it and norm default to those of a run's training.
 
-    Without data, a run is attacked on its own dataset. Pass eps as a string such as "8/255" for pixel values: with
-    the default attacks, a number is in the course's normalized units. For a union of threat models, pass lists, as in
+    Without data, a run is attacked on its own dataset. For a union of threat models, pass lists, as in
     norm=["linf", "l2", "l1"], eps=["8/255", 0.5, 12].
 
     An attack or the loss can be your own function of a Shard. In a list of attacks, ("apgd", function) is APGD with
@@ -238,8 +246,6 @@ def attack(
         call.add_models(model)
         given = call.options | {"attack": attack, "loss": loss, "hyperparameters": hyperparameters}
         result = call.run("attack", attack_flags(given, call.scratch, lambda flags: call.run("attack", flags)))
-    if eps is not None and "/" not in str(eps):
-        _warn_of_course_units(result["rows"])
 
     rows = Attacks(result["rows"])
     rows.worst_cases = result.get("worst_cases", [])
@@ -271,16 +277,3 @@ def _name_by_position(row: Any) -> Any:
     """Returns the row of an image in memory without its temporary name."""
     index = int(re.findall(r"\d+", row["image"])[-1])
     return row | {"image": f"<image {index}>", "path": f"<image {index}>", "index": index}
-
-
-def _warn_of_course_units(rows: Sequence[Mapping[str, Any]]) -> None:
-    for row in rows:
-        settings = row["settings"]
-        pixels_per_unit = max(settings.get("surrogate", settings)["std"])
-        if row["unit"] == "normalised" and pixels_per_unit != 1:
-            warn(
-                f"eps={row['eps']:.4g} is in the course's normalised units, which is "
-                f"{255 * row['eps'] * pixels_per_unit:.1f}/255 in pixels: for pixel values, pass the string "
-                f'eps="{255 * row["eps"]:.4g}/255", name an attack such as attack="fast", or call benchmark'
-            )
-            return

@@ -50,6 +50,10 @@ type Spec struct {
 	StopOnPlateau bool `yaml:"stop-on-plateau,omitempty" json:"stop-on-plateau,omitempty"`
 	// TiesByLoss selects the lower validation loss among epochs of equal accuracy. Jobs of releases up to b4f0a12 lack it.
 	TiesByLoss bool `yaml:"ties-by-loss,omitempty" json:"ties-by-loss,omitempty"`
+	// ValRole is what the validation images are; see ValHeldOut. Jobs of releases up to 4cec4eef lack it, and always select by them.
+	ValRole string `yaml:"val-role,omitempty" json:"val-role,omitempty"`
+	// Objective is what a training method optimizes, unless that is the clean accuracy; see ObjectiveRobust.
+	Objective string `yaml:"objective,omitempty" json:"objective,omitempty"`
 	// MethodStart is the first epoch, from 1, that the current method trained in a run that was resumed with another one.
 	// No earlier epoch can be the best. Jobs of releases up to a38c6559 lack it.
 	MethodStart int `yaml:"method-start,omitempty" json:"method-start,omitempty"`
@@ -93,6 +97,8 @@ type Spec struct {
 	RevisedReading bool `yaml:"revised-reading,omitempty" json:"revised-reading,omitempty"`
 	// HoldOutVersions keeps the versions of a photo together among the images of AdvWatchImages.
 	HoldOutVersions bool `yaml:"hold-out-versions,omitempty" json:"hold-out-versions,omitempty"`
+	// HeldOutIDs lists the images of AdvWatchImages, separated by spaces. It is empty unless the dataset has groups or copies.
+	HeldOutIDs string `yaml:"held-out-ids,omitempty" json:"held-out-ids,omitempty"`
 	// ReadingRevisions lists the later corrections that apply to the dataset; see reading.Revisions.
 	ReadingRevisions string `yaml:"reading-revisions,omitempty" json:"reading-revisions,omitempty"`
 	// ClassNumbers lists the numeric label of each class, as in 1-4,7. It is empty unless the dataset names numeric labels.

@@ -87,6 +87,11 @@ func imageOptions() []Option {
 			traits: NotInFingerprint | NotAChange,
 		},
 		{
+			Name: "held-out-ids", Field: func(s *Spec) any { return &s.HeldOutIDs }, Hidden: true, Optional: true,
+			Help:   "the images of --adv-watch-images, if the dataset has groups or copies",
+			traits: NotInFingerprint | NotAChange,
+		},
+		{
 			Name: "channels", Field: func(s *Spec) any { return &s.Channels }, Hidden: true,
 			Help: "number of input channels",
 		},
@@ -167,8 +172,9 @@ func imageOptions() []Option {
 		},
 		{
 			Name: "flip", Field: func(s *Spec) any { return &s.Flip },
-			Help: "let the augmentation mirror images; use --flip=false for text, digits, arrows or other images whose class " +
-				"depends on direction",
+			Help: "let the augmentation mirror images; it is turned off if a test finds that the classes depend on direction, " +
+				"as those of digits and arrows do",
+			traits: DefaultFromInput,
 		},
 		{
 			Name: "antialias", Field: func(s *Spec) any { return &s.Antialias }, Optional: true,

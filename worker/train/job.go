@@ -1,8 +1,11 @@
 package train
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"strconv"
+	"strings"
 
 	"mp/attack"
 	"mp/attack/method"
@@ -11,6 +14,7 @@ import (
 	"mp/data/input"
 	"mp/data/layout/reading"
 	"mp/data/pack"
+	"mp/data/symmetry"
 	"mp/internal/arithmetic"
 	"mp/internal/sharding"
 	"mp/model/optim"
@@ -43,6 +47,7 @@ func newJob(c Config) (*Job, error) {
 		return nil, err
 	}
 	j.Spec.ArithmeticRevision = arithmetic.Revision
+	adaptToWorkersDataset(&j.Spec, c.Data)
 	j.shardChanges = j.Spec.RecordedShardChanges()
 	if t, v := len(c.Data.Train.Classes()), len(c.Data.Val.Classes()); t != v {
 		return nil, fmt.Errorf("train: %s has %d classes and %s has %d; pack both from the same folder: %w",
@@ -90,15 +95,46 @@ func newJob(c Config) (*Job, error) {
 	return j, j.method.CheckStateSize(classes, j.Sampler.DatasetLen())
 }
 
+// adaptToWorkersDataset makes the choices for which a job that was submitted without its dataset lacked the images.
+func adaptToWorkersDataset(s *job.Spec, d pack.Dataset) {
+	if s.Data != job.WorkersDataset || s.ValRole == "" { // jobs of earlier releases keep their options
+		return
+	}
+	if d.Val.HasTestNames() {
+		s.ValRole = job.ValTest
+	}
+	if s.LeavesFlipOpen() {
+		isDirected, _ := symmetry.DependsOnDirection(context.Background(), d.Train) // it is never canceled
+		s.Flip = !isDirected
+	}
+}
+
 // selectHeldOut returns the held-out images. The versions of a photo stay together, unless that would take a whole class.
 func selectHeldOut(j *Job) ([]int32, error) {
 	spec := &j.Spec
+	if ids := parseHeldOutIDs(spec.HeldOutIDs, j.Data.Train.Len()); len(ids) > 0 && len(ids) == spec.AdvWatchImages {
+		return ids, nil
+	}
 	if spec.HoldOutVersions && spec.AdvWatchImages > 0 && spec.GroupColumn != reading.None {
 		if heldOut, err := data.HoldOutGroups(j.Data.Train, spec.AdvWatchImages, j.Data.Train.GroupVersions()); err == nil {
 			return heldOut, nil
 		}
 	}
 	return data.HoldOut(j.Data.Train, spec.AdvWatchImages)
+}
+
+// parseHeldOutIDs parses job.Spec.HeldOutIDs. It returns nil unless they ascend within a dataset, which may have changed.
+func parseHeldOutIDs(text string, images int) (ids []int32) {
+	previous := -1
+	for word := range strings.FieldsSeq(text) {
+		id, err := strconv.Atoi(word)
+		if err != nil || id <= previous || id >= images {
+			return nil
+		}
+		ids = append(ids, int32(id))
+		previous = id
+	}
+	return ids
 }
 
 // newSampler returns the sampler over the training images that are not held out, and the extra data.
