@@ -1,11 +1,9 @@
 package cmd
 
 import (
-	"path/filepath"
+	"strings"
 	"testing"
 
-	"mp/data/layout"
-	"mp/data/layout/reading"
 	"mp/run/metrics"
 	"mp/test/cmdtest"
 )
@@ -15,15 +13,8 @@ import (
 // datasets without their packs, so each is read again.
 func TestReleasedRunsKeepTheirReading(t *testing.T) {
 	unpackRelease(t, "readings")
-	for name, isRevised := range map[string]bool{
-		"masks": true, "nested-copy": true, "letters": true, "flag-column": true, "parquet-split": true, "parquet-constant": true,
-		"constant-columns": false, "flat-test": false, // only unused fields and test images are read differently
-	} {
+	for name := range strings.FieldsSeq("masks nested-copy letters flag-column parquet-split parquet-constant constant-columns flat-test") {
 		t.Run(name, func(t *testing.T) {
-			root, err := layout.Open(t.Context(), filepath.Join("data", name), reading.Options{})
-			if got := err != nil || root.DiffersFromLegacy(); got != isRevised {
-				t.Errorf("a new run asks or reads it differently: got %t (%v), want %t", got, err, isRevised)
-			}
 			run := cmdtest.OnlyMatch(t, "runs/*[0-9]-"+name)
 			before := metrics.LastStart(run)
 			got := cmdtest.Train(t, "train", "--resume", run, "--epochs", "2", "--workers", "1", "--http", "none", "--json", "-q")

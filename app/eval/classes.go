@@ -96,16 +96,23 @@ func (s *Session) newClassMatcher() func(name string) bool {
 	}
 }
 
-// completeImageNetIndices gives a shard of ImageNet with numeric labels all 1,000 classes, if the first network has as many.
-func (s *Session) completeImageNetIndices() {
+// completeIndices gives numeric labels that lack the last classes all outputs of the first network, if that has no names
+// for them. For 1,000 outputs, the images must be ImageNet's, because its subsets renumber their classes.
+func (s *Session) completeIndices() {
 	c := s.dataset
-	lacksNumbers := len(c.classes) < imagenet.Classes && naming.ParseIndices(c.classes) != nil
-	if !lacksNumbers || s.Networks[0].Outputs() != imagenet.Classes || c.root.ImageNetIndices() == nil {
+	n := s.Networks[0]
+	if len(c.classes) >= n.Outputs() || naming.ParseIndices(c.classes) == nil {
 		return
 	}
 
-	c.classes = numberClasses(imagenet.Classes)
-	s.Images = c.relabel(s.Images)
+	areIndices := n.Classes == nil && slices.Equal(c.classes, numberClasses(len(c.classes)))
+	if n.Outputs() == imagenet.Classes {
+		areIndices = c.root.ImageNetIndices() != nil
+	}
+	if areIndices {
+		c.classes = numberClasses(n.Outputs())
+		s.Images = c.relabel(s.Images)
+	}
 }
 
 // dropAbsentClasses removes the dataset's classes that the first network lacks, if none of the images has one.
@@ -184,11 +191,7 @@ func (s *Session) rereadTrainingNumbers(ctx context.Context, spec job.Spec, root
 
 // reportAssumedNames reports if the dataset's numeric labels got their names from the training dataset.
 func (s *Session) reportAssumedNames() {
-	text, isWarning := s.dataset.root.DescribeAssumedNames()
-	switch {
-	case isWarning:
-		s.warn("%s: %s", s.dataset.dir, text)
-	case text != "":
+	if text := s.dataset.root.DescribeAssumedNames(); text != "" {
 		s.Note(s.dataset.dir + ": " + text)
 	}
 }

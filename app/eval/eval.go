@@ -39,7 +39,9 @@ type Host struct {
 	Version    string // of mp
 	OpenDevice func() (*ops.Device, error)
 	// opens the dataset in dir and lists its classes and images
-	OpenRoot    func(ctx context.Context, dir string, o reading.Options) (*layout.Root, error)
+	OpenRoot func(ctx context.Context, dir string, o reading.Options) (*layout.Root, error)
+	// returns the hash of the training pack that a job would get from root
+	HashPack    func(ctx context.Context, spec job.Spec, root *layout.Root) (string, error)
 	PackFolders func(dir string) []string // returns the folders that may hold a dataset's packs
 	Progress    func(title string, total int64) *metrics.Progress
 	Note        func(text string) // reports an automatic choice

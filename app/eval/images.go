@@ -107,6 +107,7 @@ type sourceDataset struct {
 	classes        []string
 	numbered       bool                           // the dataset defines the class indices
 	isTrainingData bool                           // one of the networks was trained on this dataset
+	recoveredErr   error                          // why root was recovered from a pack, which vouches only for the images that the run used
 	records        map[string][]*pack.SplitRecord // by run directory
 
 	folderNames miniplaces.FolderNames // set by adoptFolderNames
@@ -284,7 +285,7 @@ func (s *Session) openDataset(ctx context.Context, o Options) error {
 		s.Images = imagesOf(c.root, entries)
 		if !o.IndexedLabels {
 			s.adoptFolderNames(c.dir)
-			s.completeImageNetIndices()
+			s.completeIndices()
 			s.dropAbsentClasses()
 		} else if err := s.adoptOutputs(); err != nil {
 			return err

@@ -246,11 +246,6 @@ func (s *Session) warnOfTrainedImages(ctx context.Context, images []Image, kind 
 		if err != nil {
 			return err
 		}
-		root := s.dataset.root
-		isHeldOut := s.Split == string(data.Val) || s.Split == string(data.Test)
-		if isHeldOut && 2*count > len(images) && root != nil && root.DescribeContradiction() != "" {
-			return data.Errorf("open dataset %s: %s", s.dataset.dir, root.DescribeContradiction())
-		}
 		if count > 0 {
 			s.AddWarning(pack.DuplicatesWarning(count, len(images), kind, origin))
 		}

@@ -371,6 +371,7 @@ type Measurement struct {
 	NetworkInfo
 	Precision string `json:"precision,omitempty"`
 
+	LeftOut     int          `json:"left_out,omitempty"`   // the dataset's images that are in no split, and the unreadable ones
 	ImageList   string       `json:"image_list,omitempty"` // the file that selected the images
 	ClassSubset *ClassSubset `json:"class_subset,omitempty"`
 }
@@ -378,7 +379,12 @@ type Measurement struct {
 // Measurement describes the session for its result.
 func (s *Session) Measurement() Measurement {
 	s.warnOfFallbacks()
+	leftOut := len(s.Unreadable)
+	if s.dataset != nil && s.dataset.root != nil {
+		leftOut += s.dataset.root.CountSkipped()
+	}
 	return Measurement{
+		LeftOut:     leftOut,
 		Split:       s.Split,
 		Total:       s.Total,
 		SHA256:      s.SHA256,

@@ -11,6 +11,7 @@ import (
 
 	"mp/data"
 	"mp/data/layout"
+	"mp/data/layout/naming"
 	"mp/data/layout/reading"
 	"mp/run/job"
 )
@@ -84,12 +85,14 @@ func (s *Session) chooseSplit(ctx context.Context, split data.Split, explicit re
 	}
 
 	switch {
+	case c.recoveredErr != nil && (split == data.Test || split == data.All):
+		return split, c.recoveredErr
 	case split != "":
 		return split, nil
 	case c.isTrainingData || c.root.HasValidation():
 		s.offerTestSplit()
 		return data.Val, nil
-	case c.root.Revisions()&reading.ReservedTest != 0:
+	case s.HasTestSplit() && recordedOptions(first).ReservesTest():
 		return data.Test, nil
 	case first.Data == "":
 		s.Note(fmt.Sprintf("%s has no validation split: using all images; if mp trained the model on this dataset, --split val selects the held-out images",
@@ -122,95 +125,59 @@ func (s *Session) restoreValidationSplit(ctx context.Context, explicit reading.C
 	}
 }
 
-// openForJob opens the session's dataset for the first network's job. Only the run's own dataset keeps the run's reading, also if
-// it was moved with its packs. A job records only the revisions that its dataset needed, which says nothing about another.
+// openForJob opens the session's dataset for the first network's job. Only the run's own dataset keeps the run's conventions.
 func (s *Session) openForJob(ctx context.Context, spec job.Spec, explicit reading.Choices) (*layout.Root, error) {
-	if sameFile(spec.Data, s.dataset.dir) {
-		return s.openOwnDataset(ctx, spec, explicit)
-	}
-
-	current := reading.NamedTable | reading.ResolvedColumns
-	if spec.Data != "" { // otherwise inferAutomaticSplit decides
-		current |= reading.Stratified | reading.PhotoVersions
-	}
-	root, err := s.openWithJobChoices(ctx, addRevisions(spec, current), explicit)
-	isRevised := err != nil || root.Revisions()&reading.ListUnrecorded(spec.ReadingRevisions) != 0
-	if !isRevised || spec.Data == "" || s.Networks[0].readLastStart().TrainSHA256 == "" {
-		return root, err
-	}
-
-	if p := s.dataset.packs.openRunPack(s.Networks[0], s.dataset.dir, data.Train); p != nil {
-		if recorded, err := s.openWithJobChoices(ctx, spec, explicit); err == nil && p.HasEntriesOf(recorded) {
-			return recorded, nil
+	if !sameFile(spec.Data, s.dataset.dir) && spec.Data != "" { // without Data, inferAutomaticSplit decides
+		root, err := s.openWithJobChoices(ctx, withLegacy(spec, 0), explicit)
+		if err == nil || s.findRunPack(spec) == nil {
+			return root, err
 		}
 	}
-	return root, err
+	return s.openAsRun(ctx, spec, explicit)
 }
 
-// openOwnDataset repeats the reading of a job. If that fails, the dataset was edited, and may need rules that the job did not.
-func (s *Session) openOwnDataset(ctx context.Context, spec job.Spec, explicit reading.Choices) (*layout.Root, error) {
-	root, err := s.openWithJobChoices(ctx, spec, explicit)
-	if err == nil {
-		return root, nil
-	}
-
-	spec.RevisedReading = true
-	if root, revisedErr := s.openWithJobChoices(ctx, addRevisions(spec, reading.ResolvedColumns), explicit); revisedErr == nil {
-		return root, nil
-	}
-	return nil, err
-}
-
-// openAsTrainingData returns the session's dataset, split as the job would have split it. A copy keeps its
-// current labels, because it may have another table.
+// openAsTrainingData returns the session's dataset, split as the job would have split it.
 func (s *Session) openAsTrainingData(ctx context.Context, spec job.Spec, explicit reading.Choices) (*layout.Root, error) {
-	root := s.dataset.root
 	first := s.firstJob()
-	hasSameFlags := spec.ValSplit == first.ValSplit && spec.DatasetOverrides == first.DatasetOverrides
-	hasSameRecord := spec.ReadingRevisions == first.ReadingRevisions
-	isOwn := sameFile(spec.Data, s.dataset.dir)
-	if !isOwn {
-		spec = addRevisions(spec, root.Revisions()&reading.ResolvedColumns)
+	legacy, _ := reading.ParseRecord(spec.ReadingRevisions)
+	hasSameFlags := spec.ValSplit == first.ValSplit && spec.DatasetOverrides == first.DatasetOverrides && spec.ReadingRevisions == first.ReadingRevisions
+	isOpenAsOwn := sameFile(spec.Data, s.dataset.dir) && sameFile(first.Data, s.dataset.dir)
+	if hasSameFlags && (isOpenAsOwn || legacy == 0) {
+		return s.dataset.root, nil
 	}
-
-	isRevised := root.Revisions()&reading.ListUnrecorded(spec.ReadingRevisions) != 0
-	isOpenAsOwn := isOwn && sameFile(first.Data, s.dataset.dir)
-	if hasSameFlags && hasSameRecord && (isOpenAsOwn || !isRevised) {
-		return root, nil
-	}
-	if isOwn {
-		return s.openOwnDataset(ctx, spec, explicit)
-	}
-	return s.openWithJobChoices(ctx, spec, explicit)
+	return s.openAsRun(ctx, spec, explicit)
 }
 
-func addRevisions(spec job.Spec, more reading.Revisions) job.Spec {
-	spec.ReadingRevisions += " " + more.String()
+func withLegacy(spec job.Spec, legacy reading.Legacy) job.Spec {
+	_, prefersTest := reading.ParseRecord(spec.ReadingRevisions)
+	spec.ReadingRevisions = reading.FormatRecord(legacy, prefersTest)
 	return spec
+}
+
+// withModel returns o with the classes of the first network.
+func (s *Session) withModel(o reading.Options) reading.Options {
+	o.ModelClasses = s.Networks[0].Classes
+	o.IsModelClass = s.newClassMatcher()
+
+	// Numeric labels may be the positions of its outputs, unless its own classes are numbers without 0.
+	o.Legacy |= reading.LabelsFromZero
+	if naming.ParseIndices(o.ModelClasses) != nil && !o.IsModelClass("0") {
+		o.Legacy &^= reading.LabelsFromZero
+	}
+	return o
 }
 
 // openWithJobChoices opens the session's dataset. Choices are the flags that override a dataset's
 // layout. Those that explicit leaves unset come from the job spec, as far as they apply to this
 // dataset.
 func (s *Session) openWithJobChoices(ctx context.Context, spec job.Spec, explicit reading.Choices) (root *layout.Root, err error) {
-	o := recordedOptions(spec)
+	o := s.withModel(recordedOptions(spec))
 	recorded := o.Choices
 	isOwn := sameFile(spec.Data, s.dataset.dir)
 	isUnchanged := explicit.WithDefaults(recorded).RelativeTo(s.dataset.dir) == recorded
-	if !isOwn || !isUnchanged {
-		o.Mode = reading.Checked
-	}
-	if !isUnchanged || spec.Data == "" {
-		o.Without &^= reading.NamedTable | reading.ResolvedColumns
-	}
+	o.IsRecorded = isOwn && isUnchanged
 	if !isOwn {
-		o.Without &^= reading.ImageNetParts
 		o.ClassOfNumber = s.findTrainingNumbers()
-	}
-	o.ModelClasses = s.Networks[0].Classes
-	// For any other model, numeric labels may be the positions of its outputs.
-	if o.IsModelClass = s.newClassMatcher(); o.IsModelClass("1") && !o.IsModelClass("0") {
-		o.Without &^= reading.LabelsFromOne
 	}
 
 	candidates := []reading.Choices{recorded}
@@ -240,32 +207,29 @@ func (s *Session) openWithJobChoices(ctx context.Context, spec job.Spec, explici
 
 // recordedOptions returns the options with which a job has read its dataset.
 func recordedOptions(spec job.Spec) reading.Options {
-	return reading.Options{
-		ValSplit: spec.ValSplit, Choices: reading.Choices(spec.DatasetOverrides),
-		Mode: reading.RecordedMode(spec.RevisedReading), Without: reading.ListUnrecorded(spec.ReadingRevisions),
-	}
+	o := reading.Options{ValSplit: spec.ValSplit, Choices: reading.Choices(spec.DatasetOverrides), IsRecorded: true}
+	o.Legacy, o.PrefersTest = reading.ParseRecord(spec.ReadingRevisions)
+	return o
 }
 
 // inferAutomaticSplit returns root, or its stratified reading if n seems to have been trained on that.
 // Neither a converted file nor a job that got its packs from elsewhere records the rule.
 func (s *Session) inferAutomaticSplit(ctx context.Context, root *layout.Root, n Network, explicit reading.Choices) *layout.Root {
 	spec, hasJob := n.Job()
-	if root.WithheldRevisions()&reading.Stratified == 0 {
+	if root.HasValidation() || recordedOptions(spec).Legacy&reading.HashThreshold == 0 {
 		return root
 	}
 	p := s.dataset.packs.openRunPack(n, s.dataset.dir, data.Train)
 	if p != nil && p.HasEntriesOf(root) {
 		return root
 	}
-	spec = addRevisions(spec, reading.Stratified|root.Revisions()&reading.ResolvedColumns)
-	stratified, err := s.openWithJobChoices(ctx, spec, explicit)
+	stratified, err := s.openWithJobChoices(ctx, withLegacy(spec, 0), explicit)
 	if err != nil {
 		return root
 	}
-	if stratified.WithheldRevisions()&reading.LatestRevisions != 0 {
-		latest, err := s.openWithJobChoices(ctx, addRevisions(spec, reading.LatestRevisions), explicit)
-		if err == nil && (p == nil || p.HasEntriesOf(latest)) {
-			stratified = latest
+	if p != nil && !p.HasEntriesOf(stratified) {
+		if earlier, err := s.openWithJobChoices(ctx, withLegacy(spec, reading.SeparateVersions), explicit); err == nil {
+			stratified = earlier
 		}
 	}
 

@@ -7,7 +7,6 @@ import (
 
 	"mp/data"
 	"mp/data/layout"
-	"mp/data/layout/reading"
 	"mp/data/pack"
 	"mp/internal/fspath"
 	"mp/internal/host"
@@ -32,7 +31,7 @@ func (b *builder) openDataset(ctx context.Context) error {
 	dataExists := b.Spec.Data != WorkersDataset && fspath.Exists(b.Spec.Data)
 	isLocal := b.Request.Local != nil || b.Request.Data != "" || dataExists
 	if !isLocal {
-		b.forgetClassNumbers()
+		b.forgetReading()
 		return b.identifyRemoteDataset()
 	}
 
@@ -76,9 +75,9 @@ func (b *builder) openDataset(ctx context.Context) error {
 // a resumed run's packs. It fails if neither packs nor files have the images that the run used.
 func (b *builder) openPacks(ctx context.Context) (*layout.Root, error) {
 	requested := b.Spec
-	found, findErr := b.findJobPacks(ctx, b.chooseWithheldRevisions())
-	if findErr == nil && b.mayLackRevisions(found.Root) {
-		found, findErr = b.inferRevisions(ctx, found)
+	found, findErr := b.findJobPacks(ctx, b.chooseReading())
+	if b.keepsImages() {
+		found, findErr = b.recoverReading(ctx, requested, found, findErr)
 	}
 	if b.resumesOnOtherPath() {
 		found, findErr = b.rereadOtherDataset(ctx, requested, found, findErr)
@@ -99,7 +98,6 @@ func (b *builder) openPacks(ctx context.Context) (*layout.Root, error) {
 		return nil, findErr
 	}
 
-	b.warnOfKeptReading(found.Root)
 	if b.keepsImages() {
 		b.preferRecorded(&found)
 	}
@@ -142,26 +140,18 @@ func (b *builder) openPacks(ctx context.Context) (*layout.Root, error) {
 // recordClassNumbers sets Spec.ClassNumbers. root is nil if the images come from packs, which lack the numbers.
 func (b *builder) recordClassNumbers(root *layout.Root) {
 	if root == nil {
-		b.forgetClassNumbers()
+		b.forgetReading()
 		return
 	}
 	b.Spec.ClassNumbers = job.FormatClassNumbers(root.ClassOfNumber(), b.trainImages().Classes())
 }
 
-// forgetClassNumbers clears Spec.ClassNumbers, unless it comes from a run on the same dataset.
-func (b *builder) forgetClassNumbers() {
+// forgetReading clears Spec.ClassNumbers and Spec.DatasetDescription, unless they come from a run on the same dataset.
+func (b *builder) forgetReading() {
 	if _, isRepeated := b.findEarlierJob(); !isRepeated || b.hasOtherDataset {
 		b.Spec.ClassNumbers = ""
+		b.Spec.DatasetDescription = ""
 	}
-}
-
-// readingMode returns the mode in which the job's datasets are read. A resumed run keeps its reading
-// unless its dataset or the flags that select a reading have changed.
-func (b *builder) readingMode() reading.Mode {
-	if b.previous == nil || b.hasOtherDataset || b.previous.spec.DatasetOverrides != b.Spec.DatasetOverrides {
-		return reading.Checked
-	}
-	return reading.RecordedMode(b.previous.spec.RevisedReading)
 }
 
 // usesResumedDataset reports whether the dataset is named only by the resumed run.

@@ -18,6 +18,7 @@ import (
 
 	"mp/data"
 	"mp/data/container"
+	"mp/data/layout/naming"
 	"mp/data/layout/reading"
 	"mp/data/pack"
 	"mp/internal/perm"
@@ -133,16 +134,14 @@ func (b *builder) extraPackOptions(keepsReading bool) (PackOptions, error) {
 	o.Store = pack.StoreRaw
 	o.ValSplit = "none"
 	o.Choices = reading.Choices{}
-	o.Without |= reading.AllRevisions &^ reading.LabelsFromOne // numeric labels start where the dataset's do
-	o.Without &^= reading.ResolvedColumns
-	if earlier, ok := b.findEarlierJob(); b.isRepacking || ok && earlier.ExtraData == b.Spec.ExtraData {
-		o.Without |= b.chooseWithheldRevisions() & reading.ResolvedColumns
+	o.PrefersTest = true
+	o.Legacy = reading.LabelsFromZero
+	if numbers := naming.ParseIndices(b.Data.Train.Classes()); numbers != nil && numbers[0] > 0 { // numeric labels start where the dataset's do
+		o.Legacy = 0
 	}
 	o.ForPackingOnly = true
 	o.ComparesInBackground = b.comparesInBackground()
-	if keepsReading {
-		o.Mode = reading.RecordedMode(b.previous.spec.RevisedReading)
-	}
+	o.IsRecorded = keepsReading
 	return o, err
 }
 
@@ -161,8 +160,6 @@ func (b *builder) findExtraSource(ctx context.Context, path string, o PackOption
 
 	packs.KeepStale = keep
 	if packs.Root != nil {
-		b.Spec.RevisedReading = b.Spec.RevisedReading || packs.Root.DiffersFromLegacy()
-		b.recordRevisions(packs.Root.Revisions() & reading.ResolvedColumns)
 		packs = packs.AsExtraData()
 		if _, err := packs.Root.Count(data.Train); err == nil {
 			return packs, nil, nil
@@ -197,25 +194,14 @@ func (b *builder) findExtraPacks(ctx context.Context, path string, o PackOptions
 	}
 
 	o.ClassOfNumber = named
-	return b.findNamedExtraPacks(ctx, path, o)
-}
-
-// findNamedExtraPacks lists the images in path with o.ClassOfNumber, and warns of a file that may contradict that.
-func (b *builder) findNamedExtraPacks(ctx context.Context, path string, o PackOptions) (pack.Packs, error) {
-	packs, err := b.host.FindPacks(ctx, path, o)
-	if err == nil && packs.Root != nil {
-		if text, isWarning := packs.Root.DescribeAssumedNames(); isWarning {
-			b.host.warn("--extra-data " + path + ": " + text)
-		}
-	}
-	return packs, err
+	return b.host.FindPacks(ctx, path, o)
 }
 
 // preferOwnClassFile returns numbered, the images in path with their numeric labels, unless a file among them gives
 // the numbers other classes than their positions. Only the dataset's class names identify such a file.
 func (b *builder) preferOwnClassFile(ctx context.Context, path string, o PackOptions, numbered pack.Packs) (pack.Packs, error) {
 	o.ClassOfNumber = maps.Collect(slices.All(b.Data.Train.Classes()))
-	named, err := b.findNamedExtraPacks(ctx, path, o)
+	named, err := b.host.FindPacks(ctx, path, o)
 	if err != nil || named.Root == nil {
 		return named, err
 	}
@@ -251,7 +237,7 @@ func (b *builder) packExtraData(ctx context.Context, path string, keep func(*pac
 	}
 
 	p, err = packs.Open(ctx, data.Train)
-	if err == nil && o.Force && !packs.Root.DiffersFromLegacy() { // a stamp does not record the reading
+	if err == nil && o.Force {
 		writeStamp(stamp, p)
 	}
 	return p, err
@@ -275,9 +261,7 @@ func npzStampPath(path string, o PackOptions) string {
 	if o.IgnoresExif() {
 		fmt.Fprintln(h, o.Orientation)
 	}
-	if o.Without&reading.LabelsFromOne == 0 {
-		fmt.Fprintln(h, reading.LabelsFromOne)
-	}
+	fmt.Fprintln(h, o.Legacy)
 
 	files, err := os.ReadDir(filepath.Dir(path))
 	if err != nil {

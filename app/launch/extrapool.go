@@ -36,7 +36,6 @@ func (b *builder) poolExtraData(ctx context.Context, paths []string, usedBefore 
 	var parts []layout.PoolPart
 	var allowed fraction.Allowance
 	images := 0
-	isRevised := false
 	for _, path := range paths {
 		source, p, err := b.findExtraSource(ctx, path, o, nil)
 		if err != nil {
@@ -57,7 +56,6 @@ func (b *builder) poolExtraData(ctx context.Context, paths []string, usedBefore 
 		} else {
 			pool = source
 			classes = source.Root.Classes()
-			isRevised = isRevised || source.Root.DiffersFromLegacy()
 			part.Opaque8Bit = source.Root.IsOpaque8Bit()
 			allowed.Count += source.SkipBad.Limit(part.Images.Len)
 		}
@@ -87,7 +85,7 @@ func (b *builder) poolExtraData(ctx context.Context, paths []string, usedBefore 
 		p.Close()
 		return nil, err
 	}
-	if stamp != "" && !isRevised {
+	if stamp != "" {
 		writeStamp(stamp, p)
 	}
 	return p, nil

@@ -25,11 +25,13 @@ type PackOptions struct {
 	// how image files become RGB squares
 	input.Conversion
 	// overrides of the detected dataset layout
-	Choices reading.Choices
-	Mode    reading.Mode
-	Without reading.Revisions
-	// KeepsPackedSplit reads the dataset as an earlier release did, if it has that release's packs.
-	KeepsPackedSplit bool
+	Choices     reading.Choices
+	PrefersTest bool           // see reading.Options
+	Legacy      reading.Legacy // likewise
+	IsRecorded  bool           // likewise
+	Description string         // likewise
+	// KeepsOrientation prefers the orientation of existing packs.
+	KeepsOrientation bool
 	ForPackingOnly   bool           // see reading.Options
 	ClassOfNumber    map[int]string // likewise
 	// ComparesInBackground lets the caller use a pack before all files have been compared with it, which
@@ -41,12 +43,21 @@ type PackOptions struct {
 	Jobs  int    // decoding goroutines; 0: one per CPU
 }
 
+// ReadingOptions returns the options with which the dataset is opened.
+func (o PackOptions) ReadingOptions() reading.Options {
+	return reading.Options{
+		Choices: o.Choices, ValSplit: o.ValSplit, PrefersTest: o.PrefersTest, Legacy: o.Legacy, IsRecorded: o.IsRecorded,
+		Description: o.Description, ForPackingOnly: o.ForPackingOnly, ClassOfNumber: o.ClassOfNumber,
+	}
+}
+
 // PackOptionsFor returns the packing options of a job.
 func PackOptionsFor(s job.Spec) (PackOptions, error) {
 	o := PackOptions{
 		StoreSize: s.StoreSize, Store: s.Store, SkipBad: s.SkipBad, ValSplit: s.ValSplit,
-		Choices: reading.Choices(s.DatasetOverrides), Conversion: s.Conversion(), Without: reading.ListUnrecorded(s.ReadingRevisions),
+		Choices: reading.Choices(s.DatasetOverrides), Conversion: s.Conversion(),
 	}
+	o.Legacy, o.PrefersTest = reading.ParseRecord(s.ReadingRevisions)
 	// input.None explicitly disables an option: transparency is dropped, and 16-bit values are not
 	// rescaled.
 	o.Background = cmp.Or(o.Background, input.None)
@@ -61,17 +72,19 @@ func PackOptionsFor(s job.Spec) (PackOptions, error) {
 	return o, err
 }
 
-// findJobPacks locates a job's packs. It also sets the options that depend on the images, such
+// findJobPacks locates the packs of a job whose dataset is read with r. It also sets the options that depend on the images, such
 // as the image size. The pixel range of a new run stays auto until its images are packed.
-func (b *builder) findJobPacks(ctx context.Context, without reading.Revisions) (pack.Packs, error) {
+func (b *builder) findJobPacks(ctx context.Context, r reading.Options) (pack.Packs, error) {
 	s := &b.Spec
-	mode := b.readingMode()
 	o, err := PackOptionsFor(*s)
 	if err != nil {
 		return pack.Packs{}, err
 	}
-	o.Mode = mode
-	o.Without = without
+	o.Choices = r.Choices
+	o.PrefersTest = r.PrefersTest
+	o.Legacy = r.Legacy
+	o.IsRecorded = r.IsRecorded
+	o.Description = r.Description
 	o.ComparesInBackground = b.comparesInBackground()
 	if b.leavesOrientationOpen() {
 		o.Orientation = ""
@@ -85,11 +98,8 @@ func (b *builder) findJobPacks(ctx context.Context, without reading.Revisions) (
 		return packs, err
 	}
 
-	if mode == reading.Checked && packs.Root != nil {
-		s.RevisedReading = packs.Root.DiffersFromLegacy()
-	}
 	if packs.Root != nil {
-		s.ReadingRevisions = packs.Root.Revisions().String()
+		b.recordReading(packs.Root, r)
 	}
 
 	if b.previous != nil || b.isDryRun() { // otherwise packing measures the pixel range, without a pass of its own

@@ -17,7 +17,6 @@ import (
 
 	"mp/app/launch"
 	"mp/data"
-	"mp/data/layout/reading"
 	"mp/data/pack"
 	"mp/internal/exitcode"
 	"mp/internal/glob"
@@ -271,7 +270,7 @@ func (o Options) restorePack(ctx context.Context, spec job.Spec, hash string) er
 	if err != nil {
 		return err
 	}
-	options.Mode = reading.RecordedMode(spec.RevisedReading)
+	options.IsRecorded = true
 	found, err := o.FindPacks(ctx, spec.Data, options)
 	if err != nil {
 		return err

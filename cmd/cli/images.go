@@ -6,6 +6,7 @@ import (
 
 	"mp/app/launch"
 	"mp/data/layout"
+	"mp/data/layout/propose"
 	"mp/data/layout/reading"
 	"mp/internal/plain"
 )
@@ -21,8 +22,8 @@ func OpenDataset(ctx context.Context, e *Env, dir string, o reading.Options) (*l
 		o.IndexFolders = launch.PackFolders(dir)
 	}
 	root, err := layout.Open(ctx, dir, o)
-	if o.Mode == reading.Checked {
-		layout.CompleteQuestion(ctx, dir, o, err)
+	if !o.IsRecorded {
+		propose.CompleteQuestion(ctx, dir, o, err)
 	}
 	return root, err
 }

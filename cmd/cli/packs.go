@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -12,9 +13,10 @@ import (
 	"mp/app/launch"
 	"mp/data"
 	"mp/data/input"
-	"mp/data/layout/reading"
+	"mp/data/layout"
 	"mp/data/pack"
 	"mp/internal/plain"
+	"mp/internal/tempdir"
 	"mp/run/job"
 )
 
@@ -61,6 +63,31 @@ func OpenTrainValPacks(ctx context.Context, e *Env, dir string, o launch.PackOpt
 // An error from opening the images is returned in RootErr, since existing packs are usable without
 // them.
 func FindPacks(ctx context.Context, e *Env, dir string, o launch.PackOptions) (pack.Packs, error) {
+	defer launch.RecordCachedDataset(dir, "") // for an index, or the packs of an earlier release
+	p, err := configurePacks(e, dir, o)
+	if err != nil {
+		return p, err
+	}
+
+	options := o.ReadingOptions()
+	options.IndexFolders = p.Folders
+	options.SaveIndex = true
+	options.Reindex = o.Force
+	if p.Root, p.RootErr = OpenDataset(ctx, e, dir, options); p.RootErr == nil {
+		WarnOfDatasetFlags(e, p.Root, options)
+		if text := p.Root.FormatRoundingWarning(); text != "" {
+			e.printNote(e.Stderr, "warning: "+text)
+		}
+	}
+
+	if o.Orientation == "" {
+		p.Conversion.Orientation = p.ChooseOrientation(data.Train, o.KeepsOrientation)
+	}
+	return p, ctx.Err()
+}
+
+// configurePacks validates o, and returns the packs of dir without its images.
+func configurePacks(e *Env, dir string, o launch.PackOptions) (pack.Packs, error) {
 	// Store is the encoding of the packed images (raw, jpeg or auto), and StoreSize their size in
 	// pixels.
 	p := pack.Packs{
@@ -87,7 +114,6 @@ func FindPacks(ctx context.Context, e *Env, dir string, o launch.PackOptions) (p
 	if o.Out != "" {
 		p.Folders = []string{o.Out}
 	}
-	defer launch.RecordCachedDataset(dir, "") // for an index, or the packs of an earlier release
 
 	var err error
 	if p.SkipBad, err = pack.ParseSkipBad(cmp.Or(o.SkipBad, job.DefaultSkipBad)); err != nil {
@@ -106,24 +132,30 @@ func FindPacks(ctx context.Context, e *Env, dir string, o launch.PackOptions) (p
 		}
 	}
 
-	options := reading.Options{
-		ValSplit: o.ValSplit, Choices: o.Choices, Mode: o.Mode, Without: o.Without, IndexFolders: p.Folders, SaveIndex: true, Reindex: o.Force,
-	}
-	options.ForPackingOnly = o.ForPackingOnly
-	options.ClassOfNumber = o.ClassOfNumber
-	open := OpenDataset
-	if o.KeepsPackedSplit {
-		open = OpenDatasetAsPacked
-	}
-	if p.Root, p.RootErr = open(ctx, e, dir, options); p.RootErr == nil {
-		WarnOfDatasetFlags(e, p.Root, options)
-		if text := p.Root.FormatRoundingWarning(); text != "" {
-			e.printNote(e.Stderr, "warning: "+text)
-		}
-	}
+	return p, nil
+}
 
-	if o.Orientation == "" {
-		p.Conversion.Orientation = p.ChooseOrientation(data.Train, o.KeepsPackedSplit)
+// HashPack packs the training images of root in a temporary folder, with the options of a job, and returns the pack's hash.
+func HashPack(ctx context.Context, e *Env, spec job.Spec, root *layout.Root) (string, error) {
+	o, err := launch.PackOptionsFor(spec)
+	if err != nil {
+		return "", err
 	}
-	return p, ctx.Err()
+	if o.Out, err = tempdir.New("pack"); err != nil {
+		return "", err
+	}
+	defer os.RemoveAll(o.Out)
+
+	packs, err := configurePacks(e, root.Dir(), o)
+	if err != nil {
+		return "", err
+	}
+	packs.Root = root
+	packs.OnBuilt = nil
+	p, err := packs.Open(ctx, data.Train)
+	if err != nil {
+		return "", err
+	}
+	defer p.Close()
+	return fmt.Sprintf("%x", p.Hash()), nil
 }

@@ -36,7 +36,7 @@ func (d dataSource) open(ctx context.Context, e *cli.Env) (local pack.Dataset, s
 	defer host.LimitGarbage()()
 
 	own := d.options
-	own.KeepsPackedSplit = true // the other workers and running jobs may have these packs
+	own.KeepsOrientation = true // the other workers and running jobs may have these packs
 	found, err := cli.FindPacks(ctx, e, d.dir, own)
 	if err != nil {
 		return local, nil, err
@@ -50,14 +50,11 @@ func (d dataSource) open(ctx context.Context, e *cli.Env) (local pack.Dataset, s
 		return cli.FindPacks(ctx, e, d.dir, options)
 	}}
 
-	dependsOnRelease := found.Root != nil && (found.Root.Revisions() != 0 || found.Root.WithheldRevisions()&reading.DefaultRevisions != 0)
-	readings := append([]reading.Revisions{0}, reading.ListEarlierReadings()...)
-	readings[len(readings)-1] = reading.AllRevisions // the oldest releases also lack those that need a flag
-	for _, without := range readings {
+	for _, legacy := range reading.ListLegacies() {
 		options := d.options
-		options.Mode = reading.Recorded
-		options.Without = without
-		if dependsOnRelease {
+		options.IsRecorded = true
+		options.Legacy = legacy
+		if found.Root != nil {
 			source.Fallbacks = append(source.Fallbacks, func(ctx context.Context) (pack.Packs, error) { return cli.FindPacks(ctx, e, d.dir, options) })
 		}
 	}
@@ -87,7 +84,7 @@ func (d dataSource) jobPackOptions(packing []byte) (launch.PackOptions, error) {
 	}
 	o, err := launch.PackOptionsFor(spec)
 	o.Choices = o.Choices.RelativeTo(d.dir)
-	o.Mode = reading.RecordedMode(spec.RevisedReading)
+	o.IsRecorded = true
 
 	inside := o.Choices.WithoutExternalPaths()
 	fromFlags := d.options.Choices

@@ -23,7 +23,7 @@ func newDescribeCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "describe DIR",
 		Short: "Print how a dataset is read, as a dataset.yaml to edit",
-		Long: "Print where the images and labels of each split come from. Redirected to DIR/dataset.yaml, the description replaces detection in every command. " +
+		Long: "Print where the images and labels of each split come from. Redirected to DIR/dataset.yaml, the description applies to every command. " +
 			"With --verbose, it also lists each field of the images, its role and the rule that chose it. `mp help datasets` explains the keys and rules.",
 		Example: "  mp data describe photos\n  mp data describe skin --label-column dx --group-column patient",
 		Args:    cli.ExactArgs("DIR"),
@@ -39,7 +39,7 @@ func newDescribeCommand(e *cli.Env) *cobra.Command {
 			if e.JSON {
 				return e.PrintJSON(map[string]any{
 					"file": file, "description": root.Description(), "classes": root.ClassNames(), "fields": root.Fields(), "images": countImages(root),
-					"image_size": findImageSize(root),
+					"image_size": findImageSize(root), "left_out": root.CountSkipped(),
 				})
 			}
 

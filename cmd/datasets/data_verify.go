@@ -11,6 +11,7 @@ import (
 	"mp/app/launch"
 	"mp/cmd/cli"
 	"mp/data"
+	"mp/data/layout"
 	"mp/data/layout/reading"
 	"mp/data/pack"
 	"mp/internal/plain"
@@ -48,7 +49,7 @@ func verifyData(ctx context.Context, e *cli.Env, path string, o reading.Options,
 
 	if !strings.HasSuffix(path, ".pack") {
 		pack.Migrate(path)
-		c.Root, err = cli.OpenDatasetAsPacked(ctx, e, path, o)
+		c.Root, err = openAsPacked(ctx, e, path, o)
 		c.Packs = pack.ListVersions(launch.PackFolders(path))
 		nothingToVerify := err != nil && len(c.Packs) == 0 // neither a dataset nor a directory of packs
 		if nothingToVerify || errors.Is(err, reading.ErrLabels) {
@@ -119,4 +120,19 @@ func printTruncatedList(e *cli.Env, kind string, lines []string, count int) {
 	if more := count - len(lines); more > 0 {
 		fmt.Fprintf(e.Human(), "  and %d more\n", more)
 	}
+}
+
+// openAsPacked opens a dataset with the hold-out of its packs, which an earlier release may have written.
+func openAsPacked(ctx context.Context, e *cli.Env, dir string, o reading.Options) (*layout.Root, error) {
+	root, err := cli.OpenDataset(ctx, e, dir, o)
+	folders := launch.PackFolders(dir)
+	if err != nil || len(pack.ListAll(folders)) == 0 || pack.HasTrainingPack(folders, root) {
+		return root, err
+	}
+	for _, o.Legacy = range reading.ListLegacies()[1:] {
+		if earlier, err := cli.OpenDataset(ctx, e, dir, o); err == nil && pack.HasTrainingPack(folders, earlier) {
+			return earlier, nil
+		}
+	}
+	return root, nil
 }

@@ -90,6 +90,9 @@ func (o *sessionFlags) newHost(e *cli.Env) (eval.Host, error) {
 			}
 			return cli.OpenDevice(device, o.threads)
 		},
+		HashPack: func(ctx context.Context, spec job.Spec, root *layout.Root) (string, error) {
+			return cli.HashPack(ctx, e, spec, root)
+		},
 		OpenRoot: func(ctx context.Context, dir string, o reading.Options) (*layout.Root, error) {
 			return cli.OpenDataset(ctx, e, dir, o)
 		},

@@ -50,8 +50,8 @@ func TestRunOnClassFoldersMeetsOtherImages(t *testing.T) {
 				t.Errorf("evaluated %d images, want 20", got)
 			}
 			code, stdout, stderr := cmdtest.Run("train", filepath.Join(dir, other), "--resume", run.Directory, "--epochs", "2", "--dry-run", "--json")
-			if code != 0 || !strings.Contains(stdout, "resolved-columns") {
-				t.Errorf("resume: got code %d, want the current reading\n%s%s", code, stdout, stderr)
+			if code != 0 || !strings.Contains(stdout, "image-column: image") {
+				t.Errorf("resume: got code %d, want the description of the table\n%s%s", code, stdout, stderr)
 			}
 		})
 	}

@@ -106,14 +106,12 @@ func TestModelRemembersItsNumbering(t *testing.T) {
 	cmdtest.WantAll(t, stderr, "named as in the training dataset: 1 is rose\n")
 
 	datatest.WriteFile(t, batch, "classes.names", []byte("tulip\nlily\nrose\n"))
+	datatest.WriteFile(t, batch, "dataset.yaml", []byte("classes: classes.names\n"))
 	want = cmdtest.Evaluate(t, run, writeLabeled(t, 100, "tulip", "lily", "rose"))
 	if got := cmdtest.Evaluate(t, run, batch); got.Loss != want.Loss {
 		t.Errorf("the loss is %v with classes.names, and %v with names", got.Loss, want.Loss)
 	}
 
-	unclear := writeLabeled(t, 100, "1", "2", "3")
-	datatest.WriteFile(t, unclear, "notes.txt", []byte("Numbered by the new tool.\n"))
-	cmdtest.WantAll(t, fmt.Sprint(cmdtest.Evaluate(t, run, unclear).Warnings), "notes.txt may name them differently")
 }
 
 func TestListOfTheModelsClassesInAnotherOrderIsAQuestion(t *testing.T) {
@@ -322,6 +320,7 @@ func TestExtraDataUsesItsOwnClassFile(t *testing.T) {
 	}
 	numbered := writeLabeled(t, 100, "0", "1", "2")
 	datatest.WriteFile(t, numbered, "class_to_idx.json", []byte(`{"tulip": 0, "lily": 1, "rose": 2}`))
+	datatest.WriteFile(t, numbered, "dataset.yaml", []byte("classes: class_to_idx.json\n"))
 	conventional := writeLabeled(t, 100, "0", "1", "2")
 	datatest.WriteFile(t, conventional, "classes.txt", []byte("tulip\nlily\nrose\n"))
 	if got, want := train(numbered), train(conventional); got != want {
@@ -331,7 +330,7 @@ func TestExtraDataUsesItsOwnClassFile(t *testing.T) {
 	unclear := writeLabeled(t, 100, "0", "1", "2")
 	datatest.WriteFile(t, unclear, "meta/classes.txt", []byte("tulip\nlily\nrose\n"))
 	_, _, stderr := cmdtest.Run(listTinyArgs(t, data, "--extra-data", unclear, "--extra-fraction", "0.5")...)
-	cmdtest.WantAll(t, stderr, "meta/classes.txt may name them differently")
+	cmdtest.WantAll(t, stderr, "meta/classes.txt may name the numeric labels")
 }
 
 func TestSavedImagesWithNumericLabelsNeedNoDataset(t *testing.T) {

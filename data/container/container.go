@@ -38,17 +38,16 @@ const (
 
 // Options control how a container is interpreted. The zero value is the default.
 type Options struct {
-	LabelColumn    string   // the column, array or key with the labels; empty: the only one
-	ImageColumn    string   // the column or array with the images; empty: the only one
-	Ignore         []string // columns that are not the labels
-	LabelTitles    []string // further titles of label columns, for files that have none titled label or class
-	Unlabeled      bool     // images of any split may lack a label, because the caller may reassign them
-	NoLabels       bool     // the caller has the labels, so no column is chosen for them
-	KeepBlankClass bool     // an empty string in an array is a class instead of a missing label
-	Unpacked       bool     // also search the folders of unpacked archives
-	PrefersRows    bool     // see Dataset.Rows
-	Part           *Part    // if set, only its files are read
-	SpoolBytes     int64    // the limit of each kind of temporary file; 0: 8 GiB
+	LabelColumn string   // the column, array or key with the labels; empty: the only one
+	ImageColumn string   // the column or array with the images; empty: the only one
+	Ignore      []string // columns that are not the labels
+	LabelTitles []string // further titles of label columns, for files that have none titled label or class
+	Unlabeled   bool     // images of any split may lack a label, because the caller may reassign them
+	NoLabels    bool     // the caller has the labels, so no column is chosen for them
+	Unpacked    bool     // also search the folders of unpacked archives
+	PrefersRows bool     // see Dataset.Rows
+	Part        *Part    // if set, only its files are read
+	SpoolBytes  int64    // the limit of each kind of temporary file; 0: 8 GiB
 
 	// Assign returns the split of a file or array, or "" to infer it from the name, and whether to
 	// use it. It may be nil.
@@ -57,22 +56,22 @@ type Options struct {
 
 // Dataset is the content of one or more containers. Its methods are safe for concurrent use, and its fields must not be changed.
 type Dataset struct {
-	Dir            string // entry names are relative to it
-	Summary        string // the format, and the columns that are used
-	Classes        []string
-	Unnamed        bool // the classes have numbers but no names
-	Entries        map[data.Split][]data.Entry
-	Rows           *Rows                   // may be set with PrefersRows; Entries then has only a sample of the training images
-	Origins        map[data.Split][]string // the files or arrays of a split
-	Missing        []string                // the entries that have no image, such as null cells
-	Notes          []string
-	MissingShards  []string    // describes each incomplete set of numbered files
-	Labels         []string    // the columns that the labels are from
-	HasBlankLabels bool        // an array of labels has empty strings
-	Unused         []string    // the files next to the containers that were not read, relative to the opened folder
-	Size           image.Point // size of every image; zero for encoded image files
-	Opaque8Bit     bool        // all images are known to be opaque, with 8 bits per channel
-	Floats         Floats
+	Dir           string // entry names are relative to it
+	Summary       string // the format, and the columns that are used
+	Classes       []string
+	Unnamed       bool // the classes have numbers but no names
+	Entries       map[data.Split][]data.Entry
+	Rows          *Rows                   // may be set with PrefersRows; Entries then has only a sample of the training images
+	Origins       map[data.Split][]string // the files or arrays of a split
+	Missing       []string                // the entries that have no image, such as null cells
+	Notes         []string
+	MissingShards []string    // describes each incomplete set of numbered files, and each omitted one
+	OmittedImages int         // in those
+	Labels        []string    // the columns that the labels are from
+	Unused        []string    // the files next to the containers that were not read, relative to the opened folder
+	Size          image.Point // size of every image; zero for encoded image files
+	Opaque8Bit    bool        // all images are known to be opaque, with 8 bits per channel
+	Floats        Floats
 
 	Options
 	partitions  map[string]*partition // by name
@@ -143,6 +142,7 @@ func Open(ctx context.Context, path string, o Options) (*Dataset, error) {
 		return !use
 	})
 	if err == nil {
+		partitions = d.omitExtraSplit(partitions)
 		if len(partitions) == 0 {
 			return nil, nil
 		}
@@ -164,7 +164,7 @@ func Open(ctx context.Context, path string, o Options) (*Dataset, error) {
 	if isChoice {
 		return nil, data.Errorf("open dataset %s: %w", plain.Escape(path), choice)
 	} else if err != nil {
-		return nil, cmp.Or(ctx.Err(), data.Errorf("open dataset %s: %s", plain.Escape(path), plain.EscapeLines(err.Error())))
+		return nil, cmp.Or(ctx.Err(), data.Errorf("open dataset %s: %w", plain.Escape(path), ContentError(plain.EscapeLines(err.Error()))))
 	}
 
 	if found.looseImages > 0 {
@@ -176,6 +176,24 @@ func Open(ctx context.Context, path string, o Options) (*Dataset, error) {
 	}
 	d.Unused = slices.DeleteFunc(found.all, func(name string) bool { return isRead[strings.TrimSuffix(filepath.Join(found.root, name), ".gz")] })
 	return d, nil
+}
+
+// ContentError is the reason why containers cannot be opened.
+type ContentError string
+
+func (e ContentError) Error() string { return string(e) }
+
+// omitExtraSplit leaves out an extra split next to a training split, and reports that.
+func (d *Dataset) omitExtraSplit(partitions []*partition) []*partition {
+	hasTrain := slices.ContainsFunc(partitions, func(p *partition) bool { return p.split == data.Train })
+	return slices.DeleteFunc(partitions, func(p *partition) bool {
+		if !hasTrain || !p.isExtraSplit() {
+			return false
+		}
+		d.OmittedImages += p.count
+		d.MissingShards = append(d.MissingShards, fmt.Sprintf("%s, with %d images of the split extra; --extra-data can add them", p.name, p.count))
+		return true
+	})
 }
 
 // mergePartitions checks that partitions form one dataset, and builds its classes and entries.
@@ -231,7 +249,7 @@ func (d *Dataset) mergePartitions(format string, partitions []*partition) error 
 	for _, p := range partitions {
 		switch {
 		case p.split == "" && reference.split != "":
-			return fmt.Errorf("cannot determine the split of %s, although %s has one; put train, val or test in its name, or move it away",
+			return fmt.Errorf("cannot determine the split of %s, although %s has one; put train, val or test in its name, or list the files of each split in dataset.yaml",
 				p.name, reference.name)
 		case p.family != reference.family || d.partitions[p.name] != nil:
 			return d.multipleDatasetsError(partitions)

@@ -179,7 +179,7 @@ func TestOpenRejectsAmbiguousAndCorruptFiles(t *testing.T) {
 		"--label-column coarse_labels":    {"a.npz": npz(files{"x": x, "fine_labels": y, "coarse_labels": y})},
 		"several datasets":                {"a.npz": keras, "b.npz": keras},
 		"contains both":                   {"a.npz": keras, "train.parquet": table},
-		"cannot determine the split":      {"train.parquet": table, "extra.parquet": table},
+		"cannot determine the split":      {"train.parquet": table, "other.parquet": table},
 		"found 1 of the 2 Parquet shards": {"train-00000-of-00002.parquet": table, "test.parquet": table},
 		"height, width and channels":      {"x.npy": npy("|u1", "2, 3, 8, 3", make([]byte, 144)), "y.npy": y},
 		"found no labels":                 {"x.npy": x},

@@ -63,8 +63,7 @@ func readArrays(ctx context.Context, d *Dataset, files []string) ([]*partition, 
 				return nil, fmt.Errorf("%s has shape %v, but %s has %d labels; the first dimension must count the images",
 					a.name, a.shape, labelArray.name, p.count)
 			}
-			p.hasBlanks = !d.KeepBlankClass && slices.Contains(p.texts, "")
-			d.HasBlankLabels = d.HasBlankLabels || p.hasBlanks
+			p.hasBlanks = slices.Contains(p.texts, "")
 			p.column = path.Base(labelArray.name)
 			unused = slices.DeleteFunc(unused, func(o *array) bool { return o == labelArray })
 		}

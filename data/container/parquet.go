@@ -59,6 +59,11 @@ func readParquet(ctx context.Context, d *Dataset, files []string) (partitions []
 	return partitions, d.checkShardCounts(partitions)
 }
 
+// isExtraSplit reports whether p belongs to the split that SVHN and others have besides train and test.
+func (p *partition) isExtraSplit() bool {
+	return p.split == "" && slices.Contains(strings.Fields(p.family), "extra")
+}
+
 // checkShardCounts rejects an incomplete set of numbered files, unless the dataset is a single file. ImageNet
 // may have any of its training shards, but several validation shards suggest an interrupted download.
 func (d *Dataset) checkShardCounts(partitions []*partition) error {
@@ -197,13 +202,19 @@ func (d *Dataset) readTable(p *partition) error {
 	}
 
 	if len(images) == 0 {
-		return errors.New("expected a column with the bytes of image files")
+		return errors.New("expected a column with the bytes of image files; save a table of paths as CSV")
 	}
 	imageColumn, err := d.chooseImages(images)
 	if err != nil {
 		return err
 	}
 
+	for _, name := range lists {
+		if likely != nil && parseName(name, false).role == "labels" { // it rivals a column such as category
+			all = append(all, name)
+			likely = append(likely, name)
+		}
+	}
 	if declared != nil {
 		likely = declared
 	}
@@ -231,17 +242,22 @@ func (d *Dataset) readTable(p *partition) error {
 		p.classes = classes[p.column]
 	}
 
+	findFile := func(int) string { return "" }
+	if i, ok := columns[imageColumn+".path"]; ok {
+		findFile = d.newFileFinder(p, newParquetColumn("", table, i, nil), int(table.NumRows()))
+	}
+
 	for i, group := range table.RowGroups() {
 		rows := int(group.NumRows())
 		if rows < 0 || rows > maxImages-p.count {
 			return fmt.Errorf("it exceeds the limit of %d rows", maxImages)
 		}
-		if err := d.addMissing(p, group, columns[imageColumn]); err != nil {
+		if err := d.addMissing(p, group, columns[imageColumn], findFile); err != nil {
 			return fmt.Errorf("column %s: %w", imageColumn, err)
 		}
 		p.streams = append(p.streams, &stream{
 			cache: &d.spools,
-			scan:  newColumnScan(group, columns[imageColumn]),
+			scan:  newColumnScan(group, columns[imageColumn], p.count, findFile),
 			first: p.count,
 			count: rows,
 			bytes: table.Metadata().RowGroups[i].Columns[columns[imageColumn]].MetaData.TotalUncompressedSize,

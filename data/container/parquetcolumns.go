@@ -3,8 +3,11 @@ package container
 import (
 	"errors"
 	"io"
+	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/parquet-go/parquet-go"
 )
@@ -13,13 +16,13 @@ import (
 
 // addMissing adds the rows of the next row group of p that have no image to d.Missing. It reads the
 // images only if the file's statistics count such rows.
-func (d *Dataset) addMissing(p *partition, group parquet.RowGroup, column int) error {
+func (d *Dataset) addMissing(p *partition, group parquet.RowGroup, column int, findFile func(row int) string) error {
 	if chunk, ok := group.ColumnChunks()[column].(*parquet.FileColumnChunk); !ok || chunk.NullCount() == 0 {
 		return nil
 	}
 	row := p.count
 	return forEachValue(group, column, func(v parquet.Value) error {
-		if v.IsNull() {
+		if v.IsNull() && findFile(row) == "" {
 			d.Missing = append(d.Missing, p.name+"/"+strconv.Itoa(row))
 		}
 		row++
@@ -27,11 +30,40 @@ func (d *Dataset) addMissing(p *partition, group parquet.RowGroup, column int) e
 	})
 }
 
-// newColumnScan returns the scan of a row group's column of images.
-func newColumnScan(group parquet.RowGroup, column int) scanFunc {
+// newFileFinder returns a function that gives the existing image file in a row of paths, or "". A table from an archive
+// must not refer to files outside its folder.
+func (d *Dataset) newFileFinder(p *partition, paths column, rows int) func(row int) string {
+	readPaths := sync.OnceValue(func() []string { return paths.readAll(min(rows, maxImages)) })
+	return func(row int) string {
+		all := readPaths()
+		if row >= len(all) || d.Unpacked && !filepath.IsLocal(all[row]) {
+			return ""
+		}
+		file := all[row]
+		if !filepath.IsAbs(file) {
+			file = filepath.Join(filepath.Dir(p.file), file)
+		}
+		if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() || info.Size() > maxImageBytes {
+			return ""
+		}
+		return file
+	}
+}
+
+// newColumnScan returns the scan of a row group's column of images, which starts at the row first. A row without
+// bytes is read from its file.
+func newColumnScan(group parquet.RowGroup, column, first int, findFile func(row int) string) scanFunc {
 	return func(emit func([]byte) error) error {
+		row := first - 1
 		return recoverPanic(func() error {
-			return forEachValue(group, column, func(v parquet.Value) error { return emit(v.ByteArray()) })
+			return forEachValue(group, column, func(v parquet.Value) error {
+				row++
+				if !v.IsNull() {
+					return emit(v.ByteArray())
+				}
+				content, _ := os.ReadFile(findFile(row)) // packing reports an empty image
+				return emit(content)
+			})
 		})
 	}
 }

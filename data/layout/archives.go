@@ -49,20 +49,15 @@ func (r *opener) openArchives(ctx context.Context, archives []string) (*Root, er
 	o := r.Options
 	dir := p.Name
 	hasTable := slices.ContainsFunc(p.TextFiles, func(name string) bool {
-		isImageList := tables.IsImageListName(name) && !naming.IsSpreadsheet(name)
-		mayBeExport := slices.Contains([]string{".csv", ".json"}, filepath.Ext(name))
-		return name == naming.DescriptionFile || isImageList || mayBeExport && r.IsExport(name)
+		isTable := tables.HasStandardName(name) && !naming.IsSpreadsheet(name) || filepath.Ext(name) == ".csv" && !tables.IsDocument(name)
+		return name == naming.DescriptionFile || isTable || tables.SplitOfTable(name) != "" || filepath.Ext(name) == ".json" && r.IsExport(name)
 	})
 	// A table in the only archive must not add a level of folders, to which other flags may refer.
 	labelsAreInside := reading.IsTable(o.Labels) && filepath.IsLocal(o.Labels) && !filetree.IsFile(filepath.Join(dir, o.Labels)) &&
-		!strings.Contains(o.Labels, archive.UnpackedSuffix) && o.Mode != reading.Legacy
+		!strings.Contains(o.Labels, archive.UnpackedSuffix)
 
 	if len(archives) == 1 && !hasTable && (labelsAreInside || !reading.IsTable(o.Labels)) {
-		root, err := openArchive(ctx, filepath.Join(dir, archives[0]), dir, o)
-		if err == nil && labelsAreInside {
-			root.differsFromLegacy = true
-		}
-		return root, err
+		return openArchive(ctx, filepath.Join(dir, archives[0]), dir, o)
 	}
 
 	var unpackedDirs []string

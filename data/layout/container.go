@@ -14,7 +14,6 @@ import (
 	"mp/data/container"
 	"mp/data/layout/dataset"
 	"mp/data/layout/filetree"
-	"mp/data/layout/inventory"
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
 	"mp/data/layout/tables"
@@ -34,7 +33,7 @@ func (r *opener) addEmbedded(entries []data.Entry, classes []string, split data.
 // openContainers opens a dataset whose images are stored in containers, such as CIFAR batches or
 // Parquet. It returns nil for any other dataset. If part is not nil, the other files in dir are ignored.
 func openContainers(ctx context.Context, dir string, part *container.Part, o reading.Options) (*Root, error) {
-	given, common, err := reading.ReadDescription(filepath.Join(dir, naming.DescriptionFile))
+	given, common, err := o.ReadDescription(filepath.Join(dir, naming.DescriptionFile))
 	train := given.Primary()
 	labels := cmp.Or(o.Labels, common.Labels, reading.Embedded)
 	trainLabels := cmp.Or(cmp.Or(train, &reading.Source{}).Labels, reading.Embedded)
@@ -80,11 +79,10 @@ func openContainers(ctx context.Context, dir string, part *container.Part, o rea
 		err = r.convertChoice(choice)
 	}
 	if err != nil {
-		err = r.offerJoinedLabels(ctx, err, given, settings)
-		if _, isQuestion := errors.AsType[*reading.AmbiguityError](err); reading.IsTable(labels) && !isQuestion {
-			return nil, nil // the table may list image files elsewhere
+		if reading.IsTable(labels) && !filetree.IsFile(r.Path(labels)) {
+			return nil, nil // the table may list image files
 		}
-		return nil, reading.LabelsError{Err: err}
+		return nil, reading.LabelsError{Err: r.openQuestion(err)}
 	} else if r.Containers == nil {
 		return nil, nil
 	}
@@ -126,36 +124,23 @@ func openContainers(ctx context.Context, dir string, part *container.Part, o rea
 func (r *opener) containerOptions(given reading.Description, settings reading.Source) container.Options {
 	return container.Options{
 		LabelColumn: strings.Join(settings.LabelColumn, ","), ImageColumn: settings.ImageColumn, Ignore: r.Ignored,
-		LabelTitles: tables.LabelTitles(), NoLabels: settings.Labels != reading.Embedded, Unlabeled: true, KeepBlankClass: r.Options.Mode == reading.Legacy,
+		LabelTitles: tables.LabelTitles(), NoLabels: settings.Labels != reading.Embedded, Unlabeled: true,
 		PrefersRows: r.Options.ForPackingOnly && settings.Labels == reading.Embedded,
 		Unpacked:    r.Options.Unpacked, Part: r.part, Assign: r.newSplitAssigner(given), SpoolBytes: r.Options.SpoolBytes,
 	}
 }
 
-// offerJoinedLabels adds the columns of tables that could label the containers to failure, the error
-// of opening them. It returns failure unchanged if there are none.
-func (r *opener) offerJoinedLabels(ctx context.Context, failure error, given reading.Description, settings reading.Source) error {
-	var err error
-	settings.Labels = reading.None
-	if r.Containers, err = container.Open(ctx, r.Dir, r.containerOptions(given, settings)); err != nil || r.Containers == nil {
-		return failure
-	}
-
-	d, err := r.describeContainers(given, settings)
-	if err != nil {
-		return failure
-	}
-
-	m, err := inventory.NewLabeler(r.Reader, d)
-	alternatives := m.SuggestJoinedLabels()
-	if err != nil || alternatives == nil {
-		return failure
-	}
-
+// openQuestion lets the columns of tables next to the containers answer failure, the error of opening them.
+func (r *opener) openQuestion(failure error) error {
 	if question, ok := errors.AsType[*reading.AmbiguityError](failure); ok {
-		return r.AmbiguityError(question.Reason, append(alternatives, question.Alternatives...))
+		question.IsOpen = true
+		return question
 	}
-	return r.AmbiguityError("the images are in containers, and their labels seem to be in a column of a table", alternatives)
+	reason, ok := errors.AsType[container.ContentError](failure)
+	if !ok || !slices.ContainsFunc(filetree.SampleNames(r.Dir), func(name string) bool { return naming.KindOf(name) == naming.TextFile }) {
+		return failure
+	}
+	return r.AskForLayout(string(reason))
 }
 
 // convertChoice returns the AmbiguityError that offers the readings of containers.
@@ -201,7 +186,6 @@ func (r *opener) describeContainers(given reading.Description, settings reading.
 	r.Tree = &filetree.Tree{Top: &filetree.Folder{}}
 	r.LayoutRule = reading.EmbeddedRule
 	r.Summary.Notes = c.Notes
-	r.DiffersFromLegacy = c.HasBlankLabels
 	if r.Summary.FromFile {
 		r.LayoutRule = naming.DescriptionFile
 	}
@@ -212,6 +196,7 @@ func (r *opener) describeContainers(given reading.Description, settings reading.
 	}
 	r.countUnusedFiles()
 	r.Summary.Skipped = append(r.Summary.Skipped, c.MissingShards...)
+	r.Summary.SkippedImages += c.OmittedImages
 
 	for _, split := range naming.SplitNames() {
 		if c.Origins[split] == nil || split == data.Val && r.Options.ValData != "" {
@@ -249,8 +234,8 @@ func (r *opener) countUnusedFiles() {
 			}
 		default:
 			r.Tree.Top.TextFiles = append(r.Tree.Top.TextFiles, name)
-			if tables.MayJoin(name) && !r.IsIgnored(name) {
-				r.OtherTables = append(r.OtherTables, name)
+			if !tables.IsDocument(name) && !tables.IsClassFile(name) && !r.IsIgnored(name) {
+				r.OtherFiles = append(r.OtherFiles, name)
 			}
 		}
 	}
@@ -265,7 +250,7 @@ func (r *opener) findClassList() string {
 	}
 
 	for dir := filetree.RelativePath(r.Dir, r.Containers.Dir); dir != "." && filepath.IsLocal(dir); dir = path.Dir(dir) {
-		if file := path.Join(dir, name); filetree.IsFile(r.Path(file)) && r.AppliesRevisedRule() {
+		if file := path.Join(dir, name); filetree.IsFile(r.Path(file)) {
 			return file
 		}
 	}
@@ -306,7 +291,6 @@ func (r *opener) nameContainerClasses(given []string, d *reading.Description) (c
 // loadClassNames replaces the numeric classes of containers with the names in a file.
 func (r *opener) loadClassNames(classes []string, file string) (err error) {
 	t := &tables.Table{Name: file, File: r.Path(file)}
-	t.ResolvesColumns = func() bool { return r.AppliesRevision(reading.ResolvedColumns) }
 	if filepath.Ext(file) == ".json" {
 		t.Delimiter = "json"
 	}
@@ -323,7 +307,11 @@ func (r *opener) loadClassNames(classes []string, file string) (err error) {
 		}
 	}
 
-	named, err := t.ParseClassNames(labels)
+	var named map[int]string
+	list, err := t.ParseClassList()
+	if err == nil {
+		named, err = list.NameNumbers(labels, r.DeclaresClasses)
+	}
 	if err != nil {
 		return data.Errorf("read class names %s: %w", t.File, err)
 	}
@@ -333,7 +321,6 @@ func (r *opener) loadClassNames(classes []string, file string) (err error) {
 
 	r.MarkUsed(t)
 	r.Summary.AddNote("class names are from %s", file)
-	r.NoteDoubtfulTitle(t)
 	return nil
 }
 

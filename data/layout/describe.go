@@ -20,6 +20,7 @@ import (
 	"mp/data/layout/inventory"
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
+	"mp/internal/lists"
 )
 
 // NeedsChoices reports whether err, from Open, is about a folder whose images could be labelled
@@ -65,9 +66,6 @@ func openFolder(ctx context.Context, dir string, o reading.Options) (*Root, erro
 		return nil, reading.LabelsError{Err: err}
 	}
 
-	if question, ok := errors.AsType[*reading.AmbiguityError](err); ok && !o.IsTrial {
-		r.suggestFilters(ctx, question)
-	}
 	if _, unlabeled := errors.AsType[detect.UnlabeledError](err); err != nil && !unlabeled && r.Tree.Top.Total+len(r.FilteredOut.Images) > 0 {
 		return nil, reading.LabelsError{Err: err}
 	}
@@ -113,13 +111,11 @@ func (r *opener) describeFolder(ctx context.Context) (reading.Description, error
 		return given, nil
 	}
 
-	d, err := detect.Describe(r.Reader, r.EnclosingFolders())
-	if question, ok := errors.AsType[*reading.AmbiguityError](err); ok {
-		r.SuggestRedundantFolders(question)
-	}
+	d, err := detect.Describe(r.Reader)
 	if given.Classes != nil {
 		d.Classes = given.Classes
 	}
+	r.DeclaresClasses = d.Classes != nil
 	return d, err
 }
 
@@ -153,6 +149,15 @@ func (r *opener) readChoices(given reading.Description) error {
 	}
 
 	r.Overrides.Override(flags)
+
+	r.DeclaresClasses = given.Classes != nil
+	for _, text := range given.Join {
+		j, err := reading.ParseJoin(text)
+		if err != nil {
+			return data.Errorf("open dataset %s: %w", r.Dir, err)
+		}
+		r.Joins = append(r.Joins, j)
+	}
 	return nil
 }
 
@@ -164,7 +169,6 @@ func (r *opener) read(ctx context.Context, d reading.Description) (*Root, error)
 	if err := r.locateSources(ctx, d); err != nil {
 		return nil, err
 	}
-	r.applyNamedSplits(&d)
 
 	for _, split := range naming.SplitNames() {
 		s := d.Splits[split]
@@ -183,12 +187,8 @@ func (r *opener) read(ctx context.Context, d reading.Description) (*Root, error)
 		}
 	}
 
-	if d.Classes == nil && !r.Summary.FromFile {
-		d.Classes = detect.FindClassFile(r.Reader, d, r.EnclosingFolders())
-	} else if d.Classes == nil && r.Options.IsEmbedded { // otherwise the other dataset would name the numbers
-		if found := detect.FindClassFile(r.Reader, d, r.EnclosingFolders()); found != nil && r.AppliesRevision(reading.ResolvedColumns) {
-			d.Classes = found
-		}
+	if err := detect.FindClassFiles(r.Reader, &d); err != nil {
+		return nil, err
 	}
 	return r.readDataset(ctx, d)
 }
@@ -218,13 +218,15 @@ func (r *opener) locateSources(ctx context.Context, d reading.Description) (err 
 // the dataset. If the file names no images, its keys are stored in r.Overrides, like flags, and the
 // returned description has no splits.
 func (r *opener) loadDescriptionFile(chain []filetree.Node) (reading.Description, error) {
+	if r.Options.Description != "" {
+		chain = chain[:1]
+	}
 	for _, p := range chain {
 		file := r.Path(path.Join(p.RelPath, naming.DescriptionFile))
-		if !filetree.IsFile(file) {
+		if !filetree.IsFile(file) && r.Options.Description == "" {
 			continue
 		}
-
-		d, common, err := reading.ReadDescription(file)
+		d, common, err := r.Options.ReadDescription(file)
 		if errors.Is(err, reading.ErrYOLOFile) {
 			r.Summary.AddNote("%s is ignored, because it describes a YOLO dataset", path.Join(p.RelPath, naming.DescriptionFile))
 			break
@@ -240,9 +242,9 @@ func (r *opener) loadDescriptionFile(chain []filetree.Node) (reading.Description
 		}
 		r.Used[file] = true
 
-		isFromArchive := r.Options.Unpacked && strings.Contains(file, archive.UnpackedSuffix)
+		isFromArchive := r.Options.Unpacked && r.Options.Description == "" && strings.Contains(file, archive.UnpackedSuffix)
 		for _, s := range append(slices.Collect(maps.Values(d.Splits)), &r.Overrides) {
-			for _, name := range slices.Concat(s.Images, d.Classes[:min(len(d.Classes), 1)], []string{s.ColumnsFile(), s.List, s.IDs}) {
+			for _, name := range slices.Concat(s.Images, d.Classes[:min(len(d.Classes), 1)], []string{s.ColumnsFile(), s.List, s.IDs, s.ClassFile}, d.Join) {
 				if isFromArchive && name != "" && !filepath.IsLocal(name) {
 					return d, data.Errorf("read %s: it comes from an archive, and must not refer to %s outside it", file, name)
 				}
@@ -334,59 +336,10 @@ func (r *opener) applyChoices(ctx context.Context, d *reading.Description) error
 
 	val, err := detect.DescribeValidation(ctx, r.Reader, train)
 	d.Splits[data.Val] = val
-	if err == nil && reading.IsTable(val.Labels) && !reading.IsTable(train.Labels) {
+	if err == nil && reading.IsTable(val.Labels) && !reading.IsTable(train.Labels) && overrides.LabelColumn != nil {
 		val.LabelColumn = overrides.LabelColumn
 	}
 	return err
-}
-
-// applyNamedSplits removes the other sources of the splits that the table of --labels assigns.
-func (r *opener) applyNamedSplits(d *reading.Description) {
-	train := d.Primary()
-	name := r.Overrides.Labels
-	isLeftToFile := r.Summary.FromFile && r.Overrides.SplitColumn == ""
-	if !reading.IsTable(name) || isLeftToFile {
-		return
-	}
-
-	t, err := r.OpenImageList(name, train)
-	if err != nil {
-		return // CompleteColumns reports it
-	}
-
-	// A column that both tables have is one field, but only the list's is meant.
-	if column, ok := strings.CutPrefix(train.SplitColumn, train.List+":"); ok && t.HasColumns(column) && r.AppliesRevision(reading.NamedTable) {
-		train.SplitColumn = column
-	}
-
-	assigned := r.FindAssignedSplits(t)
-	r.HasNamedSplits = assigned[data.Val] || assigned[data.Test]
-	if !r.HasNamedSplits {
-		return
-	}
-
-	if train.List != "" && r.AppliesRevision(reading.NamedTable) {
-		train.List = ""
-		train.SplitColumn = r.Overrides.SplitColumn
-		train.SplitValues = r.Overrides.SplitValues
-		if r.Options.ValData != "" {
-			train.DropValidationRows()
-		}
-	}
-
-	for _, split := range []data.Split{data.Val, data.Test} {
-		s := d.Splits[split]
-		isReplaced := s != nil && s != train && assigned[split] && s.RowsFile() != name
-		isValData := split == data.Val && r.Options.ValData != ""
-		if isReplaced && !isValData && r.AppliesRevision(reading.NamedTable) {
-			delete(d.Splits, split)
-			for _, folder := range s.Images { // the table may list their images
-				if !slices.Contains(train.Images, folder) && !slices.Contains(train.Images, ".") {
-					train.Images = append(train.Images, folder)
-				}
-			}
-		}
-	}
 }
 
 // readDataset returns the dataset that a complete description specifies.
@@ -405,12 +358,16 @@ func (r *opener) readDataset(ctx context.Context, d reading.Description) (*Root,
 	if err := check.Run(m); err != nil {
 		return nil, err
 	}
+	if err := m.CheckCoverage(); err != nil {
+		return nil, err
+	}
 	if m.GroupErr != nil {
 		return nil, m.GroupErr
 	}
 
 	m.Description.Filter = nil
 	m.Description.Ignore = nil
+	m.Description.Join = lists.Map(m.Joins, reading.Join.String)
 	for _, c := range m.Filter {
 		m.Description.Filter = append(m.Description.Filter, c.String())
 	}
@@ -419,68 +376,4 @@ func (r *opener) readDataset(ctx context.Context, d reading.Description) (*Root,
 	}
 
 	return buildRoot(m, r.validation)
-}
-
-// maxLeftOutSteps bounds the filters that suggestFilters combines. Each opens the dataset again.
-const maxLeftOutSteps = 4
-
-// suggestFilters adds filters to a question that offers class folders, splits or groups. They leave out
-// false classes, masks and copies, which the check does not ask about once that choice is made.
-func (r *opener) suggestFilters(ctx context.Context, e *reading.AmbiguityError) {
-	q := dataset.Question{Alternatives: e.Alternatives}
-	chain := r.EnclosingFolders()
-	outerLevel := reading.FolderLevelName(chain[len(chain)-1].Depth() + 1) // means folders if train is one of them
-
-	for _, labels := range []string{reading.ByFolders, reading.ByParent, outerLevel} {
-		flag := reading.Flag{Name: "labels", Value: labels}
-		if !slices.ContainsFunc(e.Alternatives, func(a reading.Alternative) bool { return slices.Contains(a.Flags, flag) }) {
-			continue
-		}
-		for _, a := range r.listFilters(ctx, reading.Choose("labels", labels, "")) {
-			q.Offer(a)
-		}
-	}
-
-	for _, choice := range slices.Clone(e.Alternatives) {
-		if !slices.ContainsFunc(choice.Flags, isDivisionFlag) {
-			continue
-		}
-		if filters := r.listFilters(ctx, choice); len(filters) > 0 {
-			q.Offer(filters[len(filters)-1])
-		}
-	}
-
-	e.Alternatives = q.Alternatives
-}
-
-func isDivisionFlag(f reading.Flag) bool { return f.Name == "split-column" || f.Name == "group-column" }
-
-// listFilters returns the filters that answer the first doubt about a choice, and lastly an alternative that
-// makes the choice and settles all such doubts.
-func (r *opener) listFilters(ctx context.Context, choice reading.Alternative) (alternatives []reading.Alternative) {
-	o := r.Options
-	o.Choices = o.With(choice.Flags...)
-	o.IsTrial = true
-	isOther := func(a reading.Alternative) bool { return len(a.Flags) == 0 || a.Flags[0].Name != "filter" }
-	combined := answer{Alternative: choice}
-	var settled []reading.Alternative
-
-	for step := range maxLeftOutSteps {
-		_, err := openFolder(ctx, r.Dir, o)
-		next, ok := errors.AsType[*reading.AmbiguityError](err)
-		if !ok || len(next.Alternatives) == 0 || isOther(next.Alternatives[0]) {
-			break
-		}
-
-		combined = combined.extend(next.Alternatives[0])
-		o.Choices = o.With(combined.Flags...)
-		if !next.DoubtsChoice {
-			continue
-		}
-		if step == 0 {
-			alternatives = slices.DeleteFunc(next.Alternatives, isOther)
-		}
-		settled = []reading.Alternative{combined.Alternative}
-	}
-	return append(alternatives, settled...)
 }

@@ -45,7 +45,7 @@ func (r *opener) hasIllustratedContainers(ctx context.Context, name string) bool
 		return false
 	}
 	root, _ := openContainers(ctx, dir, nil, validationOptions(r.Options)) // the image files are then read instead
-	return root != nil && r.AppliesRevision(reading.ResolvedColumns)
+	return root != nil
 }
 
 // hasOnlyArchives reports whether the images of a folder outside the dataset are all in archives.
@@ -59,7 +59,7 @@ func (r *opener) hasOnlyArchives(name string) bool {
 		isFolder := filetree.IsDir(filepath.Join(r.Path(name), e.Name())) && !strings.HasSuffix(e.Name(), archive.UnpackedSuffix)
 		return !naming.IsSystemPath(e.Name()) && (isFolder || naming.IsImageName(e.Name()))
 	}
-	return slices.ContainsFunc(entries, isArchive) && !slices.ContainsFunc(entries, mayHaveImages) && r.AppliesRevision(reading.ResolvedColumns)
+	return slices.ContainsFunc(entries, isArchive) && !slices.ContainsFunc(entries, mayHaveImages)
 }
 
 // hasOwnDescription reports whether a folder or archive has a dataset.yaml other than the dataset's.
@@ -81,7 +81,7 @@ func (r *opener) hasOwnDescription(ctx context.Context, name string) bool {
 		return false
 	}
 	_, _, err := reading.ReadDescription(file) // embedValidation reports other errors
-	return !errors.Is(err, reading.ErrYOLOFile) && r.AppliesRevision(reading.ResolvedColumns)
+	return !errors.Is(err, reading.ErrYOLOFile)
 }
 
 // findOuterDescription returns the dataset.yaml in dir or in the folders that are its only content, or "".
@@ -139,10 +139,6 @@ func (r *opener) embedValidation(ctx context.Context, val, train *reading.Source
 		return err
 	}
 
-	if file := r.validation.summary.PossibleClassFile; file != "" && r.validation.containers == nil {
-		inventory.WarnOfValClassFile(&r.Summary, file, "set classes in "+naming.DescriptionFile+" there to a file of numbers and names")
-	}
-
 	r.validationSource = &validationSource{Dir: dir, LabelColumn: o.LabelColumn}
 	entries, err := r.validation.entriesForValidation()
 	renamed := make([]data.Entry, len(entries))
@@ -152,8 +148,6 @@ func (r *opener) embedValidation(ctx context.Context, val, train *reading.Source
 
 	val.Labels = reading.Embedded
 	val.Embedded = r.addEmbedded(renamed, r.validation.classes, "")
-	r.DiffersFromLegacy = r.DiffersFromLegacy || r.validation.differsFromLegacy
-	r.Summary.Revisions |= r.validation.Revisions()
 	return err
 }
 
@@ -162,9 +156,10 @@ func validationOptions(o reading.Options) reading.Options {
 	o.Choices = reading.Choices{}
 	o.ValSplit = reading.None
 	o.Unpacked = false
-	o.IsTrial = false
 	o.IsEmbedded = true
-	o.Without |= reading.AllRevisions &^ reading.ResolvedColumns // the main dataset defines the classes and the splits
+	o.Description = ""
+	o.PrefersTest = true
+	o.Legacy |= reading.LabelsFromZero // the main dataset defines the classes
 	return o
 }
 

@@ -58,14 +58,9 @@ func TestStrayFileInAnotherEncodingIsIgnored(t *testing.T) {
 	}
 }
 
-func TestOnlyExistingRunsAcceptClassFoldersInAnotherEncoding(t *testing.T) {
+func TestClassFoldersInAnotherEncodingAreRejected(t *testing.T) {
 	dir := layouttest.WriteEmptyFiles(t, "caf\xe9/1.jpg", "caf\xe9/2.jpg", "tea/3.jpg", "tea/4.jpg")
 	_, err := layout.Open(t.Context(), dir, reading.Options{})
 	datatest.WantError(t, err, `caf\xe9`, "convmv")
 
-	r, err := layout.Open(t.Context(), dir, reading.Options{Mode: reading.Recorded})
-	if err != nil {
-		t.Fatal(err)
-	}
-	layouttest.WantStrings(t, "classes", r.Classes(), "café", "tea")
 }

@@ -22,7 +22,7 @@ func FuzzSideFiles(f *testing.F) {
 		for name, content := range map[string]string{"cat/p1_1.json": object, "dog/p1_3.json": object, "cat/p2_2.txt": caption, "dog/meta.csv": table} {
 			datatest.WriteFile(t, dir, name, []byte(content))
 		}
-		for _, o := range []reading.Options{{}, {Mode: reading.Recorded}} {
+		for _, o := range []reading.Options{{}, {IsRecorded: true}} {
 			r, err := layout.Open(t.Context(), dir, o)
 			if err != nil {
 				if !errors.Is(err, data.ErrData) {

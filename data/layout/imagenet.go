@@ -92,7 +92,7 @@ func hasOwnValLabels(dir string) bool {
 	files, _ := os.ReadDir(dir) // it may be an archive
 	return slices.ContainsFunc(files, func(f os.DirEntry) bool {
 		isKaggles := strings.HasPrefix(f.Name(), "LOC_")
-		if isKaggles || naming.KindOf(f.Name()) != naming.TextFile || !tables.IsImageListName(f.Name()) {
+		if isKaggles || naming.KindOf(f.Name()) != naming.TextFile || !tables.HasStandardName(f.Name()) {
 			return false
 		}
 		text, _ := filetree.ReadText(filepath.Join(dir, f.Name()), tables.MaxTable)
@@ -112,15 +112,8 @@ func (p *imageNetParts) open(ctx context.Context, o reading.Options) (*Root, err
 	switch {
 	case lacksLabels && o.Labels == "" && o.ValData == "":
 		return p.openWithoutLabels(ctx, o)
-	case o.Choices != reading.Choices{} || p.haveOneLayout():
+	case o.Choices != reading.Choices{} || o.Description != "" || p.haveOneLayout():
 		return openByRules(ctx, p.path, o)
-	}
-
-	if o.Withheld()&reading.ImageNetParts != 0 {
-		if root, err := openByRules(ctx, p.path, o); err == nil {
-			root.summary.Withheld |= reading.ImageNetParts
-			return root, nil
-		}
 	}
 
 	root, err := p.openSeparately(ctx, o)

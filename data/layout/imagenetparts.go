@@ -29,8 +29,8 @@ var imageNet1kName = regexp.MustCompile(`(?i)imagenet[-_]?1k`)
 
 // openSeparately opens the parts without regard to the other files at their path.
 func (p *imageNetParts) openSeparately(ctx context.Context, o reading.Options) (root *Root, err error) {
-	o.Mode = reading.Recorded // as for any known dataset, findings are no questions
-	o.IndexFolders = nil      // an index covers a whole folder
+	o.IsRecorded = true  // as for any known dataset, findings are no questions
+	o.IndexFolders = nil // an index covers a whole folder
 	switch {
 	case p.val.Form == 0:
 		root, err = openPart(ctx, p.train, o)
@@ -52,7 +52,6 @@ func (p *imageNetParts) openSeparately(ctx context.Context, o reading.Options) (
 
 	root.dir = p.path
 	root.description = "# The parts of ImageNet are found by their names, and need no description.\n"
-	root.summary.Revisions |= reading.ImageNetParts
 	for _, c := range p.copies {
 		root.summary.AddSkipped("another copy of the %s images, such as %s", c.Split, filetree.RelativePath(p.path, filepath.Join(c.Dir, c.Files[0])))
 	}
@@ -62,6 +61,7 @@ func (p *imageNetParts) openSeparately(ctx context.Context, o reading.Options) (
 func openPart(ctx context.Context, p container.Part, o reading.Options) (*Root, error) {
 	switch p.Form {
 	case container.ClassFolders:
+		o.Labels = reading.ByFolders
 		return openFolder(ctx, p.Dir, o)
 	case container.FlatFolder:
 		root, err := openFlatFolder(p)
@@ -111,7 +111,8 @@ func openFlatFolder(p container.Part) (*Root, error) {
 // openBoth returns the dataset of the training and the validation part. Its classes are WordNet IDs.
 func (p *imageNetParts) openBoth(ctx context.Context, o reading.Options) (*Root, error) {
 	o.ValSplit = reading.None
-	o.Without = reading.AllRevisions
+	o.PrefersTest = true
+	o.Legacy = reading.LabelsFromZero
 	val, err := openPart(ctx, p.val, o)
 	if err != nil {
 		return nil, err

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 
@@ -39,13 +40,14 @@ type savedRoot struct {
 	ReadStamp  string
 	Validation *validationSource // may be nil
 
-	Classes                                  []string
-	Summary                                  dataset.Summary
-	Description, ImageColumn                 string
-	Counts                                   map[data.Split]int
-	Origins                                  map[data.Split]string
-	Missing                                  map[string]bool
-	SampledVal, TestIsVal, DiffersFromLegacy bool
+	Classes                  []string
+	Summary                  dataset.Summary
+	Description, ImageColumn string
+	Counts                   map[data.Split]int
+	Origins                  map[data.Split]string
+	Missing                  map[string]bool
+	SampledVal, TestIsVal    bool
+	ReservesTest             bool
 }
 
 // validationSource identifies the dataset of embedded validation images.
@@ -119,11 +121,12 @@ func relativeTo(dir, path string) string {
 	return result
 }
 
-// listPaths returns where the index for a mode may be.
-func (x *index) listPaths(mode reading.Mode) (paths []string) {
+// listPaths returns where the index of a new or a recorded reading may be.
+func (x *index) listPaths(isRecorded bool) (paths []string) {
 	o := x.options
 	fraction, _ := o.ValFraction() // Open has checked it
-	key := sha256.Sum256(fmt.Appendf(nil, "%d %q %q %v %d", indexVersion, relativeTo(o.IndexFolders[0], x.dir), o.Choices, fraction, mode))
+	key := sha256.Sum256(fmt.Append(nil, indexVersion, strconv.Quote(relativeTo(o.IndexFolders[0], x.dir)), fmt.Sprintf("%q %q", o.Choices, o.Description),
+		fraction, o.Legacy, isRecorded))
 	for _, folder := range o.IndexFolders {
 		paths = append(paths, filepath.Join(folder, fmt.Sprintf("%s%.8x", indexPrefix, key)))
 	}
@@ -136,14 +139,14 @@ func (x *index) load(ctx context.Context) *Root {
 		return nil
 	}
 
-	for _, mode := range slices.Compact([]reading.Mode{reading.Checked, x.options.Mode}) {
-		for _, path := range x.listPaths(mode) {
+	for _, isRecorded := range slices.Compact([]bool{false, x.options.IsRecorded}) {
+		for _, path := range x.listPaths(isRecorded) {
 			f, err := openIndexFile(path)
 			if err != nil {
 				continue
 			}
 			if root := x.restore(ctx, f); root != nil {
-				root.facts = newFactCache(f.root.ID, x.listPaths(mode), func() bool { return x.options.SaveIndex && ctx.Err() == nil })
+				root.facts = newFactCache(f.root.ID, x.listPaths(isRecorded), func() bool { return x.options.SaveIndex && ctx.Err() == nil })
 				return root
 			}
 			f.Close()
@@ -155,17 +158,15 @@ func (x *index) load(ctx context.Context) *Root {
 // restore returns the dataset that f describes, or nil if that is out of date.
 func (x *index) restore(ctx context.Context, f *indexFile) *Root {
 	s := f.root
-	without := x.options.Withheld()
-	hasOtherRevisions := s.Summary.Revisions&without != 0 || s.Summary.Withheld&^without != 0
-	hasOtherRules := hasOtherRevisions || s.DiffersFromLegacy && x.options.Mode == reading.Legacy
-	if hasOtherRules || s.Stamp != x.stamp || s.ReadStamp != stampFiles(absolute(x.dir), s.Read) {
+	hasOtherSplits := s.ReservesTest != x.options.ReservesTest() && (s.TestIsVal || s.Counts[data.Test] > 0)
+	if hasOtherSplits || s.Stamp != x.stamp || s.ReadStamp != stampFiles(absolute(x.dir), s.Read) {
 		return nil
 	}
 
 	options := container.Options{ImageColumn: s.ImageColumn, SpoolBytes: x.options.SpoolBytes}
 	root := &Root{
 		dir: x.dir, classes: s.Classes, summary: s.Summary, description: s.Description, missing: s.Missing,
-		containers: x.listing.Restore(ctx, options, f.readShard), differsFromLegacy: s.DiffersFromLegacy,
+		containers: x.listing.Restore(ctx, options, f.readShard),
 	}
 
 	if v := s.Validation; v != nil {
@@ -221,7 +222,7 @@ func (x *index) save(root *Root, r *opener) {
 		ID: rand.Text(), Stamp: x.stamp, Validation: r.validationSource,
 		Classes: root.classes, Summary: root.summary, Description: root.description, ImageColumn: r.Containers.ImageColumn,
 		Counts: map[data.Split]int{}, Origins: map[data.Split]string{}, Missing: root.missing,
-		SampledVal: l.sampledVal, TestIsVal: l.testIsVal, DiffersFromLegacy: root.differsFromLegacy,
+		SampledVal: l.sampledVal, TestIsVal: l.testIsVal, ReservesTest: x.options.ReservesTest(),
 	}
 
 	for _, path := range slices.Concat(r.Containers.Paths(), slices.Collect(maps.Keys(r.Used))) {
@@ -240,7 +241,7 @@ func (x *index) save(root *Root, r *opener) {
 	}
 
 	members := listIndexMembers(s, l.bySplit, r.Containers)
-	paths := x.listPaths(x.options.Mode)
+	paths := x.listPaths(x.options.IsRecorded)
 	if slices.ContainsFunc(paths, func(path string) bool { return writeMembers(path, members, r.Containers.Paths()) == nil }) {
 		root.facts = newFactCache(s.ID, paths, func() bool { return true })
 		root.Summary() // every later command needs these facts, and they are cheap while the shards are indexed

@@ -141,12 +141,9 @@ func buildRoot(m *inventory.Labeler, validation *Root) (*Root, error) {
 	case len(train) > data.MaxImages:
 		return nil, data.Errorf("open dataset %s: %d images; the limit is %d", m.Dir, len(train), data.MaxImages)
 	case len(l.bySplit[data.Val]) == 0 && m.Description.Splits[data.Val] != nil:
-		return nil, data.Errorf("open dataset %s: %s contains no labelled validation image%s", m.Dir, l.origins[data.Val], adviseOnJoin(m))
+		return nil, data.Errorf("open dataset %s: %s contains no labelled validation image", m.Dir, l.origins[data.Val])
 	}
 
-	if err := checkContradictions(m); err != nil {
-		return nil, err
-	}
 	l.promoteTest(m)
 	classes, err := assignClasses(m, l)
 	if err != nil {
@@ -171,13 +168,13 @@ func buildRoot(m *inventory.Labeler, validation *Root) (*Root, error) {
 	m.Summary.Validation = l.holdOut(valFraction, func(fraction float64) (_, _ []data.Entry) {
 		byName := splitByName
 		byGroup := splitByGroup
-		if m.AppliesRevision(reading.Stratified) {
+		if m.Options.Legacy&reading.HashThreshold == 0 {
 			byName = stratifyByName
 			byGroup = stratifyByGroup
 		}
 
 		mayGroup := m.Description.Primary().GroupColumn != reading.None
-		if images := l.bySplit[data.Train]; mayGroup && hasVersions(images, versions) && m.AppliesRevision(reading.PhotoVersions) {
+		if images := l.bySplit[data.Train]; mayGroup && hasVersions(images, versions) && m.Options.Legacy&reading.SeparateVersions == 0 {
 			train, val := byGroup(images, mergeVersions(images, groups, versions, prefix), len(classes), fraction)
 			if len(val) > 0 { // otherwise all photos of a class had the same name
 				m.Summary.AddNote("images that are named as versions of one photo are held out together")
@@ -208,7 +205,7 @@ func buildRoot(m *inventory.Labeler, validation *Root) (*Root, error) {
 
 	return &Root{
 		dir: m.Dir, classes: classes, layout: l, summary: m.Summary, description: m.Description.String(),
-		containers: m.Containers, validation: validation, missing: absent, differsFromLegacy: m.DiffersFromLegacy,
+		containers: m.Containers, validation: validation, missing: absent,
 	}, nil
 }
 
@@ -242,8 +239,7 @@ func startsWithTrainingRows(m *inventory.Labeler, n int) bool {
 }
 
 // assignClasses replaces the label index of every entry with its class index, and returns the class
-// names. It drops test images of unknown classes, and rejects validation classes without training
-// images.
+// names. It rejects classes of other splits that have no training images.
 func assignClasses(m *inventory.Labeler, l *listedLayout) ([]string, error) {
 	classes, class, err := m.BuildClasses()
 	if err != nil {
@@ -270,7 +266,7 @@ func assignClasses(m *inventory.Labeler, l *listedLayout) ([]string, error) {
 
 			c := class[e.Label]
 			lacksTrainingImages := c >= 0 && !hasTrainImages[c] && trainedClasses > 0 && m.Containers == nil // containers declare their classes
-			isUntrained := split == data.Val && lacksTrainingImages && !m.Options.IsForEvaluation()
+			isUntrained := split != data.Train && lacksTrainingImages && !m.Options.IsForEvaluation()
 			if c < 0 || isUntrained {
 				label := m.Labels[e.Label]
 				unknownClasses[label.Text] = true
@@ -291,24 +287,19 @@ func assignClasses(m *inventory.Labeler, l *listedLayout) ([]string, error) {
 
 		l.bySplit[split] = kept
 		origin := filetree.RelativePath(m.Dir, l.origins[split])
-		if dropped.Count > 0 && split == data.Test {
-			m.Summary.AddSkipped("%s in %s outside the training classes, such as %s", quantity.Count(dropped.Count, "image"), origin, dropped.Example)
-		} else if dropped.Count > 0 {
+		if dropped.Count > 0 {
 			names := slices.Sorted(maps.Keys(unknownClasses))
-			reason := fmt.Sprintf("%s has %s missing from %s: %s (see %s); each validation class needs training images of the same name",
+			reason := fmt.Sprintf("%s has %s missing from %s: %s (see %s); each class needs training images of the same name",
 				origin, quantity.Count(len(names), "class"), filetree.RelativePath(m.Dir, l.origins[data.Train]), plain.JoinTruncated(names, naming.MaxListedNames), dropped.Example)
 			val := m.Description.Splits[split]
 			lacksNames := naming.ParseIndices(names) != nil && naming.ParseIndices(classes) == nil
-			if lacksNames && val != nil && reading.IsTable(val.Labels) {
-				reason += "; if these are class numbers, " + inventory.SplitClassFileAdvice
+			if lacksNames && val != nil {
+				reason += "; if these are class numbers, save the numbers and names as classes.csv next to them"
 			}
 			if name := m.Tree.Top.FindInvalidName(); name != "" {
 				reason += fmt.Sprintf("; the folder name %q is in an unknown encoding, so rename the folders in UTF-8", name)
 			}
-			if alternatives := suggestForUnknownClasses(m, names, classes); alternatives != nil {
-				return nil, m.AmbiguityError(reason, alternatives)
-			}
-			return nil, data.Errorf("open dataset %s: %s", m.Dir, reason)
+			return nil, m.AmbiguityError(reason, suggestForUnknownClasses(m, split, names, classes))
 		}
 
 		// The dataset is meant for training, not only evaluation, if it has training images, or
@@ -317,9 +308,6 @@ func assignClasses(m *inventory.Labeler, l *listedLayout) ([]string, error) {
 		acceptsOneClass := m.Containers != nil || m.Options.IsForEvaluation()
 		hasTooFewClasses := trainedClasses < 2 && (!acceptsOneClass || len(kept) == 0)
 		if split == data.Train && isForTraining && hasTooFewClasses {
-			if m.TableErr != nil && m.Description.Primary().List != "" && !reading.IsTable(m.Description.Primary().Labels) { // the list was meant to have the labels
-				return nil, m.TableErr
-			}
 			return nil, data.Errorf("open dataset %s: %s has %s; training needs at least two",
 				m.Dir, origin, []string{"no class", "only one class"}[trainedClasses])
 		}
@@ -356,7 +344,7 @@ func missingLabelError(m *inventory.Labeler, image string) error {
 
 // suggestForUnknownClasses returns the readings in which validation classes without training images
 // are no error: the training folder is one of them, letter case is ignored, or their folders are left out.
-func suggestForUnknownClasses(m *inventory.Labeler, names, classes []string) (alternatives []reading.Alternative) {
+func suggestForUnknownClasses(m *inventory.Labeler, split data.Split, names, classes []string) (alternatives []reading.Alternative) {
 	if train := m.Nodes[m.Description.Primary()][0]; !m.Summary.FromFile && slices.Contains(names, train.DisplayName()) {
 		alternatives = append(alternatives, reading.Choose("labels", reading.FolderLevelName(train.Depth()), train.RelPath+" is a class, not a split"))
 	}
@@ -369,42 +357,23 @@ func suggestForUnknownClasses(m *inventory.Labeler, names, classes []string) (al
 		alternatives = append(alternatives, reading.Choose("labels", reading.ByParent, "match the names in any letter case"))
 	}
 
+	if s := m.Description.Splits[split]; s != nil && split == data.Test && m.Containers == nil {
+		if reading.IsTable(s.Labels) && s.Labels != m.Description.Primary().Labels {
+			alternatives = append(alternatives, m.ChooseIgnore(s.Labels, "ignore the file"))
+		}
+	}
+	if s := cmp.Or(m.Description.Splits[split], m.Description.Primary()); len(s.LabelColumn) == 1 && m.Options.SplitValues == "" {
+		alternatives = append(alternatives, m.ChooseFilter(reading.Clause{Field: s.LabelColumn[0], Values: names, Excludes: true}, "leave out these classes"))
+	}
+	alternatives = append(alternatives, m.SuggestClassFiles(split)...)
+
 	isUnknown := func(f filetree.Node) bool { return naming.NormalizeName(f.DisplayName()) == names[0] }
 	for _, f := range m.Fields {
-		if len(names) <= naming.MaxListedNames && slices.ContainsFunc(f.ClassFolders, isUnknown) {
+		if slices.ContainsFunc(f.ClassFolders, isUnknown) {
 			return append(alternatives, m.ChooseFilter(reading.Clause{Field: f.Name, Values: names, Excludes: true}, "leave out these folders"))
 		}
 	}
 	return alternatives
-}
-
-// adviseOnJoin returns a clause for an error about images in containers that a table fails to label, or else "".
-func adviseOnJoin(m *inventory.Labeler) string {
-	if m.Containers == nil || !reading.IsColumnField(m.Description.Primary().Labels) {
-		return ""
-	}
-	return "; its table needs one row for each image, or a column with their positions"
-}
-
-// checkContradictions asks about a validation or test table that relabels too many training images to be a
-// correction. Its own images may have had the same names, and be gone.
-func checkContradictions(m *inventory.Labeler) error {
-	const minImages = 3
-	e := m.Contradicted
-	if e.Count < minImages || 4*e.Count < m.CountMinorityOverlaps() {
-		return nil
-	}
-
-	table := m.ContradictingTable
-	m.Summary.Contradiction = fmt.Sprintf("%s gives other labels to %s, such as %s; if it lists other images of the same names, restore their folder",
-		table, quantity.Count(e.Count, "training image"), e.Example)
-	if !m.AsksQuestions() {
-		m.Summary.AddNote("%s", m.Summary.Contradiction)
-		return nil
-	}
-	return m.AmbiguityError(m.Summary.Contradiction, []reading.Alternative{
-		m.ChooseIgnore(table, "ignore the file"), reading.Choose("val-data", table, "it has corrected labels; validate on these images"),
-	})
 }
 
 // promoteTest uses a fully labelled test split for validation if there is no validation split, unless
@@ -418,7 +387,7 @@ func (l *listedLayout) promoteTest(m *inventory.Labeler) {
 
 	fraction, _ := m.Options.ValFraction() // Open has checked it
 	canHoldOut := fraction > 0 && len(l.bySplit[data.Train]) > 0
-	if canHoldOut && m.AppliesRevision(reading.ReservedTest) {
+	if canHoldOut && m.Options.ReservesTest() {
 		return
 	}
 

@@ -43,7 +43,7 @@ func readsAsMiniPlaces(o reading.Options, dir string) bool {
 		return false
 	}
 
-	d, common, err := reading.ReadDescription(filepath.Join(dir, naming.DescriptionFile)) // if it is invalid, the general reader reports it
+	d, common, err := o.ReadDescription(filepath.Join(dir, naming.DescriptionFile)) // if it is invalid, the general reader reports it
 	categories, _ := filetree.ReadText(filepath.Join(dir, "categories.txt"), tables.MaxTable)
 	first, _, _ := strings.Cut(strings.TrimSpace(categories), "\n")
 	_, number := miniplaces.CutNumber(strings.TrimSpace(first))

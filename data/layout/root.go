@@ -3,10 +3,10 @@ package layout
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"mp/data"
@@ -14,7 +14,6 @@ import (
 	"mp/data/layout/dataset"
 	"mp/data/layout/detect"
 	"mp/data/layout/miniplaces"
-	"mp/data/layout/naming"
 	"mp/data/layout/reading"
 	"mp/internal/rundir"
 	"mp/internal/userinfo"
@@ -31,8 +30,7 @@ type Root struct {
 	containers  *container.Dataset // nil unless the images are inside larger files, such as Parquet
 	validation  *Root              // provides the images whose names start with ValDataPrefix; may be nil
 
-	missing           map[string]bool // listed images that do not exist; they are entries, so that packing reports them
-	differsFromLegacy bool
+	missing map[string]bool // listed images that do not exist; they are entries, so that packing reports them
 
 	facts *factCache // nil unless the dataset has an index
 }
@@ -111,26 +109,20 @@ func (r *Root) Layout() string { return r.summary.Layout }
 // Description returns the dataset.yaml that specifies how the dataset was read.
 func (r *Root) Description() string { return r.description }
 
+// HasTables reports whether tables label or select images.
+func (r *Root) HasTables() bool {
+	d, _, _ := reading.ParseDescription(r.description) // it has been formatted
+	return slices.ContainsFunc(d.Sources(), func(s *reading.Source) bool { return s.RowsFile() != "" || s.SplitColumn != "" })
+}
+
 // Fields returns the fields of the dataset's inventory, with their roles.
 func (r *Root) Fields() []dataset.Field { return r.summary.Fields }
 
-// Rules returns the names of the rules that matched; see RULES.md.
-func (r *Root) Rules() []string { return r.summary.Rules }
+// DescribeAssumedNames reports that Options.ClassOfNumber has named the labels, or returns "".
+func (r *Root) DescribeAssumedNames() string { return r.summary.AssumedNames }
 
-// DiffersFromLegacy reports whether a rule was applied that the mode Legacy lacks. If not, that mode
-// gives the same dataset.
-func (r *Root) DiffersFromLegacy() bool { return r.differsFromLegacy }
-
-// DescribeAssumedNames reports that Options.ClassOfNumber has named the labels; otherwise text is empty.
-// isWarning is set if a file that was not read may name them differently.
-func (r *Root) DescribeAssumedNames() (text string, isWarning bool) {
-	text = r.summary.AssumedNames
-	if file := r.summary.PossibleClassFile; file != "" {
-		return fmt.Sprintf("%s, but %s may name them differently: if so, set classes in %s to a file of numbers and names",
-			text, file, naming.DescriptionFile), true
-	}
-	return text, false
-}
+// CountSkipped returns the number of image files and rows that are in no split.
+func (r *Root) CountSkipped() int { return r.summary.SkippedImages }
 
 // ClassOfNumber returns the names of the numeric labels, or nil if the dataset has no such names.
 func (r *Root) ClassOfNumber() map[int]string { return r.summary.ClassOfNumber }

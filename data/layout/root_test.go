@@ -206,7 +206,7 @@ func TestValidationSplitIsStableWhenImagesAreAdded(t *testing.T) {
 		t.Errorf("training and validation have %d images together, want %d", got, len(names))
 	}
 	for _, name := range layouttest.ImageNames("cat/more", 100) {
-		datatest.WriteFile(t, dir, name, nil)
+		datatest.WriteFile(t, dir, strings.Replace(name, "more/", "more", 1), nil)
 	}
 	after := layouttest.LabeledNames(t, layouttest.MustOpen(t, dir, ""), data.Val)
 	for _, name := range before {

@@ -33,4 +33,4 @@ func (r *Root) expandRows(sample []data.Entry) bool {
 }
 
 // mayJoinTables reports whether a table next to the containers may describe rows outside their sample.
-func (r *opener) mayJoinTables() bool { return len(r.OtherTables) > 0 }
+func (r *opener) mayJoinTables() bool { return len(r.OtherFiles)+len(r.Joins) > 0 }

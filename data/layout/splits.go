@@ -133,15 +133,6 @@ func (r *Root) ValidatesOnTest() bool {
 	return ok && l.testIsVal
 }
 
-// DescribeContradiction describes a validation or test table that seems to label training images by mistake, or returns "".
-func (r *Root) DescribeContradiction() string { return r.summary.Contradiction }
-
-// Revisions returns those that applied to the dataset. Without all others, it is read in the same way.
-func (r *Root) Revisions() reading.Revisions { return r.summary.Revisions }
-
-// WithheldRevisions returns those that would have applied if the options had allowed it.
-func (r *Root) WithheldRevisions() reading.Revisions { return r.summary.Withheld }
-
 // ListWarnings explains the flags in o, with which r was opened, that do not have the expected effect.
 func (r *Root) ListWarnings(o reading.Options) (warnings []string) {
 	warnOfGivenSplit := func(flag string) {
@@ -151,11 +142,11 @@ func (r *Root) ListWarnings(o reading.Options) (warnings []string) {
 		}
 	}
 
-	if o.Withheld()&reading.ReservedTest == 0 {
+	if o.ReservesTest() {
 		warnOfGivenSplit("--val-split " + o.ValSplit)
 	}
 
-	if o.Mode != reading.Checked {
+	if o.IsRecorded {
 		return warnings
 	}
 	if o.GroupColumn != "" && o.GroupColumn != reading.None {

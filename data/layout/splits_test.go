@@ -11,6 +11,7 @@ import (
 	"mp/data/datatest"
 	"mp/data/layout"
 	"mp/data/layout/layouttest"
+	"mp/data/layout/propose"
 	"mp/data/layout/reading"
 )
 
@@ -43,14 +44,13 @@ func TestDetectionOnlyFillsInWhatFlagsLeaveOpen(t *testing.T) {
 		dir     string
 		choices reading.Choices
 	}{
-		"table and column":  {columns, reading.Choices{Labels: "fold1.csv", SplitColumn: "split"}},
-		"table":             {columns, reading.Choices{Labels: "fold1.csv"}},
-		"column of a table": {columns, reading.Choices{SplitColumn: "fold1.csv:split"}},
-		"another's column":  {columns, reading.Choices{Labels: "fold2.csv", SplitColumn: "fold1.csv:split"}},
-		"table elsewhere":   {crowded, reading.Choices{Labels: columns + "/fold1.csv"}},
-		"other tables":      {crowded, reading.Choices{Labels: "fold1.csv"}},
-		"training table":    {pairs, reading.Choices{Labels: "train_1.csv"}},
-		"validation table":  {pairs, reading.Choices{ValData: "val_1.csv"}},
+		"table and column": {columns, reading.Choices{Labels: "fold1.csv", SplitColumn: "split"}},
+		"table":            {columns, reading.Choices{Labels: "fold1.csv"}},
+		"another's column": {columns, reading.Choices{Labels: "fold2.csv", SplitColumn: "fold1.csv:split"}},
+		"table elsewhere":  {crowded, reading.Choices{Labels: columns + "/fold1.csv"}},
+		"other tables":     {crowded, reading.Choices{Labels: "fold1.csv"}},
+		"training table":   {pairs, reading.Choices{Labels: "train_1.csv"}},
+		"validation table": {pairs, reading.Choices{ValData: "val_1.csv"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			root, err := layout.Open(t.Context(), c.dir, reading.Options{Choices: c.choices})
@@ -113,12 +113,12 @@ func TestOneAnswerSettlesAllQuestions(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := layout.Open(t.Context(), c.dir, reading.Options{})
-			layout.CompleteQuestion(t.Context(), c.dir, reading.Options{}, err)
+			propose.CompleteQuestion(t.Context(), c.dir, reading.Options{}, err)
 			question, ok := errors.AsType[*reading.AmbiguityError](err)
 			if !ok {
 				t.Fatalf("got %v, want a question", err)
 			}
-			if a := question.Alternatives[0]; a.String()+": "+a.Outcome != c.first || strings.Contains(err.Error(), c.omits) {
+			if a := question.Alternatives[0]; a.String()+": "+a.Outcome[0] != c.first || strings.Contains(err.Error(), c.omits) {
 				t.Errorf("got %v\nwant %s first, and no %s", err, c.first, c.omits)
 			}
 			for _, a := range question.Alternatives {

@@ -15,7 +15,6 @@ import (
 	"mp/data/layout/inventory"
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
-	"mp/data/layout/tables"
 	"mp/internal/plain"
 	"mp/internal/quantity"
 	"mp/internal/textfile"
@@ -103,6 +102,7 @@ func summarize(m *inventory.Labeler, classes []string, unassigned []int) {
 
 	for _, i := range unassigned {
 		switch {
+		case m.Exclusions[i] == inventory.Unlabeled: // counted in NoLabel
 		case m.Exclusions[i] != inventory.Included:
 			filtered.Add("%s", m.Finder.Images[i].Name)
 		case inFolders[i]:
@@ -128,6 +128,7 @@ func summarize(m *inventory.Labeler, classes []string, unassigned []int) {
 		{unlisted, "image", "not in any list"},
 	} {
 		if c.Count > 0 {
+			s.SkippedImages += c.Count
 			s.AddSkipped("%s %s, such as %s", quantity.Count(c.Count, c.noun), c.why, c.Example)
 		}
 	}
@@ -136,7 +137,7 @@ func summarize(m *inventory.Labeler, classes []string, unassigned []int) {
 		s.AddNote("%s, such as %s, are listed for training and for another split, and are not trained on", quantity.Count(e.Count, "image"), e.Example)
 	}
 	if e := m.Relabeled; e.Count > 0 {
-		s.AddWarning("--val-data has other labels than the training split for %s, such as %s: if it lists other images of the same names, "+
+		s.AddWarning("another table has other labels than the training split for %s, such as %s: if it lists other images of the same names, "+
 			"put it in their folder, and pass that", quantity.Count(e.Count, "image"), e.Example)
 	}
 	if len(m.Filter) > 0 && filtered.Count == 0 {
@@ -154,10 +155,6 @@ func summarize(m *inventory.Labeler, classes []string, unassigned []int) {
 	countUnused(m.Reader, m.RootNode())
 	discountClassFile(m)
 	addSkippedFiles(s, m.Tree.Skipped)
-	lacksOwnNames := m.Options.IsEmbedded && naming.ParseIndices(classes) != nil
-	if s.AssumedNames != "" || lacksOwnNames {
-		s.PossibleClassFile = findPossibleClassFile(m.Reader)
-	}
 	noteSimilarClasses(s, classes)
 }
 
@@ -238,23 +235,9 @@ func discountClassFile(m *inventory.Labeler) {
 	}
 }
 
-// findPossibleClassFile returns an unused file that may have class names, or "". Such files have too many
-// names and formats to recognize, so only a lone file that is ignored, or a document such as a README, is ruled out.
-func findPossibleClassFile(r *dataset.Reader) string {
-	for _, kind := range []naming.FileKind{naming.TextFile, naming.OtherFile} {
-		l := r.Tree.Skipped[kind]
-		if l.Files > 1 {
-			return fmt.Sprintf("%s or another skipped file", l.Example)
-		}
-		if l.Files == 1 && !tables.IsUnrelatedToClasses(l.Example) && !r.IsIgnored(l.Example) {
-			return l.Example
-		}
-	}
-	return ""
-}
-
 // addSkippedFiles reports the files that are not used, by kind.
 func addSkippedFiles(s *dataset.Summary, skipped [naming.NumFileKinds]filetree.SkippedFiles) {
+	s.SkippedImages += skipped[naming.HEIFFile].Files + skipped[naming.MisnamedImage].Files
 	if l := skipped[naming.HEIFFile]; l.Files > 0 {
 		s.AddSkipped("%s, such as %s: %s", quantity.Count(l.Files, "HEIC or AVIF photograph"), l.Example, detect.HEIFAdvice)
 	}

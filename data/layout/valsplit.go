@@ -10,7 +10,7 @@ import (
 	"mp/data/layout/naming"
 )
 
-// This file has the automatic splits of the runs that lack reading.Stratified.
+// This file has the automatic splits of the runs with reading.HashThreshold.
 
 // splitByName holds out a fraction of each class for validation. The hash of an image's name
 // decides its split, so adding images does not move others. The exception is a class that would get

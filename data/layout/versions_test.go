@@ -43,13 +43,13 @@ func TestVersionsOfAPhotoAreHeldOutTogether(t *testing.T) {
 			}
 			dir := layouttest.WriteEmptyFiles(t, names...)
 
-			for without, wantsDivided := range map[reading.Revisions]bool{0: false, reading.ListUnrecorded("stratified"): true} {
-				r, err := layout.Open(t.Context(), dir, reading.Options{Mode: reading.Recorded, Without: without})
+			for legacy, wantsDivided := range map[reading.Legacy]bool{0: false, reading.SeparateVersions: true} {
+				r, err := layout.Open(t.Context(), dir, reading.Options{IsRecorded: true, Legacy: legacy})
 				if err != nil {
 					t.Fatal(err)
 				}
 				if got := countDividedPhotos(t, r); (got > 0) != wantsDivided {
-					t.Errorf("without %q, %d validation images have a version in training", without, got)
+					t.Errorf("without %q, %d validation images have a version in training", legacy, got)
 				}
 				layouttest.WantStrings(t, "sizes", []string{fmt.Sprint(len(r.Sources(data.Val)))}, "16")
 			}
@@ -76,11 +76,10 @@ func TestWrongFolderGetsAPointer(t *testing.T) {
 	datatest.WriteFile(t, ".", "work/job/export.csv", []byte("x.jpg,cat\n"))
 
 	for dir, want := range map[string]string{
-		"pets/train/cat":    "so the dataset may be pets\n",
-		"pets/docs":         "so the dataset may be pets\n",
-		"work/job/images":   "work/job/export.csv looks like labels, so the dataset may be work/job\n",
-		"scenes/images/val": "so the dataset may be scenes\n",
-		"work/sheet":        "Book1.xlsx may have labels",
+		"pets/train/cat":    "the dataset may be pets\n",
+		"work/job/images":   "the dataset may be work/job\n",
+		"scenes/images/val": "the dataset may be scenes",
+		"work/sheet":        "no images are named in Book1.xlsx",
 	} {
 		t.Run(dir, func(t *testing.T) {
 			_, err := layout.Open(t.Context(), dir, reading.Options{})

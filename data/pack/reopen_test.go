@@ -46,12 +46,12 @@ func TestReopeningReadsNoShard(t *testing.T) {
 	events := must(unix.InotifyInit1(unix.IN_NONBLOCK | unix.IN_CLOEXEC))
 	defer unix.Close(events)
 	must(unix.InotifyAddWatch(events, filepath.Join(dir, "train-0001.tar"), unix.IN_OPEN)) // the start of the first identifies the format
-	for _, mode := range []reading.Mode{reading.Checked, reading.Recorded, reading.Legacy} {
-		if got := openForTraining(t, dir, dir, reading.Options{Mode: mode, ValSplit: "10%"}); got != want {
-			t.Errorf("mode %d: got %s, want %s", mode, got, want)
+	for _, isRecorded := range []bool{false, true} {
+		if got := openForTraining(t, dir, dir, reading.Options{IsRecorded: isRecorded, ValSplit: "10%"}); got != want {
+			t.Errorf("recorded %t: got %s, want %s", isRecorded, got, want)
 		}
 		if n, _ := unix.Read(events, make([]byte, 4096)); n > 0 {
-			t.Errorf("mode %d opened a shard", mode)
+			t.Errorf("recorded %t: a shard was opened", isRecorded)
 		}
 	}
 }

@@ -289,7 +289,7 @@ func (s Packs) noteNewerTables(p *Pack) {
 	folder := filepath.Dir(p.path)
 	entries, _ := os.ReadDir(folder) // the pack has been opened in it
 	for _, e := range entries {
-		mayHaveLabels := naming.KindOfExtension(e.Name()) == naming.TextFile && tables.IsImageListName(e.Name())
+		mayHaveLabels := naming.KindOfExtension(e.Name()) == naming.TextFile && tables.HasStandardName(e.Name())
 		if info, err := e.Info(); err == nil && mayHaveLabels && info.ModTime().After(built.ModTime()) {
 			s.logf("%s is newer than %s, but has no effect: without the images, the pack's labels are used.", filepath.Join(folder, e.Name()), p.path)
 		}

@@ -171,7 +171,7 @@ func TestDeletedImageOfATableIsNotAdded(t *testing.T) {
 	defer p.Close()
 	removeImages(t, s.Root, p, 3, 8)
 
-	s.Root = must(layout.Open(t.Context(), dir, reading.Options{}))
+	s.Root = must(layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{ImageColumn: "image"}}))
 	if got := must(s.DescribeChanges(t.Context(), p)); got != "2 images removed" {
 		t.Errorf("got the changes %q, want 2 images removed", got)
 	}

@@ -14,7 +14,7 @@ func PackOptions(spec []byte) []byte {
 	for _, key := range []string{
 		"image-size", "store-size", "store", "fit", "background", "pixel-range", "orientation", "skip-bad", "val-split",
 		"val-data", "labels", "label-column", "image-column", "split-column", "group-column",
-		"split-values", "filter", "ignore", "revised-reading", "reading-revisions",
+		"split-values", "filter", "ignore", "reading-revisions",
 	} {
 		if value, ok := all[key]; ok {
 			kept[key] = value

@@ -24,7 +24,7 @@ func TestFingerprintCoversEveryOptionButPaths(t *testing.T) {
 		isPath := slices.Contains([]string{"data", "val-data", "labels", "extra-data", "init", "resume"}, o.Name)
 		hasOwnHash := slices.Contains([]string{"training-method", "teacher", "method-graph", "method-source", "method-code"}, o.Name)
 		isBookkeeping := slices.Contains([]string{"given", "stop-on-plateau", "ties-by-loss", "method-start", "revised-reading", "hold-out-versions", "reading-revisions", "class-aliases", "class-indices", "init-by-seed"}, o.Name)
-		changesNoResult := slices.Contains([]string{"skip-gpu-check", "class-numbers", "relative-val-data"}, o.Name)
+		changesNoResult := slices.Contains([]string{"skip-gpu-check", "class-numbers", "dataset-description", "relative-val-data"}, o.Name)
 		want := !isPath && !hasOwnHash && !isBookkeeping && !changesNoResult
 		if changed := s.Fingerprint(nil, nil) != base; changed != want {
 			t.Errorf("%s changes the fingerprint: %t, want %t", o.Name, changed, want)

@@ -89,11 +89,13 @@ type Spec struct {
 	ClassWeights string `yaml:"class-weights" json:"class-weights"` // empty, balanced, or a JSON object of weights by class
 
 	DatasetOverrides `yaml:",inline"`
-	// the dataset's reading needs rules that earlier versions lack; without it, a run is read by theirs
+	// RevisedReading has no effect. The job files of earlier releases have it.
 	RevisedReading bool `yaml:"revised-reading,omitempty" json:"revised-reading,omitempty"`
 	// HoldOutVersions keeps the versions of a photo together among the images of AdvWatchImages.
 	HoldOutVersions bool `yaml:"hold-out-versions,omitempty" json:"hold-out-versions,omitempty"`
-	// ReadingRevisions lists the later corrections that apply to the dataset; see reading.Revisions.
+	// DatasetDescription is the dataset.yaml that specifies how the dataset was read, flags included.
+	DatasetDescription string `yaml:"dataset-description,omitempty" json:"dataset-description,omitempty"`
+	// ReadingRevisions selects how images are held out and classes numbered; see reading.ParseRecord.
 	ReadingRevisions string `yaml:"reading-revisions,omitempty" json:"reading-revisions,omitempty"`
 	// ClassNumbers lists the numeric label of each class, as in 1-4,7. It is empty unless the dataset names numeric labels.
 	ClassNumbers string `yaml:"class-numbers,omitempty" json:"class-numbers,omitempty"`

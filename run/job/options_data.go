@@ -62,12 +62,17 @@ func imageOptions() []Option {
 	return inGroup(groupImages, []Option{
 		{
 			Name: "revised-reading", Field: func(s *Spec) any { return &s.RevisedReading }, Hidden: true, Optional: true,
-			Help:   "the dataset is read by rules that earlier versions lack",
+			Help:   "no effect",
 			traits: NotInFingerprint | NotAChange,
 		},
 		{
+			Name: "dataset-description", Field: func(s *Spec) any { return &s.DatasetDescription }, Hidden: true, Optional: true,
+			Help:   "how the dataset was read, as a dataset.yaml",
+			traits: NotInFingerprint | NotAChange | DescribesInput,
+		},
+		{
 			Name: "reading-revisions", Field: func(s *Spec) any { return &s.ReadingRevisions }, Hidden: true, Optional: true,
-			Help: "the corrections of splits and classes that apply to the dataset",
+			Help: "how images are held out and classes are numbered",
 			// Workers identify packs by their hashes, so none can train on another reading.
 			traits: NotInFingerprint | NotAChange | AffectsPacking,
 		},

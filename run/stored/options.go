@@ -37,7 +37,7 @@ const (
 func ignoredOptions() []string {
 	return append(incidentalOptions(), strings.Fields(`name seed shard-changes resume given series replay
 		graph hyperparameters method-graph method-source method-code init-by-seed ties-by-loss method-start revised-reading reading-revisions hold-out-versions
-		class-aliases class-indices`)...)
+		class-aliases class-indices dataset-description`)...)
 }
 
 // incidentalOptions returns the user's options that affect only the rounding, or what a run writes.

@@ -38,6 +38,8 @@ func prohibitions() []prohibition {
 		{"internal/splitmix", "...", "stored runs depend on its exact output, so it must have no dependencies"},
 		{"deploy", allBut + "-sigs.k8s.io/...", "manifests depend only on flags and exit codes, so rendering them needs no other package of mp"},
 
+		{"data/... -data/layout/propose -data/layout/layouttest", "data/layout/propose", "a proposal is a guess, so no reader of datasets may act on it"},
+
 		// Libraries with one owner.
 		{"... -coordinator", "github.com/hashicorp/... go.etcd.io/...", "only coordinator knows how its state is replicated"},
 		{"... -run/metrics/nats", "github.com/nats-io/...", "only run/metrics/nats knows how events are transported"},

@@ -41,7 +41,7 @@ func (d *dataset) checkRuns(ctx context.Context, dir string, c command, root *la
 	}()
 
 	root, err := c.open(ctx, dir, reading.Options{})
-	if _, asks := errors.AsType[*reading.AmbiguityError](err); asks && d.mayAsk {
+	if _, asks := errors.AsType[*reading.AmbiguityError](err); asks {
 		return nil
 	}
 	if err == nil {

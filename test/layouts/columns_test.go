@@ -56,9 +56,6 @@ func isConventional(title string) bool {
 // withOtherColumns returns label and the columns that accompany it, in random order.
 func (d *dataset) withOtherColumns(label ...column) []column {
 	others := slices.Concat(d.metadataColumns(), d.rivalColumns(label[0]), d.groupColumn())
-	if len(others) > 0 && (len(label) > 1 || !isConventional(label[0].title)) {
-		d.mayAsk = true
-	}
 	at := 0
 	if len(others) > 0 && d.chance("label is not first", 50) {
 		at = 1 + d.rand("label position").IntN(len(others))
@@ -124,7 +121,6 @@ func (d *dataset) rivalColumns(label column) []column {
 	if title == "" || title != "fold" && title != "genus" && !isConventional(label.title) {
 		return nil
 	}
-	d.mayAsk = true
 	for i := 0; title == "label_name" && i < len(d.labels); i++ {
 		d.labels[i] = append(d.labels[i], d.classes[i])
 	}
@@ -151,7 +147,6 @@ func (d *dataset) splitColumn() column {
 	}
 	switch title := d.pick("split column", 60, "split", titles...); {
 	case title == "split as 0, 1, 2": // no flag can explain the numbers
-		d.mayAsk = true
 		d.allowRefusal("split-values")
 		return column{"split", func(s *sample) any { return slices.Index([]data.Split{data.Train, data.Val, data.Test}, s.split) }}
 	case title == "is_training_image":

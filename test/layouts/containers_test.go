@@ -33,7 +33,7 @@ func (d *dataset) containerColumns(label column) (columns []column, perSplit boo
 		return append(columns, d.splitColumn()), false
 	}
 	if d.hasSplits() && !d.mustStop && d.chance("split in a table", 10) { // its rows are in the order of the container's
-		d.files["metadata.csv"], d.mayAsk = formatTable("csv", []column{d.metadataColumn("age"), d.splitColumn()}, d.samples), true
+		d.files["metadata.csv"] = formatTable("csv", []column{d.metadataColumn("age"), d.splitColumn()}, d.samples)
 		return columns, false
 	}
 	return columns, true
@@ -56,7 +56,7 @@ func (d *dataset) writeParquet() {
 	}
 	columns = append(columns, imageColumn(d.pick("image column", 30, "image", "img"), original, d.ext))
 	if title := d.pick("mask column", 8, "", "mask", "annotation"); title != "" {
-		columns, d.mayAsk = append(columns, imageColumn(title, mask, ".png")), true
+		columns = append(columns, imageColumn(title, mask, ".png"))
 	}
 	format := d.pick("parquet names", 60, "%.parquet", "data/%-00000-of-00001.parquet", "default/%/0000.parquet", "two shards")
 	d.forEachPart(perSplit, func(word string, rows []*sample) {
@@ -151,7 +151,6 @@ func (d *dataset) writeArrays() {
 	d.forEachPart(perSplit, func(word string, rows []*sample) {
 		if add(word, names[0], imageArray(rows, original, shape)); withMasks {
 			add(word, "masks", imageArray(rows, mask, "NHW"))
-			d.mayAsk = true
 		}
 		for _, c := range columns {
 			name := strings.Replace(c.title, " ", "_", 1)
@@ -251,7 +250,6 @@ func (d *dataset) writeShards() {
 		columns = slices.DeleteFunc(columns, func(c column) bool { return c.title == "label" })
 	}
 	maskSuffix := d.pick("mask member", 8, "", ".mask.png", ".seg.png")
-	d.mayAsk = d.mayAsk || maskSuffix != ""
 	ext := d.pick("member extension", 50, ".jpg", ".png")
 	d.forEachPart(perSplit, func(word string, rows []*sample) {
 		if word == "" {

@@ -11,7 +11,7 @@ import (
 
 // Tables list the samples in order, and a rule that looks only at their first row fails if its image is gone.
 func TestFirstRowsDoNotDecideTheReading(t *testing.T) {
-	seeds := []uint64{6583, 11814} // signed URLs
+	var seeds []uint64
 	for i := range *numLayouts {
 		seeds = append(seeds, *firstSeed+uint64(i))
 	}
@@ -35,7 +35,7 @@ func TestFirstRowsDoNotDecideTheReading(t *testing.T) {
 		compared++
 		after, err := layout.Open(t.Context(), filepath.Join(dir, d.path), reading.Options{})
 		switch {
-		case err != nil && !d.mayAsk:
+		case err != nil && !layout.NeedsChoices(err):
 			t.Errorf("seed %d with %v: %v", d.seed, d.made, err)
 		case err == nil && after.Description() != before.Description():
 			t.Errorf("seed %d with %v: got\n%swant\n%s", d.seed, d.made, after.Description(), before.Description())

@@ -33,7 +33,6 @@ func (d *dataset) distractingColumns(file column, rows []*sample) (columns []col
 	add(d.pick("source URL", 25, "", "url", "source"), func(s *sample) any {
 		return fmt.Sprintf("https://example.org/photos/%d%s", other(s).id, d.ext)
 	})
-	d.mayAsk = d.mayAsk || columns != nil
 	return columns
 }
 

@@ -99,9 +99,9 @@ func (d *dataset) writeClassFolders() {
 		case "folder in class":
 			class += "/" + d.words[s.split]
 		case "name prefix":
-			name, d.mayAsk = d.words[s.split]+"_"+name, true
+			name = d.words[s.split] + "_" + name
 		case "name suffix":
-			name, d.mayAsk = name+"_"+d.words[s.split], true
+			name = name + "_" + d.words[s.split]
 		}
 		if s.unlabeled || splitBy == "training folders and table" && s.split != data.Train {
 			d.addImage(s, path.Join(splitFolder(s), name+d.ext))
@@ -142,7 +142,6 @@ func patientOf(s *sample) string { return fmt.Sprintf("patient%03d", s.group) }
 
 // addPatientSplits assigns the splits in files that name patients instead of images.
 func (d *dataset) addPatientSplits() {
-	d.mayAsk = true
 	patient, seen := column{"patient_id", func(s *sample) any { return patientOf(s) }}, map[int]bool{}
 	rows := slices.DeleteFunc(slices.Clone(d.samples), func(s *sample) bool {
 		isRepeated := seen[s.group]
@@ -161,7 +160,6 @@ func (d *dataset) chooseOuterFolders() func(*sample) string {
 	if name == "" {
 		return func(*sample) string { return "" }
 	}
-	d.mayAsk = true
 	return func(s *sample) string { return fmt.Sprint(name, 1+s.rank%2) }
 }
 
@@ -169,7 +167,6 @@ func (d *dataset) chooseOuterFolders() func(*sample) string {
 func (d *dataset) chooseInnerFolders() func(*sample) string {
 	style := d.pick("below classes", 25, "", "images", "patient", "video", "session", "magnification", "some")
 	// The same named subfolders in every class could be the classes.
-	d.mayAsk = d.mayAsk || style == "magnification"
 	return func(s *sample) string {
 		switch {
 		case style == "patient":
@@ -205,13 +202,13 @@ func (d *dataset) addTableToFolders(file column) {
 		columns := []column{file, d.metadataColumn("sex"), d.metadataColumn("camera"), d.metadataColumn("age")}
 		d.files["metadata.csv"] = formatTable("csv", columns, d.labeledSamples())
 	case "stale labels":
-		label.value, d.mayAsk = func(s *sample) any { return d.classes[d.noisyClass(s)] }, true
+		label.value = func(s *sample) any { return d.classes[d.noisyClass(s)] }
 		d.files["labels.csv"] = formatTable("csv", []column{file, label}, d.labeledSamples())
 	case "corrected labels":
 		for _, s := range d.samples {
 			s.class = d.noisyClass(s)
 		}
-		d.files["labels.csv"], d.mayAsk = formatTable("csv", []column{file, label}, d.labeledSamples()), true
+		d.files["labels.csv"] = formatTable("csv", []column{file, label}, d.labeledSamples())
 	}
 }
 
@@ -235,7 +232,6 @@ func (d *dataset) writeLabeledNames() {
 		d.addImage(s, path.Join(folder(s), name+d.ext))
 	}
 	// Where a label ends in a name is undecidable in general, so advice to write a pattern suffices.
-	d.mayAsk = true
 	d.allowRefusal("--labels")
 	d.addCopy()
 }
@@ -255,7 +251,6 @@ func (d *dataset) addJSONPerImage(field column) {
 	for _, s := range d.labeledSamples() {
 		d.files[strings.TrimSuffix(s.path, d.ext)+".json"] = jsonObject([]column{field, d.metadataColumn("width")}, s)
 	}
-	d.mayAsk = true
 	d.allowRefusal("(?i)json")
 }
 
@@ -263,7 +258,7 @@ func (d *dataset) addJSONPerImage(field column) {
 func (d *dataset) addUnlabeledFolder() {
 	name := d.pick("unlabelled folder", 4, "", "unlabeled", "unlabelled_images", "unsorted")
 	for i := 0; name != "" && i < 12; i++ {
-		d.files[fmt.Sprintf("%s/new%d%s", name, i, d.ext)], d.mayAsk = imageFile(i, unrelated, d.ext), true
+		d.files[fmt.Sprintf("%s/new%d%s", name, i, d.ext)] = imageFile(i, unrelated, d.ext)
 	}
 }
 
@@ -277,7 +272,6 @@ func (d *dataset) addMasks(inClassFolders bool) {
 	if style == "" {
 		return
 	}
-	d.mayAsk = true
 	folder := "masks"
 	if style == "tree" || style == "subfolder" || style == "flat folder" {
 		folder = d.pick("mask folder", 50, "masks", "Masks", "segmentations", "ground_truth", "annotations")
@@ -318,7 +312,6 @@ func (d *dataset) addThumbnails() {
 	if style == "" {
 		return
 	}
-	d.mayAsk = d.mayAsk || style[0] != '.'
 	for _, s := range d.samples {
 		if dir, stem := path.Split(strings.TrimSuffix(s.path, d.ext)); style == "tree" {
 			d.addDerived(s, thumbnail, "resized/"+s.path)
@@ -334,7 +327,6 @@ func (d *dataset) addCopy() {
 	if style == "" {
 		return
 	}
-	d.mayAsk = d.mayAsk || style != "checkpoints"
 	files := maps.Clone(d.files)
 	if style == "side by side" {
 		clear(d.files)

@@ -159,7 +159,7 @@ func TestImageNetOpensInEveryPairOfForms(t *testing.T) {
 				dir := writeParts(t, train, val)
 				root := openReadOnly(t, dir, reading.Options{})
 				datatest.WriteFile(t, dir, "dataset.yaml", []byte(root.Description()))
-				recorded := reading.Options{Mode: reading.RecordedMode(root.DiffersFromLegacy()), Without: reading.ListUnrecorded(root.Revisions().String())}
+				recorded := reading.Options{IsRecorded: true}
 
 				for _, root := range []*layout.Root{root, openReadOnly(t, dir, recorded)} {
 					if train != nil {
@@ -224,12 +224,4 @@ func TestMissingImageNetPartsAreNamed(t *testing.T) {
 		_, err := layout.Open(t.Context(), writeParts(t, fileSet{devkit: vals["archive"][devkit]}), reading.Options{ReadOnly: true})
 		datatest.WantError(t, err, valArchive)
 	})
-}
-
-func TestEarlierRunsKeepIgnoringTheValidationArchive(t *testing.T) {
-	dir := writeParts(t, buildParts(t, data.Train)["class folders"], buildParts(t, data.Val)["archive"])
-	root := openReadOnly(t, dir, reading.Options{Mode: reading.Legacy, Without: reading.ListUnrecorded("stratified")})
-	if root.HasValidation() {
-		t.Errorf("got validation images from %s, want held-out ones", root.Origin(data.Val))
-	}
 }

@@ -1,6 +1,7 @@
 package layouts
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 
 	"mp/data"
 	"mp/data/layout"
+	"mp/data/layout/propose"
 	"mp/data/layout/reading"
 	"mp/run/job"
 )
@@ -24,26 +26,19 @@ const (
 	asked     outcome = "asked"   // and a suggestion recovered the truth
 	refused   outcome = "refused" // correctly, for a reason that no flag resolves
 
-	wrong       outcome = "WRONG"             // no error, but not the truth
-	wrongBatch  outcome = "WRONG BATCH"       // the truth, but training receives something else
-	unexplained outcome = "NO NOTE"           // the truth, but an unused field is not reported
-	needless    outcome = "NEEDLESS QUESTION" // about an unambiguous dataset
-	deadEnd     outcome = "DEAD END"          // no suggestion recovers the truth
-	badAnswer   outcome = "BAD ANSWER"        // an offered answer does not open the dataset
-	unstable    outcome = "NOT RESUMABLE"     // the truth, but a resumed run would read something else
+	wrong       outcome = "WRONG"         // no error, but not the truth
+	wrongBatch  outcome = "WRONG BATCH"   // the truth, but training receives something else
+	unexplained outcome = "NO NOTE"       // the truth, but an unused field is not reported
+	deadEnd     outcome = "DEAD END"      // no suggestion recovers the truth
+	badAnswer   outcome = "BAD ANSWER"    // an offered answer does not open the dataset
+	unstable    outcome = "NOT RESUMABLE" // the truth, but a resumed run would read something else
 )
 
 func (o outcome) isFailure() bool { return o != recovered && o != asked && o != refused }
 
-// Limits on the search for the answers that a user who knows the truth would give.
-const (
-	maxQuestions = 6 // each distractor may need its own answer
-	maxAttempts  = 1000
-)
-
 // check opens the dataset, whose files are in dir, and returns the outcome and its explanation.
 func (d *dataset) check(ctx context.Context, dir string) (outcome, string) {
-	first := command{filepath.Join(dir, d.path), d.flags}
+	first := command{path: filepath.Join(dir, d.path), flags: d.flags}
 	root, err := first.open(ctx, dir, reading.Options{})
 	switch {
 	case err == nil && d.mustStop:
@@ -68,109 +63,14 @@ func (d *dataset) check(ctx context.Context, dir string) (outcome, string) {
 	case !errors.Is(err, data.ErrData) && !errors.Is(err, reading.ErrLabels):
 		return deadEnd, "not reported as bad input: " + err.Error()
 	}
-	result, answer := d.answerQuestions(ctx, dir, err)
-	if result == asked {
-		root, _ := answer.open(ctx, dir, reading.Options{}) // it has just been opened
-		if err := d.checkRuns(ctx, dir, answer, root); err != nil {
-			return wrongBatch, fmt.Sprintf("with %q: %v", answer.flags, err)
-		}
-	}
-	if result == asked && !d.mayAsk {
-		result = needless
-	}
-	isSampled := d.isRare || len(d.samples)%4 == 0 || *numLayouts != defaultLayouts // each answer opens the dataset again
-	if result.isFailure() || result == asked && !isSampled {
-		return result, err.Error()
-	}
-
-	o, _ := first.parse(dir)
-	layout.CompleteQuestion(ctx, first.path, reading.Options{Choices: o}, err)
-	if failure := first.tryAnswers(ctx, dir, err); failure != nil {
-		return badAnswer, fmt.Sprintf("%v\n%v", err, failure)
-	}
-	if result == asked {
-		result, _ = d.answerQuestions(ctx, dir, err)
-	}
-	return result, err.Error()
-}
-
-// tryAnswers adds each answer of a completed question to c, as it is printed, and returns the first error.
-func (c command) tryAnswers(ctx context.Context, dir string, err error) error {
-	question, ok := errors.AsType[*reading.AmbiguityError](err)
-	if !ok {
-		return nil
-	}
-
-	for _, a := range question.Alternatives {
-		suggested := c.suggestedBy("  " + a.String())
-		next := command{path: suggested[0].path, flags: suggested[len(suggested)-1].flags}
-		_, err := next.open(ctx, dir, reading.Options{})
-		_, asksAgain := errors.AsType[*reading.AmbiguityError](err)
-		mayAskAgain := strings.HasPrefix(a.Outcome, "not tried")
-		if err != nil && !(asksAgain && mayAskAgain) {
-			return fmt.Errorf("%s: %w", a, err)
-		}
-	}
-	return nil
-}
-
-// answerQuestions follows the suggestions of an error, and of the errors that follow, breadth first.
-// If the outcome is asked, it also returns the command that has recovered the truth.
-func (d *dataset) answerQuestions(ctx context.Context, dir string, first error) (outcome, command) {
-	type attempt struct {
-		command
-		err   error
-		depth int
-	}
-	result, queue, tried := deadEnd, []attempt{{command{filepath.Join(dir, d.path), d.flags}, first, 0}}, map[string]bool{}
-	for ; len(queue) > 0; queue = queue[1:] {
-		a := queue[0]
-		message := strings.ReplaceAll(a.err.Error(), dir, "")
-		if slices.ContainsFunc(d.refusals, func(r *regexp.Regexp) bool { return r.MatchString(message) }) {
-			if result = refused; d.mustStop {
-				break
-			}
-		}
-		for _, next := range a.suggestedBy(a.err.Error()) {
-			key := next.key()
-			if tried[key] || len(tried) == maxAttempts {
-				continue
-			}
-			tried[key] = true
-			root, err := next.open(ctx, dir, reading.Options{})
-			if err == nil && !d.mustStop && d.compare(root) == nil {
-				if !next.reopens(ctx, dir, root) {
-					return unstable, next
-				}
-				return asked, next
-			}
-			if err != nil && a.depth+1 < maxQuestions && err.Error() != a.err.Error() {
-				queue = append(queue, attempt{next, err, a.depth + 1})
-			}
-		}
-	}
-	return result, command{}
+	return d.checkAnswers(ctx, dir, first, err)
 }
 
 // command is the DATA argument and the dataset flags of a command line.
 type command struct {
 	path  string
 	flags []string // names and values
-}
-
-// key is equal for commands that differ only in the order of their answers.
-func (c command) key() string {
-	var answers []string
-	for pair := range slices.Chunk(c.flags, 2) {
-		if pair[0] != "--filter" { // only filters add up
-			answers = slices.DeleteFunc(answers, func(a string) bool { return strings.HasPrefix(a, pair[0]+" ") })
-		}
-		for part := range strings.SplitSeq(pair[1], ";") {
-			answers = append(answers, pair[0]+" "+part)
-		}
-	}
-	slices.Sort(answers)
-	return fmt.Sprintf("%q %q", c.path, slices.Compact(answers))
+	keys  string   // of dataset.yaml
 }
 
 // parse returns the values of the flags. A value that starts with ../ names a file in dir.
@@ -197,12 +97,14 @@ func (c command) open(ctx context.Context, dir string, o reading.Options) (_ *la
 	if o.Choices, err = c.parse(dir); err != nil {
 		return nil, err
 	}
+	o.Description = c.keys
 	return layout.Open(ctx, c.path, o)
 }
 
-// reopens reports whether a run that was started on root reads the same images when it is resumed.
+// reopens reports whether a run that was started on root reads the same images from its stored description.
 func (c command) reopens(ctx context.Context, dir string, root *layout.Root) bool {
-	again, err := c.open(ctx, dir, reading.Options{Mode: reading.RecordedMode(root.DiffersFromLegacy()), Without: reading.ListUnrecorded(root.Revisions().String())})
+	choices, _ := c.parse(dir) // it has been opened
+	again, err := layout.Open(ctx, c.path, reading.Options{Choices: choices, IsRecorded: true}.WithDescription(root.Description()))
 	differs := func(split data.Split) bool {
 		want, _ := root.Entries(split) // an absent split has no entries
 		got, _ := again.Entries(split)
@@ -216,34 +118,7 @@ var (
 
 	// missingPattern matches a summary that reports listed images without a file.
 	missingPattern = regexp.MustCompile("missing|not found|no such|not exist")
-
-	// A suggestion is one or more flags with their values, or an indented line that starts with another
-	// path. Both are quoted for a shell.
-	flagPattern  = regexp.MustCompile(`(--[a-z-]+) (` + shellWord + `)`)
-	flagsPattern = regexp.MustCompile(flagPattern.String() + `(?: ` + flagPattern.String() + `)*`)
-	pathPattern  = regexp.MustCompile(`(?m)^ +(` + shellWord + `)`)
 )
-
-const shellWord = `(?:'[^']*'|\\'|[^\s';` + "`" + `])+`
-
-func unquote(word string) string { return strings.NewReplacer(`'\''`, "'", "'", "").Replace(word) }
-
-// suggestedBy returns the commands that result from following each suggestion in an error message.
-func (c command) suggestedBy(message string) (commands []command) {
-	for _, m := range pathPattern.FindAllStringSubmatch(message, -1) {
-		if path := unquote(m[1]); filepath.IsAbs(path) {
-			commands = append(commands, command{path, c.flags})
-		}
-	}
-	for _, text := range flagsPattern.FindAllString(message, -1) {
-		flags := slices.Clone(c.flags)
-		for _, m := range flagPattern.FindAllStringSubmatch(text, -1) {
-			flags = append(flags, m[1], unquote(m[2]))
-		}
-		commands = append(commands, command{c.path, flags})
-	}
-	return commands
-}
 
 // compare returns the first difference between an opened dataset and the truth.
 func (d *dataset) compare(root *layout.Root) error {
@@ -319,4 +194,54 @@ func (d *dataset) acceptableSplits(s *sample) []data.Split {
 		return []data.Split{data.Train}
 	}
 	return []data.Split{data.Train, data.Val}
+}
+
+// checkAnswers completes the question in stop, the error of the command c. Every answer must open the dataset, and one must give the truth.
+func (d *dataset) checkAnswers(ctx context.Context, dir string, c command, stop error) (outcome, string) {
+	choices, _ := c.parse(dir) // it has been opened
+	propose.CompleteQuestion(ctx, c.path, reading.Options{Choices: choices}, stop)
+
+	result := deadEnd
+	message := strings.ReplaceAll(stop.Error(), dir, "")
+	if slices.ContainsFunc(d.refusals, func(r *regexp.Regexp) bool { return r.MatchString(message) }) {
+		result = refused
+	}
+	question, ok := errors.AsType[*reading.AmbiguityError](stop)
+	if !ok {
+		return result, stop.Error()
+	}
+
+	for _, a := range question.Alternatives {
+		if a.Command == "" { // it has not been tried
+			continue
+		}
+		next := c.answer(a)
+		root, err := next.open(ctx, dir, reading.Options{})
+		if err != nil {
+			return badAnswer, fmt.Sprintf("%v\n%s: %v", stop, a, err)
+		}
+		if result == asked || d.mustStop || d.compare(root) != nil {
+			continue
+		}
+
+		if !next.reopens(ctx, dir, root) {
+			return unstable, root.Description()
+		}
+		if err := d.checkRuns(ctx, dir, next, root); err != nil {
+			return wrongBatch, fmt.Sprintf("with %s: %v", a, err)
+		}
+		result = asked
+	}
+	return result, stop.Error()
+}
+
+// answer returns c with an answer.
+func (c command) answer(a reading.Alternative) command {
+	c.path = cmp.Or(a.Path, c.path)
+	c.keys = a.Keys
+	c.flags = slices.Clone(c.flags)
+	for _, f := range a.Flags {
+		c.flags = append(c.flags, "--"+f.Name, f.Value)
+	}
+	return c
 }

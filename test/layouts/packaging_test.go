@@ -27,7 +27,6 @@ func (d *dataset) addSideFiles() {
 	}
 	if name := d.pick("illustration", 6, "", "preview.png", "class_distribution.png", "docs/examples.png"); name != "" {
 		d.files[name] = imageFile(0, unrelated, ".png")
-		d.mayAsk = d.mayAsk || strings.Contains(name, "/") // or a class with one image
 	}
 	if d.chance("system files", 12) {
 		for _, name := range slices.Sorted(maps.Keys(d.files)) {

@@ -33,9 +33,6 @@ func (d *dataset) writeImagesWithTable() {
 		format = "csv" // a list cannot have an empty cell
 	}
 	file, columns := d.fileColumn(splitBy == "table in folder"), d.chooseLabelColumns(format)
-	if format == "list" && slices.Contains(d.made, decision{"foreign paths", "Windows"}) {
-		d.mayAsk = true // the space in these paths may be a delimiter
-	}
 	if splitBy == "column" && hasHeader(format) {
 		columns = append(columns, d.splitColumn())
 	} else if splitBy == "column" {
@@ -62,7 +59,7 @@ func (d *dataset) writeImagesWithTable() {
 	}
 	if splitBy == "" && !d.mustStop && hasHeader(format) && d.chance("outdated table", 6) {
 		outdated := column{"label", func(s *sample) any { return d.labels[d.noisyClass(s)][0] }}
-		d.files["labels_v1.csv"], d.mayAsk = formatTable("csv", []column{file, outdated}, rows), true
+		d.files["labels_v1.csv"] = formatTable("csv", []column{file, outdated}, rows)
 	}
 	if splitBy == "second table" {
 		d.files["splits.csv"] = formatTable("csv", []column{file, d.splitColumn()}, rows)
@@ -88,7 +85,6 @@ func (d *dataset) chooseImageFolders(bySplit bool) func(*sample) string {
 		return d.chooseSplitFolders()
 	}
 	style := d.pick("image folder", 60, "images", ".", "data/jpeg", "parts", "patients", "hash")
-	d.mayAsk = d.mayAsk || style == "hash" // a few large folders could be the classes
 	return func(s *sample) string {
 		switch style {
 		case "parts": // as in HAM10000

@@ -36,13 +36,11 @@ type dataset struct {
 	path     string            // the DATA argument
 	flags    []string          // what the user passes from the start
 
-	mayAsk       bool             // something is ambiguous; otherwise a question is a failure
 	refusals     []*regexp.Regexp // an error that matches one needs no suggestion
 	mustStop     bool             // no single-label reading exists, so only an error is correct
 	keepsGroups  bool             // flags has a group column, or the names mark a group as versions of one photo
 	mustMention  []string         // words that the summary must contain, such as unused fields
 	numericLabel bool             // the class names are not stored
-	isRare       bool             // a regression case, whose completed question is always checked
 	hasSecondRun bool             // its batches were checked again after images were deleted
 }
 
@@ -96,8 +94,6 @@ func (d *dataset) chooseClasses() {
 	for _, name := range d.classes {
 		d.labels = append(d.labels, []string{name})
 	}
-	// A class folder named train or mask also reads as a split or as masks.
-	d.mayAsk = slices.Contains(d.classes, "train") || slices.Contains(d.classes, "mask")
 }
 
 func (d *dataset) chooseSplits() {

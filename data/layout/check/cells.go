@@ -18,7 +18,7 @@ import (
 
 // findPlaceholderLabels matches a label column with a value such as "?", or -1 among indices.
 func (c *checker) findPlaceholderLabels(p *profile) *dataset.Question {
-	isDecided := c.Overrides.LabelColumn != nil || p.Joined != nil || c.Summary.FromFile
+	isDecided := c.Overrides.LabelColumn != nil || p.IsJoined || c.Summary.FromFile
 	mayBeSymbols := len(c.classes) > dataset.MaxFewValues && (c.classes["+"] || c.classes["!"]) // as in character recognition
 	isLabelColumn := p.Role == reading.LabelRole && p.Kind == inventory.ColumnKind
 	if !isLabelColumn || len(c.Description.Primary().LabelColumn) > 1 || isDecided || mayBeSymbols {

@@ -51,20 +51,12 @@ func suspicions() []suspicion {
 	return []suspicion{
 		{reading.NestedDatasetRule, (*checker).findNestedDatasets},
 		{reading.FalseClassRule, (*checker).findFalseClasses},
-		{masksRule, collectQuestions((*checker).findMasks, (*checker).findMasksBesideTable)},
+		{masksRule, collectQuestions((*checker).findMasks)},
 		{copiesRule, collectQuestions((*checker).findCopies)},
 		{"marked-rows", collectQuestions((*checker).findMarkedRows)},
 		{"exclusion-list", collectQuestions((*checker).findExclusionList, (*checker).findDiscardedImages)},
-		{"split-names", collectQuestions((*checker).findSplitNames, (*checker).findUnusedValidation)},
+		{"split-names", collectQuestions((*checker).findSplitNames)},
 		{"split-title", collectQuestions((*checker).findSplitTitle)},
-		{"unmatched-splits", collectQuestions((*checker).findUnmatchedSplits)},
-		{"unmatched-labels", collectQuestions((*checker).findUnmatchedLabels)},
-		{"larger-table", collectQuestions((*checker).findLargerTable)},
-		{"empty-label", collectQuestions((*checker).findEmptyLabel)},
-		{"metadata-label", collectQuestions((*checker).findMetadataLabel)},
-		{"contradicts-label", collectQuestions((*checker).findContradiction)},
-		{"rival-column", collectQuestions((*checker).findRivalColumn)},
-		{"rival-folders", collectQuestions((*checker).findRivalFolders)},
 		{"groups-as-classes", collectQuestions((*checker).findGroupsAsClasses)},
 		{"placeholder-label", collectQuestions((*checker).findPlaceholderLabels, (*checker).findPlaceholderColumn)},
 		{"several-labels", collectQuestions((*checker).findCombinedLabels)},
@@ -73,7 +65,7 @@ func suspicions() []suspicion {
 
 // doubtsClassNames reports whether s only asks if the labels are meant as classes.
 func (s suspicion) doubtsClassNames() bool {
-	return slices.Contains([]string{reading.FalseClassRule, "metadata-label", "groups-as-classes", "placeholder-label", "several-labels"}, s.name)
+	return slices.Contains([]string{reading.FalseClassRule, "groups-as-classes", "placeholder-label", "several-labels"}, s.name)
 }
 
 // checker holds the facts that several suspicions need.
@@ -141,14 +133,12 @@ func Run(m *inventory.Labeler) error {
 				continue
 			}
 
-			m.Summary.Rules = append(m.Summary.Rules, s.name)
 			doubtsClass := s.name == reading.NestedDatasetRule || s.name == reading.FalseClassRule
 			doubtsDivision := (s.name == masksRule || s.name == copiesRule) && p.dividesImages()
 			areChosenClasses := doubtsClass && hasExplicitClassFolders(m.Reader)
-			isChosenDivision := doubtsDivision && !m.Options.IsTrial
-			if m.AsksQuestions() && !areConfirmedClasses && !areChosenClasses && !isChosenDivision {
+			if m.AsksQuestions() && !areConfirmedClasses && !areChosenClasses && !doubtsDivision {
 				return &reading.AmbiguityError{
-					Dir: m.Dir, Reason: doubts[0].Reason, Alternatives: doubts[0].Alternatives, DoubtsChoice: doubtsClass || doubtsDivision,
+					Dir: m.Dir, Reason: doubts[0].Reason, Alternatives: doubts[0].Alternatives, IsOpen: doubts[0].IsOpen,
 				}
 			}
 
@@ -160,6 +150,9 @@ func Run(m *inventory.Labeler) error {
 		}
 	}
 
+	if err := cmp.Or(c.checkUnreadLabels(), c.checkUnreadSplits()); err != nil {
+		return err
+	}
 	c.reportFields()
 	return nil
 }
@@ -290,7 +283,7 @@ func (c *checker) inferRole(p *profile) (reading.Role, string) {
 		return reading.SplitRole, cmp.Or(c.SplitFolderRule, c.LayoutRule)
 	case p.UsedFolders != nil && dataset.CountSpanned(p.UsedFolders) < c.Tree.Top.Total:
 		return reading.FilterRole, cmp.Or(c.SplitFolderRule, c.LayoutRule)
-	case p.IsUnmatched, p.Kind == inventory.FolderKind && len(p.values) == 1 && p.images < c.inTrain: // only some images are that deep
+	case p.Kind == inventory.FolderKind && len(p.values) == 1 && p.images < c.inTrain: // only some images are that deep
 	case len(p.values) < 2:
 		return reading.IgnoredRole, "constant"
 	case p.equalsLabel():
@@ -311,12 +304,4 @@ func (p *profile) looksLikeGroups() bool {
 		return word != v.value && naming.GroupName.MatchString(word)
 	}
 	return p.isCategorical() && 2*p.countImages(isNumberedGroup) > p.images
-}
-
-// RuleNames returns the names of all rules of the check.
-func RuleNames() (names []string) {
-	for _, s := range suspicions() {
-		names = append(names, s.name)
-	}
-	return names
 }

@@ -2,7 +2,6 @@ package check
 
 import (
 	"fmt"
-	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -12,7 +11,6 @@ import (
 
 	"mp/data/layout/dataset"
 	"mp/data/layout/filetree"
-	"mp/data/layout/inventory"
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
 	"mp/internal/plain"
@@ -82,17 +80,18 @@ func (c *checker) findSplitsAsClasses(p *profile) *dataset.Question {
 	return &dataset.Question{Reason: reason, Alternatives: []reading.Alternative{a, c.ChooseIgnore(p.Name, "they are classes")}}
 }
 
-// areFoldersIdentifiers reports whether there are many classes that differ only in a long number.
-func (c *checker) areFoldersIdentifiers() bool {
-	names := slices.Collect(maps.Keys(c.classes))
-	isShort := func(name string) bool { return len(name)-len(strings.TrimRight(name, "0123456789")) < 3 }
-	return len(names) > dataset.MaxFewValues && !slices.ContainsFunc(names, isShort) && naming.DifferOnlyInNumbering(names)
-}
+// findGroupsAsClasses matches class folders that are all numbered patients, videos, days or the like.
+func (c *checker) findGroupsAsClasses(p *profile) *dataset.Question {
+	isOther := func(f filetree.Node) bool {
+		return !naming.NumberedRecording.MatchString(f.Name) && !naming.CaptureFolder.MatchString(f.Name)
+	}
+	if len(p.ClassFolders) < 2 || c.Overrides.Labels != "" || c.Summary.FromFile || slices.ContainsFunc(p.ClassFolders, isOther) {
+		return nil
+	}
 
-// areFoldersGroupValues reports whether a column such as patient_id has the names of the classes.
-func (c *checker) areFoldersGroupValues() bool {
-	return slices.ContainsFunc(c.profiles, func(p *profile) bool {
-		differs := func(v *valueStats) bool { return len(v.labels) != 1 || v.labels[v.value] == 0 }
-		return p.Kind == inventory.ColumnKind && naming.IsGroupTitle(p.Title) && len(p.values) > 1 && !slices.ContainsFunc(p.values, differs)
-	})
+	return &dataset.Question{
+		Reason:       fmt.Sprintf("the folders %s may be groups of images rather than classes", plain.JoinTruncated(dataset.DistinctValues(p.UsedFolders), 3)),
+		Alternatives: []reading.Alternative{reading.Choose("labels", reading.ByFolders, "they are classes")},
+		IsOpen:       true,
+	}
 }

@@ -35,7 +35,7 @@ func (c *checker) askAboutClass(p *profile, f filetree.Node, finding string, oth
 
 // hasExplicitClassFolders reports whether the user has chosen the folders that are the classes.
 func hasExplicitClassFolders(r *dataset.Reader) bool {
-	return (r.Overrides.Labels == reading.ByFolders || r.Overrides.Labels == reading.ByParent) && !r.Options.IsTrial
+	return r.Overrides.Labels == reading.ByFolders || r.Overrides.Labels == reading.ByParent
 }
 
 // findNestedDatasets matches class folders that contain the other class folders again.
@@ -185,38 +185,6 @@ func (c *checker) findMaskFolders(p *profile) *dataset.Question {
 	}
 }
 
-// findMasksBesideTable matches a table whose paths were found among masks in its own folder, although they also name
-// unused photos from the folder above.
-func (c *checker) findMasksBesideTable(p *profile) *dataset.Question {
-	table := c.Description.Primary().Labels
-	if p.Role != reading.LabelRole || !reading.IsTable(table) || !naming.HasMatchingWord(path.Base(path.Dir(table)), naming.MaskWord) {
-		return nil
-	}
-	found := c.Match(path.Dir(table))
-	if len(found) != 1 || found[0].Folder == nil {
-		return nil
-	}
-
-	folder := found[0]
-	above := filetree.Query{Base: strings.TrimPrefix(path.Dir("/"+folder.RelPath), "/"), Exact: true}
-	hidesPhoto := func(i int) bool {
-		image := folder.First + i
-		twin := c.Finder.Find(strings.TrimPrefix(c.Finder.Images[image].Name, folder.RelPath+"/"), above)
-		isUsedInstead := twin >= 0 && c.Assignments[image].Split != "" && c.Assignments[twin].Split == ""
-		return isUsedInstead && c.LooksLikePhoto(twin)
-	}
-	if folder.Total == 0 || !slices.ContainsFunc(dataset.SampleIndices(folder.Total, 12), hidesPhoto) || !c.HoldsMasks(folder) {
-		return nil
-	}
-
-	// No filter selects the photos, because a folder that loses all its images is dropped with its tables.
-	return &dataset.Question{
-		Reason: fmt.Sprintf("the paths in %s match both photos and what seem to be their masks in %s; to use the photos, move the table out of that folder",
-			table, folder.RelPath),
-		Alternatives: []reading.Alternative{c.ChooseOnly(folder)},
-	}
-}
-
 // isLikelierCopy reports whether f, whose images also occur in other folders, is the copy: it is
 // larger than those, or as large and has the longer name.
 func (c *checker) isLikelierCopy(f filetree.Node, siblings []filetree.Node) bool {
@@ -284,12 +252,11 @@ func (c *checker) gathersNames(f filetree.Node, siblings []filetree.Node) bool {
 	return hasDistinctiveNames || hasPhotos && c.HoldsMasks(f)
 }
 
-// ValidateFolderEncoding rejects class folders whose names are not UTF-8, except those of an existing run, and
-// notes other such folders.
+// ValidateFolderEncoding rejects class folders whose names are not UTF-8, and notes other such folders.
 func ValidateFolderEncoding(m *inventory.Labeler) error {
 	for _, f := range m.Fields {
 		for _, p := range f.ClassFolders {
-			if !utf8.ValidString(p.Name) && m.Options.Mode == reading.Checked {
+			if !utf8.ValidString(p.Name) {
 				return data.Errorf("open dataset %s: the name of the class folder %q is not UTF-8; convert its encoding, for example with convmv",
 					m.Dir, p.RelPath)
 			}

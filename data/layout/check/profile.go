@@ -3,7 +3,6 @@ package check
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -94,12 +93,6 @@ func (p *profile) countImages(keep func(v *valueStats) bool) (n int) {
 	return n
 }
 
-// countAll returns the number of images in the sample of a folder level, used or not.
-func (p *profile) countAll() int {
-	sample, _ := p.Sample() // never fails
-	return dataset.CountSpanned(sample)
-}
-
 // isCategorical reports whether the field has several values, which repeat.
 func (p *profile) isCategorical() bool {
 	return len(p.values) > 1 && 2*len(p.values) <= p.images && len(p.values) != dataset.MaxTrackedValues
@@ -136,28 +129,6 @@ func (p *profile) followsFromLabel() bool {
 func (p *profile) equalsLabel() bool {
 	isLabeled := p.countImages(func(v *valueStats) bool { return len(v.labels) > 0 }) > 0
 	return len(p.values) > 1 && isLabeled && p.determinesLabel() && p.followsFromLabel()
-}
-
-// measureAgreement returns the fraction of the images that have the most frequent label of their
-// value. It is 0 unless these labels pair the values with the classes.
-func (p *profile) measureAgreement(classes int) float64 {
-	agreeing := 0
-	taken := map[string]bool{}
-	for _, v := range p.values {
-		best := ""
-		for _, label := range slices.Sorted(maps.Keys(v.labels)) {
-			if v.labels[label] > v.labels[best] {
-				best = label
-			}
-		}
-		agreeing += v.labels[best]
-		taken[best] = true
-	}
-
-	if len(p.values) != classes || len(taken) != classes {
-		return 0
-	}
-	return float64(agreeing) / float64(p.images)
 }
 
 // equalsSplit reports whether the field has several values, each of which is in one split only,

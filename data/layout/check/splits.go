@@ -7,7 +7,6 @@ import (
 
 	"mp/data"
 	"mp/data/layout/dataset"
-	"mp/data/layout/filetree"
 	"mp/data/layout/inventory"
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
@@ -18,7 +17,7 @@ import (
 // maySplit reports whether p could assign splits that the user has not decided on.
 func (c *checker) maySplit(p *profile) bool {
 	hasChosenColumn := c.Overrides.SplitColumn != "" && p.Kind == inventory.ColumnKind
-	isOverruledTable := c.HasNamedSplits && c.hasValSplit && p.Tables != nil && !p.InDescription
+	isOverruledTable := reading.IsTable(c.Overrides.Labels) && c.hasValSplit && p.Tables != nil && !p.InDescription
 	isDecided := c.Overrides.SplitColumn == reading.None || hasChosenColumn || isOverruledTable
 	return p.hasNoRole() && !isDecided && p.Name != reading.ExtensionField && len(p.values) <= 2*dataset.MaxFewValues
 }
@@ -64,7 +63,7 @@ func (c *checker) findSplitNames(p *profile) *dataset.Question {
 	if p.Kind == inventory.ListKind {
 		return c.ask(p, finding, []reading.Alternative{dataset.ChooseSplits(p.Name, map[string]string{inventory.ListedValue: string(splitOf(nil))})})
 	}
-	return c.ask(p, finding, append(c.suggestSplitParts(p), dataset.SuggestSplits(p.Name, p.names(), nil)...), reading.LabelRole, reading.GroupRole)
+	return c.ask(p, finding, dataset.SuggestSplits(p.Name, p.names(), nil), reading.LabelRole, reading.GroupRole)
 }
 
 // namesCohorts reports whether p divides the training images into a development and an external cohort.
@@ -78,54 +77,6 @@ func (c *checker) namesCohorts(p *profile) bool {
 		return v.splits[data.Train] > 0 && (naming.HasMatchingWord(v.value, naming.ExternalCohort) || split == data.Val || split == data.Test)
 	}
 	return len(p.values) > 1 && p.countImages(isDevelopment) > 0 && p.countImages(isExternal) > 0
-}
-
-// findUnusedValidation matches a folder or a table of validation images that is left out because of
-// its spelling, so that the test images or held-out ones would take its place.
-func (c *checker) findUnusedValidation(p *profile) *dataset.Question {
-	hasOtherRole := p.Role != "" && p.Role != reading.FilterRole
-	if c.hasValSplit || c.Options.ValData != "" || c.Containers != nil || hasOtherRole {
-		return nil
-	}
-
-	ask := func(name string, leaveOut reading.Alternative) *dataset.Question {
-		return &dataset.Question{Reason: name + " seems to have the validation images, but would not be used", Alternatives: []reading.Alternative{reading.Choose("val-data", name, "validate on it"), leaveOut}}
-	}
-
-	if p.Kind == inventory.FolderKind {
-		chain := c.EnclosingFolders()
-		for _, f := range chain[len(chain)-1].ImageFolders() {
-			isUnused := f.Depth() == reading.ParseFolderLevel(p.Name) && c.Assignments[f.First].Split == ""
-			if isUnused && naming.GuessUnusualSplit(f.DisplayName()) == data.Val {
-				return ask(f.RelPath, c.ChooseToLeaveOut(f))
-			}
-		}
-	}
-	file, _, _ := strings.Cut(p.Name, ":")
-	if p.images == 0 && naming.KindOfExtension(file) == naming.TextFile && naming.GuessUnusualSplit(naming.Stem(file)) == data.Val {
-		return ask(file, c.ChooseIgnore(file, "ignore the file"))
-	}
-	return nil
-}
-
-// suggestSplitParts returns the filters for a class folder that, unlike the others, has the split
-// folders of level p, and so may be a dataset of its own.
-func (c *checker) suggestSplitParts(p *profile) (alternatives []reading.Alternative) {
-	if p.Kind != inventory.FolderKind || c.Description.Primary().Labels != reading.ByFolders {
-		return nil
-	}
-	classes := dataset.ClassesIn(c.Nodes[c.Description.Primary()][0])
-	parts := slices.DeleteFunc(slices.Clone(classes), func(f dataset.Class) bool { return !hasSplitFolders(c.Reader, f.Node) })
-	if len(parts) != 1 {
-		return nil
-	}
-	return []reading.Alternative{c.ChooseOnly(parts[0].Node), c.ChooseToLeaveOut(parts[0].Node)}
-}
-
-// hasSplitFolders reports whether p, or the only folder in it, has several split folders.
-func hasSplitFolders(r *dataset.Reader, p filetree.Node) bool {
-	splitDirs, _, _ := r.FindSplitFolders(p.SkipAllWrappers())
-	return len(splitDirs) > 1
 }
 
 // findSplitsInClassNames matches class folders such as cat_train and cat_test.
@@ -244,14 +195,4 @@ func (c *checker) findDiscardedImages(p *profile) *dataset.Question {
 		}
 	}
 	return nil
-}
-
-// findUnmatchedSplits matches a table of splits that cannot be applied, while training images would
-// be held out instead.
-func (c *checker) findUnmatchedSplits(p *profile) *dataset.Question {
-	if !p.IsUnmatched || c.hasVal || c.Overrides.SplitColumn != "" {
-		return nil
-	}
-	reason := p.Name + " seems to assign splits, but cannot be matched to the images; save it as CSV with a column of their names or folders"
-	return &dataset.Question{Reason: reason, Alternatives: []reading.Alternative{c.ChooseIgnore(p.Name, "ignore the file")}}
 }

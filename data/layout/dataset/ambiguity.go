@@ -18,6 +18,11 @@ func (r *Reader) AmbiguityError(reason string, alternatives []reading.Alternativ
 	return &reading.AmbiguityError{Dir: r.Dir, Reason: reason, Alternatives: alternatives}
 }
 
+// AskForLayout returns the error for a dataset that no standard layout accounts for.
+func (r *Reader) AskForLayout(reason string, alternatives ...reading.Alternative) error {
+	return &reading.AmbiguityError{Dir: r.Dir, Reason: reason, Alternatives: alternatives, IsOpen: true}
+}
+
 // ChooseFilter returns the alternative that adds c to the filter.
 func (r *Reader) ChooseFilter(c reading.Clause, meaning string) reading.Alternative {
 	return reading.Choose("filter", reading.FormatFilter(append(r.Filter[:len(r.Filter):len(r.Filter)], c)), meaning)
@@ -25,7 +30,11 @@ func (r *Reader) ChooseFilter(c reading.Clause, meaning string) reading.Alternat
 
 // ChooseIgnore returns the alternative that adds a field to the ignored ones.
 func (r *Reader) ChooseIgnore(name, meaning string) reading.Alternative {
-	return reading.Choose("ignore", reading.JoinEscaped(append(r.Ignored[:len(r.Ignored):len(r.Ignored)], name)), meaning)
+	return r.ChooseIgnoreAll([]string{name}, meaning)
+}
+
+func (r *Reader) ChooseIgnoreAll(names []string, meaning string) reading.Alternative {
+	return reading.Choose("ignore", reading.JoinEscaped(slices.Concat(r.Ignored, names)), meaning)
 }
 
 // ChooseToLeaveOut returns the alternative that filters out a folder.
@@ -43,6 +52,7 @@ func (r *Reader) ChooseOnly(p filetree.Node) reading.Alternative {
 type Question struct {
 	Reason       string
 	Alternatives []reading.Alternative
+	IsOpen       bool // see reading.AmbiguityError
 }
 
 // Offer adds an alternative among those that are printed, unless q has it.

@@ -33,10 +33,10 @@ func TestExternalValidationData(t *testing.T) {
 }
 
 func TestOversizedTable(t *testing.T) {
-	dir := layouttest.WriteEmptyFiles(t, "cat/1.jpg", "dog/1.jpg", "list.txt")
-	if err := os.Truncate(filepath.Join(dir, "list.txt"), tables.MaxTable+1); err != nil {
+	dir := layouttest.WriteEmptyFiles(t, "cat/1.jpg", "dog/1.jpg", "labels.txt")
+	if err := os.Truncate(filepath.Join(dir, "labels.txt"), tables.MaxTable+1); err != nil {
 		t.Fatal(err)
 	}
 	_, err := layout.Open(t.Context(), dir, reading.Options{})
-	datatest.WantError(t, err, "list.txt: it has 1073741825 bytes, and the limit is 1073741824")
+	datatest.WantError(t, err, "labels.txt: it has 1073741825 bytes, and the limit is 1073741824")
 }

@@ -91,14 +91,3 @@ func (r *Reader) SampleSidecarFields(n int) map[string][]Span {
 	}
 	return samples
 }
-
-// suggestSidecars returns the fields of sidecars that may be the labels.
-func (r *Reader) suggestSidecars() (alternatives []reading.Alternative) {
-	samples := r.SampleSidecarFields(r.CountFiles())
-	for _, name := range slices.Sorted(maps.Keys(samples)) {
-		if values := DistinctValues(samples[name]); len(values) > 1 && 2*len(values) <= len(samples[name]) {
-			alternatives = append(alternatives, reading.Choose("labels", name, DescribeClasses(values)))
-		}
-	}
-	return alternatives
-}

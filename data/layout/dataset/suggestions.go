@@ -3,8 +3,6 @@ package dataset
 import (
 	"cmp"
 	"maps"
-	"path"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -18,117 +16,6 @@ import (
 
 // This file finds the alternatives that several questions offer.
 
-// SuggestLevels returns the levels below the folders in p that may be the classes.
-func SuggestLevels(p filetree.Node) (alternatives []reading.Alternative) {
-	const maxSuggested = 4
-	var parents []string
-	folders := p.ImageFolders()
-
-	for level := p.Depth() + 2; len(folders) > 0 && level < MaxLevels; level++ {
-		var inner []filetree.Node
-		for _, f := range folders {
-			inner = append(inner, f.ImageFolders()...)
-		}
-		names := map[string]bool{}
-		hasDeeper := false
-		for _, f := range inner {
-			names[naming.NormalizeName(f.DisplayName())] = true
-			if len(f.Images) > 0 {
-				parents = append(parents, naming.NormalizeName(f.Name))
-			}
-			hasDeeper = hasDeeper || f.Total > len(f.Images) || len(p.Images) > 0 // parent would make p a class
-		}
-
-		folders = inner
-		if hasDeeper && len(names) > 1 && len(alternatives) < maxSuggested {
-			alternatives = append(alternatives, reading.Choose("labels", reading.FolderLevelName(level), DescribeClasses(slices.Collect(maps.Keys(names)))))
-		}
-	}
-
-	slices.Sort(parents)
-	if parents != nil && (len(p.Images) == 0 || alternatives == nil) {
-		meaning := "the classes are the folders that contain the images, such as " + plain.JoinTruncated(slices.Compact(parents), naming.MaxListedNames)
-		alternatives = append(alternatives, reading.Choose("labels", reading.ByParent, meaning))
-	}
-	return alternatives
-}
-
-// SuggestLabels returns the other sources that may label the images in p: their names, their
-// sidecars and side tables.
-func (r *Reader) SuggestLabels(p filetree.Node) (alternatives []reading.Alternative) {
-	// valuesOf returns the labels of all images, or nil unless they are several and repeat.
-	valuesOf := func(extract func(name string) string) []string {
-		labels := map[string]bool{}
-		for _, e := range r.Finder.Images[p.First : p.First+p.Total] {
-			label := extract(e.Name)
-			labels[label] = true
-			if label == "" || len(labels) > p.Total/2 {
-				return nil
-			}
-		}
-		if len(labels) < 2 {
-			return nil
-		}
-		return slices.Sorted(maps.Keys(labels))
-	}
-
-	var offered [][]string
-	// The patterns match cat.1.jpg or hot_dog_12.jpg, 12_hot_dog.jpg, 12_0.jpg, and class_0_12.jpg.
-	for _, labels := range []string{
-		`^(.*\pL)[._ -]*\(?\d+\)?\.`, reading.PrefixField, reading.SuffixField, `^\d+[_ -](.+)\.[^.]+$`, `[_ -](\d+)\.[^.]+$`, `^(.+)[._ -]\(?\d+\)?\.[^.]+$`,
-	} {
-		re := regexp.MustCompile(labels)
-		names := valuesOf(func(name string) string {
-			if reading.IsPathField(labels) {
-				return reading.PathValue(labels, name)
-			}
-			label, _ := tables.ExtractLabel(re, path.Base(name))
-			return label
-		})
-		if names != nil && !slices.ContainsFunc(offered, func(other []string) bool { return slices.Equal(names, other) }) {
-			offered = append(offered, names)
-			alternatives = append(alternatives, reading.Choose("labels", labels, "the classes are in the file names: "+plain.JoinTruncated(names, naming.MaxListedNames)))
-		}
-	}
-
-	for _, t := range r.SideTables {
-		if len(t.OtherColumns(&reading.Source{})) > 0 {
-			alternatives = append(alternatives, reading.Choose("labels", t.Name, "the labels in this file"))
-		}
-	}
-	return append(alternatives, r.suggestSidecars()...)
-}
-
-// SuggestParts returns a filter for each of a few folders in p that has class or split folders of its own.
-func (r *Reader) SuggestParts(p filetree.Node) (alternatives []reading.Alternative) {
-	folders := p.ImageFolders()
-	for i := 0; i < len(folders) && len(folders) > 1 && len(folders) <= 4; i++ {
-		if len(folders[i].SkipAllWrappers().ImageFolders()) > 1 {
-			alternatives = append(alternatives, r.ChooseOnly(folders[i]))
-		}
-	}
-	return alternatives
-}
-
-// SuggestRedundantFolders adds to a question of the rules that a folder of copies or masks may be
-// left out, since it may be the cause of the question.
-func (r *Reader) SuggestRedundantFolders(e *reading.AmbiguityError) {
-	q := Question{Alternatives: e.Alternatives}
-	chain := r.EnclosingFolders()
-	folders := chain[len(chain)-1].ImageFolders()
-
-	for _, f := range folders[:min(len(folders), MaxFewValues)] {
-		twin := r.FindTwin(reading.FolderLevelName(f.Depth()), f.First, nil)
-		isNamed := naming.IsNamedLikeMasks(f.Name) || naming.HasMatchingWord(f.Name, naming.CopyWord)
-		isCopy := twin >= 0 && r.ShowSamePicture(f.First, twin) && naming.GuessSplit(f.DisplayName()) == ""
-		isOriginal := slices.ContainsFunc(folders, func(other filetree.Node) bool { return IsNamedAsCopy(other.DisplayName(), f.DisplayName()) })
-		if isNamed || isCopy && !isOriginal {
-			q.Offer(r.ChooseToLeaveOut(f))
-		}
-	}
-	e.Alternatives = q.Alternatives
-}
-
 // SuggestGuessedSplits returns the reading of folders that have class folders, and are each named like
 // another split, though not all in a way that detection accepts.
 func SuggestGuessedSplits(folders []filetree.Node) (a reading.Alternative, ok bool) {
@@ -141,7 +28,7 @@ func SuggestGuessedSplits(folders []filetree.Node) (a reading.Alternative, ok bo
 			return a, false
 		}
 		seen[split] = true
-		if naming.GuessUnusualSplit(name) != "" {
+		if own, _ := data.ParseSplit(name); own == "" {
 			mapping[name] = string(split)
 		}
 	}
@@ -246,6 +133,7 @@ func SuggestSplits(name string, values []string, known map[string]string) (alter
 			add(order, "", data.Train, data.Test)
 		}
 	case len(unknown) == 3:
+		slices.Sort(unknown) // 0, 1 and 2 usually stand for train, val and test
 		for i := range unknown {
 			order := append([]string{unknown[i]}, slices.Sorted(slices.Values(slices.Delete(slices.Clone(unknown), i, i+1)))...)
 			add(order, "", data.Train, data.Val, data.Test)

@@ -2,29 +2,22 @@ package dataset
 
 import (
 	"fmt"
-
-	"mp/data/layout/reading"
 )
 
 // Summary collects the information shown to the user about how a dataset was interpreted.
 type Summary struct {
-	Contradiction string // describes a table that may label the wrong images; may be empty
-
-	Layout     string
-	FromFile   bool     // the description comes from dataset.yaml
-	Validation string   // origin of the validation images
-	Skipped    []string // skipped files and rows, with reasons
-	Notes      []string
-	Warnings   []string // about flags that do not have the expected effect, and splits that are not independent
-	Fields     []Field
-	Rules      []string          // the names of the rules that matched
-	Revisions  reading.Revisions // those that have applied
-	Withheld   reading.Revisions // those that would have applied with other options
+	Layout        string
+	FromFile      bool     // the description comes from dataset.yaml
+	Validation    string   // origin of the validation images
+	Skipped       []string // skipped files and rows, with reasons
+	SkippedImages int      // image files and rows that are in no split
+	Notes         []string
+	Warnings      []string // about flags that do not have the expected effect, and splits that are not independent
+	Fields        []Field
 
 	ClassOfNumber map[int]string // nil unless the labels are numbers that a file or list names
 
-	AssumedNames      string // the note that Options.ClassOfNumber has named the labels, or empty
-	PossibleClassFile string // an unused file that may contradict the names of another dataset, or empty
+	AssumedNames string // the note that Options.ClassOfNumber has named the labels, or empty
 }
 
 func (s *Summary) AddNote(format string, args ...any) {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"net/url"
 	"os"
 	"path"
 	"slices"
@@ -27,16 +26,14 @@ func (r *Reader) ReadTable(name string) (*tables.Table, error) {
 		return nil, err
 	}
 
-	t := &tables.Table{Name: name, File: file, Ignored: r.Ignored, AppliesRevisedRule: r.AppliesRevisedRule}
-	t.ChosenImageColumn = r.Overrides.ImageColumn
-	t.ChosenLabelColumns = r.ChosenLabelColumns
-	t.ResolvesColumns = func() bool { return r.AppliesRevision(reading.ResolvedColumns) }
+	t := &tables.Table{Name: name, File: file, Ignored: r.Ignored, ChosenLabelColumns: r.ChosenLabelColumns}
+	t.Folder = r.findMountedFolder(file)
 	if file == "" {
 		if found := r.Match(name); len(found) == 1 {
 			name = found[0].RelPath
 		}
 		t.File = r.Path(name)
-		t.Query.Base = strings.TrimPrefix(path.Dir("/"+name), "/")
+		t.Folder = strings.TrimPrefix(path.Dir("/"+name), "/")
 	}
 
 	limit := int64(tables.MaxTable)
@@ -82,12 +79,19 @@ func (r *Reader) CheckEncodings() error {
 	return nil
 }
 
-// OpenTable reads a table with the delimiter and ids that s specifies, if any, and finds its
-// delimiter, its header and the columns that may name images. The result is cached.
+// OpenTable reads a table with the delimiter, ids and image column that s specifies, if any. The result is cached.
 func (r *Reader) OpenTable(name string, s *reading.Source) (*tables.Table, error) {
-	key := [3]string{name, s.Delimiter, s.IDs}
+	declared := *s
+	if s.List == name && reading.IsTable(s.Labels) { // the image column is that of the labels
+		declared.ImageColumn = ""
+	}
+	key := [4]string{name, s.Delimiter, s.IDs, declared.ImageColumn}
 	if t := r.Tables[key]; t != nil {
 		return t, nil
+	}
+	plain := r.Tables[[4]string{name, s.Delimiter, s.IDs}]
+	if plain != nil && plain.ImageColumn >= 0 && plain.ImageColumn == plain.ColumnIndex(declared.ImageColumn) {
+		return plain, nil
 	}
 
 	t, err := r.ReadTable(name)
@@ -98,57 +102,26 @@ func (r *Reader) OpenTable(name string, s *reading.Source) (*tables.Table, error
 		return nil, err
 	}
 
-	unparsed := *t
-	t, err = t.Parse(r, s.Delimiter)
-	namesImages := err == nil && len(t.ImageCandidates) > 0
-	if namesImages || name == r.Overrides.Labels || tables.IsLabelFileName(path.Base(name)) {
-		r.MarkRelevant(&unparsed)
+	parsed, err := t.Parse(r, &declared)
+	namesImages := err == nil && len(parsed.Sample) > 0 && (parsed.NamesImages(r) || slices.ContainsFunc(parsed.Sample[0], naming.IsImageName))
+	if namesImages || name == r.Overrides.Labels || tables.HasStandardName(name) {
+		r.MarkRelevant(t)
 	}
 	if err != nil {
 		return nil, err
 	}
-
-	// The paths of a second dataset's table are relative to that one, although the first may have the same paths.
-	if base := r.findMountedFolder(t); base != "" && r.listsDatasetImage(t) && t.ResolvesColumns() {
-		unparsed.Query.Base = base
-		if own, err := unparsed.Parse(outsideResolver{r}, s.Delimiter); err == nil && own.ListsExisting {
-			t = own
-		}
-	}
-	r.Tables[key] = t
-	return t, nil
+	r.Tables[key] = parsed
+	return parsed, nil
 }
 
-// outsideResolver finds paths only among the images outside the dataset's folder.
-type outsideResolver struct{ *Reader }
-
-func (r outsideResolver) FindPath(name string, q filetree.Query) int {
-	scope := q.Scope
-	q.Scope = func(i int) bool { return !r.RootNode().ContainsImage(i) && (scope == nil || scope(i)) }
-	if at := r.Reader.FindPath(name, q); at != filetree.Outside {
-		return at
-	}
-	return filetree.Missing
-}
-
-// findMountedFolder returns the name of the folder of t if that is among the outside images of --val-data, or else "".
-func (r *Reader) findMountedFolder(t *tables.Table) string {
-	if r.Options.ValData == "" || t.Name == r.Overrides.Labels {
-		return ""
-	}
+// findMountedFolder returns the name of the folder of a file that is among outside images, or else "".
+func (r *Reader) findMountedFolder(file string) string {
 	for _, m := range r.Outside {
-		if rest, ok := strings.CutPrefix(path.Dir(t.File)+"/", m.Dir+"/"); ok {
+		if rest, ok := strings.CutPrefix(path.Dir(file)+"/", m.Dir+"/"); ok {
 			return path.Join(m.RelPath, rest)
 		}
 	}
 	return ""
-}
-
-// listsDatasetImage reports whether a sampled row of t names an image in the dataset's own folder.
-func (r *Reader) listsDatasetImage(t *tables.Table) bool {
-	return t.ListsExisting && slices.ContainsFunc(t.Sample, func(row []string) bool {
-		return r.RootNode().ContainsImage(t.FindImage(r, row, t.ImageCandidates[0], filetree.Query{}))
-	})
 }
 
 // readIDs reads a table of identifiers and image paths, and marks the file as used.
@@ -174,15 +147,15 @@ func (r *Reader) readIDs(name string) (map[string]string, error) {
 // FindPath implements tables.Resolver.
 func (r *Reader) FindPath(name string, q filetree.Query) int { return r.Finder.Find(name, q) }
 
-// FindURL implements tables.Resolver.
-func (r *Reader) FindURL(name string, q filetree.Query) int {
-	decoded, err := url.PathUnescape(name)
-	if err != nil || r.Options.Mode == reading.Legacy {
+// FindNumber implements tables.Resolver.
+func (r *Reader) FindNumber(digits string, q filetree.Query) int {
+	if !naming.IsDigits(digits) {
 		return filetree.Missing
 	}
-	at := r.Finder.Find(decoded, q)
-	r.DiffersFromLegacy = r.DiffersFromLegacy || at != filetree.Missing
-	return at
+	for _, e := range r.Finder.Images[len(r.numbered.Images):] {
+		r.numbered.Images = append(r.numbered.Images, data.Entry{Name: "0" + strings.TrimLeft(filetree.LastComponents(e.Name, 1), "0")})
+	}
+	return r.numbered.Find("0"+strings.TrimLeft(digits, "0"), q)
 }
 
 // FindUpload implements tables.Resolver.
@@ -191,38 +164,6 @@ func (r *Reader) FindUpload(name string, q filetree.Query) int {
 		r.uploads.Images = append(r.uploads.Images, data.Entry{Name: path.Join(path.Dir(e.Name), naming.FormatUploadName(e.Name))})
 	}
 	return r.uploads.Find(name, q)
-}
-
-// ListFolderNames implements tables.Resolver.
-func (r *Reader) ListFolderNames() map[string]bool {
-	names := map[string]bool{}
-	previous := ""
-	for _, e := range r.Finder.Images {
-		dir, _ := path.Split(e.Name)
-		if dir == previous {
-			continue
-		}
-		previous = dir
-		for name := range strings.FieldsFuncSeq(dir, func(c rune) bool { return c == '/' }) {
-			names[tables.FoldFolderName(name)] = true
-		}
-	}
-	return names
-}
-
-// ListNeighbors implements tables.Resolver.
-func (r *Reader) ListNeighbors(t *tables.Table) (neighbors []*tables.Table) {
-	for _, dir := range slices.Compact([]string{path.Dir(t.Name), path.Dir(path.Dir(t.Name)), "."}) {
-		for _, p := range r.Match(path.Join(dir, "*.?sv")) {
-			if p.Folder != nil || p.RelPath == t.Name || len(neighbors) == tables.MaxTextFiles {
-				continue
-			}
-			if other := r.ReadJoinedTable(p.RelPath); other != nil {
-				neighbors = append(neighbors, other)
-			}
-		}
-	}
-	return neighbors
 }
 
 // ReadJoinedTable returns a table that need not name images, or nil if the file is too large or no table.
@@ -237,23 +178,6 @@ func (r *Reader) ReadJoinedTable(name string) *tables.Table {
 	return t
 }
 
-// ListImages implements tables.Resolver.
-func (r *Reader) ListImages() []data.Entry { return r.Finder.Images }
-
-// MeasurePaddedWidth implements tables.Resolver.
-func (r *Reader) MeasurePaddedWidth() int {
-	for _, e := range r.Finder.Images {
-		name := filetree.LastComponents(e.Name, 1)
-		if !strings.HasPrefix(name, "0") {
-			continue
-		}
-		if stem := naming.Stem(name); len(stem) > 1 && naming.IsDigits(stem) {
-			return len(stem)
-		}
-	}
-	return 0
-}
-
 // ResolveFilteredOut returns a resolver for the image files that the filter has removed.
 func (r *Reader) ResolveFilteredOut() tables.Resolver {
 	if r.removed == nil {
@@ -266,22 +190,31 @@ func (r *Reader) ResolveFilteredOut() tables.Resolver {
 // IsExport reports whether a file is to be read as the export of a labelling tool, whatever its name.
 func (r *Reader) IsExport(name string) bool {
 	t, err := r.ReadTable(name)
-	return err == nil && t.IsExport() && t.ResolvesColumns()
+	return err == nil && t.IsExport()
 }
 
-// OpenImageList reads a table and infers its delimiter, header and image columns. It returns an
-// error unless the table lists an existing image.
+// OpenImageList is like OpenTable, but returns an error unless the table names an existing image.
 func (r *Reader) OpenImageList(name string, s *reading.Source) (*tables.Table, error) {
 	t, err := r.OpenTable(name, s)
-	switch {
-	case err != nil:
-		return nil, err
-	case len(t.ImageCandidates) == 0:
-		return nil, data.Errorf("read %s: it lists no existing image", t.File)
-	case !t.ListsExisting:
-		return nil, data.Errorf("read %s: none of the listed images exists, such as %s", t.File, tables.CellAt(t.Sample[0], t.ImageCandidates[0]))
+	if err != nil || len(t.ImageCandidates) > 0 {
+		return t, err
 	}
-	return t, nil
+	if len(t.Sample) > 0 {
+		if i := slices.IndexFunc(t.Sample[0], naming.IsImageName); i >= 0 {
+			return nil, data.Errorf("read %s: none of the listed images exists, such as %s", t.File, t.Sample[0][i])
+		}
+	}
+	return nil, data.Errorf("read %s: it lists no existing image", t.File)
+}
+
+// OpenIdentifyingTable is like OpenImageList, but asks for the image column unless that is determined.
+func (r *Reader) OpenIdentifyingTable(name string, s *reading.Source) (*tables.Table, error) {
+	t, err := r.OpenImageList(name, s)
+	if err != nil || t.ImageColumn >= 0 {
+		return t, err
+	}
+	reason := t.Name + " needs exactly one column of file names, or of stems that each name another existing image"
+	return nil, r.AmbiguityError(reason, t.ColumnAlternatives("image-column", t.ImageCandidates))
 }
 
 // FindAssignedSplits returns the splits to which t assigns rows, in the column that the user has
@@ -299,8 +232,8 @@ func (r *Reader) FindAssignedSplits(t *tables.Table) map[data.Split]bool {
 			continue
 		}
 		title := t.Title(column)
-		_ = t.ForEachRow(func(line int, cells []string) error { // reading the rows reports errors
-			if value := tables.CellAt(cells, column); line >= t.Start && value != "" {
+		_ = t.ForEachRecord(func(_ int, cells []string) error { // reading the rows reports errors
+			if value := tables.CellAt(cells, column); value != "" {
 				splits[cmp.Or(tables.ParseSplitValue(value, title, r.Overrides.SplitValues), data.Val)] = true
 			}
 			return nil

@@ -1,8 +1,10 @@
 package detect
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"mp/data"
 	"mp/data/layout/dataset"
@@ -11,8 +13,8 @@ import (
 	"mp/data/layout/tables"
 )
 
-// CompleteColumns infers the columns that s does not specify, preferring those of the primary
-// source. It returns an ambiguity error if several are plausible.
+// CompleteColumns sets the columns that s does not specify, preferring those of the primary source. It stops if the
+// table leaves one open.
 func CompleteColumns(r *dataset.Reader, s, primary *reading.Source) error {
 	if s.ColumnsFile() == "" {
 		return nil
@@ -22,150 +24,81 @@ func CompleteColumns(r *dataset.Reader, s, primary *reading.Source) error {
 		return err
 	}
 
+	if s.ImageColumn == "" && t.ImageColumn < 0 && t.HasColumns(primary.ImageColumn) {
+		s.ImageColumn = primary.ImageColumn
+	}
+	if t, err = r.OpenIdentifyingTable(s.ColumnsFile(), s); err != nil {
+		return err
+	}
+	s.ImageColumn = cmp.Or(s.ImageColumn, t.ColumnName(t.ImageColumn))
+
 	// Mirrors of a known dataset may omit its group column.
 	if r.KnownName != "" && r.Overrides.GroupColumn == "" && t.ColumnIndex(s.GroupColumn) < 0 {
 		s.GroupColumn = ""
 	}
-
-	if s.ImageColumn == "" {
-		found := t.ImageColumns()
-		if naming.HasMatchingWord(t.Title(found[0]), naming.MaskWord) && r.AsksQuestions() {
-			found = t.ImageCandidates
-		}
-		switch {
-		case len(found) == 1:
-			s.ImageColumn = t.ColumnName(found[0])
-		case t.HasColumns(primary.ImageColumn):
-			s.ImageColumn = primary.ImageColumn
-		default:
-			alternatives := t.ColumnAlternatives("image-column", slices.Collect(slices.Chunk(found, 1)))
-			return r.AmbiguityError(fmt.Sprintf("several columns of %s may name the images", t.Name), alternatives)
-		}
-	}
-
-	rows, err := r.OpenImageList(s.RowsFile(), s)
-	if err != nil {
+	if err := completeSplitColumn(r, s); err != nil {
 		return err
 	}
-	if found := rows.ImageColumns(); rows != t && len(found) > 1 && r.AsksQuestions() {
-		alternatives := rows.ColumnAlternatives("image-column", slices.Collect(slices.Chunk(found, 1)))
-		return r.AmbiguityError(fmt.Sprintf("several columns of %s may name the images", rows.Name), alternatives)
-	}
-
-	if found := rows.SplitColumns(); s.SplitColumn == "" && len(found) > 1 {
-		alternatives := rows.ColumnAlternatives("split-column", slices.Collect(slices.Chunk(found, 1)))
-		return r.AmbiguityError(fmt.Sprintf("several columns of %s may assign the splits", rows.Name), alternatives)
-	} else if s.SplitColumn == "" && len(found) == 1 && !slices.Contains(s.LabelColumn, rows.ColumnName(found[0])) {
-		s.SplitColumn = rows.ColumnName(found[0])
-		r.Summary.Rules = append(r.Summary.Rules, reading.SplitColumnRule)
-		s.SetRule(reading.SplitRole, reading.SplitColumnRule)
-	}
-
 	if reading.IsTable(s.Labels) && s.LabelColumn == nil {
-		return proposeLabelColumn(r, t, s, primary)
+		return completeLabelColumn(r, t, s, primary)
 	}
 	return nil
 }
 
-// columnProposal holds the facts from which labelColumnRules set the label column of a source.
-type columnProposal struct {
-	t               *tables.Table
-	source, primary *reading.Source
-	choices         [][]int // each is a column or a set of one-hot columns
-	titled          bool    // the choices are titled like labels
-	isForEvaluation bool    // one image for each class is enough
-}
-
-// proposeLabelColumn sets the label column of s, whose table is t.
-func proposeLabelColumn(r *dataset.Reader, t *tables.Table, s, primary *reading.Source) error {
-	p := &columnProposal{t: t, source: s, primary: primary, isForEvaluation: r.Options.IsForEvaluation()}
-	p.choices, p.titled = t.LabelColumns(s)
-
-	if primary.Labels == reading.ByFolders { // prefer a column that names the training folders
-		names := dataset.ClassNames(dataset.ClassesIn(r.ImageNodes(primary)[0]))
-		named := slices.DeleteFunc(slices.Clone(p.choices), func(c []int) bool {
-			isOther := func(row []string) bool {
-				_, ok := slices.BinarySearch(names, tables.CellAt(row, c[0]))
-				return !ok
-			}
-			return len(t.FilterSample(isOther)) > 0
-		})
-		if len(named) == 1 {
-			p.choices = named
-		}
-	}
-
-	name, err := applyFirst(r, labelColumnRules(), p)
-	s.SetRule(reading.LabelRole, name)
-	switch {
-	case name != "" || err != nil:
+func completeSplitColumn(r *dataset.Reader, s *reading.Source) error {
+	rows, err := r.OpenIdentifyingTable(s.RowsFile(), s)
+	if err != nil || s.SplitColumn != "" {
 		return err
-	case len(p.choices) == 0:
-		return missingLabelsError(r, t)
 	}
 
-	reason := fmt.Sprintf("several columns of %s may contain the labels", t.Name)
-	if i := t.EmptyLabelColumn(); i >= 0 {
-		reason = fmt.Sprintf("the column %s of %s is empty, and several others may contain the labels", t.ColumnName(i), t.Name)
+	found := slices.DeleteFunc(rows.SplitColumns(), func(i int) bool { return slices.Contains(s.LabelColumn, rows.ColumnName(i)) })
+	if len(found) > 1 {
+		return r.AmbiguityError("several columns of "+rows.Name+" may assign the splits", rows.ColumnAlternatives("split-column", found))
 	}
-	alternatives := t.ColumnAlternatives("label-column", p.choices)
-	if dir := r.ImageNodes(s)[0]; s == primary && !p.titled && len(dir.ImageFolders()) > 1 && len(alternatives) < reading.MaxAlternatives {
-		alternatives = append(alternatives, reading.Choose("labels", reading.ByFolders, "none does; "+dataset.DescribeClasses(dataset.ClassNames(dataset.ClassesIn(dir)))))
-		alternatives = append(alternatives, dataset.SuggestLevels(dir)...)
+	if len(found) == 1 {
+		s.SplitColumn = rows.ColumnName(found[0])
+		s.SetRule(reading.SplitRole, reading.SplitColumnRule)
 	}
-	return r.AmbiguityError(reason, alternatives)
+	return nil
 }
 
-// useChoice sets the label column to the only choice if the condition holds, and reports that.
-func (p *columnProposal) useChoice(condition bool) bool {
-	matches := condition && len(p.choices) == 1
-	if matches {
-		p.source.LabelColumn = p.t.ColumnNames(p.choices[0])
-	}
-	return matches
-}
-
-func (p *columnProposal) matchOneHot() (bool, error) {
-	isOneHot := len(p.choices) == 1 && !isSingleColumn(p.choices)
-	// In a small split, the label column may complement another one by coincidence.
-	hasTrainingColumn := len(p.primary.LabelColumn) == 1 && p.t.HasColumns(p.primary.LabelColumn...)
-	return p.useChoice(isOneHot && !(hasTrainingColumn && p.t.AppliesRevisedRule())), nil
-}
-
-func (p *columnProposal) matchTrainingColumn() (bool, error) {
-	matches := p.t.HasColumns(p.primary.LabelColumn...) && (p.t.Header != nil || len(p.choices) > 1)
-	if matches {
-		p.source.LabelColumn = p.primary.LabelColumn
-	}
-	return matches, nil
-}
-
-func (p *columnProposal) matchTitle() (bool, error) {
-	if !p.titled {
-		return false, nil
-	}
-	return p.matchOnlyColumn()
-}
-
-// matchOnlyColumn rejects a column of the training table whose values are too many to be classes.
-func (p *columnProposal) matchOnlyColumn() (bool, error) {
-	if matches := p.useChoice(true); !matches || p.source != p.primary || p.isForEvaluation {
-		return matches, nil
-	}
-	return true, p.t.CheckLabelCardinality(p.choices[0][0])
-}
-
-// missingLabelsError returns the error for a table that should have labels, but has none.
-func missingLabelsError(r *dataset.Reader, t *tables.Table) error {
-	i := t.EmptyLabelColumn()
-	if i < 0 {
-		return data.Errorf("read %s: it lists images without labels; add a column `label`", t.File)
+// completeLabelColumn sets the label column of s, whose table is t.
+func completeLabelColumn(r *dataset.Reader, t *tables.Table, s, primary *reading.Source) error {
+	columns := t.FindLabelColumns(s)
+	hasPrimaryTitle := len(primary.LabelColumn) == 1 && t.Header != nil && !naming.IsDigits(primary.LabelColumn[0])
+	if t.HasColumns(primary.LabelColumn...) && (hasPrimaryTitle || columns == nil) {
+		s.LabelColumn = primary.LabelColumn
+		return nil
 	}
 
-	others := t.OtherColumns(&reading.Source{})
+	reason := explainDoubt(t, columns, s == primary && !r.Options.IsForEvaluation())
+	if reason == "" {
+		s.LabelColumn = t.ColumnNames(columns)
+		return nil
+	}
+	others := t.OtherColumns(s)
 	if len(others) == 0 {
-		return data.Errorf("read %s: its column %s is empty; fill in the labels", t.File, t.ColumnName(i))
+		return data.Errorf("read %s: it lists images without labels; add or fill in a column `label`", t.File)
 	}
-	return r.AmbiguityError(fmt.Sprintf("the column %s of %s is empty; fill it in if it is meant to have the labels", t.ColumnName(i), t.Name),
-		t.ColumnAlternatives("label-column", slices.Collect(slices.Chunk(others, 1))))
+	var alternatives []reading.Alternative
+	if oneHot := t.FindOneHotColumns(others); oneHot != nil {
+		alternatives = append(alternatives, reading.Choose("label-column", strings.Join(t.ColumnNames(oneHot), ","), "one column for each class"))
+		others = slices.DeleteFunc(others, func(i int) bool { return slices.Contains(oneHot, i) })
+	}
+	return r.AskForLayout(reason, append(alternatives, t.ColumnAlternatives("label-column", others)...)...)
+}
+
+// explainDoubt returns why the result of FindLabelColumns cannot be used unless the user names it, or "".
+func explainDoubt(t *tables.Table, columns []int, isForTraining bool) string {
+	const minRows = 20 // a shorter table may have one image of each class
+	switch {
+	case columns == nil:
+		return fmt.Sprintf("%s needs exactly one column titled label, class, category or target that is not empty, or only one other column", t.Name)
+	case len(columns) > 1:
+	case naming.OriginTitle.MatchString(t.Title(columns[0])):
+		return fmt.Sprintf("the only other column of %s, %s, seems to describe where the images come from", t.Name, t.ColumnName(columns[0]))
+	case isForTraining && t.Rows > minRows && t.HasSeveralValues(columns[0]) && !t.IsCategorical(columns[0]):
+		return fmt.Sprintf("the column %s of %s has too many distinct values to be classes", t.ColumnName(columns[0]), t.Name)
+	}
+	return ""
 }

@@ -12,6 +12,7 @@ import (
 	"mp/data/layout"
 	"mp/data/layout/layouttest"
 	"mp/data/layout/naming"
+	"mp/data/layout/propose"
 	"mp/data/layout/reading"
 )
 
@@ -35,19 +36,16 @@ func TestCustomLayouts(t *testing.T) {
 			class := []string{"bullet_train", "test_tube", "car", "train", "test_card"}[s.I%5]
 			m.AddImage("any", class, "%s/%d.jpg", class, s.I)
 		}},
-		"class folders by year": {"", func(m *layouttest.Fixture, s layouttest.Sample) {
+		"class folders by year": {"--labels folders", func(m *layouttest.Fixture, s layouttest.Sample) {
+			m.Choices.Labels = reading.ByFolders
 			m.AddImage("any", s.Class, "%s/202%d/%d.jpg", s.Class, s.I%2, s.I)
 		}},
-		"class folders with captions and sizes": {"", func(m *layouttest.Fixture, s layouttest.Sample) {
+		"class folders with captions and sizes": {"--labels folders", func(m *layouttest.Fixture, s layouttest.Sample) {
+			m.Choices.Labels = reading.ByFolders
 			m.AddImage("any", s.Class, "%s/%d.jpg", s.Class, s.I)
 			m.AddRow("metadata.csv", "file_name,text", "%s/%d.jpg,photo %[2]d", s.Class, s.I)
 			m.AddRow("images.csv", "file,width,height", "%s/%d.jpg,640,48%[2]d", s.Class, s.I)
 			m.Files["labels.txt"] = "cat\ndog\nox\n"
-		}},
-		"class numbers that are also image names": {"", func(m *layouttest.Fixture, s layouttest.Sample) {
-			m.AddImage("any", s.Class, "%s/%d.jpg", s.Class, s.I-1)
-			m.Files["labels.json"], m.Files["classes.txt"] = `{"0": "cat", "1": "dog", "2": "ox"}`, "0 cat\n1 dog\n2 ox"
-			m.Files["val_results.txt"] = "accuracy high"
 		}},
 		"class folders with a list of validation images": {"", func(m *layouttest.Fixture, s layouttest.Sample) {
 			m.AddImage(s.TwoWay, s.Class, "%s/%d.jpg", s.Class, s.I)
@@ -55,12 +53,8 @@ func TestCustomLayouts(t *testing.T) {
 				m.AddRow("val.txt", "", "%s/%d.jpg %d", s.Class, s.I, s.C)
 			}
 		}},
-		"class folders next to val": {"", func(m *layouttest.Fixture, s layouttest.Sample) {
-			m.AddImage("train", s.Class, "%s/%d.jpg", s.Class, s.I)
-			m.AddImage("val", s.Class, "val/%d.jpg", s.I)
-			m.AddRow("val.txt", "", "%d.jpg %s", s.I, s.Class)
-		}},
-		"class folders with a table of splits": {"", func(m *layouttest.Fixture, s layouttest.Sample) {
+		"class folders with a table of splits": {"--split-column splits.csv:split", func(m *layouttest.Fixture, s layouttest.Sample) {
+			m.Choices.SplitColumn = "splits.csv:split"
 			m.AddImage(s.ThreeWay, s.Class, "images/%s/%d.jpg", s.Class, s.I)
 			m.AddRow("splits.csv", "file,split", "%d.jpg,%s", s.I, s.ThreeWay)
 		}},
@@ -113,12 +107,14 @@ func TestCustomLayouts(t *testing.T) {
 			member := fmt.Sprintf("%s\n\"%d.jpg\": %q\n}", map[bool]string{true: ","}[s.I > 1], s.I, s.Class)
 			m.Files["labels.json"] = strings.Replace(cmp.Or(m.Files["labels.json"], "{\n}"), "\n}", member, 1)
 		}},
-		"labels with spaces": {"", func(m *layouttest.Fixture, s layouttest.Sample) {
+		"labels with spaces": {"--labels list.txt", func(m *layouttest.Fixture, s layouttest.Sample) {
+			m.Choices.Labels = "list.txt"
 			class := strings.Replace(s.Class, "dog", "hot dog", 1)
 			m.AddImage("any", class, "my %d.jpg", s.I)
 			m.AddRow("list.txt", "", "my %d.jpg %s", s.I, class)
 		}},
-		"a table for numbered folders": {"", func(m *layouttest.Fixture, s layouttest.Sample) {
+		"a table for numbered folders": {"--labels labels.csv", func(m *layouttest.Fixture, s layouttest.Sample) {
+			m.Choices.Labels = "labels.csv"
 			m.AddImage("any", s.Class, "day%d/%d.jpg", s.I%2, s.I)
 			m.AddRow("labels.csv", "file,label", "%d.jpg,%s", s.I, s.Class)
 		}},
@@ -131,13 +127,7 @@ func TestCustomLayouts(t *testing.T) {
 			m.AddImage("val", s.Class, "Test/%d.png", s.I)
 			m.AddRow("Test.csv", "Width,ClassId,Path", "32,%s,Test/%d.png", s.Class, s.I)
 		}},
-		"indices among several columns": {"--label-column kind", func(m *layouttest.Fixture, s layouttest.Sample) {
-			m.Choices.LabelColumn = "kind"
-			m.AddImage("train", s.Class, "train/%s/%d.png", s.Class, s.I)
-			m.AddImage("val", s.Class, "val/%d.png", s.I)
-			m.AddRow("val.csv", "file,sex,kind", "%d.png,%d,%d", s.I, s.I%2, s.C)
-		}},
-		"a validation table against folders": {"--val-data val.csv", func(m *layouttest.Fixture, s layouttest.Sample) {
+		"a validation table against folders": {"val.csv may provide the labels", func(m *layouttest.Fixture, s layouttest.Sample) {
 			m.Choices.ValData = "val.csv"
 			m.AddImage("train", s.Class, "train/%s/%d.png", s.Class, s.I)
 			m.AddImage("val", "cat", "val/%s/%d.png", s.Class, s.I)
@@ -153,7 +143,7 @@ func TestCustomLayouts(t *testing.T) {
 			m.AddImage("any", s.Class, "%d.png", s.I)
 			m.AddRow("labels.csv", "id,cat,dog,ox", "%d.0,%e,%e,%e", s.I, float64(s.Cat), float64(s.Dog), float64(s.Ox))
 		}},
-		"several label columns": {"--label-column dx", func(m *layouttest.Fixture, s layouttest.Sample) {
+		"several label columns": {"may provide the labels", func(m *layouttest.Fixture, s layouttest.Sample) {
 			m.Choices.LabelColumn = "DX"
 			m.AddImage("any", s.Class, "part_%d/p%d.jpg", s.I%2, s.I)
 			m.AddRow("metadata.csv", "image_id,dx,age", "p%d,%s,50", s.I, s.Class)
@@ -202,18 +192,12 @@ func TestCustomLayouts(t *testing.T) {
 			m.Choices.ValData = "check"
 			m.AddImage(s.TwoWay, s.Class, "%s/%s/%d.png", strings.Replace(s.TwoWay, "val", "check", 1), s.Class, s.I)
 		}},
-		"unlabelled images next to train": {"--val-data none", func(m *layouttest.Fixture, s layouttest.Sample) {
-			m.Choices.ValData = reading.None
+		"unlabelled images next to train": {"--filter folder1=train", func(m *layouttest.Fixture, s layouttest.Sample) {
+			m.Choices.Filter = "folder1=train"
 			m.AddImage("any", s.Class, "train/%s/%d.png", s.Class, s.I)
 			m.AddImage("", "", "new/%d.png", s.I)
 		}},
-		"unlabelled validation images": {"neither class folders nor a label file", func(m *layouttest.Fixture, s layouttest.Sample) {
-			m.Choices.ValData = "answers.csv"
-			m.AddImage("train", s.Class, "train/%s/%d.png", s.Class, s.I)
-			m.AddImage("val", s.Class, "val/%d.png", s.I)
-			m.AddRow("answers.csv", "", "%d.png,%s", s.I, s.Class)
-		}},
-		"folds": {"--val-data val2.txt", func(m *layouttest.Fixture, s layouttest.Sample) {
+		"folds": {"val1.txt, val2.txt", func(m *layouttest.Fixture, s layouttest.Sample) {
 			m.Choices.ValData = "val2.txt"
 			m.AddImage(s.TwoWay, s.Class, "%s/%d.png", s.Class, s.I)
 			if s.ThreeWay != "train" {
@@ -230,6 +214,7 @@ func TestCustomLayouts(t *testing.T) {
 			m, dir := layouttest.BuildFixture(t, c.add)
 			if c.wantErr != "" {
 				_, err := layout.Open(t.Context(), dir, reading.Options{})
+				propose.CompleteQuestion(t.Context(), dir, reading.Options{}, err)
 				datatest.WantError(t, err, c.wantErr)
 				if !errors.Is(err, data.ErrData) {
 					t.Errorf("error %v is not ErrData", err)

@@ -1,14 +1,9 @@
 package detect
 
 import (
-	"cmp"
-	"errors"
-	"path"
 	"slices"
-	"strings"
 
 	"mp/data"
-	"mp/data/archive"
 	"mp/data/layout/dataset"
 	"mp/data/layout/filetree"
 	"mp/data/layout/naming"
@@ -16,194 +11,130 @@ import (
 	"mp/data/layout/tables"
 )
 
-// detector holds the facts from which rules infer the description of a dataset that has none.
+// standardRule is the rule that `mp data describe --verbose` prints for a standard layout.
+const standardRule = "standard"
+
+// detector holds the facts from which the standard layouts describe one folder.
 type detector struct {
 	*dataset.Reader
-	chain         []filetree.Node                // the folders that enclose all images, outermost first
-	root          filetree.Node                  // the innermost of them
-	splitDirs     map[data.Split]filetree.Node   // the folders of splits; nil until collectFacts has run
-	others        []filetree.Node                // the other folders in root
-	tablesBySplit map[data.Split][]*tables.Table // the tables of each split; "": those of all images
+	flags     reading.Source  // the user's choices that apply to this folder
+	isValData bool            // the folder is that of --val-data
+	chain     []filetree.Node // the folders that enclose all images, outermost first
+	root      filetree.Node   // the innermost of them
 
-	d reading.Description // the result
+	found       []*tables.Table              // the text files that name images
+	otherFiles  []string                     // the remaining ones
+	roles       map[data.Split]*tables.Table // the table of each split; "": that of all images
+	unexplained []*tables.Table              // those without a role
+
+	splitDirs map[data.Split]filetree.Node
+	trainDir  filetree.Node // has the training images, and those of splits without a folder; may be empty
 }
 
-// Describe infers a description for the images in the last folder of chain.
-func Describe(r *dataset.Reader, chain []filetree.Node) (_ reading.Description, err error) {
-	g := &detector{Reader: r, chain: chain, root: chain[len(chain)-1], tablesBySplit: map[data.Split][]*tables.Table{}}
-	if g.root.Total > 0 {
-		r.LayoutRule, err = applyFirst(r, layoutRules(), g)
+// Describe returns the description of the dataset's folder.
+func Describe(r *dataset.Reader) (reading.Description, error) {
+	g := newDetector(r, r.RootNode(), r.Overrides, false)
+	if g.root.Total == 0 {
+		return reading.Description{}, g.noLabelsError(g.root)
 	}
-	if err == nil && r.LayoutRule == "" {
-		err = noLabelsError(r, g.root)
+	if d, ok := g.matchKnownDataset(); ok {
+		return d, nil
 	}
-	if _, isUnlabeled := errors.AsType[UnlabeledError](err); isUnlabeled && r.Options.IsForEvaluation() && g.describeTestSet() {
-		return g.d, nil
-	}
-	return g.d, err
+
+	r.LayoutRule = standardRule
+	d, err := g.describe()
+	r.SideTables = g.found
+	r.OtherFiles = g.otherFiles
+	dropsValTable := r.Options.ValData != "" && g.roles[data.Val] != nil
+	r.MustCoverImages = g.flags.Labels == "" && !dropsValTable
+	return d, err
 }
 
-// collectFacts finds the split folders and the tables, once. Known datasets do without them.
-func (g *detector) collectFacts() (err error) {
-	if g.splitDirs != nil {
-		return nil
+func newDetector(r *dataset.Reader, top filetree.Node, flags reading.Source, isValData bool) *detector {
+	g := &detector{Reader: r, flags: flags, isValData: isValData, chain: []filetree.Node{top}, root: top}
+	for {
+		subfolders := g.listSubfolders(g.root)
+		if len(subfolders) != 1 || len(g.root.Images) > 0 {
+			return g
+		}
+		split := naming.ParseSplitName(subfolders[0].DisplayName())
+		if split != "" && split != data.Test && dataset.CountSplitFolders(subfolders[0]) < 2 {
+			return g
+		}
+		g.root = subfolders[0]
+		g.chain = append(g.chain, g.root)
 	}
-
-	if g.splitDirs, g.others, err = g.FindSplitFolders(g.root); err != nil {
-		return err
-	}
-	// A folder that holds the validation data is not a class.
-	if i := slices.IndexFunc(g.others, func(p filetree.Node) bool { return p.RelPath == g.Options.ValData }); i >= 0 {
-		g.splitDirs[data.Val] = g.others[i]
-		g.others = slices.Delete(slices.Clone(g.others), i, i+1)
-	}
-
-	if err := g.findTables(g.chain, g.others); err != nil || len(g.splitDirs) == 0 {
-		return err
-	}
-	g.SplitFolderRule, err = applyFirst(g.Reader, splitFolderRules(), g)
-	return err
 }
 
-// proposeSplits is the general layout rule. It applies the label rules to each split.
-func (g *detector) proposeSplits() (bool, error) {
-	if err := g.collectFacts(); err != nil {
-		return false, err
+// listSubfolders returns the folders with images in p, except that of --val-data.
+func (g *detector) listSubfolders(p filetree.Node) []filetree.Node {
+	return slices.DeleteFunc(p.ImageFolders(), func(f filetree.Node) bool { return !g.isValData && g.IsInValData(f.RelPath+"/") })
+}
+
+// describe applies the standard layouts.
+func (g *detector) describe() (d reading.Description, err error) {
+	d.Splits = map[data.Split]*reading.Source{}
+	if err := g.findTables(); err != nil {
+		return d, err
+	}
+	if g.describeEvaluatedTable(d) {
+		return d, nil
+	}
+	if g.describeSplitsInClasses(d) {
+		return d, g.checkOtherTables(d)
 	}
 
-	g.d = reading.Description{Splits: map[data.Split]*reading.Source{}}
-	if g.describeNamedTestTable() {
-		return true, nil
+	if err := g.findSplitFolders(); err != nil {
+		return d, err
 	}
-
+	if err := g.assignRoles(); err != nil {
+		return d, err
+	}
 	for _, split := range naming.SplitNames() {
-		if split == data.Val && g.Options.ValData != "" && len(g.d.Splits) > 0 {
+		isReplaced := split == data.Val && g.Options.ValData != "" && !g.isValData && len(d.Splits) > 0
+		if isReplaced {
 			continue
 		}
-		s, err := g.proposeSource(split, g.d.Splits[data.Train])
+		s, err := g.describeSplit(split, d.Primary())
 		if err != nil {
-			return false, err
+			return d, err
 		}
 		if s != nil {
-			g.d.Splits[split] = s
+			d.Splits[split] = s
 		}
 	}
-	return len(g.d.Splits) > 0, nil
+
+	if len(d.Splits) == 0 {
+		return d, g.noLabelsError(g.root)
+	}
+	return d, g.checkOtherTables(d)
 }
 
-// trainTables returns the tables that may list training images.
-func (g *detector) trainTables() []*tables.Table {
-	return slices.Concat(g.tablesBySplit[""], g.tablesBySplit[data.Train])
-}
-
-// folderSource returns a source for p. It is labelled by folders if p has one of train's class
-// folders, and otherwise unlabelled.
-func (g *detector) folderSource(p, train filetree.Node) *reading.Source {
-	if p.Folder == nil {
-		return &reading.Source{Labels: reading.None}
+// describeEvaluatedTable describes only the images of --labels, if a model is evaluated on a table such
+// as test.csv. It reports whether it did.
+func (g *detector) describeEvaluatedTable(d reading.Description) bool {
+	name := g.flags.Labels
+	split := tables.SplitOfTable(name)
+	isEvaluated := g.Options.IsForEvaluation() && g.AsksQuestions() && g.Options.ValData == ""
+	if !isEvaluated || !reading.IsTable(name) || split == "" || split == data.Train {
+		return false
 	}
-
-	names := dataset.ClassNames(dataset.ClassesIn(train.SkipAllWrappers()))
-	isClass := func(name string) bool {
-		_, ok := slices.BinarySearch(names, name)
-		return ok
-	}
-	inner := p.SkipWrappers(isClass)
-	if slices.ContainsFunc(dataset.ClassesIn(inner), func(c dataset.Class) bool { return isClass(c.Name) }) {
-		return &reading.Source{Images: []string{g.DescriptionPath(inner.RelPath)}, Labels: reading.ByFolders}
-	}
-	return &reading.Source{Images: []string{g.DescriptionPath(p.RelPath)}, Labels: reading.None}
-}
-
-// matchSplitsInClasses matches the layout cat/train, cat/val, dog/train and so on.
-func (g *detector) matchSplitsInClasses() (bool, error) {
-	if err := g.collectFacts(); err != nil {
-		return false, err
-	}
-
-	hasOtherTables := len(g.tablesBySplit) > 0
-	hasOtherLayout := len(g.splitDirs) > 0 || g.Overrides.Labels != "" || hasOtherTables && !g.tablesOnlyDescribeClasses()
-	if hasOtherLayout || len(g.root.ImageFolders()) < 2 {
-		return false, nil
-	}
-
-	splits := map[data.Split]*reading.Source{}
-	hasSubfolders := false
-	isRevised := len(g.tablesBySplit) > 0
-	var all []filetree.Node
-	for _, class := range g.root.ImageFolders() {
-		if strings.HasSuffix(class.Name, archive.UnpackedSuffix) { // patterns match inside it
-			isRevised = isRevised || class.Unwrap() != class
-			class = class.Unwrap()
-		}
-
-		splitDirs, others, _ := g.FindSplitFolders(class)
-		hasSplits := splitDirs[data.Train].Folder != nil && len(splitDirs) >= 2
-		hasOtherImages := len(others)+len(class.Images) > 0
-		if !hasSplits || hasOtherImages {
-			return false, nil
-		}
-
-		hasSubfolders = hasSubfolders || len(splitDirs[data.Train].ImageFolders()) > 0
-		for split, p := range splitDirs {
-			all = append(all, p)
-			splits[split] = cmp.Or(splits[split], &reading.Source{Labels: `([^/]+)/[^/]+/[^/]+$`})
-			if name := path.Join(g.root.RelPath, "*", p.Name); !slices.Contains(splits[split].Images, name) {
-				splits[split].Images = append(splits[split].Images, name)
-			}
-		}
-	}
-
-	if hasSubfolders && mayHoldClasses(all) {
-		return false, nil
-	}
-	if (isRevised || hasSubfolders) && !g.AppliesRevisedRule() {
-		return false, nil
-	}
-
-	for _, s := range splits {
-		if hasSubfolders {
-			s.Labels = reading.FolderLevelName(g.root.Depth() + 1)
-		}
-	}
-	g.d = reading.Description{Splits: splits}
-	return true, nil
-}
-
-// mayHoldClasses reports whether classes may be below the split folders that have only subfolders:
-// a name at any depth is not that of a session or a patient, and repeats in two of them.
-func mayHoldClasses(splitDirs []filetree.Node) bool {
-	seen := map[string]bool{}
-	for _, p := range splitDirs {
-		if len(p.Images) > 0 {
-			continue
-		}
-		for name := range p.AddFolderNames(map[string]bool{}) {
-			if seen[name] && !naming.IsMetadataName(name) {
-				return true
-			}
-			seen[name] = true
-		}
-	}
-	return false
-}
-
-// tablesOnlyDescribeClasses reports whether the tables have nothing but metadata and the names of
-// the folders in g.root, and no flag refers to their columns.
-func (g *detector) tablesOnlyDescribeClasses() bool {
-	if len(g.tablesBySplit) > 1 || g.tablesBySplit[""] == nil || g.Overrides.LabelColumn != nil || g.Overrides.SplitColumn != "" {
+	t, err := g.OpenImageList(name, &g.flags)
+	if err != nil || len(g.FindAssignedSplits(t)) > 0 {
 		return false
 	}
 
-	names := dataset.ClassNames(dataset.ClassesIn(g.root))
-	for _, t := range g.tablesBySplit[""] {
-		mayBeOtherLabels := func(i int) bool {
-			isOther := func(row []string) bool { return !slices.Contains(names, tables.CellAt(row, i)) }
-			return !naming.IsMetadataTitle(t.Title(i)) && slices.ContainsFunc(t.Sample, isOther)
-		}
-		if len(t.SplitColumns()) > 0 || slices.ContainsFunc(t.OtherColumns(&reading.Source{}), mayBeOtherLabels) {
-			return false
+	dir := g.root
+	for _, f := range g.listSubfolders(g.root) {
+		if naming.ParseSplitName(f.DisplayName()) == split && g.namesOnlyImagesIn(t, f) {
+			dir = f
 		}
 	}
+	d.Splits[split] = g.newSource(dir, name)
+	g.found = nil
 	return true
+}
+
+func (g *detector) newSource(dir filetree.Node, labels string) *reading.Source {
+	return &reading.Source{Images: []string{g.DescriptionPath(dir.RelPath)}, Labels: labels}
 }

@@ -16,6 +16,7 @@ func TestFolderForEachClass(t *testing.T) {
 		"cat/._a.jpeg", "cat/.DS_Store", "cat/Thumbs.db",
 		"__MACOSX/cat/a.jpeg", ".git/1.jpg", "cat/IMG_1.HEIC", "cat/notes.md", "loose.bmp", "empty/readme",
 		"runs/20260102-first/job.yaml", "runs/20260102-first/metrics.jsonl", "runs/20260102-first/pictures/1.png")
+	datatest.WriteFile(t, dir, "dataset.yaml", []byte("labels: folders\n"))
 	r := layouttest.MustOpen(t, dir, "none")
 	layouttest.WantStrings(t, "classes", r.Classes(), "Zebra", "cat", "dog")
 	layouttest.WantStrings(t, "training images", layouttest.LabeledNames(t, r, data.Train),

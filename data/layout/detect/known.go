@@ -6,26 +6,27 @@ import (
 	"reflect"
 	"regexp"
 	"slices"
+	"strings"
 	"sync"
 
 	"mp/data"
 	"mp/data/layout/dataset"
 	"mp/data/layout/filetree"
+	"mp/data/layout/naming"
 	"mp/data/layout/reading"
 	"mp/data/layout/tables"
 )
 
-// knownDataset is a public dataset whose layout detection cannot infer, or would find ambiguous.
+// knownDataset is a public dataset that has no standard layout.
 type knownDataset struct {
-	name        string
-	marker      string // a regular expression for the start of its training table, if the paths do not identify it
-	description string // YAML
-	pattern     string // instead of a description: a label pattern for images that have no other labels
-	ignores     string // a pattern of a table that identifies the dataset, but has no role
-	isRecent    bool   // the mode Legacy lacks this row
-
-	isMarkerRecent bool // the mode Legacy ignores the marker
-	isInParts      bool // the training or the validation images may be missing
+	name           string
+	marker         string   // a regular expression for the start of its training table, if the paths do not identify it
+	description    string   // YAML
+	pattern        string   // instead of a description: a label pattern for images that have no other labels
+	ignores        string   // a pattern of a table that identifies the dataset, but has no role
+	numbersFolders bool     // the validation table has the positions of the training folders, which are WordNet IDs
+	folders        []string // the only ones of a dataset that has no table
+	isInParts      bool     // the training or the validation images may be missing
 }
 
 // knownDatasets returns the known datasets in the order in which they are tried. The list in
@@ -62,7 +63,7 @@ train: {images: 'data*', labels: places365_train_standard.txt}
 val: {images: 'val*', labels: places365_val.txt}
 test: {images: 'test*', labels: none}
 classes: categories_places365.txt`},
-		{name: "DTD, partition 1", marker: `^[a-z]+/[a-z]+_\d+\.jpg\s`, isMarkerRecent: true, description: `
+		{name: "DTD, partition 1", marker: `^[a-z]+/[a-z]+_\d+\.jpg\s`, description: `
 images: images
 labels: folders
 train: {list: labels/train1.txt}
@@ -82,13 +83,28 @@ train: {list: TrainImages.txt}
 test: {list: TestImages.txt}`},
 		{name: "CelebA", description: `
 train: {images: img_align_celeba, labels: 'list_attr_celeba.*', list: 'list_eval_partition.*', split-column: 2, split-values: {0: train, 1: val, 2: test}}`},
-		{name: "CelebA, official folders", isRecent: true, description: `
+		{name: "CelebA, official folders", description: `
 train:
   images: [Img/img_align_celeba, Img/img_align_celeba_png]
   labels: 'Anno/list_attr_celeba.*'
   list: 'Eval/list_eval_partition.*'
   split-column: 2
   split-values: {0: train, 1: val, 2: test}`},
+		{name: "Food-101", marker: `^\w+/\d+\s`, description: `
+images: images
+labels: folders
+image-column: 1
+train: {list: meta/train.txt}
+test: {list: meta/test.txt}`},
+		{name: "Intel scenes", folders: []string{"seg_train", "seg_test", "seg_pred"}, description: `
+train: {images: [seg_train/seg_train, seg_train], labels: folders}
+test: {images: [seg_test/seg_test, seg_test], labels: folders}`},
+		{name: "ISIC 2019", description: `
+train: {images: ISIC_2019_Training_Input, labels: ISIC_2019_Training_GroundTruth.csv, image-column: image}`},
+		{name: "ImageNet with val.txt", numbersFolders: true, description: `
+train: {images: train, labels: folders}
+val: {images: val, labels: val.txt}
+test: {images: test, labels: none}`},
 		{name: "Imagenette or Imagewoof", ignores: "noisy_image*.csv", description: `
 labels: folders
 train: train
@@ -125,29 +141,37 @@ func (k knownDataset) parse() reading.Description {
 	return d
 }
 
-// matchLayout is the rule that matches k in an enclosing folder, or in one of a few folders side by
-// side. Splits that were not downloaded are omitted with a note.
-func (k knownDataset) matchLayout(g *detector) (bool, error) {
-	mayUseIgnoredTable := k.ignores != "" && !reflect.ValueOf(g.Overrides).IsZero()
-	isTooRecent := k.isRecent && g.Options.Mode == reading.Legacy
-	if isTooRecent || mayUseIgnoredTable {
-		return false, nil
-	}
+// matchKnownDataset returns the description of the known dataset in an enclosing folder, or in exactly one of the
+// folders side by side. Splits that were not downloaded are omitted with a note.
+func (g *detector) matchKnownDataset() (reading.Description, bool) {
+	for _, k := range knownDatasets() {
+		mayUseIgnoredTable := k.ignores != "" && !reflect.ValueOf(g.Overrides).IsZero()
+		if k.description == "" || mayUseIgnoredTable {
+			continue
+		}
 
-	candidates := g.chain
-	if subfolders := g.root.ImageFolders(); len(subfolders) <= 4 {
-		candidates = slices.Concat(candidates, subfolders)
-	}
-	for _, p := range candidates {
-		if d, ok := k.describe(g.Reader, p); ok {
-			g.d = d
+		var found []reading.Description
+		for i, p := range slices.Concat(g.chain, g.root.ImageFolders()) {
+			if d, ok := k.describe(g.Reader, p); ok {
+				found = append(found, d)
+			}
+			if found != nil && i < len(g.chain) {
+				break
+			}
+		}
+		if len(found) == 1 && k.folders != nil { // then nothing explains a table
+			if own, _ := g.FindTables(g.chain[0]); own != nil {
+				continue
+			}
+		}
+		if len(found) == 1 {
 			g.KnownName = k.name
+			g.LayoutRule = k.name
 			g.IsKnownLayout = true
-			g.DiffersFromLegacy = g.DiffersFromLegacy || k.isRecent
-			return true, nil
+			return found[0], true
 		}
 	}
-	return false, nil
+	return reading.Description{}, false
 }
 
 // describe returns the description of k in p, if its training images and one of its tables exist, or one of its parts.
@@ -159,18 +183,23 @@ func (k knownDataset) describe(r *dataset.Reader, p filetree.Node) (reading.Desc
 	if k.isInParts && reflect.ValueOf(r.Overrides).IsZero() && keepOnlyPart(r, d) {
 		return d, true
 	}
-	if train == nil || !resolvePaths(r, train) {
+	isUnknown := func(f filetree.Node) bool { return k.folders != nil && !slices.Contains(k.folders, f.DisplayName()) }
+	if train == nil || !resolvePaths(r, train) || slices.ContainsFunc(p.ImageFolders(), isUnknown) {
 		return d, false
 	}
 
 	if k.marker != "" {
 		text, _ := filetree.ReadText(r.Path(train.RowsFile()), tables.MaxTable)
-		if !regexp.MustCompile(k.marker).MatchString(text) && (!k.isMarkerRecent || r.AppliesRevisedRule()) {
+		if !regexp.MustCompile(k.marker).MatchString(text) {
 			return d, false
 		}
 	}
 
-	hasTable := train.RowsFile() != ""
+	if k.numbersFolders && !numberWordNetFolders(r, &d) {
+		return d, false
+	}
+
+	hasTable := train.RowsFile() != "" || k.folders != nil
 	notes := r.Summary.Notes
 	if k.ignores != "" {
 		found := r.Match(path.Join(p.RelPath, k.ignores))
@@ -188,7 +217,7 @@ func (k knownDataset) describe(r *dataset.Reader, p filetree.Node) (reading.Desc
 			continue
 		}
 		delete(d.Splits, split)
-		if s != nil && s.Labels != reading.None {
+		if s != nil && s.RowsFile() != "" {
 			r.Summary.AddNote("the official %s split is not used: it needs %s and the images in %s", split, s.RowsFile(), s.Images[0])
 		}
 	}
@@ -204,34 +233,47 @@ func keepOnlyPart(r *dataset.Reader, d reading.Description) bool {
 	hasTrain := resolvePaths(r, d.Splits[data.Train])
 	hasValImages := resolvePaths(r, &reading.Source{Images: d.Splits[data.Val].Images})
 	isOnlyVal := !hasTrain && resolvePaths(r, d.Splits[data.Val])
-	isOnlyTrain := hasTrain && !hasValImages && r.AppliesRevision(reading.ImageNetParts)
+	isOnlyTrain := hasTrain && !hasValImages
 	if isOnlyVal || isOnlyTrain {
 		maps.DeleteFunc(d.Splits, func(_ data.Split, s *reading.Source) bool { return !resolvePaths(r, s) })
 	}
 	return isOnlyVal || isOnlyTrain
 }
 
-// matchPattern is the rule that matches a dataset by its label pattern.
-func (k knownDataset) matchPattern(p *proposal) (bool, error) {
-	re := regexp.MustCompile(k.pattern)
-	dir := p.classParent()
-	mismatches := func(e data.Entry) bool { return !re.MatchString(path.Base(e.Name)) }
-	if slices.ContainsFunc(p.Finder.Images[dir.First:dir.First+dir.Total], mismatches) {
-		return false, nil
+// numberWordNetFolders sets the classes of d to its training folders. It reports whether these are WordNet IDs, and the validation
+// table has only numbers from 0, as Caffe's does.
+func numberWordNetFolders(r *dataset.Reader, d *reading.Description) bool {
+	val := d.Splits[data.Val]
+	d.Classes = dataset.ClassNames(dataset.ClassesIn(r.Match(d.Splits[data.Train].Images[0])[0]))
+	if len(d.Classes) < 2 || slices.ContainsFunc(d.Classes, func(name string) bool { return !naming.WordNetID.MatchString(name) }) || !resolvePaths(r, val) {
+		return false
 	}
-	p.source.Labels = k.pattern
-	p.KnownName = k.name
-	return true, nil
+	text, _ := filetree.ReadText(r.Path(val.Labels), tables.MaxTable)
+	return regexp.MustCompile(`(?m)^\S+ 0$`).MatchString(text)
+}
+
+// matchKnownPattern returns the label pattern of the known dataset whose names all images in dir have, or "".
+func (g *detector) matchKnownPattern(dir filetree.Node) string {
+	for _, k := range knownDatasets() {
+		re := regexp.MustCompile(k.pattern)
+		mismatches := func(e data.Entry) bool { return !re.MatchString(path.Base(e.Name)) }
+		if k.pattern != "" && !slices.ContainsFunc(g.Finder.Images[dir.First:dir.First+dir.Total], mismatches) {
+			g.KnownName = k.name
+			return k.pattern
+		}
+	}
+	return ""
 }
 
 // resolvePaths replaces the path patterns in s with the existing paths that they match. If a table
-// or all images are missing, it leaves s unchanged and returns false.
+// has several matches, or it or all images are missing, it leaves s unchanged and returns false.
 func resolvePaths(r *dataset.Reader, s *reading.Source) bool {
 	narrowed := *s
 	narrowed.Images = nil
 	for _, pattern := range s.Images {
 		for _, p := range r.Match(pattern) {
-			if p.Folder != nil && p.Total > 0 {
+			isAround := func(name string) bool { return strings.HasPrefix(name, p.RelPath+"/") }
+			if p.Folder != nil && p.Total > 0 && !slices.ContainsFunc(narrowed.Images, isAround) {
 				narrowed.Images = append(narrowed.Images, p.RelPath)
 			}
 		}
@@ -242,7 +284,7 @@ func resolvePaths(r *dataset.Reader, s *reading.Source) bool {
 			continue
 		}
 		files := slices.DeleteFunc(r.Match(*name), func(p filetree.Node) bool { return p.Folder != nil })
-		if len(files) == 0 {
+		if len(files) != 1 {
 			return false
 		}
 		*name = files[0].RelPath

@@ -79,8 +79,8 @@ func publicDatasets() map[string]func(m *layouttest.Fixture, s layouttest.Sample
 			m.AddRow("ILSVRC/ImageSets/CLS-LOC/val.txt", "", "ILSVRC2012_val_%08d %[1]d", s.I)
 		},
 		"ImageNet with val.txt": func(m *layouttest.Fixture, s layouttest.Sample) {
-			m.AddImage("train", s.Class, "train/%s/%d.JPEG", s.Class, s.I)
-			m.AddImage("val", s.Class, "val/v%d.JPEG", s.I)
+			m.AddImage("train", fmt.Sprint("n0144076", s.C), "train/n0144076%d/%d.JPEG", s.C, s.I)
+			m.AddImage("val", fmt.Sprint("n0144076", s.C), "val/v%d.JPEG", s.I)
 			m.AddRow("val.txt", "", "v%d.JPEG %d", s.I, s.C)
 		},
 		"Tiny ImageNet": func(m *layouttest.Fixture, s layouttest.Sample) {
@@ -183,7 +183,6 @@ func publicDatasets() map[string]func(m *layouttest.Fixture, s layouttest.Sample
 			m.AddRow("ISIC_2019_Training_Metadata.csv", "image,age_approx,anatom_site_general,lesion_id,sex", "ISIC_%07d,55,torso,,male", s.I)
 		},
 		"SIIM-ISIC 2020": func(m *layouttest.Fixture, s layouttest.Sample) {
-			m.Choices.LabelColumn = "target"
 			m.AddImage("any", fmt.Sprint(s.Cat), "jpeg/train/ISIC_%d.jpg", s.I)
 			m.AddImage("test", "?", "jpeg/test/ISIC_9%02d.jpg", s.I)
 			m.AddRow("train.csv", "image_name,patient_id,sex,diagnosis,benign_malignant,target",
@@ -236,7 +235,7 @@ func TestPublicDatasets(t *testing.T) {
 func formatKnownRow(name string, r *layout.Root, needed reading.Choices) string {
 	d, _, _ := reading.ParseDescription(r.Description())
 	train, hasRule := d.Primary(), ""
-	if slices.ContainsFunc(detect.KnownNames(), func(name string) bool { return slices.Contains(r.Rules(), name) }) {
+	if row, _, _ := strings.Cut(r.Layout(), ": "); slices.Contains(detect.KnownNames(), row) {
 		hasRule = "yes"
 	}
 	labels := "`" + path.Base(train.Labels) + "`"

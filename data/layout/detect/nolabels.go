@@ -1,7 +1,6 @@
 package detect
 
 import (
-	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -12,8 +11,11 @@ import (
 	"mp/data/layout/filetree"
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
+	"mp/data/layout/tables"
+	"mp/internal/lists"
 	"mp/internal/plain"
 	"mp/internal/quantity"
+	"mp/internal/shell"
 )
 
 // UnlabeledError is the error for a folder without any labels.
@@ -24,23 +26,15 @@ type UnlabeledError struct {
 
 func (e UnlabeledError) Unwrap() error { return e.error }
 
-// noLabelsError returns the error for images in p that have no labels. That is r.TableErr if a
-// likely label file was unusable, or a suggestion if the file names seem to contain labels.
-// Otherwise it reports what was found and shows the two simplest layouts.
-func noLabelsError(r *dataset.Reader, p filetree.Node) error {
-	options := append(r.SuggestParts(p), r.SuggestLabels(p)...)
-	if a, ok := dataset.SuggestGuessedSplits(p.ImageFolders()); ok {
-		options = slices.Insert(options, 0, a)
+// noLabelsError returns the error for images in p that have no labels. It reports what was found, and shows the two simplest layouts.
+func (g *detector) noLabelsError(p filetree.Node) error {
+	r := g.Reader
+	if _, err := g.findUnusableTable(); err != nil && p.Total > 0 {
+		return err
 	}
-
-	if _, isQuestion := errors.AsType[*reading.AmbiguityError](r.TableErr); isQuestion || r.TableErr != nil && options == nil {
-		return r.TableErr
-	} else if r.TableErr != nil {
-		return r.AmbiguityError(strings.TrimPrefix(r.TableErr.Error(), "read "+r.Dir+"/"), options)
-	}
-	if options != nil {
-		reason := fmt.Sprintf("found %s, but neither class folders nor a label file", quantity.Count(p.Total, "image"))
-		return UnlabeledError{r.AmbiguityError(reason+formatPointers(r), options), p.Total}
+	if len(g.found) > 0 {
+		names := lists.Map(g.found, func(t *tables.Table) string { return t.Name })
+		return g.AskForLayout("found no class folders, and no standard layout takes labels from " + plain.JoinTruncated(names, naming.MaxListedNames))
 	}
 
 	where := r.Path(p.RelPath)
@@ -73,11 +67,15 @@ func noLabelsError(r *dataset.Reader, p filetree.Node) error {
 		found += fmt.Sprintf("; skipped %s, such as %s", quantity.Count(l.Files, "hidden or system item"), l.Example)
 	}
 
+	found += g.suggestParent()
 	advice := exampleLayouts(r.Dir)
 	if r.Tree.Top.Total == 0 {
-		advice += "\n" + SuggestSource(r.Dir)
+		return UnlabeledError{error: data.Errorf("open dataset %s: %s\n%s\n%s", plain.Escape(where), plain.Escape(found), advice, SuggestSource(r.Dir))}
 	}
-	return UnlabeledError{data.Errorf("open dataset %s: %s\n%s", plain.Escape(where), plain.Escape(found+formatPointers(r)), advice), p.Total}
+	if len(g.otherFiles) > 0 {
+		found += "; no images are named in " + plain.JoinTruncated(g.otherFiles, naming.MaxListedNames)
+	}
+	return UnlabeledError{&reading.AmbiguityError{Dir: r.Dir, Reason: found, IsOpen: true, Advice: advice}, p.Total}
 }
 
 // nameUnsupportedFormat returns the name of a common format for images that is not read, or "".
@@ -112,3 +110,55 @@ func DescribeMisnamed(l filetree.SkippedFiles) string {
 
 // HEIFAdvice explains how to convert HEIC and AVIF files.
 const HEIFAdvice = "save them as JPEG, as `heif-convert IN.heic OUT.jpg` does"
+
+// SuggestSource returns how to get images into dir, which has none. It offers a download only if dir is named for it.
+func SuggestSource(dir string) string {
+	name := strings.NewReplacer("-", "", "_", "").Replace(strings.ToLower(filepath.Base(dir)))
+	synth := fmt.Sprintf("`%s` generates synthetic images", shell.Command("mp data synth {}", dir))
+	switch {
+	case strings.Contains(name, "miniplaces"):
+		return fmt.Sprintf("`%s` downloads MiniPlaces, %s", shell.Command("mp data fetch {}", dir), synth)
+	case name == "cifar10", name == "cifar100", name == "mnist":
+		return fmt.Sprintf("`%s` downloads it, %s", shell.Command("mp data fetch {} --dataset {}", dir, name), synth)
+	}
+	return synth
+}
+
+// suggestParent returns a clause that names the parent folder, if the dataset seems to be only a part of that, or else "".
+func (g *detector) suggestParent() string {
+	parent := filepath.Join(g.Dir, "..")
+	hasTable := slices.ContainsFunc(filetree.SampleNames(parent), func(name string) bool {
+		return naming.KindOf(name) == naming.TextFile && (tables.HasStandardName(name) || filepath.Ext(name) == ".csv")
+	})
+	isPart := hasTable || findOtherSplit(g.Dir) != "" || findOtherSplit(parent) != "" || filetree.IsAmongClasses(reading.AbsoluteIfExists(g.Dir))
+	if !isPart || g.Options.Unpacked {
+		return ""
+	}
+	if findOtherSplit(parent) != "" {
+		parent = filepath.Join(parent, "..")
+	}
+	return "; the dataset may be " + shell.QuotePath(parent)
+}
+
+// findOtherSplit returns the folder of another split next to dir, or "" unless dir is that of a split.
+func findOtherSplit(dir string) string {
+	own := naming.ParseSplitName(filepath.Base(reading.AbsoluteIfExists(dir)))
+	parent := filepath.Join(dir, "..")
+	for _, name := range slices.Sorted(slices.Values(filetree.SampleNames(parent))) {
+		other := filepath.Join(parent, name)
+		if split := naming.ParseSplitName(name); own != "" && split != "" && split != own && len(filetree.SampleNames(other)) > 0 {
+			return other
+		}
+	}
+	return ""
+}
+
+// NoteOtherSplit adds a note if the dataset is the folder of one split, next to that of another.
+func NoteOtherSplit(r *dataset.Reader) {
+	if r.Options.IsForEvaluation() || r.Options.ValData != "" || r.Options.Unpacked || r.Containers != nil {
+		return
+	}
+	if other := findOtherSplit(r.Dir); other != "" {
+		r.Summary.AddNote("%s is not used; to use all splits, specify the parent folder %s", other, shell.QuotePath(filepath.Dir(other)))
+	}
+}

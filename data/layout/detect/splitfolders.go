@@ -1,178 +1,165 @@
 package detect
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
+	"path"
 	"slices"
+	"strings"
 
 	"mp/data"
+	"mp/data/archive"
 	"mp/data/layout/dataset"
 	"mp/data/layout/filetree"
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
 	"mp/data/layout/tables"
+	"mp/internal/lists"
 	"mp/internal/plain"
 )
 
-// This file has the rules that decide whether folders named like splits are splits or classes.
+// This file finds the folders of the splits.
 
-// matchSplitFolders matches a training folder that is alone or next to another split. It asks if
-// there are no validation images, but another folder could hold them.
-func (g *detector) matchSplitFolders() (bool, error) {
-	train, hasTrain := g.splitDirs[data.Train]
-	if !hasTrain || len(g.splitDirs) == 1 && len(g.others) > 0 {
-		return false, nil
-	}
-
-	lacksVal := g.Options.ValData == "" && g.splitDirs[data.Val].Folder == nil
-	if len(g.splitDirs) > 1 && lacksVal && g.folderSource(g.splitDirs[data.Test], train).Labels == reading.None {
-		return true, g.checkValidationFolders(train, g.others, false)
-	}
-	return true, nil
-}
-
-// matchListedTrainFolder matches a training folder whose images a table lists, and no others.
-func (g *detector) matchListedTrainFolder() (bool, error) {
-	train, hasTrain := g.splitDirs[data.Train]
-	if !hasTrain {
-		return false, nil
-	}
-	_, rest := naming.SplitFromName(train.DisplayName())
-	return rest == "" && slices.ContainsFunc(g.trainTables(), func(t *tables.Table) bool {
-		only, shared, elsewhere := coverage(t, g.Reader, train)
-		listsOtherFolders := 2*elsewhere > only+shared // too many for a coincidence of names
-		return elsewhere == 0 || shared > 0 && !(listsOtherFolders && g.AppliesRevisedRule())
-	}), nil
-}
-
-// matchTrainFolderOfClasses matches a training folder with several subfolders. Without flags or
-// tables that explain the folders next to it, it asks about them.
-func (g *detector) matchTrainFolderOfClasses() (bool, error) {
-	train, hasTrain := g.splitDirs[data.Train]
-	if !hasTrain || len(train.ImageFolders()) < 2 || g.IsIgnored(reading.FolderLevelName(train.Depth())) {
-		return false, nil
-	}
-
-	if g.Overrides.Labels == reading.FolderLevelName(train.Depth()) { // train is one of the class folders
-		g.Overrides.Labels = reading.ByFolders
-		return false, nil
-	}
-	if g.isLabelInTable(train.DisplayName()) && g.AsksQuestions() && len(g.others) > 0 {
-		return false, g.AmbiguityError(fmt.Sprintf("%s is both a folder and a label in %s", train.RelPath, g.Overrides.Labels), []reading.Alternative{
-			g.ChooseIgnore(reading.FolderLevelName(train.Depth()), "it is a class, not a split"), g.ChooseOnly(train),
-		})
-	}
-
-	hasValData := g.Options.ValData != ""
-	if hasValData && g.Overrides.Labels == "" && g.isClassInTable(train) && g.AppliesRevisedRule() {
-		return false, nil
-	}
-
-	hasHints := g.Overrides.Labels != "" || hasValData || len(g.trainTables()) > 0
-	if len(train.Images) == 0 && !hasHints {
-		return true, g.checkValidationFolders(train, g.others, len(g.others) < 4)
-	}
-	hasOtherLabels := g.Overrides.Labels != "" && g.Overrides.Labels != reading.ByFolders
-	return hasValData || hasOtherLabels, nil
-}
-
-// isLabelInTable reports whether the table that --labels names has a label.
-func (g *detector) isLabelInTable(label string) bool {
-	return slices.ContainsFunc(g.trainTables(), func(t *tables.Table) bool {
-		hasLabel := func(column int) bool { return t.ValueCounts(column)[label] > 0 }
-		return t.Name == g.Overrides.Labels && slices.ContainsFunc(t.OtherColumns(&reading.Source{}), hasLabel)
-	})
-}
-
-// isClassInTable reports whether a column of a table has the name of the folder p for its images, and
-// for no others.
-func (g *detector) isClassInTable(p filetree.Node) bool {
-	return slices.ContainsFunc(g.trainTables(), func(t *tables.Table) bool {
-		image := t.ImageColumns()[0]
-		return slices.ContainsFunc(t.OtherColumns(&reading.Source{}), func(column int) bool {
-			differs := func(row []string) bool {
-				isInside := p.ContainsImage(t.FindImage(g.Reader, row, image, filetree.Query{}))
-				return isInside != (tables.CellAt(row, column) == p.DisplayName())
-			}
-			values := t.ValueCounts(column)
-			return len(values) > 1 && values[p.DisplayName()] > 0 && !slices.ContainsFunc(t.Sample, differs)
-		})
-	})
-}
-
-// matchTableForEachFolder matches a folder such as images next to validation or test folders that have their
-// own tables and reuse its file names. It makes that folder the training folder.
-func (g *detector) matchTableForEachFolder() (bool, error) {
-	_, hasTrain := g.splitDirs[data.Train]
-	if hasTrain || len(g.others) != 1 || len(g.root.Images) > 0 || len(g.trainTables()) != 1 {
-		return false, nil
-	}
-	for split := range g.splitDirs {
-		if len(g.tablesBySplit[split]) == 0 {
-			return false, nil
-		}
-	}
-
-	t := g.trainTables()[0]
-	only, shared, elsewhere := coverage(t, g.Reader, g.others[0])
-	listsOtherFolders := 10*elsewhere > only+shared // a few images may have been deleted
-	if shared == 0 || listsOtherFolders || len(t.SplitColumns()) > 0 || !g.AppliesRevision(reading.ResolvedColumns) {
-		return false, nil
-	}
-	g.splitDirs[data.Train] = g.others[0]
-	g.others = nil
-	return true, nil
-}
-
-// matchEvaluationFolders matches a dataset that has nothing but validation and test folders.
-func (g *detector) matchEvaluationFolders() (bool, error) {
-	return len(g.others) == 0 && len(g.root.Images) == 0, nil
-}
-
-// treatSplitFoldersAsClasses is the last resort: train is a class, such as a kind of vehicle, and so
-// is any other split folder that has neither class folders nor a table.
-func (g *detector) treatSplitFoldersAsClasses() (bool, error) {
-	hasTables := len(g.trainTables()) > 0
-	delete(g.splitDirs, data.Train)
-	for split, p := range g.splitDirs {
-		isReferenced := hasTables || len(g.tablesBySplit[split]) > 0 || p.RelPath == g.Options.ValData
-		labelsFromFolders := g.Overrides.Labels == reading.ByFolders || g.Overrides.Labels == "" && !isReferenced
-		if labelsFromFolders && len(p.ImageFolders()) == 0 {
-			delete(g.splitDirs, split)
-		}
-	}
-	return true, nil
-}
-
-// checkValidationFolders returns an ambiguity error if always is set, or if one of others, the
-// folders next to train, shares a class with train and so may contain validation images. Otherwise,
-// if train is the only split folder, it is removed from g.splitDirs and becomes a class.
-func (g *detector) checkValidationFolders(train filetree.Node, others []filetree.Node, always bool) error {
-	var options, unlikely []reading.Alternative
-	for _, p := range others {
-		if g.folderSource(p, train).Labels != reading.ByFolders {
-			continue
-		}
-		a := reading.Choose("val-data", p.RelPath, fmt.Sprintf("train on %s and validate on %s", train.RelPath, p.RelPath))
-		if dataset.IsNamedAsCopy(p.DisplayName(), train.DisplayName()) {
-			unlikely = append(unlikely, a)
-		} else {
-			options = append(options, a)
-		}
-	}
-
-	if options == nil && unlikely == nil && !always {
-		if len(g.splitDirs) == 1 {
-			delete(g.splitDirs, data.Train)
-		}
+// findSplitFolders sets g.splitDirs and g.trainDir. It stops unless the splits account for all folders.
+func (g *detector) findSplitFolders() error {
+	g.splitDirs = map[data.Split]filetree.Node{}
+	g.trainDir = g.root
+	if reading.IsPathField(g.flags.SplitColumn) {
 		return nil
 	}
 
-	options = options[:min(len(options), reading.MaxAlternatives/2)] // leave room for the others
-	meaning := fmt.Sprintf("use only %s, and hold out some of it for validation", train.RelPath)
-	options = append(options, reading.Choose("val-data", reading.None, meaning))
-	if len(g.splitDirs) == 1 {
-		names := dataset.ClassNames(dataset.ClassesIn(g.root))
-		options = append(options, reading.Choose("labels", reading.ByFolders, "the classes are "+plain.JoinTruncated(names, naming.MaxListedNames)))
+	var others []filetree.Node
+	for _, f := range g.listSubfolders(g.root) {
+		split := naming.ParseSplitName(f.DisplayName())
+		twin, isTaken := g.splitDirs[split]
+		switch {
+		case isTaken && g.flags.Labels == "":
+			reason := fmt.Sprintf("%s and %s both contain %s images; merge the two folders to use both", twin.RelPath, f.RelPath, split)
+			return g.AskForLayout(reason, g.ChooseToLeaveOut(f), g.ChooseToLeaveOut(twin))
+		case isTaken || split == "":
+			others = append(others, f)
+		default:
+			g.splitDirs[split] = f
+		}
 	}
-	return g.AmbiguityError(fmt.Sprintf("the purpose of %s next to %s is unclear", others[0].RelPath, train.RelPath), append(options, unlikely...))
+
+	if len(g.splitDirs) == 0 || g.areSplitFoldersClasses(others) {
+		clear(g.splitDirs)
+		return nil
+	}
+	if train, ok := g.splitDirs[data.Train]; ok {
+		g.trainDir = train
+		return g.checkFurtherImages(others)
+	}
+
+	switch hasLooseImages := len(g.root.Images) > 0; {
+	case len(others) == 0 && !hasLooseImages:
+		g.trainDir = filetree.Node{}
+	case g.flags.Labels == "" && !g.hasTrainingTable():
+		return g.askAboutFurtherFolders(others)
+	case len(others) == 1 && !hasLooseImages:
+		g.trainDir = others[0]
+	}
+	return nil
+}
+
+// areSplitFoldersClasses reports whether the folders that are named like splits are classes, like the others.
+func (g *detector) areSplitFoldersClasses(others []filetree.Node) bool {
+	for _, f := range g.splitDirs {
+		if f.Total > len(f.Images) {
+			return false
+		}
+	}
+	_, hasTrain := g.splitDirs[data.Train]
+	isVehicle := hasTrain && len(g.splitDirs) == 1 && (len(others) > 1 || len(others) == 1 && g.isValData && g.found == nil)
+	return isVehicle || len(others) > 0 && areFolderLabels(g.flags.Labels)
+}
+
+func areFolderLabels(labels string) bool {
+	return labels == reading.ByFolders || labels == reading.ByParent || reading.ParseFolderLevel(labels) > 0
+}
+
+// hasTrainingTable reports whether a standard table outside the split folders has labels for the training images.
+func (g *detector) hasTrainingTable() bool {
+	return slices.ContainsFunc(g.found, func(t *tables.Table) bool {
+		split := g.findSplitOf(t)
+		return isStandard(t) && (split == "" || split == data.Train) && g.hasLabels(t)
+	})
+}
+
+// checkFurtherImages stops if there are images next to the split folders, unless the table of --labels may have them.
+func (g *detector) checkFurtherImages(others []filetree.Node) error {
+	if reading.IsTable(g.flags.Labels) {
+		t, err := g.OpenImageList(g.flags.Labels, &g.flags)
+		if err != nil || !g.namesOnlyImagesIn(t, g.trainDir) {
+			return err
+		}
+	}
+	if len(others) > 0 || len(g.root.Images) > 0 && g.flags.Labels == "" {
+		return g.askAboutFurtherFolders(others)
+	}
+	return nil
+}
+
+func (g *detector) askAboutFurtherFolders(others []filetree.Node) error {
+	var splits []string
+	for _, split := range naming.SplitNames() {
+		if f, ok := g.splitDirs[split]; ok {
+			splits = append(splits, naming.NormalizeName(f.DisplayName()))
+		}
+	}
+	further := lists.Map(others, func(f filetree.Node) string { return f.RelPath })
+	further = append(further, g.root.Images[:min(len(g.root.Images), 1)]...)
+
+	keep := reading.Clause{Field: reading.FolderLevelName(g.root.Depth() + 1), Values: splits}
+	reason := fmt.Sprintf("the purpose of %s next to %s is unclear", plain.JoinTruncated(further, naming.MaxListedNames), strings.Join(splits, ", "))
+	alternatives := []reading.Alternative{g.ChooseFilter(keep, "use only "+strings.Join(splits, ", "))}
+	if test, ok := g.splitDirs[data.Test]; ok && len(splits) == 1 {
+		alternatives = append(alternatives, g.ChooseToLeaveOut(test))
+	}
+	return g.AskForLayout(reason, alternatives...)
+}
+
+// describeSplitsInClasses fills d if the layout is CLASS/SPLIT/IMAGE, and reports whether it is.
+func (g *detector) describeSplitsInClasses(d reading.Description) bool {
+	classes := g.listSubfolders(g.root)
+	if g.flags.Labels != "" || len(classes) < 2 || len(g.root.Images) > 0 || dataset.CountSplitFolders(g.root) > 1 {
+		return false
+	}
+
+	splits := map[data.Split]*reading.Source{}
+	for _, class := range classes {
+		if strings.HasSuffix(class.Name, archive.UnpackedSuffix) { // patterns match inside it
+			class = class.Unwrap()
+		}
+		if len(class.Images) > 0 {
+			return false
+		}
+		for _, f := range class.ImageFolders() {
+			split := naming.ParseSplitName(f.DisplayName())
+			if split == "" || f.Total > len(f.Images) {
+				return false
+			}
+
+			name := path.Join(g.root.RelPath, "*", f.Name)
+			if g.isValData { // an outside folder has no wildcards
+				name = g.DescriptionPath(f.RelPath)
+			}
+			splits[split] = cmp.Or(splits[split], &reading.Source{Labels: `([^/]+)/[^/]+/[^/]+$`})
+			if !slices.Contains(splits[split].Images, name) {
+				splits[split].Images = append(splits[split].Images, name)
+			}
+		}
+	}
+	if splits[data.Train] == nil || len(splits) < 2 {
+		return false
+	}
+
+	maps.Copy(d.Splits, splits)
+	g.unexplained = g.found
+	if !g.isValData {
+		g.LayoutRule = reading.SplitsInClassesRule
+	}
+	return true
 }

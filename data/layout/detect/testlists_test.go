@@ -18,14 +18,12 @@ func TestLabelsOfATestListDoNotDependOnItsFirstRow(t *testing.T) {
 	for name, c := range map[string]struct {
 		deleted   string
 		unlabeled []int
-		without   reading.Revisions
 		want      string // in the summary
 	}{
-		"deleted":             {deleted: "v18.png", want: "5 images, 1 to 2 per class, median 2; from test.txt"},
-		"deleted in releases": {deleted: "v18.png", without: reading.ResolvedColumns, want: "5 images without labels"},
-		"first unlabelled":    {unlabeled: []int{18}, want: "5 images, 1 to 2 per class, median 2, and 1 without a label; from test.txt"},
-		"second unlabelled":   {unlabeled: []int{19}, want: "5 images, 1 to 2 per class, median 2, and 1 without a label; from test.txt"},
-		"most unlabelled":     {unlabeled: []int{18, 19, 20, 21}, want: "6 images without labels"},
+		"deleted":           {deleted: "v18.png", want: "5 images, 1 to 2 per class, median 2; from test.txt"},
+		"first unlabelled":  {unlabeled: []int{18}, want: "5 images, 1 to 2 per class, median 2, and 1 without a label; from test.txt"},
+		"second unlabelled": {unlabeled: []int{19}, want: "5 images, 1 to 2 per class, median 2, and 1 without a label; from test.txt"},
+		"most unlabelled":   {unlabeled: []int{18, 19, 20, 21}, want: "median 1, and 4 without a label"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := layouttest.WriteLayout(t, "images/v{i}.png")
@@ -45,7 +43,7 @@ func TestLabelsOfATestListDoNotDependOnItsFirstRow(t *testing.T) {
 				}
 			}
 
-			root, err := layout.Open(t.Context(), dir, reading.Options{Without: c.without})
+			root, err := layout.Open(t.Context(), dir, reading.Options{})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -50,13 +50,11 @@ func TestValDataOfSeveralSplitsGivesItsValidationSplit(t *testing.T) {
 	for i := range 24 {
 		all = append(all, i)
 	}
-	others := slices.DeleteFunc(slices.Clone(all), func(i int) bool { return slices.Contains(val, i) })
 
 	for name, c := range map[string]struct {
 		layout   string
 		path     string // of --val-data, in the layout
 		choices  reading.Choices
-		without  reading.Revisions
 		want     []int
 		question string
 	}{
@@ -64,25 +62,21 @@ func TestValDataOfSeveralSplitsGivesItsValidationSplit(t *testing.T) {
 		"table":                   {layout: withColumn, path: "labels.csv", want: val},
 		"Boolean column":          {layout: images + "labels.csv:image,label,is_valid:v{i}.png,{class},{bit}", want: ones},
 		"only a test split":       {layout: images + "labels.csv:image,label,is_test:v{i}.png,{class},{bit}", want: ones},
-		"table of splits":         {layout: "{class}/v{i}.png\nsplits.csv:image,split:{class}/v{i}.png,{split}", want: val},
 		"splits in classes":       {layout: "{class}/{split}/v{i}.png", want: val},
 		"split folders and table": {layout: "{split}/v{i}.png\nlabels.csv:image,label:{split}/v{i}.png,{class}", want: val},
 		"one split":               {layout: images + "labels.csv:image,label,split:v{i}.png,{class},train", want: all},
 		"re-split table":          {layout: images + "val_1.csv:image,label,split:v{i}.png,{class},{split}", path: "val_1.csv", want: all},
-		"re-split folder":         {layout: "test/{class}/{split}/v{i}.png", path: "test", want: all},
 		"table of any folder":     {layout: "{split}/v{i}.png\nval.csv:image,label:{split}/v{i}.png,{class}", path: "val.csv", want: all},
 		"table of split folders":  {layout: "{split}/v{i}.png\nlabels.csv:image,label:{split}/v{i}.png,{class}", path: "labels.csv", want: val},
 		"disabled":                {layout: withColumn, choices: reading.Choices{SplitColumn: reading.None}, want: all},
-		"released run":            {layout: withColumn, without: reading.LatestRevisions, want: all},
-		"two columns":             {layout: withTwoColumns, question: "--split-column is_valid"},
+		"two columns":             {layout: withTwoColumns, question: "may assign the splits"},
 		"one of two columns":      {layout: withTwoColumns, choices: reading.Choices{SplitColumn: "is_valid"}, want: ones},
 		"folds":                   {layout: withBits, choices: reading.Choices{SplitColumn: "fold", SplitValues: "1=val,*=train"}, want: ones},
-		"swapped values":          {layout: withColumn, choices: reading.Choices{SplitColumn: "split", SplitValues: "train=val,val=train"}, want: others},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := layouttest.WriteEmptyFiles(t, "cat/a.png", "dog/b.png", "ox/c.png")
 			c.choices.ValData = filepath.Join(layouttest.WriteLayout(t, c.layout), c.path)
-			root, err := layout.Open(t.Context(), dir, reading.Options{Choices: c.choices, Without: c.without})
+			root, err := layout.Open(t.Context(), dir, reading.Options{Choices: c.choices})
 			if c.question != "" {
 				datatest.WantError(t, err, c.question)
 				return
@@ -139,7 +133,6 @@ func TestValDataTableLabelsItsOwnImages(t *testing.T) {
 		"labelled test table":     {flat, "train/v{i}.png=seventh\ntest/v{i}.png\ntrain.csv:image,label:v{i}.png,{wrong}\ntest.csv" + rows, "", "test"},
 		"tables beside splits":    {flat, "train/v{i}.png=seventh\nval/v{i}.png\ntrain.csv:image,label:v{i}.png,{wrong}\nval.csv" + rows, "", "val"},
 		"test table without val":  {kaggle + "train.csv:image,label:v{i}.png,{wrong}\ntest_labels.csv" + rows, "", "test_labels.csv", "test"},
-		"solution":                {kaggle + "train.csv:image,label:v{i}.png,{wrong}\nsolution.csv" + rows, "", "solution.csv", "test"},
 		"test table of a dataset": {split + "\ntest/v{i}.png\ntest.csv" + rows, "", "test.csv", "test"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -171,22 +164,17 @@ func TestValDataTableNextToOtherImages(t *testing.T) {
 	const dataset = "set/{class}/t{i}.png=other\nset/{class}/v{i}.png\n"
 	for name, c := range map[string]struct {
 		layout, table string
-		without       reading.Revisions
 		want          string // the folder of the validation images
 	}{
-		"a copy":                    {layout: "old/images/v{i}.png\nold/" + rows, table: "old/val.csv", want: "set/cat"},
-		"another version":           {layout: "large/v{i}.png=third\n" + rows, table: "val.csv", want: "set/cat"},
-		"a validation folder":       {layout: "val/v{i}.png=third\n" + rows, table: "val.csv", want: "val"},
-		"test images":               {layout: "test/v{i}.png=third\n" + rows, table: "val.csv", want: "set/cat"},
-		"test images elsewhere":     {layout: "old/test/v{i}.png=third\nold/" + rows, table: "old/val.csv", want: "set/cat"},
-		"a folder of its name":      {layout: "clinic/v{i}.png=third\nclinic.csv:image,label:v{i}.png,{class}", table: "clinic.csv", want: "clinic"},
-		"annotations":               {layout: "new/images/v{i}.png=third\nnew/annotations/" + rows, table: "new/annotations/val.csv", want: "new/images"},
-		"another dataset":           {layout: "new/images/v{i}.png=third\nnew/" + rows, table: "new/val.csv", want: "new/images"},
-		"another, in released runs": {layout: "new/images/v{i}.png=third\nnew/" + rows, table: "new/val.csv", without: reading.LatestRevisions, want: "set/cat"},
+		"another version":      {layout: "large/v{i}.png=third\n" + rows, table: "val.csv", want: "set/cat"},
+		"a validation folder":  {layout: "val/v{i}.png=third\n" + rows, table: "val.csv", want: "val"},
+		"test images":          {layout: "test/v{i}.png=third\n" + rows, table: "val.csv", want: "set/cat"},
+		"a folder of its name": {layout: "clinic/v{i}.png=third\nclinic.csv:image,label:v{i}.png,{class}", table: "clinic.csv", want: "clinic"},
+		"another dataset":      {layout: "new/images/v{i}.png=third\nnew/" + rows, table: "new/val.csv", want: "new/images"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			project := layouttest.WriteLayout(t, dataset+c.layout)
-			o := reading.Options{Choices: reading.Choices{ValData: filepath.Join(project, c.table)}, Without: c.without}
+			o := reading.Options{Choices: reading.Choices{ValData: filepath.Join(project, c.table)}}
 			root, err := layout.Open(t.Context(), filepath.Join(project, "set"), o)
 			if err != nil {
 				t.Fatal(err)
@@ -200,20 +188,6 @@ func TestValDataTableNextToOtherImages(t *testing.T) {
 	}
 }
 
-func TestHeldOutRowsStayInTheDataset(t *testing.T) {
-	project := layouttest.WriteLayout(t, "set/t{i}.png=third\nset/v{i}.png\nval/v{i}.png=other\n"+
-		"set/labels.csv:image,label:t{i}.png,{class}\nval.csv:image,label:v{i}.png,{class}")
-	dir := filepath.Join(project, "set")
-	root, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{ValData: filepath.Join(project, "val.csv")}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	entries, _ := root.Entries(data.Val)
-	if got := filepath.Dir(root.Path(entries[0].Name)); got != dir {
-		t.Errorf("got images in %s, want %s", got, dir)
-	}
-}
-
 func TestTablesOfOneSplitLabelTheSameFolder(t *testing.T) {
 	const images = "set/train/t{i}.png=third\nset/train/v{i}.png\n"
 	tablesIn := func(dir, val, prefix string) string {
@@ -221,7 +195,6 @@ func TestTablesOfOneSplitLabelTheSameFolder(t *testing.T) {
 	}
 	for name, c := range map[string]struct{ others, dir, val, prefix string }{
 		"namesakes next to the tables": {"work/new/v{i}.png=other\n", "work/", "val.csv", ""},
-		"unlabelled test images":       {"set/test/v{i}.png=other\n", "splits/", "test.csv", ""},
 		"paths from the project":       {"", "", "val.csv", "set/train/"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -302,31 +275,14 @@ func TestClassFileThatMayCountFromOneIsAQuestion(t *testing.T) {
 	writeNumbered(t, export, "test", "labels.csv", [3]int{1, 2, 2})
 	datatest.WriteFile(t, export, "classes.txt", []byte("dog\nox\ncat\n"))
 	_, err := layout.Open(t.Context(), filepath.Join(export, "test"), reading.Options{ModelClasses: []string{"cat", "dog", "ox"}})
-	datatest.WantError(t, err, "may count from 0 or from 1")
+	datatest.WantError(t, err, "put each name's number before it")
 }
 
-func TestUnlabelledValDataIsNotOfferedTheDatasetsTable(t *testing.T) {
-	dir := layouttest.WriteLayout(t, "images/v{i}.png=other\nlabels.csv:image,label:v{i}.png,{wrong}")
-	other := layouttest.WriteLayout(t, "test/v{i}.png\ntest.csv:image,label:v{i}.png,{class}")
-	_, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{ValData: filepath.Join(other, "test")}})
-	datatest.WantError(t, err, "--val-data "+filepath.Join(other, "test.csv"))
-	if strings.Contains(err.Error(), "labels.csv") {
-		t.Errorf("the dataset's table is offered: %v", err)
-	}
-}
-
-func TestValDataThatContradictsTrainingLabelsGetsAWarning(t *testing.T) {
-	for label, want := range map[string]bool{"{wrong}": true, "{class}": false} {
-		project := layouttest.WriteLayout(t, "set/{class}/t{i}.png=third\nset/{class}/v{i}.png\nval.csv:image,label:v{i}.png,"+label)
-		o := reading.Options{Choices: reading.Choices{ValData: filepath.Join(project, "val.csv")}}
-		root, err := layout.Open(t.Context(), filepath.Join(project, "set"), o)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if warnings := fmt.Sprint(root.ListWarnings(o)); strings.Contains(warnings, "has other labels") != want {
-			t.Errorf("with the labels %s, got the warnings %s", label, warnings)
-		}
-	}
+func TestOutsideTableMustNotRelabelTrainingImages(t *testing.T) {
+	project := layouttest.WriteLayout(t, "set/{class}/t{i}.png=third\nset/{class}/v{i}.png\nval.csv:image,label:v{i}.png,{wrong}")
+	o := reading.Options{Choices: reading.Choices{ValData: filepath.Join(project, "val.csv")}}
+	_, err := layout.Open(t.Context(), filepath.Join(project, "set"), o)
+	datatest.WantError(t, err, "names training images")
 }
 
 // writeNumbered writes 24 images in dir/split. Their labels are in a table, or else are the names of their folders.
@@ -360,7 +316,6 @@ func TestValDataHasItsOwnNumbering(t *testing.T) {
 		"one split":       {"val", "labels.csv", map[string]string{"classes.txt": reordered}, [3]int{2, 0, 1}},
 		"folders of one":  {"val", "", map[string]string{"classes.txt": reordered}, [3]int{2, 0, 1}},
 		"the nearest":     {"val", "labels.csv", map[string]string{"classes.txt": reordered, "val/classes.txt": "cat\ndog\nox\n"}, [3]int{0, 1, 2}},
-		"another project": {"val", "labels.csv", map[string]string{"classes.txt": "red\ngreen\nblue\n"}, [3]int{0, 1, 2}},
 	} {
 		for training, write := range map[string]func(dir string){
 			"class folders": func(dir string) {
@@ -402,10 +357,9 @@ func TestSplitOfALaterBatchUsesTheClassFileOfItsExport(t *testing.T) {
 		split, table, classes string
 		want                  string // the class of the label 0
 	}{
-		"table":           {"val", "labels.csv", "dog\nox\ncat\n", "dog"},
-		"folders":         {"test_images", "", "dog\nox\ncat\n", "dog"},
-		"no split":        {"clinic", "labels.csv", "dog\nox\ncat\n", "cat"},
-		"another project": {"val", "labels.csv", "red\ngreen\nblue\n", "cat"},
+		"table":    {"val", "labels.csv", "dog\nox\ncat\n", "dog"},
+		"folders":  {"test_images", "", "dog\nox\ncat\n", "dog"},
+		"no split": {"clinic", "labels.csv", "dog\nox\ncat\n", "cat"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			export := t.TempDir()
@@ -440,7 +394,7 @@ func TestSynsetsNameTheNumbersOfEachExport(t *testing.T) {
 		for i := range 24 {
 			rows += fmt.Sprintf("v%d.png %s\n", i, numbers[i%3])
 		}
-		datatest.WriteFile(t, dir, "default.txt", []byte(rows))
+		datatest.WriteFile(t, dir, "labels.txt", []byte(rows))
 		datatest.WriteFile(t, dir, "synsets.txt", []byte(synsets))
 		return dir
 	}

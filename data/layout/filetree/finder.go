@@ -2,7 +2,6 @@ package filetree
 
 import (
 	"path"
-	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -19,9 +18,8 @@ const (
 	Ambiguous // several images match equally well
 )
 
-// Finder resolves the paths in label files (tables). They may be absolute paths of another machine,
-// use backslashes, omit folders or the extension, or differ in letter case and Unicode
-// normalisation. A lookup takes constant time unless it is ambiguous.
+// Finder resolves the paths in tables. They may use backslashes, omit outer folders or the extension, or
+// differ in letter case and Unicode normalisation. A lookup takes constant time unless it is ambiguous.
 type Finder struct {
 	Images  []data.Entry       // all images of the dataset, in tree order
 	Indexes map[int]*PathIndex // by the number of trailing path components that are hashed; 0: the whole path
@@ -40,13 +38,11 @@ type pathLink struct {
 
 // Query is the context of a lookup.
 type Query struct {
-	Base  string           // the table's folder, to which paths are preferably relative
+	Base  string           // the table's folder
 	Scope func(i int) bool // the eligible images; nil: all
 	Split data.Split       // images in a folder of this split are preferred
-	Loose bool             // the table was written for another folder structure, so match the longest common suffix
 	Exact bool             // the path is complete, and relative to Base
 
-	NamedSplit data.Split // the path has a folder of this split, so images in the folders of other splits do not match
 }
 
 // pathKey hashes the last n components of a path, or all if n is 0, without the extension.
@@ -95,33 +91,21 @@ func NormalizePath(text string) string {
 // maxComponents bounds the suffixes that are indexed.
 const maxComponents = 16
 
-// Find returns the index of the image that text names, or Missing, Outside or Ambiguous. Unless
-// q.Loose is set, one of the two paths must be a suffix of the other.
+// Find returns the index of the image whose path ends in text, or Missing, Outside or Ambiguous.
 func (f *Finder) Find(text string, q Query) int {
 	if text = NormalizePath(text); text == "" {
 		return Missing
 	}
 	if q.Exact {
-		return f.bestMatch(0, 0, path.Join(q.Base, text), q)
+		return f.findEnd(0, path.Join(q.Base, text), q)
 	}
-
-	n := min(strings.Count(text, "/")+1, maxComponents)
-	found := f.bestMatch(n, n, text, q)
-	for n--; n > 0 && found == Missing; n-- {
-		if q.Loose {
-			found = f.bestMatch(n, n, text, q)
-		} else {
-			found = f.bestMatch(0, n, text, q)
-		}
-	}
-	return found
+	return f.findEnd(min(strings.Count(text, "/")+1, maxComponents), text, q)
 }
 
-// bestMatch looks up the last n components of text in the index for depth, and returns a result
-// like that of Find. It prefers exact matches relative to q.Base, then other exact matches, then
-// images in q.Split.
-func (f *Finder) bestMatch(depth, n int, text string, q Query) int {
-	index := f.indexForDepth(depth)
+// findEnd implements Find for the last n components of text, or the whole path if n is 0. Of several
+// images, it prefers those with the same spelling, and then those in q.Split.
+func (f *Finder) findEnd(n int, text string, q Query) int {
+	index := f.indexForDepth(n)
 	found := Missing
 	bestScore := 0
 	extension := ""
@@ -142,10 +126,6 @@ func (f *Finder) bestMatch(depth, n int, text string, q Query) int {
 			continue
 		}
 
-		if q.NamedSplit != "" && isInOtherSplit(name, q.NamedSplit) {
-			continue
-		}
-
 		if q.Scope != nil && !q.Scope(int(i)) {
 			if found == Missing {
 				found = Outside
@@ -154,9 +134,7 @@ func (f *Finder) bestMatch(depth, n int, text string, q Query) int {
 		}
 
 		score := 1
-		if folder, exact := strings.CutSuffix(name, LastComponents(text, n)); exact && strings.TrimSuffix(folder, "/") == q.Base {
-			score += 6
-		} else if exact {
+		if strings.HasSuffix(name, LastComponents(text, n)) {
 			score += 2
 		}
 		mayHaveRival := bestScore > 0 || index.links[i].next > 0 // otherwise, skip the cost of SplitOfPath
@@ -172,11 +150,6 @@ func (f *Finder) bestMatch(depth, n int, text string, q Query) int {
 		}
 	}
 	return found
-}
-
-func isInOtherSplit(name string, split data.Split) bool {
-	splits := naming.ListFolderSplits(name)
-	return len(splits) > 0 && !slices.Contains(splits, split)
 }
 
 // indexForDepth returns the index keyed by the last depth path components. It builds the index on

@@ -18,9 +18,9 @@ func DescribeStrayFolder(path, option string) string {
 	parent := filepath.Dir(folder)
 	var mistake string
 	switch {
-	case isAmongClasses(folder):
+	case IsAmongClasses(folder):
 		mistake = "a class"
-	case HasImage(parent) && isAmongClasses(filepath.Join(filepath.Dir(parent), filepath.Base(folder))):
+	case HasImage(parent) && IsAmongClasses(filepath.Join(filepath.Dir(parent), filepath.Base(folder))):
 		mistake = "part of a class"
 	default:
 		return ""
@@ -30,8 +30,8 @@ func DescribeStrayFolder(path, option string) string {
 		"run mp from another folder, or pass %s with a path outside the dataset", shell.QuotePath(path), mistake, option)
 }
 
-// isAmongClasses reports whether at least two, and at least half, of the folders next to path have a user's images.
-func isAmongClasses(path string) bool {
+// IsAmongClasses reports whether at least two, and at least half, of the folders next to path have a user's images.
+func IsAmongClasses(path string) bool {
 	const maxFolders = 16
 	dir := filepath.Dir(path)
 	recorded := outputs.In(dir)

@@ -49,7 +49,7 @@ func TestListImages(t *testing.T) {
 
 func TestEverySkippedFileIsReported(t *testing.T) {
 	dir := layouttest.WriteEmptyFiles(t, "train/cat/1.jpg", "train/cat/.2.jpg", "train/cat/notes.txt", "train/cat/more.zip",
-		"train/dog/1.jpg", "train/dog/\x1b[2J.jpg", ".old/1.jpg", "val/cat/1.jpg", "test/cat/1.jpg", "test/bird/1.jpg", "train.pack")
+		"train/dog/1.jpg", "train/dog/\x1b[2J.jpg", ".old/1.jpg", "val/cat/1.jpg", "test/cat/1.jpg", "train.pack")
 	if err := os.Symlink("gone.jpg", filepath.Join(dir, "train/dog/2.jpg")); err != nil {
 		t.Fatal(err)
 	}
@@ -57,7 +57,7 @@ func TestEverySkippedFileIsReported(t *testing.T) {
 	for _, want := range []string{
 		"2 hidden or system items, such as .old", "1 unused text file, such as train/cat/notes.txt",
 		"1 unopened archive, such as train/cat/more.zip", "1 broken or circular link, such as train/dog/2.jpg",
-		"1 image in test outside", `1 image with a control character in the name, such as train/dog/\x1b[2J.jpg`,
+		`1 image with a control character in the name, such as train/dog/\x1b[2J.jpg`,
 	} {
 		if !strings.Contains(summary, want) {
 			t.Errorf("summary:\n%s\nwant %q in it", summary, want)

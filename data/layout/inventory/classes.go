@@ -1,10 +1,8 @@
 package inventory
 
 import (
-	"errors"
 	"fmt"
 	"maps"
-	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -33,13 +31,12 @@ func (m *Labeler) BuildClasses() (classes []string, classOfLabel []int32, err er
 		return m.buildContainerClasses()
 	}
 
-	if err := m.adoptClassFile(); err != nil {
+	if err := m.nameNumbersOfSplits(); err != nil {
 		return nil, nil, err
 	}
-	if err := m.renumberSplits(); err != nil {
+	if err := m.checkForClassFiles(); err != nil {
 		return nil, nil, err
 	}
-	m.warnOfUnreadClassFile()
 
 	// If the training labels are indices with names, another split's table may use the names.
 	namesIndices := len(m.Description.Classes) > 0 && !slices.ContainsFunc(m.Labels, func(l label) bool {
@@ -68,7 +65,7 @@ func (m *Labeler) BuildClasses() (classes []string, classOfLabel []int32, err er
 	byNumber := map[int]int32{}
 	switch names := m.Description.Classes; {
 	case len(names) > 0 && numbers != nil:
-		if classes, byNumber, err = m.namesForIndices(numbers); err != nil {
+		if classes, byNumber, err = m.nameNumbers(names, numbers); err != nil {
 			return nil, nil, err
 		}
 		classes = m.distinguishClasses(m.adoptDistinctNames(classes, byNumber))
@@ -88,7 +85,7 @@ func (m *Labeler) BuildClasses() (classes []string, classOfLabel []int32, err er
 		classes = texts
 	case slices.Max(numbers) < 2*len(texts): // dense indices keep their gaps
 		first := slices.Min(numbers)
-		if first > 0 && !m.AppliesRevision(reading.LabelsFromOne) {
+		if m.Options.Legacy&reading.LabelsFromZero != 0 {
 			first = 0
 		}
 		for i := first; i <= slices.Max(numbers); i++ {
@@ -115,7 +112,7 @@ func (m *Labeler) BuildClasses() (classes []string, classOfLabel []int32, err er
 	}
 
 	if numbers == nil {
-		if err := m.mapIndicesToClasses(classes, exact, folded, byNumber); err != nil {
+		if err := m.mapIndicesToClasses(exact, folded, byNumber); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -159,7 +156,7 @@ func (m *Labeler) adoptDistinctNames(classes []string, byNumber map[int]int32) [
 // distinguishClasses renames the classes that repeat a name, because a model needs a distinct one for each output.
 func (m *Labeler) distinguishClasses(classes []string) []string {
 	distinct := naming.DistinguishClasses(classes)
-	if slices.Equal(distinct, classes) || !m.AppliesRevision(reading.ResolvedColumns) {
+	if slices.Equal(distinct, classes) {
 		return classes
 	}
 
@@ -183,7 +180,8 @@ func (m *Labeler) CheckExtraWords() error {
 			continue
 		}
 		first, _, spaced := strings.Cut(l.Text, " ")
-		isUndelimited := m.Tables[[3]string{l.From.Labels, l.From.Delimiter, l.From.IDs}].Delimiter == tables.AfterImage
+		t, _ := m.OpenTable(l.From.Labels, l.From) // it has been read
+		isUndelimited := t.Delimiter == tables.AfterImage
 		split, _ := data.ParseSplit(l.Text[strings.LastIndexByte(l.Text, ' ')+1:])
 		endsInSplit := spaced && split != "" && split != data.Train
 		if endsInSplit && isUndelimited && m.AsksQuestions() {
@@ -226,118 +224,27 @@ func (m *Labeler) checkLabels(texts []string) error {
 	return nil
 }
 
-// mapIndicesToClasses fills byNumber for a validation or test table that uses indices while the
-// training labels are names. The indices refer to the file of class names or else, if they start at
-// 0, to the classes in order.
-func (m *Labeler) mapIndicesToClasses(classes []string, exact, folded map[string]int32, byNumber map[int]int32) error {
-	numbers := m.foreignIndices(exact)
+// mapIndicesToClasses fills byNumber for a validation or test split that has numbers while the training
+// labels are names. They refer to the description's classes.
+func (m *Labeler) mapIndicesToClasses(exact, folded map[string]int32, byNumber map[int]int32) error {
+	var texts []string
+	for _, l := range m.Labels {
+		if _, isClass := exact[l.Text]; !isClass && !m.DefinesClass(l) && l.From.Labels != reading.ByFolders {
+			texts = append(texts, l.Text)
+		}
+	}
+	numbers := naming.ParseIndices(texts)
 	if numbers == nil || len(m.Description.Classes) == 0 {
-		m.mapIndicesInOrder(numbers, classes, byNumber)
 		return nil
 	}
 
-	names, index, err := m.namesForIndices(numbers)
+	names, index, err := m.nameNumbers(m.Description.Classes, numbers)
 	for n, i := range index {
 		if class, ok := folded[textfile.Fold(names[i])]; ok {
 			byNumber[n] = class
 		}
 	}
 	return err
-}
-
-// foreignIndices returns the labels of other splits' tables, containers and named folders that are not among the
-// classes, as numbers. It returns nil unless all are numbers.
-func (m *Labeler) foreignIndices(classes map[string]int32) []int {
-	var texts []string
-	for _, l := range m.Labels {
-		_, named := classes[l.Text]
-		isForeign := reading.IsTable(l.From.Labels) || l.From.Embedded != nil && l.From.Embedded.Split == ""
-		isNamedByFile := m.hasValDataFolders(l.From) && len(m.Description.Classes) == 1 && m.isClassFileOf(l.From, m.Description.Classes[0])
-		if !m.DefinesClass(l) && (isForeign || isNamedByFile) && !named {
-			texts = append(texts, l.Text)
-		}
-	}
-	return naming.ParseIndices(texts)
-}
-
-// mapIndicesInOrder fills an empty byNumber with the positions of the classes, if numbers start at 0
-// and fit.
-func (m *Labeler) mapIndicesInOrder(numbers []int, classes []string, byNumber map[int]int32) {
-	if numbers == nil || slices.Min(numbers) != 0 || slices.Max(numbers) >= len(classes) || len(byNumber) > 0 {
-		return
-	}
-	for i := range classes {
-		byNumber[i] = int32(i)
-	}
-	m.Summary.AddNote("numeric labels are read as indices into the training classes, as in torchvision: 0 is %s", classes[0])
-}
-
-// namesForIndices returns the class names that the description gives to numeric labels, and each
-// number's position among them. If it reads a file of class names, it notes that in the summary.
-func (m *Labeler) namesForIndices(numbers []int) (names []string, index map[int]int32, err error) {
-	origin := naming.DescriptionFile
-	var named map[int]string
-	if len(m.Description.Classes) > 1 {
-		named, err = tables.NumberLines(m.Description.Classes, numbers)
-	} else {
-		var t *tables.Table
-		if t, err = m.readClassFile(m.Description.Classes[0]); err != nil {
-			return nil, nil, err
-		}
-		m.MarkUsed(t)
-		m.Summary.AddNote("class names are from %s", t.Name)
-		origin = t.File
-		named, err = m.parseClassFile(t, numbers)
-		m.NoteDoubtfulTitle(t)
-	}
-	if errors.Is(err, tables.ErrFirstNumber) && len(m.Description.Classes) > 1 {
-		return nil, nil, data.Errorf("read class names %s: %w, in a file such as classes.txt, and set classes to that file", origin, err)
-	} else if err != nil {
-		return nil, nil, data.Errorf("read class names %s: %w", origin, err)
-	}
-
-	index = map[int]int32{}
-	for i, n := range slices.Sorted(maps.Keys(named)) {
-		name := naming.NormalizeName(named[n])
-		if strings.HasPrefix(path.Base(origin), "categories") && strings.HasPrefix(name, "/") { // the format of Places
-			name = naming.ClassName(name)
-		}
-		names = append(names, name)
-		index[n] = int32(i)
-	}
-	return names, index, nil
-}
-
-// parseClassFile returns the names in t by number. The labels of a few classes may leave open whether its
-// lines count from 0 or from 1. Options.ClassOfNumber then decides, if it has the same names.
-func (m *Labeler) parseClassFile(t *tables.Table, numbers []int) (map[int]string, error) {
-	named, err := t.ParseClassNames(numbers)
-	known := m.Options.ClassOfNumber
-	if err == nil || !m.areKnownNumbers(numbers) {
-		return named, err
-	}
-
-	named, _ = t.ParseClassNames(slices.Sorted(maps.Keys(known))) // the first error describes the dataset's labels
-	if !maps.Equal(normalizeNames(named), known) {
-		return nil, err
-	}
-	m.noteAssumedNames(numbers)
-	return named, nil
-}
-
-// normalizeNames returns the names in a class file as a model has them.
-func normalizeNames(named map[int]string) map[int]string {
-	numbers := slices.Sorted(maps.Keys(named))
-	var names []string
-	for _, n := range numbers {
-		names = append(names, naming.NormalizeName(named[n]))
-	}
-
-	normalized := map[int]string{}
-	for i, name := range naming.DistinguishClasses(names) {
-		normalized[numbers[i]] = name
-	}
-	return normalized
 }
 
 // areKnownNumbers reports whether there are numbers, and Options.ClassOfNumber names them all.
@@ -349,12 +256,4 @@ func (m *Labeler) noteAssumedNames(numbers []int) {
 	first := slices.Min(numbers)
 	m.Summary.AssumedNames = fmt.Sprintf("numeric labels are named as in the training dataset: %d is %s", first, m.Options.ClassOfNumber[first])
 	m.Summary.AddNote("%s", m.Summary.AssumedNames)
-}
-
-func (m *Labeler) readClassFile(name string) (*tables.Table, error) {
-	t, err := m.ReadTable(name)
-	if columns := m.Description.Primary().LabelColumn; err == nil && len(columns) == 1 && !naming.IsDigits(columns[0]) {
-		t.LabelTitle = columns[0]
-	}
-	return t, err
 }

@@ -151,23 +151,22 @@ func (m *Labeler) newEmbeddedLabelField(name string) *Field {
 	return f
 }
 
-// proposeContainerSplit applies SplitColumnRule to the training images of containers, and reports
-// whether it matched.
-func (m *Labeler) proposeContainerSplit() (bool, error) {
+// findContainerSplit sets the split column of the training images in containers, if one has only the names of splits.
+func (m *Labeler) findContainerSplit() error {
 	s := m.Description.Splits[data.Train]
-	if m.Containers == nil || s == nil || s.SplitColumn != "" || m.Summary.FromFile || m.Options.Mode == reading.Legacy {
-		return false, nil
+	if m.Containers == nil || s == nil || s.SplitColumn != "" || m.Summary.FromFile {
+		return nil
 	}
 
 	var found []string
 	for _, f := range m.Fields {
-		if m.IgnoresField(f) || f.Joined != nil || f.Kind != ColumnKind || slices.Contains(m.Containers.Labels, f.Name) {
+		if m.IgnoresField(f) || f.IsJoined || f.Kind != ColumnKind || slices.Contains(m.Containers.Labels, f.Name) {
 			continue
 		}
 
 		sample, err := f.Sample()
 		if err != nil {
-			return false, err
+			return err
 		}
 
 		splits := map[data.Split]bool{}
@@ -183,14 +182,13 @@ func (m *Labeler) proposeContainerSplit() (bool, error) {
 	}
 
 	if len(found) != 1 { // the check asks about several
-		return false, nil
+		return nil
 	}
 
 	s.SplitColumn = found[0]
-	m.Summary.Rules = append(m.Summary.Rules, reading.SplitColumnRule)
 	s.SetRule(reading.SplitRole, reading.SplitColumnRule)
 	if m.Options.ValData != "" {
 		s.DropValidationRows()
 	}
-	return true, nil
+	return nil
 }

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"mp/data"
-	"mp/data/layout/naming"
 	"mp/data/layout/reading"
 	"mp/internal/textfile"
 )
@@ -50,13 +49,12 @@ func (m *Labeler) buildContainerClasses() (classes []string, classOfLabel []int3
 	}
 
 	usesZero := slices.ContainsFunc(m.Labels, func(l label) bool { return l.Text == "0" })
-	if m.Containers.Unnamed && len(declared) > 2 && declared[0] == "0" && !usesZero && m.AppliesRevision(reading.LabelsFromOne) {
+	if m.Containers.Unnamed && len(declared) > 2 && declared[0] == "0" && !usesZero && m.Options.Legacy&reading.LabelsFromZero == 0 {
 		isKept[0] = false
 	}
 
 	position := make([]int32, len(declared))
 	byName := map[string]int32{}
-	byNumber := map[int]int32{}
 	for i, name := range declared {
 		if isKept[i] {
 			position[i] = int32(len(classes))
@@ -69,17 +67,16 @@ func (m *Labeler) buildContainerClasses() (classes []string, classOfLabel []int3
 		byName[name] = int32(i)
 	}
 
-	if naming.ParseIndices(classes) == nil {
-		m.mapIndicesInOrder(m.foreignIndices(byName), classes, byNumber)
+	if err := m.nameNumbersOfSplits(); err != nil {
+		return nil, nil, err
 	}
 
 	for _, l := range m.Labels {
 		class, ok := byName[l.Text]
-		n, isNumber := textfile.ParseIndex(l.Text)
 		if isOwn(l) {
 			class = position[l.class]
-		} else if numbered, hasIndex := byNumber[n]; !ok && isNumber && hasIndex {
-			class = numbered
+		} else if n, isNumber := textfile.ParseIndex(l.Text); !ok && isNumber && n < len(declared) && isKept[n] { // the containers define the numbers
+			class = position[n]
 		} else if !ok {
 			return nil, nil, data.Errorf("open dataset %s: the validation class %s in %s has no training images", m.Dir, l.Text, l.FirstUse)
 		}

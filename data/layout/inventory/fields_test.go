@@ -35,17 +35,17 @@ func TestChosenLabelMayBeANestedKey(t *testing.T) {
 		m.AddImage(s.TwoWay, s.Class, "%d.png", s.I)
 		m.AddRow("all.jsonl", "", `{"file": "%d.png", "split": %q, "annotation": {"displayName": %q, "id": 7}}`, s.I, s.TwoWay, s.Class)
 	})
-	_, err := layout.Open(t.Context(), dir, reading.Options{})
+	_, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{Labels: "all.jsonl"}})
 	datatest.WantError(t, err, "--label-column annotation.KEY")
 
-	root, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{LabelColumn: "annotation.displayName"}})
+	root, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{Labels: "all.jsonl", LabelColumn: "annotation.displayName"}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if got := layouttest.DescribeCounts(root); got != "[cat dog ox] 27 9" {
 		t.Errorf("got %s, want three classes with 27 training and 9 validation images", got)
 	}
-	for _, description := range []string{root.Description(), "label-column: annotation.displayName\n"} {
+	for _, description := range []string{root.Description(), "labels: all.jsonl\nlabel-column: annotation.displayName\n"} {
 		datatest.WriteFile(t, dir, "dataset.yaml", []byte(description))
 		m.Check(t, dir)
 	}
@@ -102,8 +102,8 @@ func TestFieldsHaveRolesAndRules(t *testing.T) {
 	for _, f := range r.Fields() {
 		got = append(got, f.Name+" "+f.Role+" "+f.Rule)
 	}
-	layouttest.WantStrings(t, "fields", got, "folder1 split split-folders", "prefix ignored unused", "suffix ignored constant", "extension ignored constant",
-		"label label label-title", "site ignored unused", "patient group flag")
+	layouttest.WantStrings(t, "fields", got, "folder1 split standard", "prefix ignored unused", "suffix ignored constant", "extension ignored constant",
+		"label label standard", "site ignored unused", "patient group flag")
 }
 
 func TestCountsOmitMissingFiles(t *testing.T) {
@@ -122,6 +122,7 @@ func TestCountsOmitMissingFiles(t *testing.T) {
 
 func TestFolderLevelIsAGroup(t *testing.T) {
 	dir := layouttest.WriteLayout(t, "{class}/patient{group}/{i}.png\n{class}/patient{group}/{i}0{i}.png=other")
+	datatest.WriteFile(t, dir, "dataset.yaml", []byte("labels: folders\n"))
 	if summary := strings.Join(layouttest.MustOpen(t, dir, "").Summary(), "\n"); !strings.Contains(summary, "--group-column folder2") {
 		t.Errorf("the summary does not suggest the group:\n%s", summary)
 	}

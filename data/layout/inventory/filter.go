@@ -7,11 +7,12 @@ import (
 	"mp/data/layout/tables"
 )
 
-// exclusion records why the filter leaves out an image.
+// exclusion records why an image is left out.
 type exclusion uint8
 
 const (
 	Included      exclusion = iota
+	Unlabeled               // its row has no label
 	rowExcluded             // one of its rows; another may still select it
 	imageExcluded           // by a field of any other source
 )

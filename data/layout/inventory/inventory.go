@@ -41,8 +41,7 @@ type Field struct {
 	Tables        []*tables.Table // that have the column
 	InDescription bool            // these are tables that the description names
 	counterparts  []string        // the names of the same column in the joined tables of the other splits
-	Joined        *joinedTable    // the table that it is from, if that names no image files
-	IsUnmatched   bool            // it stands for a table of splits whose rows match no images
+	IsJoined      bool            // its table names no image files
 	ClassFolders  []filetree.Node // the folders of this level that are labels
 	UsedFolders   []dataset.Span  // those, and the ones that lead to the images of a split
 
@@ -74,30 +73,27 @@ func (m *Labeler) buildInventory() error {
 			if name == "" {
 				continue
 			}
-			t, err := m.OpenImageList(name, s)
+			t, err := m.OpenIdentifyingTable(name, s)
 			if err != nil {
-				return err
-			}
-			if err := m.checkIndexRange(t, t.ImageColumns()[0]); err != nil {
 				return err
 			}
 			m.addTableFields(t, s)
 		}
 	}
 
-	for _, t := range slices.Concat(m.SideTables, m.findTablesInClasses()) {
-		m.addTableFields(t, nil)
-	}
 	m.addContainerFields()
 	m.addSidecarFields()
-
-	for _, name := range m.OtherTables[:min(len(m.OtherTables), tables.MaxTextFiles)] {
-		if !slices.Contains(m.Description.Classes, name) && !m.IsKnownLayout {
-			m.addOtherTable(name)
+	for _, j := range m.Joins {
+		if err := m.joinTable(j); err != nil {
+			return err
 		}
 	}
-	m.addListsInClasses()
-	m.addUnreadableSplits()
+	for _, t := range m.SideTables {
+		// The numbers of patients may equal those of some images.
+		if t.ImageColumn >= 0 && (!t.HasNumbers(t.ImageColumn) || t.Rows >= m.Nodes[m.Description.Primary()][0].Total) {
+			m.addTableFields(t, nil)
+		}
+	}
 	return nil
 }
 
@@ -202,7 +198,7 @@ func (m *Labeler) LookUpField(name string) *Field {
 			isQualified := strings.HasPrefix(name, t.Name+":") || t.Name == m.Description.Primary().ColumnsFile()
 			return isQualified && t.FieldIndex(name) == t.FieldIndex(f.Name)
 		})
-		isJoined := f.Joined != nil && (naming.NormalizeTitle(f.Name) == naming.NormalizeTitle(name) || slices.Contains(f.counterparts, name))
+		isJoined := f.IsJoined && (naming.NormalizeTitle(f.Name) == naming.NormalizeTitle(name) || slices.Contains(f.counterparts, name))
 		isNamedColumn := isColumn && !reading.IsPathField(name)
 		if f.Name == name || isJoined || isNamedColumn {
 			return f
@@ -217,8 +213,7 @@ func (m *Labeler) LookUpField(name string) *Field {
 	return nil
 }
 
-// findField returns the field that the value of a flag names. It opens a side table that the name
-// refers to, since that is not known yet if dataset.yaml replaces detection.
+// findField returns the field that the value of a flag names. It opens the table that the name refers to, if necessary.
 func (m *Labeler) findField(flag, name string) (*Field, error) {
 	file, _, _ := strings.Cut(name, ":")
 	if m.LookUpField(name) == nil && naming.KindOfExtension(file) == naming.TextFile && (m.Match(file) != nil || filetree.IsFile(m.Path(file))) {
@@ -231,10 +226,8 @@ func (m *Labeler) findField(flag, name string) (*Field, error) {
 	if f == nil {
 		f = m.combineColumns(name)
 	}
-	if f != nil && !f.IsUnmatched {
+	if f != nil {
 		return f, nil
-	} else if f != nil {
-		return nil, data.Errorf("open dataset %s: --%s: the rows of %s match no images", m.Dir, flag, file)
 	}
 
 	var names []string

@@ -68,23 +68,14 @@ type Labeler struct {
 	Exclusions  []exclusion                          // by index in the finder
 	Fields      []*Field
 	inventoried map[string]bool // the tables whose columns are fields, by file
-	keys        keyIndex        // nil until a table needs it
+	GroupErr    error           // the group column does not exist; reported unless the check has a question
 
-	overlapsByLabel map[int32]int // training images that another split labels too, by their index in Labels
-
-	isValDataRenumbered bool // --val-data has a class file of its own
-
-	ContradictingTable string // a validation or test table that relabels training images
-	UnmatchedLabels    string // a table that seems to label most images, but matches none
-	GroupErr           error  // the group column does not exist; reported unless the check has a question
-
-	NoLabel      FaultCounter // listed images without a label
-	Conflicts    FaultCounter // images with two labels
-	Overlaps     FaultCounter // images listed for training and for another split
-	Relabeled    FaultCounter // training images to which --val-data gives another of the training labels
-	Contradicted FaultCounter // likewise for ContradictingTable
-	InvalidRows  FaultCounter // rows that name no image
-	NotFound     FaultCounter // listed images that were not found
+	NoLabel     FaultCounter // listed images without a label
+	Conflicts   FaultCounter // images with two labels
+	Overlaps    FaultCounter // images listed for training and for another split
+	Relabeled   FaultCounter // training images to which another split gives another of the training labels
+	InvalidRows FaultCounter // rows that name no image
+	NotFound    FaultCounter // listed images that were not found
 }
 
 // Apply builds the inventory, and gives each image the split, label and group that d specifies.
@@ -97,8 +88,7 @@ func Apply(ctx context.Context, r *dataset.Reader, d reading.Description) (*Labe
 	if err := m.filterFields(); err != nil {
 		return nil, err
 	}
-	hasProposedSplit, err := m.proposeContainerSplit()
-	if err != nil {
+	if err := m.findContainerSplit(); err != nil {
 		return nil, err
 	}
 
@@ -113,11 +103,6 @@ func Apply(ctx context.Context, r *dataset.Reader, d reading.Description) (*Labe
 		}
 	}
 
-	if hasProposedSplit {
-		rows := d.Splits[data.Train].Embedded
-		isMoved := func(k Assignment) bool { return k.Split != data.Train }
-		m.DiffersFromLegacy = m.DiffersFromLegacy || slices.ContainsFunc(m.Assignments[rows.First:rows.First+rows.Total], isMoved)
-	}
 	return m, nil
 }
 
@@ -126,7 +111,7 @@ func NewLabeler(r *dataset.Reader, d reading.Description) (*Labeler, error) {
 	m := &Labeler{
 		Reader: r, Description: d, Assignments: make([]Assignment, len(r.Finder.Images)),
 		Nodes: map[*reading.Source][]filetree.Node{}, Unscanned: map[string]*Assignment{}, labelIDs: map[*reading.Source]map[string]int32{},
-		inventoried: map[string]bool{}, overlapsByLabel: map[int32]int{},
+		inventoried: map[string]bool{},
 	}
 	for _, s := range d.Splits {
 		m.Nodes[s] = r.ImageNodes(s)
@@ -212,6 +197,7 @@ func (m *Labeler) labelListedImages(assigned []Assignment, split data.Split, s *
 		case isUnlabeled && k.Split == data.Test:
 			k.Label = unlabeled
 		case isUnlabeled:
+			m.Exclusions[at] = Unlabeled
 			m.NoLabel.Add("%s in line %d of %s", m.Finder.Images[at].Name, k.line, s.List)
 			return
 		}
@@ -237,11 +223,8 @@ func (m *Labeler) merge(old *Assignment, k Assignment, name, file string) {
 		if old.listed && k.listed && involvesTrain {
 			m.Overlaps.Add("%s", name)
 		}
-		if old.Split == data.Train && old.Label >= 0 && k.Label >= 0 {
-			m.overlapsByLabel[old.Label]++
-		}
 		if old.Split == data.Train && m.isRelabeled(*old, k) {
-			m.countRelabeled(k, name)
+			m.Relabeled.Add("%s", name)
 		}
 		takesPrecedence := k.Split == data.Val || k.Split == data.Test && !old.listed
 		if old.Split == data.Train || k.listed && takesPrecedence {
@@ -254,30 +237,6 @@ func (m *Labeler) merge(old *Assignment, k Assignment, name, file string) {
 		m.Conflicts.Add("%s, which is %s in line %d and %s in line %d of %s",
 			name, m.Labels[old.Label].Text, old.line, m.Labels[k.Label].Text, k.line, file)
 		old.Label = Conflicting
-	}
-}
-
-// CountMinorityOverlaps counts the training images that another split labels too, except those of their largest class.
-// Unrelated labels would differ for at least about that many.
-func (m *Labeler) CountMinorityOverlaps() int {
-	total := 0
-	largest := 0
-	for _, count := range m.overlapsByLabel {
-		total += count
-		largest = max(largest, count)
-	}
-	return total - largest
-}
-
-// countRelabeled records a training image to which k gives another label.
-func (m *Labeler) countRelabeled(k Assignment, name string) {
-	from := m.Labels[k.Label].From
-	switch {
-	case m.isValData(from):
-		m.Relabeled.Add("%s", name)
-	case reading.IsTable(from.Labels) && from.Labels != m.Description.Primary().Labels:
-		m.Contradicted.Add("%s", name)
-		m.ContradictingTable = from.Labels
 	}
 }
 
@@ -297,7 +256,7 @@ func (m *Labeler) internLabel(s *reading.Source, text string, line int) int32 {
 	id, ok := ids[text]
 	if !ok {
 		name := strings.Clone(naming.NormalizeName(text))
-		if plain := table.UnescapeName(name); plain != name && line > 0 && m.AppliesRevision(reading.ResolvedColumns) {
+		if plain := table.UnescapeName(name); plain != name && line > 0 {
 			name = plain // as in the predictions of mp
 		}
 		if id, ok = ids[name]; !ok {

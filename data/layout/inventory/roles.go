@@ -55,7 +55,7 @@ func (m *Labeler) labelByField(assigned []Assignment, split data.Split, s *readi
 
 // shortenNumber returns 3 for 3.000000e+00, and any other label unchanged.
 func (m *Labeler) shortenNumber(label string) string {
-	if digits, ok := tables.ParseScientific(label); ok && m.AppliesRevision(reading.ResolvedColumns) {
+	if digits, ok := tables.ParseScientific(label); ok {
 		return digits
 	}
 	return label
@@ -101,7 +101,7 @@ func (m *Labeler) applyFieldRoles(assigned []Assignment, s *reading.Source) erro
 			m.Overlaps.Add("%s", m.Finder.Images[at].Name)
 		case split != "":
 			k.Split = split
-			isFromTable := f.Kind == ColumnKind && (m.Containers == nil || f.Joined != nil)
+			isFromTable := f.Kind == ColumnKind && (m.Containers == nil || f.IsJoined)
 			if split != data.Train && isFromTable {
 				isHeldOut[at] = true
 			}

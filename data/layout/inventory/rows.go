@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -15,23 +14,21 @@ import (
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
 	"mp/data/layout/tables"
+	"mp/internal/lists"
 	"mp/internal/plain"
 )
-
-// otherFileName matches the names of listed files that are not images, such as videos.
-var otherFileName = regexp.MustCompile(`\.\pL\w{2,4}$`)
 
 // readRows calls found for each image in a table, which is the list or the label table of s. A
 // malformed row is an error. Skipped rows are counted in m's fault counters. A listed image that
 // the folder scan did not find may be added to m.Unscanned instead.
 func (m *Labeler) readRows(name string, split data.Split, s *reading.Source, found func(at int, k Assignment)) error {
-	t, err := m.OpenImageList(name, s)
+	t, err := m.OpenIdentifyingTable(name, s)
 	if err != nil {
 		return err
 	}
 	m.MarkUsed(t)
 
-	wanted := []string{t.ColumnName(t.ImageColumns()[0]), "", ""}
+	wanted := []string{t.ColumnName(t.ImageColumn), "", ""}
 	// applyFieldRoles handles splits and groups that are not columns of this table.
 	if name == s.ColumnsFile() {
 		wanted[0] = s.ImageColumn
@@ -75,17 +72,13 @@ func (m *Labeler) readRows(name string, split data.Split, s *reading.Source, fou
 	hasExtensions := 2*len(t.FilterSample(func(row []string) bool { return naming.IsImageName(tables.CellAt(row, image)) })) > len(t.Sample)
 	passesFilter := m.newRowFilter(t)
 
-	err = t.ForEachRow(func(line int, cells []string) error {
+	err = t.ForEachRecord(func(line int, cells []string) error {
 		text := tables.CellAt(cells, image)
-		if line < t.Start || tables.IsComment(cells) || slices.Equal(cells, t.Header) {
-			return nil
-		}
 
 		lacksExtension := hasExtensions && !naming.IsImageName(text)
-		namesOtherFile := lacksExtension && otherFileName.MatchString(text) && len(cells) >= t.Width
-		if namesOtherFile || isTotalRow(cells) {
+		if lacksExtension && tables.HasFileExtension(text) && len(cells) >= t.Width && t.FindImage(m.Reader, cells, image, q) == filetree.Missing { // such as a video
 			if countsFaults {
-				m.InvalidRows.Add("%q in line %d of %s", cmp.Or(text, cells[0]), line, name)
+				m.InvalidRows.Add("%q in line %d of %s", text, line, name)
 			}
 			return nil
 		}
@@ -95,35 +88,31 @@ func (m *Labeler) readRows(name string, split data.Split, s *reading.Source, fou
 			return fmt.Errorf("line %d: %w", line, err)
 		}
 
-		if !passesFilter(cells) {
-			if at := t.FindImage(m.Reader, cells, image, filetree.Query{Scope: q.Scope}); at >= 0 {
-				m.Exclusions[at] = max(m.Exclusions[at], rowExcluded)
+		exclude := func(why exclusion) error {
+			if at := t.FindImage(m.Reader, cells, image, filetree.Query{Scope: q.Scope, Split: k.Split}); at >= 0 {
+				m.Exclusions[at] = max(m.Exclusions[at], why)
 			}
 			return nil
+		}
+		if !passesFilter(cells) {
+			return exclude(rowExcluded)
 		}
 
 		if splitColumn >= 0 {
 			if k.Split = tables.ParseSplitValue(tables.CellAt(cells, splitColumn), splitColumnTitle, s.SplitValues); k.Split == "" {
 				return m.unknownSplitError(fmt.Sprintf("%s, line %d: ", name, line), s.SplitColumn, tables.CellAt(cells, splitColumn), s)
 			} else if k.Split == reading.None {
-				return nil
+				return exclude(rowExcluded)
 			}
 		}
 
-		q.Split = ""
-		isOwnTable := len(sharers) == 1 && len(m.Description.Splits) > 1
-		if splitColumn >= 0 || isOwnTable {
+		if splitColumn >= 0 {
 			q.Split = k.Split
 		}
 		at := t.FindImage(m.Reader, cells, image, q)
-		lacksLabelColumn := len(labels) == 0 && k.Split != data.Test
-		isLabeledElsewhere := len(labels) == 0 && s.Labels != reading.None
-		if at == filetree.Missing && isLabeledElsewhere {
-			// As an unlabelled entry, a deleted image would keep the test split from being used for validation.
-			lacksLabelColumn = lacksLabelColumn || t.ResolvesColumns()
-		}
-
-		if at == filetree.Missing && m.hasNamesakeAtTop(text) && t.ResolvesColumns() {
+		// As an unlabelled entry, a deleted image would keep the test split from being used for validation.
+		lacksLabelColumn := len(labels) == 0 && (k.Split != data.Test || s.Labels != reading.None)
+		if at == filetree.Missing && m.hasNamesakeAtTop(text) {
 			at = filetree.Outside // an unscanned entry would read the namesake
 		}
 
@@ -151,7 +140,7 @@ func (m *Labeler) readRows(name string, split data.Split, s *reading.Source, fou
 			if countsFaults && selects {
 				m.NoLabel.Add("%s in line %d of %s", text, line, name)
 			}
-			return nil
+			return exclude(Unlabeled)
 		}
 
 		if at >= 0 {
@@ -177,43 +166,24 @@ func (m *Labeler) hasNamesakeAtTop(cell string) bool {
 
 // isFilteredOut reports whether a cell of t names an image file that the filter has removed.
 func (m *Labeler) isFilteredOut(t *tables.Table, cells []string, image int) bool {
-	if len(m.FilteredOut.Images) == 0 {
-		return false
-	}
-	cell := tables.CellAt(cells, image)
-	if m.FilteredOut.Find(cmp.Or(t.IDs[cell], cell), t.Query) != filetree.Missing {
-		return true
-	}
-	return t.FindImage(m.ResolveFilteredOut(), cells, image, filetree.Query{}) != filetree.Missing && t.ResolvesColumns()
+	return len(m.FilteredOut.Images) > 0 && t.FindImage(m.ResolveFilteredOut(), cells, image, filetree.Query{}) != filetree.Missing
 }
 
 // ambiguousRowError returns the error for a cell that matches several images. It suggests a filter
 // on the first field in which their paths differ.
 func (m *Labeler) ambiguousRowError(t *tables.Table, line int, cells []string, image int, q filetree.Query) error {
-	var matches []string
-	scope := q.Scope
-	q.Scope = func(i int) bool {
-		if scope(i) {
-			matches = append(matches, m.Finder.Images[i].Name)
-		}
-		return scope(i)
-	}
-	t.FindImage(m.Reader, cells, image, q)
+	matches := lists.Map(t.ListNamesakes(m.Reader, cells, image, q.Scope), func(i int) string { return m.Finder.Images[i].Name })
 
 	reason := fmt.Sprintf("%s, line %d: %q matches several images, such as %s and %s; add its folder, or use one of them",
 		t.Name, line, tables.CellAt(cells, image), matches[0], matches[1])
 
-	isInTest := func(name string) bool { return slices.Contains(naming.ListFolderSplits(name), data.Test) }
-	if t.Name == m.Options.ValData && slices.ContainsFunc(matches, isInTest) {
-		reason += "; if it labels the test images, add \"test\" to its name"
-	}
-
-	// A table in batch2 does not label the namesakes in batch1.
-	nearby := slices.DeleteFunc(slices.Clone(matches), func(name string) bool { return !strings.HasPrefix(name, t.Query.Base+"/") })
-
+	// The table does not mean the namesakes of the images in its own folder, or in that of its split.
+	own := slices.DeleteFunc(slices.Clone(matches), func(name string) bool {
+		return !strings.HasPrefix(name, t.Folder+"/") && (naming.SplitOfPath(name) == "" || naming.SplitOfPath(name) != tables.SplitOfTable(t.Name))
+	})
 	var alternatives []reading.Alternative
 	for _, clauses := range m.listSeparatingFilters(matches) {
-		if len(nearby) > 0 && !slices.ContainsFunc(nearby, func(name string) bool { return passesClauses(clauses, name) }) {
+		if len(own) == 1 && slices.ContainsFunc(clauses, func(c reading.Clause) bool { return !c.Keeps(reading.PathValue(c.Field, own[0])) }) {
 			continue
 		}
 
@@ -221,23 +191,11 @@ func (m *Labeler) ambiguousRowError(t *tables.Table, line int, cells []string, i
 		for _, c := range clauses {
 			leftOut = append(leftOut, c.Values...)
 		}
-		// The table would label the test images that have the names of the training images.
-		isTraining := func(folder string) bool {
-			return slices.Equal(naming.ListFolderSplits(folder+"/"), []data.Split{data.Train})
-		}
-		if tables.SplitOfTable(t.Name) == data.Train && slices.ContainsFunc(leftOut, isTraining) {
-			continue
-		}
 
 		filter := reading.FormatFilter(slices.Concat(m.Filter, clauses))
 		alternatives = append(alternatives, reading.Choose("filter", filter, "leave out "+plain.JoinTruncated(leftOut, naming.MaxListedNames)))
 	}
-	return m.AmbiguityError(reason, alternatives)
-}
-
-// passesClauses reports whether an image is kept by a result of listSeparatingFilters.
-func passesClauses(clauses []reading.Clause, name string) bool {
-	return !slices.ContainsFunc(clauses, func(c reading.Clause) bool { return slices.Contains(c.Values, reading.PathValue(c.Field, name)) })
+	return m.AskForLayout(reason, alternatives...)
 }
 
 // listSeparatingFilters returns filters that keep a part of the named images, by the first field in which their
@@ -286,10 +244,4 @@ func (m *Labeler) SuggestAnnotators() (alternatives []reading.Alternative) {
 		alternatives = append(alternatives, m.ChooseFilter(reading.Clause{Field: f.Name, Values: []string{name}}, "use only the labels of this annotator"))
 	}
 	return alternatives
-}
-
-// isTotalRow reports whether cells is the summary row at the end of a spreadsheet.
-func isTotalRow(cells []string) bool {
-	titles := []string{"total", "sum", "count", "grand total"}
-	return len(cells[0]) < 16 && slices.Contains(titles, strings.TrimRight(strings.ToLower(cells[0]), ":"))
 }

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 
 	"mp/data/layout/dataset"
 	"mp/data/layout/filetree"
@@ -24,22 +23,10 @@ func (m *Labeler) addTableFields(t *tables.Table, s *reading.Source) {
 
 	m.inventoried[t.File] = true
 	m.noteUncheckedColumns(t)
-	images := t.ImageColumns()
-	if s != nil && t.Name == s.ColumnsFile() && t.ColumnIndex(s.ImageColumn) >= 0 {
-		images = []int{t.ColumnIndex(s.ImageColumn)}
-	}
-	rows := &tableRows{m: m, t: t, image: images[0], listValue: ListedValue}
-
-	// Of several candidates, the one that is titled as in the training table names the same images.
-	title := m.Description.Primary().ImageColumn
-	shared := slices.Index(t.Header, title)
-	if title != "" && shared != images[0] && slices.Contains(images, shared) && t.ResolvesColumns() {
-		rows.image = shared
-	}
-
-	if s == nil && t.NumColumns() == len(images) {
+	rows := &tableRows{m: m, t: t, listValue: ListedValue}
+	if s == nil && t.NumColumns() == 1 {
 		f := &Field{Name: t.Name, Title: naming.NormalizeTitle(naming.Stem(t.Name)), Kind: ListKind, Sample: rows.newSampler(-1), ForEach: rows.newReader(-1)}
-		if name, split := m.nameSplitList(t.Name); name != "" && !slices.Contains(m.SideTables, t) {
+		if name, split := m.NameSplitList(t.Name); name != "" {
 			f.Name = name
 			f.Title = "split"
 			f.Kind = ColumnKind
@@ -49,8 +36,7 @@ func (m *Labeler) addTableFields(t *tables.Table, s *reading.Source) {
 	}
 
 	for i := range min(t.NumColumns(), tables.MaxColumns) {
-		isRowNumber := len(t.Header) > 2 && tables.IndexTitle.MatchString(t.Title(i))
-		if slices.Contains(images, i) || isRowNumber && len(t.ValueCounts(i)) == len(t.Sample) {
+		if i == t.ImageColumn || t.IsRowNumber(i) && len(t.ValueCounts(i)) == len(t.Sample) {
 			continue
 		}
 
@@ -64,33 +50,6 @@ func (m *Labeler) addTableFields(t *tables.Table, s *reading.Source) {
 			Tables: []*tables.Table{t}, InDescription: s != nil,
 		})
 	}
-}
-
-// checkIndexRange returns a question if the image column of t is pandas' index from 0, but the images are numbered from 1.
-func (m *Labeler) checkIndexRange(t *tables.Table, column int) error {
-	isIndex := t.Header != nil && tables.IndexTitle.MatchString(t.Title(column))
-	exists := func(number int) bool { return m.FindPath(strconv.Itoa(number), filetree.Query{}) >= 0 }
-	if !isIndex || exists(0) || m.Overrides.ImageColumn != "" {
-		return nil
-	}
-
-	index := keyColumn{}
-	_ = t.ForEachRow(func(line int, cells []string) error { // the check reports an unreadable table
-		if line >= t.Start {
-			index.add(tables.CellAt(cells, column))
-		}
-		return nil
-	})
-	if index.smallest != 0 || !exists(index.largest+1) {
-		return nil
-	}
-
-	reason := t.Name + " numbers its rows from 0, but the images are numbered from 1, so every label may be shifted by one; add a column with the file names"
-	if !m.AsksQuestions() {
-		m.Summary.AddNote("%s", reason)
-		return nil
-	}
-	return m.AmbiguityError(reason, []reading.Alternative{reading.Choose("image-column", t.ColumnName(column), "row 1 labels image 1, and image 0 is missing")})
 }
 
 // noteUncheckedColumns reports the columns of t that are too many to become fields.
@@ -131,7 +90,6 @@ func (f *Field) extend(other *Field) {
 type tableRows struct {
 	m       *Labeler
 	t       *tables.Table
-	image   int   // the column that names the images
 	sampled []int // the image of each row of t.Sample
 
 	listValue string // the value of the column -1, which stands for membership
@@ -139,7 +97,7 @@ type tableRows struct {
 
 // findImage prefers the images of the splits whose table is t, because names may repeat in others.
 func (r *tableRows) findImage(cells []string) int {
-	q := filetree.Query{Split: r.t.Split, Scope: func(i int) bool {
+	q := filetree.Query{Split: tables.SplitOfTable(r.t.Name), Scope: func(i int) bool {
 		for s, nodes := range r.m.Nodes {
 			usesTable := s.Labels == r.t.Name || s.List == r.t.Name
 			if usesTable && slices.ContainsFunc(nodes, func(p filetree.Node) bool { return p.ContainsImage(i) }) {
@@ -149,14 +107,14 @@ func (r *tableRows) findImage(cells []string) int {
 		return false
 	}}
 
-	at := r.t.FindImage(r.m.Reader, cells, r.image, q)
+	at := r.t.FindImage(r.m.Reader, cells, r.t.ImageColumn, q)
 	q.Scope = nil
 	if at == filetree.Outside {
-		at = r.t.FindImage(r.m.Reader, cells, r.image, q)
+		at = r.t.FindImage(r.m.Reader, cells, r.t.ImageColumn, q)
 	}
-	if at == filetree.Ambiguous && r.t.Query.Base != "" { // prefer the images below the table
-		q.Scope = r.m.FindFolder(r.t.Query.Base).ContainsImage
-		if inside := r.t.FindImage(r.m.Reader, cells, r.image, q); inside >= 0 {
+	if at == filetree.Ambiguous && r.t.Folder != "" { // prefer the images below the table
+		q.Scope = r.m.FindFolder(r.t.Folder).ContainsImage
+		if inside := r.t.FindImage(r.m.Reader, cells, r.t.ImageColumn, q); inside >= 0 {
 			return inside
 		}
 	}
@@ -190,12 +148,9 @@ func (r *tableRows) newSampler(column int) func() ([]dataset.Span, error) {
 func (r *tableRows) newReader(column int) func(visit func(int, string) error) error {
 	return func(visit func(int, string) error) error {
 		r.m.MarkUsed(r.t)
-		return r.t.ForEachRow(func(line int, cells []string) error {
-			if line < r.t.Start || tables.IsComment(cells) {
-				return nil
-			}
+		return r.t.ForEachRecord(func(line int, cells []string) error {
 			if at := r.findImage(cells); at == filetree.Ambiguous {
-				return fmt.Errorf("line %d: %q matches several images; add its folder", line, tables.CellAt(cells, r.image))
+				return fmt.Errorf("line %d: %q matches several images; add its folder", line, tables.CellAt(cells, r.t.ImageColumn))
 			} else if at >= 0 {
 				return visit(at, cellValue(cells, column, r.listValue))
 			}

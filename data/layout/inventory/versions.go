@@ -51,7 +51,7 @@ func (m *Labeler) FindVersions() (map[string]uint64, error) {
 func (m *Labeler) readOriginalNames() (map[int]string, error) {
 	names := map[int]string{}
 	for _, f := range m.Fields {
-		if m.Containers == nil || f.Kind != ColumnKind || f.Joined != nil {
+		if m.Containers == nil || f.Kind != ColumnKind || f.IsJoined {
 			continue
 		}
 		sample, _ := f.Sample() // the check has reported errors

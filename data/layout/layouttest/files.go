@@ -31,7 +31,7 @@ func WriteLayout(t *testing.T, layout string) string {
 		fill := strings.NewReplacer("{i}", strconv.Itoa(i), "{class}", pick(i, "cat", "dog", "ox"), "{wrong}", pick(i/2, "cat", "dog", "ox"),
 			"{split}", pick(i/3, "train", "train", "train", "val"), "{bit}", pick(i/3, "0", "1"), "{style}", pick(i/3, "sketch", "painting"),
 			"{hot}", pick(i, "1,0,0", "0,1,0", "0,0,1"), "{tags}", pick(i, "cat", "dog", "cat dog"),
-			"{letter}", pick(i, "A", "B", "C"), "{group}", strconv.Itoa(i/2)).Replace
+			"{number}", pick(i, "0", "1", "2"), "{fold}", pick(i/3, "0", "0", "1", "2"), "{letter}", pick(i, "A", "B", "C"), "{group}", strconv.Itoa(i/2)).Replace
 
 		for line := range strings.SplitSeq(layout, "\n") {
 			if parts := strings.Split(fill(line), ":"); len(parts) == 3 {

@@ -11,6 +11,7 @@ import (
 	"mp/data"
 	"mp/data/layout"
 	"mp/data/layout/filetree"
+	"mp/data/layout/propose"
 	"mp/data/layout/reading"
 )
 
@@ -68,12 +69,18 @@ func OpenWithAnswers(t *testing.T, dir string, answers ...string) *layout.Root {
 	t.Helper()
 	var choices reading.Choices
 	for _, answer := range answers {
-		_, err := layout.Open(t.Context(), dir, reading.Options{Choices: choices})
+		o := reading.Options{Choices: choices}
+		_, err := layout.Open(t.Context(), dir, o)
 		question, ok := errors.AsType[*reading.AmbiguityError](err)
 		if !ok || !layout.NeedsChoices(err) {
 			t.Fatalf("got %v, want a question that suggests %s", err, answer)
 		}
-		i := slices.IndexFunc(question.Alternatives, func(a reading.Alternative) bool { return a.String() == answer })
+
+		isAnswer := func(a reading.Alternative) bool { return a.String() == answer }
+		if !slices.ContainsFunc(question.Alternatives, isAnswer) {
+			propose.CompleteQuestion(t.Context(), dir, o, err)
+		}
+		i := slices.IndexFunc(question.Alternatives, isAnswer)
 		if i < 0 || !strings.Contains(err.Error(), answer) {
 			t.Fatalf("%v\ndoes not suggest %s", err, answer)
 		}
@@ -85,4 +92,31 @@ func OpenWithAnswers(t *testing.T, dir string, answers ...string) *layout.Root {
 		t.Fatal(err)
 	}
 	return r
+}
+
+// OpenWithOutcome returns the dataset whose DescribeCounts is want. If there is a question, one of its answers must give it.
+func OpenWithOutcome(t *testing.T, dir, want string) *layout.Root {
+	t.Helper()
+	r, stop := layout.Open(t.Context(), dir, reading.Options{})
+	if stop == nil {
+		if got := DescribeCounts(r); got != want {
+			t.Fatalf("got %s without a question, want %s", got, want)
+		}
+		return r
+	}
+
+	propose.CompleteQuestion(t.Context(), dir, reading.Options{}, stop)
+	question, ok := errors.AsType[*reading.AmbiguityError](stop)
+	if !ok {
+		t.Fatalf("got %v, want a question", stop)
+	}
+
+	for _, a := range question.Alternatives {
+		r, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{}.With(a.Flags...), Description: a.Keys})
+		if err == nil && DescribeCounts(r) == want {
+			return r
+		}
+	}
+	t.Fatalf("%v\nhas no answer that gives %s", stop, want)
+	return nil
 }

@@ -36,16 +36,6 @@ func SplitOfPath(name string) data.Split {
 	return ""
 }
 
-// ListFolderSplits returns the splits of the folders in a path that are named like val or val_images, the outermost first.
-func ListFolderSplits(name string) (splits []data.Split) {
-	for folder := range strings.SplitSeq(path.Dir(name), "/") {
-		if split, rest := SplitFromName(folder); split != "" && rest == "" {
-			splits = append(splits, split)
-		}
-	}
-	return splits
-}
-
 func SplitNames() []data.Split { return []data.Split{data.Train, data.Val, data.Test} }
 
 // MayAssignSplits reports whether a file that is neither an image nor a table could hold splits. It
@@ -78,3 +68,16 @@ var Number = regexp.MustCompile(`\d+`)
 
 // MaskNumbers returns a text that is equal for names that differ only in their numbers.
 func MaskNumbers(name string) string { return Number.ReplaceAllString(name, "0") }
+
+// enumerator matches the start of "a. Training Set".
+var enumerator = regexp.MustCompile(`^\w\. `)
+
+// ParseSplitName returns the split of a folder or table that is named only for it, as test, train_images and
+// trainLabels are, or "".
+func ParseSplitName(name string) data.Split {
+	split, rest := SplitFromName(ListWord.ReplaceAllString(enumerator.ReplaceAllString(name, ""), "$1 $2"))
+	if !slices.Contains([]string{"", "label", "labels", "list", "metadata", "annotations"}, rest) {
+		return ""
+	}
+	return split
+}

@@ -18,9 +18,9 @@ var (
 	NumberedRecording = regexp.MustCompile(`(?i)^(patient|lesion|video|vid|clip|study|case|slide|sequence|seq|scan|session)[_ -]?(id)?[_ -]?\d`)
 	// CaptureFolder: a day's folder, or one that a camera has numbered, as 100CANON.
 	CaptureFolder = regexp.MustCompile(`^((19|20)\d\d[-_.]?[01]\d[-_.]?[0-3]\d|1\d\d[A-Z_]{5})$`)
-	// longNumber and wordNetID: a serial number, and a class of ImageNet.
+	// longNumber and WordNetID: a serial number, and a class of ImageNet.
 	longNumber = regexp.MustCompile(`\d\d`)
-	wordNetID  = regexp.MustCompile(`^n\d{8}$`)
+	WordNetID  = regexp.MustCompile(`^n\d{8}$`)
 	// MaskWord: annotations that are stored as images.
 	MaskWord = regexp.MustCompile(`^(masks?|segs?|segmentations?|segmaps?|gts?|groundtruths?|truth|labelids|labelmaps?|labels?|annotations?|annos?|trimaps?|mattes?|superpixels|depth)$`)
 	// CopyWord: other versions of the same images.
@@ -57,9 +57,8 @@ var (
 	metadataWord = regexp.MustCompile(`^(session|day|night|week|month|year|date|visit|site|hospital|clinic|cent(er|re)|lab|cam|camera|device|scanner|batch|part|run|take|trial|shard|chunk|fold|source|view|left|right|front|back|top|side|male|female|images?|imgs?|photos?|pics|frames?|raw|originals?)$`)
 	// ClassWord: the text before the number of a class, as in grade2.
 	ClassWord = regexp.MustCompile(`^(class|label|category|c|grade|stage|type|level|digit)$`)
-	// LabelWord and LabelDetailWord: a title with the first, and without the second, names labels.
-	LabelWord       = regexp.MustCompile(`^(labels?|class|classname|category|target|diagnosis|dx|gt|truth|groundtruth)$`)
-	LabelDetailWord = regexp.MustCompile(`^(type|source|method|confidence|score|prob|probability|count|num|by|date|time|quality|status|verified|has|is)$`)
+	// LabelWord: a word in the title of labels.
+	LabelWord = regexp.MustCompile(`^(labels?|class|classname|category|target|diagnosis|dx|gt|truth|groundtruth)$`)
 	// CommentWord: columns that are often empty.
 	CommentWord = regexp.MustCompile(`^(notes?|comments?|remarks?|description|unnamed)$`)
 	// SplitWord and VagueSplitWord: titles of split columns. The latter are also those of sources.
@@ -99,7 +98,7 @@ func AreCodes(names []string) bool {
 		return strings.Trim(name, "0123456789abcdef") != "" || len(name) > 3 && !strings.ContainsAny(name, "0123456789")
 	}
 	isNoSerial := func(name string) bool {
-		return !longNumber.MatchString(name) || wordNetID.MatchString(name) || HasMatchingWord(name, ClassWord)
+		return !longNumber.MatchString(name) || WordNetID.MatchString(name) || HasMatchingWord(name, ClassWord)
 	}
 	if !slices.ContainsFunc(names, isText) {
 		return true

@@ -5,9 +5,7 @@ import (
 	"slices"
 	"strings"
 	"unicode"
-	"unicode/utf8"
 
-	"golang.org/x/text/encoding/charmap"
 	"golang.org/x/text/unicode/norm"
 
 	"mp/internal/textfile"
@@ -19,7 +17,6 @@ var (
 	// StructuralName matches the names of folders that organise a dataset and are unlikely to be
 	// classes.
 	StructuralName = regexp.MustCompile(`(?i)^(images|imgs|jpegimages|annotations?|unlabell?ed|(.*[_ -])?(part|shard|batch|fold|chunk|split|images)[_ -]?\d+)$`)
-	ListMarker     = regexp.MustCompile(`^[a-zA-Z][.)] `)
 	// serialMarker matches the text that distinguishes numbered folders, as in day1, site_b or
 	// 2024-05.
 	serialMarker = regexp.MustCompile(`\d+|(^|[_ -])\pL$`)
@@ -44,9 +41,7 @@ func DifferOnlyInNumbering(names []string) bool {
 // NormalizeName returns a class name in the form used for comparison and display: valid UTF-8 in
 // NFC, without control characters.
 func NormalizeName(name string) string {
-	if !utf8.ValidString(name) {
-		name, _ = charmap.Windows1252.NewDecoder().String(name) // the classes of stored runs; a new run rejects such folders
-	}
+	name = strings.ToValidUTF8(name, "\ufffd")
 	if strings.ContainsFunc(name, unicode.IsControl) {
 		name = strings.Join(strings.FieldsFunc(name, func(c rune) bool { return unicode.IsControl(c) || c == ' ' }), " ")
 	}

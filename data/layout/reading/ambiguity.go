@@ -19,12 +19,14 @@ import (
 type AmbiguityError struct {
 	Dir          string
 	Reason       string
-	Alternatives []Alternative // the most likely first
+	Alternatives []Alternative
 
-	DoubtsChoice bool // the question becomes a note once the user has chosen the classes, splits or groups that it doubts
+	IsOpen bool // any other source of labels or splits may answer it too, so package propose adds those
 
-	FollowUps []string // the reasons of further questions, which the alternatives answer too
-	Failure   error    // of the first alternative that was removed because it fails; may be nil
+	IsComplete bool     // the alternatives have been tried
+	Advice     string   // lines to print if there is no alternative
+	FollowUps  []string // the reasons of further questions, which the alternatives answer too
+	Failure    error    // of the first alternative that was removed because it fails; may be nil
 }
 
 // Alternative is one reading of an ambiguous dataset. Its flags are added to those already given,
@@ -32,8 +34,10 @@ type AmbiguityError struct {
 type Alternative struct {
 	Flags   []Flag
 	Path    string // if set, open this path instead
+	Keys    string // YAML to add to dataset.yaml, for what no flag can express
+	Command string // writes the complete dataset.yaml; empty if it has not been tried
 	Meaning string
-	Outcome string // the images and classes that it gives; empty if it has not been tried
+	Outcome []string // lines about the images and classes that it gives; empty if it has not been tried
 }
 
 // Flag is a field of Choices by the name of its flag, without dashes.
@@ -53,21 +57,26 @@ func (e *AmbiguityError) Error() string {
 }
 
 func (e *AmbiguityError) formatUnanswerable() string {
-	text := fmt.Sprintf("open dataset %s: %s; none of the likely flags resolves this, so correct the files, or describe the dataset in %s (see `mp help datasets`)",
+	if e.Advice != "" {
+		return fmt.Sprintf("open dataset %s: %s\n%s", plain.Escape(e.Dir), e.formatReasons(), e.Advice)
+	}
+	text := fmt.Sprintf("open dataset %s: %s; correct the files, or describe the dataset in %s (see `mp help datasets`)",
 		plain.Escape(e.Dir), e.formatReasons(), naming.DescriptionFile)
 	if e.Failure != nil {
-		text += fmt.Sprintf("\nthe most likely reading fails: %v", e.Failure)
+		text += fmt.Sprintf("\nthe first answer fails: %v", e.Failure)
 	}
 	return text
 }
 
 // WithoutFlags rewords e for a dataset to which flags do not apply, such as extra data.
 func (e *AmbiguityError) WithoutFlags() error {
-	if len(e.Alternatives) == 0 {
-		return LabelsError{e}
+	if !slices.ContainsFunc(e.Alternatives, func(a Alternative) bool { return a.Command != "" }) {
+		return LabelsError{data.Errorf("open dataset %s: %s; describe it in %s in its folder (see `mp help datasets`)",
+			plain.Escape(e.Dir), e.formatReasons(), naming.DescriptionFile)}
 	}
-	return LabelsError{data.Errorf("open dataset %s: %s; write one of these lines to %s in its folder:\n%s",
-		plain.Escape(e.Dir), e.formatReasons(), naming.DescriptionFile, strings.TrimSuffix(e.formatAlternatives(Alternative.yaml), "\n"))}
+	commands := e.formatAlternatives(func(a Alternative) string { return cmp.Or(a.Command, a.Path) })
+	return LabelsError{data.Errorf("open dataset %s: %s; run one of these commands:\n%s",
+		plain.Escape(e.Dir), e.formatReasons(), strings.TrimSuffix(commands, "\n"))}
 }
 
 func (e *AmbiguityError) formatReasons() string {
@@ -79,10 +88,16 @@ func (e *AmbiguityError) formatReasons() string {
 }
 
 func (e *AmbiguityError) formatAlternatives(format func(Alternative) string) string {
-	if slices.ContainsFunc(e.Alternatives, func(a Alternative) bool { return a.Outcome != "" }) {
+	if slices.ContainsFunc(e.Alternatives, func(a Alternative) bool { return a.Outcome != nil }) {
 		var b strings.Builder
 		for _, a := range e.Alternatives {
-			fmt.Fprintf(&b, "%s      %s\n", table.Align("  ", [][]string{{format(a), a.Meaning}}), plain.Escape(a.Outcome))
+			if format(a) == "" {
+				continue
+			}
+			b.WriteString(table.Align("  ", [][]string{{format(a), a.Meaning}}))
+			for _, line := range a.Outcome {
+				fmt.Fprintf(&b, "      %s\n", plain.Escape(line))
+			}
 		}
 		return b.String()
 	}
@@ -97,8 +112,12 @@ func (e *AmbiguityError) formatAlternatives(format func(Alternative) string) str
 	return table.Align("  ", rows)
 }
 
-// String returns the arguments that select a, quoted for a shell.
+// String returns the arguments that select a, quoted for a shell, or the command that does.
 func (a Alternative) String() string {
+	if a.Keys != "" {
+		return cmp.Or(a.Command, strings.ReplaceAll(strings.TrimSpace(a.Keys), "\n", ", "))
+	}
+
 	var words []string
 	if a.Path != "" {
 		words = append(words, shell.QuotePath(a.Path))
@@ -109,16 +128,9 @@ func (a Alternative) String() string {
 	return strings.Join(words, " ")
 }
 
-// yaml returns the line of dataset.yaml that selects a.
-func (a Alternative) yaml() string {
-	var pairs []string
-	for _, f := range a.Flags {
-		pairs = append(pairs, f.Name+": "+quoteYAML(f.Value))
-	}
-	if len(pairs) > 1 {
-		return "{" + strings.Join(pairs, ", ") + "}"
-	}
-	return cmp.Or(strings.Join(pairs, ""), a.String())
+// ChooseKey returns the alternative that one key of dataset.yaml selects.
+func ChooseKey(key string, values []string, meaning string) Alternative {
+	return Alternative{Keys: formatKeys([]yamlKey{{key, &values}}, quoteYAML)[0] + "\n", Meaning: meaning}
 }
 
 // Choose returns the alternative that one flag selects.

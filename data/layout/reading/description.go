@@ -9,6 +9,7 @@ import (
 	"path"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/goccy/go-yaml"
@@ -38,6 +39,7 @@ type Description struct {
 	Classes []string // a file of class names, or the names
 	Filter  []string // clauses that select images
 	Ignore  []string // fields and tables that have no role
+	Join    []string // how tables that name no images refer to them; see ParseJoin
 }
 
 // Source specifies the images of one split. Paths are relative to the dataset, or absolute. A
@@ -54,6 +56,7 @@ type Source struct {
 	SplitColumn string            // moves rows to other splits
 	SplitValues map[string]string // maps values of the split column to splits
 	GroupColumn string            // images with the same value in it stay in one split
+	ClassFile   string            // names its numeric labels, instead of Description.Classes
 
 	// Not part of the YAML form:
 	Embedded *EmbeddedImages // the images, if their labels are embedded
@@ -79,6 +82,7 @@ func (s *Source) fields() []yamlKey {
 		{"split-column", &s.SplitColumn},
 		{"split-values", &s.SplitValues},
 		{"group-column", &s.GroupColumn},
+		{"class-file", &s.ClassFile},
 	}
 }
 
@@ -86,7 +90,7 @@ func (s *Source) fields() []yamlKey {
 func (s *Source) Override(other Source) {
 	from := other.fields()
 	for i, f := range s.fields() {
-		if from[i].text() == "" {
+		if from[i].text(quoteYAML) == "" {
 			continue
 		}
 		switch to := f.value.(type) {
@@ -139,6 +143,13 @@ func (d *Description) Rebase(dir string) {
 	for i, name := range d.Ignore {
 		d.Ignore[i] = rebaseField(dir, name)
 	}
+	for i, text := range d.Join {
+		if j, err := ParseJoin(text); err == nil { // readChoices reports the error
+			j.File = JoinPath(dir, j.File)
+			j.Key = rebaseField(dir, j.Key)
+			d.Join[i] = j.String()
+		}
+	}
 	for i, text := range d.Filter {
 		if filter, err := ParseFilter(text); err == nil { // readChoices reports the error
 			for j := range filter {
@@ -155,6 +166,7 @@ func (s *Source) Rebase(dir string) {
 	}
 	s.List = JoinPath(dir, s.List)
 	s.IDs = JoinPath(dir, s.IDs)
+	s.ClassFile = JoinPath(dir, s.ClassFile)
 	if IsTable(s.Labels) {
 		s.Labels = JoinPath(dir, s.Labels)
 	} else if IsFieldName(s.Labels) {
@@ -192,6 +204,18 @@ func ReadDescription(file string) (d Description, common Source, err error) {
 	return d, common, err
 }
 
+// ReadDescription is the function of that name, unless o.Description replaces the file.
+func (o Options) ReadDescription(file string) (Description, Source, error) {
+	if o.Description == "" {
+		return ReadDescription(file)
+	}
+	d, common, err := ParseDescription(o.Description)
+	if err != nil {
+		err = data.Errorf("read the recorded description: %w", err)
+	}
+	return d, common, err
+}
+
 // ParseDescription reads YAML. Keys at the top level are defaults for the splits, and are returned
 // as common. If those keys name images and there is no key train, they also describe the training
 // split.
@@ -223,8 +247,7 @@ func ParseDescription(text string) (d Description, common Source, err error) {
 	}
 
 	var perSplit [3]*Source
-	fields := append(common.fields(),
-		yamlKey{"classes", &d.Classes}, yamlKey{"filter", &d.Filter}, yamlKey{"ignore", &d.Ignore},
+	fields := append(append(common.fields(), d.topLevelFields()...),
 		yamlKey{"train", &perSplit[0]}, yamlKey{"val", &perSplit[1]}, yamlKey{"test", &perSplit[2]})
 	if err := decodeMapping(top, fields); err != nil {
 		return d, common, err
@@ -342,24 +365,32 @@ func quoteYAML(value string) string {
 	return string(text)
 }
 
+// quoteForShell is quoteYAML without single quotes, which a shell command would have to escape.
+func quoteForShell(value string) string {
+	if quoted := quoteYAML(value); quoted[0] != '\'' {
+		return quoted
+	}
+	return strconv.Quote(value)
+}
+
 // text returns the key's value as YAML, or "" if it is not set.
-func (f yamlKey) text() string {
+func (f yamlKey) text(quote func(string) string) string {
 	var items []string
 	switch v := f.value.(type) {
 	case *string:
 		if *v != "" {
-			return quoteYAML(*v)
+			return quote(*v)
 		}
 	case *[]string:
 		for _, item := range *v {
-			items = append(items, quoteYAML(item))
+			items = append(items, quote(item))
 		}
 		if len(items) > 1 {
 			return "[" + strings.Join(items, ", ") + "]"
 		}
 	case *map[string]string:
 		for _, key := range slices.Sorted(maps.Keys(*v)) {
-			items = append(items, quoteYAML(key)+": "+quoteYAML((*v)[key]))
+			items = append(items, quote(key)+": "+quote((*v)[key]))
 		}
 		if len(items) > 0 {
 			return "{" + strings.Join(items, ", ") + "}"
@@ -371,21 +402,40 @@ func (f yamlKey) text() string {
 // String returns the YAML that ParseDescription reads.
 func (d Description) String() string {
 	var b strings.Builder
-	write := func(indent string, fields ...yamlKey) {
-		for _, f := range fields {
-			if text := f.text(); text != "" {
-				fmt.Fprintf(&b, "%s%s: %s\n", indent, f.key, text)
-			}
-		}
-	}
 	for _, split := range naming.SplitNames() {
 		if s := d.Splits[split]; s != nil {
-			fmt.Fprintf(&b, "%s:\n", split)
-			write("  ", s.fields()...)
+			fmt.Fprintf(&b, "%s:\n  %s\n", split, strings.Join(formatKeys(s.fields(), quoteYAML), "\n  "))
 		}
 	}
-	write("", yamlKey{"classes", &d.Classes}, yamlKey{"filter", &d.Filter}, yamlKey{"ignore", &d.Ignore})
+	for _, line := range formatKeys(d.topLevelFields(), quoteYAML) {
+		fmt.Fprintln(&b, line)
+	}
 	return b.String()
+}
+
+// FormatLine is like String, in one line.
+func (d Description) FormatLine() string {
+	var pairs []string
+	for _, split := range naming.SplitNames() {
+		if s := d.Splits[split]; s != nil {
+			pairs = append(pairs, fmt.Sprintf("%s: {%s}", split, strings.Join(formatKeys(s.fields(), quoteForShell), ", ")))
+		}
+	}
+	return "{" + strings.Join(append(pairs, formatKeys(d.topLevelFields(), quoteForShell)...), ", ") + "}"
+}
+
+func (d *Description) topLevelFields() []yamlKey {
+	return []yamlKey{{"classes", &d.Classes}, {"filter", &d.Filter}, {"ignore", &d.Ignore}, {"join", &d.Join}}
+}
+
+// formatKeys returns "key: value" for each of the fields that is set.
+func formatKeys(fields []yamlKey, quote func(string) string) (pairs []string) {
+	for _, f := range fields {
+		if text := f.text(quote); text != "" {
+			pairs = append(pairs, f.key+": "+text)
+		}
+	}
+	return pairs
 }
 
 // Primary returns the source whose labels define the classes: that of the training split, or else

@@ -5,28 +5,6 @@ import (
 	"mp/internal/fraction"
 )
 
-// Mode selects how strictly a dataset is read.
-type Mode uint8
-
-const (
-	// Checked asks about every field that the description leaves unexplained.
-	Checked Mode = iota
-	// Recorded repeats the reading of an existing run, so its findings are notes instead of questions.
-	Recorded
-	// Legacy is like Recorded, without the rules that read a dataset differently than the versions
-	// before the check did; see Root.DiffersFromLegacy.
-	Legacy
-)
-
-// RecordedMode returns the mode that repeats the reading of a run, which has recorded whether its
-// dataset's DiffersFromLegacy was true.
-func RecordedMode(differsFromLegacy bool) Mode {
-	if differsFromLegacy {
-		return Recorded
-	}
-	return Legacy
-}
-
 // Options control how a dataset is opened. The zero value is the default.
 type Options struct {
 	Choices // flags that override how labels and splits are found
@@ -35,8 +13,12 @@ type Options struct {
 	ValSplit string
 	Progress func(done, total int64) // bytes of an archive that is being unpacked; may be nil
 	ReadOnly bool                    // write nothing; an archive that is not unpacked yet gives archive.ErrNotUnpacked
-	Mode     Mode
-	Without  Revisions // those that must not apply
+
+	// PrefersTest validates on a labelled test split despite ValSplit, which a job always has.
+	PrefersTest bool
+	Legacy      Legacy
+	IsRecorded  bool   // the reading is that of an existing run, so the findings of the check are notes
+	Description string // if set, it replaces the dataset's dataset.yaml
 
 	// IsModelClass is set if a model is evaluated on the dataset, which then need not be fit for training.
 	IsModelClass func(name string) bool
@@ -57,7 +39,6 @@ type Options struct {
 	SpoolBytes int64 // see container.Options
 
 	Unpacked   bool // the folder's content comes from archives
-	IsTrial    bool // the choices include a suggestion that the user has not chosen yet
 	IsEmbedded bool // the dataset provides the validation images of another
 }
 
@@ -76,13 +57,19 @@ func (o Options) ValFraction() (float64, error) {
 	return value, nil
 }
 
-// Withheld returns the revisions that must not apply. A job always has a ValSplit, so it adds
-// ReservedTest to Without if that is the default.
-func (o Options) Withheld() Revisions {
-	if o.ValSplit == "" {
-		return o.Without | ReservedTest
+// ReservesTest reports whether training images are held out although there is a labelled test split.
+func (o Options) ReservesTest() bool { return o.ValSplit != "" && !o.PrefersTest }
+
+// WithDescription returns o for reading a dataset as a complete description specifies. That includes the effect of all
+// flags, except for one that has no key.
+func (o Options) WithDescription(text string) Options {
+	holdsOut := o.ValData == None
+	o.Choices = Choices{}
+	if holdsOut {
+		o.ValData = None
 	}
-	return o.Without
+	o.Description = text
+	return o
 }
 
 // DefaultValFraction is the fraction of each class that is held out if a dataset has no validation

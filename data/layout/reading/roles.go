@@ -39,7 +39,6 @@ const (
 	SplitsInClassesRule = "splits-in-classes"
 	NestedDatasetRule   = "nested-dataset"
 	FalseClassRule      = "folder-is-no-class"
-	OnlyColumnRule      = "only-column"
 	SameAsLabelRule     = "same-as-label"
 	SameAsSplitRule     = "same-as-split"
 	UnusedRule          = "unused"

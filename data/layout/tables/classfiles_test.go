@@ -29,20 +29,17 @@ func writeExport(t *testing.T, dir, folder, classes string, labels ...string) {
 func TestValidationNumbersReferToTheirOwnClassFile(t *testing.T) {
 	for name, c := range map[string]struct {
 		classes string
-		without reading.Revisions
 		want    string
 	}{
 		"another order": {classes: "frog\ndog\ncat\n", want: "frog"},
 		"fewer classes": {classes: "Dog\nFrog\n", want: "dog"},
-		"a translation": {classes: "Katze\nHund\nFrosch\n", want: "cat"},
 		"no file":       {want: "cat"},
-		"released run":  {classes: "frog\ndog\ncat\n", without: reading.LatestRevisions, want: "cat"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			writeExport(t, dir, "train", "cat\ndog\nfrog\n", "0", "1", "2")
 			writeExport(t, dir, "val", c.classes, "0", "1")
-			r, err := layout.Open(t.Context(), dir, reading.Options{Without: c.without})
+			r, err := layout.Open(t.Context(), dir, reading.Options{})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -56,20 +53,14 @@ func TestValidationClassThatTrainingLacksIsRefused(t *testing.T) {
 	writeExport(t, dir, "train", "cat\ndog\nfrog\n", "0", "1", "2")
 	writeExport(t, dir, "val", "cat\nowl\n", "0", "1")
 	_, err := layout.Open(t.Context(), dir, reading.Options{})
-	datatest.WantError(t, err, "is owl in val/classes.txt", "train/classes.txt has no such class")
+	datatest.WantError(t, err, "owl")
 }
 
-func TestTitleOfClassFile(t *testing.T) {
-	for title, want := range map[string]string{"Animal": "classes 3", "Pet": "if its first line, Pet, is a column title"} {
-		t.Run(title, func(t *testing.T) {
-			dir := t.TempDir()
-			writeExport(t, dir, "images", title+"\ncat\ndog\nfrog\n", "0", "1", "2")
-			summary := strings.Join(layouttest.MustOpen(t, dir, "none").Summary(), " ")
-			if !strings.Contains(strings.Join(strings.Fields(summary), " "), want) {
-				t.Errorf("got %q, want it to contain %q", summary, want)
-			}
-		})
-	}
+func TestClassFileWithASpareLineIsAQuestion(t *testing.T) {
+	dir := t.TempDir()
+	writeExport(t, dir, "images", "Pet\ncat\ndog\nfrog\n", "0", "1", "2")
+	_, err := layout.Open(t.Context(), dir, reading.Options{})
+	datatest.WantError(t, err, "it has 4 names", "classes: images/classes.txt")
 }
 
 func TestMarkersOfMissingLabelsAreAQuestion(t *testing.T) {
@@ -99,17 +90,9 @@ func TestJSONOfPandas(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := layouttest.WriteEmptyFiles(t, "a.png", "b.png", "c.png")
 			datatest.WriteFile(t, dir, "labels.json", []byte(text))
-			layouttest.WantStrings(t, "labels", openLabels(t, dir, reading.Options{}), "cat: a.png", "dog: b.png")
+			layouttest.WantStrings(t, "labels", openLabels(t, dir, reading.Options{Choices: reading.Choices{Labels: "labels.json"}}), "cat: a.png", "dog: b.png")
 		})
 	}
-}
-
-func TestTablesOfDifferentImagesMayBeMerged(t *testing.T) {
-	dir := layouttest.WriteEmptyFiles(t, "a.png", "b.png", "c.png", "d.png")
-	datatest.WriteFile(t, dir, "week0.csv", []byte("image,label\na.png,cat\nb.png,dog\n"))
-	datatest.WriteFile(t, dir, "week1.csv", []byte("image,label\nc.png,cat\nd.png,dog\n"))
-	_, err := layout.Open(t.Context(), dir, reading.Options{})
-	datatest.WantError(t, err, "merge their rows into one file")
 }
 
 func TestClassNamesThatDifferInCaseKeepTheirImages(t *testing.T) {
@@ -134,14 +117,6 @@ val: {images: val, labels: val/labels.csv}
 	layouttest.WantStrings(t, "images", got, "cat: val/val_0.png", "dog: val/val_1.png")
 }
 
-func TestValidationCountsFromOneLikeTraining(t *testing.T) {
-	dir := t.TempDir()
-	writeExport(t, dir, "train", "cat\ndog\nfrog\n", "1", "2", "3")
-	writeExport(t, dir, "val", "frog\ndog\ncat\n", "1", "2")
-	got := layouttest.LabeledNames(t, layouttest.MustOpen(t, dir, ""), data.Val)
-	layouttest.WantStrings(t, "images", got, "frog: val/val_0.png", "dog: val/val_1.png")
-}
-
 func TestDecorationsOfClassNamesAreRemoved(t *testing.T) {
 	dir := t.TempDir()
 	writeExport(t, dir, "images", "0 - cat\n1 - dog\n", "0", "1")
@@ -155,17 +130,15 @@ func TestDecorationsOfClassNamesAreRemoved(t *testing.T) {
 func TestRepeatedClassNameGetsItsIndex(t *testing.T) {
 	for name, c := range map[string]struct {
 		classes string
-		without reading.Revisions
 		want    string
 	}{
-		"lines":        {classes: "healthy\nsick\nsick\n", want: "sick (2)"},
-		"numbered":     {classes: "2,sick\n1,sick\n0,healthy\n", want: "sick (2)"},
-		"released run": {classes: "healthy\nsick\nsick\n", without: reading.LatestRevisions, want: "sick"},
+		"lines":    {classes: "healthy\nsick\nsick\n", want: "sick (2)"},
+		"numbered": {classes: "2,sick\n1,sick\n0,healthy\n", want: "sick (2)"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			writeExport(t, dir, "images", c.classes, "0", "1", "2")
-			layouttest.WantStrings(t, "labels", openLabels(t, dir, reading.Options{Without: c.without}),
+			layouttest.WantStrings(t, "labels", openLabels(t, dir, reading.Options{}),
 				"healthy: images/images_0.png", "sick: images/images_1.png", c.want+": images/images_2.png")
 		})
 	}
@@ -180,50 +153,26 @@ func TestRepeatedClassNameIsAWarning(t *testing.T) {
 	}
 }
 
-func TestUnusualClassFileOfALaterBatch(t *testing.T) {
-	const mapping = `{"frog": 1, "dog": 2, "cat": 3}`
-	type files map[string]string
-	for name, c := range map[string]struct {
-		files    files
-		options  reading.Options
-		want     string // the class of the label 1
-		question string
-	}{
-		"mapping":           {files: files{"class_to_idx.json": mapping}, want: "frog"},
-		"Darknet":           {files: files{"obj.names": "frog\ndog\ncat\n"}, want: "frog"},
-		"any numbered file": {files: files{"key.txt": "1 frog\n2 dog\n3 cat\n"}, question: "classes: key.txt"},
-		"mapping.txt":       {files: files{"mapping.txt": "1 frog\n2 dog\n3 cat\n"}, want: "frog"},
-		"YOLO":              {files: files{"data.yaml": "path: ../set\nnc: 4\nnames: [other, frog, dog, 'cat'] # classes\n"}, want: "frog"},
-		"YOLO from 0":       {files: files{"data.yaml": "nc: 3\nnames:\n- frog\n- dog\n- cat\n"}, question: "--ignore data.yaml"},
-		"numbered YOLO":     {files: files{"data.yaml": "train: images\nval: images\nnc: 4\nnames:\n  0: other\n  1: frog\n  2: dog\n  3: cat\n"}, want: "frog"},
-		"old and new IDs":   {files: files{"mapping.csv": "old,new,name\n1,2,frog\n2,3,dog\n3,1,cat\n"}, question: "--ignore mapping.csv"},
-		"another mapping":   {files: files{"mapping.txt": "1 north\n2 south\n3 west\n"}, want: "cat"},
-		"numbered counts":   {files: files{"errors.json": mapping}, question: "--ignore errors.json"},
-		"metrics":           {files: files{"results.csv": ",class,f1\n1,frog,0.9\n2,dog,0.8\n3,cat,0.7\n"}, want: "cat"},
-		"counts":            {files: files{"class_counts.csv": "name,count\nfrog,9\ndog,8\ncat,7\n"}, want: "cat"},
-		"notes":             {files: files{"notes.txt": "The frog and the dog are blurred.\n"}, want: "cat"},
-		"the same order":    {files: files{"seen.txt": "cat\ndog\nfrog\n"}, want: "cat"},
-		"a plain list":      {files: files{"seen.txt": "frog\ndog\ncat\n"}, question: "--ignore seen.txt"},
-		"a translation":     {files: files{"obj.names": "Frosch\nHund\nKatze\n"}, question: "--ignore obj.names"},
-		"two files":         {files: files{"class_to_idx.json": mapping, "obj.names": "dog\ncat\nfrog\n"}, question: "name the numeric labels differently"},
-		"ignored":           {files: files{"seen.txt": "frog\ndog\ncat\n"}, options: reading.Options{Choices: reading.Choices{Ignore: "seen.txt"}}, want: "cat"},
-		"released run":      {files: files{"class_to_idx.json": mapping}, options: reading.Options{Without: reading.LatestRevisions}, want: "cat"},
-		"recorded run":      {files: files{"seen.txt": "frog\ndog\ncat\n"}, options: reading.Options{Mode: reading.Recorded}, want: "cat"},
+func TestUnusualClassFileOfALaterBatchMustBeDeclared(t *testing.T) {
+	for file, text := range map[string]string{
+		"class_to_idx.json": `{"frog": 1, "dog": 2, "cat": 3}`,
+		"obj.names":         "frog\ndog\ncat\n",
+		"meta/key.txt":      "1 frog\n2 dog\n3 cat\n",
+		"data.yaml":         "path: ../set\nnc: 4\nnames: [other, frog, dog, 'cat'] # classes\n",
 	} {
-		t.Run(name, func(t *testing.T) {
+		t.Run(file, func(t *testing.T) {
 			dir := t.TempDir()
 			writeExport(t, dir, "images", "", "1", "2", "3")
-			for file, text := range c.files {
-				datatest.WriteFile(t, dir, file, []byte(text))
-			}
+			datatest.WriteFile(t, dir, file, []byte(text))
 
-			c.options.ClassOfNumber = map[int]string{1: "cat", 2: "dog", 3: "frog"}
-			if c.question != "" {
-				_, err := layout.Open(t.Context(), dir, c.options)
-				datatest.WantError(t, err, c.question)
-				return
-			}
-			layouttest.WantStrings(t, "first image", openLabels(t, dir, c.options)[:1], c.want+": images/images_0.png")
+			o := reading.Options{ClassOfNumber: map[int]string{1: "cat", 2: "dog", 3: "frog"}}
+			_, err := layout.Open(t.Context(), dir, o)
+			datatest.WantError(t, err, "classes: "+file, "--ignore "+file)
+
+			o.Description = "classes: " + file
+			layouttest.WantStrings(t, "declared", openLabels(t, dir, o)[:1], "frog: images/images_0.png")
+			o.Description = "ignore: " + file
+			layouttest.WantStrings(t, "ignored", openLabels(t, dir, o)[:1], "cat: images/images_0.png")
 		})
 	}
 }
@@ -240,8 +189,8 @@ func TestUnusualClassFileOfValidation(t *testing.T) {
 			}
 			writeExport(t, dir, "val", "", "0", "1")
 			datatest.WriteFile(t, dir, "val/id2label.json", []byte(`{"0": "frog", "1": "dog", "2": "cat"}`))
-			got := layouttest.LabeledNames(t, layouttest.MustOpen(t, dir, ""), data.Val)
-			layouttest.WantStrings(t, "images", got, "frog: val/val_0.png", "dog: val/val_1.png")
+			_, err := layout.Open(t.Context(), dir, reading.Options{})
+			datatest.WantError(t, err, "val/id2label.json")
 		})
 	}
 }
@@ -266,17 +215,6 @@ func TestValDataMayBeAnExportOfSeveralSplits(t *testing.T) {
 			layouttest.WantStrings(t, "images", got, "frog: v.png", "dog: w.png")
 		})
 	}
-}
-
-func TestUnusualClassFileOfBothSplitsRenumbersNeither(t *testing.T) {
-	dir := t.TempDir()
-	writeExport(t, dir, "train", "cat\ndog\n", "0", "1")
-	writeExport(t, dir, "val", "", "0", "1")
-	for _, name := range []string{"train/old.names", "val/old.names"} {
-		datatest.WriteFile(t, dir, name, []byte("dog\ncat\n"))
-	}
-	got := layouttest.LabeledNames(t, layouttest.MustOpen(t, dir, ""), data.Val)
-	layouttest.WantStrings(t, "images", got, "cat: val/val_0.png", "dog: val/val_1.png")
 }
 
 func TestLaterBatchKeepsTheDistinctNameOfARepeatedClass(t *testing.T) {
@@ -308,25 +246,22 @@ func TestValDataNamesItsOwnNumbers(t *testing.T) {
 		},
 	}
 	for name, c := range map[string]struct {
-		files       map[string]string
-		valData     string
-		without     reading.Revisions
-		want        string
-		wantWarning string
+		files   map[string]string
+		valData string
+		want    string // empty: an error
 	}{
 		"class file":    {files: map[string]string{"classes.txt": "frog\ndog\ncat\n"}, want: "frog"},
 		"as advised":    {files: map[string]string{"classes.csv": table}, want: "frog"},
-		"unusual name":  {files: map[string]string{"class_to_idx.json": `{"frog": 0, "dog": 1, "cat": 2}`}, want: "frog"},
+		"unusual name":  {files: map[string]string{"class_to_idx.json": `{"frog": 0, "dog": 1, "cat": 2}`}},
 		"list":          {files: map[string]string{"dataset.yaml": "classes: [frog, dog, cat]\n"}, want: "frog"},
 		"named file":    {files: map[string]string{"dataset.yaml": "classes: meta/a.csv\n", "meta/a.csv": table}, want: "frog"},
 		"no classes":    {files: map[string]string{"dataset.yaml": described, "classes.txt": "frog\ndog\ncat\n"}, want: "frog"},
-		"unread file":   {files: map[string]string{"dataset.yaml": described, "a.csv": table}, want: "cat", wantWarning: "a.csv may name them differently"},
-		"subfolder":     {files: map[string]string{"meta/a.csv": table}, want: "cat", wantWarning: "meta/a.csv may name them differently"},
+		"unread file":   {files: map[string]string{"dataset.yaml": described, "a.csv": table}},
+		"subfolder":     {files: map[string]string{"meta/a.csv": table}},
 		"unrelated":     {files: map[string]string{"requirements.txt": "torch\n", "README.txt": "Week 2.\n"}, want: "cat"},
 		"same names":    {files: map[string]string{"classes.txt": "cat\ndog\nfrog\n", "notes.txt": "Week 2.\n"}, want: "cat"},
-		"only a table":  {files: map[string]string{"dataset.yaml": "classes: [frog, dog, cat]\n"}, valData: "labels.csv", want: "cat", wantWarning: "dataset.yaml may name"},
-		"released run":  {files: map[string]string{"dataset.yaml": "classes: [frog, dog, cat]\n"}, without: reading.LatestRevisions, want: "cat", wantWarning: "dataset.yaml may name"},
-		"for detection": {files: map[string]string{"dataset.yaml": "nc: 3\nnames: [frog, dog, cat]\n"}, want: "cat", wantWarning: "dataset.yaml may name"},
+		"only a table":  {files: map[string]string{"dataset.yaml": "classes: [frog, dog, cat]\n"}, valData: "labels.csv"},
+		"for detection": {files: map[string]string{"dataset.yaml": "nc: 3\nnames: [frog, dog, cat]\n"}},
 	} {
 		for training, writeTraining := range trainings {
 			t.Run(name+", training with "+training, func(t *testing.T) {
@@ -338,7 +273,12 @@ func TestValDataNamesItsOwnNumbers(t *testing.T) {
 				}
 
 				choices := reading.Choices{ValData: filepath.Join(dir, "later", c.valData)}
-				r, err := layout.Open(t.Context(), filepath.Join(dir, "train"), reading.Options{Choices: choices, Without: c.without})
+				r, err := layout.Open(t.Context(), filepath.Join(dir, "train"), reading.Options{Choices: choices})
+				// Nothing names the numbers of class folders.
+				if c.want == "" || c.want == "cat" && training == "folders" && c.files["classes.txt"] == "" {
+					datatest.WantError(t, err, "classes.csv")
+					return
+				}
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -348,10 +288,6 @@ func TestValDataNamesItsOwnNumbers(t *testing.T) {
 				}
 				if got := r.Classes()[entries[0].Label]; got != c.want {
 					t.Errorf("got the label %s, want %s", got, c.want)
-				}
-				warnings := strings.Join(r.ListWarnings(reading.Options{}), "\n")
-				if !strings.Contains(warnings, c.wantWarning) || c.wantWarning == "" && warnings != "" {
-					t.Errorf("got the warnings %q, want %q", warnings, c.wantWarning)
 				}
 			})
 		}
@@ -364,7 +300,7 @@ func TestAdviceForValDataLeavesTheTrainingLabels(t *testing.T) {
 	writeExport(t, dir, "later", "", "0", "1", "2")
 	datatest.WriteFile(t, dir, "later/species.csv", []byte("id,name\n0,frog\n1,dog\n2,cat\n"))
 	_, err := layout.Open(t.Context(), filepath.Join(dir, "train"), reading.Options{Choices: reading.Choices{ValData: filepath.Join(dir, "later")}})
-	datatest.WantError(t, err, "so that 0 is frog", "rename it to classes.csv")
+	datatest.WantError(t, err, "species.csv may name the numeric labels", "save it there as classes.txt or classes.csv")
 }
 
 func TestDescriptionsThatEmbedEachOtherAreRefused(t *testing.T) {
@@ -379,7 +315,7 @@ func TestDescriptionsThatEmbedEachOtherAreRefused(t *testing.T) {
 }
 
 func TestValidationNumbersAreNamedForATableOfNames(t *testing.T) {
-	for file, text := range map[string]string{"classes.txt": "frog\ndog\ncat\n", "class_to_idx.json": `{"frog": 0, "dog": 1, "cat": 2}`} {
+	for file, text := range map[string]string{"classes.txt": "frog\ndog\ncat\n", "classes.csv": "2,cat\n1,dog\n0,frog\n"} {
 		dir := t.TempDir()
 		writeExport(t, dir, "train", "", "cat", "dog", "frog")
 		writeExport(t, dir, "val", "", "0", "2")
@@ -413,7 +349,9 @@ func TestDescribedValDataInsideTheDatasetIsNotTrainedOn(t *testing.T) {
 				t.Fatal(err)
 			}
 			layouttest.WantStrings(t, "training images", layouttest.LabeledNames(t, r, data.Train), "cat: cat/a.png", "dog: dog/a.png")
-			layouttest.WantStrings(t, "skipped", r.Skipped())
+			if skipped := strings.Join(r.Skipped(), "; "); strings.Contains(skipped, "image") {
+				t.Errorf("skipped %s", skipped)
+			}
 		})
 	}
 }
@@ -423,7 +361,7 @@ func TestListOfNamesThatMayCountFromOneAsksForAFile(t *testing.T) {
 	writeExport(t, dir, "train", "", "1", "2")
 	datatest.WriteFile(t, dir, "train/dataset.yaml", []byte("classes: [cat, dog, frog]\n"))
 	_, err := layout.Open(t.Context(), filepath.Join(dir, "train"), reading.Options{})
-	datatest.WantError(t, err, "may count from 0 or from 1", "set classes to that file")
+	datatest.WantError(t, err, "put each name's number before it")
 }
 
 func TestValidationNumbersWithoutZeroNeedAClassFile(t *testing.T) {

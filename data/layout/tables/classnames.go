@@ -1,6 +1,7 @@
 package tables
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"path"
@@ -10,13 +11,11 @@ import (
 	"github.com/goccy/go-yaml"
 
 	"mp/data/layout/naming"
-	"mp/internal/badinput"
 	"mp/internal/plain"
 	"mp/internal/textfile"
 )
 
-// ErrFirstNumber is wrapped by the error of NumberLines if the names may count from 0 or from 1.
-var ErrFirstNumber = badinput.New("put each name's number before it")
+// This file reads files of class names.
 
 // IsNameTitle reports whether a cell is a typical column title in a file of class names.
 func IsNameTitle(text string) bool {
@@ -29,84 +28,85 @@ func IsNameTitle(text string) bool {
 	return len(all) > 0 && !hasOtherWord && !strings.ContainsAny(text, "0123456789")
 }
 
-// ParseClassNames reads t as a file of class names for the numeric labels. It has one name per
-// line, either in order or with its number, or is YOLO's description of a dataset.
-func (t *Table) ParseClassNames(labels []int) (map[int]string, error) {
-	if named := t.ParseYOLONames(); named != nil && t.ResolvesColumns() {
-		if i := slices.IndexFunc(labels, func(n int) bool { return named[n] == "" }); i >= 0 {
-			return nil, fmt.Errorf("it has no name for the label %d", labels[i])
-		}
-		return named, nil
+// ClassList is the content of a file of class names: Numbered, Lines, or both if it can be read either way.
+type ClassList struct {
+	Numbered map[int]string
+	Lines    []string
+}
+
+// ParseClassList reads t as a file of class names. It has one name per line, either in order or with its number, or is
+// JSON, or YOLO's description of a dataset.
+func (t *Table) ParseClassList() (ClassList, error) {
+	if named := t.parseYOLONames(); named != nil {
+		return ClassList{Numbered: named}, nil
 	}
 
 	delimiters := []string{"\t", ";", ",", "|", ":", "=", textfile.FirstSpace, textfile.LastSpace, textfile.Lines}
-	if t.Delimiter != "" {
-		delimiters = []string{t.Delimiter}
+	if t.Delimiter == "json" {
+		delimiters = []string{"json"}
 	}
-
-	var names []string
+	var list ClassList
 	for _, t.Delimiter = range delimiters {
-		var rows [][]string
-		var lines []int
-		err := t.ForEachRow(func(line int, cells []string) error {
-			if len(rows) > 2*naming.MaxClasses {
-				return fmt.Errorf("more than %d classes", naming.MaxClasses)
-			}
-			if !strings.HasPrefix(cells[0]+" ", "# ") && !strings.HasPrefix(cells[0], "sep=") {
-				rows = append(rows, slices.Clone(cells))
-				lines = append(lines, line)
-			}
-			return nil
-		})
+		header, rows, err := t.readClassRows()
 		if err != nil && len(t.Delimiter) > 1 {
-			return nil, err
+			return list, err
 		}
 		if err != nil || len(rows) == 0 {
 			continue
 		}
 
-		header := t.Header
-		h := slices.IndexFunc(rows[:min(len(rows), 4)], func(row []string) bool { return slices.ContainsFunc(row, IsNameTitle) })
-		if h >= 0 && header == nil {
-			hasNumber := slices.ContainsFunc(rows[h], func(c string) bool {
-				_, ok := textfile.ParseIndex(c)
-				return ok
-			})
-			mayBeHeader := h == 0 || len(t.Delimiter) == 1 && len(rows[h]) > 1
-			hasSpareRow := len(rows) > slices.Max(labels)+1-min(1, slices.Min(labels))
-			if !hasNumber && mayBeHeader && hasSpareRow {
-				header = rows[h]
-				rows = rows[h+1:]
-				lines = lines[h+1:]
+		named, err := t.parseNumberedNames(header, rows)
+		if t.isSpaced() && len(named) > 0 && named[0] == "" && named[len(rows)] == "" {
+			if err == nil { // the numbers may also be part of the names, as in "50 cent"
+				list.Numbered = named
 			}
+		} else if named != nil || err != nil {
+			return ClassList{Numbered: named}, err
 		}
-
-		if named, err := t.parseNumberedNames(header, rows, lines, labels); named != nil || err != nil {
-			return named, err
-		}
-
-		// Without numbers, a delimiter counts only under a header, in a single line, or if it is a tab.
-		splitsAtSpace := len(t.Delimiter) > 1 && t.Delimiter != textfile.Lines && t.Delimiter != "json"
-		if names != nil || splitsAtSpace {
-			continue
-		}
-		hasColumns := len(header) > 1 || t.Delimiter == "\t" && len(rows[0]) > 1
-		t.hasTitleRow = header != nil
+		isWholeLine := t.Delimiter == textfile.Lines || t.Delimiter == "json"
+		hasColumns := len(t.Delimiter) == 1 && len(header) > 1 || t.Delimiter == "\t" && len(rows[0]) > 1
 		switch {
-		case len(rows) == 1 && len(rows[0]) > 1:
-			names = rows[0]
-		case hasColumns || len(t.Delimiter) > 1:
+		case list.Lines != nil:
+		case len(rows) == 1 && len(rows[0]) > 1 && len(t.Delimiter) == 1:
+			list.Lines = rows[0]
+		case isWholeLine || hasColumns:
 			for _, row := range rows {
-				names = append(names, strings.TrimRight(CellAt(row, nameColumn(header, row, -1)), ",;"))
+				list.Lines = append(list.Lines, strings.TrimRight(CellAt(row, findNameColumn(header, row, -1)), ",;"))
 			}
 		}
 	}
-
-	return NumberLines(t.dropTitle(names, labels), labels)
+	if list.Lines == nil {
+		return list, errors.New("it has no names")
+	}
+	return list, nil
 }
 
-// ParseYOLONames returns the key `names` of a YAML file, which is a list that counts from 0 or a mapping, or else nil.
-func (t *Table) ParseYOLONames() map[int]string {
+// readClassRows returns the rows below any comments, and the header if the first of them has only titles.
+func (t *Table) readClassRows() (header []string, rows [][]string, err error) {
+	err = t.ForEachRow(func(_ int, cells []string) error {
+		if len(rows) > 2*naming.MaxClasses {
+			return fmt.Errorf("more than %d classes", naming.MaxClasses)
+		}
+		if !strings.HasPrefix(cells[0]+" ", "# ") && !strings.HasPrefix(cells[0], "sep=") {
+			rows = append(rows, slices.Clone(cells))
+		}
+		return nil
+	})
+	if t.Delimiter == "json" || len(rows) < 2 {
+		return t.Header, rows, err
+	}
+
+	hasNumber := func(row []string) bool { return slices.ContainsFunc(row, naming.IsDigits) }
+	isAboveNumbers := len(t.Delimiter) == 1 && len(rows[0]) > 1 && hasNumber(rows[1])
+	isTitled := slices.ContainsFunc(rows[0], IsNameTitle) && !slices.ContainsFunc(rows[1], IsNameTitle)
+	if !hasNumber(rows[0]) && (isAboveNumbers || isTitled) {
+		return rows[0], rows[1:], err
+	}
+	return nil, rows, err
+}
+
+// parseYOLONames returns the key `names` of a YAML file, which is a list that counts from 0 or a mapping, or else nil.
+func (t *Table) parseYOLONames() map[int]string {
 	if !slices.Contains([]string{".yaml", ".yml"}, strings.ToLower(path.Ext(t.Name))) {
 		return nil
 	}
@@ -122,158 +122,87 @@ func (t *Table) ParseYOLONames() map[int]string {
 	return nil
 }
 
-// dropTitle removes the first of a column's names if it is spare and is certainly a title. If it only may be
-// one, it sets t.DoubtfulTitle.
-func (t *Table) dropTitle(names []string, labels []int) []string {
-	used := slices.Max(labels) + 1 - min(1, slices.Min(labels))
-	if len(names) <= used || t.hasTitleRow {
-		return names
+// findNameColumn returns the first column of a row that is no number and is titled as a name, or else the first that is no number.
+func findNameColumn(header, row []string, number int) int {
+	first := -1
+	for i, cell := range row {
+		if i == number || cell == "" || naming.IsDigits(cell) && len(row) > 2 {
+			continue
+		}
+		if naming.HasWord(CellAt(header, i), "name", "classname") {
+			return i
+		}
+		if first < 0 {
+			first = i
+		}
 	}
-
-	title := naming.NormalizeTitle(names[0])
-	isSeriesTitle := names[0] == "0" && !slices.ContainsFunc(names[1:], naming.IsDigits) // pandas' default
-	isLabelTitle := title == naming.NormalizeTitle(t.LabelTitle) || slices.Contains(LabelTitles(), title)
-	mayBeClass := slices.Contains([]string{"", "target", "y"}, title)
-	if (isSeriesTitle || isLabelTitle && !mayBeClass) && t.ResolvesColumns() {
-		return names[1:]
-	}
-
-	if len(names) == used+1 {
-		t.DoubtfulTitle = names[0]
-	}
-	return names
+	return first
 }
 
-// nameColumn returns the column of row that holds the class name, other than the column number. It
-// prefers non-numeric cells, then columns titled as names, then earlier columns.
-func nameColumn(header, row []string, number int) int {
-	best := -1
-	bestScore := 0
-	for i, c := range row {
-		score := 1
-		if _, isNumber := textfile.ParseIndex(c); !isNumber {
-			score += 4
-		}
-		if title := CellAt(header, i); naming.HasWord(title, "name", "classname") {
-			score += 2
-		} else if IsNameTitle(title) {
-			score++
-		}
-		if i != number && c != "" && score > bestScore {
-			best = i
-			bestScore = score
-		}
-	}
-	return best
+func (t *Table) isSpaced() bool {
+	return t.Delimiter == textfile.FirstSpace || t.Delimiter == textfile.LastSpace
 }
 
-// parseNumberedNames reads rows that have a number and a name. It returns nil if the numbers are
-// part of the names, as in "stage 1" or "50 cent".
-func (t *Table) parseNumberedNames(header []string, rows [][]string, lines, labels []int) (named map[int]string, failure error) {
-	spaced := t.Delimiter == textfile.FirstSpace || t.Delimiter == textfile.LastSpace
-	for pass := range 3 { // titled columns first, and row numbers last
-		for number := 0; len(rows) > 0 && number < min(len(rows[len(rows)-1]), MaxColumns); number++ {
-			rank := 1
-			if title := CellAt(header, number); IsNameTitle(title) {
-				rank = 0
-			} else if title == "" && len(header) > 2 {
-				rank = 2
-			}
-			isAtWrongEnd := spaced && (number == 0) != (t.Delimiter == textfile.FirstSpace)
-			if rank != pass || isAtWrongEnd {
-				continue
-			}
+// parseNumberedNames reads rows that each have a distinct number and a name. It returns nil if there is no such column,
+// or if the numbers are part of the names, as in "stage 1" and "stage 2".
+func (t *Table) parseNumberedNames(header []string, rows [][]string) (found map[int]string, _ error) {
+	isSpaced := t.isSpaced()
+	for number := range min(len(rows[0]), MaxColumns) {
+		isAtWrongEnd := isSpaced && (number == 0) != (t.Delimiter == textfile.FirstSpace)
+		isRowNumber := len(header) > 2 && indexTitle.MatchString(naming.NormalizeTitle(CellAt(header, number)))
+		if isAtWrongEnd || isRowNumber && CellAt(header, number) == "" {
+			continue
+		}
 
-			found := map[int]string{}
-			distinct := map[string]bool{}
-			bad := -1
-			for i, row := range rows {
-				n, ok := textfile.ParseIndex(strings.TrimRight(strings.TrimLeft(CellAt(row, number), "{"), ".)"))
-				name := CellAt(row, nameColumn(header, row, number))
-				if rest, hasDash := strings.CutPrefix(name, "- "); hasDash && spaced && t.ResolvesColumns() { // as in "0 - cat"
-					name = rest
-				}
-				isHeaderlessCSV := t.Delimiter == "," && header == nil && number == 0
-				hasOtherWidth := func(other []string) bool { return len(other) != len(row) }
-				if isHeaderlessCSV && slices.ContainsFunc(rows[:min(len(rows), SniffRows)], hasOtherWidth) {
-					name = strings.Join(row[1:], ", ") // unquoted commas
-				}
-				mayBeHeader := i == 0 && !ok && header == nil
-				isInShortTable := len(row) > 1 && !spaced && len(rows) < 3
-				if _, isDuplicate := found[n]; ok && !isDuplicate && name != "" {
-					found[n] = strings.Trim(name, `'",}`)
-					distinct[name] = true
-				} else if bad < 0 && (!mayBeHeader || isInShortTable) {
-					bad = i
-				}
-			}
-
-			if 2*len(found) <= len(rows) {
-				continue
-			}
-
-			all := slices.Sorted(maps.Keys(found))
-			consecutive := all[0] <= 1 && all[len(all)-1]-all[0] < len(rows)
-			isComplete := consecutive && bad < 0 && len(found) == len(rows)
-			repeatsNames := 10*len(distinct) < 9*len(found)
-			isPlainList := isComplete && !spaced && 2*len(distinct) > len(found)
-			if repeatsNames && !(isPlainList && t.ResolvesColumns()) {
-				continue
-			}
-
-			labelsAreZeroBased := slices.Min(labels) == 0 && slices.Max(labels) < len(found)
-			if isComplete && all[0] == 1 && labelsAreZeroBased { // only the file counts from 1
-				shifted := map[int]string{}
-				for n, name := range found {
-					shifted[n-1] = name
-				}
-				found = shifted
-			}
-
-			unnamed := slices.IndexFunc(labels, func(n int) bool { return found[n] == "" })
-			if failure != nil {
-				continue
-			}
-			numbersAreIndices := consecutive || !spaced || slices.Max(labels) > len(rows)
-			if bad < 0 && unnamed < 0 && numbersAreIndices {
-				return found, nil
-			}
-
-			hasFewTrailingNumbers := number > 0 && len(rows) < 5
-			hasUnnumberedFirstRow := len(found) < len(rows) && bad < 0
-			numbersMayBeNames := !consecutive || hasFewTrailingNumbers || hasUnnumberedFirstRow
-			if spaced && numbersMayBeNames {
-				continue
-			}
-
-			switch {
-			case bad >= 0:
-				failure = fmt.Errorf("line %d: expected a class number that is not yet used, and a name: %.80q", lines[bad], rows[bad])
-			case consecutive || header != nil:
-				failure = fmt.Errorf("it has no name for the label %d", labels[unnamed])
+		named := map[int]string{}
+		distinct := map[string]bool{}
+		for _, row := range rows {
+			n, isNumber := textfile.ParseIndex(strings.TrimRight(strings.TrimLeft(CellAt(row, number), "{"), ".)"))
+			name := strings.Trim(strings.TrimPrefix(CellAt(row, findNameColumn(header, row, number)), "- "), `'",}`)
+			if isNumber && name != "" {
+				named[n] = name
+				distinct[name] = true
 			}
 		}
+
+		switch {
+		case 2*len(named) <= len(rows), isSpaced && 2*len(distinct) <= len(named):
+		case len(named) < len(rows):
+			return named, errors.New("each line needs a name and a class number that is not yet used")
+		case found == nil:
+			found = named
+		case !maps.Equal(found, named) && slices.Min(slices.Collect(maps.Keys(named))) <= 1:
+			return nil, errors.New("several of its columns may be the class numbers; keep one")
+		}
 	}
-	return nil, failure
+	return found, nil
 }
 
-// NumberLines numbers names in order: from 1 if the labels run from 1 to their count, and else from 0.
-func NumberLines(names []string, labels []int) (map[int]string, error) {
+// NameNumbers returns the name of each number. Lines count from 0 if a label is 0, and from 1 if a label is their count.
+// Unless isDeclared is set, both ends must be labels, because a title would shift all names.
+func (l ClassList) NameNumbers(labels []int, isDeclared bool) (map[int]string, error) {
+	unnamed := slices.IndexFunc(labels, func(n int) bool { return l.Numbered[n] == "" })
+	if unnamed < 0 {
+		return l.Numbered, nil
+	}
+	if l.Lines == nil {
+		return nil, fmt.Errorf("it has no name for the label %d", labels[unnamed])
+	}
+
 	lowest := slices.Min(labels)
 	highest := slices.Max(labels)
-	first := 0
-	switch {
-	case lowest > 0 && highest == len(names):
-		first = 1
-	case highest >= len(names):
-		return nil, fmt.Errorf("it has %d names, but labels go up to %d", len(names), highest)
-	case lowest > 0 && !naming.HasWord(names[0], "background", "unknown", "none", "other", "unlabeled", "unlabelled"):
-		return nil, fmt.Errorf("labels run from %d to %d, so its %d names (%s) may count from 0 or from 1; %w",
-			lowest, highest, len(names), plain.JoinTruncated(names, 3), ErrFirstNumber)
+	first := min(lowest, 1)
+	spare := len(l.Lines) - (highest - first + 1)
+	if spare < 0 {
+		return nil, fmt.Errorf("it has %d names, but labels go up to %d", len(l.Lines), highest)
+	}
+	if spare > 0 && (first > 0 || !isDeclared) {
+		return nil, fmt.Errorf("labels run from %d to %d, but it has %d names (%s); put each name's number before it",
+			lowest, highest, len(l.Lines), plain.JoinTruncated(l.Lines, 3))
 	}
 
 	named := map[int]string{}
-	for i, name := range names {
+	for i, name := range l.Lines {
 		named[first+i] = name
 	}
 	return named, nil

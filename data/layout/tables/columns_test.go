@@ -51,6 +51,7 @@ func TestLabelTableFormats(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := layouttest.WriteEmptyFiles(t, "a beach.jpg", "café.png", "sub/3.JPG", "sub/not listed.jpg")
 			datatest.WriteFile(t, dir, "labels.csv", []byte(text))
+			datatest.WriteFile(t, dir, "dataset.yaml", []byte("labels: labels.csv\n"))
 			r := layouttest.MustOpen(t, dir, "none")
 			layouttest.WantStrings(t, "classes", r.Classes(), "cat", "dog")
 			layouttest.WantStrings(t, "training images", layouttest.LabeledNames(t, r, data.Train), "dog: a beach.jpg", "cat: café.png", "dog: sub/3.JPG")
@@ -90,11 +91,12 @@ func TestNumericLabels(t *testing.T) {
 		datatest.WriteFile(t, dir, "train.txt", []byte(text))
 		layouttest.WantStrings(t, text, layouttest.MustOpen(t, dir, "none").Classes(), want...)
 	}
-	dir := layouttest.WriteEmptyFiles(t, "images/1.jpg", "images/2.jpg", "images/3.jpg")
+	dir := layouttest.WriteEmptyFiles(t, "images/1.jpg", "images/3.jpg")
 	datatest.WriteFile(t, dir, "labels.csv", []byte("C:\\Users\\Anna\\Photos\\1.jpg,cat\nC:\\Users\\Anna\\Photos\\3.jpg,dog\n"))
 	layouttest.WantStrings(t, "other folders", layouttest.LabeledNames(t, layouttest.MustOpen(t, dir, "none"), data.Train), "cat: images/1.jpg", "dog: images/3.jpg")
 	dir = layouttest.WriteEmptyFiles(t, "cat/1.jpg", "dog/1.jpg", "dog/2.jpg")
 	datatest.WriteFile(t, dir, "labels.csv", []byte("cat/1.jpg,cat\ncat/2.jpg,cat\ndog/1.jpg,dog\n"))
+	datatest.WriteFile(t, dir, "dataset.yaml", []byte("labels: labels.csv\n"))
 	if entries, err := layouttest.MustOpen(t, dir, "none").Entries(data.Train); err != nil || len(entries) != 3 || entries[2].Name != "cat/2.jpg" {
 		t.Errorf("got %v, %v; want the missing image, not another one of the same name", entries, err)
 	}
@@ -117,7 +119,7 @@ func TestInvalidLabelTables(t *testing.T) {
 		t.Helper()
 		dir := layouttest.WriteEmptyFiles(t, layouttest.ImageNames("photos", 30)...)
 		datatest.WriteFile(t, dir, "labels.csv", []byte(text))
-		_, err := layout.Open(t.Context(), dir, reading.Options{})
+		_, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{Labels: "labels.csv"}})
 		datatest.WantError(t, err, parts...)
 		if !errors.Is(err, data.ErrData) {
 			t.Errorf("%s: error %v is not ErrData", what, err)
@@ -126,23 +128,23 @@ func TestInvalidLabelTables(t *testing.T) {
 	wantRejected("two labels", "000.jpg,cat\n001.jpg,dog\n000.jpg,dog\n001.jpg,cat\n",
 		"2 images listed with two labels", "000.jpg, which is cat in line 1 and dog in line 3")
 	wantRejected("sizes", "file,width,height\n000.jpg,640,480\n",
-		"several columns of labels.csv", "--label-column width", "--label-column height")
+		"labels.csv needs exactly one column titled label", "--label-column width", "--label-column height")
 	wantRejected("one class", "000.jpg,cat\n001.jpg,cat\n", "only one class")
-	wantRejected("no labels", strings.Join(layouttest.ImageNames("photos", 30), ",\n"), "without labels; add a column `label`")
+	wantRejected("no labels", strings.Join(layouttest.ImageNames("photos", 30), ",\n"), "without labels; add or fill in a column `label`")
 	wantRejected("other images", "x.jpg,cat\ny.jpg,dog\n", "none of the listed images exists")
 	wantRejected("nothing", "file,label\n", "lists no existing image")
 	var each strings.Builder
 	for i, name := range layouttest.ImageNames("photos", 30) {
 		each.WriteString(name + "," + strings.Repeat("x", i+1) + "\n")
 	}
-	wantRejected("a unique value per image", each.String(), "30 distinct labels for 30 images")
+	wantRejected("a unique value per image", each.String(), "too many distinct values")
 
 	dir := layouttest.WriteEmptyFiles(t, "1.jpg", "2.jpg")
 	for _, name := range []string{"train.csv", "val.csv"} {
 		datatest.WriteFile(t, dir, name, []byte("1.jpg,cat\n2.jpg,dog\n"))
 	}
 	_, err := layout.Open(t.Context(), dir, reading.Options{})
-	datatest.WantError(t, err, "train.csv and val.csv list the same images, such as 1.jpg", "remove the validation list")
+	datatest.WantError(t, err, "such as 1.jpg, are listed for training and for another split", "--ignore val.csv")
 
 	dir = layouttest.WriteEmptyFiles(t, layouttest.ImageNames("photos", 3)...)
 	datatest.WriteFile(t, dir, "labels.csv", []byte("000.jpg,cat\n001.jpg,dog\n002.jpg,dog\n002.jpg,cat\ngone.jpg,cat\n"))
@@ -219,11 +221,15 @@ func TestMalformedRows(t *testing.T) {
 				m.AddImage("any", s.Class, "%d.jpg", s.I)
 				text := fmt.Sprintf(c.format, s.I, s.Class, s.C, s.Cat, 1-s.Cat)
 				if s.I == at {
-					text = c.row
+					text = strings.Replace(c.row, "7.jpg", fmt.Sprint(at, ".jpg"), 1)
 				}
 				m.AddRow(map[bool]string{false: "labels.csv", true: "labels.jsonl"}[c.row[0] == '{'], c.header, "%s", text)
 			})
-			_, err := layout.Open(t.Context(), dir, reading.Options{})
+			var o reading.Options
+			if c.header == "file,cat,other" {
+				o.LabelColumn = "cat,other"
+			}
+			_, err := layout.Open(t.Context(), dir, o)
 			if !errors.Is(err, reading.ErrLabels) || !strings.Contains(err.Error(), c.want) || !strings.Contains(err.Error(), fmt.Sprint("line ", at+1)) {
 				t.Errorf("%q in line %d: got %v, want %q and the line", c.row, at+1, err, c.want)
 			}
@@ -248,27 +254,27 @@ func TestFilesOfClassNames(t *testing.T) {
 		{0, "class\nlabel\nname\n", "class|label|name"},
 		{1, "cat\nhot dog\nowl", pets},
 		{1, "1 cat\n2 hot dog\n3 owl", pets},
-		{0, "1,cat\n2,hot dog\n3,owl", pets},
+		{0, "1,cat\n2,hot dog\n3,owl", "no name for the label 0"},
 		{1, "1. cat\n2. hot dog\n3. owl", pets},
 		{0, "Class Name\ncat\nhot dog\nowl", pets},
 		{1, "name\n\"cat\"\n\"hot dog\"\n\"owl\"", pets},
 		{0, "cat,hot dog,owl\n", pets},
-		{0, "Diagnosis\ncat\nhot dog\nowl", pets},
-		{1, "0\ncat\nhot dog\nowl", pets},
-		{0, "target\ncat\nhot dog\nowl", "target|" + pets},
+		{0, "Diagnosis\ncat\nhot dog\nowl", "it has 4 names"},
+		{1, "0\ncat\nhot dog\nowl", "it has 4 names"},
+		{0, "target\ncat\nhot dog\nowl", "it has 4 names"},
 		{0, "# my classes\ncat\nhot dog\nowl", pets},
 		{0, "id name\n0 cat\n1 hot dog\n2 owl", pets},
 		{0, "Nr;Tier\n0;cat\n1;hot dog\n2;owl", pets},
 		{0, "0\tcat\t120\n1\thot dog\t7\n2\towl\t9", pets},
-		{0, "Pets,,\n,,\ncount,class_name,class_id\n1,owl,2\n2,cat,0\n0,hot dog,1", pets},
+		{0, "Pets,,\n,,\ncount,class_name,class_id\n1,owl,2\n2,cat,0\n0,hot dog,1", "each line needs a name"},
 		{1, ",id,name\n0,3,owl\n1,1,cat\n2,2,hot dog", pets},
 		{0, "name,colour\ncat,red\nhot dog,blue\nowl,green", pets},
 		{0, "id,wnid,name\n0,n01,cat\n1,n02,hot dog\n2,n03,owl", pets},
 		{7, "id,name\n7,cat\n8,hot dog\n9,owl", pets},
 		{0, "cat\nowl\n", "it has 2 names, but labels go up to 2"},
-		{1, "cat\nhot dog\nowl\nyak", "may count from 0 or from 1"},
-		{0, "0,cat\nl,hot dog\n2,owl", "line 2: expected a class number"},
-		{0, "0 cat\n1 hot dog\n1 yak\n2 owl", "line 3: expected a class number"},
+		{1, "cat\nhot dog\nowl\nyak", "put each name's number before it"},
+		{0, "0,cat\nl,hot dog\n2,owl", "each line needs a name"},
+		{0, "0 cat\n1 hot dog\n1 yak\n2 owl", "each line needs a name"},
 	} {
 		dir := layouttest.WriteEmptyFiles(t, "1.jpg", "2.jpg", "3.jpg")
 		datatest.WriteFile(t, dir, "train.txt", fmt.Appendf(nil, "1.jpg %d\n2.jpg %d\n3.jpg %d\n", c.first, c.first+1, c.first+2))

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"mp/data"
-	"mp/data/layout/naming"
 	"mp/internal/textfile"
 )
 
@@ -100,16 +99,16 @@ func (t *Table) detectExport() exportFormat {
 // readExport sets t.records if t is an export with nested labels, or is from pandas.
 func (t *Table) readExport() (err error) {
 	if t.Delimiter == "json" {
-		if records := readPandas(t.Text); records != nil && t.ResolvesColumns() {
+		if records := readPandas(t.Text); records != nil {
 			t.records = records
 			return nil
 		}
 	}
 
 	switch format := t.detectExport(); {
-	case format == labelStudioTasks && t.ResolvesColumns():
+	case format == labelStudioTasks:
 		t.records, err = readTasks(t.Text)
-	case format == fiftyOneLabels && t.ResolvesColumns():
+	case format == fiftyOneLabels:
 		t.records, err = readFiftyOneLabels(t.Text)
 	}
 	if err != nil {
@@ -262,30 +261,10 @@ func decodeTarget(target any, classes []any) (any, error) {
 	return classes[i], nil
 }
 
-// recognizeLabelStudio sets t.isLabelStudio by the columns that each of its exports has.
-func (t *Table) recognizeLabelStudio() {
-	t.isLabelStudio = t.HasColumns(annotationColumn, AnnotatorColumn) && t.ResolvesColumns()
-}
-
 // isBookkeeping reports whether Label Studio has added a column, which then has neither images nor labels.
 func (t *Table) isBookkeeping(column int) bool {
 	titles := []string{"id", annotationColumn, AnnotatorColumn, "created_at", "updated_at", "lead_time", "agreement", "history"}
 	return t.isLabelStudio && slices.Contains(titles, t.Title(column))
-}
-
-// dropBookkeepingCandidates is for a table in which no other column names an existing image.
-func (t *Table) dropBookkeepingCandidates() {
-	if !t.isLabelStudio {
-		return
-	}
-
-	t.ListsExisting = false
-	t.ImageCandidates = nil
-	for i, cell := range t.Sample[0] {
-		if naming.IsImageName(extractPath(cell)) {
-			t.ImageCandidates = append(t.ImageCandidates, i)
-		}
-	}
 }
 
 // isStructured reports whether a cell of Label Studio's CSV has several choices, or regions.

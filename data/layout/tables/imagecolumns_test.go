@@ -38,25 +38,19 @@ func openLabels(t *testing.T, dir string, o reading.Options) []string {
 	return layouttest.LabeledNames(t, r, data.Train)
 }
 
-func TestFileNamesOutrankRowNumbers(t *testing.T) {
+func TestImageColumnMayHaveAnyFormOfPath(t *testing.T) {
 	for _, cell := range []string{
 		"/home/me/photos/{image}.png", `D:\photos\{image}.png`, "/home/me/photos/{image}", "s3://bucket/a%20b/{image}.png?sig=1",
 		"/data/local-files/?d={image}.png", "/data/upload/3/0a1b2c3d-{image}.png", "/storage-data/uploaded/?filepath=upload/3/0a1b2c3d-{image}.png", "{image}",
 	} {
 		t.Run(cell, func(t *testing.T) {
 			dir := writeNumbered(t, "id,image,label", "{row},"+cell+",{class}")
-			for column, want := range map[string]string{"": "cat", "image": "cat", "id": "dog"} {
+			for column, want := range map[string]string{"image": "cat", "id": "dog"} {
 				got := openLabels(t, dir, reading.Options{Choices: reading.Choices{ImageColumn: column}})
 				layouttest.WantStrings(t, "--image-column "+column, got[:1], want+": images/1.png")
 			}
 		})
 	}
-}
-
-func TestReleasedRunKeepsItsImageColumn(t *testing.T) {
-	dir := writeNumbered(t, "id,image,label", "{row},/home/me/{image}.png,{class}")
-	got := openLabels(t, dir, reading.Options{Mode: reading.Recorded, Without: reading.ListUnrecorded("stratified")})
-	layouttest.WantStrings(t, "first image", got[:1], "dog: images/1.png")
 }
 
 func TestColumnsThatMatchDifferentFilesAreAQuestion(t *testing.T) {
@@ -69,7 +63,7 @@ func TestColumnsThatMatchDifferentFilesAreAQuestion(t *testing.T) {
 		"file,source": "{row}.png,/home/me/{image}.png",
 	} {
 		t.Run(header, func(t *testing.T) {
-			dir := writeNumbered(t, header+",annotator,lead_time,label", row+",1,{row},{class}")
+			dir := writeNumbered(t, header+",label", row+",{class}")
 			_, err := layout.Open(t.Context(), dir, reading.Options{})
 			question, ok := errors.AsType[*reading.AmbiguityError](err)
 			if !ok {
@@ -91,7 +85,7 @@ func TestColumnsThatMatchDifferentFilesAreAQuestion(t *testing.T) {
 func TestRowOfDeletedImageDoesNotLabelItsNamesake(t *testing.T) {
 	dir := layouttest.WriteEmptyFiles(t, "images/a/2.png", "images/a/3.png", "images/b/1.png", "images/b/2.png")
 	datatest.WriteFile(t, dir, "labels.csv", []byte("/x/a/1.png,cat\n/x/a/2.png,cat\n/x/a/3.png,dog\n/x/b/2.png,dog\n"))
-	r, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{Labels: "labels.csv"}, Mode: reading.Recorded})
+	r, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{Labels: "labels.csv"}, IsRecorded: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -140,7 +134,7 @@ func TestExportsWithoutOneClassPerImageAreRefused(t *testing.T) {
 		{"export.json", "[" + formatTask("1.jpg", formatAnnotation(1, `"cat", "dog"`, "")) + "]", "1.jpg has several lines or values"},
 		{"export.json", "[" + formatTask("1.jpg", formatAnnotation(1, `"cat"`, "")), "truncated"},
 		{"export.csv", header + `1,1,"{""choices"": [""cat"", ""dog""]}",1,1.jpg`, "1.jpg has several lines or values"},
-		{"export.csv", header + "1,1,cat,1,/x/a.jpg\n2,1,dog,2,/x/b.jpg", "export.csv: none of the listed images exists"},
+		{"export.csv", header + "1,1,cat,1,/x/a.jpg\n2,1,dog,2,/x/b.jpg", "no images are named in export.csv"},
 		{"labels.json", `{"classes": ["cat", "dog"], "labels": {"1": 0, "2": 2}}`, "2 has the label 2"},
 		{"labels.json", `{"classes": null, "labels": {"1": ["cat", "dog"]}}`, "1 has 2 labels"},
 		{"labels.json", `{"labels": {"1": [{"label": "cat", "bounding_box": [0, 0, 1, 1]}]}}`, "1 has a bounding box"},
@@ -175,27 +169,4 @@ func FuzzExports(f *testing.F) {
 			t.Errorf("%q has no classes", text)
 		}
 	})
-}
-
-func TestColumnOfMasksIsNotOffered(t *testing.T) {
-	dir := writeNumbered(t, "mask_name,scan,label", "{row}.png,{image}.png,{class}")
-	layouttest.WantStrings(t, "first image", openLabels(t, dir, reading.Options{})[:1], "cat: images/1.png")
-}
-
-func TestLikeliestColumnsAreOfferedFirst(t *testing.T) {
-	for _, c := range []struct{ header, row, want string }{
-		{"source,file,label", "/home/me/{image}.png,{row}.png,{class}", "--image-column file"},
-		{"file,sex,level", "{image}.png,x{class},{class}", "--label-column level"},
-	} {
-		t.Run(c.header, func(t *testing.T) {
-			_, err := layout.Open(t.Context(), writeNumbered(t, c.header, c.row), reading.Options{})
-			question, ok := errors.AsType[*reading.AmbiguityError](err)
-			if !ok {
-				t.Fatalf("got %v, want a question", err)
-			}
-			if got := question.Alternatives[0].String(); got != c.want {
-				t.Errorf("got %s first, want %s", got, c.want)
-			}
-		})
-	}
 }

@@ -118,9 +118,6 @@ func (t *Table) jsonCells(cells []string, record any) []string {
 // liftNestedKeys adds the nested keys that the user has chosen, or that are named like a split or a label, to a JSON
 // row, as meta.split.
 func (t *Table) liftNestedKeys(row map[string]any) {
-	if !t.ListsExisting { // any other JSON file must not mark the reading as revised
-		return
-	}
 
 	lifted := map[string]any{}
 	for key, value := range row {
@@ -130,7 +127,7 @@ func (t *Table) liftNestedKeys(row map[string]any) {
 		container.ForEachScalar(map[string]any{key: value}, func(name, text string, _ bool) {
 			title := naming.NormalizeTitle(name[strings.LastIndexByte(name, '.')+1:])
 			isWanted := SplitTitle.MatchString(title) || title == "label" || slices.Contains(t.ChosenLabelColumns, name)
-			if isWanted && t.AppliesRevisedRule() {
+			if isWanted {
 				lifted[name] = text
 			}
 		})

@@ -31,7 +31,7 @@ func TestPathsOfAnotherSplitAreMissing(t *testing.T) {
 			writeTable(t, dir, "train.csv", "path,label", formatNumbered(12, "/kaggle/input/x/train/%d.png,{class}"))
 			writeTable(t, dir, "val.csv", "path,label", formatNumbered(4, folder+"/%d.png,{class}"))
 			_, err := layout.Open(t.Context(), dir, reading.Options{})
-			datatest.WantError(t, err, "val.csv: none of the listed images exists")
+			datatest.WantError(t, err, "for training and for another split")
 		})
 	}
 }
@@ -39,7 +39,7 @@ func TestPathsOfAnotherSplitAreMissing(t *testing.T) {
 func TestFolderThatWasNotCopiedLabelsNoNamesakes(t *testing.T) {
 	dir := layouttest.WriteEmptyFiles(t, formatNumbered(12, "images/a/%d.png")...)
 	writeTable(t, dir, "labels.csv", "path,label", append(formatNumbered(11, "/x/a/%d.png,{class}"), "/x/b/1.png,dog", "/x/b/11.png,cat"))
-	r, err := layout.Open(t.Context(), dir, reading.Options{ValSplit: "none"})
+	r, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{Labels: "labels.csv"}, ValSplit: "none"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,7 +49,7 @@ func TestFolderThatWasNotCopiedLabelsNoNamesakes(t *testing.T) {
 }
 
 func TestDeletedTrainingImageIsNotItsNamesakeInTest(t *testing.T) {
-	for _, table := range []string{"train.csv", "labels.csv"} {
+	for _, table := range []string{"train.csv", "train_labels.csv"} {
 		t.Run(table, func(t *testing.T) {
 			dir := layouttest.WriteEmptyFiles(t, append(formatNumbered(11, "train/%d.png"), formatNumbered(12, "test/%d.png")...)...)
 			writeTable(t, dir, table, "image,label", formatNumbered(12, "%d.png,{class}"))
@@ -72,7 +72,7 @@ func TestIDsMayLackLeadingZeros(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := layouttest.WriteEmptyFiles(t, formatNumbered(30, "train/"+name)...)
 			writeTable(t, dir, "train.csv", "image_id,label", formatNumbered(30, row))
-			layouttest.WantStrings(t, "images", openLabels(t, dir, reading.Options{}), formatNumbered(30, "{class}: train/"+name)...)
+			layouttest.WantStrings(t, "images", openLabels(t, dir, reading.Options{Choices: reading.Choices{ImageColumn: "image_id"}}), formatNumbered(30, "{class}: train/"+name)...)
 		})
 	}
 }
@@ -111,14 +111,6 @@ func TestUnlabeledColumnIsAQuestion(t *testing.T) {
 func TestDeletedImageIsNotItsNamesakeAtTheTop(t *testing.T) {
 	dir := layouttest.WriteEmptyFiles(t, append(formatNumbered(11, "new/images/%d.png"), formatNumbered(12, "images/%d.png")...)...)
 	writeTable(t, dir, "new/labels.csv", "path,label", formatNumbered(12, "images/%d.png,{class}"))
-	r, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{Labels: "new/labels.csv"}, ValSplit: "none"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got := len(r.Sources(data.Train)); got != 11 {
-		t.Errorf("got %d training images, want the 11 in new", got)
-	}
-	if got := strings.Join(r.Skipped(), "; "); !strings.Contains(got, "1 listed image not found") {
-		t.Errorf("skipped %q, want the deleted image", got)
-	}
+	_, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{Labels: "new/labels.csv"}, ValSplit: "none"})
+	datatest.WantError(t, err, "matches several images")
 }

@@ -3,13 +3,10 @@ package tables
 import (
 	"math"
 	"net/url"
-	"path"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 
-	"mp/data"
 	"mp/data/layout/filetree"
 	"mp/data/layout/naming"
 )
@@ -20,34 +17,33 @@ import (
 type Resolver interface {
 	// FindPath returns the index of an image, or a negative value such as filetree.Missing.
 	FindPath(name string, q filetree.Query) int
-	// FindURL is FindPath for a percent-encoded name.
-	FindURL(name string, q filetree.Query) int
 	// FindUpload is FindPath for a base name in the form of naming.FormatUploadName.
 	FindUpload(name string, q filetree.Query) int
-	// MeasurePaddedWidth returns the number of digits in image names such as 0007.jpg, or 0 if there are none.
-	MeasurePaddedWidth() int
-	// ListFolderNames returns the names of the folders with images, as FoldFolderName returns them.
-	ListFolderNames() map[string]bool
-	// ListNeighbors returns the other CSV and TSV files in the folder of t, its parent and the dataset's folder, after ParseWithoutImages.
-	ListNeighbors(t *Table) []*Table
-	// ListImages returns the images that the other methods index. The caller must not change them.
-	ListImages() []data.Entry
+	// FindNumber is FindPath for a stem that is a number with any leading zeros.
+	FindNumber(digits string, q filetree.Query) int
 	// IsExternalFile reports whether name is the absolute path of an existing file that may be used.
 	IsExternalFile(name string) bool
-	// AppliesRevisedRule reports whether a rule that reading.Legacy lacks may apply, and records that it does.
-	AppliesRevisedRule() bool
 }
 
-// pathStyle is how the paths of one column differ from those of the dataset.
+// pathStyle is the one way in which all cells of a column name images. In the zero value, a cell is the end of a path.
 type pathStyle struct {
-	isForeign         bool // they are from another folder structure; see filetree.Query.Loose
+	isExact    bool // the paths are relative to the table
+	components int  // only so many last components count, because the paths are from another machine; 0: all
+
+	// These need --image-column.
+	omitsZeros        bool // 7 names 0007.png
 	hasOtherExtension bool // the images were converted
+}
 
-	folderColumn int // one more than the column with the folder of each name; 0: none
+func (s pathStyle) needsDeclaration() bool { return s.omitsZeros || s.hasOtherExtension }
 
-	// These are set only if names repeat, so that the row of a deleted cat/1.jpg labels neither dog/1.jpg nor backup/cat/1.jpg.
-	depths  map[string]int // by foreign folder, the number of last components that must match
-	isExact bool           // the paths, or those components, are complete and relative to the table
+// listStyles returns the styles for paths of up to depth components, the strictest first.
+func listStyles(depth int) []pathStyle {
+	styles := []pathStyle{{isExact: true}, {}}
+	for n := depth - 1; n > 0; n-- {
+		styles = append(styles, pathStyle{components: n})
+	}
+	return append(styles, pathStyle{omitsZeros: true}, pathStyle{components: 1, hasOtherExtension: true})
 }
 
 // uploadPath matches the path of a file that was uploaded to Label Studio, which adds a random prefix.
@@ -55,119 +51,71 @@ var uploadPath = regexp.MustCompile(`(?:^|/)upload/(?:\d+/)?[0-9a-f]{8}-([^/]+)$
 
 // FindImage returns the index of the image that a column of a row names, as Finder.Find does.
 func (t *Table) FindImage(r Resolver, cells []string, column int, q filetree.Query) int {
-	cell := CellAt(cells, column)
-	q.Loose = t.Query.Loose
-	at := t.findCell(r, cell, q)
-	if style := t.styles[column]; style != nil {
-		if style.folderColumn > 0 {
-			cell = joinFolder(CellAt(cells, style.folderColumn-1), cell)
-		}
-		if revised := t.findInStyle(r, cell, style, q); revised != at && t.ResolvesColumns() {
-			return revised
-		}
-	}
-	return at
+	return t.findInStyle(r, CellAt(cells, column), t.styles[column], q)
 }
 
-func joinFolder(folder, name string) string { return strings.TrimRight(folder, `/\`) + "/" + name }
-
-// findFolderColumn returns the column that has the folder of each name in column, or -1. It is needed
-// only if the names repeat, both in the table and among the images.
-func (t *Table) findFolderColumn(r Resolver, m columnMatch) int {
-	if !slices.Contains(m.images, filetree.Ambiguous) || t.countDistinct(m.column) >= t.Rows {
-		return -1
-	}
-
-	splitColumns := t.SplitColumns() // readRows applies these
-	found := -1
-	for i := range min(t.NumColumns(), MaxColumns) {
-		if i == m.column || slices.Contains(splitColumns, i) {
-			continue
-		}
-
-		images := map[int]bool{}
-		for _, row := range t.Sample {
-			if at := t.findCell(r, joinFolder(CellAt(row, i), CellAt(row, m.column)), filetree.Query{}); at >= 0 {
-				images[at] = true
-			}
-		}
-		// A label may have been corrected without moving its file, so any other column is better evidence.
-		isBetter := found < 0 || naming.HasMatchingWord(t.Title(found), naming.LabelWord)
-		if 10*len(images) >= 8*len(t.Sample) && isBetter {
-			found = i
-		}
-	}
-	return found
-}
-
-func (t *Table) findInStyle(r Resolver, cell string, style *pathStyle, q filetree.Query) int {
-	q.Loose = style.isForeign
-	if style.hasOtherExtension {
-		name := extractPath(cell)
-		return t.findCell(r, strings.TrimSuffix(name, path.Ext(name)), q)
-	}
-	if style.isExact && !t.isExactPath(r, cell, style) {
-		return filetree.Missing
-	}
-	if style.depths != nil {
-		name := extractPath(cell)
-		if depth := style.depths[path.Dir(name)]; depth > 1 {
-			q.Loose = false
-			return t.findCell(r, filetree.LastComponents(name, depth), q)
-		}
-	}
-	return t.findCell(r, cell, q)
-}
-
-func (t *Table) findCell(r Resolver, cell string, q filetree.Query) int {
+func (t *Table) findInStyle(r Resolver, cell string, style pathStyle, q filetree.Query) int {
 	if t.IDs != nil {
 		cell = t.IDs[cell]
 	}
-	cell = padNumber(cell, t.paddedWidth)
-	q.Base = t.Query.Base
-	at := t.findSpellings(r, cell, q)
-	if at == filetree.Missing || !q.Loose {
-		return at
-	}
+	q.Base = t.Folder
+	q.Exact = style.isExact
 
-	// The splits may number their images independently, so val/1.jpg is not train/1.jpg.
-	const nearComponents = 3 // the outer folders of another machine say nothing about the image
-	splits := naming.ListFolderSplits(filetree.LastComponents(extractPath(cell), nearComponents))
-	if len(splits) == 0 {
-		return at
+	at := findSpelling(r, cell, style, q)
+	if at == filetree.Missing {
+		if decoded := decodeCell(cell); decoded != cell {
+			at = findSpelling(r, decoded, style, q)
+		}
 	}
-	q.NamedSplit = splits[len(splits)-1]
-	if revised := t.findSpellings(r, cell, q); revised != at && t.ResolvesColumns() {
-		return revised
+	if at == filetree.Missing && style.components == 1 && strings.Contains(cell, "upload/") {
+		if upload := uploadPath.FindStringSubmatch(extractPath(cell)); upload != nil {
+			return r.FindUpload(upload[1], q)
+		}
 	}
 	return at
 }
 
-// findSpellings looks up a cell as a path, a float and a URL.
-func (t *Table) findSpellings(r Resolver, cell string, q filetree.Query) int {
-	at := r.FindPath(cell, q)
-	if at != filetree.Missing {
-		return at
+func findSpelling(r Resolver, name string, style pathStyle, q filetree.Query) int {
+	if style.omitsZeros {
+		return r.FindNumber(name, q)
 	}
 
-	if id, isFloat := strings.CutSuffix(cell, ".0"); isFloat { // pandas writes integers as floats if a column has gaps
-		return r.FindPath(id, q)
-	}
-	if id, ok := ParseScientific(cell); ok {
-		if at = r.FindPath(id, q); at != filetree.Missing && t.ResolvesColumns() {
-			return at
+	name = filetree.LastComponents(filetree.NormalizePath(name), style.components)
+	if style.hasOtherExtension {
+		if !fileExtension.MatchString(name) {
+			return filetree.Missing
 		}
-		return filetree.Missing
+		name = naming.Stem(name)
 	}
-	if strings.Contains(cell, "%") { // a URL, as labelling tools export it
-		if at = r.FindURL(cell, q); at != filetree.Missing {
-			return at
-		}
+	return r.FindPath(name, q)
+}
+
+var fileExtension = regexp.MustCompile(`\.\pL\w{2,4}$`)
+
+// HasFileExtension reports whether a cell ends like the name of any file.
+func HasFileExtension(cell string) bool { return fileExtension.MatchString(cell) }
+
+// decodeCell returns the integer in a float, as pandas and NumPy write it, or the path in a URL.
+func decodeCell(cell string) string {
+	if digits, ok := strings.CutSuffix(cell, ".0"); ok && naming.IsDigits(digits) {
+		return digits
 	}
-	if at = findServedFile(r, cell, q); at != filetree.Missing && t.ResolvesColumns() {
-		return at
+	if digits, ok := ParseScientific(cell); ok {
+		return digits
 	}
-	return filetree.Missing
+	if strings.ContainsAny(cell, "%?") {
+		return extractPath(cell)
+	}
+	return cell
+}
+
+// namesImage reports whether a cell names an existing image in any style.
+func (t *Table) namesImage(r Resolver, cell string) bool {
+	isFound := func(style pathStyle) bool { return t.findInStyle(r, cell, style, filetree.Query{}) != filetree.Missing }
+	if isFound(pathStyle{components: 1}) || isFound(pathStyle{omitsZeros: true}) || isFound(pathStyle{components: 1, hasOtherExtension: true}) {
+		return true
+	}
+	return naming.IsImageName(cell) && r.IsExternalFile(cell)
 }
 
 var scientificNumber = regexp.MustCompile(`^\d(\.\d+)?e\+\d\d$`)
@@ -185,22 +133,6 @@ func ParseScientific(cell string) (digits string, ok bool) {
 	return strconv.FormatInt(int64(value), 10), true
 }
 
-// findServedFile finds the image of a URL with a query, or of an upload to Label Studio.
-func findServedFile(r Resolver, cell string, q filetree.Query) int {
-	if !strings.Contains(cell, "?") && !strings.Contains(cell, "upload/") {
-		return filetree.Missing
-	}
-
-	name := extractPath(cell)
-	if at := r.FindPath(name, q); at != filetree.Missing {
-		return at
-	}
-	if upload := uploadPath.FindStringSubmatch(name); upload != nil {
-		return r.FindUpload(upload[1], q)
-	}
-	return filetree.Missing
-}
-
 // extractPath returns the normalised path in a cell. That of a URL is decoded, and is a parameter
 // if one names an image, as in /data/local-files/?d=cat/1.jpg.
 func extractPath(cell string) string {
@@ -215,66 +147,4 @@ func extractPath(cell string) string {
 		name = decoded
 	}
 	return filetree.NormalizePath(name)
-}
-
-func isImageURL(cell string) bool {
-	return strings.Contains(cell, "://") && naming.IsImageName(extractPath(cell))
-}
-
-func (t *Table) isExactPath(r Resolver, cell string, style *pathStyle) bool {
-	if style.isForeign {
-		name := extractPath(cell)
-		cell = filetree.LastComponents(name, max(style.depths[path.Dir(name)], 1))
-	}
-	return t.findCell(r, cell, filetree.Query{Exact: true}) != filetree.Missing
-}
-
-// hasRepeatedNames reports whether a base name in a column occurs in several folders.
-func (t *Table) hasRepeatedNames(r Resolver, column int) bool {
-	anyFolder := filetree.Query{Base: "/"} // no image is in it, so none is preferred
-	folders := map[string]string{}         // by base name
-	for cell := range t.ValueCounts(column) {
-		folder, base := path.Split(extractPath(cell))
-		other, isSeen := folders[base]
-		repeatsInColumn := isSeen && other != folder
-		if repeatsInColumn || r.FindPath(base, anyFolder) == filetree.Ambiguous {
-			return true
-		}
-		folders[base] = folder
-	}
-	return false
-}
-
-// measureDepths returns pathStyle.depths for a column of foreign paths.
-func (t *Table) measureDepths(r Resolver, column int) map[string]int {
-	depths := map[string]int{}
-	for cell := range t.ValueCounts(column) {
-		name := extractPath(cell)
-		folder := path.Dir(name)
-		for depth := strings.Count(name, "/") + 1; depth > max(depths[folder], 1); depth-- {
-			if r.FindPath(filetree.LastComponents(name, depth), filetree.Query{}) != filetree.Missing {
-				depths[folder] = depth
-			}
-		}
-	}
-
-	// A folder that was not copied must not take the images of one that was.
-	isTaken := map[string]bool{} // by base name
-	for cell := range t.ValueCounts(column) {
-		if name := extractPath(cell); depths[path.Dir(name)] > 1 {
-			isTaken[path.Base(name)] = true
-		}
-	}
-	for cell := range t.ValueCounts(column) {
-		if name := extractPath(cell); isTaken[path.Base(name)] && depths[path.Dir(name)] == 0 {
-			depths[path.Dir(name)] = strings.Count(name, "/") + 1
-		}
-	}
-	return depths
-}
-
-// hasExactPaths reports whether most paths in a column are complete, and relative to the table.
-func (t *Table) hasExactPaths(r Resolver, column int, style *pathStyle) bool {
-	exact := t.FilterSample(func(row []string) bool { return t.isExactPath(r, CellAt(row, column), style) })
-	return 2*len(exact) > len(t.Sample)
 }

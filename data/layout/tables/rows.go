@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"mp/data/layout/naming"
-	"mp/data/layout/reading"
 	"mp/internal/quantity"
 	"mp/internal/textfile"
 )
@@ -71,9 +70,9 @@ func (t *Table) RowLabel(cells []string, columns []int, pattern *regexp.Regexp) 
 		if text == nestedValue {
 			advice = fmt.Sprintf(": if it is in a nested key, use --label-column %s.KEY", t.ColumnName(columns[0]))
 		}
-		return "", fmt.Errorf("the label of %s has several lines or values; each image must have one class%s", CellAt(cells, t.ImageColumns()[0]), advice)
+		return "", fmt.Errorf("the label of %s has several lines or values; each image must have one class%s", CellAt(cells, t.ImageColumn), advice)
 	}
-	if digits, ok := ParseScientific(text); ok && pattern == nil && t.ResolvesColumns() {
+	if digits, ok := ParseScientific(text); ok && pattern == nil {
 		return digits, nil
 	}
 	if pattern == nil || IsMissing(text) {
@@ -95,37 +94,8 @@ func (t *Table) nameOneHotClass(i int, columns []int) string {
 	}
 
 	isNamesake := func(other int) bool { return other != i && CellAt(t.Header, other) == title }
-	if slices.ContainsFunc(columns, isNamesake) || !t.ResolvesColumns() {
+	if slices.ContainsFunc(columns, isNamesake) {
 		return name
 	}
 	return title
-}
-
-// IsCategorical reports whether a column contains a few repeated words.
-func (t *Table) IsCategorical(i int) bool {
-	values := t.ValueCounts(i)
-	for value := range values {
-		if strings.Trim(value, "0123456789.,:-+/eTZ ") != "" {
-			return len(values) > 1 && 2*len(values) <= len(t.Sample)
-		}
-	}
-	return false
-}
-
-// RepeatsLabels reports whether t lists about as many images as the table labels, with a few labels,
-// unlike a file of class names.
-func (t *Table) RepeatsLabels(labels *Table) bool {
-	if !t.ListsExisting || 2*len(t.Sample) < len(labels.Sample) {
-		return false
-	}
-	others := t.OtherColumns(&reading.Source{})
-	repeats := func(column int) bool {
-		n := len(t.ValueCounts(column))
-		return n > 1 && 2*n <= len(t.Sample)
-	}
-	if len(others) == 1 {
-		return repeats(others[0])
-	}
-	// A file of classes may have a column of superclasses, but it is short.
-	return slices.ContainsFunc(others, repeats) && 10*t.Rows >= 9*labels.Rows && t.ResolvesColumns()
 }

@@ -1,7 +1,6 @@
 package tables
 
 import (
-	"slices"
 	"strconv"
 	"strings"
 
@@ -20,7 +19,6 @@ func ParseSplitValue(value, title string, mapping map[string]string) data.Split 
 	if s, ok := mapping[value]; ok {
 		value = s
 	}
-
 	split, _ := data.ParseSplit(value)
 	if name, ok := strings.CutPrefix(title, "is_"); ok && split == "" {
 		named, _ := data.ParseSplit(trimSubject(name))
@@ -66,41 +64,27 @@ func ParseBool(value string) (yes, ok bool) {
 	return n == 1, err == nil && (n == 0 || n == 1)
 }
 
-// SplitColumns returns the columns that are titled like a split column, or mostly contain the names of splits.
+// SplitColumns returns the columns that are titled split or partition, or that have nothing but the names of
+// splits. Other titles of SplitTitle need one such name.
 func (t *Table) SplitColumns() (columns []int) {
 	for i := range min(t.NumColumns(), MaxColumns) {
-		values := t.ValueCounts(i)
-		named := 0
-		kinds := map[data.Split]bool{}
-		for value, n := range values {
-			if split := ParseSplitValue(value, t.Title(i), nil); split != "" {
-				named += n
-				kinds[split] = true
-			}
-		}
-
 		title := t.Title(i)
-		if slices.Contains(t.ImageCandidates, i) || slices.Contains(LabelTitles(), title) || t.ignores(i) {
+		if i == t.ImageColumn || labelTitle.MatchString(title) || t.ignores(i) {
 			continue
 		}
 
-		hasClearTitle := (title == "split" || title == "partition") && len(values) > 1
-		matchesByTitle := SplitTitle.MatchString(title) && (named > 0 || hasClearTitle)
-		isExtraConstant := len(values) == 1 && t.Width > 2
-		matchesByValues := 2*named > len(t.Sample) && (len(kinds) > 1 || isExtraConstant)
-		isRevised := trimSubject(title) != title && !hasSplitNames(values)
-		if (matchesByTitle || matchesByValues) && (!isRevised || t.AppliesRevisedRule()) {
+		splits := map[data.Split]bool{}
+		for value := range t.ValueCounts(i) {
+			splits[ParseSplitValue(value, title, nil)] = true
+		}
+		hasOtherValues := splits[""]
+		delete(splits, "")
+
+		hasClearTitle := (title == "split" || title == "partition") && t.HasSeveralValues(i)
+		hasOnlySplits := !hasOtherValues && len(splits) > 1
+		if hasClearTitle || hasOnlySplits || SplitTitle.MatchString(title) && len(splits) > 0 {
 			columns = append(columns, i)
 		}
 	}
 	return columns
-}
-
-func hasSplitNames(values map[string]int) bool {
-	for value := range values {
-		if split, _ := data.ParseSplit(value); split != "" {
-			return true
-		}
-	}
-	return false
 }

@@ -3,12 +3,13 @@ package tables
 import (
 	"cmp"
 	"errors"
+	"regexp"
 	"slices"
 	"strings"
 
 	"mp/data"
-	"mp/data/layout/filetree"
 	"mp/data/layout/naming"
+	"mp/data/layout/reading"
 	"mp/internal/textfile"
 )
 
@@ -18,6 +19,7 @@ const (
 	MaxJSON    = 256 << 20
 	MaxJoined  = 64 << 20 // bytes of a table that names no images
 	MaxColumns = 1000     // of JSON records
+	maxDepth   = 16       // components of a path
 	SniffRows  = 200      // leading rows that determine the delimiter and the header
 	SampleRows = 1000     // rows, spread over the file, that determine the columns
 )
@@ -27,41 +29,28 @@ const AfterImage = "after-image"
 
 // Table is a text file with a row per image.
 type Table struct {
-	Name string // as written in dataset.yaml
-	// File system path
-	File        string
-	Text        string
-	OmitsKeys   bool              // it is JSON with more than MaxColumns keys
-	Delimiter   string            // for textfile.ForEachRow, AfterImage or "json"
-	endsInSplit bool              // with AfterImage, the last word is a third cell
-	Query       filetree.Query    // how the image paths in it are resolved
-	Split       data.Split        // as inferred by detection; empty: all splits
-	IDs         map[string]string // image paths by identifier
-	Ignored     []string          // the fields that the description ignores
+	Name   string // as written in dataset.yaml
+	File   string // its path in the file system
+	Folder string // its folder in the dataset, to which its paths may be relative
+	Text   string
 
-	ChosenImageColumn  string      // as the user has named it; may be meant for another table
-	ChosenLabelColumns []string    // likewise
-	AppliesRevisedRule func() bool // see Reader.AppliesRevisedRule; it records its use, so call it last in a condition
-	ResolvesColumns    func() bool // like AppliesRevisedRule, for reading.ResolvedColumns
+	Delimiter          string            // for textfile.ForEachRow, AfterImage or "json"
+	IDs                map[string]string // image paths by identifier
+	Ignored            []string          // the fields that the description ignores
+	ChosenLabelColumns []string          // as the user has named them; they may be meant for another table
 
 	Header          []string   // nil if there is none
+	OmitsKeys       bool       // it is JSON with more than MaxColumns keys
 	Rows            int        // from the first one that names an image
 	Start           int        // line of the first row
 	Width           int        // cells in most rows
 	Sample          [][]string // rows spread evenly over the file
-	ImageCandidates []int      // columns that may name the images
-	ListsExisting   bool       // at least one listed image exists
-	ListsGroups     bool       // its rows are groups of images, whose numbers only resemble those of images
+	ImageColumn     int        // identifies the images; -1 if the table leaves that open
+	ImageCandidates []int      // columns that name an existing image
 
-	// Only for a file of class names.
-	LabelTitle    string // of the column whose numbers it names; may be empty
-	DoubtfulTitle string // its first name, if ParseClassNames finds that this may be a column title
-	hasTitleRow   bool
-
-	styles        map[int]*pathStyle // of the columns whose paths Query does not describe
-	isResolved    bool               // resolveColumns has chosen ImageCandidates
-	records       []record           // the rows of an export, which replace those of Text
-	paddedWidth   int                // of the numbers that name the images, if the table omits their leading zeros
+	styles        map[int]pathStyle // of ImageCandidates
+	records       []record          // the rows of an export, which replace those of Text
+	namesExisting bool              // one of its leading rows names an existing image
 	isLabelStudio bool
 }
 
@@ -73,11 +62,6 @@ func (t *Table) ForEachRow(row func(line int, cells []string) error) (err error)
 	case AfterImage:
 		buffer := make([]string, 0, 3)
 		err = textfile.ForEachRow(t.Text, textfile.Lines, func(line int, cells []string) error {
-			if t.endsInSplit {
-				if text, split, ok := cutLastWord(cells[0]); ok {
-					return row(line, append(appendImageAndLabel(buffer, text), split))
-				}
-			}
 			return row(line, appendImageAndLabel(buffer, cells[0]))
 		})
 	default:
@@ -87,6 +71,22 @@ func (t *Table) ForEachRow(row func(line int, cells []string) error) (err error)
 		return data.Errorf("read %s: %w", t.File, err)
 	}
 	return nil
+}
+
+// ForEachRecord is like ForEachRow, without the header, comments and totals.
+func (t *Table) ForEachRecord(row func(line int, cells []string) error) error {
+	return t.ForEachRow(func(line int, cells []string) error {
+		if line < t.Start || IsComment(cells) || isTotalRow(cells) || t.Delimiter != "json" && slices.Equal(cells, t.Header) {
+			return nil
+		}
+		return row(line, cells)
+	})
+}
+
+// isTotalRow reports whether cells is the summary row at the end of a spreadsheet.
+func isTotalRow(cells []string) bool {
+	titles := []string{"total", "sum", "count", "grand total"}
+	return len(cells[0]) < 16 && slices.Contains(titles, strings.TrimRight(strings.ToLower(cells[0]), ":"))
 }
 
 // appendImageAndLabel splits a line at the delimiter AfterImage, and appends its one or two cells.
@@ -107,16 +107,16 @@ func appendImageAndLabel(cells []string, text string) []string {
 // otherwise 0.
 func (t *Table) scoreCell(r Resolver, cell string) int {
 	switch {
-	case t.findCell(r, cell, filetree.Query{Loose: t.Query.Loose}) != filetree.Missing || naming.IsImageName(cell) && r.IsExternalFile(cell):
+	case t.namesImage(r, cell):
 		return 2
-	case naming.IsImageName(cell):
+	case naming.IsImageName(decodeCell(cell)):
 		return 1
 	}
 	return 0
 }
 
 // scoreDelimiter rates t.Delimiter by the images found in the leading rows, and sets t.Width and
-// t.ListsExisting. If strict is set, only rows that the delimiter splits count.
+// t.namesExisting. If strict is set, only rows that the delimiter splits count.
 func (t *Table) scoreDelimiter(r Resolver, strict bool) (points int, err error) {
 	widths := map[int]int{}
 	rows := 0
@@ -130,7 +130,7 @@ func (t *Table) scoreDelimiter(r Resolver, strict bool) (points int, err error) 
 		if score > 0 && isCounted {
 			points += score
 			listed++
-			t.ListsExisting = t.ListsExisting || score == 2
+			t.namesExisting = t.namesExisting || score == 2
 			widths[len(cells)]++
 			if widths[len(cells)] > widths[t.Width] {
 				t.Width = len(cells)
@@ -150,26 +150,10 @@ func (t *Table) scoreDelimiter(r Resolver, strict bool) (points int, err error) 
 	return points, err
 }
 
-// Parse returns t with the delimiter, header and image columns under which its rows match the most
-// images. given is the delimiter of the description; empty: try all.
-func (t *Table) Parse(r Resolver, given string) (*Table, error) {
-	unparsed := *t
-	parsed, err := t.parse(r, given)
-	width := r.MeasurePaddedWidth()
-	if err != nil || width == 0 || t.IDs != nil || !parsed.mayLackZeros(r, width) {
-		return parsed, err
-	}
-
-	unparsed.paddedWidth = width
-	if padded, err := unparsed.parse(r, given); err == nil && padded.hasImageIDs(r) && t.ResolvesColumns() {
-		return padded, nil
-	}
-	return parsed, nil
-}
-
-func (t *Table) parse(r Resolver, given string) (_ *Table, err error) {
+// Parse returns t with its delimiter, header and image column. The source s may declare them.
+func (t *Table) Parse(r Resolver, s *reading.Source) (_ *Table, err error) {
 	delimiters := []string{"\t", ";", ",", "|", textfile.Spaces, AfterImage, textfile.FirstSpace, textfile.Lines}
-	if explicit := cmp.Or(t.Delimiter, given); explicit != "" {
+	if explicit := cmp.Or(t.Delimiter, s.Delimiter); explicit != "" {
 		if explicit != "json" && !slices.Contains(delimiters, explicit) && explicit != textfile.LastSpace {
 			return nil, data.Errorf("read %s: invalid delimiter %q: use ',', ';', '|', \"\\t\", spaces, first-space, last-space or none",
 				t.File, explicit)
@@ -180,49 +164,42 @@ func (t *Table) parse(r Resolver, given string) (_ *Table, err error) {
 		return nil, err
 	}
 
-	var best *Table
+	t.ImageColumn = -1
+	best := t
 	bestScore := 0
-	for _, loose := range []bool{false, true} {
-		for _, delimiter := range delimiters {
-			hasStrictMatch := best != nil && best.ListsExisting && !best.Query.Loose
-			if loose && hasStrictMatch {
-				break
-			}
-
-			candidate := *t
-			candidate.Delimiter = delimiter
-			candidate.Query.Loose = loose
-			points, invalid := candidate.scoreDelimiter(r, len(delimiters) > 1)
-			isTied := points > 0 && points == bestScore
-			winsTie := isTied && delimiter == textfile.Lines && best.splitsPathsAtSpaces()
-			if points > bestScore || winsTie {
-				best = &candidate
-				bestScore = points
-			}
-			if delimiter == "," || len(delimiters) == 1 {
-				err = invalid // explains why no image is found
-			}
+	for _, delimiter := range delimiters {
+		candidate := *t
+		candidate.Delimiter = delimiter
+		points, invalid := candidate.scoreDelimiter(r, len(delimiters) > 1)
+		isOnePath := delimiter == textfile.Lines && points > 0 && points == bestScore && best.splitsPathAtSpaces()
+		if points > bestScore || isOnePath {
+			best = &candidate
+			bestScore = points
+		}
+		if delimiter == "," || len(delimiters) == 1 {
+			err = invalid // explains why no image is found
 		}
 	}
-
-	if best == nil && len(delimiters) > 1 {
-		best = t.readAsSplitList(r)
-	}
-	if best != nil {
-		t = best
-		if err = t.inspect(r); err == nil {
-			t, err = t.correctInspection(r)
-		}
-		t.ListsExisting = t.ListsExisting && len(t.ImageCandidates) > 0
+	if bestScore == 0 {
+		return t, err
 	}
 
-	if err == nil && len(t.Sample) > 0 {
-		t.recognizeLabelStudio()
-		t.resolveColumns(r)
-		t.dropRepeatingColumns(r)
-		t.dropGroupColumns(r)
+	if err := best.inspect(r); err != nil {
+		return nil, err
 	}
-	return t, err
+	best.isLabelStudio = best.HasColumns(annotationColumn, AnnotatorColumn)
+	best.matchColumns(r, s.ImageColumn)
+	return best, nil
+}
+
+var absolutePath = regexp.MustCompile(`^([A-Za-z]:)?[/\\]`)
+
+// splitsPathAtSpaces reports whether t's delimiter cuts a path such as C:\My Pictures\1.jpg in two.
+func (t *Table) splitsPathAtSpaces() bool {
+	line, _, _ := strings.Cut(t.Text, "\n")
+	line = textfile.Trim(line)
+	isOnePath := absolutePath.MatchString(line) && naming.IsImageName(line) && !naming.IsImageName(appendImageAndLabel(nil, line)[0])
+	return isOnePath && len(t.Delimiter) > 1
 }
 
 // ParseWithoutImages finds the delimiter and the header of a table that need not name images, and
@@ -260,12 +237,14 @@ func (t *Table) ParseWithoutImages() bool {
 			}
 
 			t.Sample = t.Sample[first:]
-			if t.StartsWithHeader() {
+			if t.startsWithHeader() {
 				t.Header = t.Sample[0]
 				t.Sample = t.Sample[1:]
 				first++
 			}
 			t.Start = lines[first]
+			t.Rows = len(t.Sample)
+			t.ImageColumn = -1
 			return true
 		}
 	}

@@ -21,7 +21,7 @@ func (t *Table) decodeTaxonomy(result any) (class string, ok bool) {
 	for _, level := range levels {
 		names = append(names, fmt.Sprint(level))
 	}
-	return strings.Join(names, "/"), len(names) > 0 && t.ResolvesColumns()
+	return strings.Join(names, "/"), len(names) > 0
 }
 
 // withTaxonomies wraps a callback of ForEachRow, so that it gets the classes of the taxonomies in a CSV export.

@@ -1,4 +1,4 @@
-package layout
+package propose
 
 import (
 	"fmt"
@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 
+	"mp/data"
+	"mp/data/layout"
 	"mp/data/layout/naming"
 	"mp/internal/plain"
 	"mp/internal/quantity"
@@ -14,19 +16,21 @@ import (
 
 // outcome counts the images and classes of one reading of a dataset.
 type outcome struct {
-	classes []string
-	images  [3]int // of the training, validation and test split
-	covered [3]int // classes that have images in these
-	sizes   []int  // labelled images of each class
-	isGiven bool   // the validation split is not automatic
-	digest  uint64 // of every image's split and class
+	description string
+	classes     []string
+	images      [3]int   // of the training, validation and test split
+	covered     [3]int   // classes that have images in these
+	sizes       []int    // labelled images of each class
+	isGiven     bool     // the validation split is not automatic
+	examples    []string // a few images with their classes
+	digest      uint64   // of every image's split and class
 }
 
 // measureOutcome counts r. source tells apart different images that have the same names.
-func measureOutcome(r *Root, source string) *outcome {
-	o := &outcome{classes: r.classes, sizes: make([]int, len(r.classes)), isGiven: r.HasValidation()}
+func measureOutcome(r *layout.Root, source string) *outcome {
+	o := &outcome{description: r.Description(), classes: r.Classes(), sizes: make([]int, len(r.Classes())), isGiven: r.HasValidation()}
 	h := fnv.New64a()
-	fmt.Fprintln(h, source, r.classes)
+	fmt.Fprintln(h, source, r.Classes())
 
 	for i, split := range naming.SplitNames() {
 		entries, _ := r.Entries(split) // an absent split has none
@@ -38,12 +42,25 @@ func measureOutcome(r *Root, source string) *outcome {
 				o.sizes[e.Label]++
 			}
 		}
+		if o.examples == nil && len(seen) > 0 {
+			o.examples = listExamples(r, entries)
+		}
 		o.images[i] = len(entries)
 		o.covered[i] = len(seen)
 	}
 
 	o.digest = h.Sum64()
 	return o
+}
+
+// listExamples returns the first, the middle and the last of entries with their classes.
+func listExamples(r *layout.Root, entries []data.Entry) (examples []string) {
+	for _, i := range slices.Compact([]int{0, len(entries) / 2, len(entries) - 1}) {
+		if e := entries[i]; e.Label >= 0 {
+			examples = append(examples, e.Name+" is "+r.Classes()[e.Label])
+		}
+	}
+	return examples
 }
 
 // isAbsurd reports whether the counts rule out that the user means this reading. guessesSplits is true if
@@ -55,12 +72,8 @@ func (o *outcome) isAbsurd(guessesSplits bool) bool {
 	trainedClasses := o.covered[0]
 	validatedClasses := o.covered[1]
 
-	if train == 0 && !guessesSplits { // the dataset is only for evaluation
-		return false
-	}
-
 	hasTinyClasses := train+val < 2*trainedClasses
-	trainsOnLittle := 2*train < max(val, test)
+	trainsOnLittle := 4*train < max(val, test)
 	omitsClasses := 2*validatedClasses < trainedClasses || trainedClasses < max(validatedClasses, o.covered[2])
 	hasImplausibleSplits := guessesSplits && (trainsOnLittle || omitsClasses)
 	return trainedClasses < 2 || val == 0 || hasTinyClasses || hasImplausibleSplits
@@ -75,9 +88,9 @@ func (o *outcome) isFoldOf(other *outcome) bool {
 }
 
 // describeOutcomes formats the counts of one answer, or their ranges over its folds.
-func describeOutcomes(folds []*outcome) string {
+func describeOutcomes(folds []*outcome) []string {
 	if folds = slices.DeleteFunc(folds, func(o *outcome) bool { return o == nil }); len(folds) == 0 {
-		return "not tried, to save time"
+		return []string{"not tried, to save time"}
 	}
 
 	var parts []string
@@ -94,5 +107,6 @@ func describeOutcomes(folds []*outcome) string {
 	}
 
 	classes := folds[0].classes
-	return fmt.Sprintf("%s images; %s: %s", strings.Join(parts, ", "), quantity.Count(len(classes), "class"), plain.JoinTruncated(classes, 3))
+	counts := fmt.Sprintf("%s images; %s: %s", strings.Join(parts, ", "), quantity.Count(len(classes), "class"), plain.JoinTruncated(classes, 3))
+	return []string{counts, strings.Join(folds[0].examples, "; ")}
 }
