@@ -548,6 +548,14 @@ class Loaders(unittest.TestCase):
             with self.subTest(transform), self.assertRaisesRegex(mp_trainer.Error, "augment="):
                 mp_trainer.train(Pictures(self.x, self.y, transform), "resnet8")
 
+    def test_training_refuses_randomness_in_workers_and_private_generators(self):
+        private = torch.Generator().manual_seed(0)
+        noisy = Pictures(self.x, self.y, lambda image: torch.rand(3, 16, 16, generator=private))
+        in_workers = DataLoader(Pictures(self.x, self.y, transforms.ColorJitter(0.5)), 4, num_workers=1)
+        for data in noisy, in_workers:
+            with self.subTest(data), self.assertRaisesRegex(mp_trainer.Error, "augment="):
+                mp_trainer.train(data, "resnet8")
+
     def test_predict_keeps_the_positions_of_unreadable_images(self):
         good = Image.new("RGB", (16, 16))
         with recording():

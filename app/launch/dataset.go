@@ -110,6 +110,9 @@ func (b *builder) openPacks(ctx context.Context) (*layout.Root, error) {
 	if b.keepsImages() {
 		b.preferRecorded(&found)
 	}
+	if found.Root != nil {
+		b.LeftOut = found.Root.CountSkipped()
+	}
 	if found.Root != nil && b.host.OnImagesFound != nil {
 		b.host.OnImagesFound(b.Spec.Data, found.Root)
 	}

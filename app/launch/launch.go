@@ -116,6 +116,7 @@ type Plan struct {
 	Data      pack.Dataset  // zero if a cluster job's dataset is not on this machine
 	DataID    *mppb.Dataset // the hashes and sizes of the packs; nil if the job trains on the dataset of its first worker
 	PacksOnly bool          // the dataset has no image files, or others than those in Data
+	LeftOut   int           // images that are in no split
 
 	listed *listedDataset // replaces Data in the dry run of a large dataset
 

@@ -44,6 +44,7 @@ func (p Plan) TrainLocally(ctx context.Context, c localcluster.Config, onStart f
 	c.MixedDevices = p.Devices.Mixed
 	c.AllReduce = p.Request.Local.AllReduce
 	c.Skipped = len(p.Data.Train.Skipped()) + len(p.Data.Val.Skipped())
+	c.LeftOut = p.LeftOut + c.Skipped
 	for _, pack := range p.Data.Packs() {
 		c.Packs = append(c.Packs, pack.File())
 	}

@@ -25,11 +25,12 @@ type PackOptions struct {
 	// how image files become RGB squares
 	input.Conversion
 	// overrides of the detected dataset layout
-	Choices     reading.Choices
-	PrefersTest bool           // see reading.Options
-	Legacy      reading.Legacy // likewise
-	IsRecorded  bool           // likewise
-	Description string         // likewise
+	Choices        reading.Choices
+	PrefersTest    bool           // see reading.Options
+	IsSplitDefault bool           // likewise
+	Legacy         reading.Legacy // likewise
+	IsRecorded     bool           // likewise
+	Description    string         // likewise
 	// KeepsOrientation prefers the orientation of existing packs.
 	KeepsOrientation bool
 	ForPackingOnly   bool           // see reading.Options
@@ -47,7 +48,7 @@ type PackOptions struct {
 func (o PackOptions) ReadingOptions() reading.Options {
 	return reading.Options{
 		Choices: o.Choices, ValSplit: o.ValSplit, PrefersTest: o.PrefersTest, Legacy: o.Legacy, IsRecorded: o.IsRecorded,
-		Description: o.Description, ForPackingOnly: o.ForPackingOnly, ClassOfNumber: o.ClassOfNumber,
+		Description: o.Description, ForPackingOnly: o.ForPackingOnly, ClassOfNumber: o.ClassOfNumber, IsSplitDefault: o.IsSplitDefault,
 	}
 }
 
@@ -55,7 +56,7 @@ func (o PackOptions) ReadingOptions() reading.Options {
 func PackOptionsFor(s job.Spec) (PackOptions, error) {
 	o := PackOptions{
 		StoreSize: s.StoreSize, Store: s.Store, SkipBad: s.SkipBad, ValSplit: s.ValSplit,
-		Choices: reading.Choices(s.DatasetOverrides), Conversion: s.Conversion(),
+		Choices: reading.Choices(s.DatasetOverrides), Conversion: s.Conversion(), IsSplitDefault: !hasOwnValSplit(s),
 	}
 	o.Legacy, o.PrefersTest = reading.ParseRecord(s.ReadingRevisions)
 	// input.None explicitly disables an option: transparency is dropped, and 16-bit values are not

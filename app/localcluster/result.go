@@ -16,8 +16,9 @@ type Result struct {
 	Directory       string  `json:"directory"`
 	// fraction of the time spent on committed steps; 0 if the run was too short to measure
 	Goodput float64 `json:"goodput,omitempty"`
-	Faults  int     `json:"faults"`  // faults recovered from in this invocation
-	Skipped int     `json:"skipped"` // unreadable images
+	Faults  int     `json:"faults"`   // faults recovered from in this invocation
+	Skipped int     `json:"skipped"`  // unreadable images
+	LeftOut int     `json:"left_out"` // these, and the images that are in no split
 
 	metrics.ClassMetric // of the best epoch, with --best-metric
 

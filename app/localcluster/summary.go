@@ -73,6 +73,6 @@ func (t *Trainer) summarize(j *mppb.Job) (Result, error) {
 		Headline: s.Headline, BestTop1: o.GetBestTop1(), BestTop5: o.GetBestTop5(),
 		Epochs: int(o.GetEpochs()), Ended: ended, Seconds: took.Seconds(), Checkpoint: best,
 		SHA256: o.GetSha256(), OptimizerSHA256: o.GetOptimizerSha256(), Directory: dir,
-		Goodput: goodput.Fraction, Faults: goodput.Faults, Skipped: t.Skipped,
+		Goodput: goodput.Fraction, Faults: goodput.Faults, Skipped: t.Skipped, LeftOut: t.LeftOut,
 	}, nil
 }

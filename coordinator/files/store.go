@@ -300,12 +300,18 @@ func (s *Store) RemoveCheckpoint(directory, name string) error {
 // listCheckpointUploads returns the paths that each incomplete checkpoint of a run occupies, by its name.
 func listCheckpointUploads(r *os.Root) map[string][]string {
 	uploads := map[string][]string{}
-	staged, _ := fs.Glob(r.FS(), path.Join(rundir.CheckpointsFolder, stagingPrefix+"*")) // the patterns are valid
-	for _, p := range staged {
-		uploads[strings.TrimPrefix(path.Base(p), stagingPrefix)] = []string{p}
+	staged, _ := fs.ReadDir(r.FS(), rundir.CheckpointsFolder) // either folder may be missing
+	for _, e := range staged {
+		if name, ok := strings.CutPrefix(e.Name(), stagingPrefix); ok {
+			uploads[name] = []string{path.Join(rundir.CheckpointsFolder, e.Name())}
+		}
 	}
-	descriptors, _ := fs.Glob(r.FS(), path.Join(partialDir, "*.json"))
-	for _, p := range descriptors {
+	partial, _ := fs.ReadDir(r.FS(), partialDir)
+	for _, e := range partial {
+		p := path.Join(partialDir, e.Name())
+		if path.Ext(p) != ".json" {
+			continue
+		}
 		var m Descriptor
 		if text, err := r.ReadFile(p); err == nil && json.Unmarshal(text, &m) == nil && CheckpointOf(m.Path) != "" {
 			name := CheckpointOf(m.Path)

@@ -50,7 +50,7 @@ func (r *opener) openArchives(ctx context.Context, archives []string) (*Root, er
 	dir := p.Name
 	hasTable := slices.ContainsFunc(p.TextFiles, func(name string) bool {
 		isTable := tables.HasStandardName(name) && !naming.IsSpreadsheet(name) || filepath.Ext(name) == ".csv" && !tables.IsDocument(name)
-		return name == naming.DescriptionFile || isTable || tables.SplitOfTable(name) != "" || filepath.Ext(name) == ".json" && r.IsExport(name)
+		return name == naming.DescriptionFile || isTable || tables.SplitOfTable(name) != "" || filepath.Ext(name) == ".json" && r.listsImages(name)
 	})
 	// A table in the only archive must not add a level of folders, to which other flags may refer.
 	labelsAreInside := reading.IsTable(o.Labels) && filepath.IsLocal(o.Labels) && !filetree.IsFile(filepath.Join(dir, o.Labels)) &&
@@ -74,6 +74,12 @@ func (r *opener) openArchives(ctx context.Context, archives []string) (*Root, er
 		return nil, err
 	}
 	return openUnpacked(ctx, parent, fmt.Sprintf("%s unpacked in %s", quantity.Count(len(archives), "archive"), parent), o, unpackedDirs...)
+}
+
+// listsImages reports whether a JSON file is an export, or has the name of an image among its strings.
+func (r *opener) listsImages(name string) bool {
+	t, err := r.ReadTable(name)
+	return r.IsExport(name) || err == nil && slices.ContainsFunc(strings.SplitN(t.Text, `"`, 4*tables.MaxColumns), naming.IsImageName)
 }
 
 // openUnpacked opens a folder of unpacked archives. Nested archives are not unpacked, because an

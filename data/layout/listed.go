@@ -142,7 +142,7 @@ func buildRoot(ctx context.Context, m *inventory.Labeler, validation *Root) (*Ro
 	case len(train) > data.MaxImages:
 		return nil, data.Errorf("open dataset %s: %d images; the limit is %d", m.Dir, len(train), data.MaxImages)
 	case len(l.bySplit[data.Val]) == 0 && m.Description.Splits[data.Val] != nil:
-		return nil, data.Errorf("open dataset %s: %s contains no labelled validation image", m.Dir, l.origins[data.Val])
+		return nil, data.Errorf("open dataset %s: %s contains no labelled validation image; restore its images, or pass --val-data none", m.Dir, l.origins[data.Val])
 	}
 
 	l.promoteTest(m)

@@ -142,7 +142,7 @@ func (r *Root) ListWarnings(o reading.Options) (warnings []string) {
 		}
 	}
 
-	if o.ReservesTest() {
+	if o.ReservesTest() && !o.IsSplitDefault {
 		warnOfGivenSplit("--val-split " + o.ValSplit)
 	}
 

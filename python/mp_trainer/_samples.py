@@ -21,6 +21,7 @@ _LABEL_COLUMNS = ("label", "labels", "target", "y")
 _NORMALIZING_STEPS = ("Normalize", "ImageClassification")  # the latter is torchvision's weights.transforms()
 _STEPS_AFTER_NORMALIZE = ("ToPureTensor", "RandomErasing")
 _PROBES_PER_CLASS = 16  # labels compared between a wrapper and its dataset; a rare class may be missed
+_REREADS = 12  # a random flip is missed once in 2,048 times
 _FORMS = "pass a path, a pair (images, labels), a Dataset of such pairs, or a Hugging Face dataset"
 
 Normalization = tuple[list[float], list[float]]  # mean and std
@@ -133,8 +134,9 @@ class Samples:
 
     def __iter__(self) -> Iterator[tuple[Any, int]]:
         random_steps = [name for step in self._steps if (name := type(step).__name__).startswith("Rand")]
-        if random_steps:
-            self._report_random_transform(f" ({random_steps[0]})")
+        is_random = bool(random_steps) or self._differs_when_reread()
+        if is_random:
+            self._report_random_transform(f" ({random_steps[0]})" if random_steps else "")
 
         before = _read_generators()
         pairs = self._read_pairs() if self._labels is None else self._join_labels()
@@ -152,10 +154,21 @@ class Samples:
             warn_of_single_pass(_unwrap_progress_bar(self._data), len(digests), len(set(digests)))
 
         has_drawn = not self._is_single_pass and _read_generators() != before  # such a loader draws a seed
-        if has_drawn and not random_steps:
+        if has_drawn and not is_random:
             self._report_random_transform("")
         if self._weights:
             self._interpret_weights(self._weights, labels)
+
+    def _differs_when_reread(self) -> bool:
+        """Whether a torch Dataset changes its first image. That reveals private generators, and a loader's workers."""
+        torch_data = sys.modules.get("torch.utils.data")
+        if torch_data is None or not isinstance(self._dataset, torch_data.Dataset):
+            return False
+        try:
+            first, *others = (to_numpy(self._split_sample(self._dataset[0])[0]) for _ in range(_REREADS))
+        except Exception:  # noqa: BLE001 - it may have no indices; reading reports other faults
+            return False
+        return first.ndim >= 2 and any(first.tobytes() != other.tobytes() for other in others)
 
     def _report_random_transform(self, step: str) -> None:
         problem = f"the dataset's transform is random{step}, but each image is read only once: remove the augmentation"

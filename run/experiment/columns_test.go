@@ -12,10 +12,10 @@ func TestColumnPerAttackOrEps(t *testing.T) {
 	eps16 := fmt.Sprint(16. / 255)
 	for seed, square := range []string{"0001111101", "0011111101", "1111100001"} {
 		r := newTestRun(t, runs, fmt.Sprint("s", seed), fmt.Sprint("seed: ", seed))
-		r.attack("1111100001", ":20", ":1")
-		r.attack(square, "pgd", "square", ":20", ":1")
+		r.attack("1111100001", ":20", ":0")
+		r.attack(square, "pgd", "square", ":20", ":0")
 		if seed < 2 {
-			r.attack("1000000000", eps8, eps16, ":20", ":1")
+			r.attack("1000000000", eps8, eps16, ":20", ":0")
 		}
 	}
 

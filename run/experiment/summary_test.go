@@ -113,6 +113,21 @@ func TestWeakerAttackNeverRaisesTheHeadline(t *testing.T) {
 	}
 }
 
+func TestCrippledAttackDoesNotOutrankASingleStep(t *testing.T) {
+	for _, change := range [][]string{
+		{`"steps":20`, `"steps":1`},
+		{`"attack":"pgd"`, `"attack":"pgd","warnings":["eps out of reach: 1 %"]`},
+	} {
+		runs := t.TempDir()
+		r := newTestRun(t, runs, "a", "")
+		r.attack("1100000000", "pgd", "fgsm", `"steps":20`, `"steps":1`)
+		r.attack("1111111110", append(change, "first", "other")...)
+		if got := readSummaries(t, runs)[r.dir].Robust[0].Top1; got != 20 {
+			t.Errorf("pgd with %s gives the headline %.1f, want 20 as with fgsm", change[1], got)
+		}
+	}
+}
+
 func TestHeadlineIsAUnion(t *testing.T) {
 	runs := t.TempDir()
 	a := newTestRun(t, runs, "a", "")

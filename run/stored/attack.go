@@ -132,7 +132,7 @@ func (a Attack) Key() string { return a.Algorithm() + " " + a.Search.Key() }
 // Describe returns text such as "pgd (steps 10)". It has the named settings of Search, and any that weaken the attack.
 func (a Attack) Describe(settings ...string) string {
 	names := append([]string{"surrogate_sha256"}, settings...)
-	if steps := a.Search["steps"]; steps != "0" && steps != "1" {
+	if steps := a.Search["steps"]; steps != "0" && (steps != "1" || a.rankAlgorithm() > singleStepRank) {
 		names = append(names, "steps")
 	}
 	if a.Search["goal"] != "untargeted" {

@@ -63,11 +63,28 @@ func (w WorstCase) measureStrength() []int {
 	return slices.MaxFunc(lists.Map(w.Attacks, Attack.measureStrength), slices.Compare)
 }
 
-// measureStrength returns the rank of the algorithm, which is 0 if the attack does not count, and its steps.
+const (
+	singleStepRank = 1
+	minSteps       = 10 // of an iterative attack that outranks a single step
+)
+
+// measureStrength returns the rank of the attack, which is 0 if it does not count, and its steps.
 func (a Attack) measureStrength() []int {
 	if !a.IsUntargetedAndDirect() || a.ExceedsEps() {
 		return []int{0, 0}
 	}
+	steps := a.Steps * max(a.Settings.Int("restarts"), 1) * max(a.Settings.Int("eot"), 1)
+	kinds := lists.Map(a.Warnings, result.AttackWarningKind)
+	switch {
+	case slices.Contains(kinds, "eps out of reach"):
+		return []int{singleStepRank, 0}
+	case slices.Contains(kinds, "weak attack"), a.Steps > 0 && a.Steps < minSteps:
+		return []int{singleStepRank, steps}
+	}
+	return []int{a.rankAlgorithm(), steps}
+}
+
+func (a Attack) rankAlgorithm() int {
 	weakestFirst := [][]string{
 		{result.CourseAttack, "fgsm", "rfgsm", "fgsm-rs"},
 		{"square", "deepfool"},
@@ -80,7 +97,7 @@ func (a Attack) measureStrength() []int {
 	if rank < 0 {
 		rank = slices.IndexFunc(weakestFirst, func(names []string) bool { return names == nil })
 	}
-	return []int{rank + 1, a.Steps * max(a.Settings.Int("restarts"), 1) * max(a.Settings.Int("eot"), 1)}
+	return rank + singleStepRank
 }
 
 // hasThreatOf reports whether the worst case includes the norm and eps with which a job trains.

@@ -49,7 +49,7 @@ func ReadLocal(parent string, selectors []string) (runs []*Run, outputs []Attack
 			return nil, nil, err
 		}
 		if len(found) == 0 {
-			matches := Match(selector, named(), func(r run.Run) []string { return []string{r.Name, filepath.Base(r.Dir)} })
+			matches := Match(selector, named(), func(r run.Run) []string { return []string{r.Name, result.TrimGridID(r.Name), filepath.Base(r.Dir)} })
 			found = lists.Map(matches, func(r run.Run) string { return r.Dir })
 		}
 		if len(found)+len(attacks) == 0 {

@@ -79,7 +79,7 @@ func TestAttacksAreDrawn(t *testing.T) {
 	})
 	t.Run("local run", func(t *testing.T) {
 		p := browser.Visit(t, b, h.URL+"/runs/run7#attacks", browser.Desktop(false))
-		waitForTexts(p, "#attacks-none code", "mp attack RUN --attack fast --eps 8/255")
+		waitForTexts(p, "#attacks-none code", "mp attack RUN")
 		waitForTexts(p, ".tabs a", "Learning|Results|Attacks|Workers|Configuration")
 	})
 	t.Run("compare", func(t *testing.T) {

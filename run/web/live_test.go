@@ -110,7 +110,12 @@ func TestUpdatesKeepFocusAndZoom(t *testing.T) {
 
 	const extendTwice = `(() => {
 		const chart = new m.Chart(document.body, {title: 't', series: [{label: 'y', colour: 'train'}]});
-		const extend = n => (chart.set([0, 1].map(() => [...Array(n).keys()])), [chart.plot.scales.x.min, chart.plot.scales.x.max].join('-'));
+		const columns = [[0, 1, 2, 3], [0, 1, 2, 3]];
+		const extend = n => {
+			for (const column of columns) column.push(n - 1);
+			chart.set(columns);
+			return [chart.plot.scales.x.min, chart.plot.scales.x.max].join('-');
+		};
 		extend(5);
 		const unzoomed = extend(6);
 		chart.plot.batch(() => chart.plot.setScale('x', {min: 1, max: 3}));

@@ -29,8 +29,8 @@ var (
 // maxAskedPercent bounds the datasets that stop, so that stopping at all of them fails.
 const maxAskedPercent = 75
 
-// maxDeadEndPercent bounds the questions that lack the intended answer. These datasets need a handwritten description.
-const maxDeadEndPercent = 2
+// maxDeadEndPercent bounds the questions that lack the intended answer. These datasets combine many oddities, and need a second answer.
+const maxDeadEndPercent = 0.5
 
 func TestGeneratedLayoutsAreRecoveredOrAskedAbout(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(800)) // the live heap is tiny
@@ -46,7 +46,7 @@ func TestGeneratedLayoutsAreRecoveredOrAskedAbout(t *testing.T) {
 			secondRuns++
 		}
 		counts[result]++
-		isTolerated := result == deadEnd && 100*counts[result] <= maxDeadEndPercent**numLayouts
+		isTolerated := result == deadEnd && 100*float64(counts[result]) <= maxDeadEndPercent*float64(*numLayouts)
 		if !result.isFailure() || isTolerated {
 			continue
 		}

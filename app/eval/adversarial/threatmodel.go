@@ -60,6 +60,9 @@ func (c *planner) applyThreatModel(name string, a *attack.Options) error {
 		c.addNote("%s runs in linf, since %s is a per-pixel budget; use --norm l2 for an L2 budget", name, c.Eps)
 	case isTrainedL2 && attack.SupportsNorm(name, attack.L2):
 		a.Norm = attack.L2
+		if c.Eps != "" {
+			c.addNote("--eps is in l2, the norm of training; override it with --norm")
+		}
 	}
 
 	switch {
@@ -68,8 +71,8 @@ func (c *planner) applyThreatModel(name string, a *attack.Options) error {
 		*a = a.WithEps(name, trained.eps)
 		c.addNote("using the norm and eps of training (%s); override them with --norm and --eps", trained)
 	case a.Norm != defaults.Norm:
-		return eval.Invalid("%s: the default eps %g is for %s: set --eps with --norm %s; typical values are 0.5 for l2 and 12 for l1",
-			name, a.Eps, defaults.Norm, a.Norm)
+		return eval.Invalid("%s: the default eps %s is for %s: set --eps with --norm %s; typical values are 0.5 for l2 and 12 for l1",
+			name, result.FormatEps(a.Eps), defaults.Norm, a.Norm)
 	}
 	return nil
 }

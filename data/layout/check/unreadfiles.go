@@ -3,7 +3,9 @@ package check
 import (
 	"maps"
 	"path"
+	"path/filepath"
 	"slices"
+	"strings"
 
 	"mp/data"
 	"mp/data/container"
@@ -19,13 +21,31 @@ func (c *checker) checkUnreadLabels() error {
 	if !c.MustCoverImages || !c.AsksQuestions() || c.Description.Primary().Labels != reading.ByFolders {
 		return nil
 	}
+	keepFolders := reading.Choose("labels", reading.ByFolders, "the folders are the classes")
+	if name := c.findUnreadableLabels(); name != "" {
+		return c.AskForLayout(name+" may have the labels, in a form that is not read; if so, save them as CSV with the names of the images", keepFolders)
+	}
 	for _, name := range c.OtherFiles {
 		if t := c.ReadJoinedTable(name); t != nil && !c.Used[t.File] && !tables.IsClassFile(name) && c.mayHaveLabels(t) {
 			reason := name + " names no images, but may have the labels of the images or of their folders"
-			return c.AskForLayout(reason, reading.Choose("labels", reading.ByFolders, "the folders are the classes"))
+			return c.AskForLayout(reason, keepFolders)
 		}
 	}
 	return nil
+}
+
+// findUnreadableLabels returns a file in a format in which spreadsheets and labelling tools save labels, or "".
+func (c *checker) findUnreadableLabels() string {
+	formats := []string{".xlsx", ".xls", ".ods", ".xml", ".ndjson", ".manifest"}
+	for _, name := range c.ListFilesAround(c.Description.Primary()) {
+		if filepath.IsLocal(name) && slices.Contains(formats, strings.ToLower(path.Ext(name))) {
+			return name
+		}
+	}
+	if strings.HasPrefix(c.Overrides.SplitColumn, reading.SidecarPrefix) { // then they have a role
+		return ""
+	}
+	return c.FindJSONAnnotation(c.RootNode())
 }
 
 // mayHaveLabels reports whether t has a categorical column, and either the name of a table of labels or a row for each

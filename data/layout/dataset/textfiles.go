@@ -32,9 +32,29 @@ func (r *Reader) isAnnotation(base string) bool {
 	return r.FindPath(naming.Stem(base), filetree.Query{}) != filetree.Missing && !tables.HasStandardName(base)
 }
 
+// FindJSONAnnotation returns a JSON file in or below p that is named after an image, or "".
+func (r *Reader) FindJSONAnnotation(p filetree.Node) string {
+	for _, base := range p.TextFiles {
+		if path.Ext(base) == ".json" && r.isAnnotation(base) {
+			return path.Join(p.RelPath, base)
+		}
+	}
+	for _, f := range p.Folders {
+		if name := r.FindJSONAnnotation(p.Child(f)); name != "" {
+			return name
+		}
+	}
+	return ""
+}
+
 // FindTables sorts the text files in and below p into those that name images and the others.
 func (r *Reader) FindTables(p filetree.Node) (found []*tables.Table, others []string) {
-	for _, name := range r.ListTextFiles(p) {
+	return r.SortTables(r.ListTextFiles(p))
+}
+
+// SortTables sorts text files into those that name images and the others.
+func (r *Reader) SortTables(names []string) (found []*tables.Table, others []string) {
+	for _, name := range names {
 		t, err := r.OpenTable(name, &reading.Source{Delimiter: r.Overrides.Delimiter, ImageColumn: r.Overrides.ImageColumn})
 		if err == nil && t.NamesImages(r) && !namesClasses(t) {
 			found = append(found, t)

@@ -37,8 +37,8 @@ func Describe(r *dataset.Reader) (reading.Description, error) {
 	if g.root.Total == 0 {
 		return reading.Description{}, g.noLabelsError(g.root)
 	}
-	if d, ok := g.matchKnownDataset(); ok {
-		return d, nil
+	if k, d, ok := g.matchKnownDataset(); ok {
+		return d, g.checkAdditions(k, d)
 	}
 
 	r.LayoutRule = standardRule

@@ -27,6 +27,8 @@ type knownDataset struct {
 	numbersFolders bool     // the validation table has the positions of the training folders, which are WordNet IDs
 	folders        []string // the only ones of a dataset that has no table
 	isInParts      bool     // the training or the validation images may be missing
+	extras         string   // a regular expression for the names of its other tables and folders of images
+	omitsImages    bool     // its lists lack some of its images
 }
 
 // knownDatasets returns the known datasets in the order in which they are tried. The list in
@@ -34,81 +36,82 @@ type knownDataset struct {
 func knownDatasets() []knownDataset {
 	return []knownDataset{
 		{name: "Dogs vs. Cats", pattern: `^(cat|dog)\.\d+\.`},
-		{name: "Oxford-IIIT Pet", marker: `^\S+_\d+ \d+ \d+ \d+\s`, description: `
+		{name: "Oxford-IIIT Pet", omitsImages: true, extras: `trimaps|list\.txt`, marker: `^\S+_\d+ \d+ \d+ \d+\s`, description: `
 labels: '^(.+)_\d+\.'
 train: {images: images, list: annotations/trainval.txt, image-column: 1}
 test: {images: images, list: annotations/test.txt, image-column: 1}`},
-		{name: "HAM10000", description: `
+		{name: "HAM10000", extras: `(ham10000|hmnist|isic2018)_.*`, description: `
 train: {images: ['HAM10000_images*', images], labels: 'HAM10000_metadata*', image-column: image_id, label-column: dx, group-column: lesion_id}`},
-		{name: "CUB-200-2011 or NABirds", description: `
+		{name: "CUB-200-2011 or NABirds", extras: `segmentations|parts|attributes|(image_class_labels|bounding_boxes|sizes|photographers)\.txt`, description: `
 train: {images: images, labels: folders, list: train_test_split.txt, ids: images.txt, image-column: 1, split-column: 2, split-values: {1: train, 0: test}}`},
-		{name: "ImageNet from Kaggle", isInParts: true, description: `
+		{name: "ImageNet from Kaggle", extras: `loc_.*|imagesets|val|test`, isInParts: true, description: `
 train: {images: ILSVRC/Data/CLS-LOC/train, labels: folders}
 val: {images: ILSVRC/Data/CLS-LOC/val, labels: LOC_val_solution.csv, image-column: ImageId, label-column: PredictionString, label-pattern: '^(\S+)'}
 test: {images: ILSVRC/Data/CLS-LOC/test, labels: none}`},
-		{name: "GTSRB from Kaggle", marker: `^.*ClassId,Path\n`, description: `
+		{name: "GTSRB from Kaggle", extras: `(meta|train|test|gt-final_test)(\.csv)?`, marker: `^.*ClassId,Path\n`, description: `
 image-column: Path
 label-column: ClassId
 train: {images: Train, labels: Train.csv}
 test: {images: Test, labels: Test.csv}`},
-		{name: "GTSRB", description: `
+		{name: "GTSRB", extras: `gt-.*|final_test|online-test.*`, description: `
 train: {images: [GTSRB/Final_Training/Images, GTSRB/Training], labels: folders}
 test: {images: GTSRB/Final_Test/Images, labels: GT-final_test.csv, image-column: Filename, label-column: ClassId}`},
-		{name: "Tiny ImageNet", description: `
+		{name: "Tiny ImageNet", extras: `.*_boxes\.txt|val`, description: `
 train: {images: train, labels: folders}
 val: {images: val, labels: val/val_annotations.txt, image-column: 1, label-column: 2}
 test: {images: test, labels: none}`},
-		{name: "Places365", description: `
+		{name: "Places365", extras: `(places365_|val).*`, description: `
 train: {images: 'data*', labels: places365_train_standard.txt}
 val: {images: 'val*', labels: places365_val.txt}
 test: {images: 'test*', labels: none}
 classes: categories_places365.txt`},
-		{name: "DTD, partition 1", marker: `^[a-z]+/[a-z]+_\d+\.jpg\s`, description: `
+		{name: "DTD, partition 1", extras: `(train|val|test)\d+\.txt|labels_joint_anno\.txt`, marker: `^[a-z]+/[a-z]+_\d+\.jpg\s`, description: `
 images: images
 labels: folders
 train: {list: labels/train1.txt}
 val: {list: labels/val1.txt}
 test: {list: labels/test1.txt}`},
-		{name: "FGVC-Aircraft, variants", description: `
+		{name: "FGVC-Aircraft, variants", extras: `images_.*`, description: `
 images: images
 delimiter: first-space
 image-column: 1
 train: {labels: images_variant_train.txt}
 val: {labels: images_variant_val.txt}
 test: {labels: images_variant_test.txt}`},
-		{name: "MIT Indoor 67", description: `
+		{name: "MIT Indoor 67", omitsImages: true, description: `
 images: [Images, indoorCVPR_09/Images]
 labels: folders
 train: {list: TrainImages.txt}
 test: {list: TestImages.txt}`},
-		{name: "CelebA", description: `
+		{name: "CelebA", extras: `(list_|identity_|img_).*`, description: `
 train: {images: img_align_celeba, labels: 'list_attr_celeba.*', list: 'list_eval_partition.*', split-column: 2, split-values: {0: train, 1: val, 2: test}}`},
-		{name: "CelebA, official folders", description: `
+		{name: "CelebA, official folders", extras: `(list_|identity_|img_).*`, description: `
 train:
   images: [Img/img_align_celeba, Img/img_align_celeba_png]
   labels: 'Anno/list_attr_celeba.*'
   list: 'Eval/list_eval_partition.*'
   split-column: 2
   split-values: {0: train, 1: val, 2: test}`},
-		{name: "Food-101", marker: `^\w+/\d+\s`, description: `
+		{name: "Food-101", extras: `(train|test)\.json`, marker: `^\w+/\d+\s`, description: `
 images: images
 labels: folders
 image-column: 1
 train: {list: meta/train.txt}
 test: {list: meta/test.txt}`},
-		{name: "Intel scenes", folders: []string{"seg_train", "seg_test", "seg_pred"}, description: `
+		{name: "Intel scenes", extras: `seg_pred`, folders: []string{"seg_train", "seg_test", "seg_pred"}, description: `
 train: {images: [seg_train/seg_train, seg_train], labels: folders}
 test: {images: [seg_test/seg_test, seg_test], labels: folders}`},
-		{name: "ISIC 2019", description: `
+		{name: "ISIC 2019", extras: `isic_2019_.*`, description: `
 train: {images: ISIC_2019_Training_Input, labels: ISIC_2019_Training_GroundTruth.csv, image-column: image}`},
-		{name: "ImageNet with val.txt", numbersFolders: true, description: `
+		{name: "ImageNet with val.txt", extras: `(train|test)\.txt|loc_.*|.*devkit.*`, numbersFolders: true, description: `
 train: {images: train, labels: folders}
 val: {images: val, labels: val.txt}
 test: {images: test, labels: none}`},
 		{name: "Imagenette or Imagewoof", ignores: "noisy_image*.csv", description: `
 labels: folders
 train: train
-val: val`},
+val: val
+test: test`},
 	}
 }
 
@@ -141,9 +144,9 @@ func (k knownDataset) parse() reading.Description {
 	return d
 }
 
-// matchKnownDataset returns the description of the known dataset in an enclosing folder, or in exactly one of the
-// folders side by side. Splits that were not downloaded are omitted with a note.
-func (g *detector) matchKnownDataset() (reading.Description, bool) {
+// matchKnownDataset returns the known dataset in an enclosing folder, or in exactly one of the folders side by side,
+// and its description. Splits that were not downloaded are omitted with a note.
+func (g *detector) matchKnownDataset() (knownDataset, reading.Description, bool) {
 	for _, k := range knownDatasets() {
 		mayUseIgnoredTable := k.ignores != "" && !reflect.ValueOf(g.Overrides).IsZero()
 		if k.description == "" || mayUseIgnoredTable {
@@ -168,10 +171,10 @@ func (g *detector) matchKnownDataset() (reading.Description, bool) {
 			g.KnownName = k.name
 			g.LayoutRule = k.name
 			g.IsKnownLayout = true
-			return found[0], true
+			return k, found[0], true
 		}
 	}
-	return reading.Description{}, false
+	return knownDataset{}, reading.Description{}, false
 }
 
 // describe returns the description of k in p, if its training images and one of its tables exist, or one of its parts.

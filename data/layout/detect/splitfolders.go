@@ -118,6 +118,11 @@ func (g *detector) askAboutFurtherFolders(others []filetree.Node) error {
 	if test, ok := g.splitDirs[data.Test]; ok && len(splits) == 1 {
 		alternatives = append(alternatives, g.ChooseToLeaveOut(test))
 	}
+	if _, hasTrain := g.splitDirs[data.Train]; hasTrain && len(splits) == 1 && len(others) > 1 {
+		classes := &reading.Source{Images: []string{g.DescriptionPath(g.root.RelPath)}, Labels: reading.ByFolders}
+		d := reading.Description{Splits: map[data.Split]*reading.Source{data.Train: classes}}
+		alternatives = append(alternatives, reading.Alternative{Keys: d.String(), Meaning: "train is a class"})
+	}
 	return g.AskForLayout(reason, alternatives...)
 }
 

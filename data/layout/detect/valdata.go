@@ -49,6 +49,9 @@ func describeValFolder(ctx context.Context, r *dataset.Reader, folder string, tr
 	if own == nil && !reading.IsTable(r.Overrides.Labels) && !isLevel {
 		flags.Labels = r.Overrides.Labels
 	}
+	if own == nil && filepath.IsLocal(folder) && labelsImagesIn(r, train, found[0]) {
+		return &reading.Source{Images: []string{folder}, Labels: train.Labels}, nil
+	}
 	if folder != r.Options.ValData {
 		flags.Labels = r.Options.ValData
 	}
@@ -81,6 +84,18 @@ func describeValFolder(ctx context.Context, r *dataset.Reader, folder string, tr
 		}
 	}
 	return nil, data.Errorf("open dataset %s: the images of --val-data %s have no labels", r.Dir, r.Options.ValData)
+}
+
+// labelsImagesIn reports whether the table of --labels has a row that can only mean an image in dir.
+func labelsImagesIn(r *dataset.Reader, train *reading.Source, dir filetree.Node) bool {
+	if !reading.IsTable(r.Overrides.Labels) || !r.AsksQuestions() {
+		return false
+	}
+	t, err := r.OpenImageList(r.Overrides.Labels, train)
+	return err == nil && slices.ContainsFunc(t.Sample, func(row []string) bool {
+		at := t.FindImage(r, row, findImageColumn(t), filetree.Query{})
+		return at >= 0 && dir.ContainsImage(at)
+	})
 }
 
 // describeValTable returns the source of a table. It sees only the folder of the split in its name, if there is one.

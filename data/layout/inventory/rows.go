@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 
@@ -115,6 +116,9 @@ func (m *Labeler) readRows(name string, split data.Split, s *reading.Source, fou
 		if at == filetree.Missing && m.hasNamesakeAtTop(text) {
 			at = filetree.Outside // an unscanned entry would read the namesake
 		}
+		if at >= 0 && namesOtherSplit(text, m.Finder.Images[at].Name) {
+			at = filetree.Outside
+		}
 
 		switch {
 		case at == filetree.Ambiguous:
@@ -157,6 +161,18 @@ func (m *Labeler) readRows(name string, split data.Split, s *reading.Source, fou
 		return question // it names the file itself
 	}
 	return err
+}
+
+// namesOtherSplit reports whether a cell such as val/cat/2.jpg only ends like the path of an image in another split's folder.
+func namesOtherSplit(cell, image string) bool {
+	cell = filetree.NormalizePath(cell)
+	own := filetree.LastComponents(cell, strings.Count(image, "/")+1)
+	if strings.HasSuffix(image, own) {
+		return false
+	}
+	actual := naming.SplitOfPath(image)
+	named := lists.Map(strings.Split(path.Dir(own), "/"), naming.ParseSplitName)
+	return actual != "" && !slices.Contains(named, actual) && slices.Max(named) != ""
 }
 
 // hasNamesakeAtTop reports whether the cell of a missing image is the path of another, relative to the dataset.

@@ -38,8 +38,9 @@ func listProposals(ctx context.Context, dir string, o reading.Options, withParts
 
 	chain := m.EnclosingFolders()
 	root := chain[len(chain)-1]
-	var parts []reading.Alternative
+	var copies, parts []reading.Alternative
 	if withParts {
+		copies = proposeWithoutCopies(m, root)
 		parts = proposeParts(m, root)
 	}
 	if o.Labels != "" {
@@ -47,7 +48,7 @@ func listProposals(ctx context.Context, dir string, o reading.Options, withParts
 	}
 
 	sets, pairs := proposeTableSets(m, root)
-	return slices.Concat(sets, proposeTables(m), proposeSplitColumns(m), proposeSplitFolders(m, root, withParts), proposeLevels(root),
+	return slices.Concat(copies, sets, proposeLabelledTests(m, root), proposeTables(m), proposeSplitColumns(m), proposeSplitFolders(m, root, withParts), proposeLevels(root),
 		proposeJoins(m), pairs, parts, proposeNames(m))
 }
 
@@ -117,6 +118,25 @@ func proposeTableSets(m *inventory.Labeler, root filetree.Node) (sets, pairs []r
 	return sets, pairs
 }
 
+// proposeLabelledTests returns class folders for training, with a table that labels the only other folder.
+func proposeLabelledTests(m *inventory.Labeler, root filetree.Node) (alternatives []reading.Alternative) {
+	for _, t := range m.SideTables {
+		split := guessSplit(t)
+		own := findFolder(m, root, t, split)
+		others := slices.DeleteFunc(root.ImageFolders(), func(f filetree.Node) bool { return f.RelPath == own.RelPath })
+		if split == "" || split == data.Train || own.RelPath == root.RelPath || len(others) != 1 {
+			continue
+		}
+
+		d := reading.Description{Splits: map[data.Split]*reading.Source{
+			data.Train: {Images: []string{m.DescriptionPath(others[0].SkipAllWrappers().RelPath)}, Labels: reading.ByFolders},
+			split:      {Images: []string{m.DescriptionPath(own.RelPath)}, Labels: t.Name},
+		}}
+		alternatives = append(alternatives, reading.Alternative{Keys: d.String(), Meaning: fmt.Sprintf("%s is %s", t.Name, split)})
+	}
+	return alternatives
+}
+
 // guessSplit returns the split that the name of a table or of its folder suggests, or "".
 func guessSplit(t *tables.Table) data.Split {
 	return cmp.Or(tables.SplitOfTable(t.Name), naming.GuessSplit(naming.Stem(t.Name)), naming.GuessSplit(path.Base(t.Folder)))
@@ -139,7 +159,11 @@ func describeTables(m *inventory.Labeler, root filetree.Node, set map[data.Split
 	}
 
 	meaning := strings.Join(meanings, ", ")
-	if len(set[data.Train].OtherColumns(&reading.Source{})) > 0 {
+	columns := set[data.Train].OtherColumns(&reading.Source{})
+	if i := slices.IndexFunc(root.TextFiles, tables.IsClassFile); i >= 0 && slices.ContainsFunc(columns, set[data.Train].HasNumbers) {
+		labeled.Classes = []string{m.DescriptionPath(path.Join(root.RelPath, root.TextFiles[i]))}
+	}
+	if len(columns) > 0 {
 		alternatives = append(alternatives, reading.Alternative{Keys: labeled.String(), Meaning: meaning})
 	}
 	return append(alternatives, reading.Alternative{Keys: listed.String(), Meaning: meaning + "; the folders are the classes"})
@@ -203,6 +227,18 @@ func listParts(root filetree.Node) []filetree.Node {
 	return parts
 }
 
+// proposeWithoutCopies returns the filters that leave out a folder in root which is named like masks or a copy.
+func proposeWithoutCopies(m *inventory.Labeler, root filetree.Node) (alternatives []reading.Alternative) {
+	folders := root.ImageFolders()
+	for _, f := range folders {
+		isNamed := naming.IsNamedLikeMasks(f.DisplayName()) || naming.HasMatchingWord(f.DisplayName(), naming.CopyWord)
+		if isNamed && len(folders) > 1 {
+			alternatives = append(alternatives, m.ChooseToLeaveOut(f))
+		}
+	}
+	return alternatives
+}
+
 // proposeParts returns the filters that use one folder in root alone, leave out one that is unlike the others, or keep one of
 // the folders that each class has, as with images and masks.
 func proposeParts(m *inventory.Labeler, root filetree.Node) (alternatives []reading.Alternative) {
@@ -210,8 +246,7 @@ func proposeParts(m *inventory.Labeler, root filetree.Node) (alternatives []read
 	parts := listParts(root)
 	for _, f := range folders {
 		isUnlike := len(parts) == 1 && f == parts[0] || len(parts) == len(folders)-1 && !slices.Contains(parts, f)
-		isNamed := naming.IsNamedLikeMasks(f.DisplayName()) || naming.HasMatchingWord(f.DisplayName(), naming.CopyWord)
-		if len(folders) > 1 && (isUnlike || isNamed || naming.StructuralName.MatchString(f.DisplayName()) && len(folders) <= maxParts) {
+		if len(folders) > 1 && (isUnlike || naming.StructuralName.MatchString(f.DisplayName()) && len(folders) <= maxParts) {
 			alternatives = append(alternatives, m.ChooseToLeaveOut(f))
 		}
 	}

@@ -16,9 +16,11 @@ type Options struct {
 
 	// PrefersTest validates on a labelled test split despite ValSplit, which a job always has.
 	PrefersTest bool
-	Legacy      Legacy
-	IsRecorded  bool   // the reading is that of an existing run, so the findings of the check are notes
-	Description string // if set, it replaces the dataset's dataset.yaml
+	// IsSplitDefault tells that the user has not asked for ValSplit.
+	IsSplitDefault bool
+	Legacy         Legacy
+	IsRecorded     bool   // the reading is that of an existing run, so the findings of the check are notes
+	Description    string // if set, it replaces the dataset's dataset.yaml
 
 	// IsModelClass is set if a model is evaluated on the dataset, which then need not be fit for training.
 	IsModelClass func(name string) bool

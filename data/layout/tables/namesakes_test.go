@@ -30,8 +30,10 @@ func TestPathsOfAnotherSplitAreMissing(t *testing.T) {
 			dir := layouttest.WriteEmptyFiles(t, formatNumbered(12, "images/train/%d.png")...)
 			writeTable(t, dir, "train.csv", "path,label", formatNumbered(12, "/kaggle/input/x/train/%d.png,{class}"))
 			writeTable(t, dir, "val.csv", "path,label", formatNumbered(4, folder+"/%d.png,{class}"))
-			_, err := layout.Open(t.Context(), dir, reading.Options{})
-			datatest.WantError(t, err, "for training and for another split")
+			for _, labels := range []string{"", "train.csv"} {
+				_, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{Labels: labels}})
+				datatest.WantError(t, err, "val.csv contains no labelled validation image")
+			}
 		})
 	}
 }

@@ -45,6 +45,7 @@ function learning(run) {
   const overfitted = run.story.findLast(e => e.story?.topic === 'overfitting' && e.story.warning);
   if (overfitted) return { question, answer: 'Catastrophic overfitting', kind: 'bad', detail: overfitted.story.text };
   if (run.state === 'done') return { question: 'Training loss', answer: figure(run.epoch_list.at(-1)?.loss ?? loss), detail: 'at the end of training' };
+  if (run.state === 'failed') return { question: 'Training loss', answer: figure(loss), detail: 'before the run failed' };
   const t = trend(run.steps.loss);
   const detail = `training loss ${figure(loss)}`;
   switch (t?.word) {

@@ -56,9 +56,9 @@ export class Chart {
   // keepZoom calls change, and then restores the range that the user has selected.
   keepZoom(change) {
     const { min, max } = this.plot?.scales.x ?? {};
-    const x = this.plot?.data[0];
-    const isZoomed = min != null && (min > x[0] || max < x.at(-1));
+    const isZoomed = min != null && (min > this.extent[0] || max < this.extent[1]);
     change();
+    this.extent = [this.data?.[0][0], this.data?.[0].at(-1)]; // callers append to the columns in place
     // A batch applies the new scales at once, for the next call to compare.
     this.plot?.batch(() => isZoomed && this.plot.setScale('x', { min, max }));
   }
