@@ -32,8 +32,8 @@ func defaultClaims() []defaultClaim {
 	const finetune = "small --init simplenet --recipe finetune"
 	return []defaultClaim{
 		{"training", "The default model is {model},", "small"},
-		{"datasets", "photos get {val-size} px", "photos --model resnet8"},
-		{"datasets", "With --augment {--augment}, best or strong, the pack holds {store} photos", "photos"},
+		{"dataset-reference", "Otherwise it uses {val-size} px", "photos --model resnet8"},
+		{"datasets", "--augment {--augment} takes the random resized crops of ImageNet training from {store} photos", "photos"},
 		{"models", "It trains for {epochs} epochs", finetune},
 		{"models", "train all layers with {optimizer},", finetune},
 		{"robustness", "--adv-eps defaults to {adv-eps}.", "small --model resnet8 --adversarial pgd"},
@@ -58,7 +58,7 @@ func defaultClaims() []defaultClaim {
 		{"recipes", "{--model} keeps {augment} for up to {--epochs} epochs", "small"},
 		{"recipes", "trains and validates at {val-size} px in runs of up to {--epochs} epochs", "scenes"},
 		{"dataset-reference", "Otherwise it uses {val-size} px", "photos --model resnet8"},
-		{"dataset-reference", "96 px, and validates at {val-size} px", "scenes"},
+		{"dataset-reference", "scenenet validates at {val-size} px", "scenes"},
 		{"training-reference", "a learning rate of {lr}, momentum {momentum} and weight decay {weight-decay}.", "small --model resnet8 --optimizer muon"},
 		{"training-reference", "The learning rate is {lr}.", finetune},
 		{"training-reference", "The batch size is {batch-size} below", finetune},

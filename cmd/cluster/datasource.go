@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 
@@ -50,13 +51,8 @@ func (d dataSource) open(ctx context.Context, e *cli.Env) (local pack.Dataset, s
 		return cli.FindPacks(ctx, e, d.dir, options)
 	}}
 
-	for _, legacy := range reading.ListLegacies() {
-		options := d.options
-		options.IsRecorded = true
-		options.Legacy = legacy
-		if found.Root != nil {
-			source.Fallbacks = append(source.Fallbacks, func(ctx context.Context) (pack.Packs, error) { return cli.FindPacks(ctx, e, d.dir, options) })
-		}
+	if found.Root != nil {
+		source.Fallbacks = d.listEarlierReadings(e)
 	}
 
 	local.Train, local.Val, err = found.OpenTrainVal(ctx)
@@ -72,6 +68,20 @@ func (d dataSource) open(ctx context.Context, e *cli.Env) (local pack.Dataset, s
 		return local, nil, err
 	}
 	return local, source, nil
+}
+
+// listEarlierReadings returns the packs of d.options under the conventions of each release, for jobs that know only their hashes.
+func (d dataSource) listEarlierReadings(e *cli.Env) (readings []func(context.Context) (pack.Packs, error)) {
+	for _, legacy := range reading.ListLegacies() {
+		for _, prefersTest := range slices.Compact([]bool{!d.options.ReadingOptions().ReservesTest(), true}) {
+			options := d.options
+			options.IsRecorded = true
+			options.Legacy = legacy
+			options.PrefersTest = prefersTest
+			readings = append(readings, func(ctx context.Context) (pack.Packs, error) { return cli.FindPacks(ctx, e, d.dir, options) })
+		}
+	}
+	return readings
 }
 
 // jobPackOptions parses the options with which a job packs its dataset, given as a JSON job.Spec. A

@@ -134,8 +134,8 @@ func TestDataSourceProvidesReleasedPacks(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer own.Close()
-			if isKept, hadPacks := fmt.Sprintf("%x", own.Train.Hash()) == want, name == "automatic"; isKept != hadPacks {
-				t.Errorf("the worker's own pack is the earlier version's: got %t, want %t", isKept, hadPacks)
+			if fmt.Sprintf("%x", own.Train.Hash()) == want {
+				t.Error("new jobs get the earlier version's split")
 			}
 			withJobOptions := func(ctx context.Context) (pack.Packs, error) { return source.Open(ctx, []byte("{}")) }
 			for _, open := range []func(context.Context) (pack.Packs, error){withJobOptions, source.Fallbacks[len(source.Fallbacks)-1]} {

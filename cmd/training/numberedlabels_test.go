@@ -134,7 +134,7 @@ func TestListOfTheModelsClassesInAnotherOrderIsAQuestion(t *testing.T) {
 	if code != exitcode.BadInput {
 		t.Errorf("got the exit code %d, want %d", code, exitcode.BadInput)
 	}
-	cmdtest.WantAll(t, stderr, "so that 0 is tulip", "`classes: order.txt`", "--ignore order.txt")
+	cmdtest.WantAll(t, stderr, "p100.png is tulip", "classes: order.txt", "--ignore order.txt")
 
 	datatest.WriteFile(t, batch, "dataset.yaml", []byte("classes: order.txt\n"))
 	wantLossOf("tulip", "lily", "rose")

@@ -33,8 +33,11 @@ func TestPackingReadsOnce(t *testing.T) {
 		dir := t.TempDir()
 		size := datatest.Containers{Split: "train", Extension: extension, Files: files, GroupSize: 10}.Write(t, dir)
 		o := reading.Options{IndexFolders: []string{t.TempDir()}, SaveIndex: true, SpoolBytes: int64(size / 4)}
-		if extension == "tar.gz" { // listing its labels takes a pass, once
-			must(layout.Open(t.Context(), dir, o))
+		findCopies := func() { must(layout.Open(t.Context(), dir, o)) } // the index keeps its result
+		if extension == "tar.gz" {                                      // listing its labels takes a further pass
+			findCopies()
+		} else {
+			datatest.WantOneRead(t, size, findCopies)
 		}
 
 		t.Run(extension+" for training", func(t *testing.T) {

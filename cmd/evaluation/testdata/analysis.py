@@ -45,6 +45,7 @@ def check_pillow_images(folder):
         got = mp_trainer.predict(
             run, [*map(Image.open, files), files[0], truncated, source.convert("CMYK"), deep.convert("I")], **OPTIONS
         )
+    assert "truncated" in got.pop(6)["error"], got
     assert [row["image"] for row in got] == [*map(str, files), str(files[0]), "<image 7>", "<image 8>"], got
     np.testing.assert_allclose([row["probabilities"] for row in got], [row["probabilities"] for row in want], atol=1e-6)
     assert [text.split(":")[0] for text in got.skipped] == ["<image 6>"], got.skipped

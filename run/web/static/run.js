@@ -70,7 +70,7 @@ function drawState() {
   const validating = run.state === 'running' && work && work.title !== 'train';
   text($('work'), validating ? `${work.title}: ${count(work.done)} of ${count(work.total)}` : '');
   const list = [];
-  if (hasLink('ended')) list.push({ text: `mp has exited. To see this run again, run: ${run.command}` });
+  if (hasLink('ended')) list.push({ text: `The program has exited. To see this run again, run: ${run.command}` });
   const earlyStop = run.state === 'done' && run.story.findLast(e => e.start || e.story?.topic === 'early stop')?.story;
   if (earlyStop) list.push({ text: `Training ${earlyStop.text}.` });
   if (run.state === 'failed' || run.state === 'cancelled') list.push({ kind: 'bad', text: `The run ${run.state === 'failed' ? 'failed' : 'was cancelled'}${run.reason ? `: ${run.reason}` : ''}.` });
