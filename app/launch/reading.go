@@ -43,7 +43,7 @@ func (b *builder) chooseReading() reading.Options {
 func (b *builder) recordReading(root *layout.Root, o reading.Options) {
 	reservesTest := o.ReservesTest() && !root.HasValidation() && slices.Contains(root.Splits(), data.Test)
 	b.Spec.ReadingRevisions = reading.FormatRecord(o.Legacy, !reservesTest)
-	b.Spec.DatasetDescription = root.Description()
+	b.Spec.DatasetDescription = root.DescriptionLine()
 	if o.PrefersTest && root.ValidatesOnTest() && hasOwnValSplit(b.Spec) && !b.isRepacking {
 		b.host.warn("--val-split has no effect, because the run has validated on the test split; it keeps its split, so start a new run from flags to change that")
 	}
@@ -54,7 +54,7 @@ func (b *builder) recordReading(root *layout.Root, o reading.Options) {
 func (b *builder) recoverReading(ctx context.Context, requested job.Spec, found pack.Packs, err error) (pack.Packs, error) {
 	stored := b.previous.spec.DatasetDescription
 	hasImages := found.Root != nil || layout.NeedsChoices(found.RootErr)
-	if !hasImages || found.Root != nil && found.Root.Description() == stored {
+	if !hasImages || found.Root != nil && found.Root.DescriptionLine() == stored {
 		return found, err
 	}
 

@@ -77,8 +77,8 @@ func TestRunKeepsItsReading(t *testing.T) {
 	}
 	_, stderr := cmdtest.RunData(t, 64, "describe", dir)
 	cmdtest.WantAll(t, stderr, "--filter 'suffix!=mask'")
-	stdout, _ := cmdtest.RunData(t, 0, "describe", dir, "--verbose", "--filter", "suffix!=mask")
-	cmdtest.WantAll(t, strings.Join(strings.Fields(stdout), " "), "2: A, B", "folder1 label class-folders", "suffix filter flag")
+	stdout, _ := cmdtest.RunData(t, 0, "describe", dir, "--verbose", "--filter", "suffix!=mask", "--labels", "folders")
+	cmdtest.WantAll(t, strings.Join(strings.Fields(stdout), " "), "2: A, B", "folder1 label flag", "suffix filter flag")
 
 	run = cmdtest.Train(t, append(train, "--resume", run.Directory, "--epochs", "2")...)
 	if got := cmdtest.Evaluate(t, run.Directory); got.Split != "val" || got.Top1 != run.BestTop1 {

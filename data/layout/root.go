@@ -110,6 +110,15 @@ func (r *Root) Layout() string { return r.summary.Layout }
 // Description returns the dataset.yaml that specifies how the dataset was read.
 func (r *Root) Description() string { return r.description }
 
+// DescriptionLine is Description in one line, as jobs store it: the readers of checkpoints replace line breaks.
+func (r *Root) DescriptionLine() string {
+	if r.description == "" {
+		return ""
+	}
+	d, _, _ := reading.ParseDescription(r.description) // it has been formatted
+	return d.FormatLine()
+}
+
 // HasTables reports whether tables label or select images.
 func (r *Root) HasTables() bool {
 	d, _, _ := reading.ParseDescription(r.description) // it has been formatted

@@ -210,8 +210,7 @@ func (s *answerSearch) apply(a answer) reading.Options {
 
 // formatCommand returns the shell command that writes the description of root to its dataset.yaml.
 func formatCommand(root *layout.Root) string {
-	d, _, _ := reading.ParseDescription(root.Description()) // it has just been formatted
-	return fmt.Sprintf("printf '%%s\\n' %s > %s", shell.Quote(d.FormatLine()), shell.QuotePath(filepath.Join(root.Dir(), naming.DescriptionFile)))
+	return fmt.Sprintf("printf '%%s\\n' %s > %s", shell.Quote(root.DescriptionLine()), shell.QuotePath(filepath.Join(root.Dir(), naming.DescriptionFile)))
 }
 
 // key is equal for answers that differ only in the order of their flags.
