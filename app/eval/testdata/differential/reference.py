@@ -37,6 +37,27 @@ def load_images(case, paths):
     return torch.stack([transform(Image.open(path).convert("RGB")) for path in paths])
 
 
+def is_enlarged(case):
+    return case.shape != "non-square" and resize_size(case) > int(case.shape)
+
+
+def load_originals(case, paths):
+    return torch.stack(
+        [transforms.ToTensor()(Image.open(path).convert("L" if case.channels == 1 else "RGB")) for path in paths]
+    )
+
+
+def prepend_resize(case, net):
+    """Returns net as a function of the original pixels, which it enlarges like Pillow, but without rounding."""
+    options = (
+        {"mode": "nearest-exact"}
+        if case.interpolation == "nearest"
+        else {"mode": case.interpolation, "antialias": True}
+    )
+    crop = transforms.CenterCrop(input_size(case))
+    return lambda images: net(crop(F.interpolate(images, resize_size(case), **options).clamp(0, 1)))
+
+
 class SimpleNet(nn.Module):
     def __init__(self, classes):
         super().__init__()

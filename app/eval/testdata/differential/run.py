@@ -174,6 +174,10 @@ def check(case, program, folder):
             f"predict {row}, PyTorch has {want.tolist()}",
         )
 
+    if reference.is_enlarged(case):  # eps applies to the files' own pixels
+        net = reference.prepend_resize(case, net)
+        images = reference.load_originals(case, paths)
+        logits = net(images).detach()
     got = torch.stack([to_tensor(Image.open(saved[path.stem])) for path in paths])
     expect(got.shape == images.shape, f"saved images of shape {list(got.shape)}, want {list(images.shape)}")
     distance = float((got - images).abs().max())
