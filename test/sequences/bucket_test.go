@@ -30,7 +30,8 @@ type bucket struct {
 	*httptest.Server
 	disk
 	objects *s3mem.Backend
-	isDown  atomic.Bool // it also refuses downloads
+	latency atomic.Int64 // of each upload, in nanoseconds
+	isDown  atomic.Bool  // it also refuses downloads
 }
 
 func newBucket(t *testing.T) *bucket {
@@ -44,6 +45,7 @@ func newBucket(t *testing.T) *bucket {
 		if b.isDown.Load() {
 			failure = syscall.EACCES
 		} else if r.Method == http.MethodPut {
+			time.Sleep(time.Duration(b.latency.Load()))
 			failure = b.decide(r.URL.Path, false)
 		}
 		switch failure {

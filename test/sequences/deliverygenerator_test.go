@@ -50,8 +50,25 @@ func drawDeliverySequence(seed uint64) sequence {
 			{6, hasJobs, func() { g.add(operation{action: awaitDeliveries}) }},
 		})
 	}
+	if g.copies && g.oneIn(2) {
+		g.keepEpochsOnSlowStore()
+	}
 	g.add(operation{action: awaitDeliveries})
 	return g.sequence
+}
+
+// keepEpochsOnSlowStore runs a job whose epochs are shorter than their uploads, and continues from one of them.
+func (g *deliveryGenerator) keepEpochsOnSlowStore() {
+	g.add(operation{action: slowDisks, target: onCopy, delay: pick(g, 20*time.Millisecond, 80*time.Millisecond)})
+	g.submissions++
+	j := plannedJob{number: g.submissions}
+	g.add(operation{action: submitFlags, job: j.number, options: options{dataset: datasets[0], keepsEpochs: true}})
+	if g.oneIn(3) {
+		g.await(&j, awaitSave)
+		g.restart()
+	}
+	g.await(&j, awaitEnd)
+	g.add(operation{action: resumeEpoch, job: j.number, choice: 1 + g.IntN(baseEpochs-1)})
 }
 
 func inOrder(first, second func()) func() {

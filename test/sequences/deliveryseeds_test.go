@@ -10,6 +10,7 @@ var deliverySituations = situationTable{
 	"a run that skips other checkpoints than its replay": func(_ sequence, _, rest []operation) bool {
 		return startsWith(rest, awaitNextSave, killWorker)
 	},
+	"an epoch that is kept on a slow store": func(_ sequence, _, rest []operation) bool { return rest[0].action == resumeEpoch },
 	"a late result for the bucket": func(s sequence, before, rest []operation) bool {
 		return s.copies && rest[0].action == attackJob && isArchived(before, rest[0].job)
 	},

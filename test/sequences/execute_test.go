@@ -142,6 +142,8 @@ func (x *execution) apply(op operation) error {
 		return x.fetchToNewDir(j, op)
 	case resumeCopy:
 		return x.resumeCopy(j)
+	case resumeEpoch:
+		return x.resumeEpoch(j, op.choice)
 	case addPictures:
 		return x.addPictures(j)
 	case attackJob:

@@ -50,6 +50,7 @@ const (
 	shutDown      action = "restart all coordinators"
 	fetchToNewDir action = "fetch into a new directory"
 	resumeCopy    action = "resume from the bucket"
+	resumeEpoch   action = "resume an epoch from the bucket"
 	tryBackup     action = "back up and restore elsewhere"
 	addPictures   action = "add the pictures of a long run"
 
@@ -134,6 +135,7 @@ type options struct {
 	length      runLength
 	adversarial bool
 	earlyBest   bool // the first epoch stays the best
+	keepsEpochs bool // it keeps the checkpoint of each, as the stage before a from-epoch does
 	extensions  int  // how often the finished run was resumed for one more epoch
 
 	advAhead   bool

@@ -75,6 +75,9 @@ func (o *oracle) settings(opts options, gpu bool) [][2]string {
 	if opts.earlyBest { // Neither the accuracy nor the loss may improve.
 		all = append(all, [][2]string{{"lr", "1e-12"}, {"schedule", "constant"}, {"ema", "0"}, {"freeze-stats", "true"}, {"best-metric", "top1"}}...)
 	}
+	if opts.keepsEpochs {
+		all = append(all, [2]string{"keep-checkpoints", "50"})
+	}
 	if opts.sumBits != 0 {
 		all = append(all, [2]string{"sum-bits", fmt.Sprint(opts.sumBits)})
 	}

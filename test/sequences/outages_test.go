@@ -70,7 +70,7 @@ func (x *execution) restartLeader(op operation) error {
 	return x.startCoordinators(n)
 }
 
-// slowDisks delays every later fsync of the workers, of all coordinators, or of mp verify.
+// slowDisks delays every later fsync of the workers, of all coordinators or of mp verify, or every upload to the bucket.
 func (x *execution) slowDisks(where target, delay time.Duration) {
 	slow := func(owner string, d *disk) {
 		x.logf("# an fsync of %s takes %s", owner, delay)
@@ -85,6 +85,9 @@ func (x *execution) slowDisks(where target, delay time.Duration) {
 		for _, n := range x.nodes {
 			slow("coordinator-"+n.id, &n.disk)
 		}
+	case onCopy:
+		x.logf("# an upload to the bucket takes %s", delay)
+		x.bucket.latency.Store(int64(delay))
 	case onReplay:
 		x.replayDisk = &disk{}
 		slow("mp verify", x.replayDisk)

@@ -57,6 +57,11 @@ func checkFinishedRun(j modelJob, info server.JobInfo, dir string) error {
 	if best := readPointer(dir, checkpoint.BestFile); best != info.Outcome.Checkpoint || steps[best] == 0 {
 		return fmt.Errorf("%s is done with %s, but %s has the valid checkpoints %v, and the best is %q", j.id, info.Outcome.Checkpoint, dir, steps, best)
 	}
+	for epoch := 1; j.options.keepsEpochs && epoch <= j.options.epochs(); epoch++ {
+		if steps[nameEpochCheckpoint(epoch)] == 0 {
+			return fmt.Errorf("%s keeps epoch %d, but %s has only the valid checkpoints %v", j.id, epoch, dir, steps)
+		}
+	}
 	if got := len(match(dir, rundir.SampleImagesFolder+"/.*")); got < j.pictures {
 		return fmt.Errorf("%s has %d of the %d pictures of %s", dir, got, j.pictures, j.id)
 	}
@@ -134,6 +139,25 @@ func (x *execution) resumeCopy(j modelJob) error {
 		return err
 	}
 	return x.checkWeights("the copy of "+j.id, opts, got.SHA256, got.OptimizerSHA256)
+}
+
+func nameEpochCheckpoint(epoch int) string { return fmt.Sprintf("update-%08d", epoch*stepsPerEpoch) }
+
+// resumeEpoch repeats the end of a finished job from the bucket's checkpoint of an epoch, as a stage with from-epoch does.
+func (x *execution) resumeEpoch(j modelJob, epoch int) error {
+	dir, err := os.MkdirTemp(x.dir, "stage")
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(x.awaitDeliveries(), x.bucket.download(j.directory, dir)); err != nil {
+		return err
+	}
+	var got localcluster.Result
+	args := x.trainArgs("--resume", filepath.Join(dir, rundir.CheckpointsFolder, nameEpochCheckpoint(epoch)), "--runs", dir+"-runs", "--checkpoints", dir+"-copies")
+	if err := x.runChild(nil, args...).decode(&got); err != nil {
+		return err
+	}
+	return x.checkWeights(fmt.Sprintf("%s from epoch %d", j.id, epoch), j.options, got.SHA256, got.OptimizerSHA256)
 }
 
 // tryBackup checks that a backup can be restored, unless the command rightly reports a lost file.
