@@ -57,6 +57,24 @@ func TestPatchesApply(t *testing.T) {
 	}
 }
 
+func TestOnlyWorkersGetTheRuntimeClass(t *testing.T) {
+	patch, err := NewRuntimeClassPatch("nvidia")
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := DefaultConfig(JobSet)
+	c.Namespace, c.Image, c.GPUsPerPod, c.JobKey = "lab", "mp:1", 2, "a"
+	c.Patches = []types.Patch{patch}
+	manifests := renderYAML(t, c)
+	parseCluster(t, "runtime class", []byte(manifests))
+	if got := strings.Count(manifests, "runtimeClassName: nvidia"); got != 1 {
+		t.Errorf("%d pods have the class, want 1", got)
+	}
+	if _, err := NewRuntimeClassPatch("No class"); !errors.Is(err, ErrConfig) {
+		t.Errorf("got %v for an invalid name, want ErrConfig", err)
+	}
+}
+
 func TestInvalidPatchesAreRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                               "expected a strategic merge patch",

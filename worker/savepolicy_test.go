@@ -166,3 +166,19 @@ func measureSaveStall(b *testing.B, checkpointEvery int, duration time.Duration)
 	}
 	b.ReportMetric(100*meter.total.Seconds()/duration.Seconds(), "%stall")
 }
+
+func TestWaitsForKeptCheckpointsAreReportedOnceAboveATenth(t *testing.T) {
+	for wait, want := range map[time.Duration]int{900 * time.Millisecond: 0, 1100 * time.Millisecond: 1} {
+		var p savePolicy
+		reports := 0
+		for epoch := range int64(20) {
+			end := time.Unix(10*epoch, 0)
+			if _, isCostly := p.recordWait(end.Add(-wait), end); isCostly {
+				reports++
+			}
+		}
+		if reports != want {
+			t.Errorf("waits of %s in epochs of 10 s give %d reports, want %d", wait, reports, want)
+		}
+	}
+}

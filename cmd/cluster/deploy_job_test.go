@@ -98,6 +98,9 @@ func TestMissingDriverIsRetriedIfAGPUIsExpected(t *testing.T) {
 				t.Errorf("got exit code %d, want %d", code, want)
 			}
 			cmdtest.WantAll(t, stderr, "no NVIDIA GPU")
+			if want == exitcode.Failed {
+				cmdtest.WantAll(t, stderr, "--runtime-class nvidia")
+			}
 		})
 	}
 }

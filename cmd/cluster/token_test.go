@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -70,6 +71,12 @@ func TestTheLinesThatACoordinatorPrintsAreEnough(t *testing.T) {
 	if code, _, stderr := cmdtest.Run(append([]string{"jobs", "cancel", "1", "--token", viewer.Token}, clusterArgs...)...); code == exitcode.Done || !strings.Contains(stderr, "not allowed for role viewer") {
 		t.Errorf("cancel as a viewer: %d, %s", code, stderr)
 	}
+	joined := cmdtest.StartProcess(t, "worker", "--cpu", "--restart=false", "--token", worker, "--cache", t.TempDir(), "--scratch", t.TempDir(), "--coordinator", address)
+	testutil.WaitUntil(t, "mp doctor names the role that a viewer lacks", func() bool {
+		code, _, stderr := cmdtest.Run(append([]string{"doctor", "--cluster", "--token", viewer.Token}, clusterArgs...)...)
+		return code != exitcode.Done && strings.Contains(stderr, "needs a token of the role client")
+	})
+	joined.Signal(syscall.SIGKILL)
 	_, bobToken, _ := cmdtest.Run("token", "--role", "client", "--name", "bob", "--data-dir", dir)
 	file := filepath.Join(dir, "bob")
 	if err := os.WriteFile(file, []byte(bobToken), 0o600); err != nil {

@@ -3,6 +3,8 @@ package perm
 import (
 	"io/fs"
 	"os"
+	"path/filepath"
+	"syscall"
 	"testing"
 )
 
@@ -23,6 +25,19 @@ func TestProtect(t *testing.T) {
 		}
 		if got := info.Mode() &^ fs.ModeDir; got != want {
 			t.Errorf("%v became %v, want %v", before, got, want)
+		}
+	}
+}
+
+func TestMkdirAllRestrictsOnlyTheLastFolder(t *testing.T) {
+	defer syscall.Umask(syscall.Umask(0o022))
+	lab := filepath.Join(t.TempDir(), "lab")
+	if err := MkdirAll(lab+"/data/", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for dir, want := range map[string]fs.FileMode{lab: 0o755, lab + "/data": 0o700} {
+		if info, err := os.Stat(dir); err != nil || info.Mode().Perm() != want {
+			t.Errorf("%s: got %v, %v, want the mode %v", dir, info, err, want)
 		}
 	}
 }
