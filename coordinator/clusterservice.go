@@ -67,12 +67,12 @@ func (c *clusterService) Submit(ctx context.Context, req *mppb.SubmitRequest) (*
 	var existing *mppb.Job
 	c.fsm.read(func(s *membership.State) {
 		for _, j := range s.Jobs {
-			if j.State.Ended() || !sameJSON(j.Spec, req.Spec) {
+			if j.State.Ended() {
 				continue
 			}
 			sameDirectory := req.Directory != "" && j.Directory == req.Directory
 			continuesUpload := req.Continue && isInterruptedSubmission(j, submit)
-			if sameDirectory || continuesUpload {
+			if (sameDirectory || continuesUpload) && sameJSON(j.Spec, req.Spec) {
 				existing = fromJob(s, j)
 			}
 		}

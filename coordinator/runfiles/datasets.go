@@ -34,10 +34,11 @@ func (c *packCache) makeRoom(inputs ...membership.FileState) error {
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	inputs = slices.Clip(inputs) // the caller keeps its slice
 	svc.node.ReadState(func(s *membership.State) {
 		for _, j := range s.Jobs {
 			if !j.State.Ended() {
-				inputs = append(slices.Clip(inputs), j.Inputs...)
+				inputs = append(inputs, j.Inputs...)
 			}
 		}
 	})
