@@ -3,6 +3,7 @@ package data
 import (
 	"context"
 	"runtime"
+	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 )
@@ -11,10 +12,10 @@ import (
 // cancelled, it stops early and returns ctx.Err().
 func Parallel(ctx context.Context, n int, f func(i int)) error {
 	var g errgroup.Group
-	workers := min(runtime.GOMAXPROCS(0), n)
-	for w := range workers {
+	var next atomic.Int64 // calls start in order, as planned reads of containers need
+	for range min(runtime.GOMAXPROCS(0), n) {
 		g.Go(func() error {
-			for i := w; i < n && ctx.Err() == nil; i += workers {
+			for i := int(next.Add(1)) - 1; i < n && ctx.Err() == nil; i = int(next.Add(1)) - 1 {
 				f(i)
 			}
 			return ctx.Err()

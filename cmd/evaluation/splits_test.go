@@ -215,7 +215,7 @@ func TestTestTableNeverLabelsTheTrainingImages(t *testing.T) {
 	if code == 0 {
 		t.Error("the labels of test.csv were applied to the training images")
 	}
-	if want := "10 images, such as images/0.png, are listed for training and for another split"; !strings.Contains(stderr, want) {
+	if want := "it has no test images"; !strings.Contains(stderr, want) {
 		t.Errorf("got %q, want %q", stderr, want)
 	}
 }
