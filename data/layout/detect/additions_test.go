@@ -1,6 +1,8 @@
 package detect_test
 
 import (
+	"os"
+	"path/filepath"
 	"testing"
 
 	"mp/data/datatest"
@@ -42,5 +44,17 @@ func TestChosenTableAlsoLabelsTheValidationFolder(t *testing.T) {
 		m.AddImage(s.TwoWay, s.Class, "%s/%s/%d.jpg", folder, []string{"cat", "dog"}[s.I/4%2], s.I)
 		m.AddRow("fixed.csv", "image,label", "%d.jpg,%s", s.I, s.Class)
 	})
-	m.Check(t, dir)
+	want := m.Check(t, dir).Description()
+
+	// Evaluation and workers repeat the run's flags.
+	if err := os.Remove(filepath.Join(dir, "dataset.yaml")); err != nil {
+		t.Fatal(err)
+	}
+	again, err := layout.Open(t.Context(), dir, reading.Options{Choices: m.Choices, IsRecorded: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := again.Description(); got != want {
+		t.Errorf("the run's reading is repeated as\n%swant\n%s", got, want)
+	}
 }

@@ -88,7 +88,7 @@ func describeValFolder(ctx context.Context, r *dataset.Reader, folder string, tr
 
 // labelsImagesIn reports whether the table of --labels has a row that can only mean an image in dir.
 func labelsImagesIn(r *dataset.Reader, train *reading.Source, dir filetree.Node) bool {
-	if !reading.IsTable(r.Overrides.Labels) || !r.AsksQuestions() {
+	if !reading.IsTable(r.Overrides.Labels) {
 		return false
 	}
 	t, err := r.OpenImageList(r.Overrides.Labels, train)
