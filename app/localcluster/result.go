@@ -18,7 +18,7 @@ type Result struct {
 	Goodput float64 `json:"goodput,omitempty"`
 	Faults  int     `json:"faults"`   // faults recovered from in this invocation
 	Skipped int     `json:"skipped"`  // unreadable images
-	LeftOut int     `json:"left_out"` // these, and the images that are in no split
+	LeftOut int     `json:"left_out"` // unreadable images, and those that are in no split
 
 	metrics.ClassMetric // of the best epoch, with --best-metric
 

@@ -38,7 +38,7 @@ type Config struct {
 	Fingerprint  string        // SHA-256 of the job's resolved options and inputs
 	Packs        []*os.File    // training, validation and, if any, --extra-data
 	Skipped      int           // unreadable images omitted from the packs
-	LeftOut      int           // these, and the images that are in no split
+	LeftOut      int           // unreadable images, and those that are in no split
 	Devices      []string      // per worker: "cpu" or a GPU index
 	MixedDevices bool          // they are GPUs of different types
 	NoGraphs     bool          // disables CUDA graphs

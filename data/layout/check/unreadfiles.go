@@ -23,7 +23,7 @@ func (c *checker) checkUnreadLabels() error {
 	}
 	keepFolders := reading.Choose("labels", reading.ByFolders, "the folders are the classes")
 	if name := c.findUnreadableLabels(); name != "" {
-		return c.AskForLayout(name+" may have the labels, in a form that is not read; if so, save them as CSV with the names of the images", keepFolders)
+		return c.AskForLayout(name+" may have the labels, in a format that mp cannot read; if so, save them as CSV with the names of the images", keepFolders)
 	}
 	for _, name := range c.OtherFiles {
 		if t := c.ReadJoinedTable(name); t != nil && !c.Used[t.File] && !tables.IsClassFile(name) && c.mayHaveLabels(t) {

@@ -32,7 +32,7 @@ func (g *detector) checkAdditions(k knownDataset, d reading.Description) error {
 	isOwn := func(name string) bool { return slices.Contains(own, name) || extras.MatchString(name) }
 
 	if f, ok := findAddedFolder(g.chain[0], own, isOwn); ok {
-		return g.AskForLayout(fmt.Sprintf("%s has images, but is no part of %s", f.RelPath, k.name), g.ChooseToLeaveOut(f))
+		return g.AskForLayout(fmt.Sprintf("%s has images, but is not part of %s", f.RelPath, k.name), g.ChooseToLeaveOut(f))
 	}
 
 	found, _ := g.SortTables(slices.DeleteFunc(g.ListTextFiles(g.chain[0]), isOwn))
@@ -41,7 +41,7 @@ func (g *detector) checkAdditions(k knownDataset, d reading.Description) error {
 		added = append(added, t.Name)
 	}
 	if added != nil {
-		reason := fmt.Sprintf("%s names images, but is no part of %s", added[0], k.name)
+		reason := fmt.Sprintf("%s names images, but is not part of %s", added[0], k.name)
 		return g.AskForLayout(reason, g.ChooseIgnoreAll(added, "ignore "+plain.JoinTruncated(added, naming.MaxListedNames)))
 	}
 	return nil

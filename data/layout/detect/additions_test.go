@@ -16,7 +16,7 @@ func TestAdditionsToAKnownDatasetStop(t *testing.T) {
 		{"HAM10000", "test.csv", "image_id,dx\nISIC_0000001,dog\nISIC_0000002,ox\n", "test.csv names images"},
 		{"Food-101", "food-101/meta/val.txt", "dog/1\nox/2\n", "val.txt names images"},
 		{"Food-101", "food-101/images/pizza/99.jpg", "", "no table has a row for 1 image"},
-		{"Intel scenes", "seg_val/cat/99.jpg", "", "is no part of Intel scenes"},
+		{"Intel scenes", "seg_val/cat/99.jpg", "", "is not part of Intel scenes"},
 	} {
 		t.Run(c.file, func(t *testing.T) {
 			_, dir := layouttest.BuildFixture(t, publicDatasets()[c.dataset])

@@ -122,7 +122,7 @@ func (t *Table) parseYOLONames() map[int]string {
 	return nil
 }
 
-// findNameColumn returns the first column of a row that is no number and is titled as a name, or else the first that is no number.
+// findNameColumn returns the first non-numeric column with a title such as "name", or else the first non-numeric one.
 func findNameColumn(header, row []string, number int) int {
 	first := -1
 	for i, cell := range row {
