@@ -5,12 +5,15 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"path/filepath"
+	"slices"
 
 	"mp/data"
 	"mp/data/layout"
+	"mp/data/layout/naming"
 	"mp/data/layout/reading"
 	"mp/data/pack"
 	"mp/internal/fraction"
+	"mp/internal/lists"
 )
 
 // poolExtraData packs several sources of --extra-data into one pack in the user's cache, without a
@@ -34,6 +37,7 @@ func (b *builder) poolExtraData(ctx context.Context, paths []string, usedBefore 
 
 	pool := pack.Packs{ImageSize: train.ImageSize(), Store: pack.StoreRaw}
 	var parts []layout.PoolPart
+	var partClasses [][]string
 	var allowed fraction.Allowance
 	images := 0
 	for _, path := range paths {
@@ -60,11 +64,12 @@ func (b *builder) poolExtraData(ctx context.Context, paths []string, usedBefore 
 			allowed.Count += source.SkipBad.Limit(part.Images.Len)
 		}
 
-		if part.ClassMap, _, err = pack.MatchClasses(train.Classes(), classes); err != nil {
-			return nil, fmt.Errorf("%s: %w", path, err)
-		}
 		parts = append(parts, part)
+		partClasses = append(partClasses, classes)
 		images += part.Images.Len
+	}
+	if err := mapPartClasses(parts, partClasses, train.Classes()); err != nil {
+		return nil, err
 	}
 	if b.exceedsDryRun(images) {
 		return nil, notPackedError{images}
@@ -89,6 +94,26 @@ func (b *builder) poolExtraData(ctx context.Context, paths []string, usedBefore 
 		writeStamp(stamp, p)
 	}
 	return p, nil
+}
+
+// mapPartClasses sets the ClassMap of each part. Parts whose numeric labels lack some classes are matched together.
+func mapPartClasses(parts []layout.PoolPart, partClasses [][]string, names []string) error {
+	numbers := slices.DeleteFunc(slices.Concat(partClasses...), func(class string) bool { return !naming.IsDigits(class) })
+	slices.Sort(numbers)
+	numbers = slices.Compact(numbers)
+	positions, byPosition, _ := pack.MatchClasses(names, numbers) // the parts report their own errors
+
+	for i, classes := range partClasses {
+		classMap, _, err := pack.MatchClasses(names, classes)
+		isNumeric := !slices.ContainsFunc(classes, func(class string) bool { return !naming.IsDigits(class) })
+		if byPosition && isNumeric {
+			classMap = lists.Map(classes, func(class string) int { return positions[slices.Index(numbers, class)] })
+		} else if err != nil {
+			return fmt.Errorf("%s: %w", parts[i].Path, err)
+		}
+		parts[i].ClassMap = classMap
+	}
+	return nil
 }
 
 // locatePool returns the folder of a pool in parent. If all sources are .npz files or packs, it also

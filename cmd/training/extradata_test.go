@@ -216,3 +216,33 @@ func TestEvaluatesPublishedCorruptions(t *testing.T) {
 	}
 	refused("truncated", "--corruptions", "fog")
 }
+
+// Generators write their images sorted by class, so each file may lack some classes.
+func TestExtraDataMayBeSplitByClass(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv("XDG_CACHE_HOME", dir)
+	path := func(name string) string { return filepath.Join(dir, name) }
+	cmdtest.NoiseFolder(t, path("real"), 0, 20, png.NoCompression)
+	cmdtest.NoiseFolder(t, path("more"), 20, 40, png.NoCompression)
+	if err := os.Rename(path("more/cat"), path("real/emu")); err != nil {
+		t.Fatal(err)
+	}
+	writeGenerated(t, path("first.npz"), 3, 102, 105, 103, 106) // the labels 0 and 1
+	writeGenerated(t, path("last.npz"), 3, 104, 107)
+	writeGenerated(t, path("again.npz"), 3, 108, 109)
+	writeGenerated(t, path("all.npz"), 3, 102, 105, 103, 106, 104, 107)
+	args := []string{"train", path("real"), "--cpu", "--model", "smallnet", "--batch-size", "8", "--shards", "1", "--threads", "1", "--workers", "1",
+		"--epochs", "1", "--pictures=false", "--http", "none", "--json", "--runs", path("runs"), "--extra-fraction", "0.5", "--extra-data"}
+
+	want := cmdtest.Train(t, append(args, path("all.npz"))...)
+	got := cmdtest.Train(t, append(args, path("first.npz"), "--extra-data", path("last.npz"))...)
+	if got.SHA256 != want.SHA256 {
+		t.Errorf("two files give the weights %s, and one file %s", got.SHA256, want.SHA256)
+	}
+
+	code, _, stderr := cmdtest.Run(append(args, path("first.npz"), "--extra-data", path("again.npz"))...)
+	if code != exitcode.BadInput {
+		t.Errorf("got the exit code %d for files that all lack label 2, want %d", code, exitcode.BadInput)
+	}
+	cmdtest.WantAll(t, stderr, "all the numbers from 0 to 2")
+}
