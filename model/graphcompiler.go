@@ -59,6 +59,7 @@ func (m *graphCompiler) compile() {
 
 	if m.packing == nil {
 		m.fuseForGPU()
+		m.net.segments = m.findSegments()
 	} else if m.packing.allFrozen && m.options.Kernels.FreeRounding {
 		m.fuseChains()
 	}

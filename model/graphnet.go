@@ -26,6 +26,7 @@ type graphNet struct {
 	freeAfter      [][]ref              // values to free after each step
 	forkBefore     [][]ref              // values whose last of several readers is each step
 	mayCutGradient bool                 // see Graph.mayCutGradient
+	segments       map[ref]*segment     // by their first value
 	dropoutIndex   map[ref]uint64       // numbers the operations with dropout, so that each gets an independent random mask
 }
 
@@ -273,7 +274,14 @@ func (p *graphPass) connectToImages(logits torch.Tensor) torch.Tensor {
 
 // runSteps computes all values in order, and frees each after its last use. It stops at the first error.
 func (p *graphPass) runSteps() {
+	var done ref = -1 // the last value of a folded segment
 	for i, step := range p.net.steps {
+		if s := p.net.segments[ref(i)]; s != nil && p.runSegment(s) {
+			done = s.last
+		}
+		if ref(i) <= done {
+			continue
+		}
 		if step == nil {
 			p.hookFeatures(ref(i)) // the head may read the images
 			continue

@@ -57,6 +57,10 @@ type Mode struct {
 	DoubleBackward bool // use only layers whose backward pass can be differentiated; see ops.Scope.WithDoubleBackward
 	AppendFeatures bool // return [N K+D]: the logits, then the D features of Model.Features; one tensor has one loss scale in float16
 
+	// Folding lets a pass in evaluation mode fold its convolutions. Only the images then get a gradient, and in FP8 only its direction
+	// is meaningful.
+	Folding ops.Folding
+
 	onInput    func(s *ops.Scope, layer string, x torch.Tensor) // called with the input of each linear layer and convolution
 	onFeatures func(s *ops.Scope, x torch.Tensor, axis int64)   // called with the features of each HeadLayer of a Structure
 }
@@ -94,9 +98,10 @@ type Model struct {
 
 	net           layer
 	packed        packedNets
-	heads         []string // see Heads
-	featureLayers []string // layers that output feature maps [N C H W], in forward order
-	backbone      []string // layers with parameters, in order, without the head
+	traced        map[[2]int64]layer // by image size; see foldableNet
+	heads         []string           // see Heads
+	featureLayers []string           // layers that output feature maps [N C H W], in forward order
+	backbone      []string           // layers with parameters, in order, without the head
 	options       Options
 	decay         map[string]bool // by parameter name: whether weight decay applies
 	frozenCount   int64           // number of elements in frozen parameters
@@ -174,6 +179,7 @@ func New(s *ops.Scope, arch string, o Options) (*Model, error) {
 	}
 
 	m.uploadConstants(s)
+	m.traced = map[[2]int64]layer{}
 	m.packed.frozen = map[[2]int64]*packedNet{}
 	if o.Graph != nil {
 		m.dryRun(s) // a forward pass of blank images, which detects an inconsistent graph
@@ -237,6 +243,10 @@ func (m *Model) Forward(s *ops.Scope, x torch.Tensor, mode Mode) torch.Tensor {
 		if m.packed.isFrozen && !mode.Train && c.WeightCache() == nil {
 			c.SetWeightCache(m.frozenWeightCache(c.Device()))
 		}
+		if m.canFold(c, x, mode) {
+			return m.forwardFolded(c, x, mode)
+		}
+		mode.Folding = ops.Folding{}
 		return m.chooseNet(c, x, mode).forward(c, x, mode)
 	}
 	if mode.DoubleBackward {

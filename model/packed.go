@@ -169,14 +169,22 @@ func (m *Model) frozenNet(s *ops.Scope, size [2]int64) *packedNet {
 
 // compilePacked compiles a graph of the model for the packed kernels.
 func (m *Model) compilePacked(g *Graph, allFrozen bool) *packedNet {
+	p := &packing{allFrozen, map[*ops.Param]bool{}, map[*chain]*ops.PackedLayer{}}
+	for _, fixed := range m.Fixed.Params() {
+		p.isFixed[fixed] = true
+	}
+	return &packedNet{graphNet: m.compileAgain(g, p), packing: p}
+}
+
+// compileAgain compiles a graph of the model to a network that shares its parameters. p may be nil.
+func (m *Model) compileAgain(g *Graph, p *packing) *graphNet {
 	b := &builder{options: m.options, summary: m.summary, heads: m.heads}
 	b.options.Kernels.LibtorchLayers = false
-	n := &packedNet{graphNet: b.newGraphNet(g), packing: &packing{allFrozen, map[*ops.Param]bool{}, map[*chain]*ops.PackedLayer{}}}
+	n := b.newGraphNet(g)
 	byName := map[string]*ops.Param{}
 	for _, flat := range m.flats() {
 		for _, p := range flat.Params() {
 			byName[p.Name] = p
-			n.isFixed[p] = flat == m.Fixed
 		}
 	}
 	for i, v := range g.nodes {
@@ -187,7 +195,7 @@ func (m *Model) compilePacked(g *Graph, allFrozen bool) *packedNet {
 	if plain, ok := m.net.(*graphNet); ok {
 		n.constants = plain.constants
 	}
-	(&graphCompiler{builder: b, net: n.graphNet, consumers: g.consumers(), packing: n.packing}).compile()
+	(&graphCompiler{builder: b, net: n, consumers: g.consumers(), packing: p}).compile()
 	return n
 }
 

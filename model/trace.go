@@ -46,8 +46,8 @@ func Trace(ctx context.Context, d *ops.Device, arch string, classes, size int) (
 func (m *Model) traceSize(s *ops.Scope, size [2]int64) *Graph {
 	t := tracedGraph{name: m.Arch, classes: m.options.Classes, size: int(size[0]), anySize: true}
 	ok := tryUnlessOutOfMemory(s, func(c *ops.Scope) {
-		t.batchOfOne = m.recordForward(c, c.Zeros(ops.Float32, 1, m.Channels(), size[0], size[1]))
-		t.batchOfTwo = m.recordForward(c, c.Zeros(ops.Float32, 2, m.Channels(), size[0], size[1]))
+		t.batchOfOne = m.recordForward(c, c.Zeros(m.options.DType, 1, m.Channels(), size[0], size[1]))
+		t.batchOfTwo = m.recordForward(c, c.Zeros(m.options.DType, 2, m.Channels(), size[0], size[1]))
 	})
 	if !ok {
 		return nil

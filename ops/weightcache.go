@@ -3,7 +3,7 @@ package ops
 import torch "github.com/wangkuiyi/gotorch"
 
 // WeightCache keeps what GPU layers derive from their weights alone, so that only the first of several passes computes it:
-// casts to a 16-bit dtype, and the constants of batch norms in evaluation mode. It changes no result.
+// casts to a 16-bit dtype, the constants of batch norms in evaluation mode, and folded weights. It changes no result.
 //
 // Whenever a scope uses the cache, the weights must have the same values. So must the running statistics of a batch norm in
 // evaluation mode. A nil cache keeps nothing.
@@ -21,11 +21,14 @@ type weightSource struct {
 	index  int // in flat.Params
 }
 
-// derivation is a cast of one weight to dtype, or the constants of a batch norm with eps.
+// derivation is a cast of one weight to dtype, the constants of a batch norm with eps, or the folded weights of a segment.
 type derivation struct {
 	from  [4]weightSource
 	dtype DType
 	eps   float64
+
+	segment *FoldedUnit // its first unit
+	fp8     bool
 }
 
 // NewWeightCache returns an empty cache for running statistics and weights, or nil on a CPU. The caller must free it,

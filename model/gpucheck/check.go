@@ -49,6 +49,8 @@ type Pass struct {
 	Train, DoubleBackward          bool      // as in model.Mode
 	WeightGradients, ImageGradient bool
 	BatchSizes                     []int // of the job; the GPU computes each. Nil stands for one image.
+
+	Folding ops.Folding // if it is enabled, the pass checks only the folded kernels
 }
 
 // Checker checks networks and remembers the results.
@@ -118,6 +120,16 @@ func (c Checker) Compare(ctx context.Context, s *ops.Scope, n Network) (report R
 	captured := newCapture(c.reportProgress)
 	defer captured.free()
 	for _, p := range n.Passes {
+		if p.Folding.IsEnabled {
+			err := s.Try(func(gpu *ops.Scope) { n.verifyFolding(gpu, p) })
+			if err != nil && !errors.Is(err, ops.ErrOutOfMemory) && !errors.Is(err, ops.ErrDevice) {
+				return report, fmt.Errorf("%w: the GPU computes the %s wrongly: %w; %s", ErrWrongResults, n.Role, err, remedy)
+			}
+			if err := skip(err); err != nil {
+				return report, err
+			}
+			continue
+		}
 		for _, part := range p.splitByImages() {
 			if err := skip(s.Try(func(gpu *ops.Scope) { captured.addPass(gpu, n, part) })); err != nil {
 				return report, err
@@ -147,6 +159,24 @@ func (c Checker) Compare(ctx context.Context, s *ops.Scope, n Network) (report R
 		}
 	}
 	return report, nil
+}
+
+// verifyFolding runs an attack's pass at each of its batch sizes, with every folded kernel compared with the CPU.
+func (n Network) verifyFolding(gpu *ops.Scope, p Pass) {
+	if !gpu.Device().HasFoldedKernels() {
+		return
+	}
+	cache := n.Model.NewWeightCache(gpu.Device())
+	defer cache.Free()
+	gpu.SetWeightCache(cache)
+	p.Folding.Verifies = true
+	for _, size := range p.BatchSizes {
+		keys := gpu.Keys(make([]uint64, size))
+		gpu.KeyNoise(keys)
+		images := gpu.Leaf(gpu.To(n.drawImages(gpu, size), p.DType))
+		logits := n.Forward(gpu, images, model.Mode{Keys: keys, Folding: p.Folding})
+		gpu.Grad(gpu.Sum(gpu.Narrow(logits, 1, 0, 1)), images)
+	}
 }
 
 func (c Checker) reportProgress() {

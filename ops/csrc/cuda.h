@@ -2,8 +2,11 @@
 #pragma once
 
 #include <ATen/core/Tensor.h>
+#include <ATen/core/grad_mode.h>
 #include <c10/core/impl/VirtualGuardImpl.h>
 #include <dlfcn.h>
+
+#include "fusedgpu.h"
 
 namespace mp {
 
@@ -23,5 +26,21 @@ inline void launched(int error, const char *what) { TORCH_CHECK(error == 0, what
 inline void take(c10::Device gpu) { c10::impl::VirtualGuardImpl(at::kCUDA).setDevice(gpu); }
 
 inline void *stream_of(const at::Tensor &x) { return c10::impl::VirtualGuardImpl(at::kCUDA).getStream(x.device()).native_handle(); }
+
+// Calls a launcher on the current stream of the GPU that holds t.
+template <class F, class... Arguments>
+void launch(const char *name, const at::Tensor &t, Arguments... arguments) {
+  F *function = launcher<F>(name);
+  TORCH_CHECK(function, "libmpcuda.so has no ", name, ": run `make cuda`");
+  launched(function(arguments..., t.get_device(), stream_of(t)), name);
+}
+
+// Returns t in the kernels' layout. A misaligned view is copied, because narrower loads would change the order of sums.
+inline at::Tensor aligned(const at::Tensor &t, at::MemoryFormat format = at::MemoryFormat::ChannelsLast) {
+  if (!t.defined()) return t;
+  const at::NoGradGuard no_grad;
+  const bool is_aligned = reinterpret_cast<uintptr_t>(t.const_data_ptr()) % fused::kVectorBytes == 0;
+  return is_aligned && t.is_contiguous(format) ? t : t.clone(format);
+}
 
 }  // namespace mp

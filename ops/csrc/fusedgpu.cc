@@ -43,14 +43,6 @@ std::optional<DType> activation_dtype(const at::Tensor &x) {
   return own_cuda && is_images && x.size(1) <= kMaxChannels ? dtype_of(x) : std::nullopt;
 }
 
-// Returns t in the kernels' layout. A misaligned view is copied, because narrower loads would change the order of sums.
-at::Tensor aligned(const at::Tensor &t, at::MemoryFormat format = kChannelsLast) {
-  if (!t.defined()) return t;
-  const at::NoGradGuard no_grad;
-  const bool is_aligned = reinterpret_cast<uintptr_t>(t.const_data_ptr()) % kVectorBytes == 0;
-  return is_aligned && t.is_contiguous(format) ? t : t.clone(format);
-}
-
 // Tensors that only a kernel's arguments point to may be freed right after the launch: the allocator reuses memory in stream order.
 at::Tensor allocate_if(bool needed, at::IntArrayRef sizes, const at::TensorOptions &options) {
   return needed ? at::empty(sizes, options, sizes.size() == 4 ? kChannelsLast : at::MemoryFormat::Contiguous) : at::Tensor();
@@ -59,14 +51,6 @@ at::Tensor allocate_if(bool needed, at::IntArrayRef sizes, const at::TensorOptio
 template <class T = void>
 T *pointer(const at::Tensor &t) {
   return t.defined() ? static_cast<T *>(t.data_ptr()) : nullptr;
-}
-
-// Calls a launcher on the current stream of the GPU that holds t.
-template <class F, class... Arguments>
-void launch(const char *name, const at::Tensor &t, Arguments... arguments) {
-  F *function = launcher<F>(name);
-  TORCH_CHECK(function, "libmpcuda.so has no ", name, ": run `make cuda`");
-  launched(function(arguments..., t.get_device(), stream_of(t)), name);
 }
 
 // A node whose output may have a second alias with a gradient of its own. The backward kernel adds the two gradients.

@@ -179,6 +179,9 @@ int mp_winograd_conv2d(mp_tensor x, mp_tensor w, mp_tensor b, int64_t tile, mp_t
 // c is null unless they are float32 on a CPU with AVX2.
 int mp_batch_product(mp_tensor a, mp_tensor b, int32_t symmetric, mp_tensor *c, char *err);
 
+// 1 if the kernels of folded segments run on the GPU, else 0.
+int mp_has_folded_kernels(int gpu);
+
 // The host time of ATen's operations and of autograd's nodes, on all threads and without nested calls. Stopping returns the max
 // most expensive ones.
 typedef struct {

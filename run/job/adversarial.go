@@ -222,8 +222,10 @@ func (s Spec) checkAdversarial(report func(string, ...any)) {
 		report("--adv-beta applies only to --adversarial trades and mart: remove it")
 	}
 
-	if s.Adversarial == AdversarialFree && s.AdvPrecision == BF16 {
-		report("--adv-precision bf16 does not apply to --adversarial free, which reuses the training gradients: use --precision instead")
+	if s.Adversarial == AdversarialFree && s.AttacksInBF16() {
+		report("--adv-precision %s does not apply to --adversarial free, which reuses the training gradients: use --precision instead", s.AdvPrecision)
+	} else if s.AdvPrecision == AdvFP8 && s.AdvBatchNorm != NormEval {
+		report("--adv-precision fp8 needs the running statistics: add --adv-batch-norm %s, or use --adv-precision bf16", NormEval)
 	}
 	s.checkAttackSchedule(report)
 	if s.Adversarial == AdversarialFree {
@@ -294,3 +296,6 @@ func (s Spec) checkAttack(report func(string, ...any)) {
 		report("--adv-awp-start %d must be less than --epochs %d", s.AdvAWPStart, s.Epochs)
 	}
 }
+
+// AttacksInBF16 reports whether --adv-precision selects bfloat16, alone or around FP8.
+func (s Spec) AttacksInBF16() bool { return s.AdvPrecision == BF16 || s.AdvPrecision == AdvFP8 }

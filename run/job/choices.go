@@ -112,8 +112,11 @@ const (
 	NormUpdate = "update" // batch statistics, which also update the running statistics
 )
 
-// AdvSame is the value of --adv-precision that follows --precision.
-const AdvSame = "same"
+// Values of --adv-precision, besides BF16.
+const (
+	AdvSame = "same" // follows --precision
+	AdvFP8  = "fp8"  // bf16, with FP8 in the convolutions that can be folded
+)
 
 // Values of --adv-watch, the action on catastrophic overfitting.
 const (

@@ -92,9 +92,9 @@ func adversarialOptions() []Option {
 		},
 		{
 			Name: "adv-precision", Field: func(s *Spec) any { return &s.AdvPrecision },
-			Help: "precision of the attack; same follows --precision; mp bench attack --training --adv-precision bf16 measures " +
-				"whether bf16 is faster on this device",
-			Choices: []string{AdvSame, BF16}, applies: appliesIf(Spec.IsAdversarial),
+			Help: "precision of the attack; same follows --precision; fp8 is bf16 with FP8 convolutions on an H100 or H200, which a CPU simulates; " +
+				"mp bench attack --training --adv-precision measures which is faster on this device",
+			Choices: []string{AdvSame, BF16, AdvFP8}, applies: appliesIf(Spec.IsAdversarial),
 		},
 		{
 			Name: "adv-watch", Field: func(s *Spec) any { return &s.AdvWatch },

@@ -52,6 +52,11 @@ func (st *State) currentAttack() *training.Method {
 	return st.Job.attackMethod
 }
 
+// attackFolding returns how the training attack folds the network.
+func (j *Job) attackFolding() ops.Folding {
+	return ops.Folding{IsEnabled: true, FP8: j.Spec.AdvPrecision == job.AdvFP8}
+}
+
 // updatesSinceStart returns the number of updates from --adv-start to p. It is negative before that epoch.
 func (a *adversary) updatesSinceStart(p Position) int {
 	j := a.state.Job
@@ -189,8 +194,8 @@ func (a *adversary) perturbImages(ctx context.Context, s *ops.Scope, in shardInp
 		}
 		return t
 	}
-	net := st.AttackTarget(model.Mode{Train: spec.AdvBatchNorm != job.NormEval, Keys: selectRows(in.keys)})
-	if spec.AdvPrecision == job.BF16 {
+	net := st.AttackTarget(model.Mode{Train: spec.AdvBatchNorm != job.NormEval, Keys: selectRows(in.keys), Folding: st.Job.attackFolding()})
+	if spec.AttacksInBF16() {
 		net.DType = ops.BFloat16
 	}
 	if st.scaler != nil { // Match the logit gradient of a misclassified sample in the training pass.

@@ -75,8 +75,11 @@ func (r *Replica) listPasses() []gpucheck.Pass {
 	if heldOut != nil {
 		passes = append(passes, gpucheck.Pass{DType: dtype, ImageGradient: true, BatchSizes: heldOut})
 	}
-	if j.isAdversarial() && j.Spec.AdvPrecision == job.BF16 && dtype != ops.BFloat16 {
+	if j.isAdversarial() && j.Spec.AttacksInBF16() && dtype != ops.BFloat16 {
 		passes = append(passes, gpucheck.Pass{DType: ops.BFloat16, Train: j.Spec.AdvBatchNorm != job.NormEval, ImageGradient: true, BatchSizes: shards})
+	}
+	if j.isAdversarial() && j.Spec.AdvBatchNorm == job.NormEval && (dtype == ops.BFloat16 || j.Spec.AttacksInBF16()) {
+		passes = append(passes, gpucheck.Pass{DType: ops.BFloat16, Folding: j.attackFolding(), BatchSizes: shards})
 	}
 	if j.method != nil && j.method.UsesDoubleBackward() {
 		step.DoubleBackward = true
