@@ -77,6 +77,8 @@ func TestEveryScopeMethodHasACase(t *testing.T) {
 	// These run only on a CPU.
 	covered = append(covered, "CanUsePackedLayers", "PackLayer", "ApplyPacked", "SpatialMean", "ChannelGate", "PackedPool", "PackedBatchNorm",
 		"InterleaveChannels", "ApplyPipeline", "ConcatenatePacked")
+	// These support only the dtypes of a folded attack. A job's GPU check runs them, and compares each folded kernel with the CPU.
+	covered = append(covered, "FoldedSegment", "NormalizeGradient")
 	for _, c := range scopeCases() {
 		covered = append(covered, strings.Fields(c.operation)...)
 	}
