@@ -24,7 +24,7 @@ namespace {
 using namespace hopper;
 using fused::ceil_div;
 
-constexpr int kBlockThreads = 3 * kWarpgroup, kMaxStride = 2;
+constexpr int kBlockThreads = 3 * kWarpgroup;
 constexpr int kMaxStages = 8, kAlignment = 1024, kRingBytes = 224 * 1024;
 constexpr int kPatch = 8, kBorderedPatch = kPatch + 2, kPatchBytes = 13 * kAlignment;
 // The stages' barriers also guard the patches, because a slot is reused after more taps than there are stages.
@@ -43,6 +43,8 @@ struct Plan {
 };
 
 #ifdef __CUDA_ARCH_FEAT_SM90_ALL
+
+constexpr int kMaxStride = 2;
 
 // The taps first, first + phases, ... of one dimension of the window. They read the source at shift, shift + direction, ...
 struct Taps {

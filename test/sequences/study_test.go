@@ -53,6 +53,7 @@ type study struct {
 
 	studied           studiedRun
 	method            int // an index of studyMethods
+	epochSteps        int
 	edits             int
 	outputs           int  // folders so far
 	hasCorrectedImage bool // an image was wrong before an attack, and correct after it

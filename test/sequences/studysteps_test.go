@@ -44,7 +44,8 @@ func (s *study) extend() error {
 // changeMethod also removes the learning rate, so that no new epoch is likely to beat the earlier best.
 func (s *study) changeMethod() error {
 	s.method = (s.method + 1) % len(studyMethods)
-	s.studied.methodEpoch = s.readHeader(checkpoint.WeightsLast).Meta.Epoch
+	// An epoch that was interrupted before its validation is not complete, but the earlier method has trained it.
+	s.studied.methodEpoch = s.readHeader(checkpoint.WeightsLast).Meta.Step / s.epochSteps
 	return s.finishTraining(slices.Concat(s.resumeFlags(2), strings.Fields(studyMethods[s.method]), []string{"--lr=1e-9"})...)
 }
 

@@ -28,6 +28,10 @@ func (s *study) checkViews() error {
 		}
 	}
 
+	if last := s.readHeader(checkpoint.WeightsLast).Meta; s.epochSteps == 0 { // the first run ends with a whole epoch
+		s.epochSteps = last.Step / last.Epoch
+	}
+
 	checkpoints := map[string]string{}
 	for _, weights := range []string{checkpoint.WeightsBest, checkpoint.WeightsLast} {
 		checkpoints[weights] = s.readHeader(weights).Name
