@@ -87,8 +87,8 @@ class Segment {
       u.shape = shape_of(u.has_convolution() ? u.source : u.residual);
       if (u.has_convolution()) {
         const int64_t window = u.weight.size(2);
-        if (u.weight.size(1) != u.shape[1] || std::min(u.shape[2], u.shape[3]) + 2 * u.padding < window) return false;
-        const auto convolve = [&](int64_t size) { return (size + 2 * u.padding - window) / u.stride + 1; };
+        if (u.weight.size(1) != u.shape[1] || std::min(u.shape[2], u.shape[3]) + int64_t{2} * u.padding < window) return false;
+        const auto convolve = [&](int64_t size) { return (size + int64_t{2} * u.padding - window) / u.stride + 1; };
         u.shape = {u.shape[0], u.weight.size(0), convolve(u.shape[2]), convolve(u.shape[3])};
       }
       const bool broadcasts = u.residual != kNoValue && shape_of(u.residual) != u.shape;

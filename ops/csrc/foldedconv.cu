@@ -22,7 +22,8 @@ namespace mp::folded {
 namespace {
 
 using namespace hopper;
-using fused::ceil_div;
+
+constexpr int ceil_div(int a, int b) { return (a + b - 1) / b; }
 
 constexpr int kBlockThreads = 3 * kWarpgroup;
 constexpr int kMaxStages = 8, kAlignment = 1024, kRingBytes = 224 * 1024;
@@ -399,7 +400,7 @@ Shape choose_shape(const Plan &p, int multiprocessors) {
   const auto estimate = [&](Shape s) {
     constexpr double kProductsPerCycle = 4096, kCopiedPerCycle = 45, kFinishedPerCycle = 4;  // products of bytes, bytes and elements
     const double rows = s.count_rows(), elements = rows * s.columns;
-    const int64_t tiles = p.phases * p.phases * ceil_div(c.images * p.rows * p.columns, s.count_rows()) * ceil_div(c.channels, s.columns);
+    const int tiles = p.phases * p.phases * ceil_div(c.images * p.rows * p.columns, s.count_rows()) * ceil_div(c.channels, s.columns);
     const double waves = ceil_div(tiles, multiprocessors), multiply = bytes * std::max(elements / kProductsPerCycle, (rows + s.columns) / kCopiedPerCycle);
     const double finish = elements / kFinishedPerCycle;
     return s.takes_turns ? waves * std::max(multiply, (multiply + finish) / 2) + std::min(multiply, finish) : waves * (multiply + finish / 2);
@@ -429,7 +430,7 @@ bool encode_maps(Plan &p, int tile_columns) {
   const Convolution &c = p.c;
   const auto type = c.fp8 ? CU_TENSOR_MAP_DATA_TYPE_UINT8 : CU_TENSOR_MAP_DATA_TYPE_BFLOAT16;
   const cuuint32_t element = c.fp8 ? 1 : 2, step = p.step;
-  const cuuint64_t channels = c.source_channels, width = c.source_width, height = c.source_height, images = c.images, taps = c.window * c.window;
+  const cuuint64_t channels = c.source_channels, width = c.source_width, height = c.source_height, images = c.images, taps = cuuint64_t{1} * c.window * c.window;
   const cuuint64_t pixel = channels * element;
 
   const cuuint64_t source_sizes[] = {channels, width, height, images}, source_strides[] = {pixel, pixel * width, pixel * width * height};
@@ -441,7 +442,7 @@ bool encode_maps(Plan &p, int tile_columns) {
     return CUDA_SUCCESS == encode_box(map, type, 4, const_cast<void *>(data), sizes, strides, box.data(), ones, CU_TENSOR_MAP_INTERLEAVE_NONE, CU_TENSOR_MAP_SWIZZLE_128B,
                                       CU_TENSOR_MAP_L2_PROMOTION_L2_128B, CU_TENSOR_MAP_FLOAT_OOB_FILL_NONE);
   };
-  const cuuint64_t rows = ceil_div(c.channels, kChannelGroup) * kChannelGroup;
+  const cuuint64_t rows = cuuint64_t{kChannelGroup} * ceil_div(c.channels, kChannelGroup);
   const cuuint64_t matrix_sizes[] = {channels, taps, rows, 1}, matrix_strides[] = {pixel, pixel * taps, pixel * taps * rows};
   if (!encode_boxes(&p.weights, c.matrix, matrix_sizes, matrix_strides, {kRowBytes / element, 1, static_cast<cuuint32_t>(tile_columns), 1})) return false;
   if (p.uses_patches) return encode_boxes(&p.pixels, c.source, source_sizes, source_strides, {kRowBytes / element, kBorderedPatch, kBorderedPatch, 1});
@@ -483,7 +484,7 @@ cudaError_t launch_convolution(const Convolution &c, int gpu, cudaStream_t strea
   p.pixel_slots = p.uses_patches ? kPatchSlots : p.stages;
   if (c.window > 0 && !encode_maps(p, shape.columns)) return cudaErrorInvalidValue;
 
-  const Kernel kernel = find_kernel(c, shape);
+  const void *kernel = reinterpret_cast<const void *>(find_kernel(c, shape));
   constexpr int kSharedBytes = kRingBytes + kAlignment;
   if (const cudaError_t failed = cudaFuncSetAttribute(kernel, cudaFuncAttributeMaxDynamicSharedMemorySize, kSharedBytes)) return failed;
   cudaLaunchAttribute overlap = {};
@@ -491,7 +492,8 @@ cudaError_t launch_convolution(const Convolution &c, int gpu, cudaStream_t strea
   overlap.val.programmaticStreamSerializationAllowed = 1;
   const int blocks = std::min(multiprocessors, p.phases * p.phases * p.row_tiles * p.column_tiles);
   const cudaLaunchConfig_t config = {dim3(blocks), dim3(kBlockThreads), kSharedBytes, stream, &overlap, 1};
-  return cudaLaunchKernelEx(&config, kernel, p);
+  void *arguments[] = {&p};
+  return cudaLaunchKernelExC(&config, kernel, arguments);
 }
 
 }  // namespace
@@ -500,7 +502,8 @@ cudaError_t launch_convolution(const Convolution &c, int gpu, cudaStream_t strea
 int mp_cuda_can_convolve(int gpu) {
   // Only code for sm_90a has barriers.
   cudaFuncAttributes attributes = {};
-  const bool is_loaded = cudaSetDevice(gpu) == cudaSuccess && cudaFuncGetAttributes(&attributes, mp::folded::find_kernel({}, {1, 64})) == cudaSuccess;
+  const void *kernel = reinterpret_cast<const void *>(mp::folded::find_kernel({}, {1, 64}));
+  const bool is_loaded = cudaSetDevice(gpu) == cudaSuccess && cudaFuncGetAttributes(&attributes, kernel) == cudaSuccess;
   return is_loaded && attributes.sharedSizeBytes > 0;
 }
 

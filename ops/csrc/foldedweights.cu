@@ -18,7 +18,7 @@ __device__ inline float apply_norm(const Norm &n, int k, float x) { return n.wei
 __device__ inline int permute_row(int channel) { return channel / kChannelGroup * kChannelGroup + channel % 8 / 2 * 8 + channel % kChannelGroup / 8 * 2 + channel % 2; }
 
 __global__ void __launch_bounds__(kRows *kRowThreads) fold_weights(Folding f) {
-  const bool is_backward = blockIdx.x * kRows >= f.out_channels;
+  const bool is_backward = blockIdx.x * kRows >= static_cast<unsigned>(f.out_channels);
   const int own = is_backward ? threadIdx.x % kRows : threadIdx.x / kRowThreads, thread = is_backward ? threadIdx.x / kRows : threadIdx.x % kRowThreads;
   const int row = blockIdx.x * kRows + own - (is_backward ? f.out_channels : 0);
   const int taps = f.window * f.window, length = f.weight ? taps * (is_backward ? f.out_channels : f.in_channels) : 0;

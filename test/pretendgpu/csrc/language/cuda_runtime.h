@@ -103,6 +103,13 @@ void launch(const char *name, dim3 grid, dim3 block, size_t, cudaStream_t stream
 
 inline void __syncthreads() { pretend::barrier(0); }
 
+// Only the folded kernels use these. The simulator does not run them, but clang-tidy reads them with this header.
+int __float_as_int(float f);
+float __int_as_float(int bits);
+float rsqrtf(float f);
+int atomicMax(int *to, int value);
+void __trap();
+
 inline uint32_t __float_as_uint(float f) {
   uint32_t bits;
   memcpy(&bits, &f, sizeof bits);
