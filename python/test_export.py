@@ -27,7 +27,12 @@ class Linear(torch.nn.Module):
 
 class Several(Linear):
     def forward(self, images: torch.Tensor) -> tuple[torch.Tensor, torch.Tensor]:
-        return self.logits(images), self.logits(images)
+        return self.logits(images), images.mean((2, 3))
+
+
+class Named(Linear):
+    def forward(self, images: torch.Tensor) -> dict[str, torch.Tensor]:
+        return {"scores": self.logits(images)}
 
 
 class Unknown(Linear):
@@ -241,9 +246,15 @@ class Export(unittest.TestCase):
         images = torch.randn(5, 3, 16, 16)
         torch.testing.assert_close(exported(net, size=16)[1](images), net(images))
 
+    def test_the_first_element_of_a_tuple_is_the_logits(self) -> None:
+        net = Several()
+        images = torch.randn(5, 3, 16, 16)
+        with warnings.catch_warnings(action="ignore"):
+            torch.testing.assert_close(exported(net, size=16)[1](images), net(images)[0])
+
     def test_names_what_it_refuses_with_its_line(self) -> None:
         for net, wants in (
-            (Several(), ["returns a tuple"]),
+            (Named(), ["returns a dict"]),
             (Linear, ["not a class"]),
             (torch.jit._trace.trace(pooled(), torch.zeros(1, 3, 32, 32)), ["TorchScript"]),
             (Unknown(), ["lgamma(): calls lgamma"]),

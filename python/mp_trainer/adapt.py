@@ -13,19 +13,20 @@ from .headless import restore_head
 
 
 class Classifier(nn.Module):
-    """Returns a network's logits, also from the output object of transformers.
+    """Returns a network's logits, also from a tuple that starts with them or the output object of transformers.
 
     Names in its state_dict start with "net.", except the added head's. With is_inference, it stays in eval mode.
+    is_encoder means that the output is an embedding, even if a linear layer computes it.
     """
 
-    def __init__(self, net: nn.Module, *, is_inference: bool = False) -> None:
+    def __init__(self, net: nn.Module, *, is_inference: bool = False, is_encoder: bool = False) -> None:
         super().__init__()
         self.net = net
         self.is_inference = is_inference
         self.classifier: nn.Module = nn.Identity()
         self.has_auxiliary_outputs = False
         self._has_placeholder = False
-        self._returns_hidden_states = False
+        self._is_encoder = is_encoder or type(net).__module__.startswith("open_clip.")
         self._options = (
             {"interpolate_pos_encoding": True}
             if "interpolate_pos_encoding" in read_signature(net.forward).parameters
@@ -38,11 +39,12 @@ class Classifier(nn.Module):
         if isinstance(out, Mapping) and "logits" in out:
             out = out["logits"]
         elif isinstance(out, Mapping) and "last_hidden_state" in out:
-            self._returns_hidden_states = True
-            out = out["pooler_output"].flatten(1) if "pooler_output" in out else out["last_hidden_state"][:, 0]
-        # as in Inception. The check of evaluation mode confirms the choice
-        if self.training and isinstance(out, (tuple, list)):
-            out, self.has_auxiliary_outputs = out[0], any(other is not None for other in out[1:])
+            self._is_encoder = True
+            pooled = [out[key].flatten(1) for key in ("image_embeds", "pooler_output") if key in out]
+            out = pooled[0] if pooled else out["last_hidden_state"][:, 0]
+        if isinstance(out, (tuple, list)):
+            self.has_auxiliary_outputs |= self.training and any(other is not None for other in out[1:])
+            out = out[0]
         if isinstance(out, torch.Tensor) and out.shape[2:] == (1, 1):
             out = out.flatten(1)
         return self.classifier(out)
@@ -61,7 +63,7 @@ class Classifier(nn.Module):
         """
         with torch.random.fork_rng(devices=[]):
             torch.manual_seed(0)
-            if self._returns_hidden_states:
+            if self._is_encoder:
                 self.classifier = nn.Linear(features, 1)
             elif not restore_head(self, images):
                 return False

@@ -68,6 +68,7 @@ class Usage:
     """What the caller knows about the use of an export. The default allows any."""
 
     is_inference: bool = False  # only the network's eval mode matters
+    is_encoder: bool = False  # its output is an embedding
     has_one_size: bool = False  # other image sizes need not be checked
     normalization: tuple[list[float], list[float]] | None = None  # mean and std, if the network has none
     warns_of_normalization: bool = True
@@ -89,6 +90,7 @@ def export(
     resize: int | None = None,
     interpolation: str | None = None,
     seeds: Iterable[int] | None = None,
+    embedding: bool = False,
 ) -> None:
     """Writes a network that maps images [N channels size size] to logits or log-probabilities [N classes], with its
     present weights.
@@ -98,6 +100,9 @@ def export(
     cropped. What is not given comes from timm's pretrained_cfg or the image processor of a transformers model.
     Otherwise channels are detected, and mp uses the size of the data and ImageNet's mean and std, with a warning. A
     feature extractor gets a classifier head, and frozen tensors become the default of --freeze.
+
+    embedding=True declares a feature extractor that ends with a linear projection, which looks like a classifier.
+    Those of open_clip and transformers are recognised.
 
     With seeds, net is a class or a function that builds the network. It is called after torch.manual_seed(seed) for
     each one, and a run starts from the weights of its --seed.
@@ -110,12 +115,13 @@ def export(
         raise ExportError(f"{path}: the file's name must end in .safetensors")
     check_output(path, "a network from mp_trainer.export", is_network)
     given = checked(size=size, channels=channels, mean=mean, std=std, resize=resize, interpolation=interpolation)
+    usage = Usage(is_encoder=embedding)
     if seeds is None:
-        write(path, *describe_with_input(cast(nn.Module, net), given))  # copy_module rejects other types
+        write(path, *describe_with_input(cast(nn.Module, net), given, usage))  # copy_module rejects other types
         return
 
     seeds = check_seeds(net, seeds)
-    write(path, *describe_seeds(net, seeds, given), seeds)
+    write(path, *describe_seeds(net, seeds, given, usage), seeds)
 
 
 def describe_seeds(
@@ -235,7 +241,7 @@ def describe(
     """
     name = type(module).__name__
     with torch.inference_mode(False), torch.enable_grad(), torch.random.fork_rng(devices=[]):
-        net = Classifier(copy_module(module), is_inference=usage.is_inference)
+        net = Classifier(copy_module(module), is_inference=usage.is_inference, is_encoder=usage.is_encoder)
         refuse_parameter_hooks(module)
         branches = Branches(net)
         images, expected = _example(

@@ -94,6 +94,10 @@ def pretrained_cfg(net: Any) -> Mapping[str, Any]:
     found = getattr(net, "pretrained_cfg", None) or getattr(net, "default_cfg", None)
     if found:
         return _with_built_size(found if isinstance(found, Mapping) else vars(found), net)
+    if found := getattr(net, "preprocess_cfg", None):  # a vision tower of open_clip
+        size = found["size"] if isinstance(found["size"], Sequence) else [found["size"]] * 2
+        fit = {"squash": "squash", "longest": "pad"}.get(found["resize_mode"])
+        return {"input_size": size, "fit": fit} | {key: found[key] for key in ("mean", "std", "interpolation")}
     if not hasattr(net, "name_or_path"):
         return {}
     from .verify import load_processor
