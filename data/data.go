@@ -59,3 +59,9 @@ func CheckName(name string) error {
 	}
 	return nil
 }
+
+// NoLabel is the only class of a dataset that is read without labels.
+const NoLabel = "(no label)"
+
+// IsUnlabeled reports whether classes are those of such a dataset.
+func IsUnlabeled(classes []string) bool { return len(classes) == 1 && classes[0] == NoLabel }

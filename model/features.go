@@ -11,8 +11,12 @@ import (
 
 // Legend: N samples, K classes, D features.
 
-// FeatureCount returns D, the number of inputs of a network's head, or 0 if it has no head.
+// FeatureCount returns D, the number of inputs of a network's head, or of its outputs if it has no head. It
+// returns 0 if they are unknown.
 func FeatureCount(arch string, g *Graph) int {
+	if g.isHeadless() {
+		return g.Classes
+	}
 	b := declareOnly(arch, g)
 	params := slices.Concat(b.params, b.buffers)
 	for _, head := range HeadLayers(arch, g) {
@@ -23,6 +27,9 @@ func FeatureCount(arch string, g *Graph) int {
 	}
 	return 0
 }
+
+// isHeadless reports whether g is known to have no head. Its features are then its outputs.
+func (g *Graph) isHeadless() bool { return g.HasStructure() && len(g.Structure.Heads) == 0 }
 
 // Classes returns K.
 func (m *Model) Classes() int { return m.options.Classes }
@@ -74,6 +81,9 @@ func (m *Model) poolRecordedFeatures(s *ops.Scope, x torch.Tensor, mode Mode) (f
 		}
 	}
 	logits = m.Forward(s, x, mode)
+	if m.options.Graph.isHeadless() {
+		return s.To(logits, m.options.DType), logits
+	}
 	if count := len(m.options.Graph.featureAxes); count > 1 {
 		features = s.Scale(features, 1/float64(count))
 	}

@@ -145,15 +145,18 @@ func (v *viewRun) evaluateShards(ctx context.Context) (err error) {
 	if err := r.State.SwapEMA(ctx); err != nil {
 		return err
 	}
-	err = r.State.Model.WithFrozenWeights(func() error {
-		for _, pass := range r.Validator.Passes() {
-			if err := v.evaluatePass(ctx, pass); err != nil {
-				return err
-			}
+	defer func() { err = errors.Join(err, r.State.SwapEMA(context.Background())) }()
+	if !v.spec().IsUnsupervised() { // A method may perturb the weights.
+		thaw := r.State.Model.FreezeWeights()
+		defer thaw()
+	}
+
+	for _, pass := range r.Validator.Passes() {
+		if err := v.evaluatePass(ctx, pass); err != nil {
+			return err
 		}
-		return nil
-	})
-	return errors.Join(err, r.State.SwapEMA(context.Background()))
+	}
+	return nil
 }
 
 // evaluatePass adds this worker's missing batches of one pass, over the validation or the held-out

@@ -136,7 +136,7 @@ type threatModel struct{ norm, eps string }
 // findThreatModel returns zero for a job that does not train against an attack.
 func findThreatModel(s job.Spec) threatModel {
 	if s.TrainingMethod != "" {
-		if m, err := train.ReadMethod(s, 0); err == nil && m.Hyperparameters[epsKey] != "" { // Prepare has reported errors.
+		if m, err := train.ReadMethod(s, nil); err == nil && m.Hyperparameters[epsKey] != "" { // Prepare has reported errors.
 			return threatModel{norm: s.AdvNorm, eps: formatDistance(m.Hyperparameters[epsKey])}
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"mp/data"
 	"mp/data/layout"
+	"mp/data/layout/reading"
 	"mp/data/pack"
 	"mp/data/symmetry"
 	"mp/internal/fspath"
@@ -85,6 +86,12 @@ func (b *builder) openDataset(ctx context.Context) error {
 func (b *builder) openPacks(ctx context.Context) (*layout.Root, error) {
 	requested := b.Spec
 	found, findErr := b.findJobPacks(ctx, b.chooseReading())
+	mayIgnoreLabels := requested.TrainingMethod != "" && requested.Labels == "" && b.previous == nil
+	if mayIgnoreLabels && layout.HasNoLabels(findErr) { // resolveMethod rejects a method that reads them
+		requested.Labels = reading.None
+		b.Spec = requested
+		found, findErr = b.findJobPacks(ctx, b.chooseReading())
+	}
 	if b.keepsImages() {
 		found, findErr = b.recoverReading(ctx, requested, found, findErr)
 	}

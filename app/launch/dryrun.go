@@ -15,7 +15,7 @@ import (
 func (p Plan) DryRunInfo(ctx context.Context) (job.DryRunInfo, error) {
 	s := p.Spec
 	images := p.trainImages()
-	f := job.DryRunInfo{ValImages: p.countValImages(), HeldOut: s.AdvWatchImages, Features: countFeatures(s)}
+	f := job.DryRunInfo{ValImages: p.countValImages(), HeldOut: s.AdvWatchImages, Features: train.CountFeatures(s)}
 	sampler, err := newSampler(s, images)
 	if err != nil {
 		return f, err

@@ -73,7 +73,7 @@ func splitHyperparameters(text string, m *method.Method) (known, unknown string)
 
 // hasSameHyperparameters reports whether a stored job has the wanted ones, apart from those that its method lacks.
 func hasSameHyperparameters(stored, wanted job.Spec) bool {
-	m, err := train.ReadMethod(stored, 0)
+	m, err := train.ReadMethod(stored, nil)
 	if err != nil || m == nil {
 		return false
 	}

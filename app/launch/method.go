@@ -24,8 +24,8 @@ func (r resolver) locateMethodFiles(ctx context.Context, s *job.Spec) (err error
 	if s.TrainingMethod == "" {
 		return nil
 	}
-	if s.MethodSource != s.MethodRequest() {
-		if path, _ := s.MethodFile(); !fspath.Exists(path) {
+	if path, _ := s.MethodFile(); path != "" && s.MethodSource != s.MethodRequest() {
+		if !fspath.Exists(path) {
 			return fmt.Errorf("%w: --training-method %s: no such file: expected FILE.py:NAME, or a file from mp_trainer.export_method", job.ErrConfig, path)
 		}
 		if s.TrainingMethod, err = filepath.Abs(s.TrainingMethod); err != nil {
@@ -47,12 +47,17 @@ func (r resolver) locateMethodFiles(ctx context.Context, s *job.Spec) (err error
 	if !fspath.Exists(s.Teacher) {
 		return fmt.Errorf("%w: --teacher %s: no such run or checkpoint; if it has moved, pass --teacher again", job.ErrConfig, s.Teacher)
 	}
-	selected, err := checkpoint.Select(s.Teacher, "", checkpoint.WeightsBest)
-	if err != nil {
-		return fmt.Errorf("--teacher: %w", err)
-	}
-	s.Teacher, err = filepath.Abs(selected.Path)
+	s.Teacher, err = locateTeacher(s.Teacher)
 	return err
+}
+
+// locateTeacher returns the absolute path of a checkpoint, or of a run's best one.
+func locateTeacher(path string) (string, error) {
+	selected, err := checkpoint.Select(path, "", checkpoint.WeightsBest)
+	if err != nil {
+		return "", fmt.Errorf("--teacher: %w", err)
+	}
+	return filepath.Abs(selected.Path)
 }
 
 // resolveMethod is the stage of Prepare that embeds the training method in the job, identifies the teacher by its hash,
@@ -71,26 +76,15 @@ func (b *builder) resolveMethod(ctx context.Context) error {
 		sized = s.ForData(b.trainImages().DatasetInfo())
 	}
 	imageSizes, _ := job.ParseSizes(sized.ImageSize) // nil for auto
-	sizes := method.Sizes{Classes: len(classes), Channels: sized.Channels, ImageSize: imageSizes.Only(), Features: countFeatures(sized)}
-
-	var teacher network.Network
-	if s.Teacher != "" {
-		var err error
-		if teacher, err = network.Read(network.File{Path: s.Teacher}); err != nil {
-			return fmt.Errorf("--teacher: %w", err)
-		}
-		sizes.TeacherFeatures = model.FeatureCount(teacher.Arch, teacher.Graph)
+	sizes := method.Sizes{Channels: sized.Channels, ImageSize: imageSizes.Only(), Features: train.CountFeatures(sized)}
+	teacher, err := b.traceMethod(ctx, len(classes), &sizes)
+	if err != nil {
+		return err
 	}
 
-	if s.MethodSource != s.MethodRequest() {
-		if err := b.embedMethod(ctx, sizes); err != nil {
-			return err
-		}
-		sized.MethodOptions = s.MethodOptions
-	}
-
+	sized.MethodOptions = s.MethodOptions
 	sized.DropDefaults("label-smoothing", "mixup", "cutmix") // only explicit values conflict with a method
-	m, err := train.ReadMethod(sized, len(classes))
+	m, err := train.ReadMethod(sized, classes)
 	if err == nil {
 		err = m.CheckSizes(sizes)
 	}
@@ -98,8 +92,14 @@ func (b *builder) resolveMethod(ctx context.Context) error {
 		return err
 	}
 
-	s.Objective = describeObjective(m)
+	s.Objective = describeObjective(*s, m)
 	b.fitRecipeToMethod(m)
+	if s.IsUnsupervised() {
+		s.DropLabelDefaults()
+		if err := s.Validate(); err != nil {
+			return err
+		}
+	}
 	if len(m.Hyperparameters) > 0 {
 		b.addNote(plain.Escape(fmt.Sprintf("hyperparameters of %s: %s", m.Name, m.FormatHyperparameters())))
 	}
@@ -107,6 +107,56 @@ func (b *builder) resolveMethod(ctx context.Context) error {
 		return err
 	}
 	return b.checkAutoResumedMethod()
+}
+
+// traceMethod embeds the method unless the job has it, and completes sizes. It returns the teacher, which may be zero.
+func (b *builder) traceMethod(ctx context.Context, classes int, sizes *method.Sizes) (teacher network.Network, err error) {
+	s := &b.Spec
+	// measure sets the sizes that depend on what m reads. m is nil if that is not known yet.
+	measure := func(m *method.Method) (err error) {
+		if m != nil {
+			if err := b.adoptInitialTeacher(m); err != nil {
+				return err
+			}
+		}
+		if s.Teacher != "" && teacher.Path == "" {
+			if teacher, err = network.Read(network.File{Path: s.Teacher}); err != nil {
+				return fmt.Errorf("--teacher: %w", err)
+			}
+			sizes.TeacherFeatures = model.FeatureCount(teacher.Arch, teacher.Graph)
+		}
+		err = b.chooseOutputs(m, teacher)
+		sizes.Classes = train.CountMethodOutputs(*s, classes, sizes.Features)
+		return err
+	}
+
+	if s.MethodSource == s.MethodRequest() {
+		m, err := train.UnpackMethod(*s)
+		if err == nil {
+			err = measure(m)
+		}
+		return teacher, err
+	}
+
+	if err := measure(nil); err != nil {
+		return teacher, err
+	}
+	m, err := b.loadMethod(ctx, *sizes)
+	if err == nil {
+		err = measure(m)
+	}
+	if err == nil && m.Classes != 0 && m.Classes != sizes.Classes {
+		m, err = b.loadMethod(ctx, *sizes)
+	}
+	if err != nil {
+		return teacher, err
+	}
+
+	for _, text := range m.Warnings {
+		b.host.warn(plain.Escape(text))
+	}
+	b.dropUnknownHyperparameters(m)
+	return teacher, train.EmbedMethod(s, m)
 }
 
 // fitRecipeToMethod drops the defaults that cannot reach m, and reports how the job then differs from its recipe.
@@ -139,45 +189,31 @@ func (b *builder) fitRecipeToMethod(m *method.Method) {
 	}
 }
 
-// embedMethod traces or reads the training method and stores it in b.Spec.
-func (b *builder) embedMethod(ctx context.Context, sizes method.Sizes) error {
+// loadMethod traces or reads the training method.
+func (b *builder) loadMethod(ctx context.Context, sizes method.Sizes) (*method.Method, error) {
 	s := &b.Spec
 	path, function := s.MethodFile()
 	set := b.Request.Flags.Set
 	isRequested := set["training-method"] || set["hyperparameters"] || len(b.Request.JobFiles) > 0
-	if function != "" && !isRequested {
+	if path != "" && function != "" && !isRequested {
 		// Resuming or verifying someone else's run must not execute the code that it names.
-		return fmt.Errorf("%w: the run's job does not match its stored training method: to trace %s again, pass it as --training-method", job.ErrConfig, s.TrainingMethod)
+		return nil, fmt.Errorf("%w: the run's job does not match its stored training method: to trace %s again, pass it as --training-method", job.ErrConfig, s.TrainingMethod)
 	}
 
 	inherited, err := b.listInheritedHyperparameters()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	hyperparameters, _ := job.ParseHyperparameters(s.Hyperparameters) // The job has been validated.
 	m, err := method.Source{Path: path, Function: function, Hyperparameters: hyperparameters, Optional: inherited, Sizes: sizes}.Load(ctx, b.host.RunPython)
 	if err != nil {
-		return fmt.Errorf("--training-method: %w", err)
+		return nil, fmt.Errorf("--training-method: %w", err)
 	}
 	if function == "" && s.Hyperparameters != "" {
-		return fmt.Errorf("%w: --hyperparameters: those of %s were fixed when it was exported (%s): "+
+		return nil, fmt.Errorf("%w: --hyperparameters: those of %s were fixed when it was exported (%s): "+
 			"pass --training-method FILE.py:NAME, or export it with other values", job.ErrConfig, path, plain.Escape(cmp.Or(m.FormatHyperparameters(), "none")))
 	}
-
-	for _, text := range m.Warnings {
-		b.host.warn(plain.Escape(text))
-	}
-	b.dropUnknownHyperparameters(m)
-	return train.EmbedMethod(s, m)
-}
-
-// countFeatures returns the number of inputs of the head of a job's network, or 0 if it has no head.
-func countFeatures(s job.Spec) int {
-	var graph *model.Graph
-	if s.Graph != "" {
-		graph, _ = model.ReadGraph(s.Graph) // Resolving the job has read it.
-	}
-	return model.FeatureCount(s.Model, graph)
+	return m, nil
 }
 
 // identifyTeacher checks n, the job's teacher if it has one, and records its hash.

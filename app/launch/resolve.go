@@ -200,9 +200,9 @@ func (r resolver) checkNewJob(s job.Spec) error {
 	switch {
 	case s.Freeze != "" && fromScratch:
 		return fmt.Errorf("%w: --freeze requires pretrained weights, or it would freeze random ones: add --init FILE", job.ErrConfig)
-	case s.Recipe == job.RecipeFinetune && fromScratch:
-		return fmt.Errorf("%w: --recipe finetune requires pretrained weights: add --init FILE, or a model such as --model %s",
-			job.ErrConfig, ImageNetResNet18)
+	case job.FindRecipe(s.Recipe).NeedsWeights() && fromScratch:
+		return fmt.Errorf("%w: --recipe %s requires pretrained weights: add --init FILE, or a model such as --model %s",
+			job.ErrConfig, s.Recipe, ImageNetResNet18)
 	case s.ExtraFraction > 0 && s.ExtraData == "" && !s.IsExplicit("extra-fraction"):
 		return fmt.Errorf("%w: recipe %s takes %.3g%% of each batch from a second source: "+
 			"add --extra-data PATH, or --extra-fraction 0 to train without one", job.ErrConfig, s.Recipe, 100*s.ExtraFraction)
@@ -277,6 +277,7 @@ func (r resolver) applyFlags(s *job.Spec) error {
 			s.MethodSource = ""
 		case "teacher":
 			s.TeacherSHA256 = ""
+			s.IsOwnTeacher = false
 		case "hyperparameters":
 			s.Hyperparameters = r.flags.inheritHyperparameters(s.Hyperparameters)
 		}

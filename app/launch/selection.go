@@ -37,8 +37,9 @@ func (b *builder) recordValRole(root *layout.Root) {
 }
 
 // describeObjective returns the job.Spec.Objective of a training method.
-func describeObjective(m *method.Method) string {
+func describeObjective(s job.Spec, m *method.Method) string {
 	switch {
+	case s.IsUnsupervised(): // Validation measures the method's own loss.
 	case !m.TrainsHead():
 		return job.ObjectiveFeatures
 	case m.CountGradients() > 0:

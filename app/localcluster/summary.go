@@ -55,6 +55,9 @@ func (t *Trainer) summarize(j *mppb.Job) (Result, error) {
 		},
 	}
 
+	if t.Spec.IsUnsupervised() {
+		s.Next = []string{shell.Command("mp checkpoint convert {} weights.pth", dir), shell.Command("mp ui {}", dir)}
+	}
 	if t.Spec.MeasuresRobustness() {
 		var norm shell.Flags
 		if t.Spec.AdvNorm == job.AdvL2 {

@@ -43,7 +43,7 @@ func (r *Runner) Attack(s *ops.Scope, in attack.FunctionInput) (result, logits t
 
 // queryVictim computes node i, a call of a frozen network in an attack.
 func (r *run) queryVictim(s *ops.Scope, i int, x torch.Tensor, mode model.Mode) torch.Tensor {
-	victim := r.wrapVictim(r.modelOf(i), mode)
+	victim := r.wrapVictim(r.networkOf(i).Model, mode)
 	if r.method.inputOp(i) == opImages {
 		return r.attack.QueryClean(s, victim, i)
 	}

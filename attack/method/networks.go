@@ -16,6 +16,7 @@ type Network struct {
 	Model     *model.Model
 	Mean, Std []float64 // normalize pixels in [0, 1]
 	Size      int       // images are resized to it; 0 keeps their size
+	IsEncoder bool      // its head is a placeholder, so a call returns its features
 }
 
 // weights are the tensors with which a network computes, in the order of its model's Params and Buffers.
@@ -24,12 +25,13 @@ type weights struct{ params, buffers []torch.Tensor }
 // callNetwork computes node i, a call of a network on pixels x [M C H W]. It returns the logits [M K] in x's dtype.
 func (r *run) callNetwork(s *ops.Scope, i int, x torch.Tensor) (y torch.Tensor) {
 	op := r.method.program.Nodes[i].Op
-	m := r.modelOf(i)
+	net := r.networkOf(i)
+	m := net.Model
 	if shape := x.Shape(); len(shape) != 4 || shape[0] == 0 || shape[0]%r.samples != 0 {
 		s.Fail(fmt.Errorf("%w: %s of shape %v: want images, a multiple of the shard's %d", r.method.errInvalid(), op, shape, r.samples))
 		return torch.Tensor{}
 	}
-	mode := model.Mode{DoubleBackward: r.method.uses[i]&twice != 0, AppendFeatures: r.method.hasFeatures[i]}
+	mode := model.Mode{DoubleBackward: r.method.uses[i]&twice != 0, AppendFeatures: r.method.hasFeatures[i] || net.IsEncoder}
 	switch {
 	case r.isDryRun && mode.AppendFeatures:
 		y = s.Zeros(r.dtype, x.Shape()[0], int64(m.Classes()+r.featureCounts[m]))
@@ -41,8 +43,14 @@ func (r *run) callNetwork(s *ops.Scope, i int, x torch.Tensor) (y torch.Tensor) 
 		y = s.To(r.queryVictim(s, i, x, mode), r.dtype)
 	}
 	if mode.AppendFeatures {
-		r.features[i] = r.scope.Share(s.Contiguous(s.Call("slice.Tensor", y, 1, m.Classes())))
+		features := s.Contiguous(s.Call("slice.Tensor", y, 1, m.Classes()))
+		if r.method.hasFeatures[i] {
+			r.features[i] = r.scope.Share(features)
+		}
 		y = s.Contiguous(s.Narrow(y, 1, 0, int64(m.Classes())))
+		if net.IsEncoder {
+			y = features
+		}
 	}
 	if op == opNet && r.method.inputOp(i) == opAdversarial {
 		r.out.Logits = r.scope.Share(y)
@@ -50,19 +58,19 @@ func (r *run) callNetwork(s *ops.Scope, i int, x torch.Tensor) (y torch.Tensor) 
 	return y
 }
 
-// modelOf returns the model of network call i.
-func (r *Runner) modelOf(i int) *model.Model {
+// networkOf returns the network of call i.
+func (r *Runner) networkOf(i int) Network {
 	if r.method.program.Nodes[i].Op == opTeacher {
-		return r.Teacher.Model
+		return r.Teacher
 	}
-	return r.Net.Model
+	return r.Net
 }
 
-// checkFeatures counts the features of the networks whose features the method reads, and fails if they do not suit it.
+// checkFeatures counts the features of the networks, and fails if they do not suit the method.
 func (r *Runner) checkFeatures() error {
 	r.featureCounts = map[*model.Model]int{}
-	for call := range r.method.hasFeatures {
-		if m := r.modelOf(call); m != nil && r.featureCounts[m] == 0 {
+	for _, m := range []*model.Model{r.Net.Model, r.Teacher.Model} {
+		if m != nil {
 			r.featureCounts[m] = model.FeatureCount(m.Arch, m.Graph())
 		}
 	}
@@ -79,17 +87,16 @@ func (r *run) callInTraining(s *ops.Scope, i int, x torch.Tensor, mode model.Mod
 	s.Fail(r.ctx.Err())
 	r.OnProgress()
 
-	net := r.Net
+	net := r.networkOf(i)
 	w := weights{}
-	switch n.Op {
-	case opTeacher:
-		net = r.Teacher
+	switch {
+	case n.Op == opTeacher, n.Op == opEMA && r.in.IsValidation: // The model has the EMA during validation.
 		w = weights{r.viewsOf(net.Model.Params, net.Model.Params.Buffer()), r.viewsOf(net.Model.Buffers, net.Model.Buffers.Buffer())}
-	case opEMA:
+	case n.Op == opEMA:
 		w = weights{r.viewsOf(net.Model.Params, r.EMA.Weights()), r.viewsOf(net.Model.Buffers, r.EMA.Statistics())}
 	default:
 		statistics := r.out.Statistics
-		mode.Train = n.Args[1] != modeEval
+		mode.Train = n.Args[1] != modeEval && !r.in.IsValidation
 		if mode.Train {
 			mode.Keys = r.imageKeys(s, i, x.Shape()[0])
 			statistics = r.scope.Scale(statistics, 1)

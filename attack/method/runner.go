@@ -56,7 +56,8 @@ type Inputs struct {
 	Keys     torch.Tensor   // int64 [Streams*N], from Method.Keys
 	Rows     torch.Tensor   // float32 [N*RowWidth], from State.ReadRows
 
-	Smoothing float64 // label smoothing of Targets
+	Smoothing    float64 // label smoothing of Targets
+	IsValidation bool    // every call of the network is in evaluation mode
 }
 
 // Outputs are the results of Run.

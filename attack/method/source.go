@@ -22,7 +22,7 @@ type RunPython func(ctx context.Context, packages []string, module string, args 
 // Source names a Python function, or a file from mp_trainer.export_method.
 type Source struct {
 	Kind           Kind
-	Path, Function string // Function is empty for an exported file
+	Path, Function string // Function is empty for an exported file, and Path for a built-in function
 
 	// For tracing. An attack or a loss skips the hyperparameters that it lacks, since a command can have several functions.
 	Hyperparameters map[string]string
@@ -61,14 +61,13 @@ func (src Source) Load(ctx context.Context, python RunPython) (*Method, error) {
 
 // trace runs mp_trainer.methodexport, which writes the file output.
 func (src Source) trace(ctx context.Context, python RunPython, output string) error {
-	source, err1 := filepath.Abs(src.Path)
-	output, err2 := filepath.Abs(output)
-	directory, err3 := os.Getwd()
-	request, err4 := json.Marshal(map[string]any{
-		"source": source, "name": src.Function, "kind": src.Kind, "hyperparameters": src.Hyperparameters, "sizes": src.Sizes,
+	output, err1 := filepath.Abs(output)
+	directory, err2 := os.Getwd()
+	request, err3 := json.Marshal(map[string]any{
+		"source": src.Path, "name": src.Function, "kind": src.Kind, "hyperparameters": src.Hyperparameters, "sizes": src.Sizes,
 		"output": output, "directory": directory, "trial": src.IsTrial, "optional": src.Optional,
 	})
-	if err := errors.Join(err1, err2, err3, err4); err != nil {
+	if err := errors.Join(err1, err2, err3); err != nil {
 		return err
 	}
 	return python(ctx, []string{"torch", "numpy", "safetensors"}, "methodexport", string(request))

@@ -19,6 +19,16 @@ func (m *Method) UsesEMA() bool { return m.calls(opEMA) }
 // UsesTargets reports whether the method reads the soft targets.
 func (m *Method) UsesTargets() bool { return m.calls(opTargets) }
 
+// UsesLabels reports whether the method depends on the labels. Using only their shape does not count.
+func (m *Method) UsesLabels() bool {
+	isLabels := func(i int) bool { return m.program.Nodes[i].Op == opLabels }
+	readsValues := func(n model.ProgramNode) bool {
+		readsShape := n.Op == opUniform || n.Op == opNormal
+		return !readsShape && slices.ContainsFunc(n.Inputs, isLabels)
+	}
+	return m.UsesTargets() || len(m.tables) > 0 || slices.ContainsFunc(m.program.Nodes, readsValues)
+}
+
 // UsesTargetClass reports whether an attack or a loss reads the target classes.
 func (m *Method) UsesTargetClass() bool { return m.calls(opTargetClass) }
 

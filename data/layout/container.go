@@ -42,7 +42,7 @@ func openContainers(ctx context.Context, dir string, part *container.Part, o rea
 	}
 
 	hasArchives := func() bool { return naming.KindOfExtension(dir) == naming.ArchiveFile || len(archive.List(dir)) > 0 }
-	areJoined := (reading.IsColumnField(labels) || reading.IsTable(labels) && !hasArchives()) && container.Exists(dir)
+	areJoined := (labels == reading.None || reading.IsColumnField(labels) || reading.IsTable(labels) && !hasArchives()) && container.Exists(dir)
 	areEmbedded := labels == reading.Embedded
 	if err != nil || !areEmbedded && !areJoined {
 		return nil, nil // a dataset of image files; openFolder reports any error

@@ -25,9 +25,12 @@ import (
 
 // NeedsChoices reports whether err, from Open, is about a folder whose images could be labelled
 // with different Choices.
-func NeedsChoices(err error) bool {
+func NeedsChoices(err error) bool { return HasNoLabels(err) || errors.Is(err, reading.ErrLabels) }
+
+// HasNoLabels reports whether err, from Open, is about images for which no labels were found.
+func HasNoLabels(err error) bool {
 	unlabeled, _ := errors.AsType[detect.UnlabeledError](err)
-	return unlabeled.Images > 0 || errors.Is(err, reading.ErrLabels)
+	return unlabeled.Images > 0 || errors.Is(err, container.ErrNoLabels)
 }
 
 // opener runs the steps of opening one folder or one set of containers.

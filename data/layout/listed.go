@@ -324,7 +324,7 @@ func assignClasses(m *inventory.Labeler, l *listedLayout) ([]string, error) {
 		// The dataset is meant for training, not only evaluation, if it has training images, or
 		// declares a training split and has no validation images.
 		isForTraining := len(kept) > 0 || m.Description.Splits[data.Train] != nil && len(l.bySplit[data.Val]) == 0
-		acceptsOneClass := m.Containers != nil || m.Options.IsForEvaluation()
+		acceptsOneClass := m.Containers != nil || m.Options.IsForEvaluation() || data.IsUnlabeled(classes)
 		hasTooFewClasses := trainedClasses < 2 && (!acceptsOneClass || len(kept) == 0)
 		if split == data.Train && isForTraining && hasTooFewClasses {
 			return nil, data.Errorf("open dataset %s: %s has %s; training needs at least two",

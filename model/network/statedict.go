@@ -33,6 +33,14 @@ func CompleteStateDict(g *model.Graph, tensors []checkpoint.Tensor) []checkpoint
 	return listByName(all)
 }
 
+// RemoveHead returns tensors without those of the head of g.
+func RemoveHead(g *model.Graph, tensors []checkpoint.Tensor) []checkpoint.Tensor {
+	heads := model.HeadLayers("", g)
+	return slices.DeleteFunc(slices.Clone(tensors), func(t checkpoint.Tensor) bool {
+		return slices.ContainsFunc(heads, func(h model.HeadLayer) bool { return t.Name == h.Weight || t.Name == h.Bias })
+	})
+}
+
 // MatchState returns a checkpoint with the tensor names of graph g, which may be nil. It fails if the graph would
 // compute something else from these tensors than the module that it was exported from.
 func MatchState(g *model.Graph, state *checkpoint.State) (*checkpoint.State, error) {

@@ -26,6 +26,7 @@ from ._method.trace import Kind, Method, MethodGraph, Sizes, trace
 from ._method.warnings import list_likely_mistakes, read_variables
 from ._outputs import check_output, is_method, write_output
 from ._signatures import read_signature
+from .fare import fare
 from .method import Shard
 
 FORMAT = 2  # A training method without features keeps version 1, which earlier releases read.
@@ -244,7 +245,10 @@ def _parse(key: str, text: str, default: Any) -> Any:
 
 
 def _load(path: str, name: str) -> Callable[..., Tensor]:
-    """Imports a function from a source file, which can import its neighbours."""
+    """Imports a function from a source file, which can import its neighbours. Without a path, it is built in."""
+    if not path:
+        return {"fare": fare}[name]
+    path = os.path.abspath(path)
     spec = importlib.util.spec_from_file_location("mp_training_method", path)
     assert spec is not None and spec.loader is not None
     module = sys.modules[spec.name] = importlib.util.module_from_spec(spec)

@@ -19,6 +19,8 @@ type MethodOptions struct {
 	MethodCode    string `yaml:"method-code,omitempty" json:"method-code,omitempty"`
 	TeacherSHA256 string `yaml:"teacher-sha256,omitempty" json:"teacher-sha256,omitempty"`
 	TeacherSize   int    `yaml:"teacher-size,omitempty" json:"teacher-size,omitempty"`
+	IsOwnTeacher  bool   `yaml:"own-teacher,omitempty" json:"own-teacher,omitempty"`
+	Outputs       string `yaml:"outputs,omitempty" json:"outputs,omitempty"` // see Outputs; empty: the dataset's classes
 }
 
 const groupMethod = "training method"
@@ -28,7 +30,7 @@ func methodOptions() []Option {
 	return inGroup(groupMethod, []Option{
 		{
 			Name: "training-method", Field: func(s *Spec) any { return &s.TrainingMethod }, Optional: true,
-			Help: "your own loss and attack: a Python function as FILE.py:NAME, or a file from mp_trainer.export_method (see mp help " +
+			Help: "your own loss and attack: a Python function as FILE.py:NAME, a file from mp_trainer.export_method, or fare (see mp help " +
 				"own-functions); default: cross-entropy",
 			check: checkMethodName, display: displayOwnLine, traits: NamesFile | NotInFingerprint | NotAChange | InSummary,
 		},
@@ -43,7 +45,7 @@ func methodOptions() []Option {
 		},
 		{
 			Name: "teacher", Field: func(s *Spec) any { return &s.Teacher }, Optional: true,
-			Help:    "run, checkpoint or Hugging Face model that the training method calls as s.teacher; default: none",
+			Help:    "run, checkpoint or Hugging Face model that the training method calls as s.teacher; default: none, or the initial network with --recipe fare",
 			applies: withMethod, display: displayOwnLine, traits: NamesFile | NotInFingerprint | NotAChange | InSummary,
 		},
 		{
@@ -76,6 +78,16 @@ func methodOptions() []Option {
 			Help:    "input size of a teacher whose file records none; 0 uses the job's",
 			applies: appliesIf(func(s Spec) bool { return s.hasMethod() && s.Teacher != "" }), bounds: between(0, 1024),
 		},
+		{
+			Name: "own-teacher", Field: func(s *Spec) any { return &s.IsOwnTeacher }, Hidden: true, Optional: true,
+			Help:    "the teacher is the initial network, and has the job's input size and normalization",
+			applies: appliesIf(func(s Spec) bool { return s.hasMethod() && s.Teacher != "" }),
+		},
+		{
+			Name: "outputs", Field: func(s *Spec) any { return &s.Outputs }, Hidden: true, Optional: true,
+			Help:    "outputs of the network, if the job ignores the dataset's classes",
+			applies: withMethod, traits: NotInFingerprint | NotAChange,
+		},
 	})
 }
 
@@ -93,8 +105,12 @@ func (o MethodOptions) MethodRequest() string {
 	return strings.TrimSpace(o.TrainingMethod + " " + o.Hyperparameters)
 }
 
-// MethodFile splits TrainingMethod into a path and, if that is Python source, the name of a function.
+// MethodFile splits TrainingMethod into a path and, if that is Python source, the name of a function. The path of a
+// built-in method is empty.
 func (o MethodOptions) MethodFile() (path, function string) {
+	if o.TrainingMethod == MethodFARE {
+		return "", MethodFARE
+	}
 	if i := strings.LastIndex(o.TrainingMethod, ".py:"); i >= 0 {
 		return o.TrainingMethod[:i+len(".py")], o.TrainingMethod[i+len(".py:"):]
 	}
@@ -164,11 +180,15 @@ func (s *Spec) DropDefaults(names ...string) (flags []string) {
 // checkMethod reports options that conflict with a training method. What depends on its content is checked when it is read.
 func (s Spec) checkMethod(report func(string, ...any)) {
 	switch {
+	case !s.hasMethod() && s.Labels == "none":
+		report("--labels none needs a --training-method that reads no labels, such as that of --recipe fare")
 	case !s.hasMethod():
 	case s.IsAdversarial():
 		report("--training-method cannot be used with --adversarial %s: the method has its own attack; use --adversarial none", s.Adversarial)
 	case s.Noise > 0:
 		report("--noise cannot be used with --training-method: add it in the method, with s.normal")
+	case s.IsUnsupervised():
+		s.checkUnsupervised(report)
 	}
 }
 

@@ -14,8 +14,8 @@ func datasetOptions() []Option {
 		},
 		{
 			Name: "labels", Field: func(s *Spec) any { return &s.Labels },
-			Help: "source of the labels: a CSV, text or JSON file, folders, parent (each image's own folder), or a regular " +
-				"expression for file names such as '^(cat|dog)'; default: detected",
+			Help: "source of the labels: a CSV, text or JSON file, folders, parent (each image's own folder), a regular " +
+				"expression for file names such as '^(cat|dog)', or none; default: detected",
 			traits: NotInFingerprint | AffectsMetric,
 		},
 		{

@@ -62,7 +62,7 @@ func Default(s Spec) (Spec, error) {
 		}
 	}
 
-	usesMethod := s.hasMethod() && !s.IsAdversarial() // Validate rejects a job with both
+	usesMethod := (s.hasMethod() || info.HasMethod()) && !s.IsAdversarial() // Validate rejects a job with both
 	if usesMethod {
 		s.Adversarial = "" // start from the recipe with its attack, which setMethodDefaults removes
 	}

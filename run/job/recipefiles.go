@@ -85,6 +85,14 @@ func FindRecipe(name string) RecipeInfo { return recipes()[name] }
 // Model is the recipe's --model, or "" if it has none.
 func (r RecipeInfo) Model() string { return r.spec.Model }
 
+// HasMethod reports whether the recipe has a --training-method.
+func (r RecipeInfo) HasMethod() bool { return r.spec.hasMethod() }
+
+// NeedsWeights reports whether the recipe fine-tunes a network that the user must supply.
+func (r RecipeInfo) NeedsWeights() bool {
+	return r.Name == RecipeFinetune || r.isPublished() && r.Model() == ""
+}
+
 func (r RecipeInfo) isPublished() bool { return r.Source != "" }
 
 // overriddenOptions lists the recipe's options that no longer apply because s overrides a related one, such
@@ -107,6 +115,9 @@ func (r RecipeInfo) overriddenOptions(s Spec) (names []string) {
 	isTriangular := s.Schedule == ScheduleTriangular || recipe.Schedule == ScheduleTriangular
 	if slices.Contains(names, "schedule") && isTriangular {
 		names = append(names, "warmup")
+	}
+	if s.IsAdversarial() {
+		names = append(names, "training-method")
 	}
 	if s.Adversarial == AdversarialMART {
 		names = append(names, "label-smoothing", "mixup", "cutmix")

@@ -57,10 +57,11 @@ func (s Spec) SelectsByClassMetric() bool {
 	return s.BestMetric == MetricBalancedAccuracy || s.BestMetric == MetricMacroF1
 }
 
-// SelectsByLoss reports whether a fine-tuning has too few validation images to rank its epochs by
-// accuracy.
+// SelectsByLoss reports whether the job is unsupervised, or a fine-tuning with too few validation images to rank its
+// epochs by accuracy.
 func (s Spec) SelectsByLoss(valImages int) bool {
-	return s.Recipe == RecipeFinetune && s.BestMetric == "" && valImages < FewValidationImages && s.SelectsByValidation()
+	hasFewImages := s.Recipe == RecipeFinetune && s.BestMetric == "" && valImages < FewValidationImages
+	return (hasFewImages || s.IsUnsupervised()) && s.SelectsByValidation()
 }
 
 // hasNoRobustSelection is false if robust accuracy on held-out images selects the best checkpoint.

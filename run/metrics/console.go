@@ -49,6 +49,7 @@ type Console struct {
 	rows         int       // rows since the last heading
 	epoch        int       // of the last step shown
 	hasLossScale bool      // the last step had a loss scale
+	hidesTop1    bool      // the job is unsupervised
 	hidesTop5    bool
 	lastHeading  string // empty before the first row
 }
@@ -67,9 +68,11 @@ func NewConsole(c ConsoleConfig) *Console {
 // Emit prints e. It ignores write errors, so that a run outlives its terminal.
 func (c *Console) Emit(e Event) {
 	if e.Start != nil {
-		c.hidesTop5 = e.Start.HasFewClasses()
 		var spec job.Spec
 		c.hidesBest = json.Unmarshal(e.Start.Job, &spec) == nil && spec.ExplainLastIsBest() != ""
+		c.hidesTop1 = spec.IsUnsupervised()
+		c.hidesTop5 = c.hidesTop1 || e.Start.HasFewClasses()
+		c.runBar.hidesTop1 = c.hidesTop1
 	}
 	if c.cfg.Level == Quiet && e.Kind != KindSummary {
 		return
@@ -173,7 +176,8 @@ func (c *Console) formatColumns(text func(StepMetric) string) string {
 	for _, n := range StepMetrics() {
 		isHiddenDetail := n.Detail && c.cfg.Level != Verbose
 		lacksLossScale := n.Scaled && !c.hasLossScale
-		if n.Column == "" || isHiddenDetail || lacksLossScale {
+		lacksLabels := n.Name == "top1" && c.hidesTop1
+		if n.Column == "" || isHiddenDetail || lacksLossScale || lacksLabels {
 			continue
 		}
 		if b.Len() > 0 {
@@ -201,8 +205,8 @@ func (c *Console) stepRow(at time.Time, s Step) string {
 }
 
 func (c *Console) epochRow(e Epoch) string {
-	text := fmt.Sprintf("%8s %11s %8s %8s %9s   %sin %s",
-		formatRatio(e.Epoch, e.Epochs), "train", formatLoss(e.Loss), formatPercent(e.Top1),
+	text := fmt.Sprintf("%8s %11s %8s %s%9s   %sin %s",
+		formatRatio(e.Epoch, e.Epochs), "train", formatLoss(e.Loss), c.formatTop1(e.Top1),
 		formatRate(e.ImagesPerSecond), c.formatTop5(e.Top5), quantity.FormatSeconds(e.Seconds))
 	for name, value := range e.Scalars.All() {
 		text += fmt.Sprintf(", %s %.4g", name, value)
@@ -211,8 +215,8 @@ func (c *Console) epochRow(e Epoch) string {
 }
 
 func (c *Console) validationRow(v Validation) string {
-	text := fmt.Sprintf("%8s %11s %8s %8s %9s   %sin %s",
-		formatRatio(v.Epoch, v.Epochs), "validate", formatLoss(v.Loss), formatPercent(v.Top1),
+	text := fmt.Sprintf("%8s %11s %8s %s%9s   %sin %s",
+		formatRatio(v.Epoch, v.Epochs), "validate", formatLoss(v.Loss), c.formatTop1(v.Top1),
 		formatRate(v.ImagesPerSecond), c.formatTop5(v.Top5), quantity.FormatSeconds(v.Seconds))
 	for _, m := range v.ClassMetric.List() {
 		text += fmt.Sprintf(", %s %s", m.Title, formatPercent(m.Value))
@@ -228,6 +232,14 @@ func (c *Console) validationRow(v Validation) string {
 		return c.colorize(bold, text) + c.colorize(green, "  best")
 	}
 	return c.colorize(bold, text)
+}
+
+// formatTop1 returns the top-1 column of a row, with a trailing space, or "".
+func (c *Console) formatTop1(percent float64) string {
+	if c.hidesTop1 {
+		return ""
+	}
+	return fmt.Sprintf("%8s ", formatPercent(percent))
 }
 
 // formatTop5 returns the top-5 part of a row, with a trailing space, or "".
@@ -268,6 +280,9 @@ func (c *Console) messageText(at time.Time, s Message) string {
 func (c *Console) summaryBox(s Summary) string {
 	title := fmt.Sprintf(" %s, %s ", s.Title, quantity.Count(s.Epochs, "epoch"))
 	lines := []string{fmt.Sprintf("best top-1   %s in epoch %d", formatPercent(s.BestTop1), s.BestEpoch)}
+	if c.hidesTop1 {
+		lines[0] = fmt.Sprintf("best epoch   %d", s.BestEpoch)
+	}
 	if !c.hidesTop5 {
 		lines = append(lines, fmt.Sprintf("best top-5   %s", formatPercent(s.BestTop5)))
 	}

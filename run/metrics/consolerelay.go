@@ -24,6 +24,7 @@ func relayedWarning(s Message) string {
 type runBar struct {
 	progressbar.Bar
 	epoch, loss, validation, left string
+	hidesTop1                     bool
 }
 
 // update applies e, and reports whether the bar replaces its row.
@@ -44,6 +45,9 @@ func (b *runBar) update(e Event) bool {
 	case e.Validation != nil:
 		b.advance(e.Validation.Update, e.Validation.Epoch, e.Validation.Epochs)
 		b.validation = "top-1 " + formatPercent(e.Validation.Top1)
+		if b.hidesTop1 {
+			b.validation = "validation loss " + formatLoss(e.Validation.Loss)
+		}
 		if robust := e.Validation.Robust; robust != nil {
 			b.validation += ", robust " + formatPercent(robust.Top1)
 		}

@@ -18,6 +18,7 @@ const classMetricRounding = 1e-10
 // isBest reports whether the validation that is due beats the best so far. It compares the robust accuracy on held-out
 // images if there is one and it differs, and otherwise --best-metric: by default the top-1 accuracy or, with few
 // images, the loss. The loss also decides between equal accuracies. History.LastClassMetric must be that of this validation.
+// An unsupervised job has only the loss.
 func (v *Validator) isBest(val score.Score, robust score.BatchMetrics) bool {
 	j := v.state.Job
 	history := &v.state.History
@@ -28,6 +29,10 @@ func (v *Validator) isBest(val score.Score, robust score.BatchMetrics) bool {
 	noBestYet := best.Epoch == 0 && best.Top1 == 0
 	if noBestYet || !j.canBeBest(best.Epoch) || j.Spec.ExplainLastIsBest() != "" {
 		return true
+	}
+	if j.Spec.IsUnsupervised() {
+		previous := history.Ledger.findAfter(best.Epoch).Validation
+		return previous == nil || math.IsNaN(float64(previous.Loss)) || val.Loss < float64(previous.Loss)
 	}
 	if order := v.compareRobustWithBest(robust); order != 0 || !j.Spec.SelectsByValidation() {
 		return order >= 0
@@ -67,7 +72,7 @@ func (v *Validator) findTiedBest(val score.Score, robust score.BatchMetrics) *Le
 	spec := &v.state.Job.Spec
 	history := &v.state.History
 	best := history.Ledger.findAfter(history.Best.Epoch)
-	if !spec.TiesByLoss || !v.state.hasBest() || best.Validation == nil {
+	if !spec.TiesByLoss || spec.IsUnsupervised() || !v.state.hasBest() || best.Validation == nil {
 		return nil
 	}
 

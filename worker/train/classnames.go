@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"mp/data/layout/miniplaces"
-	"mp/data/pack"
 	"mp/model/network"
 )
 
@@ -27,11 +26,14 @@ func NumberClasses(n network.Network, images ClassSource) network.Network {
 }
 
 // listClassNames returns the classes as the run's checkpoints name them.
-func (h *History) listClassNames(images *pack.Pack) []string {
-	if h.KeepsClassNumbers {
-		return images.Classes()
+func (h *History) listClassNames(j *Job) []string {
+	switch {
+	case j.Spec.IsUnsupervised():
+		return j.Spec.ParseOutputs().Classes
+	case h.KeepsClassNumbers:
+		return j.Data.Train.Classes()
 	}
-	return images.ClassNames()
+	return j.Data.Train.ClassNames()
 }
 
 // restoreClassNames fails if the checkpoint has other classes than the dataset.
@@ -40,5 +42,5 @@ func (r *resumer) restoreClassNames() error {
 	images := r.job.Data.Train
 
 	r.state.History.KeepsClassNumbers = images.FolderNames() != nil && slices.Equal(saved, images.Classes())
-	return checkSameClasses(saved, r.state.History.listClassNames(images))
+	return checkSameClasses(saved, r.state.History.listClassNames(r.job))
 }

@@ -79,7 +79,7 @@ func EpochWarnings(st *State, d Diagnostics) []string {
 	if !spec.MeasuresRobustness() || st.Position.Epoch <= spec.AdvStart {
 		return nil
 	}
-	names := st.History.listClassNames(st.Job.Data.Train)
+	names := st.History.listClassNames(st.Job)
 	className := func(k int) string {
 		if k < len(names) {
 			return strconv.Quote(names[k])

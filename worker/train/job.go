@@ -88,11 +88,17 @@ func newJob(c Config) (*Job, error) {
 	if j.heldOutAttack, err = heldOutAttackConfig(j); err != nil {
 		return nil, err
 	}
-	classes := len(j.Data.Train.Classes())
-	if j.method, err = ReadMethod(j.Spec, classes); err != nil || j.method == nil {
-		return j, err
+	classes := j.Data.Train.Classes()
+	if j.method, err = ReadMethod(j.Spec, classes); err != nil {
+		return nil, err
 	}
-	return j, j.method.CheckStateSize(classes, j.Sampler.DatasetLen())
+	if data.IsUnlabeled(classes) && !j.Spec.IsUnsupervised() {
+		return nil, fmt.Errorf("%w: %s has no labels: pass --labels none and a --training-method that reads none", job.ErrConfig, j.Data.Train.Path())
+	}
+	if j.method == nil {
+		return j, nil
+	}
+	return j, j.method.CheckStateSize(len(classes), j.Sampler.DatasetLen())
 }
 
 // adaptToWorkersDataset makes the choices for which a job that was submitted without its dataset lacked the images.

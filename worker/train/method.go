@@ -10,6 +10,8 @@ import (
 
 	"mp/attack"
 	"mp/attack/method"
+	"mp/data"
+	"mp/data/layout/reading"
 	"mp/data/loader"
 	"mp/internal/graphtext"
 	"mp/model"
@@ -38,19 +40,12 @@ func EmbedMethod(spec *job.Spec, m *method.Method) error {
 }
 
 // ReadMethod returns a job's training method, or nil if it has none. It fails if the method does not suit the job's
-// options or a dataset with that many classes; 0 means that their number is unknown.
-func ReadMethod(spec job.Spec, classes int) (*method.Method, error) {
+// options or the dataset's classes, which are nil if they are unknown.
+func ReadMethod(spec job.Spec, classes []string) (*method.Method, error) {
 	if spec.TrainingMethod == "" {
 		return nil, nil
 	}
-	if spec.MethodGraph == "" {
-		return nil, fmt.Errorf("%w: --training-method %s: the job does not include the method: submit it with mp submit", job.ErrConfig, spec.TrainingMethod)
-	}
-	text, err := graphtext.Unpack(spec.MethodGraph)
-	if err != nil || method.Digest(string(text)) != spec.MethodSHA256 {
-		return nil, fmt.Errorf("%w: the job's copy of its training method is corrupt: pass --training-method again", job.ErrConfig)
-	}
-	m, err := method.Read(string(text))
+	m, err := UnpackMethod(spec)
 	if err != nil {
 		return nil, err
 	}
@@ -60,13 +55,33 @@ func ReadMethod(spec job.Spec, classes int) (*method.Method, error) {
 	return m, nil
 }
 
+// UnpackMethod returns the method that EmbedMethod has stored.
+func UnpackMethod(spec job.Spec) (*method.Method, error) {
+	if spec.MethodGraph == "" {
+		return nil, fmt.Errorf("%w: --training-method %s: the job does not include the method: submit it with mp submit", job.ErrConfig, spec.TrainingMethod)
+	}
+	text, err := graphtext.Unpack(spec.MethodGraph)
+	if err != nil || method.Digest(string(text)) != spec.MethodSHA256 {
+		return nil, fmt.Errorf("%w: the job's copy of its training method is corrupt: pass --training-method again", job.ErrConfig)
+	}
+	return method.Read(string(text))
+}
+
 // methodConflict completes a sentence about what m needs and the job lacks, or returns "".
-func methodConflict(m *method.Method, spec job.Spec, classes int) string {
+func methodConflict(m *method.Method, spec job.Spec, dataset []string) string {
 	const again = ": pass --training-method FILE.py:NAME again, or export it for this job"
 	sizes, _ := job.ParseSizes(spec.ImageSize) // nil for auto
 	mixes := spec.Mixup > 0 || spec.Cutmix > 0
 	changesTargets := mixes || spec.LabelSmoothing > 0 || spec.ClassWeights != ""
+	classes := len(dataset)
+	if spec.IsUnsupervised() { // CheckSizes compares its outputs.
+		classes = 0
+	}
 	switch {
+	case m.UsesLabels() && (data.IsUnlabeled(dataset) || spec.Labels == reading.None):
+		return "reads labels, but the images have none: see `mp help datasets` for how to supply them"
+	case m.UsesLabels() && spec.IsUnsupervised():
+		return "reads labels, but the run has trained without classes: start a new run with --init"
 	case m.UsesTeacher() && spec.Teacher == "":
 		return "calls s.teacher: add --teacher RUN"
 	case !m.UsesTeacher() && spec.Teacher != "":
@@ -118,6 +133,7 @@ func (m *methodRunner) allocate(s *ops.Scope, source *teacher) (err error) {
 		Net: method.Network{Model: st.Model, Mean: j.Input.Mean, Std: j.Input.Std}, EMA: st.ema, Scaler: st.scaler,
 		DType: st.dtype(), ChannelsLast: j.Spec.ChannelsLast, BatchSize: j.Spec.BatchSize, OnProgress: func() { st.env.OnProgress() },
 	}
+	c.Net.IsEncoder = j.Spec.ParseOutputs().Kind == checkpoint.OutputFeatures
 	if source != nil {
 		if c.Teacher, err = source.build(s, st); err != nil {
 			return err
@@ -145,27 +161,36 @@ func (m *methodRunner) packInputs(b *loader.Batch) []byte {
 		return nil
 	}
 	j := m.state.Job
-	step := m.state.Position.Step
-	position := []float64{float64(step) / float64(j.TotalSteps()), float64(step), float64(step / j.StepsPerEpoch())}
+	position := j.describePosition(m.state.Position.Step)
 	return slices.Concat(ops.BytesOf(position), ops.BytesOf(j.method.Keys(b.Keys)), ops.BytesOf(m.state.method.ReadRows(b.IDs)))
+}
+
+// describePosition returns method.Inputs.Position for a step.
+func (j *Job) describePosition(step int) []float64 {
+	return []float64{float64(step) / float64(j.TotalSteps()), float64(step), float64(step / j.StepsPerEpoch())}
+}
+
+// denormalize returns the pixels of normalized images.
+func (m *methodRunner) denormalize(s *ops.Scope, images torch.Tensor) torch.Tensor {
+	st := m.state
+	if st.env.Float64 {
+		images = s.To(images, ops.Float64)
+	}
+	net := attack.Net{Mean: st.Job.Input.Mean, Std: st.Job.Input.Std}
+	return s.Run(func(c *ops.Scope) torch.Tensor {
+		return c.Clamp(net.Denormalize(c, images), 0, 1) // Rounding and random erasing leave the range.
+	})
 }
 
 // forward computes a shard's logits and loss, and writes its part of the method's scalars and tables to sums.
 func (m *methodRunner) forward(ctx context.Context, s *ops.Scope, in shardInputs, sums torch.Tensor) forwardResult {
-	st := m.state
 	j := m.state.Job
 	inputs := method.Inputs{Labels: in.labels, Position: in.method.position, Keys: in.method.keys, Rows: in.method.rows, Smoothing: j.lossSmoothing()}
 	if in.classes > 0 {
 		inputs.Targets = in.targets
 	}
-	net := attack.Net{Mean: j.Input.Mean, Std: j.Input.Std}
 	for _, images := range append([]torch.Tensor{in.images}, in.method.views...) {
-		if st.env.Float64 {
-			images = s.To(images, ops.Float64)
-		}
-		inputs.Views = append(inputs.Views, s.Run(func(c *ops.Scope) torch.Tensor {
-			return c.Clamp(net.Denormalize(c, images), 0, 1) // Rounding and random erasing leave the range.
-		}))
+		inputs.Views = append(inputs.Views, m.denormalize(s, images))
 	}
 	out := m.runner.Run(ctx, s, inputs, sums)
 	result := forwardResult{logits: out.Logits, loss: out.Loss, statistics: out.Statistics}

@@ -17,10 +17,10 @@ import (
 
 // This file translates a job's options into the configurations of other packages.
 
-// ModelOptions returns the options of a job's model for the given number of classes.
+// ModelOptions returns the options of a job's model for a dataset with the given number of classes.
 func ModelOptions(s job.Spec, classes int) (model.Options, error) {
 	o := model.Options{
-		Classes: classes, Seed: s.Seed, ChannelsLast: s.ChannelsLast, FrozenStats: s.FreezeStats, NormMomentum: s.BNMomentum,
+		Classes: cmp.Or(s.ParseOutputs().Count, classes), Seed: s.Seed, ChannelsLast: s.ChannelsLast, FrozenStats: s.FreezeStats, NormMomentum: s.BNMomentum,
 		Kernels: network.SelectKernels(s, network.ForTraining),
 	}
 	if s.Graph != "" {

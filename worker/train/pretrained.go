@@ -39,6 +39,11 @@ func ReadInit(spec job.Spec, ckpt *checkpoint.State) (n network.Network, err err
 // MatchInit is Network.MatchClasses for the network of Spec.Init, without the rules that are newer than the job.
 func MatchInit(n network.Network, spec job.Spec, dataset []string) (network.Network, []string) {
 	switch {
+	case spec.IsUnsupervised():
+		if classes := spec.ParseOutputs().Classes; classes != nil {
+			return n, classes
+		}
+		return n, n.Classes
 	case spec.ClassIndices:
 		if adapted, err := n.ForSoftmax(dataset); err == nil { // A head that does not fit is replaced.
 			n = adapted
@@ -63,7 +68,7 @@ func (st *State) loadPretrained(s *ops.Scope, ckpt *checkpoint.State) error {
 	if err != nil {
 		return err
 	}
-	if spec.ClassIndices {
+	if spec.ClassIndices && !spec.IsUnsupervised() {
 		n = NumberClasses(n, st.Job.Data.Train)
 	}
 	n, classes := MatchInit(n, *spec, st.Job.Data.Train.Classes())

@@ -72,6 +72,7 @@ func New(ctx context.Context, c Config) (*Replica, error) {
 		Job: j, Env: env, State: state,
 		Stepper: newStepper(state), Validator: &Validator{state: state}, Probe: &LinearProbe{state: state},
 	}
+	r.Validator.method = r.Stepper.runner.method
 	if err := r.allocate(ctx); err != nil {
 		r.Close()
 		return nil, err

@@ -117,6 +117,9 @@ func (r *shardRunner) compute(ctx context.Context, s *ops.Scope, in shardInputs,
 	result := r.forward(ctx, s, in, vector)
 	loss, statistics, objective := r.scaleLoss(s, result, in.n)
 	limbs := s.To(s.Narrow(vector, 0, int64(layout.Tally), score.NumLimbs), ops.Float32) // aliases vector, except with Env.Float64
+	if st.Job.Spec.IsUnsupervised() {
+		result.logits, in.labels = newUnscoredLogits(s, in.n)
+	}
 	s.WriteMetrics(result.logits, in.labels, loss, in.hash, r.buffers.report, reportOffset(out.index), limbs)
 	if layout.Stats > 0 {
 		s.CopyInto(s.Narrow(vector, 0, int64(layout.Grads), int64(layout.Stats)), s.Scale(statistics, in.weight))

@@ -216,7 +216,7 @@ func (st *State) Meta() (checkpoint.Meta, error) {
 		BestTop1: best.Top1, BestTop5: best.Top5, BestEpoch: best.Epoch,
 		LR: j.Schedule.LR(max(st.updates()-1, 0)), BaseLR: j.Spec.LR, Momentum: j.Spec.Momentum, WeightDecay: j.Spec.WeightDecay,
 		Job: spec, Ledger: ledger, Versions: st.env.Device.Libraries(),
-		Images: checkpoint.Images{Classes: st.History.listClassNames(j.Data.Train), Precision: j.Spec.Precision}.WithInput(j.Input),
+		Images: checkpoint.Images{Classes: st.History.listClassNames(j), Output: j.Spec.ParseOutputs().Kind, Precision: j.Spec.Precision}.WithInput(j.Input),
 	}, nil
 }
 

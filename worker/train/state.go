@@ -102,7 +102,8 @@ func (st *State) allocate(s *ops.Scope) error {
 	}
 	samples := st.Job.Sampler.DatasetLen()
 	if st.Job.method != nil {
-		st.method = method.NewState(s, st.Job.method, options.Classes, samples)
+		outputs := CountMethodOutputs(*spec, options.Classes, model.FeatureCount(spec.Model, options.Graph))
+		st.method = method.NewState(s, st.Job.method, outputs, samples)
 	}
 	st.env.Spool.Reserve = spoolReserveFactor*4*(st.Model.Params.Len()+st.Model.Fixed.Len()) + int64(4*samples*st.Job.method.RowWidth())
 	if spec.AdvAhead {

@@ -34,22 +34,34 @@ type TeacherUse struct {
 	Channels int
 	Size     int  // for a teacher whose file records none
 	Logits   bool // false: only the features are read, so the classes do not matter
+	Outputs  int  // if not 0, only the width of its output matters, which must be this
 }
 
 // TeacherUseOf returns what the method m of a job needs of its teacher.
 func TeacherUseOf(m *method.Method, spec job.Spec, classes []string) TeacherUse {
-	return TeacherUse{Classes: classes, Channels: spec.Channels, Size: spec.TeacherSize, Logits: m.UsesTeacherLogits()}
+	use := TeacherUse{Classes: classes, Channels: spec.Channels, Size: spec.TeacherSize, Logits: m.UsesTeacherLogits()}
+	if use.Logits && spec.IsUnsupervised() {
+		use.Logits = false
+		use.Outputs = CountMethodOutputs(spec, 0, CountFeatures(spec))
+	}
+	return use
 }
 
 // AdaptTeacher returns n with its outputs in the order of the classes, defaults in its Input, and Warnings about what it
 // had to assume. It fails if n does not suit the use.
 func AdaptTeacher(n network.Network, use TeacherUse) (t network.Network, err error) {
 	t = n
+	outputs := n.Outputs()
+	if n.Output == checkpoint.OutputFeatures {
+		outputs = model.FeatureCount(n.Arch, n.Graph)
+	}
 	switch {
 	case network.CheckNormalization(n.Path, n.Arch, n.Input) != nil:
 		err = fmt.Errorf("%w: it records no normalization: add the authors' with `mp export FILE teacher.safetensors --mean M --std S`", job.ErrConfig)
 	case n.Graph.Channels() != use.Channels:
 		err = fmt.Errorf("%w: it takes %d channels, and the job has %d", job.ErrConfig, n.Graph.Channels(), use.Channels)
+	case use.Outputs != 0 && use.Outputs != outputs:
+		err = fmt.Errorf("%w: it has %d outputs, and the network has %d: read only its s.features", job.ErrConfig, outputs, use.Outputs)
 	case use.Logits:
 		t, err = matchTeacherClasses(n, use.Classes)
 	}
@@ -128,8 +140,11 @@ func (t *teacher) build(s *ops.Scope, st *State) (method.Network, error) {
 		return method.Network{}, fmt.Errorf("--teacher %s: %w", j.Spec.Teacher, err)
 	}
 	m.FreezeWeights()
-	net := method.Network{Model: m, Mean: t.Input.Mean, Std: t.Input.Std, Size: t.FixedSize()}
-	if net.Size == 0 && t.Input.Size != j.Input.Size {
+	net := method.Network{Model: m, Mean: t.Input.Mean, Std: t.Input.Std, Size: t.FixedSize(), IsEncoder: t.Output == checkpoint.OutputFeatures}
+	if j.Spec.IsOwnTeacher {
+		net.Mean = j.Input.Mean
+		net.Std = j.Input.Std
+	} else if net.Size == 0 && t.Input.Size != j.Input.Size {
 		net.Size = t.Input.Size
 	}
 	return net, nil

@@ -18,7 +18,8 @@ import (
 // selects the best checkpoint. Evaluation does not change the state, so any worker can evaluate any batch. Only commit
 // does, and it depends only on the state and the metrics summed over all workers.
 type Validator struct {
-	state *State
+	state  *State
+	method *methodRunner // nil without --training-method
 }
 
 // EvalResult holds the metrics of one or more evaluated batches.
@@ -54,11 +55,15 @@ func (v *Validator) planPasses(heldOut []int32) []EvalPass {
 	j := v.state.Job
 	c := evalLoaderConfig(v.state)
 	passes := []EvalPass{{Images: j.Data.Val, Loader: c, Eval: v.evalBatch}}
+
+	// An attack or a method stores activations, so its batches must not exceed a training shard.
+	c.BatchSize = min(j.Spec.ValBatch, max(j.Spec.BatchSize/c.totalShards, 1))
+	c.BFloat16 = false
+	if j.Spec.IsUnsupervised() {
+		return []EvalPass{{Images: j.Data.Val, Loader: c, Eval: v.evalMethodBatch}}
+	}
 	if heldOut != nil {
-		// The attack stores activations, so its batches must not exceed a training shard.
-		c.BatchSize = min(j.Spec.ValBatch, max(j.Spec.BatchSize/c.totalShards, 1))
 		c.ids = heldOut
-		c.BFloat16 = false
 		passes = append(passes, EvalPass{HeldOut: true, Images: j.Data.Train, Loader: c, Eval: v.evalRobustBatch})
 	}
 	return passes
@@ -141,7 +146,8 @@ func (v *Validator) recordIn(e *LedgerEntry) {
 	e.HeldOut = heldOut.Robust.Images
 	e.Clean = heldOut.Clean.Top1
 	e.Robust = heldOut.Robust.Top1
-	if v.state.Job.Spec.SelectsByLoss(result.Images) && !math.IsNaN(result.Loss) {
+	spec := &v.state.Job.Spec
+	if spec.SelectsByLoss(result.Images) && !spec.IsUnsupervised() && !math.IsNaN(result.Loss) {
 		e.ValLoss = max(result.Loss, score.LossUnit) // LossUnit is the smallest positive loss; 0 would mean that none is recorded.
 	}
 	event := v.LastResult()

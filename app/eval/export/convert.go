@@ -72,7 +72,14 @@ func Convert(ctx context.Context, o ConvertOptions) (Converted, error) {
 		s.Model = network.CompleteStateDict(graph, network.ValidationWeights(s)) // aliases take the EMA too
 	}
 
-	if graph != nil { // so that the file is usable without its run
+	// The module of an encoder lacks the placeholder head, without which the graph is of no use.
+	isEncoder := graph != nil && s.Meta.Images.Output == checkpoint.OutputFeatures
+	if isEncoder && isFile && !isSafetensors {
+		s.Model = network.RemoveHead(graph, s.Model)
+		s.Optimizer = nil
+		s.Meta.Job = nil
+		s.Meta.Network = ""
+	} else if graph != nil { // so that the file is usable without its run
 		s.Meta.Network = graph.Text
 	} else if job.IsBuiltIn(s.Meta.Arch) && isSafetensors {
 		// Weights that do not match the architecture are converted without a graph.

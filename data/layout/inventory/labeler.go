@@ -168,7 +168,7 @@ func (m *Labeler) labelImages(assigned []Assignment, split data.Split, s *readin
 	switch {
 	case reading.IsFieldName(s.Labels):
 		return m.labelByField(assigned, split, s)
-	case s.Embedded != nil:
+	case s.Embedded != nil && s.Labels != reading.None:
 		m.labelEmbedded(assigned, split, s)
 		return nil
 	case !reading.IsTable(s.Labels):
@@ -305,6 +305,8 @@ func (m *Labeler) labelByPath(assigned []Assignment, split data.Split, s *readin
 				text := c.Name
 				assigned[at] = Assignment{Split: split, Label: unlabeled}
 				switch {
+				case s.Labels == reading.None && split != data.Test:
+					text = data.NoLabel
 				case s.Labels == reading.None || listed != nil && !listed[at]:
 					continue
 				case s.Labels == reading.ByParent:
