@@ -73,7 +73,7 @@ func (b *builder) formatOrderWarning(n network.Network) string {
 		return ""
 	}
 	images := b.trainImages()
-	if n.Outputs() != len(images.Classes()) || images.DatasetInfo().MiniPlaces { // MiniPlaces numbers its classes
+	if b.lacksLabels() || n.Outputs() != len(images.Classes()) || images.DatasetInfo().MiniPlaces { // MiniPlaces numbers its classes
 		return ""
 	}
 	return n.FormatOrderWarning(images.Classes())

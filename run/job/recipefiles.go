@@ -220,7 +220,7 @@ func (r RecipeInfo) imageSize() int {
 // It returns "" if they match.
 func (s Spec) DataWarning(d input.DatasetInfo, classes int) string {
 	r := FindRecipe(s.Recipe)
-	if !r.isPublished() {
+	if !r.isPublished() || r.NeedsWeights() { // The latter takes its input and outputs from the network.
 		return ""
 	}
 	cropsToSize := r.spec.Scale != "" && d.ImageSize > r.imageSize()

@@ -36,7 +36,7 @@ func TestRecipeFilesAreCompleteAndMatchNamedRecipes(t *testing.T) {
 			t.Errorf("%s: no summary, no dataset, or the file names recipe %q", name, r.spec.Recipe)
 		}
 		hasResults := r.Published != "" && r.Cost != "" && len(r.Differences) > 0
-		hasGPUBatch := r.GPUBatch != 0 && r.spec.BatchSize%r.GPUBatch == 0
+		hasGPUBatch := r.NeedsWeights() || r.GPUBatch != 0 && r.spec.BatchSize%r.GPUBatch == 0
 		if complete := hasResults && hasGPUBatch && r.Classes != 0; r.isPublished() && !complete {
 			t.Errorf("%s: incomplete header: %+v", name, r)
 		}
@@ -77,6 +77,10 @@ func TestOptionsOverrideARecipe(t *testing.T) {
 		{"singh2023", "epochs=30", "warmup=2 lr=0.001 schedule-clock=interpolated"},
 		{"singh2023", "epochs=3", "warmup=0.2 schedule-clock="},
 		{"singh2023", "warmup=0", "warmup-lr=0"},
+		{"fare", "epochs=1", "training-method=fare warmup=0.07 linear-probe=false"},
+		{"fare", "training-method=mine.json", "training-method=mine.json lr=1e-05"},
+		{"fare", "adversarial=pgd", "training-method="},
+		{"tecoa", "adv-eps=2/255", "adv-step-size=0.5/255 adv-steps=10"},
 	} {
 		s := resolveRecipe(t, c.recipe, c.options)
 		if err := s.Validate(); err != nil {

@@ -14,7 +14,7 @@ import (
 )
 
 // Each file of examples/methods, traced and trained in float64, matches its loop in testdata/example_loops.py over ten
-// updates. The short test has only FARE, for the features, with two attack steps instead of the papers' ten.
+// updates. The short test has only RSLAD, with two attack steps instead of the paper's ten.
 func TestExampleMethodsMatchPyTorchLoops(t *testing.T) {
 	python := testenv.Python(t)
 	check := func(err error) {
@@ -23,9 +23,9 @@ func TestExampleMethodsMatchPyTorchLoops(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	attackSteps, pattern, examples := "2", "fare", 1
+	attackSteps, pattern, examples := "2", "rslad", 1
 	if testenv.IsLong() {
-		attackSteps, pattern, examples = "10", "*", 13
+		attackSteps, pattern, examples = "10", "*", 12
 	}
 	script := exec.CommandContext(t.Context(), python, "testdata/examples.py", attackSteps, pattern)
 	script.Stderr = os.Stderr

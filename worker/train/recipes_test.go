@@ -2,6 +2,7 @@ package train_test
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
@@ -13,10 +14,13 @@ import (
 	"strings"
 	"testing"
 
+	"mp/attack/method"
 	"mp/data"
 	"mp/data/pack"
 	"mp/data/synth"
+	"mp/model/network"
 	"mp/ops"
+	"mp/run/checkpoint"
 	"mp/run/job"
 	"mp/test/testenv"
 	"mp/test/testjob"
@@ -91,7 +95,7 @@ func TestRecipesMatchPyTorch(t *testing.T) {
 		t.Fatalf("testdata/recipes.py, which needs a function for each recipe: %v", err)
 	}
 	for _, name := range slices.Sorted(maps.Keys(cases)) {
-		if model := cases[name].spec(t, "").Model; model != want[name].Model {
+		if model := job.FindRecipe(cases[name].recipe).Model(); model != want[name].Model {
 			t.Errorf("%s: the model is %s, want %s", name, model, want[name].Model)
 		}
 		worst, wrong := cases[name].compare(t, runs[name], want[name])
@@ -148,6 +152,9 @@ func (c recipeCase) run(t *testing.T, p testjob.Packs) recipeRun {
 		narrow = "dm-wrn-10-1-silu"
 	}
 	spec := c.spec(t, "model: "+narrow+"; image-size: 16; batch-size: 2; shards: 1; precision: fp32; adv-watch-images: 0; extra-fraction: 0")
+	if spec.TrainingMethod != "" {
+		addRecipeMethod(t, &spec, p)
+	}
 	device, err := ops.OpenDevice(ops.DeviceConfig{GPU: ops.CPU, Threads: 1})
 	check(err)
 	defer device.Close()
@@ -155,9 +162,29 @@ func (c recipeCase) run(t *testing.T, p testjob.Packs) recipeRun {
 	r, err := train.New(t.Context(), train.Config{Spec: spec, Data: pack.Dataset{Train: p[0], Val: p[1]}, Env: env})
 	check(err)
 	defer r.Close()
+	if spec.Init != "" { // the teacher's weights, which have been rounded to float32
+		must(r.Initialize(t.Context(), ""))
+	}
 	out := runTenUpdates(t, r)
 	out.Schedule = c.options == ""
 	return out
+}
+
+// addRecipeMethod traces the built-in method of s, and makes the initial network its teacher.
+func addRecipeMethod(t *testing.T, s *job.Spec, p testjob.Packs) {
+	t.Helper()
+	runPython := func(ctx context.Context, _ []string, module string, args ...string) error {
+		script := exec.CommandContext(ctx, testenv.Python(t), append([]string{"-m", "mp_trainer." + module}, args...)...)
+		script.Dir, script.Stderr = "../../python", os.Stderr
+		return script.Run()
+	}
+	initial := must(newMethodReplica(t, methodJob(t, ""), p, false))
+	s.Teacher = must(checkpoint.Write(t.TempDir(), "teacher", must(initial.Snapshot()).State))
+	s.TeacherSHA256 = train.TeacherDigest(must(network.Read(network.File{Path: s.Teacher})))
+	s.Init = s.Teacher
+	if err := train.EmbedMethod(s, must(method.Source{Function: s.TrainingMethod}.Load(t.Context(), runPython))); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // runTenUpdates trains a float64 replica with one shard.

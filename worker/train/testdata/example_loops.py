@@ -62,16 +62,6 @@ def rslad(b: Step) -> Tensor:
     return (5 * divergence(b.net(adv), soft) + divergence(b.net(b.x), soft)).mean() / 6
 
 
-def fare(b: Step) -> Tensor:
-    original, eps = b.teacher.features(b.x, "eval"), 4 / 255
-    adv = b.attack(
-        lambda a: F.mse_loss(b.net.features(a, "eval"), original, reduction="none").sum(1),
-        Ball(b.x, eps),
-        eps * b.uniform(),
-    )
-    return F.mse_loss(b.net.features(adv, "update"), original, reduction="sum") / len(adv)
-
-
 def hat(b: Step) -> Tensor:
     adv = b.attack_kl(b.net(b.x, "eval"))
     clean, attacked, helper = (b.net(x) for x in (b.x, adv, 2 * adv - b.x))

@@ -409,6 +409,46 @@ def perturbed(r: Recipe, net: Net, b: Batch, attacked: Tensor) -> Net:
     )
 
 
+def warm_cosine(t: int, steps: int) -> float:
+    """Listed: the authors have 1,400 of 20,000 updates, which they count from 1, and their cosine ends at 0."""
+    warmup, total = round(1_400 / 10_000 * steps), 2 * steps
+    if t < warmup:
+        return 1e-5 * t / max(warmup - 1, 1)
+    return 1e-8 + (1e-5 - 1e-8) * (1 + math.cos(math.pi * (t - warmup) / (total - warmup))) / 2
+
+
+def tecoa() -> Recipe:
+    def attack(net: Net, b: Batch) -> Tensor:
+        ball = Ball(b.x, 4 / 255)
+        return pgd(cross_entropy(net, b.y, "eval"), ball, ball.uniform(b), 10, 1 / 255)[-1]
+
+    optimizer = partial(AdamW, lr=1e-5, weight_decay=1e-4)
+    return Recipe("", 2, optimizer, by_update(warm_cosine), attack, normalization=IMAGENET, images=IMAGENET_IMAGES)
+
+
+def fare() -> Recipe:
+    originals: list[Net] = []
+
+    def distance(net: Net, b: Batch, x: Tensor, batch_norm: str = "eval") -> Tensor:
+        if not originals:  # before the first update
+            originals.append(replace(net, state={name: t.detach().clone() for name, t in net.state.items()}))
+        return F.mse_loss(net.features(x, batch_norm), originals[0].features(b.x, "eval"), reduction="none").sum(1)
+
+    def attack(net: Net, b: Batch) -> Tensor:
+        ball = Ball(b.x, 4 / 255)
+        return pgd(partial(distance, net, b), ball, ball.uniform(b), 10, 1 / 255)[-1]
+
+    return replace(tecoa(), attack=attack, loss=lambda net, b, attacked: distance(net, b, attacked, "update").mean())
+
+
+def read_method_batch(x: Tensor, y: Tensor, keys: Tensor, epoch: int, **unused: Tensor) -> Batch:
+    """A training method draws its noise from the samples' keys."""
+    from everything_loop import unit_noise
+
+    uniform = 2 * unit_noise(keys, 0, *x.shape[1:]) - 1
+    return Batch(x.clamp(0, 1), y, uniform, uniform, uniform, epoch)
+
+
 def train(r: Recipe, state: State, batches: list[Batch], steps: int) -> tuple[list[float], State]:
     params = {name: t.requires_grad_() for name, t in state.items() if "running_" not in name}
     average = {name: p.detach().clone() for name, p in params.items()} if r.ema else {}
@@ -436,7 +476,8 @@ def encode(t: Tensor) -> dict[str, Any]:
 def answer(r: Recipe, case: dict[str, Any]) -> dict[str, Any]:
     batches = []
     for i, tensors in enumerate(case["batches"]):
-        b = Batch(**{name: decode(t) for name, t in tensors.items()}, epoch=i // case["steps"])
+        read: Callable[..., Batch] = read_method_batch if "keys" in tensors else Batch
+        b = read(**{name: decode(t) for name, t in tensors.items()}, epoch=i // case["steps"])
         batches.append(replace(b, y=b.y.long()) if b.y.ndim == 1 else b)
     losses, state = train(r, {name: decode(t) for name, t in case["state"].items()}, batches, case["steps"])
     tensors = state | {"loss": torch.tensor(losses)}
