@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from .export import export  # noqa: TC004 - _Package imports it when it is used
     from .method import MethodState, Shard, ce, kl, pgd  # noqa: TC004
     from .methodexport import export_method  # noqa: TC004
+    from .zeroshot import zero_shot  # noqa: TC004
 
 __all__ = [
     "Error",
@@ -47,9 +48,10 @@ __all__ = [
     "results",
     "table",
     "train",
+    "zero_shot",
 ]
 
-_NEEDS_TORCH = {"export_method": ".methodexport"} | dict.fromkeys(
+_NEEDS_TORCH = {"export_method": ".methodexport", "zero_shot": ".zeroshot"} | dict.fromkeys(
     ("MethodState", "Shard", "ce", "kl", "pgd"), ".method"
 )
 

@@ -3,7 +3,7 @@
 import collections
 import contextlib
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -47,6 +47,19 @@ def read_own_input(module: nn.Module) -> dict[str, Any]:
         warnings.simplefilter("ignore")  # the export repeats them
         cfg = dict(pretrained_cfg(module))
     return cfg | {"size": cfg["input_size"][-1] if cfg.get("input_size") else None}
+
+
+@contextlib.contextmanager
+def evaluating(layers: Iterable[nn.Module]) -> Iterator[None]:
+    """Puts layers in eval mode, and restores the mode of each afterwards."""
+    modes = {layer: layer.training for layer in layers}
+    try:
+        for layer in modes:
+            layer.training = False
+        yield
+    finally:
+        for layer, mode in modes.items():
+            layer.training = mode
 
 
 def specify_input(**given: Any) -> InputSpec:
