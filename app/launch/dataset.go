@@ -86,8 +86,8 @@ func (b *builder) openDataset(ctx context.Context) error {
 func (b *builder) openPacks(ctx context.Context) (*layout.Root, error) {
 	requested := b.Spec
 	found, findErr := b.findJobPacks(ctx, b.chooseReading())
-	mayIgnoreLabels := requested.TrainingMethod != "" && requested.Labels == "" && b.previous == nil
-	if mayIgnoreLabels && layout.HasNoLabels(findErr) { // resolveMethod rejects a method that reads them
+	if layout.NeedsChoices(findErr) && b.mayIgnoreLabels(ctx) {
+		b.addNote("note: found no clear labels, and the training method reads none: using --labels none")
 		requested.Labels = reading.None
 		b.Spec = requested
 		found, findErr = b.findJobPacks(ctx, b.chooseReading())

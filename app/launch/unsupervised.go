@@ -2,6 +2,7 @@ package launch
 
 import (
 	"cmp"
+	"context"
 
 	"mp/attack/method"
 	"mp/data"
@@ -22,6 +23,20 @@ func (b *builder) lacksLabels() bool {
 		return data.IsUnlabeled(b.trainImages().Classes())
 	}
 	return b.Spec.Labels == reading.None
+}
+
+// mayIgnoreLabels reports whether a new job that names no labels has a method that reads none. It is false if the method
+// cannot be traced without the dataset.
+func (b *builder) mayIgnoreLabels(ctx context.Context) bool {
+	s := b.Spec
+	if s.TrainingMethod == "" || s.Labels+s.LabelColumn != "" || b.previous != nil {
+		return false
+	}
+	m, err := train.UnpackMethod(s)
+	if s.MethodSource != s.MethodRequest() {
+		m, err = b.loadMethod(ctx, method.Sizes{Channels: s.Channels, Features: train.CountFeatures(s)})
+	}
+	return err == nil && !m.UsesLabels()
 }
 
 // readInitialOutputs returns the outputs of the job's initial network, and whether it is an encoder. Without initial

@@ -181,9 +181,6 @@ func Open(ctx context.Context, path string, o Options) (*Dataset, error) {
 // ContentError is the reason why containers cannot be opened.
 type ContentError string
 
-// ErrNoLabels is returned by Open if no image has a label.
-const ErrNoLabels ContentError = "its images have no labels"
-
 func (e ContentError) Error() string { return string(e) }
 
 // omitExtraSplit leaves out an extra split next to a training split, and reports that.
@@ -269,9 +266,6 @@ func (d *Dataset) mergePartitions(format string, partitions []*partition) error 
 	}
 	if strings.Join(d.Classes, "") == "" && len(d.Labels) > 0 {
 		return d.emptyLabelsError(d.Labels[0])
-	}
-	if len(d.Classes) == 0 {
-		return ErrNoLabels
 	}
 	isOneClassArchive := len(d.Classes) == 1 && slices.Contains(d.Labels, classArchiveLabels)
 	if n := len(d.Classes); !isOneClassArchive && (n < 2 || n > maxClasses) {

@@ -25,12 +25,9 @@ import (
 
 // NeedsChoices reports whether err, from Open, is about a folder whose images could be labelled
 // with different Choices.
-func NeedsChoices(err error) bool { return HasNoLabels(err) || errors.Is(err, reading.ErrLabels) }
-
-// HasNoLabels reports whether err, from Open, is about images for which no labels were found.
-func HasNoLabels(err error) bool {
+func NeedsChoices(err error) bool {
 	unlabeled, _ := errors.AsType[detect.UnlabeledError](err)
-	return unlabeled.Images > 0 || errors.Is(err, container.ErrNoLabels)
+	return unlabeled.Images > 0 || errors.Is(err, reading.ErrLabels)
 }
 
 // opener runs the steps of opening one folder or one set of containers.

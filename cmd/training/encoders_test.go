@@ -1,0 +1,137 @@
+package training
+
+import (
+	"math"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"mp/internal/process"
+	"mp/internal/rundir"
+	"mp/run/metrics"
+	"mp/test/cmdtest"
+	"mp/test/testenv"
+	"mp/test/testutil"
+)
+
+// writeEncoders changes to a new folder with the files of testdata/encoders.py, and returns a function that runs that script.
+func writeEncoders(t *testing.T, names ...string) (runScript func(t *testing.T, args ...string) string) {
+	python := testenv.PeersPython(t)
+	script := filepath.Join(testenv.Root(t), "cmd/training/testdata/encoders.py")
+	t.Setenv("MP_PYTHON", python)
+	t.Setenv("XDG_CACHE_HOME", t.TempDir())
+	t.Chdir(t.TempDir())
+
+	runScript = func(t *testing.T, args ...string) string {
+		t.Helper()
+		var stderr strings.Builder
+		c := exec.CommandContext(t.Context(), python, append([]string{script}, args...)...)
+		c.Stderr = &stderr
+		out, err := c.Output()
+		if err != nil {
+			t.Fatalf("%v:\n%s", err, &stderr)
+		}
+		return strings.TrimSpace(string(out))
+	}
+	runScript(t, append([]string{"write"}, names...)...)
+	return runScript
+}
+
+func encoderArgs(line string) []string {
+	const common = " --cpu --threads 1 --precision fp32 --batch-size 6 --optimizer adamw --ema 0 --http none --json"
+	return slices.Clip(strings.Fields("train " + line + common))
+}
+
+func readValidations(t *testing.T, run string) (all []metrics.Validation) {
+	for _, e := range testutil.Events(t, filepath.Join(run, rundir.MetricsFile)) {
+		if e.Validation != nil {
+			all = append(all, *e.Validation)
+		}
+	}
+	return all
+}
+
+func TestEncodersTrainWithoutLabels(t *testing.T) {
+	names := []string{"tower", "projected"}
+	if testenv.IsLong() {
+		names = append(names, "timm", "open_clip", "transformers")
+	}
+	runScript := writeEncoders(t, names...)
+	const grow = " --training-method grow.json --workers 1 --epochs 3 --lr 0.01"
+
+	for _, name := range names {
+		t.Run(name+" selects by the loss, and loads strictly", func(t *testing.T) {
+			run := cmdtest.Train(t, encoderArgs("split --model "+name+".safetensors"+grow)...).Directory
+			validations := readValidations(t, run)
+			first := float64(validations[0].Loss)
+			if last := float64(validations[2].Loss); last <= first+0.01 {
+				t.Fatalf("the validation loss goes from %g to %g, want it to rise", first, last)
+			}
+
+			mustRun(t, "checkpoint", "convert", run, name+".pth")
+			got, _ := strconv.ParseFloat(runScript(t, "measure", name, name+".pth"), 64)
+			if math.Abs(got-first) > 1e-3 {
+				t.Errorf("the best weights have the loss %g in PyTorch, want that of the first epoch, %g", got, first)
+			}
+		})
+	}
+
+	t.Run("a flat folder and shards have the same images", func(t *testing.T) {
+		for _, images := range []string{"flat", "shards"} {
+			run := cmdtest.Train(t, encoderArgs(images+" --model tower.safetensors --val-split 0.25"+grow)...).Directory
+			if got := readValidations(t, run)[0].Images; got != 14 {
+				t.Errorf("%s: got %d validation images, want 14", images, got)
+			}
+		}
+	})
+	t.Run("an encoder ignores the classes of a labelled dataset", func(t *testing.T) {
+		mustRun(t, "data", "synth", "labelled", "--classes", "10", "--train-images", "20", "--val-images", "10")
+		run := cmdtest.Train(t, encoderArgs("labelled --model projected.safetensors"+grow)...).Directory
+		cmdtest.Train(t, "train", "--resume", run, "--epochs", "4", "--http", "none", "--json")
+		if code, _, problems := cmdtest.Verify(t, run); code != 0 {
+			t.Errorf("mp verify exited with %d: %s", code, problems)
+		}
+		mustRun(t, "checkpoint", "convert", run, "labelled.pth")
+		runScript(t, "measure", "projected", "labelled.pth")
+	})
+
+	for line, want := range map[string]string{
+		"flat --model tower.safetensors --training-method labels.json":               "neither class folders nor a label file",
+		"flat --model tower.safetensors --training-method labels.json --labels none": "reads labels, but the images have none",
+		"flat --labels none": "needs a --training-method",
+		"flat --recipe fare": "requires pretrained weights",
+		"flat --model tower.safetensors --training-method grow.json --best-metric macro-f1": "remove --best-metric",
+		"flat --model tower.safetensors --training-method grow.json --adv-watch-images 4":   "remove --adv-watch-images",
+	} {
+		t.Run(want, func(t *testing.T) {
+			code, _, stderr := cmdtest.Run(encoderArgs(line)...)
+			if code == 0 {
+				t.Fatal("the job has trained")
+			}
+			cmdtest.WantAll(t, stderr, want)
+		})
+	}
+}
+
+func TestEncoderRecipesAreBitIdenticalThroughAKill(t *testing.T) {
+	testenv.Long(t)
+	writeEncoders(t, "open_clip", "zero_shot")
+	mustRun(t, "data", "synth", "labelled", "--classes", "4", "--train-images", "48", "--val-images", "8")
+
+	for _, line := range []string{"flat --recipe fare --model open_clip.safetensors", "labelled --recipe tecoa --model zero_shot.safetensors"} {
+		t.Run(line, func(t *testing.T) {
+			args := encoderArgs(line + " --shards 3 --epochs 4 --checkpoint-every 2 --fail-after 60s")
+			want := cmdtest.Train(t, append(args, "--workers", "1")...)
+			p, _ := interruptTraining(t, append(args, "--workers", "3"), func(p *process.Process, _ string) {
+				if all := childPIDs(p.Pid); len(all) > 0 {
+					_ = syscall.Kill(all[0], syscall.SIGKILL)
+				}
+			}, reportedFaults)
+			cmdtest.WantAll(t, strings.Join(process.LastLines(p.Log, 20), "\n"), want.SHA256, want.OptimizerSHA256)
+		})
+	}
+}
