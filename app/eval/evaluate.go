@@ -173,6 +173,9 @@ func (r *Result) record(to Recorder, s *Session, c Config) {
 	if c.Mirror {
 		conditions += "; with mirror images"
 	}
+	if r.Classifier != "" {
+		conditions += fmt.Sprintf("; classifier %.12s", r.Classifier)
+	}
 	if c.Precision != "" {
 		conditions += "; " + c.Precision
 	}
@@ -193,6 +196,7 @@ func (r *Result) record(to Recorder, s *Session, c Config) {
 			Loss:        &r.Loss,
 			Split:       r.Split,
 			Conditions:  conditions,
+			Classifier:  r.Classifier,
 			Warnings:    r.Warnings,
 			Corruptions: r.Corruptions,
 			Smoothing:   r.Smoothing,

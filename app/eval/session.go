@@ -1,6 +1,7 @@
 package eval
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"image"
@@ -28,6 +29,8 @@ type Options struct {
 	Labels  LabelPolicy
 	Arch    string // for files that do not name their architecture
 	Weights string // see checkpoint.WeightsHelp
+
+	Classifier string // see network.File
 
 	ImageList string // a file that lists the images of the split to use; default: all
 	Logits    string // for a dataset with only some of the networks' classes; default: AllLogits
@@ -203,7 +206,7 @@ func ReadNetwork(path string, o Options, warn func(string)) (Network, error) {
 // Files returns the network files for the --checkpoint arguments.
 func (o Options) Files(checkpoints []string) (files []network.File) {
 	for _, path := range checkpoints {
-		files = append(files, network.File{Path: path, Arch: o.Arch, Weights: o.Weights})
+		files = append(files, network.File{Path: path, Arch: o.Arch, Weights: o.Weights, Classifier: o.Classifier})
 	}
 	return files
 }
@@ -323,6 +326,8 @@ type NetworkInfo struct {
 	Entry    string `json:"entry,omitempty"` // their key, if the file has several sets of weights
 	Averaged bool   `json:"averaged"`        // whether they are a run's EMA
 	Epoch    int    `json:"epoch,omitempty"` // epochs that they were trained for
+
+	Classifier string `json:"classifier_sha256,omitempty"` // see network.Network.ClassifierSHA256
 	input.Spec
 }
 
@@ -332,9 +337,8 @@ const weightsOfFile = "file"
 // Info describes the network for results.
 func (n Network) Info() NetworkInfo {
 	info := NetworkInfo{Weights: n.Selected.Weights, Entry: n.Entry, Averaged: n.Selected.UsesEMA, Epoch: n.Meta.Epoch, Spec: n.Transform.Input}
-	if info.Weights == "" {
-		info.Weights = weightsOfFile
-	}
+	info.Weights = cmp.Or(info.Weights, weightsOfFile)
+	info.Classifier = n.ClassifierSHA256
 	return info
 }
 
@@ -358,6 +362,9 @@ func (n NetworkInfo) WeightsText() string {
 		b.WriteString(", averaged (EMA)")
 	} else if n.Weights != weightsOfFile {
 		b.WriteString(", not averaged")
+	}
+	if n.Classifier != "" {
+		fmt.Fprintf(&b, ", in classifier %.12s", n.Classifier)
 	}
 	return b.String()
 }

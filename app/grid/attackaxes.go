@@ -17,7 +17,7 @@ const trainingEps = "training"
 // isAttackAxis reports whether a list under key is an axis. For other flags, such as mean, a list is one value.
 func isAttackAxis(key string) bool {
 	const axes = `eps steps step-size restarts loss eot seed targeted target fixed-target ascend smoothing smoothing-n0 shared
-		surrogate teacher weights precision data split images image-list logits val-size scale interpolation orientation original-pixels`
+		surrogate teacher classifier weights precision data split images image-list logits val-size scale interpolation orientation original-pixels`
 	return slices.Contains(strings.Fields(axes), key) || strings.HasPrefix(key, hyperparameterPrefix)
 }
 

@@ -19,7 +19,7 @@ import (
 
 // RunFlags returns the names of the flags whose values may be runs, in any command.
 func RunFlags() []string {
-	return []string{"checkpoint", "surrogate", "against", "init", "resume", "teacher"}
+	return []string{"checkpoint", "surrogate", "against", "init", "resume", "teacher", "classifier"}
 }
 
 // AcceptRuns lets c take runs by name as well as by path. The root calls it for every command, so a

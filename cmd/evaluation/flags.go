@@ -44,6 +44,8 @@ func (o *sessionFlags) addModelFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.Arch, "model", "", fmt.Sprintf("pretrained Hugging Face model to use instead of --checkpoint, as OWNER/NAME[@REVISION] or a folder; with --checkpoint, "+
 		"the architecture if the file does not record it, which may also be %s, or an exported model file; default: from the checkpoint", strings.Join(job.ModelChoices(), ", ")))
 	f.BoolVar(&o.pretrained, "pretrained", false, "use resnet18 with ImageNet weights instead of --checkpoint")
+	f.StringVar(&o.Classifier, "classifier", "", "exported classifier or run, such as a zero-shot one or a linear probe, whose encoder gets the weights of --checkpoint; "+
+		"default: the checkpoint's own head")
 	cli.AddInputFlags(f, &o.Options)
 }
 

@@ -34,6 +34,8 @@ type Network struct {
 	Output   string     // what the outputs mean, as in checkpoint.Images; empty: logits of a softmax
 	Entry    string     // the key of the weights, if the file has several sets
 	Warnings []string
+
+	ClassifierSHA256 string // of the tensors that InClassifier has added; empty if there are none
 }
 
 // Outputs returns the number of classes, or 0 if the head is missing.

@@ -32,6 +32,8 @@ type File struct {
 	Path    string // a run directory, or any path that checkpoint.Read accepts
 	Arch    string // a built-in architecture or an exported network; empty: detect it from the file
 	Weights string // see checkpoint.WeightsHelp
+
+	Classifier string // a file or run for Network.InClassifier; empty: none
 }
 
 // Read reads a network with the weights that validation uses. It does not load the optimizer state. The result's Warnings
@@ -112,7 +114,15 @@ func Read(f File) (Network, error) {
 		n.Selected.Weights = checkpoint.WeightsBest
 	}
 	n.describeOutputs()
-	return n, nil
+	if f.Classifier == "" {
+		return n, nil
+	}
+
+	classifier, err := Read(File{Path: f.Classifier})
+	if err != nil {
+		return Network{}, fmt.Errorf("--classifier: %w", err)
+	}
+	return n.InClassifier(classifier)
 }
 
 // FromState is Read for an open checkpoint whose architecture is known: f.Arch, or graph if that is not nil. The weights

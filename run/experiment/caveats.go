@@ -17,7 +17,9 @@ func (b *builder) noteSelection(row []entry) string {
 		return ""
 	}
 
-	reportsValidation := len(m.Attacks) == 0 || m.Attacks[0].Settings.Get("split") == "val"
+	reportsValidation := slices.ContainsFunc(row[0], func(m measurement) bool {
+		return m.record == nil || strings.HasSuffix(m.Conditions[stored.ImagesKey], " of val")
+	})
 	var texts []string
 	for _, e := range row {
 		if note := e.run().DescribeForeignBest(); note != "" {

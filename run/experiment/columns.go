@@ -12,19 +12,20 @@ import (
 
 // The values of Config.Columns.
 const (
-	byAttack = "attack"
-	byEps    = "eps"
-	byEpoch  = "epoch" // of the weights
+	byAttack  = "attack"
+	byEps     = "eps"
+	byDataset = "dataset"
+	byEpoch   = "epoch" // of the weights
 )
 
 // ColumnChoices returns the values that Config.Columns accepts.
-func ColumnChoices() []string { return []string{byAttack, byEps, byEpoch} }
+func ColumnChoices() []string { return []string{byAttack, byEps, byDataset, byEpoch} }
 
 func (c Config) hasAccuracyColumns() bool {
 	return slices.Contains(c.Columns, byAttack) || slices.Contains(c.Columns, byEps)
 }
 
-// entry is a run's part of a row: one measurement, or with a column per eps, one for each.
+// entry is a run's part of a row: one measurement, or with a column per eps or dataset, one for each.
 type entry []measurement
 
 func (e entry) run() *stored.Run { return e[0].run }
@@ -36,6 +37,9 @@ func (e entry) key() string { return strings.Join(lists.Map(e, measurement.Key),
 func (b *builder) listEntries(r *stored.Run) []entry {
 	all := b.measure(r)
 	slices.SortFunc(all, func(a, b measurement) int { return stored.CompareWords(a.Key(), b.Key()) })
+	if slices.Contains(b.Columns, byDataset) {
+		return b.listDatasetEntries(r, all)
+	}
 	if !slices.Contains(b.Columns, byEps) {
 		return lists.Map(all, func(m measurement) entry { return entry{m} })
 	}
@@ -47,6 +51,9 @@ func (b *builder) listEntries(r *stored.Run) []entry {
 	})
 	return lists.Map(sets, func(set []measurement) entry { return set })
 }
+
+// hasDatasets reports whether an entry gets a column per dataset. A logged validation does not.
+func (b *builder) hasDatasets(e entry) bool { return b.datasets != nil && e[0].record != nil }
 
 // column is a robust accuracy that Config.Columns asks for.
 type column struct {
@@ -62,8 +69,10 @@ func compareColumns(a, b column) int {
 
 // computeResult returns the figures of an entry, and adds their columns to b.columns.
 func (b *builder) computeResult(e entry, d describer) RunResult {
+	if b.hasDatasets(e) {
+		return b.computeDatasetResult(e)
+	}
 	figures := e[0].result
-	figures.Parents = e.run().Parents()
 	if !b.hasAccuracyColumns() || figures.Robust == nil {
 		return figures
 	}
@@ -94,6 +103,9 @@ func (b *builder) computeResult(e entry, d describer) RunResult {
 
 // describeEntry omits what the titles of the columns per eps show.
 func (b *builder) describeEntry(e entry, d describer) Conditions {
+	if b.hasDatasets(e) {
+		return b.describeDatasets(e)
+	}
 	c := d.describe(e[0])
 	if !slices.Contains(b.Columns, byEps) || len(e[0].Attacks) == 0 {
 		return c

@@ -8,12 +8,14 @@ import (
 
 	"mp/internal/lists"
 	"mp/run/checkpoint"
+	"mp/run/result"
 	"mp/run/stored"
 )
 
 // measurement is a run's accuracy under one set of conditions.
 type measurement struct {
-	stored.WorstCase // without attacks if the figure is that of validation
+	stored.WorstCase                // without attacks if the figure is that of validation or mp evaluate
+	record           *result.Record // the newest that contributes; nil for validation
 	run              *stored.Run
 	result           RunResult
 }
@@ -29,6 +31,7 @@ func (b *builder) measure(r *stored.Run) []measurement {
 
 	return lists.Map(all, func(w stored.WorstCase) measurement {
 		m := newMeasurement(r, w)
+		m.record = findNewestRecord(w)
 		m.result.Clean = &w.Clean
 		m.result.Robust = &w.Robust
 		return m
@@ -49,7 +52,7 @@ func (b *builder) measureUnattacked(r *stored.Run) (measurement, bool) {
 }
 
 func newMeasurement(r *stored.Run, w stored.WorstCase) measurement {
-	m := measurement{WorstCase: w, run: r, result: RunResult{Run: r.Name, Seed: r.Spec.Seed}}
+	m := measurement{WorstCase: w, run: r, result: RunResult{Run: r.Name, Seed: r.Spec.Seed, Parents: r.Parents()}}
 	weights := w.Conditions[stored.WeightsKey]
 	if v, ok := r.FindValidation(weights); ok {
 		m.result.Validation = &v.Top1
@@ -76,7 +79,7 @@ func newDescriber(all []measurement) describer {
 	var conditions []stored.Values
 	var attacks []stored.Attack
 	for _, m := range all {
-		if len(m.Attacks) > 0 {
+		if m.Conditions[stored.ImagesHash] != "" {
 			conditions = append(conditions, m.Conditions)
 			attacks = append(attacks, m.Attacks...)
 		}
@@ -84,6 +87,9 @@ func newDescriber(all []measurement) describer {
 
 	d := describer{showsImagesHash: !stored.IsDetermined(conditions, stored.ImagesHash, []string{stored.ImagesKey}), settings: map[string][]string{}}
 	d.conditions = stored.ListConditionsToName(attacks)
+	if !slices.Contains(d.conditions, stored.ClassifierKey) && !stored.IsDetermined(conditions, stored.ClassifierKey, nil) {
+		d.conditions = append(d.conditions, stored.ClassifierKey)
+	}
 	for _, same := range lists.GroupBy(attacks, nameAndThreat) {
 		d.settings[nameAndThreat(same[0])] = stored.ListDifferences(lists.Map(same, func(a stored.Attack) stored.Values { return a.Search })...)
 	}
@@ -100,7 +106,7 @@ func (d describer) describe(m measurement) Conditions {
 		Images: m.Conditions[stored.ImagesKey], Weights: m.Conditions[stored.WeightsKey], Threat: m.Conditions[stored.ThreatKey],
 		Attacks: d.describeAttacks(m.WorstCase), Evaluation: m.Conditions.Describe(d.conditions),
 	}
-	if d.showsImagesHash && len(m.Attacks) > 0 {
+	if d.showsImagesHash && m.Conditions[stored.ImagesHash] != "" {
 		c.Images += " (" + m.Conditions.Format(stored.ImagesHash) + ")"
 	}
 	if m.Conditions[stored.EMAKey] != "" {

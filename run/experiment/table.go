@@ -108,8 +108,11 @@ func (c Config) Validate() error {
 	}
 	for _, name := range c.Columns {
 		if !slices.Contains(ColumnChoices(), name) {
-			return badinput.New(fmt.Sprintf("--columns %q: must be attack, eps or epoch, or several with commas", name))
+			return badinput.New(fmt.Sprintf("--columns %q: must be attack, eps, dataset or epoch, or several with commas", name))
 		}
+	}
+	if slices.Contains(c.Columns, byDataset) && c.hasAccuracyColumns() {
+		return badinput.New("--columns dataset gives each attack and eps its own row: remove attack and eps")
 	}
 	return nil
 }
@@ -121,7 +124,8 @@ type builder struct {
 	entries  [][]entry     // of each row
 	measured []measurement // those of one entry of each row
 	columns  []column
-	notes    map[string]int // index in table.Notes, by text
+	datasets map[string]dataset // by datasetKey; nil without a column per dataset
+	notes    map[string]int     // index in table.Notes, by text
 }
 
 func newBuilder(c Config) *builder {
@@ -155,6 +159,9 @@ func NewTable(runs []*stored.Run, c Config) (*Table, error) {
 		b.addGroup(g)
 	}
 
+	if slices.Contains(c.Columns, byDataset) {
+		b.nameDatasets()
+	}
 	d := newDescriber(b.measured)
 	for i, entries := range b.entries {
 		if len(entries) > 0 {
@@ -163,7 +170,7 @@ func NewTable(runs []*stored.Run, c Config) (*Table, error) {
 	}
 
 	slices.SortFunc(b.columns, compareColumns)
-	t.Columns = lists.Map(b.columns, column.title)
+	t.Columns = append(t.Columns, lists.Map(b.columns, column.title)...)
 	if c.hasAccuracyColumns() && len(t.Columns) == 0 {
 		b.addNoteToAll(runs, "there are no columns per attack or eps, because these runs have no results of attacks")
 	}

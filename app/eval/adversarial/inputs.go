@@ -23,9 +23,10 @@ type Inputs struct {
 
 // RowInputs are the fields of Settings that depend on the content of files.
 type RowInputs struct {
-	Images    string `json:"images_sha256"`
-	Surrogate string `json:"surrogate_sha256,omitempty"`
-	Universal string `json:"shared_sha256,omitempty"`
+	Images     string `json:"images_sha256"`
+	Surrogate  string `json:"surrogate_sha256,omitempty"`
+	Universal  string `json:"shared_sha256,omitempty"`
+	Classifier string `json:"classifier_sha256,omitempty"`
 	FunctionSettings
 }
 
@@ -98,7 +99,7 @@ func (ev *evaluation) identifyInputs(ctx context.Context) (Inputs, error) {
 		}
 		row := ev.rowSettings(p)
 		inputs.Rows = append(inputs.Rows, RowInputs{
-			Images: row.SHA256, Surrogate: row.Surrogate, Universal: row.Universal, FunctionSettings: row.FunctionSettings,
+			Images: row.SHA256, Surrogate: row.Surrogate, Universal: row.Universal, Classifier: row.Classifier, FunctionSettings: row.FunctionSettings,
 		})
 	}
 

@@ -111,6 +111,9 @@ func (ev *evaluation) identifyQuestion(r *Result) string {
 	for _, row := range r.Rows {
 		s := row.Settings
 		inputs = append(inputs, s.Precision, s.Surrogate, s.FunctionSettings, s.ClassSubset)
+		if s.Classifier != "" { // stored questions must keep their digests
+			inputs = append(inputs, s.Classifier)
+		}
 	}
 	return result.Identify(inputs...)
 }
