@@ -5,6 +5,7 @@ import copy
 import io
 import os
 import pathlib
+import pickle
 import stat
 import subprocess
 import sys
@@ -207,9 +208,59 @@ class Robustness(unittest.TestCase):
         with self.assertWarnsRegex(UserWarning, 'enlarges them to 20 px.*scale="none"'):
             mp_trainer.evaluate("cropping.safetensors", (x, y), quiet=True)
 
-    def test_perturb_takes_one_attack(self):
-        with self.assertRaisesRegex(mp_trainer.Error, "perturb takes one attack"):
-            mp_trainer.perturb(*make_problem(), attack=["fast", "pgd"])
+    def test_a_list_of_attacks_gives_the_first_success(self):
+        net, x, y = make_problem()
+        options = {"eps": 0.006, "steps": 5, "batch_size": 7}
+        first, second = (mp_trainer.perturb(net, x, y, attack=name, **options) for name in ("fgsm", "apgd-t"))
+        resisted = [net(images).argmax(1) == y for images in (first, second)]
+        is_second = resisted[0] & ~resisted[1]
+        self.assertTrue(0 < is_second.sum() < resisted[0].sum() < len(x))
+        got = mp_trainer.perturb(net, x, y, attack=["fgsm", "apgd-t"], **options)
+        self.assertTrue(torch.equal(got, torch.where(is_second.view(-1, 1, 1, 1), second, first)))
+
+    def test_each_image_moves_towards_its_own_target(self):
+        net, x, y = make_problem()
+        targets = (y + 1 + torch.arange(24) % 4) % 5
+        gradient = torch.func.grad(lambda images: nn.functional.cross_entropy(net(images), targets))(x)
+        want = (x - 0.03 * gradient.sign()).clamp(0, 1)
+        got = mp_trainer.perturb(net, x, y, eps=0.03, attack="fgsm", targeted=targets, batch_size=7)
+        torch.testing.assert_close(got, want)
+        got = mp_trainer.perturb(net, x, eps=0.1, targeted=targets.tolist())
+        self.assertTrue(torch.equal(net(got).argmax(1), targets))
+
+        for wrong, text in (targets[:5], "5 targets for 24"), (targets + 1, "5 outputs"), (targets / 2, "integer"):
+            with self.subTest(text), self.assertRaisesRegex(mp_trainer.Error, text):
+                mp_trainer.benchmark(net, (x, y), targeted=wrong)
+
+    def test_a_function_is_attacked_like_the_module_that_it_calls(self):
+        net, x, y = make_problem()
+        net = nn.Sequential(nn.BatchNorm2d(3), net)
+        mean = torch.tensor([0.1, 0.0, -0.1]).view(3, 1, 1)
+        want = mp_trainer.perturb(net, x, y, attack="fgsm", mean=0, std=0.5)
+        state = copy.deepcopy(net.train().state_dict())
+        got = mp_trainer.perturb(lambda images: (net((images + mean) * 2 - 2 * mean), None), x, y, attack="fgsm")
+        self.assertTrue(torch.equal(got, want))
+        self.assertTrue(net[0].training)
+        torch.testing.assert_close(net.state_dict(), state, rtol=0, atol=0)
+
+    def test_robustbench_gets_the_first_images_of_its_cifar(self):
+        torch.manual_seed(0)
+        pixels = torch.randint(256, (12, 3, 32, 32), dtype=torch.uint8)
+        net = nn.Sequential(nn.Flatten(), nn.Linear(3072, 10))
+        with torch.no_grad():
+            net[1].bias -= net(pixels / 255).mean(0)
+        labels = net(pixels / 255).argmax(1)
+        labels[3:] = (labels[3:] + 1) % 10
+        folder = pathlib.Path("bench/cifar-10-batches-py")
+        with self.assertRaisesRegex(mp_trainer.Error, f"{folder}, which is missing"):
+            mp_trainer.benchmark(net, dataset="cifar10", data_dir="bench")
+
+        folder.mkdir(parents=True)
+        (folder / "test_batch").write_bytes(pickle.dumps({"data": pixels.flatten(1).numpy(), "labels": labels.tolist()}))
+        (folder / "batches.meta").write_bytes(pickle.dumps({"label_names": list("abcdefghij")}))
+        with mock.patch("torchvision.datasets.cifar.check_integrity"):
+            got = mp_trainer.benchmark(net, n_examples=4, data_dir="bench", threat_model="L2", eps=9, attack="fgsm")
+        self.assertEqual(got, (3 / 4, 0))
 
     def test_only_a_surrogate_warns_of_transfer(self):
         net, x, y = make_problem()

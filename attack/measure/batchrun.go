@@ -9,6 +9,7 @@ import (
 
 	"mp/attack"
 	"mp/attack/method"
+	"mp/internal/lists"
 	"mp/ops"
 	"mp/run/job"
 )
@@ -126,6 +127,9 @@ func (r *batchRun) classifyClean(s *ops.Scope) (attack.Batch, error) {
 	in.Labels = Result{Clean: topClasses(r.clean, len(b.IDs))}.Labels(b)
 	if o.Options.Goal == attack.Targeted {
 		in.Targets = slices.Repeat([]int64{int64(o.Target)}, len(b.IDs))
+	}
+	if o.Targets != nil {
+		in.Targets = lists.Map(b.IDs, func(id int32) int64 { return o.Targets[id] })
 	}
 	return in, nil
 }

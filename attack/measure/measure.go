@@ -24,6 +24,8 @@ type Config struct {
 	Seed    uint64       // of all random numbers
 	Inputs  []input.Spec // one per model; the first is that of the evaluated model
 
+	// Targets, if not nil, replaces Target by a class for each of Batch.IDs.
+	Targets []int64 `json:",omitempty"`
 	// OriginalSize, if not 0, is the size of the attacked images, which each model then resizes; see ResizeOriginals.
 	OriginalSize int `json:",omitempty"`
 	// Function is the file of the user's loss, or of the attack for attack.Custom; see package method. It may be empty.

@@ -7,6 +7,7 @@ import (
 	"encoding/gob"
 	"errors"
 	"fmt"
+	"slices"
 
 	"google.golang.org/grpc"
 
@@ -99,6 +100,10 @@ func checkPart(p measure.Part, networks int) error {
 	size := p.Config.Images().Size
 	if n == 0 || len(p.Labels) != n || len(p.Pixels) != 3*n*size*size {
 		return fmt.Errorf("a batch of %d images of %d px has %d labels and %d bytes", n, size, len(p.Labels), len(p.Pixels))
+	}
+	lacksTarget := func(id int32) bool { return id < 0 || int(id) >= len(p.Config.Targets) }
+	if p.Config.Targets != nil && slices.ContainsFunc(p.IDs, lacksTarget) {
+		return errors.New("an image has no target")
 	}
 	if p.Exact != nil && len(p.Exact) != len(p.Pixels) {
 		return fmt.Errorf("a batch of %d bytes has %d exact values", len(p.Pixels), len(p.Exact))

@@ -25,6 +25,10 @@ func TestPythonTakesModulesAndTensors(t *testing.T) {
 	runWithMP(t, testenv.PeersPython(t), "../../python/test_memory.py")
 }
 
+func TestZeroShotClassifiersMatchTheirLibraries(t *testing.T) {
+	runWithMP(t, testenv.PeersPython(t), "../../python/test_zeroshot.py")
+}
+
 func TestNotebookRunsInAKernel(t *testing.T) {
 	python := testenv.PeersPython(t)
 	testenv.Require(t, exec.Command(python, "-c", "import ipykernel, nbclient").Run() == nil, "ipykernel and nbclient: run make peers")

@@ -3,8 +3,10 @@ package evaluation
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"log/slog"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -41,6 +43,7 @@ type attackFlags struct {
 	attacks                []string
 	steps, restarts, eot   int
 	targeted, courseTarget string // --targeted, and --target of the attack named course
+	targetsFile            string // a JSON list for Config.Targets
 	everyStep              bool
 	originalPixels         bool
 }
@@ -143,6 +146,8 @@ func (o *attackFlags) addFlags(f *pflag.FlagSet) {
 	f.IntVar(&o.Votes, "smoothing-n0", smoothing.DefaultConfig().SelectionSamples, "noise samples per image for selecting the class, with --smoothing")
 
 	f.StringVar(&o.targeted, "targeted", "", "target class, by name or index; "+adversarial.LeastLikely+" or "+adversarial.Random+" picks one per image; default: untargeted")
+	f.StringVar(&o.targetsFile, "targets-file", "", "JSON list with a target for each image, as mp_trainer writes it")
+	f.Lookup("targets-file").Hidden = true
 	f.StringVar(&o.courseTarget, "target", "least", "course attack: use the loss of the least or the most confident label: least or most")
 	f.BoolVar(&o.FixedTarget, "fixed-target", false, "course attack: keep the label chosen for the clean image")
 	f.BoolVar(&o.Ascend, "ascend", false, "course attack: increase the loss instead of decreasing it; a common mistake with the least confident label")
@@ -154,7 +159,7 @@ func (o *attackFlags) addFlags(f *pflag.FlagSet) {
 
 	f.IntVar(&o.Images, "images", 500, "number of images, or 0 for all; takes the first, or some of each class if the dataset is sorted by class")
 	f.StringVar(&o.Out, "out", "", "output directory for images, curves and attack.json; created if missing; default: only record the results in the run")
-	f.StringVar(&o.Save, "save", "", "save the adversarial images to a .safetensors file or new folder; the file is for mp evaluate --on, the folder gets PNG files by class; default: do not save")
+	f.StringVar(&o.Save, "save", "", "save the adversarial images to a .safetensors file or new folder; the file is for mp evaluate --on, the folder gets PNG files by class; of several attacks, the first that succeeds on an image is saved; default: do not save")
 	f.StringVar(&o.Curve, "curve", "", "also measure accuracy against eps or steps; plotted in --out and in the run's report; default: no curve")
 	f.StringVar(&o.Points, "points", "", "comma-separated values for --curve; 0 gives the clean accuracy; default: fractions and multiples of eps, or 1 to 100 steps")
 
@@ -199,6 +204,13 @@ func (o *attackFlags) complete(e *cli.Env, f *pflag.FlagSet) error {
 	o.OriginalPixels = explicitValue(f, "original-pixels", o.originalPixels)
 	o.Targeted = explicitValue(f, "targeted", o.targeted)
 	o.CourseTarget = explicitValue(f, "target", o.courseTarget)
+	if o.targetsFile != "" {
+		text, err := os.ReadFile(o.targetsFile)
+		if err = cmp.Or(err, json.Unmarshal(text, &o.Targets)); err != nil {
+			return eval.Invalid("--targets-file: %v", err)
+		}
+		o.Targeted = new(adversarial.PerImage)
+	}
 
 	if !slices.Contains(job.GPULayersChoices(), o.GPULayers) {
 		return eval.Invalid("--gpu-layers %q: must be %s, %s or %s", o.GPULayers, job.LayersFused, job.LayersLibrary, job.LayersTuned)

@@ -84,8 +84,8 @@ class Call:
         given = self.options if options is None else options
         return run_command(command, self.arguments, given, scratch=self.scratch, **keywords)
 
-    def add_data(self, data: Any, *, has_labels: bool = True) -> None:
-        """Makes data the argument of a command that evaluates."""
+    def add_data(self, data: Any, *, has_labels: bool = True, name: str | None = None) -> None:
+        """Makes data the argument of a command that evaluates. A run's results record data in memory under name."""
         if data is None or is_path(data):
             self.arguments = [] if data is None else [data]
             return
@@ -96,13 +96,13 @@ class Call:
         if not isinstance(data, Mapping) and split not in (None, "all"):
             raise InputError(f"split={split!r} needs a dict of splits: remove it, or pass only that split")
         if split is None or not isinstance(data, Mapping):
-            split = next(name for name in ("val", "test", "train") if name in splits)
+            split = next(key for key in ("val", "test", "train") if key in splits)
         if split not in splits:
             raise InputError(f"split={split!r}: choose one of {list(splits)}")
         if len(splits) > 1:
             self.note(f"using split {split}")
 
-        folder = pathlib.Path(self.scratch, "data")
+        folder = pathlib.Path(self.scratch, name or _name_dataset(splits[split]))
         folder.mkdir()
         self.stored = self.store({"test": splits[split]}, folder)
         self.arguments = [folder]
@@ -135,20 +135,43 @@ class Call:
                 "remove such images, or number the classes from 0"
             )
 
+    def add_targets(self) -> None:
+        """Moves a target per image from the option targeted to a file. Call it after add_data."""
+        targets = self.options.get("targeted")
+        if targets is False:  # the flag takes a class
+            del self.options["targeted"]
+        if targets is True:
+            raise InputError("targeted=True names no target: pass a class, or a tensor with one for each image")
+        if not isinstance(targets, (list, tuple, range)) and not getattr(targets, "ndim", 0):
+            return
+        from ._samples import to_numpy
+
+        if self.stored is None:
+            raise InputError("a target per image needs images in memory, whose order you know: pass (x, y)")
+        values = to_numpy(self.options.pop("targeted"))
+        if values.ndim != 1 or values.dtype.kind not in "iu":
+            raise InputError(
+                f"targeted has the shape {list(values.shape)} and the dtype {values.dtype}: "
+                "pass one integer for each image, which is the index of its target class"
+            )
+        path = pathlib.Path(self.scratch, "targets.json")
+        path.write_text(str(values.tolist()))
+        self.options["targets_file"] = path
+
     def note(self, text: str) -> None:
         if not is_quiet(self.options):
             print(text)
 
     def add_models(self, model: Any) -> None:
         """Sets the options for a command that evaluates model, or a list of models."""
-        if is_module(model) and not self.arguments:
+        if callable(model) and not self.arguments:
             raise InputError("a module has no dataset of its own: pass one")
         is_list = isinstance(model, Sequence) and not isinstance(model, str)
         models = list(model) if is_list else [model]
         paths = [self.add_model(item) for item in models]
-        self.options |= {"checkpoint": paths} if is_list or is_module(model) else _name_model(paths[0])
+        self.options |= {"checkpoint": paths} if is_list or callable(model) else _name_model(paths[0])
         models.append(self.options.get("surrogate"))
-        for name in "surrogate", "teacher":
+        for name in "surrogate", "teacher", "classifier":
             if name in self.options:
                 self.options[name] = self.add_model(self.options[name])
         if self.stored:
@@ -163,10 +186,14 @@ class Call:
         self.options.pop("image_column", None)
         self.options.pop("label_column", None)
 
-    def add_model(self, model: Model | nn.Module, constructor: Constructor | None = None) -> Path:
+    def add_model(self, model: Any, constructor: Constructor | None = None) -> Path:
         """Returns the path of a model. A module for training stays next to the runs, as their input."""
-        if not is_module(model):
+        if not callable(model) or isinstance(model, type):
             return find_path(model)
+        if not is_module(model):
+            from ._function import wrap_function
+
+            model = wrap_function(model)
         file = self._export(model, constructor)
         self._modules += 1
         if self._modules == 1:
@@ -189,10 +216,15 @@ class Call:
     def _export(self, module: Any, constructor: Constructor | None) -> ModuleFile:
         from ._modules import export_module, read_own_input, specify_input
         from .export import ShapeError, Usage
+        from .zeroshot import ZeroShot
+
+        is_inference = self._purpose != "training"
+        if isinstance(module, ZeroShot) and is_inference:  # like a run, it gets its own preprocessing in any case
+            size = self.options.get("val_size") or None
+            return export_module(module, specify_input(size=size), Usage(is_inference=True, has_one_size=True))
 
         own = read_own_input(module)
         given, default = self._choose_normalization(module, own)
-        is_inference = self._purpose != "training"
         has_other_start = "init" in self.options or "resume" in self.options
         classes = self.stored.written_names if self.stored and self.stored.names and not is_inference else None
         problems = []
@@ -319,6 +351,16 @@ def avoid_foreign(folder: pathlib.Path) -> pathlib.Path:
     if not folder.exists() or os.access(folder, os.R_OK | os.W_OK):
         return folder
     return folder.with_name(f"{folder.name}-{os.geteuid():012x}")
+
+
+def _name_dataset(data: Any) -> str:
+    """Returns the type of a dataset of torchvision, the name of one from Hugging Face, or else "data"."""
+    while hasattr(data, "dataset") and type(data).__module__.startswith("torch."):  # a Subset or DataLoader
+        data = data.dataset
+    if type(data).__module__.startswith("torchvision."):
+        return type(data).__name__
+    name = getattr(getattr(data, "info", None), "dataset_name", None)
+    return name if isinstance(name, str) and re.fullmatch(r"[A-Za-z][\w-]*", name) else "data"
 
 
 def _write_module(file: ModuleFile, folder: pathlib.Path, name: str) -> Path:

@@ -124,7 +124,7 @@ def evaluate(
     """
     options |= {"split": split, "images": images, "val_size": val_size, "mean": mean, "std": std}
     with start_call("inference", options, batch_size=batch_size, device=device, quiet=quiet) as call:
-        if data is None and (is_path(model) or isinstance(model, Mapping)):
+        if data is None and (is_path(model) or isinstance(model, Mapping)) and "classifier" not in call.options:
             call.arguments = [find_path(model)]
         else:
             call.add_data(data)
@@ -217,7 +217,7 @@ def attack(
     steps: int | None = None,
     images: int | None = None,
     split: str | None = None,
-    targeted: int | str | None = None,
+    targeted: int | str | Sequence[int] | Tensor | None = None,
     surrogate: Model | nn.Module | None = None,
     loss: Function | None = None,
     hyperparameters: Mapping[str, Any] | str | None = None,
@@ -243,6 +243,7 @@ def attack(
     options |= {"surrogate": surrogate, "teacher": teacher, "mean": mean, "std": std}
     with start_call("inference", options, batch_size=batch_size, device=device, quiet=quiet) as call:
         call.add_data(data)
+        call.add_targets()
         call.add_models(model)
         given = call.options | {"attack": attack, "loss": loss, "hyperparameters": hyperparameters}
         result = call.run("attack", attack_flags(given, call.scratch, lambda flags: call.run("attack", flags)))

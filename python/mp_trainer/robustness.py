@@ -6,9 +6,11 @@ Pixels and eps are in [0, 1], a module normalises its own input, and accuracies 
 from __future__ import annotations
 
 import contextlib
+import enum
 import os
+import re
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ._call import Call, start_call
@@ -16,12 +18,16 @@ from ._display import shorten_tracebacks
 from ._gpus import count_gpus, start_cluster
 from ._method.options import attack_flags
 from ._process import InputError
+from ._robustbench import FOLDERS, read_test_set
 from .inputs import is_path
-from .resulttypes import Data, Function, Model, Option
+from .resulttypes import Data, Function, Model, Option, Path
 
 if TYPE_CHECKING:
     import numpy as np
-    from torch import nn
+    import torch
+    from torch import Tensor, nn
+
+    Network = nn.Module | Callable[[Tensor], Any] | Model
 
 _DEFAULT_BATCH = 50  # of mp attack
 
@@ -35,19 +41,19 @@ class Accuracies(NamedTuple):
 
 @shorten_tracebacks
 def perturb(
-    model: nn.Module | Model,
+    model: Network,
     x: Any,
     y: Any = None,
     *,
     eps: float | str | None = None,
     norm: str = "Linf",
-    attack: Function | tuple[str, Function] = "fast",
+    attack: Function | tuple[str, Function] | Sequence[Function | tuple[str, Function]] | None = None,
     steps: int | None = None,
-    targeted: int | str | None = None,
-    surrogate: nn.Module | Model | None = None,
+    targeted: int | str | Sequence[int] | Tensor | None = None,
+    surrogate: Network | None = None,
     batch_size: int | None = None,
     seed: int | None = None,
-    device: int | str | None = None,
+    device: int | str | torch.device | None = None,
     coordinator: str | None = None,
     quiet: bool | None = None,
     **options: Option,
@@ -55,8 +61,11 @@ def perturb(
     """Returns adversarial images with the order, shape, dtype and device of x.
 
     x is a tensor or array [N C H W] of square images from 0 to 1, and y has their class indices; the default is the
-    model's predictions. For a dataset as x, the result is a float32 tensor. A module is attacked in eval mode,
-    and is unchanged afterwards.
+    model's predictions. For a dataset as x, the result is a float32 tensor. A module, also one that a plain
+    function calls, is attacked in eval mode, and is unchanged afterwards.
+
+    The default attack is "fast", or "pgd" if targeted is a class or has one for each image. With a list of attacks, an
+    image comes from the first that succeeds on it.
 
     norm is "Linf", "L2" or "L1". eps defaults to 8/255 in Linf. An attack that may leave this threat model is refused.
     Other keywords are those of attack.
@@ -75,8 +84,6 @@ def perturb(
         raise InputError(f"x has the shape {list(x.shape)}: pass a batch of images [N C H W]")
     if is_array(x) and len(x) == 0:
         return x[:0]
-    if isinstance(attack, list):
-        raise InputError('perturb takes one attack: name one, such as attack="autoattack", or call benchmark')
     if options.keys() & {"images", "image_list", "save"}:
         raise InputError("perturb returns every image: remove images=, image_list= and save=, or slice x")
 
@@ -88,7 +95,8 @@ def perturb(
         assert call.stored is not None
         if call.stored.size is None:
             raise InputError("perturb needs square images of one size: crop or pad them first")
-        _run_attack(call, model, [attack])
+        is_pair = isinstance(attack, tuple) and len(attack) == 2 and callable(attack[1])  # an attack with its loss
+        _run_attack(call, model, [attack] if is_pair else attack)
         images = _read_adversarial(path)
         if images.shape[1] != call.stored.channels:
             raise InputError(
@@ -99,18 +107,23 @@ def perturb(
 
 @shorten_tracebacks
 def benchmark(
-    model: nn.Module | Model,
+    model: Network,
     dataset: Data | None = None,
     *,
     eps: float | str | Sequence[float | str] | None = None,
     norm: str | Sequence[str] = "Linf",
-    attack: Function | Sequence[Function | tuple[str, Function]] = "fast",
+    attack: Function | Sequence[Function | tuple[str, Function]] | None = None,
     images: int | None = None,
+    n_examples: int | None = None,
+    data_dir: Path | None = None,
+    preprocessing: str | Callable[[Any], Any] | None = None,
+    threat_model: str | None = None,
+    targeted: int | str | Sequence[int] | Tensor | None = None,
     steps: int | None = None,
-    surrogate: nn.Module | Model | None = None,
+    surrogate: Network | None = None,
     batch_size: int | None = None,
     seed: int | None = None,
-    device: int | str | None = None,
+    device: int | str | torch.device | None = None,
     coordinator: str | None = None,
     quiet: bool | None = None,
     **options: Option,
@@ -118,14 +131,27 @@ def benchmark(
     """Returns the clean and the robust accuracy as fractions, on all images unless images limits them.
 
     dataset is a pair (x, y), a Dataset, a Hugging Face dataset or a path, with pixels from 0 to 1. With several attacks
-    or norms, an image is robust only if it resists all. The other arguments are those of perturb.
+    or norms, an image is robust only if it resists all.
+
+    As in RobustBench, dataset may be "cifar10", "cifar100" or "imagenet" in data_dir, with its preprocessing.
+    n_examples and threat_model are other names of images and norm. The other arguments are those of perturb.
     """
     if isinstance(model, (list, tuple)):
         raise InputError("benchmark takes one model: call it for each")
+    if n_examples is not None and images is not None:
+        raise InputError("n_examples is another name of images: pass only one")
+    images = images if n_examples is None else n_examples
+    name = _name_test_set(dataset, data_dir)
+    if name:
+        dataset = read_test_set(name, data_dir or "data", images, preprocessing)
+    elif data_dir is not None or preprocessing is not None:
+        raise InputError(f"data_dir and preprocessing apply only if dataset is one of {list(FOLDERS)}: remove them")
+
     keywords = {"images": images, "steps": steps, "surrogate": surrogate, "batch_size": batch_size, "seed": seed}
+    options |= {"targeted": targeted}
     with start_call("pixels", options, device=device, coordinator=coordinator, quiet=quiet, **keywords) as call:
-        call.options |= _describe_threat(norm, eps)
-        call.add_data(dataset)
+        call.options |= _describe_threat(getattr(threat_model, "value", threat_model) or norm, eps)
+        call.add_data(dataset, name=name)
         call.require_labels("benchmark", "test")
         if call.stored and call.stored.normalization and call.stored.size is None:
             raise InputError("benchmark needs square images: crop or pad them first")
@@ -136,6 +162,18 @@ def benchmark(
     robust = min([row["robust_top1"] for row in rows] + [case["top1"] for case in combined])
     count = rows[0]["images"]
     return Accuracies(*(round(percent * count / 100) / count for percent in (rows[0]["clean_top1"], robust)))
+
+
+def _name_test_set(dataset: Any, data_dir: Path | None) -> str | None:
+    """Returns RobustBench's name for dataset, or None for other data. Without data_dir, an existing path wins."""
+    if dataset is None and data_dir is not None:
+        return "cifar10"
+    name = dataset.value if isinstance(dataset, enum.Enum) else dataset
+    if isinstance(name, str) and name in FOLDERS and (data_dir is not None or not os.path.exists(name)):
+        return name
+    if is_path(dataset) and data_dir is None and not os.path.exists(dataset):
+        raise InputError(f"dataset {os.path.abspath(dataset)} is missing: pass a path, or one of {list(FOLDERS)}")
+    return None
 
 
 def _describe_threat(norm: Any, eps: Any) -> dict[str, Any]:
@@ -150,7 +188,12 @@ def _describe_threat(norm: Any, eps: Any) -> dict[str, Any]:
 
 def _run_attack(call: Call, model: Any, attack: Any) -> Mapping[str, Any]:
     options = call.options
+    call.add_targets()
     call.add_models(model)
+    if attack is None and not options.keys() & {"targeted", "targets_file", "shared"}:
+        attack = "fast"
+    if device := re.fullmatch(r"cuda:?(\d*)", str(options.get("device"))):
+        options["device"] = device[1] or 0
     options["strict_threat_model"] = True
     options.setdefault("images", 0)
     options.setdefault("every_step", False)

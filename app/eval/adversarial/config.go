@@ -22,6 +22,7 @@ import (
 const (
 	LeastLikely = "least-likely" // target each image's least likely class
 	Random      = "random"       // target a random wrong class
+	PerImage    = "per-image"    // see Config.Targets
 	CurveEps    = "eps"          // plot accuracy over eps
 	CurveSteps  = "steps"        // plot accuracy over the number of steps
 )
@@ -49,6 +50,7 @@ type Config struct {
 	Steps, Restarts *int
 	EOT             *int    // gradients averaged per step; with Smoothing, noisy copies per step
 	Targeted        *string // a class, LeastLikely or Random
+	Targets         []int64 // replaces Targeted, which must be PerImage, by an output for each image of the split
 	EveryStep       *bool   // continue with images that are already misclassified
 	WantTop5        bool    // makes EveryStep the default
 	SmallestEps     bool    // also search for each image's minimal eps
@@ -125,8 +127,8 @@ func (c *Config) validate() error {
 		return eval.Invalid("--points requires --curve eps or --curve steps")
 	case c.Save != "" && len(c.Checkpoints) > 1:
 		return eval.Invalid("--save supports one model, not %d: pass --checkpoint once", len(c.Checkpoints))
-	case c.Save != "" && len(c.Attacks) > 1:
-		return eval.Invalid("--save supports one attack, not %d: pass one name to --attack", len(c.Attacks))
+	case c.Universal != "" && c.Targets != nil:
+		return eval.Invalid("--shared needs the same target for all images: pass a class to --targeted")
 	case c.Save != "" && !strings.HasSuffix(c.Save, safetensors):
 		if err := checkImageFolder(c.Save); err != nil {
 			return err

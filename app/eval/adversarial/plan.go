@@ -75,6 +75,13 @@ func (c *planner) plans() ([]plan, error) {
 		points = append(points, curve...)
 	}
 
+	hasOtherThreat := func(p plan) bool {
+		return p.options.Norm != plans[0].options.Norm || p.options.Eps != plans[0].options.Eps || attack.MayLeavePixelBall(p.name)
+	}
+	if c.Save != "" && len(plans) > 1 && slices.ContainsFunc(plans, hasOtherThreat) {
+		return nil, eval.Invalid("--save combines attacks only within one threat model: set --norm and --eps, and omit attacks that may exceed eps")
+	}
+
 	for _, p := range points {
 		isClean := p.options.Eps == 0 || p.options.Steps == 0
 		if _, err := attack.New(p.name, p.options); err != nil && !isClean {

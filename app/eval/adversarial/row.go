@@ -100,7 +100,9 @@ func (ev *evaluation) rowSettings(p plan) Settings {
 		s.Start = ownSetting
 		s.StepSize = 0
 	}
-	if o.Goal == attack.Targeted {
+	if ev.Targets != nil {
+		s.Goal = fmt.Sprintf("%s %.12s", PerImage, result.Identify(ev.Targets))
+	} else if o.Goal == attack.Targeted {
 		s.Goal = session.ClassName(ev.target)
 	}
 	if ev.Surrogate != "" {

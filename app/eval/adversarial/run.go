@@ -74,7 +74,7 @@ func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
 		notes = p.notes
 		ev.session, err = s.Subset(group...)
 		if err == nil && c.goal() == attack.Targeted {
-			ev.target, err = ev.session.FindClass("targeted", *c.Targeted, ev.session.Outputs())
+			err = ev.resolveTargets()
 		}
 		if err != nil {
 			return nil, err
@@ -111,6 +111,21 @@ func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
 		ev.journal.Remove()
 	}
 	return all, nil
+}
+
+// resolveTargets finds the class of a targeted attack, or checks that each image has one.
+func (ev *evaluation) resolveTargets() (err error) {
+	s := ev.session
+	switch {
+	case ev.Targets == nil:
+		ev.target, err = s.FindClass("targeted", *ev.Targeted, s.Outputs())
+	case len(ev.Targets) != s.Total:
+		err = eval.Invalid("there are %d targets for %d images: pass one for each", len(ev.Targets), s.Total)
+	case slices.Min(ev.Targets) < 0 || slices.Max(ev.Targets) >= int64(s.Outputs()):
+		err = eval.Invalid("the targets range from %d to %d, but must index the model's %d outputs, from 0",
+			slices.Min(ev.Targets), slices.Max(ev.Targets), s.Outputs())
+	}
+	return err
 }
 
 // evaluation runs all plans, which are attacks with their options, on one network. Its work is
@@ -286,16 +301,13 @@ func (ev *evaluation) loadPart(ctx context.Context, i int) (measure.Part, error)
 	if ev.plans[planIndex].isCurvePoint {
 		return p, nil
 	}
-	if ev.isSaved(planIndex) {
+	if ev.Save != "" {
 		p.Selection.All = true
 	} else if ev.drawsSheets() {
 		p.Selection.First = ev.countCandidates(i)
 	}
 	return p, nil
 }
-
-// isSaved reports whether Config.Save receives the images of a plan.
-func (ev *evaluation) isSaved(plan int) bool { return ev.Save != "" && plan == 0 }
 
 // batchOf converts b to the input of an attack, with the pixels of the first network.
 func batchOf(b eval.Batch) measure.Batch {
@@ -309,7 +321,7 @@ func batchOf(b eval.Batch) measure.Batch {
 // measureConfig returns the configuration with which package measure runs a plan.
 func (ev *evaluation) measureConfig(p plan) measure.Config {
 	o := measure.Config{
-		Attack: p.name, Options: p.options, Target: ev.target, Seed: ev.AttackSeed, Inspect: !p.isCurvePoint,
+		Attack: p.name, Options: p.options, Target: ev.target, Targets: ev.Targets, Seed: ev.AttackSeed, Inspect: !p.isCurvePoint,
 		MinimalEps: ev.SmallestEps && !p.isCurvePoint, Universal: p.universal, Smoothing: ev.smoothing(), OriginalSize: ev.session.OriginalSize,
 	}
 	if p.function != nil {

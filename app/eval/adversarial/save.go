@@ -18,19 +18,54 @@ import (
 	"mp/attack/measure"
 	"mp/data"
 	"mp/internal/atomicfile"
+	"mp/internal/lists"
 	"mp/internal/outputs"
 	"mp/internal/perm"
 )
 
-// saveTensors writes the adversarial images without quantisation. They are those of the first attack.
+// combineOutcomes returns the first attack's outcome, in which each image that has resisted is replaced by that of the
+// next attack that succeeds, as in AutoAttack. Only what Config.Save needs is replaced.
+func (ev *evaluation) combineOutcomes() *outcome {
+	if len(ev.Attacks) <= 1 {
+		return ev.outcomes[0]
+	}
+	combined := *ev.outcomes[0]
+	combined.Images = slices.Clone(combined.Images)
+	combined.Attacked = slices.Clone(combined.Attacked)
+	combined.Quantized = slices.Clone(combined.Quantized)
+
+	n := len(combined.labels)
+	for _, o := range ev.outcomes[1:len(ev.Attacks)] {
+		for i := range n {
+			if !combined.hasSucceeded(i) && o.hasSucceeded(i) {
+				copy(eval.Row(combined.Images, n, i), eval.Row(o.Images, n, i))
+				combined.Attacked[i] = o.Attacked[i]
+				combined.Quantized[i] = o.Quantized[i]
+			}
+		}
+	}
+	return &combined
+}
+
+// hasSucceeded reports whether an image is classified as its target, or wrongly if it has none.
+func (o *outcome) hasSucceeded(image int) bool {
+	predicted := int64(o.Attacked[image][0])
+	if len(o.Targets) > 0 {
+		return predicted == o.Targets[image]
+	}
+	return predicted != o.labels[image]
+}
+
+// saveTensors writes the adversarial images without quantisation.
 func (ev *evaluation) saveTensors() error {
 	s := ev.session
 	p := ev.plans[0]
-	o := ev.outcomes[0]
+	o := ev.combineOutcomes()
 	in := ev.measureConfig(p).Images()
+	names := lists.Map(ev.plans[:max(len(ev.Attacks), 1)], plan.label)
 	saved := eval.AdversarialSet{
 		Meta: eval.AdversarialSetMeta{
-			Attack: p.label(), Norm: p.options.Norm.String(), Eps: p.options.Eps, Steps: p.options.Steps, Seed: ev.AttackSeed,
+			Attack: strings.Join(names, ","), Norm: p.options.Norm.String(), Eps: p.options.Eps, Steps: p.options.Steps, Seed: ev.AttackSeed,
 			Split: s.Split, Classes: s.Classes, Resolution: s.Resolution(),
 		},
 		Size: in.Size, Channels: in.Channels, Images: o.Images, Clean: measure.SelectChannels(o.clean, in.Channels), Labels: o.labels,
@@ -77,7 +112,7 @@ func (ev *evaluation) savePNGs(ctx context.Context) (err error) {
 	}
 	defer func() { _ = os.RemoveAll(tmp) }() // no-op after the rename
 
-	o := ev.outcomes[0]
+	o := ev.combineOutcomes()
 	in := ev.measureConfig(ev.plans[0]).Images()
 	classes := ev.session.ClassNames()
 	var files []string
@@ -106,21 +141,21 @@ func (ev *evaluation) savePNGs(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	ev.warnOfUndoneImages(predicted)
+	ev.warnOfUndoneImages(o, predicted)
 
 	_ = syscall.Rmdir(path) // it may exist, but is empty
 	return atomicfile.Rename(tmp, path)
 }
 
 // warnOfUndoneImages reports the PNG files that are classified correctly, although the attack had fooled the network.
-func (ev *evaluation) warnOfUndoneImages(predicted []int) {
+func (ev *evaluation) warnOfUndoneImages(o *outcome, predicted []int) {
 	const advice = "save a .safetensors file to keep them exact"
 	if ev.measureConfig(ev.plans[0]).MaxLevels() == 0 {
 		ev.session.Warn(fmt.Sprintf("the images in %s equal the clean images, because 8 bits cannot store less than 1/255; %s", ev.Save, advice))
 		return
 	}
 
-	if undone := ev.outcomes[0].countUndone(predicted); undone > 0 {
+	if undone := o.countUndone(predicted); undone > 0 {
 		ev.session.Warn(fmt.Sprintf("rounding to 8 bits undoes the attack on %d of the %d images in %s; %s", undone, len(predicted), ev.Save, advice))
 	}
 }

@@ -63,8 +63,6 @@ def attack_flags(options: Mapping[str, Any], folder: str, run: Callable[[Mapping
 
     run returns the result of mp attack for options.
     """
-    if options.get("targeted") is False:  # the flag takes a class
-        options = {**options, "targeted": None}
     attack, loss, hyperparameters = options["attack"], options["loss"], options["hyperparameters"] or {}
     attacks = list(attack) if isinstance(attack, Iterable) and not isinstance(attack, str) else [attack]
     parts = [loss, *(item[1] if isinstance(item, tuple) else item for item in attacks)]
