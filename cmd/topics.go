@@ -40,6 +40,7 @@ func manualParts() []manualPart {
 			{"attacks", "Measure accuracy under attack"},
 			{"robustness", "Adversarial training, certified radii and corruptions"},
 			{"own-functions", "Train and attack with your own Python functions"},
+			{"encoders", "Fine-tune CLIP and DINO encoders, with or without labels"},
 			{"experiments", "Grids of seeds and options, and their tables"},
 			{"reproducibility", "Repeat and verify a run; precision and kernels"},
 			{"imagenet", "From the ImageNet download to a RobustBench figure"},

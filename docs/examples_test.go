@@ -33,10 +33,19 @@ worker | submit | watch | jobs) export MP_COORDINATOR=$ADDRESS ;;
 train) export MP_HTTP=none MP_FAIL_AFTER=30s ;;
 esac
 case $* in train*timm/*) export MP_EPOCHS=2 MP_IMAGE_SIZE=32 MP_PRECISION=fp32 ;; esac
+case $* in attack*--classifier*) export MP_IMAGES=4 ;; esac
+case $* in train*--recipe\ fare* | train*--recipe\ tecoa*) export MP_BATCH_SIZE=8 ;; esac
 exec $LAUNCHER "$REPOSITORY/mp" "$@"
 `
 
-// The commands of the README and the Quickstart work in their order, with ./mp and generated images.
+// publishedCLIP is the model in docs/encoders.md. The test replaces it with tinyCLIP, which gets random weights.
+const (
+	publishedCLIP = "hf-hub:laion/CLIP-ViT-B-32-laion2B-s34B-b79K"
+	tinyCLIP      = `{"model_cfg": {"embed_dim": 8, "text_cfg": {"width": 8, "heads": 1, "layers": 1},
+		"vision_cfg": {"image_size": 32, "patch_size": 16, "width": 16, "head_width": 8, "layers": 1}}}`
+)
+
+// The commands of the README, the Quickstart and the page on encoders work in their order, with ./mp and generated images.
 // Only installation is left out. The README's run on two simulated GPUs.
 func TestExamplesRun(t *testing.T) {
 	testenv.Long(t)
@@ -50,6 +59,7 @@ func TestExamplesRun(t *testing.T) {
 	}{
 		{"README.md", filepath.Join(repository, "test/pretendgpu/run.sh"), checkClusterAttack},
 		{"docs/quickstart.md", "", checkONNXPrediction},
+		{"docs/encoders.md", "", checkEncoderTable},
 	} {
 		t.Run(filepath.Base(c.page), func(t *testing.T) {
 			page, err := os.ReadFile(filepath.Join(repository, c.page))
@@ -58,7 +68,7 @@ func TestExamplesRun(t *testing.T) {
 			}
 			dir, address := t.TempDir(), testutil.FreeAddress(t)
 			writeInputs(t, dir)
-			script := strings.ReplaceAll(extractCommands(string(page)), defaultAddress, address)
+			script := strings.NewReplacer(defaultAddress, address, publishedCLIP, "local-dir:clip").Replace(extractCommands(string(page)))
 			python := filepath.Join(repository, "build/pretrained/bin")
 			c.check(t, runScript(t, dir, script, []string{
 				"PATH=" + filepath.Join(dir, "bin") + ":" + python + ":" + os.Getenv("PATH"), "MP_PYTHON=" + filepath.Join(python, "python"),
@@ -71,6 +81,14 @@ func TestExamplesRun(t *testing.T) {
 func checkClusterAttack(t *testing.T, output string) {
 	if !regexp.MustCompile(`(?m)^fast +linf +0\.1 `).MatchString(output) {
 		t.Errorf("want the result of the last attack in\n%s", output)
+	}
+}
+
+func checkEncoderTable(t *testing.T, output string) {
+	for _, want := range []string{`(?m)^.*pets.*scenes.*mean.*\\\\$`, `(?m)^fare &`, `(?m)^tecoa &`, `(?m)^mine &`, "All keys matched"} {
+		if !regexp.MustCompile(want).MatchString(output) {
+			t.Errorf("want %s in\n%s", want, output)
+		}
 	}
 }
 
@@ -151,6 +169,12 @@ func writeInputs(t *testing.T, dir string) {
 	}
 	write("bin/mp", []byte(wrapper))
 	write("photo.jpg", draw(1))
+	write("clip/open_clip_config.json", []byte(tinyCLIP))
+	for i := range 24 {
+		write(fmt.Sprintf("images/%d.jpg", i), draw(i%3))
+		write(fmt.Sprintf("pets/%s/%d.jpg", []string{"cat", "dog"}[i%2], i), draw(i%2))
+		write(fmt.Sprintf("scenes/%s/%d.jpg", []string{"beach", "forest", "street"}[i%3], i), draw(i%3))
+	}
 	for channel, class := range []string{"red", "green", "blue"} {
 		for i := range 24 {
 			write(fmt.Sprintf("build/demo/mnist/train/%s/%d.jpg", class, i), draw(channel))

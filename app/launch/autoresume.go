@@ -12,6 +12,7 @@ import (
 	"slices"
 	"time"
 
+	"mp/data/layout/reading"
 	"mp/internal/graphtext"
 	"mp/internal/plain"
 	"mp/internal/rundir"
@@ -163,6 +164,10 @@ func mayDiffer(o job.Option, stored, explicit job.Spec) bool {
 	case stored.TrainingMethod != "" && slices.Contains([]string{"label-smoothing", "mixup", "cutmix", "adv-eps", "adv-norm"}, o.Name):
 		// These defaults depend on the method's content and on the version.
 		return unset && !explicit.IsExplicit(o.Name) && !stored.IsExplicit(o.Name)
+	case stored.IsUnsupervised() && slices.Contains([]string{"pictures", "adv-watch-images"}, o.Name):
+		return true
+	case o.Name == "labels" && stored.Labels == reading.None, o.Name == "teacher" && stored.IsOwnTeacher:
+		return unset
 	case o.Has(job.AddedToRecipe):
 		return unset && o.IsZero(stored) && !stored.IsExplicit(o.Name)
 	case o.Has(job.DefaultFromMachine | job.FormerlyFromMachine):

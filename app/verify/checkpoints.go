@@ -220,9 +220,9 @@ func (r *recording) checkBest(ctx context.Context, v *result.VerifyResult, o Opt
 	case s.rerunProblem != "":
 		v.Unchecked = append(v.Unchecked, what+": its checksums are valid, but its validation cannot be repeated either")
 		return nil
-	case c.job.Noise > 0: // mp evaluate measures clean images
+	case c.job.Noise > 0 || c.job.IsUnsupervised(): // mp evaluate measures the accuracy on clean images
 		// "replay" means a rerun by mp verify.
-		v.Unchecked = append(v.Unchecked, what+": its checksums are valid, but only a replay of its epoch repeats a validation with --noise")
+		v.Unchecked = append(v.Unchecked, what+": its checksums are valid, but only a replay of its epoch repeats a validation with --noise or without labels")
 		return nil
 	}
 

@@ -88,8 +88,15 @@ func TestEncodersTrainWithoutLabels(t *testing.T) {
 			}
 		}
 	})
+	t.Run("--resume auto finds the run", func(t *testing.T) {
+		args := encoderArgs("flat --model tower.safetensors --resume auto --runs auto" + grow)
+		cmdtest.Run(append(args, "--stop-after", "2")...)
+		stopped := cmdtest.OnlyMatch(t, "auto/2*")
+		if got := cmdtest.Train(t, args...).Directory; filepath.Base(got) != filepath.Base(stopped) {
+			t.Errorf("got the run %s, want %s", got, stopped)
+		}
+	})
 	t.Run("an encoder ignores the classes of a labelled dataset", func(t *testing.T) {
-		mustRun(t, "data", "synth", "labelled", "--classes", "10", "--train-images", "20", "--val-images", "10")
 		run := cmdtest.Train(t, encoderArgs("labelled --model projected.safetensors"+grow)...).Directory
 		cmdtest.Train(t, "train", "--resume", run, "--epochs", "4", "--http", "none", "--json")
 		if code, _, problems := cmdtest.Verify(t, run); code != 0 {
@@ -117,10 +124,20 @@ func TestEncodersTrainWithoutLabels(t *testing.T) {
 	}
 }
 
+// The exported classifier has the dataset's classes in reverse order.
+func TestFrozenHeadIsReorderedByName(t *testing.T) {
+	testenv.Long(t)
+	writeEncoders(t, "zero_shot")
+	run := cmdtest.Train(t, encoderArgs("labelled --recipe tecoa --model zero_shot.safetensors --epochs 1 --lr 1e-12 --workers 1")...).Directory
+	want := cmdtest.Evaluate(t, "labelled", "--checkpoint", "zero_shot.safetensors").Loss
+	if got := readValidations(t, run)[0].Loss; math.Abs(float64(got)-float64(want)) > 1e-3 {
+		t.Errorf("got the validation loss %g, want that of the initial classifier, %g", got, want)
+	}
+}
+
 func TestEncoderRecipesAreBitIdenticalThroughAKill(t *testing.T) {
 	testenv.Long(t)
 	writeEncoders(t, "open_clip", "zero_shot")
-	mustRun(t, "data", "synth", "labelled", "--classes", "4", "--train-images", "48", "--val-images", "8")
 
 	for _, line := range []string{"flat --recipe fare --model open_clip.safetensors", "labelled --recipe tecoa --model zero_shot.safetensors"} {
 		t.Run(line, func(t *testing.T) {

@@ -86,7 +86,7 @@ func methodOptions() []Option {
 		{
 			Name: "outputs", Field: func(s *Spec) any { return &s.Outputs }, Hidden: true, Optional: true,
 			Help:    "outputs of the network, if the job ignores the dataset's classes",
-			applies: withMethod, traits: NotInFingerprint | NotAChange,
+			applies: withMethod,
 		},
 	})
 }

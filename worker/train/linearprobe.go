@@ -46,7 +46,7 @@ func (p *LinearProbe) findHeadParams() (weight, bias *ops.Param) {
 	if len(heads) == 0 {
 		return nil, nil
 	}
-	return findParam(p.state.Model, heads[0].Weight), findParam(p.state.Model, heads[0].Bias)
+	return findParam(p.state.Model.Params, heads[0].Weight), findParam(p.state.Model.Params, heads[0].Bias)
 }
 
 // Features returns the float32 bits of the features [N D]. Only the rows of the given shards are set, so the integer sum
@@ -184,7 +184,7 @@ func (p *LinearProbe) Commit(features []int32) (score.BatchMetrics, error) {
 		// The features of two heads are the mean of their inputs, so both get the same weights.
 		for _, head := range st.Model.HeadLayers() {
 			for name, fitted := range map[string]torch.Tensor{head.Weight: w, head.Bias: b} {
-				if param := findParam(st.Model, name); param != nil {
+				if param := findParam(st.Model.Params, name); param != nil {
 					st.Model.Params.WriteParam(s, param, ops.BytesOf(ops.Values[float32](s, fitted)))
 				}
 			}

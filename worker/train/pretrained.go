@@ -128,7 +128,11 @@ func (st *State) remapHead(n network.Network, current []string) (string, error) 
 		savedRow[name] = i
 	}
 	for name, a := range head {
-		p := findParam(st.Model, name)
+		flat := st.Model.Params
+		if findParam(flat, name) == nil && len(difference(current, saved)) == 0 { // A frozen head cannot learn a new row.
+			flat = st.Model.Fixed
+		}
+		p := findParam(flat, name)
 		if p == nil {
 			st.env.Log("init", name+" is frozen, so its classes are matched to the dataset's by position, not by name", true)
 		}
@@ -137,7 +141,7 @@ func (st *State) remapHead(n network.Network, current []string) (string, error) 
 		if !sameRowShape || !isFloat32 {
 			return "", nil // Model.Load reports the mismatch.
 		}
-		values, err := st.Model.Params.ReadParam(p)
+		values, err := flat.ReadParam(p)
 		if err != nil {
 			return "", err
 		}

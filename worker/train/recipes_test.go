@@ -182,7 +182,7 @@ func addRecipeMethod(t *testing.T, s *job.Spec, p testjob.Packs) {
 	s.Teacher = must(checkpoint.Write(t.TempDir(), "teacher", must(initial.Snapshot()).State))
 	s.TeacherSHA256 = train.TeacherDigest(must(network.Read(network.File{Path: s.Teacher})))
 	s.Init = s.Teacher
-	if err := train.EmbedMethod(s, must(method.Source{Function: s.TrainingMethod}.Load(t.Context(), runPython))); err != nil {
+	if err := train.EmbedMethod(s, must(method.Source{Function: s.TrainingMethod, Hyperparameters: map[string]string{}}.Load(t.Context(), runPython))); err != nil {
 		t.Fatal(err)
 	}
 }

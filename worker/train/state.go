@@ -202,9 +202,9 @@ func (st *State) AttackTarget(mode model.Mode) *attack.Net {
 	return net
 }
 
-// findParam returns the trainable parameter with the given name, or nil.
-func findParam(m *model.Model, name string) *ops.Param {
-	all := m.Params.Params()
+// findParam returns the parameter with the given name, or nil.
+func findParam(f *ops.Flat, name string) *ops.Param {
+	all := f.Params()
 	if i := slices.IndexFunc(all, func(p *ops.Param) bool { return p.Name == name }); i >= 0 {
 		return all[i]
 	}

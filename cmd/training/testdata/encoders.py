@@ -15,6 +15,8 @@ import torch
 from PIL import Image
 from torch import Tensor, nn
 
+CLASSES = ["bird", "cat", "dog", "fox"]
+
 
 class Tower(nn.Module):
     """Has no head."""
@@ -45,7 +47,7 @@ def build(name: str) -> nn.Module:
     if name in ("open_clip", "zero_shot"):
         vision = {"image_size": 16, "patch_size": 8, "width": 16, "head_width": 8, "layers": 1}
         clip = open_clip.CLIP(8, vision, {"width": 8, "heads": 1, "layers": 1})
-        return clip.visual if name == "open_clip" else mp_trainer.zero_shot(clip, open_clip.tokenize, list("0123"))
+        return clip.visual if name == "open_clip" else mp_trainer.zero_shot(clip, open_clip.tokenize, CLASSES[::-1])
     sizes = {"hidden_size": 16, "intermediate_size": 16, "num_hidden_layers": 1, "num_attention_heads": 2}
     config = transformers.CLIPVisionConfig(image_size=16, patch_size=8, projection_dim=8, **sizes)
     return transformers.CLIPVisionModelWithProjection(config)
@@ -66,11 +68,11 @@ def draw_images() -> np.ndarray:
 
 
 def write_images() -> None:
-    for folder in "flat", "shards", "split/train", "split/val":
+    for folder in "flat", "shards", "split/train", "split/val", *(f"labelled/{name}" for name in CLASSES):
         pathlib.Path(folder).mkdir(parents=True)
     with tarfile.open("shards/train-000.tar", "w") as shard:
         for i, pixels in enumerate(draw_images()):
-            for folder in "flat", "split/val" if i < 8 else "split/train":
+            for folder in "flat", "split/val" if i < 8 else "split/train", f"labelled/{CLASSES[i % 4]}":
                 Image.fromarray(pixels).save(f"{folder}/{i:03}.png")
             shard.add(f"flat/{i:03}.png", f"{i:03}.png")
             text = json.dumps({"caption": f"photo {i}", "width": 16}).encode()
