@@ -36,6 +36,9 @@ func (b *builder) mayIgnoreLabels(ctx context.Context) bool {
 	if s.MethodSource != s.MethodRequest() {
 		m, err = b.loadMethod(ctx, method.Sizes{Channels: s.Channels, Features: train.CountFeatures(s)})
 	}
+	if err != nil {
+		b.host.warn("cannot tell whether the training method needs labels; if it does not, pass --labels none: " + err.Error())
+	}
 	return err == nil && !m.UsesLabels()
 }
 

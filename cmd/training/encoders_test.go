@@ -22,7 +22,7 @@ import (
 func writeEncoders(t *testing.T, names ...string) (runScript func(t *testing.T, args ...string) string) {
 	python := testenv.PeersPython(t)
 	script := filepath.Join(testenv.Root(t), "cmd/training/testdata/encoders.py")
-	t.Setenv("MP_PYTHON", python)
+	t.Setenv("MPTRAINER_PYTHON", python) // Child processes do not inherit MP_PYTHON.
 	t.Setenv("XDG_CACHE_HOME", t.TempDir())
 	t.Chdir(t.TempDir())
 
@@ -90,7 +90,7 @@ func TestEncodersTrainWithoutLabels(t *testing.T) {
 	})
 	t.Run("--resume auto finds the run", func(t *testing.T) {
 		args := encoderArgs("flat --model tower.safetensors --resume auto --runs auto" + grow)
-		cmdtest.Run(append(args, "--stop-after", "2")...)
+		cmdtest.Run(append(args, "--stop-after", "1ms")...)
 		stopped := cmdtest.OnlyMatch(t, "auto/2*")
 		if got := cmdtest.Train(t, args...).Directory; filepath.Base(got) != filepath.Base(stopped) {
 			t.Errorf("got the run %s, want %s", got, stopped)
@@ -129,9 +129,9 @@ func TestFrozenHeadIsReorderedByName(t *testing.T) {
 	testenv.Long(t)
 	writeEncoders(t, "zero_shot")
 	run := cmdtest.Train(t, encoderArgs("labelled --recipe tecoa --model zero_shot.safetensors --epochs 1 --lr 1e-12 --workers 1")...).Directory
-	want := cmdtest.Evaluate(t, "labelled", "--checkpoint", "zero_shot.safetensors").Loss
-	if got := readValidations(t, run)[0].Loss; math.Abs(float64(got)-float64(want)) > 1e-3 {
-		t.Errorf("got the validation loss %g, want that of the initial classifier, %g", got, want)
+	want := cmdtest.Evaluate(t, "labelled", "--split", "all", "--checkpoint", "zero_shot.safetensors").Loss
+	if got := cmdtest.Evaluate(t, "labelled", "--split", "all", "--checkpoint", run).Loss; math.Abs(float64(got-want)) > 1e-5 {
+		t.Errorf("got the loss %g, want that of the initial classifier, %g", got, want)
 	}
 }
 
