@@ -53,7 +53,7 @@ func (a fab) run(s *ops.Scope, bs *batchState) torch.Tensor {
 		bs.guideClasses = wrongClassAtRank(logits, bs.labels, rank)
 		for restart := 0; restart < a.restarts && len(remaining) > 0 && s.Err() == nil; restart++ {
 			c := s.Child()
-			st := &fabState{fab: a, full: bs, activeRows: remaining, active: bs.subset(c, remaining), result: &result}
+			st := &fabState{fab: a, activeSet: newActiveSet(c, bs, remaining, &result)}
 			st.runRestart(c, restart, rank)
 			remaining = st.activeRows
 			st.free()
@@ -66,16 +66,7 @@ func (a fab) run(s *ops.Scope, bs *batchState) torch.Tensor {
 // fabState is the state of one restart for one target rank.
 type fabState struct {
 	fab
-	full       *batchState   // the whole batch
-	active     *batchState   // the samples that are still being attacked
-	activeRows []int         // row of each active sample in full
-	x          ownedTensor   // current iterate of the active samples
-	result     *resultBuffer // images of finished samples
-}
-
-func (st *fabState) free() {
-	st.x.free()
-	st.active.free()
+	activeSet
 }
 
 // runRestart attacks the active samples. The first restart starts at the clean images, later ones
@@ -145,23 +136,6 @@ func (st *fabState) takeStep(s *ops.Scope) {
 		x0 = st.active.x
 		st.x.set(s, s.Add(x0, s.Mul(s.Sub(x, x0), perImageTensor(s, backwardScale, dtypeOf(x)))))
 	}
-}
-
-// removeFooled stores the images of the finished samples and reduces the active set to the
-// remaining ones.
-func (st *fabState) removeFooled(s *ops.Scope, finished, remaining []int) {
-	if len(finished) == 0 || s.Err() != nil {
-		return
-	}
-	st.result.store(s, st.full, gather(st.activeRows, finished), selectRows(s, st.x.tensor, finished))
-	st.activeRows = gather(st.activeRows, remaining)
-	if len(remaining) == 0 {
-		return
-	}
-	before := st.active
-	st.active = before.subset(s, remaining)
-	before.free()
-	st.x.keepRows(s, remaining)
 }
 
 // rescaleHyperplane scales the hyperplane offset + w d = 0, for w [N C H W] and offset [N 1 1 1],

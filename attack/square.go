@@ -68,12 +68,8 @@ func (bs *batchState) margins(logits [][]float64) []float64 {
 // squareState is the state of the random search.
 type squareState struct {
 	square
-	full       *batchState   // the whole batch
-	active     *batchState   // the samples that are still being attacked
-	activeRows []int         // row of each active sample in full
-	x          ownedTensor   // best images so far
-	margin     []float64     // margins at x
-	result     *resultBuffer // images of finished samples
+	activeSet
+	margin []float64 // at x
 }
 
 // run performs the random search and returns each sample's image of lowest margin.
@@ -86,11 +82,8 @@ func (a square) run(s *ops.Scope, bs *batchState) torch.Tensor {
 		remaining = slices.DeleteFunc(remaining, func(i int) bool { return s.Err() == nil && bs.isFooled(i, logits[i]) })
 	}
 	if len(remaining) > 0 && s.Err() == nil {
-		st := &squareState{square: a, full: bs, activeRows: remaining, active: bs.subset(s, remaining), result: &result}
-		defer func() {
-			st.x.free()
-			st.active.free()
-		}()
+		st := &squareState{square: a, activeSet: newActiveSet(s, bs, remaining, &result)}
+		defer st.free()
 		st.initialize(s)
 		for query := 0; query+1 < a.queries && len(st.activeRows) > 0 && s.Err() == nil; query++ {
 			d := s.Child()
@@ -209,17 +202,6 @@ func (st *squareState) evaluate(s *ops.Scope, x torch.Tensor) {
 		st.x.set(s, next)
 	}
 
-	if len(finished) == 0 {
-		return
-	}
-	st.result.store(s, st.full, gather(st.activeRows, finished), selectRows(s, st.x.tensor, finished))
-	st.activeRows = gather(st.activeRows, remaining)
-	if len(remaining) == 0 {
-		return
-	}
-	before := st.active
-	st.active = before.subset(s, remaining)
-	before.free()
-	st.x.keepRows(s, remaining)
+	st.removeFooled(s, finished, remaining)
 	st.margin = gather(st.margin, remaining)
 }

@@ -196,7 +196,7 @@ func (r *Result) record(to Recorder, s *Session, c Config) {
 			Loss:        &r.Loss,
 			Split:       r.Split,
 			Conditions:  conditions,
-			Classifier:  r.Classifier,
+			Averaged:    r.Averaged,
 			Warnings:    r.Warnings,
 			Corruptions: r.Corruptions,
 			Smoothing:   r.Smoothing,

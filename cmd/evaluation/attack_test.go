@@ -253,7 +253,7 @@ func TestAttackRejectsInvalidFlags(t *testing.T) {
 		{[]string{"--checkpoint", weights, "--attack", "pgd", "--norm", "l7"}, "choose linf, l2 or l1"},
 		{[]string{"--checkpoint", weights, "--attack", "pgd", "--fixed-target"}, "apply only to --attack course"},
 		{[]string{"--checkpoint", weights, "--points", "1"}, "requires --curve"},
-		{[]string{"--checkpoint", weights, "--attack", "pgd,bim", "--save", "x.safetensors"}, "--save supports one attack"},
+		{[]string{"--checkpoint", weights, "--attack", "pgd,nfgsm", "--save", "x.safetensors"}, "only within one threat model"},
 		{[]string{"--checkpoint", other, "--out", out}, "the dataset has 4"},
 		{nil, "--checkpoint is required"},
 	} {

@@ -87,7 +87,7 @@ func NewEvaluateCommand(e *cli.Env) *cobra.Command {
 			return err
 		}
 		measuredOnlyCleanImages := config.AdversarialFile == "" && result.Corruptions == nil && result.Smoothing == nil
-		if measuredOnlyCleanImages && !e.JSON {
+		if measuredOnlyCleanImages && !e.JSON && o.Classifier == "" {
 			suggestErrorAnalysis(e, args[0], o.checkpoints)
 		}
 		return nil

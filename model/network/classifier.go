@@ -36,8 +36,8 @@ func (n Network) InClassifier(classifier Network) (Network, error) {
 		return false
 	})
 	if len(prefixes) != 1 {
-		return n, fmt.Errorf("%w: --classifier %s has %d modules with the tensors of %s, not one: build it from the model that was fine-tuned",
-			job.ErrConfig, classifier.Path, len(prefixes), n.Path)
+		return n, fmt.Errorf("%w: --classifier %s must contain the encoder of %s once, with the same tensor names and shapes: "+
+			"build it from the model that was fine-tuned", job.ErrConfig, classifier.Path, n.Path)
 	}
 
 	arrays := maps.Clone(classifier.Arrays)

@@ -242,6 +242,9 @@ class Call:
                 return export_module(module, spec, usage, constructor)
             except ShapeError as error:
                 problems.append(error)
+        for path in self.arguments:
+            if not os.path.exists(path) and "://" not in str(path):  # so the size of the images was unknown
+                raise InputError(f"{os.path.abspath(path)} does not exist")
         raise ShapeError(str(problems[0]).replace("give size and", f"give {self._size_keyword} and"))
 
     def _choose_normalization(self, module: nn.Module, own: Mapping[str, Any]) -> tuple[dict[str, Any], Any]:

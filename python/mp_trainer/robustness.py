@@ -171,8 +171,6 @@ def _name_test_set(dataset: Any, data_dir: Path | None) -> str | None:
     name = dataset.value if isinstance(dataset, enum.Enum) else dataset
     if isinstance(name, str) and name in FOLDERS and (data_dir is not None or not os.path.exists(name)):
         return name
-    if is_path(dataset) and data_dir is None and not os.path.exists(dataset):
-        raise InputError(f"dataset {os.path.abspath(dataset)} is missing: pass a path, or one of {list(FOLDERS)}")
     return None
 
 

@@ -2,8 +2,12 @@ package experiment
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
+
+	"mp/internal/lists"
+	"mp/run/result"
 )
 
 func TestColumnPerAttackOrEps(t *testing.T) {
@@ -60,4 +64,30 @@ func TestColumnPerEpsKeepsOtherConditionsApart(t *testing.T) {
 	r.attack(half, "linf", "l2", "first", "second")
 	r.attack(half, "linf", "l1", ":32", ":16")
 	checkRows(t, readTable(t, runs, Config{Columns: []string{byEps}}), "[1 1 1]", "eps at 16 px")
+}
+
+func TestColumnPerDataset(t *testing.T) {
+	runs := t.TempDir()
+	for seed, pets := range []string{"1100000000", "1111000000"} {
+		r := newTestRun(t, runs, fmt.Sprint("s", seed), fmt.Sprint("seed: ", seed))
+		r.images = result.ImagesUsed{Dataset: "pets", Selection: "trial"}
+		r.attack("1111111100", "first", "trial")
+		r.images.Selection = "all"
+		r.attack(pets)
+		r.attack("1000000000", "linf", "l2")
+		r.images = result.ImagesUsed{Dataset: "cars", Selection: "cars"}
+		r.attack("1111110000", "first", "cars")
+	}
+
+	table := readTable(t, runs, Config{Columns: []string{byDataset}})
+	got := lists.Map(table.Layout().Rows, func(row []string) string { return strings.Join(row[2:6], "|") })
+	want := []string{"cars|pets|mean|n", "60.00 ± 0.00|30.00 ± 14.14|45.00 ± 7.07|2", "-|10.00 ± 0.00|10.00 ± 0.00|2"}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	for _, want := range []string{"results on pets, only the newest counts", "a row lacks some datasets"} {
+		if notes := fmt.Sprint(table.Notes); !strings.Contains(notes, want) {
+			t.Errorf("want %q in %s", want, notes)
+		}
+	}
 }

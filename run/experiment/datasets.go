@@ -15,8 +15,9 @@ import (
 // This file makes the rows that have a column per dataset.
 
 const (
-	meanTitle = "mean"
-	noThreat  = "none" // of the results of mp evaluate
+	meanTitle   = "mean"
+	noThreat    = "none"     // of the results of mp evaluate
+	settingsKey = "settings" // the condition that has the other options of mp evaluate
 )
 
 // datasetKey identifies the split from which a measurement's images were selected.
@@ -26,7 +27,7 @@ func (m measurement) datasetKey() string {
 
 // keyAcrossDatasets is equal for the measurements of one row. It omits the conditions that follow from the dataset.
 func (m measurement) keyAcrossDatasets() string {
-	attacks := lists.Map(m.Attacks, func(a stored.Attack) string { return a.Key() })
+	attacks := lists.Map(m.Attacks, stored.Attack.Key)
 	ball := ""
 	if len(attacks) > 0 {
 		ball = m.DescribeBall()
@@ -63,8 +64,11 @@ func (b *builder) listEvaluations(r *stored.Run) (all []measurement) {
 
 		m := newMeasurement(r, stored.WorstCase{Conditions: stored.Values{
 			stored.WeightsKey: record.Weights, stored.ThreatKey: noThreat, stored.ImagesHash: record.Images.SHA256,
-			stored.ImagesKey: stored.DescribeImages(v.Images, v.Split), stored.ClassifierKey: v.Classifier,
+			stored.ImagesKey: stored.DescribeImages(v.Images, v.Split), settingsKey: v.Conditions,
 		}})
+		if v.Averaged {
+			m.Conditions[stored.EMAKey] = "true"
+		}
 		m.record = &record
 		m.result.Clean = &v.Top1
 		b.addNotes(r, v.Warnings...)

@@ -27,9 +27,10 @@ type testRun struct {
 	data string // the hash of its training images
 	now  time.Time
 
-	updates int            // of the whole training
-	request string         // of its attacks
-	unions  []result.Union // likewise
+	updates int               // of the whole training
+	request string            // of its attacks
+	unions  []result.Union    // likewise
+	images  result.ImagesUsed // likewise
 }
 
 func check(t *testing.T, err error) {
@@ -106,7 +107,7 @@ func (r *testRun) attack(correct string, changes ...string) {
 	header, err := checkpoint.ReadHeader(os.DirFS(r.dir), checkpoint.WeightsBest)
 	check(r.t, err)
 	r.now = r.now.Add(time.Second)
-	check(r.t, result.Record{Time: r.now, Request: r.request, Unions: r.unions, Weights: checkpoint.WeightsBest, Checkpoint: header.ID, Attacks: []result.RecordedAttack{{
+	check(r.t, result.Record{Time: r.now, Request: r.request, Unions: r.unions, Images: r.images, Weights: checkpoint.WeightsBest, Checkpoint: header.ID, Attacks: []result.RecordedAttack{{
 		Row:   json.RawMessage(strings.NewReplacer(changes...).Replace(row)),
 		Clean: result.NewImageSet(10, func(i int) bool { return i < 8 }), Attacked: result.NewImageSet(10, func(i int) bool { return correct[i] == '1' }),
 	}}}.Write(r.dir))

@@ -87,8 +87,9 @@ func newDescriber(all []measurement) describer {
 
 	d := describer{showsImagesHash: !stored.IsDetermined(conditions, stored.ImagesHash, []string{stored.ImagesKey}), settings: map[string][]string{}}
 	d.conditions = stored.ListConditionsToName(attacks)
-	if !slices.Contains(d.conditions, stored.ClassifierKey) && !stored.IsDetermined(conditions, stored.ClassifierKey, nil) {
-		d.conditions = append(d.conditions, stored.ClassifierKey)
+	evaluated := slices.DeleteFunc(conditions, func(c stored.Values) bool { return c[settingsKey] == "" })
+	if !stored.IsDetermined(evaluated, settingsKey, nil) {
+		d.conditions = append(d.conditions, settingsKey)
 	}
 	for _, same := range lists.GroupBy(attacks, nameAndThreat) {
 		d.settings[nameAndThreat(same[0])] = stored.ListDifferences(lists.Map(same, func(a stored.Attack) stored.Values { return a.Search })...)

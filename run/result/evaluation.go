@@ -263,7 +263,7 @@ type Measured struct {
 	Loss        *float64   `json:"loss,omitempty"`
 	Split       string     `json:"split,omitempty"`
 	Conditions  string     `json:"conditions,omitempty"` // describes the images, preprocessing and weights; not in MeasuredFile
-	Classifier  string     `json:"classifier_sha256,omitempty"`
+	Averaged    bool       `json:"averaged,omitempty"`   // the weights are an EMA
 	Warnings    []string   `json:"warnings,omitempty"`
 	Corruptions *Corrupted `json:"corruptions,omitempty"` // accuracy on distorted images, as in ImageNet-C
 	Smoothing   *Certified `json:"smoothing,omitempty"`   // radii certified by randomized smoothing

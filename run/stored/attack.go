@@ -32,9 +32,6 @@ const (
 	ThreatKey  = "threat"
 )
 
-// ClassifierKey is the condition that identifies the head of --classifier.
-const ClassifierKey = "classifier_sha256"
-
 const stepSizeKey = "step_size"
 
 // isAlgorithmSetting reports whether a row's setting describes how the attack searches. A setting that is neither

@@ -7,7 +7,6 @@ import (
 
 	"mp/app/eval"
 	"mp/attack/method"
-	"mp/model/network"
 	"mp/run/result"
 	"mp/worker/train"
 )
@@ -50,25 +49,19 @@ func ReadInputs(ctx context.Context, host eval.Host, c Config) (Inputs, error) {
 	if err := c.validate(); err != nil {
 		return Inputs{}, err
 	}
-	files := c.Files(c.Checkpoints[:1])
-	group := []int{0}
-	if c.Surrogate != "" {
-		files = append(files, network.File{Path: c.Surrogate, Arch: c.Arch})
-		group = append(group, 1)
-	}
-	s, err := eval.Open(ctx, host, c.Options, files)
+	c.Checkpoints = c.Checkpoints[:1]
+	s, err := c.openSession(ctx, host)
 	if err != nil {
 		return Inputs{}, err
 	}
 	defer s.Close()
-	s.Limit(c.Images)
 
 	ev := &evaluation{Config: c, loaded: map[string]*method.Method{}}
 	p := planner{Config: &ev.Config, trainingThreats: trainingThreatModels(s.Networks[:1]), pixelsPerUnit: 1}
 	if ev.plans, err = p.plans(); err != nil {
 		return Inputs{}, err
 	}
-	if ev.session, err = s.Subset(group...); err != nil {
+	if ev.session, err = s.Subset(c.listNetworks(0)...); err != nil {
 		return Inputs{}, err
 	}
 	if err := ev.scan(ctx); err != nil {

@@ -40,17 +40,11 @@ func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
 		}
 	}
 
-	files := c.Files(c.Checkpoints)
-	if c.Surrogate != "" {
-		files = append(files, network.File{Path: c.Surrogate, Arch: c.Arch})
-	}
-	c.SkipsResizeAtInputSize = c.IsStrict && c.OriginalPixels != nil && *c.OriginalPixels
-	s, err := eval.Open(ctx, host, c.Options, files)
+	s, err := c.openSession(ctx, host)
 	if err != nil {
 		return nil, err
 	}
 	defer s.Close()
-	s.Limit(c.Images)
 
 	var runs []*evaluation
 	var notes []string
@@ -58,10 +52,7 @@ func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
 	for i := range c.Checkpoints {
 		ev := &evaluation{Config: c, target: -1, run: eval.NewRecorder(s.Networks[i]), loaded: loaded}
 		ev.Out = eval.OutFolder(c.Out, c.Checkpoints, i)
-		group := []int{i}
-		if c.Surrogate != "" {
-			group = append(group, len(c.Checkpoints))
-		}
+		group := c.listNetworks(i)
 		attacked := s.Networks[group[len(group)-1]]
 		p := planner{
 			Config: &ev.Config, trainingThreats: trainingThreatModels(s.Networks[:len(c.Checkpoints)]),
@@ -111,6 +102,28 @@ func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
 		ev.journal.Remove()
 	}
 	return all, nil
+}
+
+// openSession reads the checkpoints, then any surrogate, and selects the images. The caller must close the result.
+func (c *Config) openSession(ctx context.Context, host eval.Host) (*eval.Session, error) {
+	files := c.Files(c.Checkpoints)
+	if c.Surrogate != "" {
+		files = append(files, network.File{Path: c.Surrogate, Arch: c.Arch})
+	}
+	c.SkipsResizeAtInputSize = c.IsStrict && c.OriginalPixels != nil && *c.OriginalPixels
+	s, err := eval.Open(ctx, host, c.Options, files)
+	if err == nil {
+		s.Limit(c.Images)
+	}
+	return s, err
+}
+
+// listNetworks returns the indices in the session of checkpoint i and of any surrogate.
+func (c *Config) listNetworks(i int) []int {
+	if c.Surrogate == "" {
+		return []int{i}
+	}
+	return []int{i, len(c.Checkpoints)}
 }
 
 // resolveTargets finds the class of a targeted attack, or checks that each image has one.
