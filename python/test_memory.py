@@ -256,7 +256,9 @@ class Robustness(unittest.TestCase):
             mp_trainer.benchmark(net, dataset="cifar10", data_dir="bench")
 
         folder.mkdir(parents=True)
-        (folder / "test_batch").write_bytes(pickle.dumps({"data": pixels.flatten(1).numpy(), "labels": labels.tolist()}))
+        (folder / "test_batch").write_bytes(
+            pickle.dumps({"data": pixels.flatten(1).numpy(), "labels": labels.tolist()})
+        )
         (folder / "batches.meta").write_bytes(pickle.dumps({"label_names": list("abcdefghij")}))
         with mock.patch("torchvision.datasets.cifar.check_integrity"):
             got = mp_trainer.benchmark(net, n_examples=4, data_dir="bench", threat_model="L2", eps=9, attack="fgsm")

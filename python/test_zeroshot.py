@@ -19,7 +19,14 @@ from torchvision.transforms.functional import to_pil_image
 
 CLASSES = ["dog", "frog", "tabby cat"]
 TEMPLATES = ["a photo of a {}.", "a sketch of the {}"]
-TRAINING: dict[str, Any] = {"epochs": 4, "augment": "none", "batch_size": 6, "workers": 1, "http": "none", "pictures": False}
+TRAINING: dict[str, Any] = {
+    "epochs": 4,
+    "augment": "none",
+    "batch_size": 6,
+    "workers": 1,
+    "http": "none",
+    "pictures": False,
+}
 TRAINING |= {"precision": "fp32", "fail_after": "60s", "optimizer": "adamw", "lr": 0.01, "quiet": True}
 
 
@@ -81,13 +88,13 @@ class ZeroShot(unittest.TestCase):
 
     def test_bad_arguments_are_refused(self) -> None:
         model, _, tokenizer = build_open_clip()
-        for arguments, want in [
-            ((model.visual, tokenizer, CLASSES), "both towers"),
-            ((model, tokenizer, "cat"), "two or more names"),
-            ((model, tokenizer, CLASSES, "a photo of a {name}"), "same for all classes"),
+        for clip, classes, template, want in [
+            (model.visual, CLASSES, "{}", "both towers"),
+            (model, "cat", "{}", "two or more names"),
+            (model, CLASSES, "a photo of a {name}", "same for all classes"),
         ]:
             with self.subTest(want), self.assertRaisesRegex(mp_trainer.Error, want):
-                mp_trainer.zero_shot(*arguments)
+                mp_trainer.zero_shot(clip, tokenizer, classes, template)
 
     def test_a_fine_tuned_encoder_is_measured_on_each_dataset(self) -> None:
         model, transform, tokenizer = build_open_clip()

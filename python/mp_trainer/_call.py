@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from ._display import warn
 from ._process import Error, InputError, is_quiet, run_command
 from .inputs import find_common_size, find_runs, is_path
-from .resulttypes import Model, Path
+from .resulttypes import Path
 
 if TYPE_CHECKING:
     from torch import nn

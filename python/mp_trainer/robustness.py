@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     import torch
     from torch import Tensor, nn
 
-    Network = nn.Module | Callable[[Tensor], Any] | Model
+    type Network = nn.Module | Callable[[Tensor], Any] | Model
 
 _DEFAULT_BATCH = 50  # of mp attack
 
