@@ -17,7 +17,7 @@ from PIL import Image
 from torch import Tensor
 from torchvision.transforms.functional import to_pil_image
 
-CLASSES = ["dog", "frog", "tabby cat"]
+CLASSES = ["tabby cat", "dog", "frog"]
 TEMPLATES = ["a photo of a {}.", "a sketch of the {}"]
 TRAINING: dict[str, Any] = {
     "epochs": 4,
@@ -105,6 +105,7 @@ class ZeroShot(unittest.TestCase):
         run = mp_trainer.train("pets", original["pets"], name="tuned", **TRAINING)
         tuned = copy.deepcopy(original)  # the copies still share their tower
         state = mp_trainer.load(run).state_dict()
+        state["head.weight"] = state["head.weight"][[2, 0, 1]]  # the run has the folders' order
         self.assertTrue(torch.equal(state["head.weight"], original["pets"].head.weight))
         self.assertFalse(torch.equal(state["encoder.proj"], model.visual.proj))
         tuned["pets"].load_state_dict(state)
