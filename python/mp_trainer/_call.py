@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from ._display import warn
 from ._process import Error, InputError, is_quiet, run_command
 from .inputs import find_common_size, find_runs, is_path
-from .resulttypes import Model, Path
+from .resulttypes import Path
 
 if TYPE_CHECKING:
     from torch import nn
@@ -242,6 +242,9 @@ class Call:
                 return export_module(module, spec, usage, constructor)
             except ShapeError as error:
                 problems.append(error)
+        for path in self.arguments:
+            if not os.path.exists(path) and "://" not in str(path):  # so the size of the images was unknown
+                raise InputError(f"{os.path.abspath(path)} does not exist")
         raise ShapeError(str(problems[0]).replace("give size and", f"give {self._size_keyword} and"))
 
     def _choose_normalization(self, module: nn.Module, own: Mapping[str, Any]) -> tuple[dict[str, Any], Any]:
