@@ -1,7 +1,9 @@
 package training
 
 import (
+	"bytes"
 	"math"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -89,9 +91,13 @@ func TestEncodersTrainWithoutLabels(t *testing.T) {
 		}
 	})
 	t.Run("--resume auto finds the run", func(t *testing.T) {
-		args := encoderArgs("flat --model tower.safetensors --resume auto --runs auto" + grow)
-		cmdtest.Run(append(args, "--stop-after", "1ms")...)
-		stopped := cmdtest.OnlyMatch(t, "auto/2*")
+		args := encoderArgs("flat --model tower.safetensors --resume auto --runs auto --warmup 0" + grow)
+		stopped := cmdtest.Train(t, append(args, "--epochs", "2")...).Directory
+		jobFile := filepath.Join(stopped, rundir.JobFile)
+		text, _ := os.ReadFile(jobFile)
+		if err := os.WriteFile(jobFile, bytes.Replace(text, []byte("\nepochs: 2"), []byte("\nepochs: 3"), 1), 0o644); err != nil {
+			t.Fatal(err)
+		}
 		if got := cmdtest.Train(t, args...).Directory; filepath.Base(got) != filepath.Base(stopped) {
 			t.Errorf("got the run %s, want %s", got, stopped)
 		}
