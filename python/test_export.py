@@ -30,6 +30,11 @@ class Several(Linear):
         return self.logits(images), images.mean((2, 3))
 
 
+class FeaturesFirst(Linear):
+    def forward(self, images: torch.Tensor) -> tuple[torch.Tensor, torch.Tensor]:
+        return images.mean((2, 3)), self.logits(images)
+
+
 class Named(Linear):
     def forward(self, images: torch.Tensor) -> dict[str, torch.Tensor]:
         return {"scores": self.logits(images)}
@@ -254,6 +259,7 @@ class Export(unittest.TestCase):
 
     def test_names_what_it_refuses_with_its_line(self) -> None:
         for net, wants in (
+            (FeaturesFirst(), ["3 features before its 4 logits"]),
             (Named(), ["returns a dict"]),
             (Linear, ["not a class"]),
             (torch.jit._trace.trace(pooled(), torch.zeros(1, 3, 32, 32)), ["TorchScript"]),

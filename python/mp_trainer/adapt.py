@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import torch
 from torch import nn
 
+from ._export.graph import ExportError
 from ._signatures import read_signature
 from .headless import restore_head
 
@@ -44,10 +45,22 @@ class Classifier(nn.Module):
             out = pooled[0] if pooled else out["last_hidden_state"][:, 0]
         if isinstance(out, (tuple, list)):
             self.has_auxiliary_outputs |= self.training and any(other is not None for other in out[1:])
+            self._refuse_features_first(out)
             out = out[0]
         if isinstance(out, torch.Tensor) and out.shape[2:] == (1, 1):
             out = out.flatten(1)
         return self.classifier(out)
+
+    def _refuse_features_first(self, outputs: Sequence[object]) -> None:
+        """Raises an error if a linear layer maps the width of the first output to that of a later one."""
+        first, *later = (t.shape[1] if isinstance(t, torch.Tensor) and t.dim() == 2 else 0 for t in outputs)
+        for layer in self.net.modules():
+            reads_first = isinstance(layer, nn.Linear) and layer.in_features == first
+            if reads_first and layer.out_features in set(later) - {first}:
+                raise ExportError(
+                    f"{type(self.net).__name__} seems to return {first} features before its "
+                    f"{layer.out_features} logits: return the logits first, or only them"
+                )
 
     def train(self, mode: bool = True) -> Classifier:
         mode = mode and not self.is_inference
