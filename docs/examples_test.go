@@ -85,7 +85,7 @@ func checkClusterAttack(t *testing.T, output string) {
 }
 
 func checkEncoderTable(t *testing.T, output string) {
-	for _, want := range []string{`(?m)^.*pets.*scenes.*mean.*\\\\$`, `(?m)^fare &`, `(?m)^tecoa &`, `(?m)^mine &`, "All keys matched"} {
+	for _, want := range []string{`& pets & scenes `, `& mean `, `(?m)^fare &`, `(?m)^tecoa &`, `(?m)^mine &`, "All keys matched"} {
 		if !regexp.MustCompile(want).MatchString(output) {
 			t.Errorf("want %s in\n%s", want, output)
 		}
@@ -172,6 +172,7 @@ func writeInputs(t *testing.T, dir string) {
 	write("clip/open_clip_config.json", []byte(tinyCLIP))
 	for i := range 24 {
 		write(fmt.Sprintf("images/%d.jpg", i), draw(i%3))
+		write(fmt.Sprintf("objects/%s/%d.jpg", []string{"cup", "key"}[i%2], i), draw(i%2))
 		write(fmt.Sprintf("pets/%s/%d.jpg", []string{"cat", "dog"}[i%2], i), draw(i%2))
 		write(fmt.Sprintf("scenes/%s/%d.jpg", []string{"beach", "forest", "street"}[i%3], i), draw(i%3))
 	}
