@@ -119,6 +119,14 @@ class PadCrop(Pipeline):
         return functional.to_tensor(functional.crop(padded, top, left, SIZE, SIZE))
 
 
+class Unchanged(Pipeline):
+    def draw(self, image: Image.Image) -> torch.Tensor:
+        return functional.to_tensor(image)
+
+    def replay(self, image: Image.Image, sample: int) -> torch.Tensor:
+        return self.draw(image)
+
+
 class Best(Pipeline):
     levels = 1.0  # mp rounds the mean gray and the result
     crop, jitter = transforms.RandomResizedCrop(SIZE, (0.35, 1)), transforms.ColorJitter(0.2, 0.2, 0.2)
@@ -239,12 +247,14 @@ RECIPES: dict[str, tuple[Pipeline, Normalization]] = {
     "finetune": (BEST, IMAGENET),
     "awp2020": (PadCrop(4, "reflect"), CIFAR),
     "cohen2019": (PadCrop(4), (CIFAR[0], [0.2023, 0.1994, 0.2010])),
+    "fare": (Unchanged(), IMAGENET),
     "madry2018": (PadCrop(2), CIFAR),
     "mart2020": (PadCrop(4), RAW),
     "nfgsm2022": (PadCrop(4), CIFAR),
     "rice2020": (PadCrop(4, "reflect"), CIFAR),
     "salman2020": (Salman(), IMAGENET),
     "singh2023": (Singh(), IMAGENET),
+    "tecoa": (Unchanged(), IMAGENET),
     "trades2019": (PadCrop(4), RAW),
     "wang2023": (PadCrop(4), CIFAR),
     "wong2020": (PadCrop(4), CIFAR),
