@@ -95,9 +95,9 @@ def pretrained_cfg(net: Any) -> Mapping[str, Any]:
     if found:
         return _with_built_size(found if isinstance(found, Mapping) else vars(found), net)
     if found := getattr(net, "preprocess_cfg", None):  # a vision tower of open_clip
-        size = found["size"] if isinstance(found["size"], Sequence) else [found["size"]] * 2
+        shape = found["size"] if isinstance(found["size"], Sequence) else [found["size"]] * 2
         fit = {"squash": "squash", "longest": "pad"}.get(found["resize_mode"])
-        return {"input_size": size, "fit": fit} | {key: found[key] for key in ("mean", "std", "interpolation")}
+        return {"input_size": shape, "fit": fit} | {key: found[key] for key in ("mean", "std", "interpolation")}
     if not hasattr(net, "name_or_path"):
         return {}
     from .verify import load_processor
