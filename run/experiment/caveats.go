@@ -17,9 +17,7 @@ func (b *builder) noteSelection(row []entry) string {
 		return ""
 	}
 
-	reportsValidation := slices.ContainsFunc(row[0], func(m measurement) bool {
-		return m.record == nil || strings.HasSuffix(m.Conditions[stored.ImagesKey], " of val")
-	})
+	reportsValidation := slices.ContainsFunc(row[0], measurement.isOnValidationSplit)
 	var texts []string
 	for _, e := range row {
 		if note := e.run().DescribeForeignBest(); note != "" {

@@ -20,6 +20,13 @@ type measurement struct {
 	result           RunResult
 }
 
+func (m measurement) isOnValidationSplit() bool {
+	if len(m.Attacks) > 0 {
+		return m.Attacks[0].Settings.Get("split") == "val"
+	}
+	return m.record == nil || m.record.Evaluation.Split == "val"
+}
+
 // measure returns the wanted worst cases of a finished run, and adds their notes.
 func (b *builder) measure(r *stored.Run) []measurement {
 	if !r.IsDone() {

@@ -6,7 +6,7 @@ MINIPLACES has train.txt, val.txt and images/. In an empty folder, run:
     mp train flat --recipe fare --model dino.safetensors --epochs 1 --batch-size 16 --lr 2e-5 --val-split 0.02 \\
         --hyperparameters eps=1/255,steps=2 --workers 1 --shards 1 --threads 1 --precision fp32
     mp checkpoint convert fare fare.pth
-    python fare.py MINIPLACES 10    # the number of the probe's classes
+    python fare.py MINIPLACES 10 1/255    # the number of the probe's classes, and eps
 """
 
 import pathlib
@@ -64,7 +64,7 @@ def prepare(root: pathlib.Path, encoder: nn.Module) -> None:
         shutil.copy(path, "flat/" + "_".join(path.relative_to(root / "images").parts))
 
 
-def measure(root: pathlib.Path, encoder: nn.Module, classes: int) -> None:
+def measure(root: pathlib.Path, encoder: nn.Module, classes: int, eps: str) -> None:
     net = Probed(encoder, classes).eval().requires_grad_(False)
     x, y = read_images(root, "train", classes, 2000)
     probe = LogisticRegression(alpha=100, max_iter=1000).fit(torch.cat([net.embed(part) for part in x.split(50)]), y)
@@ -75,7 +75,7 @@ def measure(root: pathlib.Path, encoder: nn.Module, classes: int) -> None:
         if name == "fare":
             encoder.load_state_dict(torch.load("fare.pth")["state_dict"])
         clean = (torch.cat([net(part) for part in x.split(50)]).argmax(1) == y).float().mean()
-        rows = mp_trainer.attack(net, (x, y), "apgd-ce", eps="1/255", steps=20, images=200, mean=0, std=1, quiet=True)
+        rows = mp_trainer.attack(net, (x, y), "apgd-ce", eps=eps, steps=20, images=200, mean=0, std=1, quiet=True)
         print(f"{name}: clean {100 * clean:.1f}, robust {rows[0]['top1']:.1f}", flush=True)
 
 
@@ -84,4 +84,4 @@ if __name__ == "__main__":
     if sys.argv[2] == "prepare":
         prepare(pathlib.Path(sys.argv[1]), model)
     else:
-        measure(pathlib.Path(sys.argv[1]), model, int(sys.argv[2]))
+        measure(pathlib.Path(sys.argv[1]), model, int(sys.argv[2]), sys.argv[3])
