@@ -145,13 +145,10 @@ func (p *Process) Signal(s syscall.Signal) { _ = p.handle.Signal(s) }
 // stop sends SIGTERM, then SIGKILL after grace, and waits for the child to exit.
 func (p *Process) stop(grace time.Duration) {
 	p.Signal(syscall.SIGTERM)
-	timer := time.NewTimer(grace)
-	defer timer.Stop()
 	select {
 	case <-p.Done:
-	case <-timer.C:
-		p.Signal(syscall.SIGKILL)
-		<-p.Done
+	case <-time.After(grace):
+		p.Kill()
 	}
 }
 
@@ -230,3 +227,19 @@ func ChildEnv(environ []string) []string {
 
 // EnvironmentPrefix is the prefix of the environment variables that set flags.
 const EnvironmentPrefix = "MP_"
+
+// HasExited reports whether p.Done is closed.
+func (p *Process) HasExited() bool {
+	select {
+	case <-p.Done:
+		return true
+	default:
+		return false
+	}
+}
+
+// Kill sends SIGKILL, and waits for the process to exit.
+func (p *Process) Kill() {
+	p.Signal(syscall.SIGKILL)
+	<-p.Done
+}

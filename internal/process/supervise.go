@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"mp/internal/ctxtime"
 	"mp/internal/exitcode"
 	"mp/internal/fastpath"
 	"mp/internal/host"
@@ -215,11 +216,7 @@ func (s *Supervisor) Run(ctx context.Context) (last *Process, lost bool, err err
 			return p, decision.Failed, nil
 		}
 
-		timer := time.NewTimer(decision.Backoff)
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			timer.Stop()
+		if ctxtime.Sleep(ctx, decision.Backoff) != nil {
 			return nil, false, nil
 		}
 	}
