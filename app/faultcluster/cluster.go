@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"path/filepath"
 	"slices"
@@ -19,6 +20,7 @@ import (
 	"time"
 
 	"mp/coordinator/server"
+	"mp/internal/lists"
 	"mp/internal/port"
 	"mp/internal/process"
 	"mp/protocol/client"
@@ -225,10 +227,7 @@ func (f *Cluster) StartNode(n *Node) error {
 		args = append(args, "--standby-after", "0")
 	}
 	if len(f.Nodes) > 1 {
-		var peers []string
-		for _, p := range f.Nodes {
-			peers = append(peers, p.ID+"="+p.Address)
-		}
+		peers := lists.Map(f.Nodes, func(p *Node) string { return p.ID + "=" + p.Address })
 		args = append(args, "--peers", strings.Join(peers, ","))
 	}
 
@@ -247,11 +246,7 @@ func (f *Cluster) RunDirectory(n *Node) string {
 
 // Addresses returns the coordinators' addresses, comma-separated.
 func (f *Cluster) Addresses() string {
-	var all []string
-	for _, n := range f.Nodes {
-		all = append(all, n.Address)
-	}
-	return strings.Join(all, ",")
+	return strings.Join(lists.Map(f.Nodes, func(n *Node) string { return n.Address }), ",")
 }
 
 // WorkerName returns the name of a worker, which is also that of its process and host.
@@ -265,12 +260,8 @@ func (f *Cluster) StartWorker(number int, extraArgs ...string) (*process.Process
 // StartWorkerWithEnv is StartWorker with additional environment variables.
 func (f *Cluster) StartWorkerWithEnv(number int, environ []string, extraArgs ...string) (*process.Process, error) {
 	name := WorkerName(number)
-	if p := f.Workers[name]; p != nil {
-		select {
-		case <-p.Done:
-		default:
-			return nil, fmt.Errorf("%s is running", name)
-		}
+	if f.IsRunning(number) {
+		return nil, fmt.Errorf("%s is running", name)
 	}
 
 	listen := "127.0.0.1:0"
@@ -295,31 +286,30 @@ func (f *Cluster) StartWorkerWithEnv(number int, environ []string, extraArgs ...
 	return p, nil
 }
 
-// RunningWorkers returns the worker processes that have not exited.
+// IsRunning reports whether a worker has been started and has not exited.
+func (f *Cluster) IsRunning(number int) bool {
+	p := f.Workers[WorkerName(number)]
+	return p != nil && !p.HasExited()
+}
+
+// RunningWorkers returns the worker processes that have not exited, ordered by name.
 func (f *Cluster) RunningWorkers() []*process.Process {
-	var all []*process.Process
-	for i := 1; i <= 64; i++ {
-		p := f.Workers[WorkerName(i)]
-		if p == nil {
-			continue
-		}
-		select {
-		case <-p.Done:
-		default:
-			all = append(all, p)
-		}
-	}
-	return all
+	all := slices.SortedFunc(maps.Values(f.Workers), func(a, b *process.Process) int { return strings.Compare(a.Name, b.Name) })
+	return slices.DeleteFunc(all, (*process.Process).HasExited)
+}
+
+// QueryStatus returns the leader's status.
+func (f *Cluster) QueryStatus(ctx context.Context) (s *mppb.ClusterStatus, err error) {
+	err = client.CallLeader(ctx, f.Client, func(ctx context.Context, c mppb.ClusterClient) error {
+		s, err = c.Status(ctx, &mppb.StatusRequest{})
+		return err
+	})
+	return s, err
 }
 
 // FindLeader returns the current raft leader.
 func (f *Cluster) FindLeader(ctx context.Context) (*Node, error) {
-	var s *mppb.ClusterStatus
-	err := client.CallLeader(ctx, f.Client, func(ctx context.Context, c mppb.ClusterClient) error {
-		var err error
-		s, err = c.Status(ctx, &mppb.StatusRequest{})
-		return err
-	})
+	s, err := f.QueryStatus(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("query the leader: %w", err)
 	}
@@ -374,16 +364,13 @@ func (f *Cluster) Close() {
 	}
 	f.wg.Wait()
 
-	var all []*process.Process
-	all = append(all, f.RunningWorkers()...)
+	for _, p := range f.RunningWorkers() {
+		p.Kill()
+	}
 	for _, n := range f.Nodes {
 		if n.Process != nil {
-			all = append(all, n.Process)
+			n.Kill()
 		}
-	}
-	for _, p := range all {
-		p.Signal(syscall.SIGKILL)
-		<-p.Done
 	}
 
 	if f.Machines != nil {

@@ -69,10 +69,7 @@ func (f *Cluster) watchEvents(ctx context.Context) {
 			}
 			return err
 		})
-		select {
-		case <-time.After(PollInterval):
-		case <-ctx.Done():
-		}
+		_ = ctxtime.Sleep(ctx, PollInterval)
 	}
 }
 

@@ -47,10 +47,9 @@ func (f *Cluster) WaitUntilWorkersJoin(ctx context.Context) error {
 
 // DescribeExits returns an error with the last log line of each worker that has exited, or nil if all are running.
 func (f *Cluster) DescribeExits() error {
-	running := f.RunningWorkers()
 	var exits []error
 	for _, name := range slices.Sorted(maps.Keys(f.Workers)) {
-		if p := f.Workers[name]; !slices.Contains(running, p) {
+		if p := f.Workers[name]; p.HasExited() {
 			exits = append(exits, fmt.Errorf("%s exited (%s): %s", name, p.Cause, process.LastLine(p.Log, name)))
 		}
 	}
