@@ -80,8 +80,7 @@ func drillClock(ctx context.Context, r *drillRun) error {
 	if err != nil {
 		return err
 	}
-	n.Signal(9)
-	<-n.Done
+	n.Kill()
 	n.Environ = environ
 	if err := r.StartNode(n); err != nil {
 		return err
@@ -98,13 +97,7 @@ func drillClock(ctx context.Context, r *drillRun) error {
 		return err
 	}
 
-	if err := r.Submit(ctx, r.spec); err != nil {
-		return err
-	}
-	if err := r.WaitForWorkers(ctx, 2); err != nil {
-		return err
-	}
-	if err := r.waitMoreUpdates(ctx, 5); err != nil {
+	if err := r.startJob(ctx, 2); err != nil {
 		return err
 	}
 

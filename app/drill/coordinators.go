@@ -1,6 +1,7 @@
 package drill
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"os"
@@ -43,9 +44,6 @@ func (r *drillRun) maxElectionTime() time.Duration {
 
 // drillLeader kills the leader and checks that the workers continue with its successor.
 func drillLeader(ctx context.Context, r *drillRun) error {
-	if err := r.startWorkers(ctx, 2); err != nil {
-		return err
-	}
 	old, err := r.FindLeader(ctx)
 	if err != nil {
 		return err
@@ -77,9 +75,6 @@ func drillLeader(ctx context.Context, r *drillRun) error {
 
 // drillCoordinators kills the three coordinators one at a time, then restarts them all.
 func drillCoordinators(ctx context.Context, r *drillRun) error {
-	if err := r.startWorkers(ctx, 2); err != nil {
-		return err
-	}
 	leader, err := r.FindLeader(ctx)
 	if err != nil {
 		return err
@@ -125,9 +120,6 @@ func drillCoordinators(ctx context.Context, r *drillRun) error {
 
 // drillFrozen suspends the leader with SIGSTOP until another has taken over.
 func drillFrozen(ctx context.Context, r *drillRun) error {
-	if err := r.startWorkers(ctx, 2); err != nil {
-		return err
-	}
 	old, err := r.FindLeader(ctx)
 	if err != nil {
 		return err
@@ -138,20 +130,13 @@ func drillFrozen(ctx context.Context, r *drillRun) error {
 // drillPartition isolates the leader from all hosts but the drill's own, and checks that it rejects
 // a write.
 func drillPartition(ctx context.Context, r *drillRun) error {
-	if err := r.startWorkers(ctx, 2); err != nil {
-		return err
-	}
 	old, err := r.FindLeader(ctx)
 	if err != nil {
 		return err
 	}
 
-	// The leader's simulated host. The observer is the host from which the drill queries the
-	// cluster.
-	own, err := r.Machines.GetOrCreate(old.ID)
-	if err != nil {
-		return err
-	}
+	// The observer is the host from which the drill queries the cluster.
+	own := r.Machines.All[old.ID]
 	links := func(l faultcluster.Link) func() {
 		return func() {
 			for name, other := range r.Machines.All {
@@ -251,20 +236,10 @@ func startNATSProcess(ctx context.Context, c faultcluster.Config) (*natsProcess,
 	return &natsProcess{f, "nats://127.0.0.1:" + strings.TrimSpace(string(port))}, nil
 }
 
-// kill kills the server and waits for it to exit.
-func (n *natsProcess) kill() {
-	n.Nodes[0].Signal(syscall.SIGKILL)
-	<-n.Nodes[0].Done
-}
-
 // drillNATS kills the NATS server and checks that training continues and no metrics are lost.
 func drillNATS(ctx context.Context, r *drillRun) error {
-	if err := r.startWorkers(ctx, 2); err != nil {
-		return err
-	}
-
 	at := time.Now()
-	r.natsServer.kill()
+	r.natsServer.Nodes[0].Kill()
 	if err := ctxtime.Sleep(ctx, 10*time.Second); err != nil {
 		return err
 	}
@@ -292,21 +267,21 @@ func drillNATS(ctx context.Context, r *drillRun) error {
 }
 
 // countStepEvents counts the step events in a metrics file.
-func countStepEvents(path string) int {
-	f, err := os.Open(path)
-	if err != nil {
-		return 0
-	}
-	defer f.Close()
-	events, err := metrics.Read(f)
-	if err != nil {
-		return 0
-	}
-	n := 0
-	for _, e := range events {
+func countStepEvents(path string) (n int) {
+	for _, e := range readEvents(path) {
 		if e.Step != nil {
 			n++
 		}
 	}
 	return n
+}
+
+// readEvents returns the events of a log, or none if it is unreadable.
+func readEvents(path string) []metrics.Event {
+	text, _ := os.ReadFile(path)
+	events, err := metrics.Read(bytes.NewReader(text))
+	if err != nil {
+		return nil
+	}
+	return events
 }

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"mp/app/faultcluster"
@@ -18,6 +17,7 @@ import (
 	"mp/data"
 	"mp/data/pack"
 	"mp/internal/ctxtime"
+	"mp/internal/fspath"
 	"mp/internal/glob"
 	"mp/internal/perm"
 	"mp/internal/process"
@@ -25,15 +25,10 @@ import (
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/run/checkpoint"
-	"mp/run/metrics"
 )
 
 // drillLogDisk fills the disk that holds the only coordinator's raft log.
 func drillLogDisk(ctx context.Context, r *drillRun) error {
-	if err := r.startWorkers(ctx, 2); err != nil {
-		return err
-	}
-
 	startUpdate := r.JobStatus().GetUpdate()
 	free, err := r.FillDisk()
 	if err != nil {
@@ -87,10 +82,6 @@ func lastDiskFullLine(log string) string {
 
 // drillCheckpointDisk fills the disk that holds the run directories.
 func drillCheckpointDisk(ctx context.Context, r *drillRun) error {
-	if err := r.startWorkers(ctx, 2); err != nil {
-		return err
-	}
-
 	run := filepath.Join(r.Disks[0], r.JobStatus().GetDirectory())
 	newest := func() string {
 		path, _, _ := checkpoint.Latest(run)
@@ -134,16 +125,7 @@ func drillCheckpointDisk(ctx context.Context, r *drillRun) error {
 
 // firstCheckpointWarning returns the text of the first warning about a checkpoint in an event log.
 func firstCheckpointWarning(path string) string {
-	f, err := os.Open(path)
-	if err != nil {
-		return ""
-	}
-	defer f.Close()
-	events, err := metrics.Read(f)
-	if err != nil {
-		return ""
-	}
-	for _, e := range events {
+	for _, e := range readEvents(path) {
 		if e.Message != nil && e.Message.Topic == membership.TopicCheckpoint && e.Message.Warning {
 			return e.Message.Text
 		}
@@ -153,10 +135,8 @@ func firstCheckpointWarning(path string) string {
 
 // drillPartialUpload kills the worker that saves checkpoints in the middle of an upload.
 func drillPartialUpload(ctx context.Context, r *drillRun) error {
-	const workers, times = 2, 4
-	if err := r.startWorkers(ctx, workers); err != nil {
-		return err
-	}
+	const times = 4
+	workers := len(r.Workers)
 
 	run := r.RunDirectory(r.Nodes[0])
 	hasCheckpoint := func() bool {
@@ -186,9 +166,7 @@ func drillPartialUpload(ctx context.Context, r *drillRun) error {
 		}
 
 		interrupted++
-		victim := r.Workers[faultcluster.WorkerName(1+i%workers)] // rank 0 saves checkpoints
-		victim.Signal(syscall.SIGKILL)
-		<-victim.Done
+		r.Workers[faultcluster.WorkerName(1+i%workers)].Kill() // rank 0 saves checkpoints
 		if _, skipped, err := checkpoint.Latest(run); err != nil || len(skipped) > 0 {
 			broken++
 			fmt.Fprintf(r.host.Log, "  %v %v\n", err, skipped)
@@ -256,20 +234,14 @@ func copyPacks(from, to string) error {
 		return err
 	}
 	for _, split := range []data.Split{data.Train, data.Val} {
-		found := false
-		for _, folder := range launch.PackFolders(from) {
-			path := pack.Path(folder, split)
-			if _, statErr := os.Stat(path); statErr != nil {
-				continue
-			}
-			if err := copyFile(path, pack.Path(to, split)); err != nil {
-				return fmt.Errorf("copy pack %s: %w", path, err)
-			}
-			found = true
-			break
-		}
-		if !found {
+		folders := launch.PackFolders(from)
+		i := slices.IndexFunc(folders, func(folder string) bool { return fspath.Exists(pack.Path(folder, split)) })
+		if i < 0 {
 			return fmt.Errorf("copy packs: no pack of %s in %s", split, from)
+		}
+		path := pack.Path(folders[i], split)
+		if err := copyFile(path, pack.Path(to, split)); err != nil {
+			return fmt.Errorf("copy pack %s: %w", path, err)
 		}
 	}
 	return nil

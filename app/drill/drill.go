@@ -1,9 +1,11 @@
 package drill
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"time"
 
@@ -57,27 +59,16 @@ func (o Options) Validate() error {
 // Choose returns the drills that args select by name, by number or with "all", in table
 // order.
 func Choose(args []string) ([]Drill, error) {
-	var chosen []Drill
-	found := map[string]bool{}
-	for _, d := range All() {
-		wanted := false
-		for _, w := range args {
-			if w == "all" || w == d.Name || w == strconv.Itoa(d.Number) {
-				wanted = true
-				found[w] = true
-			}
-		}
-		if wanted {
-			chosen = append(chosen, d)
-		}
-	}
-
+	selects := func(arg string, d Drill) bool { return arg == "all" || arg == d.Name || arg == strconv.Itoa(d.Number) }
 	for _, w := range args {
-		if !found[w] {
+		if !slices.ContainsFunc(All(), func(d Drill) bool { return selects(w, d) }) {
 			return nil, fmt.Errorf("%w: unknown drill %q; list drills with `mp drill`", job.ErrConfig, w)
 		}
 	}
-	return chosen, nil
+	isUnwanted := func(d Drill) bool {
+		return !slices.ContainsFunc(args, func(arg string) bool { return selects(arg, d) })
+	}
+	return slices.DeleteFunc(All(), isUnwanted), nil
 }
 
 // Drill describes a fault-injection test and the cluster that it needs.
@@ -86,26 +77,21 @@ type Drill struct {
 	Name          string
 	Description   string
 	coordinators  int // 0: one
+	workers       int // that train before run is called; 0: run starts them and the job
 	minWorkers    int
 	standby       bool                                         // slow workers may be put on standby
 	nats          bool                                         // run a separate NATS server
 	useNamespaces bool                                         // run each process in its own network namespace
 	smallDiskDir  string                                       // coordinator directory to mount as a small file system: "data", "runs" or empty
 	model         string                                       // empty: --model
-	failAfter     time.Duration                                // 0: --fail-after
 	duration      time.Duration                                // approximate duration of the job; 0: 20 s
 	extraDuration time.Duration                                // approximate duration of any further jobs
 	spec          func(*job.Spec)                              // adjusts the job; may be nil
-	run           func(ctx context.Context, r *drillRun) error // starts the workers and the job on r's cluster, and injects the fault
+	run           func(ctx context.Context, r *drillRun) error // injects the fault
 }
 
 // jobDuration returns approximately how long the drill's job must run.
-func (d Drill) jobDuration() time.Duration {
-	if d.duration == 0 {
-		return 20 * time.Second
-	}
-	return d.duration
-}
+func (d Drill) jobDuration() time.Duration { return cmp.Or(d.duration, 20*time.Second) }
 
 // EstimatedDuration returns the drill's duration on an idle machine, including process startup and
 // shutdown.

@@ -1,6 +1,7 @@
 package drill
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -301,14 +302,7 @@ func (t *harness) execute(ctx context.Context, d Drill) (*drillRun, error) {
 		Coordinators: max(d.coordinators, 1), MinWorkers: d.minWorkers, Standby: d.standby,
 		UseNamespaces: d.useNamespaces || t.Mbit > 0, Mbit: t.Mbit, Secret: t.secret, SmallDiskDir: d.smallDiskDir, Seed: t.Seed,
 	}
-	if d.failAfter > 0 {
-		c.FailAfter = d.failAfter
-	}
-	if d.model == "" {
-		d.model = t.Model
-	}
-
-	s, err := t.specForDuration(ctx, d.model, d.jobDuration())
+	s, err := t.specForDuration(ctx, cmp.Or(d.model, t.Model), d.jobDuration())
 	if err != nil {
 		return nil, err
 	}
@@ -325,7 +319,7 @@ func (t *harness) execute(ctx context.Context, d Drill) (*drillRun, error) {
 		if server, err = startNATSProcess(ctx, c); err != nil {
 			return nil, err
 		}
-		defer server.kill()
+		defer func() { server.Nodes[0].Kill() }()
 		c.NATS = server.url
 	}
 
@@ -335,6 +329,11 @@ func (t *harness) execute(ctx context.Context, d Drill) (*drillRun, error) {
 	}
 	defer f.Close()
 	r := &drillRun{Cluster: f, host: t.Host, natsServer: server, spec: s, random: rand.New(rand.NewPCG(t.Seed, uint64(d.Number)))}
+	if d.workers > 0 {
+		if err := r.startWorkers(ctx, d.workers); err != nil {
+			return r, f.WithLogDir(err)
+		}
+	}
 	if err := d.run(ctx, r); err != nil {
 		return r, f.WithLogDir(err)
 	}
@@ -352,7 +351,7 @@ func (t *harness) execute(ctx context.Context, d Drill) (*drillRun, error) {
 // verify checks the invariants of every drill: no sample is lost or repeated, and the result is
 // bit-identical to the reference run's. It stores the checks, totals and latencies in r.result, and
 // returns an error only if the ledger does not arrive.
-func (r *drillRun) verify(ctx context.Context, j *mppb.Job, ref *mppb.Outcome) error {
+func (r *drillRun) verify(ctx context.Context, j *mppb.Job, want *mppb.Outcome) error {
 	hasLastEpoch := func() bool { return r.LedgerWithEpochs(int(j.Outcome.GetEpochs())) != nil }
 	if err := r.WaitFor(ctx, 10*time.Second, "the ledger of the last epoch", hasLastEpoch); err != nil {
 		return err
@@ -374,7 +373,6 @@ func (r *drillRun) verify(ctx context.Context, j *mppb.Job, ref *mppb.Outcome) e
 	}
 
 	got := j.Outcome
-	want := ref
 	v.Steps = j.Update
 	v.BitIdentical = got.GetSha256() != "" && got.GetSha256() == want.GetSha256() && got.GetOptimizerSha256() == want.GetOptimizerSha256()
 

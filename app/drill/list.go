@@ -2,9 +2,11 @@ package drill
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -30,66 +32,66 @@ func All() []Drill {
 		small  = job.ModelSimpleNet // for drills with slow links or small disks
 	)
 	return []Drill{
-		{Number: 1, Name: "kill", Description: "a worker is killed (kill -9) and restarted, six times", run: crash(syscall.SIGKILL, 6)},
-		{Number: 2, Name: "term", Description: "SIGTERM to a worker", run: drillTerm},
-		{Number: 3, Name: "stop", Description: "SIGSTOP to a worker, later SIGCONT", run: drillStop},
-		{Number: 4, Name: "segv", Description: "a worker crashes (SIGSEGV) and is restarted", run: crash(syscall.SIGSEGV, 1)},
+		{Number: 1, Name: "kill", Description: "a worker is killed (kill -9) and restarted, six times", workers: 3, run: crash(syscall.SIGKILL, 6)},
+		{Number: 2, Name: "term", Description: "SIGTERM to a worker", workers: 3, run: drillTerm},
+		{Number: 3, Name: "stop", Description: "SIGSTOP to a worker, later SIGCONT", workers: 3, run: drillStop},
+		{Number: 4, Name: "segv", Description: "a worker crashes (SIGSEGV) and is restarted", workers: 3, run: crash(syscall.SIGSEGV, 1)},
 		{Number: 5, Name: "memory", Description: "a worker runs out of memory in a step (a real allocator error, for a 64 TiB request)",
 			run: drillFault(worker.FaultMemory, "can't allocate memory", "lower --batch-size, raise --shards")},
 		{Number: 5, Name: "device", Description: "a worker gets a simulated CUDA illegal memory access; no GPU is needed",
 			run: drillFault(worker.FaultDevice, "illegal memory access", "")},
 		{Number: 6, Name: "exception", Description: "libtorch throws an exception in a worker's step",
 			run: drillFault(worker.FaultException, "matmul [2 3] x [2 3]", "")},
-		{Number: 7, Name: "slow", Description: "a worker is throttled to 10 % of its CPU time", duration: long, run: drillSlow},
+		{Number: 7, Name: "slow", Description: "a worker is throttled to 10 % of its CPU time", duration: long, workers: 2, run: drillSlow},
 		{Number: 8, Name: "cut", Description: "two of three workers cannot reach each other, but both reach the third and the coordinator",
-			useNamespaces: true, model: small, run: drillCut},
+			useNamespaces: true, model: small, workers: 3, run: drillCut},
 		{Number: 8, Name: "one-way", Description: "packets from one worker to another are lost, but not those in the other direction",
-			useNamespaces: true, model: small, run: drillOneWay},
-		{Number: 8, Name: "loss", Description: "5 % packet loss on every link", useNamespaces: true, model: small, run: drillLoss},
-		{Number: 8, Name: "delay", Description: "100 ms latency on every link", useNamespaces: true, model: small, run: drillDelay},
+			useNamespaces: true, model: small, workers: 3, run: drillOneWay},
+		{Number: 8, Name: "loss", Description: "5 % packet loss on every link", useNamespaces: true, model: small, workers: 3, run: drillLoss},
+		{Number: 8, Name: "delay", Description: "100 ms latency on every link", useNamespaces: true, model: small, workers: 3, run: drillDelay},
 		{Number: 8, Name: "half-open", Description: "a host loses power, leaving half-open connections on all other hosts",
-			useNamespaces: true, model: small, run: drillHalfOpen},
-		{Number: 9, Name: "sender", Description: "a worker's bandwidth is limited to 2 MiB/s", useNamespaces: true, model: small, run: drillSlowSender},
+			useNamespaces: true, model: small, workers: 3, run: drillHalfOpen},
+		{Number: 9, Name: "sender", Description: "a worker's bandwidth is limited to 2 MiB/s", useNamespaces: true, model: small, workers: 2, run: drillSlowSender},
 		{Number: 9, Name: "standby", Description: "a second worker joins over a link of 4 Mbit/s",
-			useNamespaces: true, standby: true, model: small, duration: long, run: drillStandby},
-		{Number: 10, Name: "moments", Description: "workers die at random moments of a step, twelve times", duration: long, run: drillRandomKills},
+			useNamespaces: true, standby: true, model: small, duration: long, workers: 1, run: drillStandby},
+		{Number: 10, Name: "moments", Description: "workers die at random moments of a step, twelve times", duration: long, workers: 3, run: drillRandomKills},
 		{Number: 11, Name: "joiner", Description: "a joining worker dies during the state transfer; then its source worker dies",
-			duration: long, run: drillJoiner},
-		{Number: 12, Name: "last", Description: "all workers but one die at once", run: drillSoleSurvivor},
+			duration: long, workers: 2, run: drillJoiner},
+		{Number: 12, Name: "last", Description: "all workers but one die at once", workers: 3, run: drillSoleSurvivor},
 		{Number: 13, Name: "minimum", Description: "the number of workers falls below --min-workers, and recovers",
-			minWorkers: 2, run: drillMinWorkers},
-		{Number: 14, Name: "leader", Description: "the leader of three coordinators is killed", coordinators: 3, duration: long, run: drillLeader},
+			minWorkers: 2, workers: 2, run: drillMinWorkers},
+		{Number: 14, Name: "leader", Description: "the leader of three coordinators is killed", coordinators: 3, duration: long, workers: 2, run: drillLeader},
 		{Number: 15, Name: "coordinators", Description: "a follower is killed, then a majority, then all; all are restarted",
-			coordinators: 3, duration: longer, run: drillCoordinators},
+			coordinators: 3, duration: longer, workers: 2, run: drillCoordinators},
 		{Number: 16, Name: "partition", Description: "the leader of three coordinators is partitioned from the network, then reconnects",
-			coordinators: 3, useNamespaces: true, model: small, duration: long, run: drillPartition},
+			coordinators: 3, useNamespaces: true, model: small, duration: long, workers: 2, run: drillPartition},
 		{Number: 16, Name: "frozen", Description: "the leader of three coordinators is stopped (SIGSTOP), and continues later",
-			coordinators: 3, duration: long, run: drillFrozen},
+			coordinators: 3, duration: long, workers: 2, run: drillFrozen},
 		{Number: 17, Name: "log-disk", Description: "the raft log's disk is full for three times --fail-after",
-			smallDiskDir: "data", model: small, run: drillLogDisk},
+			smallDiskDir: "data", model: small, workers: 2, run: drillLogDisk},
 		{Number: 17, Name: "checkpoint-disk", Description: "the checkpoint disk is full for three checkpoints",
-			smallDiskDir: "runs", nats: true, model: small, run: drillCheckpointDisk},
-		{Number: 18, Name: "twice", Description: "two workers claim one device", run: drillDuplicateDevice},
+			smallDiskDir: "runs", nats: true, model: small, workers: 2, run: drillCheckpointDisk},
+		{Number: 18, Name: "twice", Description: "two workers claim one device", workers: 2, run: drillDuplicateDevice},
 		{Number: 19, Name: "clock", Description: "the wall clock jumps an hour forward and two back, on a worker's host and then the coordinator's",
 			duration: long, run: drillClock},
 		{Number: 20, Name: "saving", Description: "the worker that saves checkpoints repeatedly dies while saving",
-			spec: func(s *job.Spec) { s.CheckpointEvery = 1 }, run: drillSaving},
+			spec: func(s *job.Spec) { s.CheckpointEvery = 1 }, workers: 2, run: drillSaving},
 		{Number: 21, Name: "half-saved", Description: "the worker that saves checkpoints dies halfway through an upload, four times",
-			duration: long, run: drillPartialUpload},
-		{Number: 22, Name: "scale", Description: "1, 8, 3, 8 workers", duration: longer, spec: useEightShards, run: drillScale},
+			duration: long, workers: 2, run: drillPartialUpload},
+		{Number: 22, Name: "scale", Description: "1, 8, 3, 8 workers", duration: longer, spec: useEightShards, workers: 1, run: drillScale},
 		{Number: 23, Name: "nats", Description: "the NATS server is killed and restarted ten seconds later",
-			nats: true, duration: long, run: drillNATS},
-		{Number: 24, Name: "preempted", Description: "SIGTERM to two of three workers at once", run: drillPreempted},
-		{Number: 25, Name: "lemon", Description: "one worker dies repeatedly", duration: long, run: drillCrashLoop},
+			nats: true, duration: long, workers: 2, run: drillNATS},
+		{Number: 24, Name: "preempted", Description: "SIGTERM to two of three workers at once", workers: 3, run: drillPreempted},
+		{Number: 25, Name: "lemon", Description: "one worker dies repeatedly", duration: long, workers: 3, run: drillCrashLoop},
 		{Number: 26, Name: "attack", Description: "workers are killed in the inner loop of adversarial training, six times", duration: long,
-			spec: trainAgainstPGD, run: crash(syscall.SIGKILL, 6)},
+			spec: trainAgainstPGD, workers: 3, run: crash(syscall.SIGKILL, 6)},
 		{Number: 27, Name: "chunk", Description: "a gradient bit flips between two workers, undetected by the TCP checksum",
-			useNamespaces: true, model: small, run: drillCorruptGradient},
-		{Number: 27, Name: "copy", Description: "a bit flips in the state that a joining worker copies", useNamespaces: true, model: small, run: drillCorruptState},
+			useNamespaces: true, model: small, workers: 2, run: drillCorruptGradient},
+		{Number: 27, Name: "copy", Description: "a bit flips in the state that a joining worker copies", useNamespaces: true, model: small, workers: 1, run: drillCorruptState},
 		{Number: 27, Name: "pack", Description: "a bit flips in an image on a worker's disk", run: drillCorruptPack},
 		{Number: 28, Name: "churn", Description: "for 40 s, one of eight workers is killed or started every 0.5 to 2 s",
-			duration: longer, spec: useEightShards, run: drillChurn},
-		{Number: 30, Name: "everybody", Description: "all workers die at once and are restarted", run: drillKillAll},
+			duration: longer, spec: useEightShards, workers: 2, run: drillChurn},
+		{Number: 30, Name: "everybody", Description: "all workers die at once and are restarted", workers: 2, run: drillKillAll},
 		{Number: 31, Name: "sharing", Description: "five jobs on three datasets share six workers of two kinds, one job is urgent, and workers are killed",
 			model: small, duration: long, extraDuration: 3 * time.Minute, run: drillSharing},
 	}
@@ -119,6 +121,11 @@ func (r *drillRun) startWorkers(ctx context.Context, n int) error {
 			return err
 		}
 	}
+	return r.startJob(ctx, n)
+}
+
+// startJob submits the job and waits until n workers are training.
+func (r *drillRun) startJob(ctx context.Context, n int) error {
 	if err := r.Submit(ctx, r.spec); err != nil {
 		return err
 	}
@@ -155,10 +162,7 @@ func isWarning(e *mppb.Event) bool { return e.Warning && e.Topic != "slow" }
 // crashWorkers repeatedly sends a fatal signal to a worker and restarts it. It checks the detection
 // and recovery times.
 func (r *drillRun) crashWorkers(ctx context.Context, s syscall.Signal, times int) error {
-	const workers = 3
-	if err := r.startWorkers(ctx, workers); err != nil {
-		return err
-	}
+	workers := len(r.Workers)
 
 	var detected, next []time.Duration
 	named := 0
@@ -205,10 +209,19 @@ func (r *drillRun) crashWorkers(ctx context.Context, s syscall.Signal, times int
 
 // drillTerm checks that one of three workers drains on SIGTERM.
 func drillTerm(ctx context.Context, r *drillRun) error {
-	if err := r.startWorkers(ctx, 3); err != nil {
-		return err
-	}
 	return r.checkDrain(ctx, r.Workers["worker 2"])
+}
+
+// receive returns the next value of c, or after limit an error with the text failure.
+func receive[T any](ctx context.Context, c <-chan T, limit time.Duration, failure string) (value T, err error) {
+	select {
+	case value = <-c:
+	case <-time.After(limit):
+		err = errors.New(failure)
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
+	return value, err
 }
 
 // checkDrain sends SIGTERM to workers and checks that they exit cleanly, without warnings.
@@ -218,12 +231,8 @@ func (r *drillRun) checkDrain(ctx context.Context, leaving ...*process.Process) 
 		p.Signal(syscall.SIGTERM)
 	}
 	for _, p := range leaving {
-		select {
-		case <-p.Done:
-		case <-time.After(15 * time.Second):
-			return fmt.Errorf("%s is still running 15 s after SIGTERM", p.Name)
-		case <-ctx.Done():
-			return ctx.Err()
+		if _, err := receive(ctx, p.Done, 15*time.Second, p.Name+" is still running 15 s after SIGTERM"); err != nil {
+			return err
 		}
 		r.checkWithin(p.Name+" exits", time.Since(at), 10*time.Second)
 		r.check(p.Code == exitcode.Drained, p.Name+" exit status", p.Cause, fmt.Sprintf("exit status %d", exitcode.Drained))
@@ -235,10 +244,6 @@ func (r *drillRun) checkDrain(ctx context.Context, leaving ...*process.Process) 
 
 // drillStop suspends a worker until it is detected as failed. It must rejoin under a new ID.
 func drillStop(ctx context.Context, r *drillRun) error {
-	if err := r.startWorkers(ctx, 3); err != nil {
-		return err
-	}
-
 	victim := r.Workers["worker 2"]
 	before := r.workerID(victim.Name)
 	at := time.Now()
@@ -265,27 +270,15 @@ func drillStop(ctx context.Context, r *drillRun) error {
 }
 
 // workerID returns the current ID of the named worker, or 0 if the coordinator does not list it.
-func (r *drillRun) workerID(name string) uint64 {
-	for _, w := range r.WorkerInfos() {
-		if strings.HasPrefix(w.Name, name) {
-			return w.Worker
-		}
-	}
-	return 0
-}
+func (r *drillRun) workerID(name string) uint64 { return r.findWorker(name).GetWorker() }
 
 // drillSlow throttles a worker with SIGSTOP and SIGCONT, and checks that it loses shards.
 func drillSlow(ctx context.Context, r *drillRun) error {
-	if err := r.startWorkers(ctx, 2); err != nil {
-		return err
-	}
-
 	victim := r.Workers["worker 2"]
 	before := r.shardCount(victim.Name)
 	throttleCtx, stop := context.WithCancel(ctx)
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
+	var throttle sync.WaitGroup
+	throttle.Go(func() {
 		defer victim.Signal(syscall.SIGCONT)
 		for throttleCtx.Err() == nil {
 			victim.Signal(syscall.SIGSTOP)
@@ -293,11 +286,9 @@ func drillSlow(ctx context.Context, r *drillRun) error {
 			victim.Signal(syscall.SIGCONT)
 			time.Sleep(5 * time.Millisecond)
 		}
-	}()
-	defer func() {
-		stop()
-		<-ended
-	}()
+	})
+	defer throttle.Wait()
+	defer stop()
 
 	if err := r.checkReportedSlow(ctx, victim.Name); err != nil {
 		return err

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"syscall"
 	"time"
 
 	"mp/app/faultcluster"
@@ -12,20 +11,9 @@ import (
 	"mp/protocol/mppb"
 )
 
-// startWorkersOnHosts starts n workers and the job, and returns the workers' simulated hosts.
-func (r *drillRun) startWorkersOnHosts(ctx context.Context, n int) ([]*faultcluster.Host, error) {
-	if err := r.startWorkers(ctx, n); err != nil {
-		return nil, err
-	}
-	var all []*faultcluster.Host
-	for i := 1; i <= n; i++ {
-		h, err := r.Machines.GetOrCreate(faultcluster.WorkerName(i))
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, h)
-	}
-	return all, nil
+// hostOf returns the simulated host of a worker that has been started.
+func (r *drillRun) hostOf(number int) *faultcluster.Host {
+	return r.Machines.All[faultcluster.WorkerName(number)]
 }
 
 // setLinks applies the faults l to all links, except those of the observer, the host from which the
@@ -68,12 +56,8 @@ func (r *drillRun) checkProgress(ctx context.Context, n uint64, repair func()) e
 // drillCut partitions two of three workers from each other. Both still reach the third and the
 // coordinator.
 func drillCut(ctx context.Context, r *drillRun) error {
-	h, err := r.startWorkersOnHosts(ctx, 3)
-	if err != nil {
-		return err
-	}
-	r.Machines.Network.SetLink(h[0], h[1], faultcluster.Link{Loss: 1})
-	if err := r.checkProgress(ctx, 20, func() { r.Machines.Network.SetLink(h[0], h[1], faultcluster.Link{}) }); err != nil {
+	r.Machines.Network.SetLink(r.hostOf(1), r.hostOf(2), faultcluster.Link{Loss: 1})
+	if err := r.checkProgress(ctx, 20, func() { r.Machines.Network.SetLink(r.hostOf(1), r.hostOf(2), faultcluster.Link{}) }); err != nil {
 		return err
 	}
 	return r.WaitForWorkers(ctx, 3)
@@ -81,12 +65,8 @@ func drillCut(ctx context.Context, r *drillRun) error {
 
 // drillOneWay drops the packets between two workers in one direction.
 func drillOneWay(ctx context.Context, r *drillRun) error {
-	h, err := r.startWorkersOnHosts(ctx, 3)
-	if err != nil {
-		return err
-	}
-	r.Machines.Network.SetOneWay(h[1], h[0], faultcluster.Link{Loss: 1})
-	if err := r.checkProgress(ctx, 20, func() { r.Machines.Network.SetLink(h[0], h[1], faultcluster.Link{}) }); err != nil {
+	r.Machines.Network.SetOneWay(r.hostOf(2), r.hostOf(1), faultcluster.Link{Loss: 1})
+	if err := r.checkProgress(ctx, 20, func() { r.Machines.Network.SetLink(r.hostOf(1), r.hostOf(2), faultcluster.Link{}) }); err != nil {
 		return err
 	}
 	return r.WaitForWorkers(ctx, 3)
@@ -94,18 +74,12 @@ func drillOneWay(ctx context.Context, r *drillRun) error {
 
 // drillLoss drops 5 % of the packets on every link.
 func drillLoss(ctx context.Context, r *drillRun) error {
-	if _, err := r.startWorkersOnHosts(ctx, 3); err != nil {
-		return err
-	}
 	r.setLinks(faultcluster.Link{Loss: 0.05})
 	return r.checkProgress(ctx, 40, func() { r.setLinks(faultcluster.Link{}) })
 }
 
 // drillDelay delays the packets on every link by 100 ms.
 func drillDelay(ctx context.Context, r *drillRun) error {
-	if _, err := r.startWorkersOnHosts(ctx, 3); err != nil {
-		return err
-	}
 	r.setLinks(faultcluster.Link{Delay: 100 * time.Millisecond})
 	return r.checkProgress(ctx, 20, func() { r.setLinks(faultcluster.Link{}) })
 }
@@ -113,24 +87,17 @@ func drillDelay(ctx context.Context, r *drillRun) error {
 // drillHalfOpen disconnects a host and kills its worker. No FIN or RST is delivered, so every
 // connection to it stays half-open.
 func drillHalfOpen(ctx context.Context, r *drillRun) error {
-	h, err := r.startWorkersOnHosts(ctx, 3)
-	if err != nil {
-		return err
-	}
-
-	victim := r.Workers[faultcluster.WorkerName(2)]
 	at := time.Now()
 	setHostLinks := func(l faultcluster.Link) {
 		for _, other := range r.Machines.All {
-			if other != h[1] {
-				r.Machines.Network.SetLink(h[1], other, l)
+			if other != r.hostOf(2) {
+				r.Machines.Network.SetLink(r.hostOf(2), other, l)
 			}
 		}
 	}
 
 	setHostLinks(faultcluster.Link{Loss: 1})
-	victim.Signal(syscall.SIGKILL)
-	<-victim.Done
+	r.Workers[faultcluster.WorkerName(2)].Kill()
 	detected, next, _, err := r.waitForRecovery(ctx, at)
 	if err != nil {
 		return err
@@ -152,19 +119,15 @@ func drillHalfOpen(ctx context.Context, r *drillRun) error {
 
 // drillSlowSender limits the bandwidth from one worker to the other.
 func drillSlowSender(ctx context.Context, r *drillRun) error {
-	h, err := r.startWorkersOnHosts(ctx, 2)
-	if err != nil {
-		return err
-	}
 	const slow = 2 << 20 // bytes per second
-	r.Machines.Network.SetOneWay(h[1], h[0], faultcluster.Link{Rate: slow})
+	r.Machines.Network.SetOneWay(r.hostOf(2), r.hostOf(1), faultcluster.Link{Rate: slow})
 	if err := r.checkReportedSlow(ctx, faultcluster.WorkerName(2)); err != nil {
 		return err
 	}
 	if err := r.waitMoreUpdates(ctx, 50); err != nil {
 		return err
 	}
-	r.Machines.Network.SetOneWay(h[1], h[0], faultcluster.Link{}) // the rest of the job would take many times as long
+	r.Machines.Network.SetOneWay(r.hostOf(2), r.hostOf(1), faultcluster.Link{}) // the rest of the job would take many times as long
 	return nil
 }
 
@@ -173,58 +136,38 @@ const handshakePackets = 20
 
 // drillCorruptGradient flips a bit of a gradient in transit between two workers.
 func drillCorruptGradient(ctx context.Context, r *drillRun) error {
-	h, err := r.startWorkersOnHosts(ctx, 2)
+	flipped := make(chan time.Time, 1)
+	flip := faultcluster.NewBitFlipper(0, faultcluster.WorkerPort, handshakePackets, func() { flipped <- time.Now() })
+	r.Machines.Network.SetOneWay(r.hostOf(1), r.hostOf(2), faultcluster.Link{Corrupt: flip})
+	at, err := receive(ctx, flipped, 20*time.Second, "no full packet was sent from worker 1 to worker 2 within 20 s")
 	if err != nil {
 		return err
 	}
-
-	flipped := make(chan time.Time, 1)
-	r.Machines.Network.SetOneWay(h[0], h[1], faultcluster.Link{Corrupt: faultcluster.NewBitFlipper(0, faultcluster.WorkerPort, handshakePackets, func() { flipped <- time.Now() })})
-	select {
-	case at := <-flipped:
-		if err := r.checkCorruptionDetected(ctx, at); err != nil {
-			return err
-		}
-	case <-time.After(20 * time.Second):
-		return fmt.Errorf("no full packet was sent from worker 1 to worker 2 within 20 s")
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	return r.WaitForWorkers(ctx, 2)
+	return r.checkCorruptionDetected(ctx, at)
 }
 
 // drillCorruptState flips a bit of the training state while a joining worker copies it from the only
 // member.
 func drillCorruptState(ctx context.Context, r *drillRun) error {
-	h, err := r.startWorkersOnHosts(ctx, 1)
-	if err != nil {
-		return err
-	}
 	joiner, err := r.Machines.GetOrCreate(faultcluster.WorkerName(2))
 	if err != nil {
 		return err
 	}
 
 	flipped := make(chan time.Time, 1)
-	r.Machines.Network.SetOneWay(h[0], joiner, faultcluster.Link{Corrupt: faultcluster.NewBitFlipper(faultcluster.WorkerPort, 0, handshakePackets, func() { flipped <- time.Now() })})
+	r.Machines.Network.SetOneWay(r.hostOf(1), joiner, faultcluster.Link{Corrupt: faultcluster.NewBitFlipper(faultcluster.WorkerPort, 0, handshakePackets, func() { flipped <- time.Now() })})
 	if _, err := r.StartWorker(2); err != nil {
 		return err
 	}
-	select {
-	case at := <-flipped:
-		if err := r.checkCorruptionDetected(ctx, at); err != nil {
-			return err
-		}
-	case <-time.After(time.Minute):
-		return fmt.Errorf("no full packet was sent from worker 1 to the joining worker within a minute")
-	case <-ctx.Done():
-		return ctx.Err()
+	at, err := receive(ctx, flipped, time.Minute, "no full packet was sent from worker 1 to the joining worker within a minute")
+	if err != nil {
+		return err
 	}
-	return r.WaitForWorkers(ctx, 2)
+	return r.checkCorruptionDetected(ctx, at)
 }
 
 // checkCorruptionDetected checks that the bit flip at the given time is reported and that training
-// resumes.
+// resumes on both workers.
 func (r *drillRun) checkCorruptionDetected(ctx context.Context, at time.Time) error {
 	detected, next, text, err := r.waitForRecovery(ctx, at)
 	if err != nil {
@@ -238,5 +181,5 @@ func (r *drillRun) checkCorruptionDetected(ctx context.Context, at time.Time) er
 		detector = "MAC" // TLS detects it first
 	}
 	r.check(strings.Contains(text, detector), "root cause", text, "names the "+detector)
-	return nil
+	return r.WaitForWorkers(ctx, 2)
 }

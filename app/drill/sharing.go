@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"syscall"
 	"time"
 
 	"mp/app/faultcluster"
@@ -111,9 +110,7 @@ func drillSharing(ctx context.Context, r *drillRun) error {
 	r.check(len(warnings) == 0 && forward, "faults and rollbacks while jobs shrink and grow", fmt.Sprint(len(warnings)), "0")
 
 	for _, i := range r.random.Perm(workers)[:4] {
-		p := r.Workers[faultcluster.WorkerName(i+1)]
-		p.Signal(syscall.SIGKILL)
-		<-p.Done
+		r.Workers[faultcluster.WorkerName(i+1)].Kill()
 		if err := start(i + 1); err != nil {
 			return err
 		}

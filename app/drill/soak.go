@@ -191,10 +191,8 @@ func (b *soakRun) run(ctx context.Context) error {
 		}
 		b.updateGoodput()
 
-		select {
-		case <-time.After(faultcluster.PollInterval):
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := ctxtime.Sleep(ctx, faultcluster.PollInterval); err != nil {
+			return err
 		}
 	}
 	b.updateGoodput()
@@ -210,9 +208,7 @@ func (b *soakRun) nextFaultDelay() time.Duration {
 func (b *soakRun) restartExited() error {
 	for i := 1; i <= b.o.Workers; i++ {
 		p := b.Workers[faultcluster.WorkerName(i)]
-		select {
-		case <-p.Done:
-		default:
+		if !p.HasExited() {
 			continue
 		}
 		if p.Code == exitcode.BadInput {
@@ -223,12 +219,11 @@ func (b *soakRun) restartExited() error {
 		}
 	}
 	for _, n := range b.Nodes {
-		select {
-		case <-n.Done:
-			if err := b.StartNode(n); err != nil {
-				return err
-			}
-		default:
+		if !n.HasExited() {
+			continue
+		}
+		if err := b.StartNode(n); err != nil {
+			return err
 		}
 	}
 	return nil

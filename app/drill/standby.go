@@ -12,17 +12,11 @@ import (
 // drillStandby adds a worker whose link is so slow that a step takes seconds. The worker must be
 // put on standby.
 func drillStandby(ctx context.Context, r *drillRun) error {
-	// This also submits the job. h[0] and far are simulated hosts, on a network that the drill
-	// controls.
-	h, err := r.startWorkersOnHosts(ctx, 1)
-	if err != nil {
-		return err
-	}
 	far, err := r.Machines.GetOrCreate(faultcluster.WorkerName(2))
 	if err != nil {
 		return err
 	}
-	r.Machines.Network.SetLink(h[0], far, faultcluster.Link{Rate: 512 << 10}) // bytes per second
+	r.Machines.Network.SetLink(r.hostOf(1), far, faultcluster.Link{Rate: 512 << 10}) // bytes per second
 
 	at := time.Now()
 	if _, err := r.StartWorker(2); err != nil {

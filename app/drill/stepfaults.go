@@ -56,12 +56,8 @@ func drillFault(kind worker.FaultKind, message, advice string) func(context.Cont
 		r.check(strings.Contains(text, message), "root cause", text, "contains "+message)
 		r.check(strings.Contains(text, victim.Name), "worker named in the report", text, victim.Name)
 
-		select {
-		case <-victim.Done:
-		case <-time.After(10 * time.Second):
-			return fmt.Errorf("%s is still running 10 s after it failed", victim.Name)
-		case <-ctx.Done():
-			return ctx.Err()
+		if _, err := receive(ctx, victim.Done, 10*time.Second, victim.Name+" is still running 10 s after it failed"); err != nil {
+			return err
 		}
 
 		last := process.LastLine(victim.Log, victim.Name)

@@ -3,7 +3,6 @@ package drill
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -19,19 +18,15 @@ import (
 
 // killAndRestart kills a worker if it is still running, and starts it again.
 func (r *drillRun) killAndRestart(number int) error {
-	p := r.Workers[faultcluster.WorkerName(number)]
-	p.Signal(syscall.SIGKILL)
-	<-p.Done
+	r.Workers[faultcluster.WorkerName(number)].Kill()
 	_, err := r.StartWorker(number)
 	return err
 }
 
 // drillRandomKills kills workers at random points of a step.
 func drillRandomKills(ctx context.Context, r *drillRun) error {
-	const workers, times = 3, 12
-	if err := r.startWorkers(ctx, workers); err != nil {
-		return err
-	}
+	const times = 12
+	workers := len(r.Workers)
 	for i := range times {
 		if !client.IsActive(r.JobStatus().GetState()) {
 			return fmt.Errorf("the job finished after %d of %d kills: it is too short for this machine", i, times)
@@ -55,18 +50,9 @@ func drillRandomKills(ctx context.Context, r *drillRun) error {
 // drillJoiner kills a joining worker during the state transfer, and then the worker that it copies
 // from.
 func drillJoiner(ctx context.Context, r *drillRun) error {
-	if err := r.startWorkers(ctx, 2); err != nil {
-		return err
-	}
-
 	copying := func() bool {
-		for _, w := range r.WorkerInfos() {
-			joining := w.Phase == mppb.Phase_COPYING || w.Phase == mppb.Phase_FORMING || len(w.Shards) > 0
-			if strings.HasPrefix(w.Name, "worker 3") && joining {
-				return true
-			}
-		}
-		return false
+		w := r.findWorker("worker 3")
+		return w.GetPhase() == mppb.Phase_COPYING || w.GetPhase() == mppb.Phase_FORMING || len(w.GetShards()) > 0
 	}
 
 	at := time.Now()
@@ -81,8 +67,7 @@ func drillJoiner(ctx context.Context, r *drillRun) error {
 			return err
 		}
 		if victim == 3 {
-			r.Workers["worker 3"].Signal(syscall.SIGKILL)
-			<-r.Workers["worker 3"].Done
+			r.Workers["worker 3"].Kill()
 		}
 		if err := r.waitMoreUpdates(ctx, 5); err != nil {
 			return err
@@ -95,9 +80,6 @@ func drillJoiner(ctx context.Context, r *drillRun) error {
 
 // drillSoleSurvivor kills all workers but one at once.
 func drillSoleSurvivor(ctx context.Context, r *drillRun) error {
-	if err := r.startWorkers(ctx, 3); err != nil {
-		return err
-	}
 	at := time.Now()
 	for _, name := range []string{"worker 1", "worker 3"} {
 		r.Workers[name].Signal(syscall.SIGKILL)
@@ -112,9 +94,6 @@ func drillSoleSurvivor(ctx context.Context, r *drillRun) error {
 
 // drillMinWorkers checks that the job pauses below --min-workers and resumes automatically.
 func drillMinWorkers(ctx context.Context, r *drillRun) error {
-	if err := r.startWorkers(ctx, 2); err != nil {
-		return err
-	}
 	r.Workers["worker 2"].Signal(syscall.SIGKILL)
 	if err := r.WaitFor(ctx, 20*time.Second, "the job to wait", func() bool { return r.JobStatus().GetWorkers() == 0 }); err != nil {
 		return err
@@ -135,20 +114,12 @@ func drillMinWorkers(ctx context.Context, r *drillRun) error {
 
 // drillDuplicateDevice checks that a second worker on the same device is rejected.
 func drillDuplicateDevice(ctx context.Context, r *drillRun) error {
-	if err := r.startWorkers(ctx, 2); err != nil {
-		return err
-	}
-
 	second, err := r.StartWorker(3, "--slot", "1") // the CPU device of worker 1
 	if err != nil {
 		return err
 	}
-	select {
-	case <-second.Done:
-	case <-time.After(20 * time.Second):
-		return fmt.Errorf("the second worker on the device is still running after 20 s")
-	case <-ctx.Done():
-		return ctx.Err()
+	if _, err := receive(ctx, second.Done, 20*time.Second, "the second worker on the device is still running after 20 s"); err != nil {
+		return err
 	}
 
 	r.check(second.Code == exitcode.BadInput, "exit status of the second worker",
@@ -161,10 +132,8 @@ func drillDuplicateDevice(ctx context.Context, r *drillRun) error {
 // drillSaving kills workers while they save a checkpoint at every step. The latest checkpoint must
 // stay valid.
 func drillSaving(ctx context.Context, r *drillRun) error {
-	const workers, times = 2, 6
-	if err := r.startWorkers(ctx, workers); err != nil {
-		return err
-	}
+	const times = 6
+	workers := len(r.Workers)
 	leader, err := r.FindLeader(ctx)
 	if err != nil {
 		return err
@@ -191,20 +160,15 @@ func drillSaving(ctx context.Context, r *drillRun) error {
 
 // drillScale scales the job from 1 worker to 8, 3 and 8.
 func drillScale(ctx context.Context, r *drillRun) error {
-	if err := r.startWorkers(ctx, 1); err != nil {
-		return err
-	}
 	for _, n := range []int{8, 3, 8} {
 		for i := 1; i <= 8; i++ {
-			p := r.Workers[faultcluster.WorkerName(i)]
-			running := p != nil && slices.Contains(r.RunningWorkers(), p)
-			switch {
+			switch running := r.IsRunning(i); {
 			case i <= n && !running:
 				if _, err := r.StartWorker(i); err != nil {
 					return err
 				}
 			case i > n && running:
-				p.Signal(syscall.SIGTERM)
+				r.Workers[faultcluster.WorkerName(i)].Signal(syscall.SIGTERM)
 			}
 		}
 		if err := r.WaitForWorkers(ctx, n); err != nil {
@@ -219,18 +183,12 @@ func drillScale(ctx context.Context, r *drillRun) error {
 
 // drillPreempted checks that two of three workers drain when they get SIGTERM at once.
 func drillPreempted(ctx context.Context, r *drillRun) error {
-	if err := r.startWorkers(ctx, 3); err != nil {
-		return err
-	}
 	return r.checkDrain(ctx, r.Workers["worker 1"], r.Workers["worker 3"])
 }
 
 // drillCrashLoop checks that a worker that crashes repeatedly is quarantined: kept out of views for
 // a while.
 func drillCrashLoop(ctx context.Context, r *drillRun) error {
-	if err := r.startWorkers(ctx, 3); err != nil {
-		return err
-	}
 	at := time.Now()
 	quarantined := func(e *mppb.Event) bool { return e.Topic == "quarantine" }
 	for range 5 {
@@ -255,9 +213,6 @@ func drillCrashLoop(ctx context.Context, r *drillRun) error {
 // drillChurn kills and starts random workers for 40 seconds.
 func drillChurn(ctx context.Context, r *drillRun) error {
 	const workers = 8
-	if err := r.startWorkers(ctx, 2); err != nil {
-		return err
-	}
 
 	at := time.Now()
 	kills := 0
@@ -267,10 +222,8 @@ func drillChurn(ctx context.Context, r *drillRun) error {
 			return err
 		}
 		number := 1 + r.random.IntN(workers)
-		p := r.Workers[faultcluster.WorkerName(number)]
-		if p != nil && slices.Contains(r.RunningWorkers(), p) {
-			p.Signal(syscall.SIGKILL)
-			<-p.Done
+		if r.IsRunning(number) {
+			r.Workers[faultcluster.WorkerName(number)].Kill()
 			kills++
 			continue
 		}
@@ -281,7 +234,7 @@ func drillChurn(ctx context.Context, r *drillRun) error {
 	}
 
 	for i := 1; i <= 2; i++ {
-		if p := r.Workers[faultcluster.WorkerName(i)]; p == nil || !slices.Contains(r.RunningWorkers(), p) {
+		if !r.IsRunning(i) {
 			if _, err := r.StartWorker(i); err != nil {
 				return err
 			}
@@ -298,17 +251,13 @@ func drillChurn(ctx context.Context, r *drillRun) error {
 
 // drillKillAll kills all workers at once, so that the job must resume from a checkpoint.
 func drillKillAll(ctx context.Context, r *drillRun) error {
-	if err := r.startWorkers(ctx, 2); err != nil {
-		return err
-	}
 	if err := r.WaitForUpdate(ctx, uint64(r.spec.CheckpointEvery)+5); err != nil { // ensures that a checkpoint exists
 		return err
 	}
 
 	startUpdate := r.JobStatus().GetUpdate()
 	for _, p := range r.RunningWorkers() {
-		p.Signal(syscall.SIGKILL)
-		<-p.Done
+		p.Kill()
 	}
 	for i := 1; i <= 2; i++ {
 		if _, err := r.StartWorker(i); err != nil {
