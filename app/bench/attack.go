@@ -63,9 +63,7 @@ func (o *AttackOptions) validateAttacks(h Host) error {
 		}
 	}
 
-	if o.Threads == 0 {
-		o.Threads = host.Local.Cores()
-	}
+	o.Threads = cmp.Or(o.Threads, host.Local.Cores())
 	var err error
 	o.CUDA, err = h.PickGPU(o.Device)
 	return err

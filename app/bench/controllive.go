@@ -16,6 +16,7 @@ import (
 
 	"mp/app/faultcluster"
 	"mp/coordinator/server"
+	"mp/internal/ctxtime"
 	"mp/internal/process"
 	"mp/internal/tempdir"
 	"mp/protocol/client"
@@ -157,11 +158,8 @@ type resourceUsage struct {
 
 // sampleUsage reads the coordinator's resource use and the fake workers' progress.
 func (b *liveBench) sampleUsage(ctx context.Context) (u resourceUsage, err error) {
-	s := &mppb.ClusterStatus{}
-	if err := client.CallLeader(ctx, b.cluster.Client, func(ctx context.Context, c mppb.ClusterClient) error {
-		s, err = c.Status(ctx, &mppb.StatusRequest{})
-		return err
-	}); err != nil {
+	s, err := b.cluster.QueryStatus(ctx)
+	if err != nil {
 		return u, fmt.Errorf("query the coordinator status: %w", err)
 	}
 
@@ -226,12 +224,8 @@ func (b *liveBench) measureSteadyState(ctx context.Context) error {
 		return err
 	}
 
-	timer := time.NewTimer(b.SteadyDuration)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-		return ctx.Err()
+	if err := ctxtime.Sleep(ctx, b.SteadyDuration); err != nil {
+		return err
 	}
 
 	to, err := b.sampleUsage(ctx)

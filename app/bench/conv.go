@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -87,9 +88,7 @@ func (o *ConvOptions) validate() error {
 	if o.Precision == job.BF16 && o.Layout == LayoutContiguous {
 		return fmt.Errorf("%w: --precision %s requires channels last, as in training", job.ErrConfig, job.BF16)
 	}
-	if o.Threads == 0 {
-		o.Threads = host.Local.Cores()
-	}
+	o.Threads = cmp.Or(o.Threads, host.Local.Cores())
 	return nil
 }
 

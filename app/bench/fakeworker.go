@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"mp/internal/ctxtime"
 	"mp/protocol/mppb"
 )
 
@@ -116,12 +117,8 @@ func (u *fakeWorker) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		u.group.markLost(u, err)               // counts the unexpected failure
-		timer := time.NewTimer(updateInterval) // the duration of one simulated update
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			timer.Stop()
+		u.group.markLost(u, err)
+		if ctxtime.Sleep(ctx, updateInterval) != nil {
 			return
 		}
 	}
@@ -139,7 +136,7 @@ func (u *fakeWorker) runSession(ctx context.Context) error {
 		return err
 	}
 
-	if err := stream.SendMsg(&mppb.FromWorker{Message: &mppb.FromWorker_Hello{Hello: u.group.hello(u)}}); err != nil {
+	if err := stream.SendMsg(&mppb.FromWorker{Message: &mppb.FromWorker_Hello{Hello: u.buildHello()}}); err != nil {
 		return err
 	}
 
@@ -206,9 +203,10 @@ func (u *fakeWorker) receiveLoop(stream grpc.ClientStream) error {
 	}
 }
 
-// helloLocked builds the Hello message. It simulates machines with eight GPUs each. The caller
-// holds group.mu.
-func (u *fakeWorker) helloLocked() *mppb.Hello {
+// buildHello simulates machines with eight GPUs each.
+func (u *fakeWorker) buildHello() *mppb.Hello {
+	u.group.mu.Lock()
+	defer u.group.mu.Unlock()
 	host := u.deviceIndex / 8
 	return &mppb.Hello{
 		Protocol: mppb.Protocol, Version: u.group.version,

@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
 	"mp/coordinator/membership"
@@ -102,31 +101,20 @@ func (c *fakeWorkers) countUpdates() uint64 {
 	return c.update
 }
 
-// connection is a connection to the coordinator, used by one or more fake workers.
-type connection struct {
-	conn  *grpc.ClientConn
-	meter *trafficMeter
-}
-
-func (c *fakeWorkers) connect() (connection, error) {
-	meter := &trafficMeter{received: &c.receivedBytes}
-	conn, err := client.Connect(client.ClientConfig{FailAfter: c.failAfter, Dial: meter.dial}, c.address)
-	return connection{conn, meter}, err
-}
-
 // startWorkers starts count workers, with up to perConn of them on each connection.
 func (c *fakeWorkers) startWorkers(ctx context.Context, count, perConn int) error {
 	for count > 0 {
-		link, err := c.connect()
+		meter := &trafficMeter{received: &c.receivedBytes}
+		conn, err := client.Connect(client.ClientConfig{FailAfter: c.failAfter, Dial: meter.dial}, c.address)
 		if err != nil {
 			return err
 		}
 		var users sync.WaitGroup
 		for range min(perConn, count) {
 			ctx, cancel := context.WithCancel(ctx)
-			u := &fakeWorker{group: c, conn: link.conn, stop: cancel, wake: make(chan struct{}, 1)}
+			u := &fakeWorker{group: c, conn: conn, stop: cancel, wake: make(chan struct{}, 1)}
 			if perConn == 1 {
-				u.meter = link.meter
+				u.meter = meter
 			}
 
 			c.mu.Lock()
@@ -144,7 +132,7 @@ func (c *fakeWorkers) startWorkers(ctx context.Context, count, perConn int) erro
 		}
 		c.wg.Go(func() {
 			users.Wait()
-			link.conn.Close()
+			conn.Close()
 		})
 		count -= min(perConn, count)
 	}
@@ -174,19 +162,6 @@ func (c *fakeWorkers) markLost(u *fakeWorker, cause error) {
 		return
 	}
 	c.lost = append(c.lost, fmt.Sprintf("worker %d: %v", u.deviceIndex+1, cause))
-	c.leaveRingLocked(u)
-}
-
-func (c *fakeWorkers) hello(u *fakeWorker) *mppb.Hello {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return u.helloLocked()
-}
-
-// markDeadLocked removes u from the live workers.
-func (c *fakeWorkers) markDeadLocked(u *fakeWorker) {
-	u.dead = true
-	delete(c.alive, u)
 	c.leaveRingLocked(u)
 }
 
@@ -231,7 +206,9 @@ func (c *fakeWorkers) kill(count int) time.Time {
 			u.meter.current.Load().Close()
 		}
 		u.stop()
-		c.markDeadLocked(u)
+		u.dead = true
+		delete(c.alive, u)
+		c.leaveRingLocked(u)
 	}
 	return at
 }

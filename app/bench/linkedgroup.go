@@ -2,12 +2,11 @@ package bench
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"os"
+	"os/exec"
 	"slices"
 	"strconv"
-	"sync"
 
 	"golang.org/x/sys/unix"
 
@@ -50,7 +49,6 @@ type linkedGroup struct {
 	resident
 	machines   pinnedMachines
 	parameters int64 // see readiness
-	kill       context.CancelCauseFunc
 }
 
 // startGroup starts the ranks of v and waits for their warm-up. The caller must stop the result.
@@ -61,45 +59,26 @@ func (m pinnedMachines) startGroup(ctx context.Context, v variant) (g *linkedGro
 	if v.spec.Dir, err = tempdir.New("bench"); err != nil {
 		return nil, err
 	}
-	ctx, kill := context.WithCancelCause(ctx)
-	g = &linkedGroup{resident: resident{variant: v}, machines: m, kill: kill}
-
-	// A failure kills all ranks, which would otherwise wait for the missing one.
-	ready := make([]readiness, len(m.cpus))
-	var warmUps sync.WaitGroup
-	for rank := range ready {
-		p, err := g.startRank(ctx, rank)
-		if err != nil {
-			kill(err)
-			break
-		}
-		g.ranks = append(g.ranks, p)
-		warmUps.Go(func() {
-			if err := p.receive(&ready[rank]); err != nil {
-				kill(fmt.Errorf("rank %d: %w", rank, err))
-			}
-		})
+	g = &linkedGroup{resident: resident{variant: v}, machines: m}
+	specOf := func(rank int) any {
+		v.spec.Rank = rank
+		return v.spec
 	}
-	warmUps.Wait()
-	if err := context.Cause(ctx); err != nil {
+	g.ranks, err = startRanks(len(m.cpus), specOf, func(rank int, spec string) *exec.Cmd {
+		pin := []string{"taskset", "--cpu-list", strconv.Itoa(m.cpus[rank])}
+		return m.links.command(ctx, rank, slices.Concat(pin, v.command(spec).Args))
+	})
+
+	ready := make([]readiness, len(m.cpus))
+	if err == nil {
+		err = g.ranks.await(func(rank int, p *residentProcess) error { return p.receive(&ready[rank]) })
+	}
+	if err != nil {
 		g.stop()
 		return nil, err
 	}
 	g.parameters = ready[0].Parameters
 	return g, nil
-}
-
-func (g *linkedGroup) startRank(ctx context.Context, rank int) (*residentProcess, error) {
-	spec := g.spec
-	spec.Rank = rank
-	text, err := json.Marshal(spec)
-	if err != nil {
-		return nil, err
-	}
-	pin := []string{"taskset", "--cpu-list", strconv.Itoa(g.machines.cpus[rank])}
-	c := g.machines.links.command(ctx, rank, slices.Concat(pin, g.command(string(text)).Args))
-	c.Env = append(c.Environ(), "GLOO_SOCKET_IFNAME="+linkInterface)
-	return startResidentProcess(c)
 }
 
 // linkedStep is the cost of a step.
@@ -134,7 +113,7 @@ func (g *linkedGroup) measureStep(ctx context.Context, mbit float64) (linkedStep
 }
 
 func (g *linkedGroup) stop() {
-	g.kill(nil)
-	residents{&g.resident}.stop()
+	g.ranks.kill()
+	g.ranks.stop()
 	os.RemoveAll(g.spec.Dir)
 }

@@ -152,9 +152,11 @@ func (l *links) path(namespace int) string {
 	return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), l.namespaces[namespace].Fd())
 }
 
-// command returns a command that runs args in a namespace.
+// command returns a command that runs args in a namespace, where gloo uses the link.
 func (l *links) command(ctx context.Context, namespace int, args []string) *exec.Cmd {
-	return exec.CommandContext(ctx, "nsenter", slices.Concat([]string{"--net=" + l.path(namespace), "--"}, args)...)
+	c := exec.CommandContext(ctx, "nsenter", slices.Concat([]string{"--net=" + l.path(namespace), "--"}, args)...)
+	c.Env = append(c.Environ(), "GLOO_SOCKET_IFNAME="+linkInterface)
+	return c
 }
 
 func (l *links) close() {

@@ -12,8 +12,6 @@ import (
 
 	"mp/attack/method"
 	"mp/internal/perm"
-	"mp/internal/tempdir"
-	"mp/python"
 	"mp/run/job"
 	"mp/worker/train"
 )
@@ -48,13 +46,13 @@ func Method(ctx context.Context, h Host, o StepOptions) ([]Row, error) {
 	if err := o.Python.locate(ctx, h); err != nil {
 		return nil, err
 	}
-	dir, err := tempdir.New("bench-method")
+	dir, err := writeModules()
+	defer os.RemoveAll(dir)
 	if err != nil {
 		return nil, err
 	}
-	defer os.RemoveAll(dir)
 	script := filepath.Join(dir, "trades.py") // tracing needs the source in a file
-	err = errors.Join(os.CopyFS(dir, python.Modules), os.WriteFile(script, tradesScript, perm.PrivateFile), os.WriteFile(filepath.Join(dir, "networks.py"), []byte(torchNetworks), perm.PrivateFile))
+	err = errors.Join(os.WriteFile(script, tradesScript, perm.PrivateFile), os.WriteFile(filepath.Join(dir, "networks.py"), []byte(torchNetworks), perm.PrivateFile))
 	if err != nil {
 		return nil, fmt.Errorf("write the Python modules: %w", err)
 	}

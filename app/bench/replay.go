@@ -4,15 +4,12 @@ import (
 	"cmp"
 	"context"
 	_ "embed"
-	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
 	"slices"
 	"strings"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"mp/internal/median"
 	"mp/internal/tempdir"
@@ -213,24 +210,18 @@ func (r *replayRun) measureSystems(ctx context.Context, command func(spec string
 	}
 	defer os.RemoveAll(dir)
 
-	ctx, kill := context.WithCancel(ctx)
-	ranks := replayRanks{kill: kill}
-	defer ranks.stop()
-	for rank := range r.spec.Size {
-		text, err := json.Marshal(r.specOf(rank, dir))
-		if err != nil {
-			return nil, err
-		}
-		p, err := startResidentProcess(placeOnMachines(ctx, &r.network.links, command)(string(text)))
-		if err != nil {
-			return nil, err
-		}
-		ranks.processes = append(ranks.processes, p)
+	ranks, err := startRanks(r.spec.Size, func(rank int) any { return r.specOf(rank, dir) }, func(rank int, spec string) *exec.Cmd {
+		return r.network.command(ctx, rank, command(spec).Args)
+	})
+	if err != nil {
+		return nil, err
 	}
+	defer ranks.stop()
+	defer ranks.kill()
 
 	var rows []ReplayRow
 	for _, system := range systems {
-		row, err := r.measureSystem(ctx, &ranks, system)
+		row, err := r.measureSystem(ctx, ranks, system)
 		if err != nil {
 			return nil, fmt.Errorf("measure %s: %w", system.name, err)
 		}
@@ -251,8 +242,8 @@ func (r *replayRun) specOf(rank int, dir string) ringSpec {
 }
 
 // measureSystem returns a row without ratios, for the median of the steps after a warm-up.
-func (r *replayRun) measureSystem(ctx context.Context, ranks *replayRanks, system replaySystem) (ReplayRow, error) {
-	warmUp, err := ranks.runStep(system.key)
+func (r *replayRun) measureSystem(ctx context.Context, ranks rankProcesses, system replaySystem) (ReplayRow, error) {
+	warmUp, err := replayStep(ranks, system.key)
 	if err != nil {
 		return ReplayRow{}, err
 	}
@@ -263,7 +254,7 @@ func (r *replayRun) measureSystem(ctx context.Context, ranks *replayRanks, syste
 	}
 	var seconds []float64
 	for range r.spec.Rounds {
-		step, err := ranks.runStep(system.key)
+		step, err := replayStep(ranks, system.key)
 		if err != nil {
 			return ReplayRow{}, err
 		}
@@ -290,37 +281,12 @@ func (r *replayRun) measureSystem(ctx context.Context, ranks *replayRanks, syste
 	}, nil
 }
 
-// replayRanks are the resident processes of all machines.
-type replayRanks struct {
-	processes []*residentProcess
-	kill      context.CancelFunc
-}
-
-// runStep returns the reply of the slowest rank. A failure kills all ranks, which would otherwise wait for the missing one.
-func (r *replayRanks) runStep(task string) (replayedStep, error) {
-	steps := make([]replayedStep, len(r.processes))
-	replies, failed := errgroup.WithContext(context.Background())
-	for rank, p := range r.processes {
+// replayStep returns the reply of the slowest rank.
+func replayStep(ranks rankProcesses, task string) (replayedStep, error) {
+	for _, p := range ranks {
 		_, _ = fmt.Fprintln(p.tasks, task) // if the process has exited, receive reports why
-		replies.Go(func() error {
-			if err := p.receive(&steps[rank]); err != nil {
-				return fmt.Errorf("rank %d: %w", rank, err)
-			}
-			return nil
-		})
 	}
-	context.AfterFunc(failed, func() {
-		if context.Cause(failed) != context.Canceled {
-			r.kill()
-		}
-	})
-	err := replies.Wait()
+	steps := make([]replayedStep, len(ranks))
+	err := ranks.await(func(rank int, p *residentProcess) error { return p.receive(&steps[rank]) })
 	return slices.MaxFunc(steps, func(a, b replayedStep) int { return cmp.Compare(a.Seconds, b.Seconds) }), err
-}
-
-func (r *replayRanks) stop() {
-	r.kill()
-	for _, p := range r.processes {
-		_ = p.stop() // its results or its error have been reported
-	}
 }

@@ -1,20 +1,16 @@
 package bench
 
 import (
-	"bufio"
 	"context"
-	"crypto/tls"
 	"io"
 	"math"
 	"math/bits"
-	"net"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"mp/allreduce"
 	"mp/ops"
-	"mp/protocol/trust"
 )
 
 // replayRank is one lane's member on one machine.
@@ -44,11 +40,12 @@ func serveReplay(ctx context.Context, h Host, spec ringSpec, tasks io.Reader) er
 		r.shards = append(r.shards, shard)
 	}
 
-	group, leave, err := joinReplayRing(ctx, spec)
+	ring, leave, err := joinRing(ctx, spec)
 	if err != nil {
 		return err
 	}
 	defer leave()
+	group := ring.(allreduce.Splitter)
 	r.hierarchy = allreduce.NewHierarchy(allreduce.RanksByMachine(make([]string, spec.Size)), spec.Rank, r.laneLength())
 	if err := r.hierarchy.Connect(ctx, group); err != nil {
 		return err
@@ -57,41 +54,13 @@ func serveReplay(ctx context.Context, h Host, spec ringSpec, tasks io.Reader) er
 		return err
 	}
 
-	lines := bufio.NewScanner(tasks)
-	for lines.Scan() {
-		systems, err := selectReplaySystems([]string{lines.Text()})
+	return answerTasks(h, tasks, func(key string) (replayedStep, error) {
+		systems, err := selectReplaySystems([]string{key})
 		if err != nil {
-			return err
+			return replayedStep{}, err
 		}
-		step, err := r.runStep(ctx, systems[0])
-		if err != nil {
-			return err
-		}
-		if err := printMeasurement(h, step); err != nil {
-			return err
-		}
-	}
-	return lines.Err()
-}
-
-// joinReplayRing is joinRing with TLS and the hostCosts.
-func joinReplayRing(ctx context.Context, spec ringSpec) (group allreduce.Splitter, leave func(), err error) {
-	identity, err := newLinkIdentity()
-	if err != nil {
-		return nil, nil, err
-	}
-	listener, err := tls.Listen("tcp", net.JoinHostPort(spec.Step.Address, "0"), identity.ServerConfig(trust.Worker))
-	if err != nil {
-		return nil, nil, err
-	}
-	c := newRingConfig(spec)
-	c.Kernels = spec.Step.chargePacking(c.Kernels)
-	c.Dial = identity.WrapDialer(spec.Step.dialCharged, trust.Worker)
-	ring, leave, err := formRing(ctx, spec, listener, c)
-	if err != nil {
-		return nil, nil, err
-	}
-	return ring.(allreduce.Splitter), leave, nil
+		return r.runStep(ctx, systems[0])
+	})
 }
 
 // runStep sleeps through the phases of a step, and meanwhile sums the gradients and votes as a worker does.

@@ -65,6 +65,9 @@ func (p *residentProcess) receive(reply any) error {
 func (p *residentProcess) stop() error {
 	p.tasks.Close()
 	err := p.command.Wait()
+	if errors.Is(err, exec.ErrWaitDelay) { // the process itself has succeeded
+		return nil
+	}
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		exit.Stderr = p.stderr.Bytes()
 	}
@@ -75,7 +78,7 @@ func (p *residentProcess) stop() error {
 type resident struct {
 	variant
 	ready   readiness
-	ranks   []*residentProcess
+	ranks   rankProcesses
 	failure error // at its start or in a task
 }
 
@@ -150,9 +153,7 @@ func (all residents) compare(repetitions int, task string) ([]variantResults, er
 
 func (all residents) stop() {
 	for _, r := range all {
-		for _, p := range r.ranks {
-			_ = p.stop() // its results or its error have been reported
-		}
+		r.ranks.stop()
 	}
 }
 
@@ -161,6 +162,11 @@ func serveTasks(h Host, tasks io.Reader, ready readiness, measure func(task stri
 	if err := printMeasurement(h, ready); err != nil {
 		return err
 	}
+	return answerTasks(h, tasks, measure)
+}
+
+// answerTasks prints the result of measure for each line of tasks.
+func answerTasks[T any](h Host, tasks io.Reader, measure func(task string) (T, error)) error {
 	lines := bufio.NewScanner(tasks)
 	for lines.Scan() {
 		t, err := measure(lines.Text())

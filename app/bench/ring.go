@@ -9,9 +9,12 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
+	"time"
 
+	"mp/internal/atomicfile"
+	"mp/internal/ctxtime"
 	"mp/internal/median"
+	"mp/internal/perm"
 	"mp/run/job"
 )
 
@@ -58,14 +61,11 @@ type RingOptions struct {
 
 // Ring compares mp's all-reduce with gloo's for each number of workers.
 func Ring(ctx context.Context, h Host, o RingOptions) ([]Row, error) {
-	program, err := o.prepare(ctx, h)
-	if err != nil {
+	if err := o.prepare(ctx, h); err != nil {
 		return nil, err
 	}
 
-	ours := func(spec string) *exec.Cmd {
-		return exec.CommandContext(ctx, program, "bench", "ring", "--measure", spec)
-	}
+	ours := selfCommand(ctx, "ring")
 	gloo := func(spec string) *exec.Cmd { return o.Python.command(ctx, glooRing, spec) }
 	if o.LinkSpeed > 0 && len(o.Workers) > 0 {
 		network, err := newLinks(ctx, slices.Max(o.Workers), o.LinkSpeed)
@@ -116,33 +116,28 @@ func placeOnMachines(ctx context.Context, network *links, command func(spec stri
 		if err := json.Unmarshal([]byte(text), &spec); err != nil {
 			return &exec.Cmd{Err: err}
 		}
-		c := network.command(ctx, spec.machineOf(spec.Rank), command(text).Args)
-		c.Env = append(c.Environ(), "GLOO_SOCKET_IFNAME="+linkInterface)
-		return c
+		return network.command(ctx, spec.machineOf(spec.Rank), command(text).Args)
 	}
 }
 
-// prepare validates the options, locates Python and returns mp's path.
-func (o *RingOptions) prepare(ctx context.Context, h Host) (program string, err error) {
+// prepare validates the options and locates Python.
+func (o *RingOptions) prepare(ctx context.Context, h Host) error {
 	for _, what := range o.Reductions {
 		if !slices.Contains([]string{RingSum, RingShards}, what) {
-			return "", fmt.Errorf("%w: --what %q: choose %s or %s", job.ErrConfig, what, RingSum, RingShards)
+			return fmt.Errorf("%w: --what %q: choose %s or %s", job.ErrConfig, what, RingSum, RingShards)
 		}
 	}
 
 	badWorkers := slices.ContainsFunc(o.Workers, func(n int) bool { return n < 2 || n > 64 })
 	badSizes := slices.ContainsFunc(o.Sizes, func(mb float64) bool { return !(mb > 0 && mb <= 1000) })
 	if min(o.Rounds, o.Repetitions, o.Machines) < 1 || badWorkers || badSizes {
-		return "", fmt.Errorf("%w: --workers must be 2 to 64, --size at most 1000 MB, and --rounds, --repetitions and --machines at least 1", job.ErrConfig)
+		return fmt.Errorf("%w: --workers must be 2 to 64, --size at most 1000 MB, and --rounds, --repetitions and --machines at least 1", job.ErrConfig)
 	}
 	if inRange := o.LinkSpeed >= 1 && o.LinkSpeed <= 1e5; o.LinkSpeed != 0 && !inRange {
-		return "", fmt.Errorf("%w: --link-speed %g: must be 1 to 100000 Mbit/s, or 0 for loopback", job.ErrConfig, o.LinkSpeed)
+		return fmt.Errorf("%w: --link-speed %g: must be 1 to 100000 Mbit/s, or 0 for loopback", job.ErrConfig, o.LinkSpeed)
 	}
 
-	if program, err = os.Executable(); err != nil {
-		return "", fmt.Errorf("find the mp executable: %w", err)
-	}
-	return program, o.Python.locate(ctx, h)
+	return o.Python.locate(ctx, h)
 }
 
 // ringVariant is an all-reduce implementation in a comparison. The first in a list is gloo.
@@ -205,16 +200,15 @@ func ringRows(spec ringSpec, sizes []float64, variants []ringVariant, times [][]
 
 	for i := 1; i < len(variants); i++ {
 		for k, mb := range sizes {
-			var ours, gloo, ratios []float64
+			var ours, gloo []float64
 			for _, rep := range times {
 				gloo = append(gloo, rep[0][k])
 				ours = append(ours, rep[i][k])
-				ratios = append(ratios, rep[0][k]/rep[i][k])
 			}
 			bandwidth := func(seconds float64) float64 { return 2 * float64(n-1) / float64(n) * mb / 1e3 / seconds }
 			rows = append(rows, Row{
 				Name:  fmt.Sprintf("%d x %g MB %s%s", n, mb, variants[i].Name, where),
-				Value: bandwidth(median.Of(ours)), Unit: "GB/s", Ratio: median.Of(ratios),
+				Value: bandwidth(median.Of(ours)), Unit: "GB/s", Ratio: medianRatio(gloo, ours),
 				Baseline: fmt.Sprintf("gloo %.3g GB/s; %.4g ms, gloo %.4g ms", bandwidth(median.Of(gloo)), 1e3*median.Of(ours), 1e3*median.Of(gloo)),
 			})
 		}
@@ -222,22 +216,25 @@ func ringRows(spec ringSpec, sizes []float64, variants []ringVariant, times [][]
 	return rows
 }
 
-// waitForAddresses polls dir until all n ranks have written their listen address.
-func waitForAddresses(ctx context.Context, dir string, n int) ([]string, error) {
-	addresses := make([]string, n)
-	for r := range addresses {
-		for addresses[r] == "" {
-			text, err := os.ReadFile(addressFile(dir, r))
-			if err == nil {
-				addresses[r] = strings.TrimSpace(string(text))
-			} else if err := sleepPollInterval(ctx); err != nil {
-				return nil, fmt.Errorf("wait for rank %d: %w", r, err)
-			}
+// rendezvous is a folder through which ranks find each other.
+type rendezvous struct {
+	dir        string
+	rank, size int
+}
+
+// exchange publishes this rank's listen address, and waits for those of all ranks.
+func (r rendezvous) exchange(ctx context.Context, own string) (addresses []string, err error) {
+	fileOf := func(rank int) string { return filepath.Join(r.dir, fmt.Sprint("address-", rank)) }
+	if err := atomicfile.Write(fileOf(r.rank), []byte(own), perm.PrivateFile); err != nil {
+		return nil, fmt.Errorf("publish the address of rank %d: %w", r.rank, err)
+	}
+
+	for len(addresses) < r.size {
+		if text, err := os.ReadFile(fileOf(len(addresses))); err == nil {
+			addresses = append(addresses, string(text))
+		} else if err := ctxtime.Sleep(ctx, 2*time.Millisecond); err != nil {
+			return nil, fmt.Errorf("wait for rank %d: %w", len(addresses), err)
 		}
 	}
 	return addresses, nil
-}
-
-func addressFile(dir string, rank int) string {
-	return filepath.Join(dir, fmt.Sprint("address-", rank))
 }

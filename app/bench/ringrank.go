@@ -13,8 +13,6 @@ import (
 
 	"mp/allreduce"
 	"mp/allreduce/rpc"
-	"mp/internal/atomicfile"
-	"mp/internal/perm"
 	"mp/ops"
 	"mp/protocol/trust"
 	"mp/run/job"
@@ -86,20 +84,12 @@ func newAllReduceCall(spec ringSpec, group allreduce.Group, length int) func(con
 // joinRing starts a server, publishes its address in spec.Dir and forms the group. leave stops the
 // server.
 func joinRing(ctx context.Context, spec ringSpec) (group allreduce.Group, leave func(), err error) {
-	c := newRingConfig(spec)
+	c := rpc.Config{Job: "bench", View: 1, Rank: spec.Rank, FailAfter: 30 * time.Second, Kernels: ops.FixedKernels(), Packs: ops.CanPack()}
 	listener, err := listenForRing(spec, &c)
 	if err != nil {
 		return nil, nil, err
 	}
-	return formRing(ctx, spec, listener, c)
-}
 
-func newRingConfig(spec ringSpec) rpc.Config {
-	return rpc.Config{Job: "bench", View: 1, Rank: spec.Rank, FailAfter: 30 * time.Second, Kernels: ops.FixedKernels(), Packs: ops.CanPack()}
-}
-
-// formRing is joinRing on a given listener.
-func formRing(ctx context.Context, spec ringSpec, listener net.Listener, c rpc.Config) (group allreduce.Group, leave func(), err error) {
 	server := grpc.NewServer(rpc.ServerOptions()...)
 	ring := rpc.NewServer()
 	ring.Register(server)
@@ -111,12 +101,7 @@ func formRing(ctx context.Context, spec ringSpec, listener net.Listener, c rpc.C
 		<-served
 	}
 
-	if err = atomicfile.Write(addressFile(spec.Dir, spec.Rank), []byte(listener.Addr().String()), perm.PrivateFile); err != nil {
-		leave()
-		return nil, nil, err
-	}
-
-	addresses, err := waitForAddresses(ctx, spec.Dir, spec.Size)
+	addresses, err := rendezvous{dir: spec.Dir, rank: spec.Rank, size: spec.Size}.exchange(ctx, listener.Addr().String())
 	for r, a := range addresses {
 		c.Members = append(c.Members, rpc.Member{Address: a, Machine: fmt.Sprint(spec.machineOf(r))})
 	}
@@ -131,6 +116,7 @@ func formRing(ctx context.Context, spec ringSpec, listener net.Listener, c rpc.C
 }
 
 // listenForRing opens a rank's port. On simulated links it uses TLS, as workers of different machines do, and sets c.Dial.
+// In a replay it also makes c charge the hostCosts.
 func listenForRing(spec ringSpec, c *rpc.Config) (net.Listener, error) {
 	if spec.LinkSpeed == 0 {
 		return net.Listen("tcp", "127.0.0.1:0")
@@ -139,16 +125,12 @@ func listenForRing(spec ringSpec, c *rpc.Config) (net.Listener, error) {
 	if err != nil {
 		return nil, err
 	}
+	address := linkAddress(spec.machineOf(spec.Rank))
 	c.Dial = identity.WrapDialer(trust.DialTCP, trust.Worker)
-	return tls.Listen("tcp", linkAddress(spec.machineOf(spec.Rank))+":0", identity.ServerConfig(trust.Worker))
-}
-
-// sleepPollInterval sleeps between two polls, or until ctx is canceled.
-func sleepPollInterval(ctx context.Context) error {
-	select {
-	case <-time.After(2 * time.Millisecond):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
+	if spec.Step != nil {
+		address = spec.Step.Address
+		c.Dial = identity.WrapDialer(spec.Step.dialCharged, trust.Worker)
+		c.Kernels = spec.Step.chargePacking(c.Kernels)
 	}
+	return tls.Listen("tcp", net.JoinHostPort(address, "0"), identity.ServerConfig(trust.Worker))
 }

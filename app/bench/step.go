@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	_ "embed"
 	"fmt"
@@ -210,9 +211,7 @@ func (o *StepOptions) validate(h Host) error {
 	if o.ByCPU {
 		o.Threads = 1
 	}
-	if o.Threads == 0 {
-		o.Threads = host.Local.Cores()
-	}
+	o.Threads = cmp.Or(o.Threads, host.Local.Cores())
 
 	var err error
 	if o.CUDA, err = h.PickGPU(o.Device); err != nil {

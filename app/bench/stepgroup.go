@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"fmt"
 	"os/exec"
 
@@ -12,9 +13,7 @@ import (
 // PrepareGroup fills in the threads and shards of a group of o.Workers processes, and validates them.
 // Call it before Step to measure a group.
 func (o *StepOptions) PrepareGroup() error {
-	if o.Threads == 0 {
-		o.Threads = 1
-	}
+	o.Threads = cmp.Or(o.Threads, 1)
 	if o.Workers < 2 || o.Workers > 64 {
 		return fmt.Errorf("%w: --workers %d: choose 2 to 64, or leave it out to measure one process", job.ErrConfig, o.Workers)
 	}

@@ -6,18 +6,14 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 
 	"mp/data"
 	"mp/data/input"
 	"mp/data/pack"
-	"mp/internal/atomicfile"
 	"mp/internal/graphtext"
-	"mp/internal/perm"
 	"mp/ops"
 	"mp/run/job"
 	"mp/worker"
@@ -167,10 +163,10 @@ func MeasureStep(ctx context.Context, h Host, text string, tasks io.Reader) erro
 // the worker, its device and its packs.
 func joinGroup(ctx context.Context, h Host, spec stepSpec) (timer stepTimer, leave func(), err error) {
 	c := worker.Config{Rank: spec.Rank, Size: spec.Workers, Directory: filepath.Join(spec.Dir, fmt.Sprint("rank-", spec.Rank))}
-	var closers []func() error
+	var closers []func()
 	closeAll := func() {
 		for _, closer := range slices.Backward(closers) {
-			_ = closer() // the measurement has finished
+			closer()
 		}
 	}
 	defer func() {
@@ -185,11 +181,11 @@ func joinGroup(ctx context.Context, h Host, spec stepSpec) (timer stepTimer, lea
 	if c.Data.Train, err = pack.Open(pack.Path(spec.Data, data.Train)); err != nil {
 		return timer, nil, err
 	}
-	closers = append(closers, c.Data.Train.Close)
+	closers = append(closers, func() { c.Data.Train.Close() })
 	if c.Data.Val, err = pack.Open(pack.Path(spec.Data, data.Val)); err != nil {
 		return timer, nil, err
 	}
-	closers = append(closers, c.Data.Val.Close)
+	closers = append(closers, func() { c.Data.Val.Close() })
 
 	if spec.Linked {
 		c.Listen = linkAddress(spec.Rank) + ":0"
@@ -205,25 +201,17 @@ func joinGroup(ctx context.Context, h Host, spec stepSpec) (timer stepTimer, lea
 	if c.Device, err = h.OpenDevice(spec.device(), spec.Threads); err != nil {
 		return timer, nil, err
 	}
-	closers = append(closers, func() error {
-		c.Device.Close()
-		return nil
-	})
+	closers = append(closers, c.Device.Close)
 	stepper, err := worker.New(ctx, c)
 	if err != nil {
 		return timer, nil, err
 	}
-	closers = append(closers, func() error {
-		stepper.Close()
-		return nil
-	})
+	closers = append(closers, stepper.Close)
 
 	addresses := []string{stepper.Address()}
 	if spec.Workers > 1 {
-		if err = atomicfile.Write(addressFile(spec.Dir, spec.Rank), []byte(stepper.Address()), perm.PrivateFile); err != nil {
-			return timer, nil, fmt.Errorf("publish the address of rank %d: %w", spec.Rank, err)
-		}
-		if addresses, err = waitForAddresses(ctx, spec.Dir, spec.Workers); err != nil {
+		meeting := rendezvous{dir: spec.Dir, rank: spec.Rank, size: spec.Workers}
+		if addresses, err = meeting.exchange(ctx, stepper.Address()); err != nil {
 			return timer, nil, err
 		}
 	}
@@ -233,18 +221,6 @@ func joinGroup(ctx context.Context, h Host, spec stepSpec) (timer stepTimer, lea
 // readRSS returns a field of /proc/self/status in bytes: VmRSS for the current RSS, VmHWM for its
 // peak.
 func readRSS(field string) (int64, error) {
-	text, err := os.ReadFile("/proc/self/status")
-	if err != nil {
-		return 0, fmt.Errorf("resident memory: %w", err)
-	}
-	for line := range strings.Lines(string(text)) {
-		if rest, ok := strings.CutPrefix(line, field+":"); ok {
-			kib, err := strconv.ParseInt(strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(rest), "kB")), 10, 64)
-			if err != nil {
-				return 0, fmt.Errorf("resident memory: %s: %w", strings.TrimSpace(line), err)
-			}
-			return kib << 10, nil
-		}
-	}
-	return 0, fmt.Errorf("resident memory: /proc/self/status has no %s", field)
+	kib, err := readProcValue("/proc/self/status", field+":")
+	return int64(kib << 10), err
 }

@@ -1,11 +1,12 @@
 package bench
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -97,67 +98,16 @@ func measureRanks(ranks int, command func(spec string) *exec.Cmd, spec func(rank
 	}
 	defer os.RemoveAll(dir)
 
-	running := make([]*exec.Cmd, ranks)
-	for rank := range running {
-		text, err := json.Marshal(spec(rank, dir))
-		if err != nil {
-			return nil, err
-		}
-		running[rank] = command(string(text))
-	}
-	return runRanks(running)
-}
-
-// runRanks runs the commands concurrently and returns their standard output and the first error. If
-// one fails, it kills the others, which would otherwise wait for that rank.
-func runRanks(ranks []*exec.Cmd) ([][]byte, error) {
-	type result struct {
-		rank int
-		err  error
-	}
-	results := make(chan result, len(ranks))
-	stdout := make([]bytes.Buffer, len(ranks))
-	stderr := make([]bytes.Buffer, len(ranks))
-	running := 0
-	var first error
-
-	stop := func(rank int, err error) {
-		if first != nil {
-			return
-		}
-		first = fmt.Errorf("rank %d: %w", rank, err)
-		for _, c := range ranks {
-			if c.Process != nil {
-				_ = c.Process.Kill() // fails only if it has already exited
-			}
-		}
+	all, err := startRanks(ranks, func(rank int) any { return spec(rank, dir) }, func(_ int, spec string) *exec.Cmd { return command(spec) })
+	if err != nil {
+		return nil, err
 	}
 
-	for rank, c := range ranks {
-		c.Stdout = &stdout[rank]
-		c.Stderr = &stderr[rank]
-		if err := c.Start(); err != nil {
-			stop(rank, err)
-			break
-		}
-		running++
-		go func() { results <- result{rank, c.Wait()} }() // received by the loop below
-	}
-
-	for range running {
-		if e := <-results; e.err != nil {
-			if exit, ok := errors.AsType[*exec.ExitError](e.err); ok {
-				exit.Stderr = stderr[e.rank].Bytes()
-			}
-			stop(e.rank, wrapExitError(ranks[e.rank], e.err))
-		}
-	}
-
-	out := make([][]byte, len(ranks))
-	for rank := range stdout {
-		out[rank] = stdout[rank].Bytes()
-	}
-	return out, first
+	printed := make([][]byte, ranks)
+	return printed, all.await(func(rank int, p *residentProcess) (err error) {
+		printed[rank], err = io.ReadAll(p.replies)
+		return cmp.Or(p.stop(), err)
+	})
 }
 
 // wrapExitError adds the program's name and the cause in its standard error to err.
