@@ -17,7 +17,6 @@ import (
 // newBenchConvCommand returns `mp bench conv`.
 func newBenchConvCommand(e *cli.Env) *cobra.Command {
 	var o bench.ConvOptions
-	var childSpec string
 	c := &cobra.Command{
 		Use:   "conv [RUN]",
 		Short: "Check the custom convolution, and compare its time and memory with PyTorch's",
@@ -32,13 +31,8 @@ func newBenchConvCommand(e *cli.Env) *cobra.Command {
 		Example: "  mp bench conv ownconv\n  mp bench conv --check-only --kernel-size 2,5 --stride 3 --padding 0,4\n  mp bench conv --layout contiguous --batch-size 16 --threads 1",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			if childSpec != "" {
-				return bench.MeasureStep(c.Context(), newHost(e), childSpec, c.InOrStdin())
-			}
 			o.Threads = cmp.Or(o.Threads, cli.Cores())
-			if len(args) > 0 {
-				o.Run = args[0]
-			}
+			o.Run = optionalArg(args)
 
 			measured, err := bench.Conv(c.Context(), newHost(e), o)
 			if err != nil && !errors.Is(err, bench.ErrConvMismatch) {
@@ -65,7 +59,6 @@ func newBenchConvCommand(e *cli.Env) *cobra.Command {
 	f.IntVar(&o.Threads, "threads", 0, "CPU threads of each side; 0: one per core")
 	f.StringVar(&o.Layout, "layout", bench.LayoutChannelsLast, bench.LayoutChannelsLast+" or "+bench.LayoutContiguous)
 	f.StringVar(&o.Precision, "precision", job.FP32, job.FP32+" or "+job.BF16)
-	addMeasureFlag(c, &childSpec)
 	return c
 }
 
