@@ -36,10 +36,7 @@ const downloadAdvice = "with a pip installation, delete ~/.cache/mp-trainer to d
 
 // readFile returns the contents of a file below m.Root, or "" if it is unreadable.
 func (m Machine) readFile(path string) string {
-	text, err := os.ReadFile(filepath.Join(m.Root, path))
-	if err != nil {
-		return ""
-	}
+	text, _ := os.ReadFile(filepath.Join(m.Root, path))
 	return string(text)
 }
 
@@ -188,10 +185,7 @@ func describeHuffmanDecoder(isActive bool, reason string) Finding {
 
 // torchVersionIn returns the version of the torch package in dir, or "" if it is unknown.
 func torchVersionIn(dir string) string {
-	text, err := os.ReadFile(filepath.Join(dir, "version.py"))
-	if err != nil {
-		return ""
-	}
+	text, _ := os.ReadFile(filepath.Join(dir, "version.py"))
 	for line := range strings.Lines(string(text)) {
 		if version, ok := strings.CutPrefix(line, "__version__ = "); ok {
 			return strings.Trim(strings.TrimSpace(version), `'"`)
