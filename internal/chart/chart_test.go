@@ -24,15 +24,11 @@ func figures() map[string]Figure {
 			{Name: "a name that is much too long to stand beside the figure <&>", Color: SeriesColor(1), Points: [][2]float64{{1, 5}, {5, 31}}},
 		}},
 		"log": Lines{
-			XLabel: "steps", YLabel: "rate", LogX: true, LogY: true,
+			XLabel: "steps", YLabel: "rate", LogX: true,
 			Curves: []Curve{{Name: "pgd", Points: [][2]float64{{1, .1}, {10, .01}, {100, .0005}}}},
 		},
-		"bars": Bars{
-			Unit: "%", Series: []string{"clean", "attacked"},
-			Rows: []Row{{"control", []float64{41, 1.5}}, {"trained against it", []float64{30, math.NaN()}}},
-		},
 		"differences": Bars{
-			Unit: "points", Series: []string{"difference"}, Rows: []Row{{"abbey", []float64{12}}, {"alley", []float64{-30}}},
+			Unit: "points", Rows: []Row{{"abbey", 12}, {"alley", -30}},
 		},
 		"matrix": Matrix{
 			Names: []string{"abbey", "alley", "attic"},

@@ -17,7 +17,7 @@ var ErrEmpty = errors.New("no data to plot")
 type Lines struct {
 	Title, Subtitle string // above the chart; may be empty
 	XLabel, YLabel  string
-	LogX, LogY      bool // positive values only
+	LogX            bool // positive values only
 	IntegerX        bool // the x ticks are integers
 	FromZero        bool // the y axis includes 0
 	Width, Height   float64
@@ -43,17 +43,7 @@ const (
 )
 
 // Size implements Figure. Width and Height default to 640 and 280.
-func (c Lines) Size() (float64, float64) {
-	w := c.Width
-	h := c.Height
-	if w == 0 {
-		w = 640
-	}
-	if h == 0 {
-		h = 280
-	}
-	return w, h
-}
+func (c Lines) Size() (float64, float64) { return cmp.Or(c.Width, 640), cmp.Or(c.Height, 280) }
 
 // Alt implements Figure. It lists each curve's first and last point.
 func (c Lines) Alt() string {
@@ -123,7 +113,7 @@ func (c Lines) Draw(pen Pen) error {
 
 	label := TextStyle{Color: ColorMuted, Size: textSize}
 	for _, y := range pl.yTicks {
-		pl.left = max(pl.left, faces.width(pl.formatYTick(y), label)+8)
+		pl.left = max(pl.left, faces.width(formatNumber(y, pl.yDecimals), label)+8)
 	}
 	names := 0.
 	for _, l := range c.Curves {
@@ -163,11 +153,9 @@ func (pl *plot) computeAxes() bool {
 	if pl.FromZero {
 		pl.y0 = min(pl.y0, 0)
 	}
-	if pl.LogY {
-		pl.yTicks = decades(pl.y0, pl.y1)
-	} else {
-		pl.yTicks, pl.yDecimals = niceTicks(pl.y0, pl.y1, 5, false)
-	}
+
+	pl.yTicks, pl.yDecimals = niceTicks(pl.y0, pl.y1, 5, false)
+
 	pl.y0 = min(pl.y0, pl.yTicks[0])
 	pl.y1 = max(pl.y1, pl.yTicks[len(pl.yTicks)-1])
 
@@ -194,17 +182,6 @@ func (pl *plot) computeAxes() bool {
 	return true
 }
 
-// decades returns the powers of ten that cover [low, high].
-func decades(low, high float64) []float64 {
-	var out []float64
-	for e := math.Floor(math.Log10(low)); ; e++ {
-		out = append(out, math.Pow(10, e))
-		if math.Pow(10, e) >= high {
-			return out
-		}
-	}
-}
-
 // position converts data coordinates to figure coordinates.
 func (pl *plot) position(p [2]float64) Point {
 	fraction := func(v, from, to float64, log bool) float64 {
@@ -217,15 +194,8 @@ func (pl *plot) position(p [2]float64) Point {
 	}
 	return Point{
 		pl.left + fraction(p[0], pl.x0, pl.x1, pl.LogX)*(pl.right-pl.left),
-		pl.bottom - fraction(p[1], pl.y0, pl.y1, pl.LogY)*(pl.bottom-pl.top),
+		pl.bottom - fraction(p[1], pl.y0, pl.y1, false)*(pl.bottom-pl.top),
 	}
-}
-
-func (pl *plot) formatYTick(y float64) string {
-	if pl.LogY {
-		return fmt.Sprintf("%.3g", y)
-	}
-	return formatNumber(y, pl.yDecimals)
 }
 
 // drawAxes draws the grid lines, ticks and axis labels.
@@ -240,7 +210,7 @@ func (pl *plot) drawAxes(pen Pen) {
 		pen.Line([]Point{{pl.left, p.Y}, {pl.right, p.Y}}, Stroke{Color: color, Width: .7})
 		end := label
 		end.Anchor = End
-		pen.Text(Point{pl.left - 6, p.Y + 3.5}, pl.formatYTick(y), end)
+		pen.Text(Point{pl.left - 6, p.Y + 3.5}, formatNumber(y, pl.yDecimals), end)
 	}
 
 	last := math.Inf(-1)

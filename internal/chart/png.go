@@ -2,6 +2,7 @@ package chart
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"image"
 	"image/color"
@@ -15,6 +16,7 @@ import (
 	"golang.org/x/image/vector"
 
 	"mp/internal/fonts"
+	"mp/internal/lists"
 	"mp/internal/outputs"
 )
 
@@ -143,11 +145,7 @@ func (p *pngPen) Fill(outlines [][]Point, fill ThemeColor, opacity float64) {
 		uint8(float64(c.R) * opacity), uint8(float64(c.G) * opacity), uint8(float64(c.B) * opacity), uint8(255 * opacity),
 	}
 	for _, outline := range outlines {
-		moved := make([]Point, len(outline))
-		for i, q := range outline {
-			moved[i] = p.toPixels(q)
-		}
-		p.fillPolygon(moved, faded)
+		p.fillPolygon(lists.Map(outline, p.toPixels), faded)
 	}
 }
 
@@ -176,9 +174,7 @@ func (p *pngPen) Text(at Point, text string, l TextStyle) {
 	}
 	face, err := opentype.NewFace(f, &opentype.FaceOptions{Size: l.Size * p.scale, DPI: 72, Hinting: font.HintingNone})
 	if err != nil {
-		if p.err == nil {
-			p.err = err
-		}
+		p.err = cmp.Or(p.err, err)
 		return
 	}
 

@@ -6,6 +6,8 @@ import (
 	"math"
 	"strconv"
 	"strings"
+
+	"mp/internal/lists"
 )
 
 // SVG renders a figure as an inline SVG element. The page must include CSS, which sets its colours
@@ -40,19 +42,16 @@ type svgPen struct{ b strings.Builder }
 
 func formatCoordinate(v float64) string { return strconv.FormatFloat(math.Round(v*10)/10, 'f', -1, 64) }
 
+func joinPoints(points []Point, within, between string) string {
+	return strings.Join(lists.Map(points, func(q Point) string { return formatCoordinate(q.X) + within + formatCoordinate(q.Y) }), between)
+}
+
 func (p *svgPen) Line(points []Point, s Stroke) {
 	fmt.Fprintf(&p.b, `<polyline class="%s" stroke-width="%g"`, palette()[s.Color].name, s.Width)
 	if s.Dashed {
 		p.b.WriteString(` stroke-dasharray="5 4"`)
 	}
-	p.b.WriteString(` points="`)
-	for i, q := range points {
-		if i > 0 {
-			p.b.WriteByte(' ')
-		}
-		p.b.WriteString(formatCoordinate(q.X) + "," + formatCoordinate(q.Y))
-	}
-	p.b.WriteString(`"/>`)
+	fmt.Fprintf(&p.b, ` points="%s"/>`, joinPoints(points, ",", " "))
 }
 
 func (p *svgPen) Fill(outlines [][]Point, color ThemeColor, opacity float64) {
@@ -63,14 +62,7 @@ func (p *svgPen) Fill(outlines [][]Point, color ThemeColor, opacity float64) {
 
 	p.b.WriteString(` d="`)
 	for _, outline := range outlines {
-		for i, q := range outline {
-			letter := "L"
-			if i == 0 {
-				letter = "M"
-			}
-			p.b.WriteString(letter + formatCoordinate(q.X) + " " + formatCoordinate(q.Y))
-		}
-		p.b.WriteByte('Z')
+		p.b.WriteString("M" + joinPoints(outline, " ", "L") + "Z")
 	}
 	p.b.WriteString(`"/>`)
 }

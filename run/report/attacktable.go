@@ -166,9 +166,7 @@ func (b *builder) addAttackSettings() {
 			t.Rows = append(t.Rows, []string{r.Name, row.label(), row.formatOtherFigures(), row.formatSettingsExcept(common)})
 		}
 	}
-	if len(t.Rows) > 0 {
-		b.add(dropEmptyColumns(t))
-	}
+	b.addTable(dropEmptyColumns(t))
 }
 
 func (a shownAttack) formatOtherFigures() string {

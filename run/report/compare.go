@@ -236,10 +236,8 @@ func (d *draft) addComparisonTable(x, y *Run) {
 	for _, m := range comparisonMetrics() {
 		u := m.value(x)
 		v := m.value(y)
-		if math.IsNaN(u) && math.IsNaN(v) {
-			continue
-		}
 		switch {
+		case math.IsNaN(u) && math.IsNaN(v):
 		case math.IsNaN(u):
 			t.Rows = append(t.Rows, []string{m.name, "–", m.format(v), "–"})
 		case math.IsNaN(v):
@@ -266,12 +264,7 @@ func (d *draft) addConfounders(x, y *Run, except ...string) {
 	}
 }
 
-func orNone(v string) string {
-	if v == "" {
-		return "none"
-	}
-	return v
-}
+func orNone(v string) string { return cmp.Or(v, "none") }
 
 // addClassDifferences plots the classes in which two runs differ most.
 func (b *builder) addClassDifferences(x, y *Run) {
@@ -285,16 +278,16 @@ func (b *builder) addClassDifferences(x, y *Run) {
 	var rows []chart.Row
 	for i, class := range x.evaluation.Classes {
 		if u[i] >= 0 && v[i] >= 0 && u[i] != v[i] {
-			rows = append(rows, chart.Row{Name: displayClass(class), Values: []float64{u[i] - v[i]}})
+			rows = append(rows, chart.Row{Name: displayClass(class), Value: u[i] - v[i]})
 		}
 	}
 
-	slices.SortStableFunc(rows, func(a, b chart.Row) int { return cmp.Compare(b.Values[0], a.Values[0]) })
+	slices.SortStableFunc(rows, func(a, b chart.Row) int { return cmp.Compare(b.Value, a.Value) })
 	if n := len(rows); n > 6 {
 		rows = append(rows[:3:3], rows[n-3:]...)
 	}
 	if len(rows) > 0 {
-		b.add(Plot{Figure: chart.Bars{Unit: "points", Series: []string{"difference"}, Rows: rows}, Narrow: true,
+		b.add(Plot{Figure: chart.Bars{Unit: "points", Rows: rows}, Narrow: true,
 			Caption: fmt.Sprintf("Classes with the largest difference: top-1 of %s minus top-1 of %s.", x.Name, y.Name)})
 	}
 }

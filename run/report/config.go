@@ -113,10 +113,7 @@ func abbreviateValue(value string) string {
 // commonOptions returns the non-empty, applicable options that all runs share, and a caption for
 // them.
 func (rs runSet) commonOptions() ([]Fact, string) {
-	anyAdversarial := false
-	for _, r := range rs {
-		anyAdversarial = anyAdversarial || r.isAdversarial()
-	}
+	anyAdversarial := slices.ContainsFunc(rs, (*Run).isAdversarial)
 
 	var out []Fact
 	for _, name := range stored.ListSharedOptions(listSources(rs...)) {

@@ -7,9 +7,11 @@ import (
 	"slices"
 
 	"mp/internal/chart"
+	"mp/internal/lists"
 	"mp/internal/quantity"
 	"mp/internal/shell"
 	"mp/run/job"
+	"mp/run/metrics"
 	"mp/run/result"
 )
 
@@ -70,9 +72,7 @@ func (b *builder) addConvolutionComparison(custom, library *Run) {
 	loss := chart.Lines{XLabel: "update", YLabel: "training loss", IntegerX: true, Height: 200}
 	for _, r := range []*Run{library, custom} { // the custom curve is dashed and on top, so both are visible where they coincide
 		c := chart.Curve{Name: r.option("conv"), Color: b.runs.colorOf(r), Dashed: r == custom}
-		for _, s := range r.steps {
-			c.Points = append(c.Points, [2]float64{float64(s.Update), float64(s.Loss)})
-		}
+		c.Points = lists.Map(r.steps, func(s metrics.Step) [2]float64 { return [2]float64{float64(s.Update), float64(s.Loss)} })
 		loss.Curves = append(loss.Curves, c)
 	}
 	b.addPlot("Training loss with the custom convolution (dashed) and the library convolution, at the same updates.", loss)
@@ -106,9 +106,7 @@ func (b *builder) addConvolutionChecks(c result.Convolution) {
 		t.Caption += fmt.Sprintf(" These %d have the largest errors.", maxRows)
 	}
 
-	for _, check := range checks {
-		t.Rows = append(t.Rows, formatCheck(check))
-	}
+	t.Rows = lists.Map(checks, formatCheck)
 	b.add(t)
 }
 

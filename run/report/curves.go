@@ -89,7 +89,8 @@ func (b *builder) addTrainingLog() {
 	}
 	b.startSection(2, "epochs", "Training log")
 	b.addEpochTable(r)
-	b.addSampleImages(r)
+	b.addTaggedImages(r, metrics.TagImages)
+	b.addTaggedImages(r, metrics.TagSaliency)
 }
 
 // Names of the figures by epoch.
@@ -251,16 +252,8 @@ func (r *Run) describeCost() string {
 	return text
 }
 
-// addSampleImages adds the sample images and saliency maps logged during training.
-func (d *draft) addSampleImages(r *Run) {
-	for _, tag := range []string{metrics.TagImages, metrics.TagSaliency} {
-		d.addTaggedImages(r, tag)
-	}
-}
-
-// addTaggedImages adds the first and last sample image with a tag, and reports whether it added any. The tag names
-// the kind of image, such as saliency maps.
-func (d *draft) addTaggedImages(r *Run, tag string) bool {
+// addTaggedImages adds the first and last sample image with a tag, which names the kind of image, such as saliency maps.
+func (d *draft) addTaggedImages(r *Run, tag string) {
 	var images []metrics.SampleImage
 	for _, p := range r.sampleImages {
 		if p.Tag == tag && filepath.IsLocal(filepath.FromSlash(p.File)) {
@@ -271,13 +264,10 @@ func (d *draft) addTaggedImages(r *Run, tag string) bool {
 		images = []metrics.SampleImage{images[0], images[len(images)-1]}
 	}
 
-	shown := false
 	for _, p := range images {
 		caption := fmt.Sprintf("Logged during the training, %s.", strings.TrimRight(p.Caption, ". "))
 		if m, ok := r.loadImage(p.File, caption); ok {
 			d.add(ImageBlock{m, caption})
-			shown = true
 		}
 	}
-	return shown
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"mp/internal/chart"
+	"mp/internal/lists"
 )
 
 // draft is a Document under construction. It does not know which runs the report covers.
@@ -22,6 +23,20 @@ func (d *draft) startSection(level int, id, title string) {
 func (d *draft) add(blocks ...Block) {
 	s := &d.doc.Sections[len(d.doc.Sections)-1]
 	s.Blocks = append(s.Blocks, blocks...)
+}
+
+// addTable adds a table unless it has no rows.
+func (d *draft) addTable(t Table) {
+	if len(t.Rows) > 0 {
+		d.add(t)
+	}
+}
+
+// addGallery adds a gallery unless it has no images.
+func (d *draft) addGallery(g Gallery) {
+	if len(g.Tiles) > 0 {
+		d.add(g)
+	}
 }
 
 // addPlot adds a line plot unless it has no points.
@@ -76,9 +91,5 @@ func (d *draft) addMissingSection() {
 	}
 	d.startSection(2, "missing", "Missing results")
 	d.add(paragraphf("The course asks for these parts. Add them as `mp help course` shows, then run `mp report` again."))
-	var l List
-	for _, m := range d.missing {
-		l.Items = append(l.Items, parseSpans(m))
-	}
-	d.add(l)
+	d.add(List{lists.Map(d.missing, parseSpans)})
 }

@@ -7,6 +7,7 @@ import (
 
 	"mp/internal/chart"
 	"mp/internal/fonts"
+	"mp/internal/lists"
 	"mp/internal/quantity"
 	"mp/internal/shell"
 	"mp/run/checkpoint"
@@ -30,9 +31,7 @@ func (b *builder) addErrorAnalysis() {
 			b.addErrorDetails(r)
 		}
 	}
-	if len(t.Rows) > 0 {
-		b.add(t)
-	}
+	b.addTable(t)
 }
 
 func (r *Run) summarizeErrors() []string {
@@ -62,10 +61,7 @@ func (d *draft) addErrorDetails(r *Run) {
 		d.add(paragraphf("Model input: %s.", e.Input))
 	}
 
-	var names []string
-	for _, c := range e.Classes {
-		names = append(names, displayClass(c))
-	}
+	names := lists.Map(e.Classes, displayClass)
 	d.addClassTable(r)
 	d.add(Plot{Figure: result.ConfusionChart(names, e.Cells), Narrow: len(names) <= chart.MaxCountedClasses,
 		Caption: "Confusion matrix: rows are true classes, columns are predicted classes, and " +
@@ -142,9 +138,7 @@ func (d *draft) addConfusedPairs(r *Run) {
 			}
 		}
 	}
-	if len(g.Tiles) > 0 {
-		d.add(g)
-	}
+	d.addGallery(g)
 }
 
 // describeWeights names the weights, as in "best checkpoint".

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"mp/internal/lists"
 	"mp/internal/quantity"
 	"mp/run/checkpoint"
 	"mp/run/metrics"
@@ -18,21 +19,13 @@ func (b *builder) addSummary() {
 	b.startSection(2, sectionSummary, "Summary")
 	if b.runs.isComparison() {
 		b.doc.Title = fmt.Sprintf("%d runs compared", len(b.runs))
-		var names []string
-		for _, r := range b.runs {
-			names = append(names, r.Name)
-		}
-		b.doc.Subtitle = joinWithAnd(names)
+		b.doc.Subtitle = joinWithAnd(lists.Map(b.runs, func(r *Run) string { return r.Name }))
+		b.addRunTable()
 	} else {
 		r := b.runs[0]
 		b.doc.Title = r.Name
 		b.doc.Subtitle = describeRun(r)
-	}
-
-	if b.runs.isComparison() {
-		b.addRunTable()
-	} else {
-		b.addKeyMetrics(b.runs[0])
+		b.addKeyMetrics(r)
 	}
 	var l List
 	for _, r := range b.runs {
@@ -259,21 +252,15 @@ func (b *builder) addEvaluationTable() {
 	}
 
 	t.Rows = slices.CompactFunc(t.Rows, slices.Equal)
-	if len(t.Rows) > 0 {
-		b.add(dropEmptyColumns(t))
-	}
+	b.addTable(dropEmptyColumns(t))
 }
 
 // dropEmptyColumns removes the columns without values, except the first.
 func dropEmptyColumns(t Table) Table {
 	out := Table{Caption: t.Caption, Best: t.Best, Rows: make([][]string, len(t.Rows))}
 	for i, c := range t.Columns {
-		known := i == 0
-		for _, row := range t.Rows {
-			hasValue := row[i] != "–" && row[i] != ""
-			known = known || hasValue
-		}
-		if !known {
+		hasValue := func(row []string) bool { return row[i] != "–" && row[i] != "" }
+		if i > 0 && !slices.ContainsFunc(t.Rows, hasValue) {
 			continue
 		}
 		out.Columns = append(out.Columns, c)

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/image/font/gofont/gomono"
 	"golang.org/x/image/font/gofont/goregular"
 
+	"mp/internal/lists"
 	"mp/internal/shell"
 )
 
@@ -107,7 +108,7 @@ func newTypesetter(d *Document, pages map[string]int, total int) *typesetter {
 	s.pdf.SetModificationDate(d.Created)
 	s.pdf.SetTitle(d.Title, true)
 	s.pdf.SetSubject(d.Subtitle, true)
-	s.pdf.SetAuthor(joinNames(d.Authors), true)
+	s.pdf.SetAuthor(strings.Join(lists.Map(d.Authors, func(a Author) string { return a.Name }), "; "), true)
 	s.pdf.SetCreator("mp report", true)
 	s.pdf.SetLang("en")
 
@@ -122,14 +123,6 @@ func newTypesetter(d *Document, pages map[string]int, total int) *typesetter {
 		s.links[c.ID] = s.pdf.AddLink()
 	}
 	return s
-}
-
-func joinNames(authors []Author) string {
-	var names []string
-	for _, a := range authors {
-		names = append(names, a.Name)
-	}
-	return strings.Join(names, "; ")
 }
 
 // drawDocument lays out all pages.
@@ -188,8 +181,9 @@ func (s *typesetter) drawBlock(b Block) {
 	case Quote:
 		s.drawIndented(b.Blocks, 18)
 	case Rule:
-		s.drawRule(s.y+4, .6, ruleColor())
-		s.y += 12
+		s.y += 4
+		s.drawRule(textWidth, .6, ruleColor())
+		s.y += 8
 	case PlotRow:
 		s.drawPlotRow(b)
 	case Note:
@@ -221,11 +215,11 @@ func (s *typesetter) ensureSpace(h float64) {
 	}
 }
 
-// drawRule draws a horizontal line across the text width.
-func (s *typesetter) drawRule(y, width float64, t rgb) {
+// drawRule draws a horizontal line from the left margin.
+func (s *typesetter) drawRule(length, thickness float64, t rgb) {
 	s.pdf.SetDrawColor(t.r, t.g, t.b)
-	s.pdf.SetLineWidth(width)
-	s.pdf.Line(marginSide, y, pageWidth-marginSide, y)
+	s.pdf.SetLineWidth(thickness)
+	s.pdf.Line(marginSide, s.y, marginSide+length, s.y)
 }
 
 // drawTitle draws the title and the main results (Document.Keys).
@@ -289,7 +283,7 @@ func (s *typesetter) drawAuthors() {
 // drawContents draws the table of contents.
 func (s *typesetter) drawContents() {
 	s.y += 12
-	s.drawRule(s.y, .6, ruleColor())
+	s.drawRule(textWidth, .6, ruleColor())
 	s.y += 20
 	for _, c := range s.doc.chapters() {
 		if c.Number == "" {
@@ -318,7 +312,7 @@ func (s *typesetter) drawHeading(c chapter) {
 	if c.Number != "" {
 		if !s.pageEmpty {
 			s.y += 20
-			s.drawRule(s.y, .6, ruleColor())
+			s.drawRule(textWidth, .6, ruleColor())
 			s.y += 16
 		}
 		s.addBookmark(c)

@@ -97,8 +97,8 @@ func (s *typesetter) drawPlotRow(row PlotRow) {
 	s.y = top + height
 }
 
-// registerImage adds an image to the PDF and returns its name. On failure, it sets the PDF's error and returns "".
-func (s *typesetter) registerImage(m Image) string {
+// drawImage sets the PDF's error on failure.
+func (s *typesetter) drawImage(m Image, x, y, w, h float64) {
 	s.imageCount++
 	name := fmt.Sprintf("image %d", s.imageCount)
 	kind := m.Type
@@ -107,7 +107,7 @@ func (s *typesetter) registerImage(m Image) string {
 		decoded, _, err := image.Decode(bytes.NewReader(content))
 		if err != nil {
 			s.pdf.SetError(fmt.Errorf("decode image: %w", err))
-			return ""
+			return
 		}
 		opaque := image.NewRGBA(decoded.Bounds())
 		draw.Draw(opaque, opaque.Bounds(), image.White, image.Point{}, draw.Src)
@@ -115,16 +115,12 @@ func (s *typesetter) registerImage(m Image) string {
 		var b bytes.Buffer
 		if err := png.Encode(&b, opaque); err != nil {
 			s.pdf.SetError(fmt.Errorf("encode image: %w", err))
-			return ""
+			return
 		}
 		content = b.Bytes()
 	}
 
 	s.pdf.RegisterImageOptionsReader(name, fpdf.ImageOptions{ImageType: kind}, bytes.NewReader(content))
-	return name
-}
-
-func (s *typesetter) drawImage(name string, x, y, w, h float64) {
 	s.pdf.ImageOptions(name, x, y, w, h, false, fpdf.ImageOptions{}, 0, "")
 }
 
@@ -148,7 +144,7 @@ func (s *typesetter) drawImageBlock(p ImageBlock) {
 	w, h := s.imageBlockSize(p)
 	s.ensureSpace(s.imageBlockHeight(p))
 	s.y += 6
-	s.drawImage(s.registerImage(p.Image), marginSide, s.y, w, h)
+	s.drawImage(p.Image, marginSide, s.y, w, h)
 	s.y += h
 	s.pageEmpty = false
 	s.drawCaption(p.Caption)
@@ -175,7 +171,7 @@ func (s *typesetter) drawGallery(g Gallery) {
 
 		for i, t := range row {
 			x := marginSide + float64(i)*(tileWidth+gap)
-			s.drawImage(s.registerImage(t.Image), x, s.y, tileWidth, tileWidth*float64(t.Image.Height)/float64(t.Image.Width))
+			s.drawImage(t.Image, x, s.y, tileWidth, tileWidth*float64(t.Image.Height)/float64(t.Image.Width))
 			s.setFont(fontText, bold, 6.6, textColor())
 			drawText(s.pdf, x, s.y+rowHeight+8.5, s.truncate(t.Title, tileWidth))
 			s.setFont(fontText, "", 6.4, mutedColor())

@@ -1,6 +1,10 @@
 package report
 
-import "strings"
+import (
+	"strings"
+
+	"mp/internal/lists"
+)
 
 // Table geometry, in points.
 const (
@@ -146,16 +150,12 @@ func (s *typesetter) wrapCells(k tableLayout, row []string, strong bool) (out []
 	return out, height
 }
 
-func (s *typesetter) columnTitles(k tableLayout) []string {
-	var out []string
-	for _, c := range k.Columns {
-		out = append(out, c.Title)
-	}
-	return out
+func (k tableLayout) listTitles() []string {
+	return lists.Map(k.Columns, func(c Column) string { return c.Title })
 }
 
 func (s *typesetter) headerHeight(k tableLayout) float64 {
-	_, h := s.wrapCells(k, s.columnTitles(k), true)
+	_, h := s.wrapCells(k, k.listTitles(), true)
 	return h + 2*rowPad
 }
 
@@ -165,13 +165,10 @@ func (s *typesetter) rowHeight(k tableLayout, i int) float64 {
 }
 
 func (s *typesetter) drawTableHeader(k tableLayout) {
-	cells, h := s.wrapCells(k, s.columnTitles(k), true)
+	cells, h := s.wrapCells(k, k.listTitles(), true)
 	s.drawCells(k, cells, h, true)
 	s.y += h + 2*rowPad
-	t := textColor()
-	s.pdf.SetDrawColor(t.r, t.g, t.b)
-	s.pdf.SetLineWidth(.8)
-	s.pdf.Line(marginSide, s.y, marginSide+k.width(), s.y)
+	s.drawRule(k.width(), .8, textColor())
 	s.pageEmpty = false
 }
 
@@ -191,10 +188,7 @@ func (s *typesetter) drawTableRow(k tableLayout, i int) {
 	s.drawCells(k, cells, h-2*rowPad, false)
 	s.y += h
 
-	t := ruleColor()
-	s.pdf.SetDrawColor(t.r, t.g, t.b)
-	s.pdf.SetLineWidth(.5)
-	s.pdf.Line(marginSide, s.y, marginSide+k.width(), s.y)
+	s.drawRule(k.width(), .5, ruleColor())
 }
 
 // drawCells draws the wrapped cells of a row.

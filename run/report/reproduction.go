@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"mp/internal/lists"
 	"mp/internal/quantity"
 	"mp/internal/rundir"
 	"mp/internal/shell"
@@ -135,13 +136,11 @@ func (b *builder) addReproductionSection() {
 	b.addFaults()
 	b.addVerification() // the results of `mp verify`
 
-	if len(b.machine) > 0 {
-		m := Table{Caption: "Environment in which this report was generated.", Columns: []Column{{"component", false}, {"value", false}}}
-		for _, f := range b.machine {
-			m.Rows = append(m.Rows, []string{f.Name, f.Value})
-		}
-		b.add(m)
-	}
+	b.addTable(Table{
+		Caption: "Environment in which this report was generated.",
+		Columns: []Column{{"component", false}, {"value", false}},
+		Rows:    lists.Map(b.machine, func(f Fact) []string { return []string{f.Name, f.Value} }),
+	})
 
 	for _, r := range b.runs {
 		if r.roundingChanged {
@@ -167,10 +166,7 @@ func (b *builder) addReproductionSection() {
 			shell.Command("mp evaluate {} --checkpoint {} {...}", cmp.Or(b.commands.dataset, r.displayData()), r.displayDir(), b.commands.evaluate))
 	}
 
-	var directories []string
-	for _, r := range b.runs {
-		directories = append(directories, r.displayDir())
-	}
+	directories := lists.Map(b.runs, (*Run).displayDir)
 	lines = append(lines, "", "# the generated parts of this report", shell.Command("mp report {...} {...}", directories, b.commands.report))
 	b.add(Code{strings.Join(lines, "\n")})
 	for _, r := range b.runs {
@@ -187,7 +183,5 @@ func (b *builder) addReproductionSection() {
 			d.Rows = append(d.Rows, []string{r.Name, r.evaluation.Checkpoint, r.evaluation.Digest})
 		}
 	}
-	if len(d.Rows) > 0 {
-		b.add(d)
-	}
+	b.addTable(d)
 }

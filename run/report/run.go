@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -57,9 +58,8 @@ type Run struct {
 
 // incident is a fault, warning or resume.
 type incident struct {
-	at      time.Time
-	text    string
-	warning bool
+	at   time.Time
+	text string
 }
 
 // newRun collects what a report shows of a run. It fails only if the path is not a run; corrupt files become
@@ -165,15 +165,15 @@ func (r *Run) applyEvent(e metrics.Event) {
 		if e.View.RecoverSeconds > 0 {
 			text += fmt.Sprintf(": the next update was committed after %s", quantity.FormatSeconds(e.View.RecoverSeconds))
 		}
-		r.incidents = append(r.incidents, incident{e.Time, text, e.View.Warning})
+		r.incidents = append(r.incidents, incident{e.Time, text})
 	case e.Fault != nil && e.Fault.View == 0: // it caused no new view; otherwise that view's event repeats its text
-		r.incidents = append(r.incidents, incident{e.Time, e.Fault.Text, true})
+		r.incidents = append(r.incidents, incident{e.Time, e.Fault.Text})
 	case e.Message != nil && (e.Message.Warning || e.Message.Topic == "resume"):
-		r.incidents = append(r.incidents, incident{e.Time, e.Message.Text, e.Message.Warning})
+		r.incidents = append(r.incidents, incident{e.Time, e.Message.Text})
 	case e.Leader != nil && e.Leader.Previous != "":
 		r.incidents = append(r.incidents,
 			incident{e.Time, fmt.Sprintf("coordinator %s replaced %s as leader; leader election took %s",
-				e.Leader.ID, e.Leader.Previous, quantity.FormatSeconds(e.Leader.Seconds)), true})
+				e.Leader.ID, e.Leader.Previous, quantity.FormatSeconds(e.Leader.Seconds))})
 	}
 }
 
@@ -217,14 +217,7 @@ func (r *Run) totalSeconds() float64 {
 	if r.summary != nil {
 		return r.summary.Seconds
 	}
-	sum := 0.
-	for _, e := range r.epochs {
-		sum += e.Seconds
-	}
-	for _, v := range r.validations {
-		sum += v.Seconds
-	}
-	return sum
+	return r.secondsUntil(math.MaxInt)
 }
 
 // throughput returns the training images per second over all epochs.
@@ -243,11 +236,7 @@ func (r *Run) throughput() float64 {
 
 // epochSeconds returns the median time of an epoch.
 func (r *Run) epochSeconds() float64 {
-	var all []float64
-	for _, e := range r.epochs {
-		all = append(all, e.Seconds)
-	}
-	return median.Of(all)
+	return median.Of(lists.Map(r.epochs, func(e metrics.Epoch) float64 { return e.Seconds }))
 }
 
 // peakMemory returns the maximum memory use of the logged steps, in bytes.

@@ -31,14 +31,7 @@ func (rs runSet) bestWhere(match func(*Run) bool) *Run {
 func (rs runSet) isComparison() bool { return len(rs) > 1 }
 
 // indexOf returns the position of r among the runs, which also determines its colour.
-func (rs runSet) indexOf(r *Run) int {
-	for i, o := range rs {
-		if o == r {
-			return i
-		}
-	}
-	return 0
-}
+func (rs runSet) indexOf(r *Run) int { return slices.Index(rs, r) }
 
 func (rs runSet) colorOf(r *Run) chart.ThemeColor { return chart.SeriesColor(rs.indexOf(r)) }
 
@@ -53,38 +46,29 @@ func (rs runSet) ofRun(r *Run) string {
 // datasetWarnings returns a warning if the runs may have used different images, which makes their
 // accuracies incomparable.
 func (rs runSet) datasetWarnings() []string {
-	var out []string
-	images := map[int][]string{}
-	digests := map[string][]string{}
+	var sizes []string
+	images := map[int]bool{}
+	digests := map[string]bool{} // of the validation images
+	folders := map[string]bool{}
 	for _, r := range rs {
 		if n := len(r.validations); n > 0 {
-			images[r.validations[n-1].Images] = append(images[r.validations[n-1].Images], r.Name)
+			images[r.validations[n-1].Images] = true
+			sizes = append(sizes, fmt.Sprintf("%s on %s", r.Name, quantity.Count(r.validations[n-1].Images, "image")))
 		}
 		if r.evaluation != nil {
-			digests[r.evaluation.Data] = append(digests[r.evaluation.Data], r.Name) // Data: digest of the validation images
+			digests[r.evaluation.Data] = true
 		}
+		folders[r.option("data")] = true
 	}
 
 	switch {
 	case len(images) > 1:
-		var parts []string
-		for _, r := range rs {
-			if n := len(r.validations); n > 0 {
-				parts = append(parts, fmt.Sprintf("%s on %s", r.Name, quantity.Count(r.validations[n-1].Images, "image")))
-			}
-		}
-		out = append(out, fmt.Sprintf("The runs were validated on different datasets (%s), so their accuracies are not comparable.",
-			strings.Join(parts, ", ")))
+		return []string{fmt.Sprintf("The runs were validated on different datasets (%s), so their accuracies are not comparable.",
+			strings.Join(sizes, ", "))}
 	case len(digests) > 1:
-		out = append(out, "The runs were evaluated on different validation sets of the same size, so their accuracies are not comparable.")
+		return []string{"The runs were evaluated on different validation sets of the same size, so their accuracies are not comparable."}
+	case len(folders) > 1 && len(digests) == 0:
+		return []string{"The runs use different dataset directories of the same size, which may not contain the same images."}
 	}
-
-	folders := map[string]bool{}
-	for _, r := range rs {
-		folders[r.option("data")] = true
-	}
-	if len(out) == 0 && len(folders) > 1 && len(digests) != 1 {
-		out = append(out, "The runs use different dataset directories of the same size, which may not contain the same images.")
-	}
-	return out
+	return nil
 }

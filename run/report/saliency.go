@@ -85,10 +85,7 @@ func (b *builder) addMapComparison() {
 			"Images are labelled with the true class, maps with the run and its prediction.", describeWeights(first.saliency.Source), method)}
 
 		for i, m := range first.saliency.Images[:min(maxComparedImages, len(first.saliency.Images))] {
-			truth := "?"
-			if m.Label >= 0 {
-				truth = displayClass(first.saliency.Classes[m.Label])
-			}
+			truth := displayLabel(first.saliency, m)
 			img, ok := first.loadResultImage(m.File, "An image of "+truth)
 			tiles := []Tile{{Image: img, Title: truth, File: displayFile(m.Name)}}
 			for _, r := range b.runs {
@@ -104,10 +101,15 @@ func (b *builder) addMapComparison() {
 			}
 		}
 
-		if len(g.Tiles) > 0 {
-			b.add(g)
-		}
+		b.addGallery(g)
 	}
+}
+
+func displayLabel(s *result.Saliency, m result.SaliencyImage) string {
+	if m.Label < 0 {
+		return "?"
+	}
+	return displayClass(s.Classes[m.Label])
 }
 
 // addMaps adds a gallery of one run's images and their attribution maps.
@@ -124,10 +126,7 @@ func (b *builder) addMaps(r *Run, s *result.Saliency) {
 	}
 
 	for _, m := range images {
-		truth := "?"
-		if m.Label >= 0 {
-			truth = displayClass(s.Classes[m.Label])
-		}
+		truth := displayLabel(s, m)
 		predicted := displayClass(s.Classes[m.Predicted])
 		img, ok := r.loadResultImage(m.File, "An image of "+truth)
 		if !ok {
@@ -147,9 +146,7 @@ func (b *builder) addMaps(r *Run, s *result.Saliency) {
 		}
 	}
 
-	if len(g.Tiles) > 0 {
-		b.add(g)
-	}
+	b.addGallery(g)
 }
 
 // addFaithfulnessScores adds the results of `mp explain --scores`.
@@ -171,7 +168,5 @@ func (b *builder) addFaithfulnessScores(r *Run) {
 				value(row.Deletion), value(row.Insertion), value(row.Infidelity), stripDirectory(row.Checkpoint)})
 		}
 	}
-	if len(t.Rows) > 0 {
-		b.add(t)
-	}
+	b.addTable(t)
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"mp/internal/lists"
 	"mp/internal/quantity"
 	"mp/run/result"
 	"mp/run/stored"
@@ -25,16 +26,11 @@ func (r *Run) addTabulatedWorstCases(tabulated []stored.WorstCase) {
 
 // newTabulatedRow returns the row of a worst case or a union, whose attacks must be in r.attacks.
 func (r *Run) newTabulatedRow(w stored.WorstCase) shownAttack {
-	var combined []shownAttack
-	for _, a := range w.Attacks {
-		combined = append(combined, r.attacks[r.findAttack(a.RepetitionKey())])
-	}
+	combined := lists.Map(w.Attacks, func(a stored.Attack) shownAttack { return r.attacks[r.findAttack(a.RepetitionKey())] })
 	row := newWorstCaseRow(combined, w.Robust)
 	row.Clean1 = w.Clean
 
-	for _, threat := range w.Threats {
-		row.threats = append(row.threats, r.newTabulatedRow(threat))
-	}
+	row.threats = lists.Map(w.Threats, r.newTabulatedRow)
 	if row.isUnion() {
 		row.Norm = "union"
 	}
@@ -45,10 +41,7 @@ func (a shownAttack) isUnion() bool { return len(a.threats) > 0 }
 
 // formatUnionEps returns text such as "8/255 (linf), 0.5 (l2)".
 func (a shownAttack) formatUnionEps() string {
-	var radii []string
-	for _, threat := range a.threats {
-		radii = append(radii, result.FormatEps(threat.Eps)+" ("+threat.Norm+")")
-	}
+	radii := lists.Map(a.threats, func(t shownAttack) string { return result.FormatEps(t.Eps) + " (" + t.Norm + ")" })
 	return strings.Join(radii, ", ")
 }
 
@@ -83,9 +76,6 @@ func newWorstCaseRow(combined []shownAttack, top1 float64) shownAttack {
 	return row
 }
 
-func (a shownAttack) listCombinedAttacks() (names []string) {
-	for _, attack := range a.combined {
-		names = append(names, attack.Algorithm())
-	}
-	return names
+func (a shownAttack) listCombinedAttacks() []string {
+	return lists.Map(a.combined, shownAttack.Algorithm)
 }
