@@ -7,6 +7,8 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"io"
+	"log"
 	"maps"
 	"os"
 	"path/filepath"
@@ -123,14 +125,9 @@ var defaultTypesetter = sync.OnceValue(func() *typesetter {
 	return &typesetter{goFont: goFont, missing: map[string]rune{}}
 })
 
-// discardLogger drops the library's warnings about individual fonts.
-type discardLogger struct{}
-
-func (discardLogger) Printf(string, ...any) {}
-
 // loadSystemFonts scans the system's fonts, using an index in the user's cache directory.
 func (t *typesetter) loadSystemFonts() {
-	t.system = fontscan.NewFontMap(discardLogger{})
+	t.system = fontscan.NewFontMap(log.New(io.Discard, "", 0)) // drops warnings about individual fonts
 	dir, err := os.UserCacheDir()
 	if err == nil {
 		dir = filepath.Join(dir, "mp", "fonts")

@@ -2,6 +2,8 @@ package fonts
 
 import (
 	"image"
+	"io"
+	"log"
 	"math"
 	"strings"
 	"testing"
@@ -47,7 +49,7 @@ func TestShapeHandlesAnyScript(t *testing.T) {
 	}
 	// A system without fonts.
 	bare := &typesetter{
-		goFont: defaultTypesetter().goFont, system: fontscan.NewFontMap(discardLogger{}),
+		goFont: defaultTypesetter().goFont, system: fontscan.NewFontMap(log.New(io.Discard, "", 0)),
 		noSystemFonts: true, missing: map[string]rune{},
 	}
 	if line := bare.shape("猫 قطة a", Style{Size: 20}); line.Width < 20 {
