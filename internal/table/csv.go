@@ -5,6 +5,8 @@ import (
 	"encoding/csv"
 	"regexp"
 	"strings"
+
+	"mp/internal/lists"
 )
 
 // CSV encodes rows as CSV, escaping cells that a spreadsheet would evaluate as formulas.
@@ -12,11 +14,7 @@ func CSV(rows [][]string) []byte {
 	var b bytes.Buffer
 	w := csv.NewWriter(&b)
 	for _, row := range rows {
-		cells := make([]string, len(row))
-		for i, text := range row {
-			cells[i] = escapeFormula(text)
-		}
-		_ = w.Write(cells) // writes to a bytes.Buffer cannot fail
+		_ = w.Write(lists.Map(row, escapeFormula)) // writes to a bytes.Buffer cannot fail
 	}
 	w.Flush()
 	return b.Bytes()

@@ -3,6 +3,7 @@ package table
 import (
 	"strings"
 
+	"mp/internal/lists"
 	"mp/internal/plain"
 )
 
@@ -49,9 +50,6 @@ func (l Layout) joinAlignments(left, right string) string {
 }
 
 func joinEscaped(texts []string, escaper *strings.Replacer, separator string) string {
-	escaped := make([]string, len(texts))
-	for i, text := range texts {
-		escaped[i] = escaper.Replace(strings.ToValidUTF8(plain.Escape(text), "?"))
-	}
-	return strings.Join(escaped, separator)
+	escape := func(text string) string { return escaper.Replace(strings.ToValidUTF8(plain.Escape(text), "?")) }
+	return strings.Join(lists.Map(texts, escape), separator)
 }
