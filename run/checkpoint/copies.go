@@ -354,6 +354,16 @@ func (c *Copies) getBytes(ctx context.Context, key string, limit int64) ([]byte,
 	return text, err
 }
 
+// getManifest downloads and verifies the manifest of the checkpoint in dir.
+func (c *Copies) getManifest(ctx context.Context, dir string) (manifest, error) {
+	key := path.Join(dir, ManifestFile)
+	text, err := c.getBytes(ctx, key, maxManifest)
+	if err != nil {
+		return manifest{}, err
+	}
+	return parseManifest(key, text)
+}
+
 // removeCheckpoint deletes a complete or incomplete checkpoint. The manifest is deleted first, so
 // that an interrupted deletion does not leave a checkpoint that appears complete.
 func (c *Copies) removeCheckpoint(ctx context.Context, dir string) error {
@@ -401,12 +411,8 @@ func (c *Copies) listCheckpoints(ctx context.Context, run string) (all []remoteC
 		if !inDir || !isValidName(name) || slices.ContainsFunc(all, func(o remoteCheckpoint) bool { return o.name == name }) {
 			continue
 		}
-		remote := remoteCheckpoint{name: name}
-		text, err := c.getBytes(ctx, path.Join(base, name, ManifestFile), maxManifest)
-		if err == nil {
-			remote.manifest, err = parseManifest(path.Join(base, name, ManifestFile), text)
-		}
-		remote.err = wrapNotExist(err)
+		m, err := c.getManifest(ctx, path.Join(base, name))
+		remote := remoteCheckpoint{name: name, manifest: m, err: wrapNotExist(err)}
 		if err != nil && !errors.Is(remote.err, ErrFormat) {
 			return nil, nil, err
 		}

@@ -47,10 +47,7 @@ func (c *Copies) checkReplaceable(ctx context.Context, run, runDir string) error
 	}
 
 	stored := all[0].manifest
-	var local manifest // without one, any copy is newer
-	if latest, err := readPointer(checkpointsDir(runDir), LatestFile); err == nil {
-		local, _ = readManifest(latest)
-	}
+	_, local, _ := readTarget(checkpointsDir(runDir), LatestFile) // without one, any copy is newer
 	if c.CheckOverwrite != nil && stored.isResumable() && stored.Digest != local.Digest {
 		if err := c.CheckOverwrite(ctx, runDir, stored.Meta, stored.Digest); err != nil {
 			return err
@@ -74,12 +71,7 @@ func (c *Copies) hasOwnLatest(ctx context.Context, run string) bool {
 		return false
 	}
 
-	key := path.Join(folder, written, ManifestFile)
-	text, err := c.getBytes(ctx, key, maxManifest)
-	if err != nil {
-		return false
-	}
-	stored, err := parseManifest(key, text)
+	stored, err := c.getManifest(ctx, path.Join(folder, written))
 	return err == nil && stored.Digest == c.runs[run].latestDigest
 }
 

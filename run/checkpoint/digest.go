@@ -4,22 +4,18 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
-	"sort"
+	"slices"
 )
 
 // Digest returns the hexadecimal SHA-256 of tensors in name order. Each tensor is hashed as the
 // line "LENGTH-OF-NAME NAME DTYPE SHAPE\n" (17 features.0.weight F32 [64 3 7 7]) followed by its
 // data. Equal digests mean bit-identical weights, regardless of the file format.
 func Digest(tensors []Tensor) string {
-	order := make([]int, len(tensors))
-	for i := range order {
-		order[i] = i
-	}
-	sort.SliceStable(order, func(i, j int) bool { return tensors[order[i]].Name < tensors[order[j]].Name })
+	tensors = slices.Clone(tensors)
+	sortByName(tensors)
 
 	h := sha256.New()
-	for _, i := range order {
-		t := tensors[i]
+	for _, t := range tensors {
 		fmt.Fprintf(h, "%d %s %v %d\n", len(t.Name), t.Name, t.DType, t.Shape)
 		_, _ = t.WriteTo(h) // writing to a hash cannot fail
 	}

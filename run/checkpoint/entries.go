@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"mp/internal/lists"
 	"mp/internal/pickle"
 	"mp/internal/plain"
 )
@@ -121,7 +122,7 @@ func chooseDefaultEntry(root *pickle.Dict, entries []entry) (stateDicts, error) 
 		w.model = entries[0]
 	case len(entries) > 1:
 		return w, malformed("%d entries of the file contain weights (%s): choose one with --weights, or for training extract it with "+
-			"`mp checkpoint convert FILE OUT.pth --weights ENTRY`", len(entries), listEntries(entryNames(entries)))
+			"`mp checkpoint convert FILE OUT.pth --weights ENTRY`", len(entries), listEntries(lists.Map(entries, func(e entry) string { return e.name })))
 	default:
 		for _, key := range weightsKeys()[:3] {
 			if d, ok := root.Get(key).(*pickle.Dict); ok {
@@ -191,10 +192,7 @@ func (s *stateDictFinder) addEntry(weights *pickle.Dict, path []any) {
 		return
 	}
 
-	names := make([]string, len(path))
-	for i, key := range path {
-		names[i] = fmt.Sprint(key)
-	}
+	names := lists.Map(path, func(key any) string { return fmt.Sprint(key) })
 	s.entries = append(s.entries, splitAveraged(entry{strings.Join(names, "."), names[0], weights, nested})...)
 }
 
@@ -271,13 +269,6 @@ func resemblesWeights(d, model *pickle.Dict) bool {
 		name, ok := k.(string)
 		return ok && (isWeightName(name) || model.Get(name) != nil)
 	})
-}
-
-func entryNames(entries []entry) (names []string) {
-	for _, e := range entries {
-		names = append(names, e.name)
-	}
-	return names
 }
 
 func listEntries(names []string) string {

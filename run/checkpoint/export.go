@@ -16,7 +16,6 @@ import (
 
 	"mp/internal/outputs"
 	"mp/internal/perm"
-	"mp/internal/pickle"
 )
 
 // Keys of Export's metadata in a .safetensors file.
@@ -42,15 +41,12 @@ func Export(path string, s *State) error {
 		if err != nil {
 			return fmt.Errorf("export %s: %w", path, err)
 		}
-		metadata, err := s.Meta.Images.addToMetadata(map[string]string{
-			"format": "pt", exportMetaKey: string(meta), exportDigestKey: Digest(s.Model),
-		})
+		metadata, err := s.Meta.describeModel()
 		if err != nil {
 			return fmt.Errorf("export %s: %w", path, err)
 		}
-		if s.Meta.Network != "" {
-			metadata[networkKey] = s.Meta.Network
-		}
+		metadata[exportMetaKey] = string(meta)
+		metadata[exportDigestKey] = Digest(s.Model)
 		fill = func(w io.Writer) error { return encodeSafetensors(w, s.Model, metadata) }
 	case HasTorchExtension(path):
 		fill = func(w io.Writer) error { return encodeTorch(w, s) }
@@ -180,7 +176,7 @@ func (p *pickler) writeModuleVersions(versions map[string]int) {
 func (p *pickler) writeTensor(key int, t Tensor) {
 	p.writeRaw("ctorch._utils\n_rebuild_tensor_v2\n((")
 	p.writeString("storage")
-	p.writeRaw("ctorch\n" + torchStorageName(t.DType) + "\n")
+	p.writeRaw("ctorch\n" + dtypes[t.DType].storage + "\n")
 	p.writeString(fmt.Sprint(key))
 	p.writeString("cpu")
 	p.writeInt(int64(t.Len()))
@@ -196,17 +192,4 @@ func (p *pickler) writeTensor(key int, t Tensor) {
 	}
 	p.writeIntTuple(stride)
 	p.writeRaw("\x89ccollections\nOrderedDict\n)RtR")
-}
-
-// torchStorageName returns the name of PyTorch's storage class for d, or "" if it has none.
-func torchStorageName(d DType) string {
-	for _, name := range []string{
-		"DoubleStorage", "FloatStorage", "HalfStorage", "BFloat16Storage", "LongStorage", "IntStorage",
-		"ByteStorage", "BoolStorage", "CharStorage", "ShortStorage", "ComplexFloatStorage",
-	} {
-		if got, _ := storageDType(pickle.Global{Module: "torch", Name: name}); got == d {
-			return name
-		}
-	}
-	return ""
 }

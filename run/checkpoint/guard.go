@@ -87,11 +87,7 @@ func (p Progress) AheadOf(q Progress) bool {
 // counts as absent.
 func ReadProgress(dir string) Progress {
 	updateOf := func(pointer string) int {
-		path, err := readPointer(filepath.Join(dir, rundir.CheckpointsFolder), pointer)
-		if err != nil {
-			return 0
-		}
-		m, err := readManifest(path)
+		_, m, err := readTarget(filepath.Join(dir, rundir.CheckpointsFolder), pointer)
 		if err != nil {
 			return 0
 		}

@@ -84,16 +84,20 @@ func (m Images) WithInput(in input.Spec) Images {
 	return m
 }
 
-// addToMetadata adds m to the metadata of a .safetensors file, unless m is empty.
-func (m Images) addToMetadata(metadata map[string]string) (map[string]string, error) {
-	text, err := json.Marshal(m)
-	if err == nil && string(text) != "{}" {
+// describeModel returns the metadata of a model's .safetensors file.
+func (m Meta) describeModel() (map[string]string, error) {
+	metadata := map[string]string{"format": "pt"}
+	text, err := json.Marshal(m.Images)
+	if string(text) != "{}" {
 		metadata[imagesKey] = string(text)
+	}
+	if m.Network != "" {
+		metadata[networkKey] = m.Network
 	}
 	return metadata, err
 }
 
-// imagesFromMetadata is the inverse of addToMetadata.
+// imagesFromMetadata reads what describeModel stores.
 func imagesFromMetadata(metadata map[string]string) (m Images, err error) {
 	text, ok := metadata[imagesKey]
 	if !ok {
@@ -187,12 +191,9 @@ func imagesFromDict(root *pickle.Dict, reader *tensorReader) Images {
 
 // sequenceOf returns the elements of a list or tuple, or nil unless they all have type T.
 func sequenceOf[T any](v any) []T {
-	var items []any
-	switch v := v.(type) {
-	case *pickle.List:
-		items = v.Items
-	case *pickle.Tuple:
-		items = v.Items
+	keys, items := itemsOf(v)
+	if keys != nil {
+		return nil
 	}
 	var out []T
 	for _, item := range items {

@@ -61,7 +61,11 @@ func (r reader) read(path string) (*State, error) {
 	case dir == "":
 		return r.readFile(path)
 	}
-	return r.readDirOrSuggest(dir)
+	s, err := r.readDir(dir)
+	if err != nil {
+		return nil, suggestFallback(filepath.Dir(dir), dir, err)
+	}
+	return s, nil
 }
 
 // resolveDir returns the checkpoint directory that path refers to, or "" if path is a single-file
@@ -137,16 +141,6 @@ func isCheckpointFile(dir, name string) bool {
 	return knownName && fspath.Exists(filepath.Join(dir, ManifestFile))
 }
 
-// readDirOrSuggest reads the checkpoint in dir. On failure, the error suggests the newest valid
-// checkpoint of the same run.
-func (r reader) readDirOrSuggest(dir string) (*State, error) {
-	s, err := r.readDir(dir)
-	if err != nil {
-		return nil, suggestFallback(filepath.Dir(dir), dir, err)
-	}
-	return s, nil
-}
-
 // suggestFallback adds a remedy to a format error: the newest valid checkpoint in dir other than
 // except, if there is one.
 func suggestFallback(dir, except string, err error) error {
@@ -210,7 +204,7 @@ func (r reader) readDir(dir string) (*State, error) {
 
 		sum := sha256.New()
 		in := io.NewSectionReader(f, 0, f.size)
-		tensors, metadata, err := decodeSafetensorsMapped(f.ReaderAt, io.TeeReader(in, sum), f.size)
+		tensors, metadata, err := decodeSafetensors(f.ReaderAt, io.TeeReader(in, sum), f.size)
 		if err == nil || errors.Is(err, ErrFormat) {
 			// A checksum mismatch is more informative than a parse error, so verify the checksum
 			// even if parsing failed.
@@ -264,7 +258,6 @@ func (r reader) readFile(path string) (*State, error) {
 	if r.entry == "" {
 		return decodeFile(f.ReaderAt, f.size)
 	}
-
 	head, err := readRange(f.ReaderAt, 0, min(f.size, 32))
 	if err != nil {
 		return nil, err
@@ -272,7 +265,7 @@ func (r reader) readFile(path string) (*State, error) {
 	if !isTorchFile(head) {
 		return nil, newSingleCheckpointError(r.entry, "the file")
 	}
-	return decodeTorchEntry(f.ReaderAt, f.size, r.entry)
+	return decodeTorch(f.ReaderAt, f.size, r.entry)
 }
 
 // isTorchFile reports whether head starts a file of torch.save, since or before PyTorch 1.6.
@@ -293,14 +286,14 @@ func decodeFile(r io.ReaderAt, size int64) (*State, error) {
 	isSafetensors := len(head) > 8 && string(head[4:8]) == "\x00\x00\x00\x00" && startsJSONObject(head[8:])
 	if !isSafetensors {
 		if isTorchFile(head) {
-			return decodeTorch(r, size)
+			return decodeTorch(r, size, "")
 		}
 		if err := rejectUnsupportedFormat(head); err != nil {
 			return nil, err
 		}
 	}
 
-	tensors, metadata, err := decodeSafetensorsMapped(r, io.NewSectionReader(r, 0, size), size)
+	tensors, metadata, err := decodeSafetensors(r, io.NewSectionReader(r, 0, size), size)
 	if err != nil {
 		return nil, err
 	}

@@ -186,11 +186,7 @@ func (c *Copies) IsRestored(ctx context.Context, run, runDir string) bool {
 	if err != nil || !c.IsOwnedBy(ctx, run, owner.UID) {
 		return false
 	}
-	latest, err := readPointer(checkpointsDir(runDir), LatestFile)
-	if err != nil {
-		return false
-	}
-	local, err := readManifest(latest)
+	latest, local, err := readTarget(checkpointsDir(runDir), LatestFile)
 	if err != nil {
 		return false
 	}

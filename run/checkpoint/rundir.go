@@ -1,9 +1,9 @@
 package checkpoint
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -37,11 +37,7 @@ func setPointer(dir, pointer, name string) error {
 	if !isValidName(name) {
 		return fmt.Errorf("point %s at %q: not the name of a checkpoint", filepath.Join(dir, pointer), name)
 	}
-	err := atomicfile.Replace(filepath.Join(dir, pointer), perm.File, func(w io.Writer) error {
-		_, err := io.WriteString(w, name+"\n")
-		return err
-	})
-	if err != nil {
+	if err := atomicfile.Write(filepath.Join(dir, pointer), []byte(name+"\n"), perm.File); err != nil {
 		return fmt.Errorf("point %s at %s: %w", filepath.Join(dir, pointer), name, err)
 	}
 	return nil
@@ -65,6 +61,14 @@ func readPointer(dir, pointer string) (string, error) {
 	return filepath.Join(dir, name), nil
 }
 
+// readTarget returns the path and the manifest of the checkpoint that dir/pointer refers to.
+func readTarget(dir, pointer string) (path string, m manifest, err error) {
+	if path, err = readPointer(dir, pointer); err == nil {
+		m, err = readManifest(path)
+	}
+	return path, m, err
+}
+
 // Latest returns the checkpoint to resume a run from: the target of `latest` if all its checksums
 // match, otherwise the newest valid checkpoint, preferring those with optimizer state. runDir is
 // the run directory or its checkpoints directory. skipped has an error for each rejected
@@ -79,11 +83,7 @@ func LatestMeta(runDir string) (Meta, error) {
 	if err := checkParentRunVersion(checkpointsDir(runDir)); err != nil {
 		return Meta{}, err
 	}
-	path, err := readPointer(checkpointsDir(runDir), LatestFile)
-	if err != nil {
-		return Meta{}, err
-	}
-	m, err := readManifest(path)
+	_, m, err := readTarget(checkpointsDir(runDir), LatestFile)
 	return m.Meta, err
 }
 
@@ -297,11 +297,8 @@ func listNewestFirst(dir string) ([]localCheckpoint, error) {
 
 	// Checkpoints from different workers can have equal serials, because each was the first in its
 	// own directory.
-	sort.SliceStable(all, func(i, j int) bool {
-		if all[i].serial != all[j].serial {
-			return all[i].serial > all[j].serial
-		}
-		return all[i].step > all[j].step
+	slices.SortStableFunc(all, func(a, b localCheckpoint) int {
+		return cmp.Or(cmp.Compare(b.serial, a.serial), cmp.Compare(b.step, a.step))
 	})
 	return all, nil
 }

@@ -2,13 +2,18 @@ package checkpoint
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"io"
-	"sort"
+	"maps"
+	"slices"
 	"strconv"
+	"strings"
 	"unicode/utf8"
 )
 
@@ -27,14 +32,8 @@ const maxHeader = 100_000_000
 // output is byte-identical to the reference implementation's: tensors are sorted by descending
 // element type, which keeps them aligned, and then by name.
 func encodeSafetensors(w io.Writer, tensors []Tensor, metadata map[string]string) error {
-	order := append([]Tensor(nil), tensors...)
-	sort.SliceStable(order, func(i, j int) bool {
-		a := dtypeRank(order[i].DType)
-		b := dtypeRank(order[j].DType)
-		if a != b {
-			return a > b
-		}
-		return order[i].Name < order[j].Name
+	order := slices.SortedStableFunc(slices.Values(tensors), func(a, b Tensor) int {
+		return cmp.Or(dtypeRank(b.DType)-dtypeRank(a.DType), strings.Compare(a.Name, b.Name))
 	})
 
 	head, err := encodeHeader(order, metadata)
@@ -58,12 +57,7 @@ func encodeSafetensors(w io.Writer, tensors []Tensor, metadata map[string]string
 
 // dtypeRank orders element types as the reference implementation's Dtype does.
 func dtypeRank(d DType) int {
-	for rank, x := range []DType{Bool, U8, I8, F8E5M2, F8E4M3, F8E8M0, I16, U16, F16, BF16, I32, U32, F32, C64, F64, I64, U64} {
-		if x == d {
-			return rank
-		}
-	}
-	return -1
+	return slices.Index([]DType{Bool, U8, I8, F8E5M2, F8E4M3, F8E8M0, I16, U16, F16, BF16, I32, U32, F32, C64, F64, I64, U64}, d)
 }
 
 // encodeHeader returns the padded JSON header for tensors that are stored in the given order.
@@ -96,15 +90,8 @@ func encodeHeader(order []Tensor, metadata map[string]string) ([]byte, error) {
 		if err := writeJSON(&b, t.Name); err != nil {
 			return nil, err
 		}
-		shape := t.Shape
-		if shape == nil {
-			shape = []int64{}
-		}
-		b.WriteString(`:{"dtype":"` + t.DType.String() + `","shape":`)
-		if err := writeJSON(&b, shape); err != nil {
-			return nil, err
-		}
-		fmt.Fprintf(&b, `,"data_offsets":[%d,%d]}`, offset, offset+int64(len(t.Data)))
+		shape := strings.ReplaceAll(fmt.Sprint(t.Shape), " ", ",")
+		fmt.Fprintf(&b, `:{"dtype":"%v","shape":%s,"data_offsets":[%d,%d]}`, t.DType, shape, offset, offset+int64(len(t.Data)))
 		offset += int64(len(t.Data))
 	}
 
@@ -132,13 +119,8 @@ func writeJSON(b *bytes.Buffer, v any) error {
 // decodeSafetensors reads a file of size bytes and returns its tensors in name order and its
 // metadata, or nil if it has none. It skips tensors of unsupported element types, and allocates about
 // size bytes. Errors match ErrFormat, except for I/O errors from r.
-func decodeSafetensors(r io.Reader, size int64) ([]Tensor, map[string]string, error) {
-	return decodeSafetensorsMapped(nil, r, size)
-}
-
-// decodeSafetensorsMapped is like decodeSafetensors, but if file is memory-mapped, the tensors point
-// into it instead of being copied from r.
-func decodeSafetensorsMapped(file io.ReaderAt, r io.Reader, size int64) ([]Tensor, map[string]string, error) {
+// If file is memory-mapped, the tensors point into it instead of being copied from r.
+func decodeSafetensors(file io.ReaderAt, r io.Reader, size int64) ([]Tensor, map[string]string, error) {
 	var length [8]byte
 	if size < 8 {
 		return nil, nil, malformed("%d bytes is too short for a safetensors file", size)
@@ -161,14 +143,7 @@ func decodeSafetensorsMapped(file io.ReaderAt, r io.Reader, size int64) ([]Tenso
 		return nil, nil, err
 	}
 
-	sort.SliceStable(entries, func(i, j int) bool {
-		a := entries[i]
-		b := entries[j]
-		if a.begin != b.begin {
-			return a.begin < b.begin
-		}
-		return a.end < b.end
-	})
+	slices.SortStableFunc(entries, func(a, b headerEntry) int { return cmp.Or(cmp.Compare(a.begin, b.begin), cmp.Compare(a.end, b.end)) })
 	dataSize := int64(0)
 	for _, e := range entries {
 		if e.begin != dataSize {
@@ -195,7 +170,7 @@ func decodeSafetensorsMapped(file io.ReaderAt, r io.Reader, size int64) ([]Tenso
 
 	tensors := make([]Tensor, 0, len(entries))
 	for _, e := range entries {
-		if !e.unsupported {
+		if e.DType != 0 {
 			e.Data = data[e.begin:e.end:e.end]
 			tensors = append(tensors, e.Tensor)
 		}
@@ -219,15 +194,13 @@ func wrapEOF(err error) error {
 }
 
 // headerEntry is a tensor without its data. begin and end are byte offsets from the end of the
-// header.
+// header. DType is 0 for an unsupported type, such as F4.
 type headerEntry struct {
 	Tensor
-	begin, end  int64
-	unsupported bool // the element type, such as F4, has no DType; the tensor is skipped
+	begin, end int64
 }
 
-// parseHeader parses the JSON header token by token, because json.Unmarshal silently accepts
-// duplicate keys.
+// parseHeader uses json/v2, which rejects duplicate keys.
 func parseHeader(head []byte) ([]headerEntry, map[string]string, error) {
 	if !utf8.Valid(head) {
 		return nil, nil, malformed("the header is not UTF-8")
@@ -236,40 +209,25 @@ func parseHeader(head []byte) ([]headerEntry, map[string]string, error) {
 		return nil, nil, malformed("the header does not start with {: not a safetensors file")
 	}
 
-	p := headerParser{json.NewDecoder(bytes.NewReader(head))}
-	p.UseNumber()
-	var entries []headerEntry
+	var fields map[string]jsontext.Value
 	var metadata map[string]string
-	err := p.readObject(func(name string) error {
-		if name == metadataKey {
-			var raw json.RawMessage
-			if err := p.Decode(&raw); err != nil || string(raw) == "null" {
-				return err
-			}
-			p := headerParser{json.NewDecoder(bytes.NewReader(raw))}
-			metadata = map[string]string{}
-			return p.readObject(func(key string) error {
-				var err error
-				metadata[key], err = p.readString()
-				return err
-			})
-		}
-
-		e, err := p.readEntry()
-		e.Name = name
-		entries = append(entries, e)
-		if err != nil {
-			return fmt.Errorf("tensor %q: %w", name, err)
-		}
-		return nil
-	})
-	if err == nil {
-		if _, extra := p.Token(); extra != io.EOF {
-			err = errors.New("trailing data after the closing brace")
-		}
+	err := jsonv2.Unmarshal(head, &fields)
+	if text, ok := fields[metadataKey]; ok && err == nil {
+		err = jsonv2.Unmarshal(text, &metadata)
+		delete(fields, metadataKey)
 	}
 	if err != nil {
-		return nil, nil, malformed("header: %w", wrapJSONEOF(err))
+		return nil, nil, malformed("header: %v", err)
+	}
+
+	var entries []headerEntry
+	for _, name := range slices.Sorted(maps.Keys(fields)) {
+		e, err := parseEntry(fields[name])
+		if err != nil {
+			return nil, nil, malformed("header: tensor %q: %v", name, err)
+		}
+		e.Name = name
+		entries = append(entries, e)
 	}
 	return entries, metadata, nil
 }
@@ -278,120 +236,49 @@ func startsJSONObject(text []byte) bool {
 	return bytes.HasPrefix(bytes.TrimLeft(text, " \t\r\n"), []byte("{"))
 }
 
-func wrapJSONEOF(err error) error {
-	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return errors.New("unexpected end of JSON")
+// parseInts parses an array of at most limit non-negative integers.
+func parseInts(text jsontext.Value, limit int) ([]int64, error) {
+	if bytes.Count(text, []byte(",")) >= limit {
+		return nil, fmt.Errorf("more than %d numbers", limit)
 	}
-	return err
+	var numbers []jsontext.Value
+	err := jsonv2.Unmarshal(text, &numbers)
+	out := make([]int64, len(numbers))
+	for i, number := range numbers {
+		var syntaxErr error
+		if out[i], syntaxErr = strconv.ParseInt(string(number), 10, 64); syntaxErr != nil || out[i] < 0 {
+			return nil, fmt.Errorf("%.40s is not an integer >= 0", number)
+		}
+	}
+	return out, err
 }
 
-type headerParser struct{ *json.Decoder }
-
-// readObject reads a JSON object and calls value after each key; value must consume the value.
-// Duplicate keys are an error.
-func (p headerParser) readObject(value func(key string) error) error {
-	if err := p.expectDelim('{'); err != nil {
-		return err
-	}
-	seen := map[string]bool{}
-	for p.More() {
-		key, err := p.readString()
-		if err != nil {
-			return err
-		}
-		if seen[key] {
-			return fmt.Errorf("duplicate key %q", key)
-		}
-		seen[key] = true
-		if err := value(key); err != nil {
-			return err
-		}
-	}
-	return p.expectDelim('}')
-}
-
-func (p headerParser) expectDelim(want json.Delim) error {
-	token, err := p.Token()
-	if err != nil {
-		return err
-	}
-	if token != want {
-		return fmt.Errorf("got %v, expected %v", token, want)
-	}
-	return nil
-}
-
-func (p headerParser) readString() (string, error) {
-	token, err := p.Token()
-	if err != nil {
-		return "", err
-	}
-	s, ok := token.(string)
-	if !ok {
-		return "", fmt.Errorf("got %v, expected a string", token)
-	}
-	return s, nil
-}
-
-// readInts reads an array of at most limit non-negative integers.
-func (p headerParser) readInts(limit int) ([]int64, error) {
-	if err := p.expectDelim('['); err != nil {
-		return nil, err
-	}
-	out := []int64{}
-	for p.More() {
-		token, err := p.Token()
-		if err != nil {
-			return nil, err
-		}
-		number, ok := token.(json.Number)
-		if !ok {
-			return nil, fmt.Errorf("got %v, expected a number", token)
-		}
-		n, err := strconv.ParseInt(number.String(), 10, 64)
-		if err != nil || n < 0 {
-			return nil, fmt.Errorf("%s is not an integer >= 0", number)
-		}
-		if len(out) == limit {
-			return nil, fmt.Errorf("more than %d numbers", limit)
-		}
-		out = append(out, n)
-	}
-	return out, p.expectDelim(']')
-}
-
-// readEntry reads one tensor's dtype, shape and offsets, and checks that they agree. It does not
+// parseEntry parses one tensor's dtype, shape and offsets, and checks that they agree. It does not
 // set the name.
-func (p headerParser) readEntry() (headerEntry, error) {
-	var e headerEntry
-	var offsets []int64
-	err := p.readObject(func(key string) (err error) {
-		switch key {
-		case "dtype":
-			var name string
-			if name, err = p.readString(); err == nil {
-				e.DType, e.unsupported = parseDType(name)
-			}
-		case "shape":
-			e.Shape, err = p.readInts(maxDims)
-		case "data_offsets":
-			offsets, err = p.readInts(2)
-		default: // the safetensors library ignores it too
-			err = p.Decode(new(json.RawMessage))
-		}
-		return err
-	})
+func parseEntry(text jsontext.Value) (e headerEntry, err error) {
+	var fields struct { // the safetensors library also ignores other keys
+		DType   *string        `json:"dtype"`
+		Shape   jsontext.Value `json:"shape"`
+		Offsets jsontext.Value `json:"data_offsets"`
+	}
+	if err := jsonv2.Unmarshal(text, &fields); err != nil {
+		return e, err
+	}
+	if fields.DType == nil || fields.Shape.Kind() != '[' || !bytes.Contains(fields.Offsets, []byte(",")) {
+		return e, errors.New("dtype, shape or data_offsets is missing")
+	}
+	if e.Shape, err = parseInts(fields.Shape, maxDims); err != nil {
+		return e, err
+	}
+	offsets, err := parseInts(fields.Offsets, 2)
 	if err != nil {
 		return e, err
 	}
 
-	hasDType := e.DType != 0 || e.unsupported
-	if !hasDType || e.Shape == nil || len(offsets) != 2 {
-		return e, errors.New("dtype, shape or data_offsets is missing")
-	}
+	e.DType = findDType(func(names dtypeNames) bool { return names.safetensors == *fields.DType })
 	e.begin = offsets[0]
 	e.end = offsets[1]
-	if e.unsupported && e.end >= e.begin {
+	if e.DType == 0 && e.end >= e.begin {
 		return e, nil
 	}
 
@@ -400,14 +287,4 @@ func (p headerParser) readEntry() (headerEntry, error) {
 		err = fmt.Errorf("shape %v of %v needs %d bytes, data_offsets span %d", e.Shape, e.DType, size, e.end-e.begin)
 	}
 	return e, err
-}
-
-// parseDType returns the DType with the given safetensors name.
-func parseDType(name string) (d DType, unknown bool) {
-	for _, d := range allDTypes() {
-		if d.String() == name {
-			return d, false
-		}
-	}
-	return 0, true
 }

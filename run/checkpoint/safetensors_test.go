@@ -18,7 +18,7 @@ func safetensorsFile(header, data string) []byte {
 }
 
 func decodeBytes(b []byte) ([]Tensor, map[string]string, error) {
-	return decodeSafetensors(bytes.NewReader(b), int64(len(b)))
+	return decodeSafetensors(nil, bytes.NewReader(b), int64(len(b)))
 }
 
 func TestSafetensorsOutputMatchesLibrary(t *testing.T) {
@@ -50,7 +50,7 @@ func TestSafetensorsRoundTrip(t *testing.T) {
 	for range 200 {
 		var want []Tensor
 		for _, i := range r.Perm(len(names))[:r.IntN(len(names)+1)] {
-			d := allDTypes()[r.IntN(8)]
+			d := DType(1 + r.IntN(8))
 			shape := []int64{}
 			for range r.IntN(4) {
 				shape = append(shape, r.Int64N(5))
@@ -93,11 +93,11 @@ func TestSafetensorsRejectsInvalidHeaders(t *testing.T) {
 		{"overlap", "overlap", `{` + entry + `,"b":{"dtype":"U8","shape":[4],"data_offsets":[4,8]}}`, "12345678"},
 		{"truncated data", "truncated", `{` + entry + `}`, "1234"},
 		{"appended", "trailing data", `{` + entry + `}`, "123456789"},
-		{"key twice", "duplicate key", `{` + entry + `,` + entry + `}`, "12345678"},
-		{"key twice, escaped", "duplicate key", `{` + entry + `,"\u0061":{"dtype":"U8","shape":[0],"data_offsets":[8,8]}}`, "12345678"},
-		{"inner key twice", "duplicate key", `{"a":{"dtype":"F32","dtype":"F32","shape":[2],"data_offsets":[0,8]}}`, "12345678"},
-		{"metadata twice", "duplicate key", `{"__metadata__":{"a":"b","a":"c"},` + entry + `}`, "12345678"},
-		{"metadata number", "expected a string", `{"__metadata__":{"a":1},` + entry + `}`, "12345678"},
+		{"key twice", "duplicate object member name", `{` + entry + `,` + entry + `}`, "12345678"},
+		{"key twice, escaped", "duplicate object member name", `{` + entry + `,"\u0061":{"dtype":"U8","shape":[0],"data_offsets":[8,8]}}`, "12345678"},
+		{"inner key twice", "duplicate object member name", `{"a":{"dtype":"F32","dtype":"F32","shape":[2],"data_offsets":[0,8]}}`, "12345678"},
+		{"metadata twice", "duplicate object member name", `{"__metadata__":{"a":"b","a":"c"},` + entry + `}`, "12345678"},
+		{"metadata number", "JSON number into Go string", `{"__metadata__":{"a":1},` + entry + `}`, "12345678"},
 		{"size", "needs 12 bytes", `{"a":{"dtype":"F32","shape":[3],"data_offsets":[0,8]}}`, "12345678"},
 		{"negative", "integer >= 0", `{"a":{"dtype":"F32","shape":[-2],"data_offsets":[0,8]}}`, "12345678"},
 		{"fraction", "integer >= 0", `{"a":{"dtype":"F32","shape":[2.0],"data_offsets":[0,8]}}`, "12345678"},
@@ -107,8 +107,8 @@ func TestSafetensorsRejectsInvalidHeaders(t *testing.T) {
 		{"three offsets", "more than 2", `{"a":{"dtype":"F32","shape":[2],"data_offsets":[0,8,8]}}`, "12345678"},
 		{"no dtype", "missing", `{"a":{"shape":[8],"data_offsets":[0,8]}}`, "12345678"},
 		{"array", "does not start with {", `[]`, ""},
-		{"truncated header", "unexpected end", `{"a":{"dtype":"F32"`, ""},
-		{"data after the header object", "closing brace", `{} {}`, ""},
+		{"truncated header", "unexpected EOF", `{"a":{"dtype":"F32"`, ""},
+		{"data after the header object", "after top-level value", `{} {}`, ""},
 		{"not UTF-8", "UTF-8", "{\"\xff\":1}", ""},
 		{"empty header", "does not start", ``, ""},
 	} {

@@ -6,6 +6,8 @@ import (
 	"runtime"
 	"syscall"
 	"unsafe"
+
+	"mp/internal/fspath"
 )
 
 // Spool keeps large copies of a training state in temporary files instead of memory. The zero value keeps everything in memory.
@@ -35,8 +37,7 @@ func (s Spool) NewBuffer(size int64) *Buffer {
 		runtime.GC() // the heap is too small to trigger the collection that frees earlier files
 	}
 
-	var disk syscall.Statfs_t
-	if syscall.Statfs(s.Dir, &disk) != nil || int64(disk.Bavail)*int64(disk.Bsize) < size+s.Reserve {
+	if free, _, err := fspath.Space(s.Dir); err != nil || int64(free) < size+s.Reserve {
 		return b
 	}
 	f, err := os.CreateTemp(s.Dir, temporaryPrefix)

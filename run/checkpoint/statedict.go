@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"mp/internal/lists"
 	"mp/internal/pickle"
 )
 
@@ -242,10 +243,7 @@ func (s *State) loadModel(dict *pickle.Dict, reader *tensorReader) ([]string, er
 	}
 
 	s.unwrap()
-	names := make([]string, len(s.Model))
-	for i, t := range s.Model {
-		names[i] = t.Name
-	}
+	names := lists.Map(s.Model, func(t Tensor) string { return t.Name })
 	sortByName(s.Model)
 	return names, nil
 }

@@ -1,6 +1,7 @@
 package checkpoint
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"math"
@@ -32,66 +33,51 @@ const (
 	F8E8M0 // a scale: a power of two
 )
 
-// allDTypes returns all element types in declaration order.
-func allDTypes() []DType {
-	return []DType{F64, F32, F16, BF16, I64, I32, U8, Bool, I8, I16, U16, U32, U64, F8E4M3, F8E5M2, C64, F8E8M0}
+// dtypeNames has the size and the names of an element type.
+type dtypeNames struct {
+	size        int // in bytes
+	safetensors string
+	torch       string // as in torch.float32
+	storage     string // PyTorch's storage class; empty if it has none
+}
+
+var dtypes = map[DType]dtypeNames{
+	F64:    {8, "F64", "float64", "DoubleStorage"},
+	F32:    {4, "F32", "float32", "FloatStorage"},
+	F16:    {2, "F16", "float16", "HalfStorage"},
+	BF16:   {2, "BF16", "bfloat16", "BFloat16Storage"},
+	I64:    {8, "I64", "int64", "LongStorage"},
+	I32:    {4, "I32", "int32", "IntStorage"},
+	U8:     {1, "U8", "uint8", "ByteStorage"},
+	Bool:   {1, "BOOL", "bool", "BoolStorage"},
+	I8:     {1, "I8", "int8", "CharStorage"},
+	I16:    {2, "I16", "int16", "ShortStorage"},
+	U16:    {2, "U16", "uint16", ""},
+	U32:    {4, "U32", "uint32", ""},
+	U64:    {8, "U64", "uint64", ""},
+	F8E4M3: {1, "F8_E4M3", "float8_e4m3fn", ""},
+	F8E5M2: {1, "F8_E5M2", "float8_e5m2", ""},
+	C64:    {8, "C64", "complex64", "ComplexFloatStorage"},
+	F8E8M0: {1, "F8_E8M0", "float8_e8m0fnu", ""},
+}
+
+// findDType returns the only type that matches, or 0.
+func findDType(matches func(dtypeNames) bool) DType {
+	for d, names := range dtypes {
+		if matches(names) {
+			return d
+		}
+	}
+	return 0
 }
 
 // String returns the type's name in a safetensors header: "F32", "BF16", "BOOL", ...
 func (d DType) String() string {
-	switch d {
-	case F64:
-		return "F64"
-	case F32:
-		return "F32"
-	case F16:
-		return "F16"
-	case BF16:
-		return "BF16"
-	case I64:
-		return "I64"
-	case I32:
-		return "I32"
-	case U8:
-		return "U8"
-	case Bool:
-		return "BOOL"
-	case I8:
-		return "I8"
-	case I16:
-		return "I16"
-	case U16:
-		return "U16"
-	case U32:
-		return "U32"
-	case U64:
-		return "U64"
-	case F8E4M3:
-		return "F8_E4M3"
-	case F8E5M2:
-		return "F8_E5M2"
-	case C64:
-		return "C64"
-	case F8E8M0:
-		return "F8_E8M0"
-	}
-	return fmt.Sprintf("DType(%d)", uint8(d))
+	return cmp.Or(dtypes[d].safetensors, fmt.Sprintf("DType(%d)", uint8(d)))
 }
 
 // Size returns the size of one element in bytes, or 0 for an unknown type.
-func (d DType) Size() int {
-	switch d {
-	case F64, I64, U64, C64:
-		return 8
-	case F32, I32, U32:
-		return 4
-	case F16, BF16, I16, U16:
-		return 2
-	case U8, Bool, I8, F8E4M3, F8E5M2, F8E8M0:
-		return 1
-	}
-	return 0
-}
+func (d DType) Size() int { return dtypes[d].size }
 
 // Tensor is a named, little-endian, C-contiguous array. Data holds product(Shape) elements. An
 // empty Shape is a scalar.

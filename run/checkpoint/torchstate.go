@@ -13,10 +13,8 @@ import (
 // decodeTorch reads a PyTorch checkpoint: either a bare state dict, or the dictionary in which
 // training scripts wrap it (epoch, model_arch, state_dict, best_acc1, optimizer). Errors match
 // ErrFormat, except for I/O errors from r.
-func decodeTorch(r io.ReaderAt, size int64) (*State, error) { return decodeTorchEntry(r, size, "") }
-
-// decodeTorchEntry is decodeTorch for the weights that --weights names, or the default ones if entry is empty.
-func decodeTorchEntry(r io.ReaderAt, size int64, entry string) (*State, error) {
+// entry names the weights as --weights does; it is empty for the default ones.
+func decodeTorch(r io.ReaderAt, size int64, entry string) (*State, error) {
 	start := make([]byte, min(size, 32))
 	if n, err := r.ReadAt(start, 0); err != nil && n < len(start) {
 		return nil, wrapEOF(err)
@@ -106,7 +104,7 @@ func finiteOrZero(v any, reader *tensorReader) float64 {
 			f = t.valueAt(0)
 		}
 	}
-	if math.IsNaN(f) || math.IsInf(f, 0) || math.Abs(f) > 1<<53 {
+	if math.IsNaN(f) || math.Abs(f) > 1<<53 {
 		return 0
 	}
 	return f

@@ -63,50 +63,18 @@ func unpickleWithDTypes(in []byte, types map[string]DType) (value any, size int,
 // storageDType returns the element type of a storage class such as torch.FloatStorage. Old files
 // use the classes in torch.cuda.
 func storageDType(g pickle.Global) (DType, bool) {
-	if g.Module != "torch" && g.Module != "torch.cuda" {
+	if isTorch := g.Module == "torch" || g.Module == "torch.cuda"; !isTorch || g.Name == "" {
 		return 0, false
 	}
-	switch g.Name {
-	case "DoubleStorage":
-		return F64, true
-	case "FloatStorage":
-		return F32, true
-	case "HalfStorage":
-		return F16, true
-	case "BFloat16Storage":
-		return BF16, true
-	case "LongStorage":
-		return I64, true
-	case "IntStorage":
-		return I32, true
-	case "ByteStorage":
-		return U8, true
-	case "BoolStorage":
-		return Bool, true
-	case "CharStorage":
-		return I8, true
-	case "ShortStorage":
-		return I16, true
-	case "ComplexFloatStorage":
-		return C64, true
-	}
-	return 0, false
+	d := findDType(func(names dtypeNames) bool { return names.storage == g.Name })
+	return d, d != 0
 }
 
 // parseTorchDType converts a global such as torch.float32 to a DType.
 func parseTorchDType(v any) (DType, bool) {
 	g, _ := v.(pickle.Global)
-	if g.Module != "torch" {
-		return 0, false
-	}
-	d, ok := map[string]DType{
-		"float64": F64, "float32": F32, "float16": F16, "bfloat16": BF16,
-		"int64": I64, "int32": I32, "int16": I16, "int8": I8,
-		"uint8": U8, "uint16": U16, "uint32": U32, "uint64": U64,
-		"bool": Bool, "complex64": C64,
-		"float8_e4m3fn": F8E4M3, "float8_e5m2": F8E5M2, "float8_e8m0fnu": F8E8M0,
-	}[g.Name]
-	return d, ok
+	d := findDType(func(names dtypeNames) bool { return names.torch == g.Name })
+	return d, d != 0 && g.Module == "torch"
 }
 
 // emulateCall returns the value that calling the Python global g would build, without executing
@@ -148,13 +116,6 @@ func emulateCall(g pickle.Global, args []any) (any, error) {
 	return &pickle.Object{Class: g, Args: args}, nil
 }
 
-func firstArg(args []any) any {
-	if len(args) == 0 {
-		return nil
-	}
-	return args[0]
-}
-
 // decodeNumpyScalar decodes the arguments (dtype, bytes) of numpy's scalar constructor.
 func decodeNumpyScalar(args []any) (any, bool) {
 	if len(args) != 2 {
@@ -162,11 +123,11 @@ func decodeNumpyScalar(args []any) (any, bool) {
 	}
 	d, _ := args[0].(*pickle.Object)
 	b, _ := args[1].([]byte)
-	if d == nil {
+	if d == nil || len(d.Args) == 0 {
 		return nil, false
 	}
 	types := map[any]DType{"f8": F64, "f4": F32, "f2": F16, "i8": I64, "i4": I32, "i2": I16, "i1": I8, "u1": U8, "b1": Bool}
-	t := Tensor{DType: types[firstArg(d.Args)], Data: b}
+	t := Tensor{DType: types[d.Args[0]], Data: b}
 	if t.DType == 0 || len(b) != t.DType.Size() {
 		return nil, false
 	}

@@ -2,6 +2,7 @@ package checkpoint
 
 import (
 	"bufio"
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
@@ -82,18 +83,13 @@ func writeWith(create createFunc, dir, name string, s *State) (path string, err 
 		files[optimizerName] = s.Optimizer
 	}
 	for name, tensors := range files {
-		m.Files[name], err = writeFile(create, filepath.Join(temporary, name), func(w io.Writer) error {
-			metadata := map[string]string{"format": "pt"}
-			if name == modelName {
-				if _, err := s.Meta.Images.addToMetadata(metadata); err != nil {
-					return err
-				}
-				if s.Meta.Network != "" {
-					metadata[networkKey] = s.Meta.Network
-				}
+		metadata := map[string]string{"format": "pt"}
+		if name == modelName {
+			if metadata, err = s.Meta.describeModel(); err != nil {
+				return "", err
 			}
-			return encodeSafetensors(w, tensors, metadata)
-		})
+		}
+		m.Files[name], err = writeFile(create, filepath.Join(temporary, name), func(w io.Writer) error { return encodeSafetensors(w, tensors, metadata) })
 		if err != nil {
 			return "", err
 		}
@@ -144,11 +140,7 @@ func writeFile(create createFunc, path string, fill func(io.Writer) error) (chec
 		err = f.Sync()
 	}
 
-	closeErr := f.Close()
-	if err == nil {
-		err = closeErr
-	}
-	if err != nil {
+	if err = cmp.Or(err, f.Close()); err != nil {
 		return fileChecksum{}, err
 	}
 	return fileChecksum{out.n, hex.EncodeToString(sum.Sum(nil))}, nil
