@@ -3,7 +3,6 @@ package archive
 import (
 	"bufio"
 	"io"
-	"os"
 
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
@@ -18,12 +17,6 @@ const (
 	zipMagic      = "PK\x03\x04"
 	emptyZipMagic = "PK\x05\x06"
 )
-
-// hasMagic reports whether f starts with magic. b is a scratch buffer of the same length.
-func hasMagic(f *os.File, b []byte, magic string) bool {
-	n, _ := f.ReadAt(b, 0)
-	return string(b[:n]) == magic
-}
 
 // Decompress returns a file's content, decompressed if necessary. The caller must call end after reading it.
 func Decompress(r *bufio.Reader) (plain io.Reader, end func(), err error) {

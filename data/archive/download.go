@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -16,6 +17,7 @@ import (
 
 	"mp/data"
 	"mp/internal/atomicfile"
+	"mp/internal/ctxtime"
 	"mp/internal/perm"
 	"mp/internal/transfer"
 )
@@ -105,12 +107,8 @@ func (d *download) run(ctx context.Context) error {
 			d.MaxAttempts = 5
 		}
 	}
-	if d.RetryDelay <= 0 {
-		d.RetryDelay = time.Second
-	}
-	if d.IdleTimeout <= 0 {
-		d.IdleTimeout = time.Minute
-	}
+	d.RetryDelay = cmp.Or(d.RetryDelay, time.Second)
+	d.IdleTimeout = cmp.Or(d.IdleTimeout, time.Minute)
 	return transfer.Download{To: d.partial, IdleTimeout: d.IdleTimeout, Request: d.request, WaitToRetry: d.waitToRetry}.Run(ctx)
 }
 
@@ -133,12 +131,10 @@ func (d *download) waitToRetry(ctx context.Context, f transfer.Failure) error {
 	for range f.Retries {
 		backoff = min(2*backoff, 30*time.Second)
 	}
-	select {
-	case <-ctx.Done():
-		return d.withResumeHint(ctx.Err())
-	case <-time.After(backoff):
-		return nil
+	if err := ctxtime.Sleep(ctx, backoff); err != nil {
+		return d.withResumeHint(err)
 	}
+	return nil
 }
 
 // withResumeHint adds advice to err, depending on whether the download can be resumed.
@@ -174,11 +170,7 @@ func (d *download) request(ctx context.Context, offset int64) (*transfer.Respons
 		}
 	}
 
-	client := d.Client
-	if client == nil {
-		client = http.DefaultClient
-	}
-	resp, err := client.Do(req)
+	resp, err := cmp.Or(d.Client, http.DefaultClient).Do(req)
 	if err != nil {
 		return nil, err
 	}

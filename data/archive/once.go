@@ -15,6 +15,7 @@ import (
 	"mp/data"
 	"mp/internal/atomicfile"
 	"mp/internal/badinput"
+	"mp/internal/ctxtime"
 	"mp/internal/fspath"
 	"mp/internal/perm"
 	"mp/internal/plain"
@@ -101,10 +102,8 @@ func unpackInto(ctx context.Context, archive, dir, stamp string, c Config) error
 		if !errors.Is(err, atomicfile.ErrBusy) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(time.Second / 2):
+		if err := ctxtime.Sleep(ctx, time.Second/2); err != nil {
+			return err
 		}
 	}
 

@@ -51,8 +51,7 @@ func clearOutdated(dir string) (keptDir string, err error) {
 	if _, err := os.Lstat(dir); errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	}
-	recorded, _ := os.ReadFile(filepath.Join(dir, listingName)) // earlier versions wrote none
-	if current, err := hashListing(dir); err == nil && current == string(recorded) {
+	if IsUnchanged(dir) {
 		return "", os.RemoveAll(dir)
 	}
 	parent, err := perm.MkdirTemp(filepath.Dir(dir), ".mp-kept-")
@@ -61,4 +60,14 @@ func clearOutdated(dir string) (keptDir string, err error) {
 	}
 	keptDir = filepath.Join(parent, filepath.Base(dir))
 	return keptDir, atomicfile.Rename(dir, keptDir)
+}
+
+// IsUnchanged reports whether dir is provably as it was unpacked, apart from what mp has added.
+func IsUnchanged(dir string) bool {
+	recorded, err := os.ReadFile(filepath.Join(dir, listingName)) // earlier versions wrote none
+	if err != nil {
+		return false
+	}
+	current, err := hashListing(dir)
+	return err == nil && current == string(recorded)
 }

@@ -172,7 +172,9 @@ func (u *unpacker) unpackArchive(ctx context.Context, name string) error {
 		return data.Errorf("%w", err)
 	}
 	defer f.Close()
-	if magic := make([]byte, len(zipMagic)); hasMagic(f, magic, zipMagic) || hasMagic(f, magic, emptyZipMagic) {
+	magic := make([]byte, len(zipMagic))
+	_, _ = f.ReadAt(magic, 0) // unpackTar reports a short file
+	if string(magic) == zipMagic || string(magic) == emptyZipMagic {
 		return u.unpackZip(ctx, f)
 	}
 	return u.unpackTar(ctx, countingReader{f, u})
@@ -242,17 +244,15 @@ func (u *unpacker) unpackTarEntry(ctx context.Context, t *tar.Reader, h *tar.Hea
 		return nil
 	case tar.TypeReg, tar.TypeDir:
 		return u.extract(ctx, h.Name, h.Typeflag == tar.TypeDir, t)
-	case tar.TypeLink: // a hard link
-		if u.c.Links {
+	case tar.TypeLink, tar.TypeSymlink:
+		if !u.c.Links {
+			return data.Errorf("refused: %q is a link, which MiniPlaces archives do not contain; nothing was unpacked", h.Name)
+		}
+		if h.Typeflag == tar.TypeLink { // a hard link
 			return u.createLink(h.Name, h.Linkname)
 		}
-		return data.Errorf("refused: %q is a link, which MiniPlaces archives do not contain; nothing was unpacked", h.Name)
-	case tar.TypeSymlink:
-		if u.c.Links {
-			u.result.skipped = append(u.result.skipped, h.Name)
-			return nil
-		}
-		return data.Errorf("refused: %q is a link, which MiniPlaces archives do not contain; nothing was unpacked", h.Name)
+		u.result.skipped = append(u.result.skipped, h.Name)
+		return nil
 	default:
 		return data.Errorf("refused: %q is neither file nor folder (type %q); nothing was unpacked", h.Name, h.Typeflag)
 	}
