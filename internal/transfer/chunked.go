@@ -32,9 +32,8 @@ type ChunkedFile struct {
 	partial *Partial // written at chunk offsets; its own offset and checksum are unused
 	index   *os.File // PATH.part.pieces: a header, then one entry per chunk
 
-	mu        sync.Mutex // guards the fields below
-	received  []bool
-	remaining int
+	mu       sync.Mutex // guards the fields below
+	received []bool
 }
 
 const (
@@ -51,7 +50,6 @@ func OpenChunked(path string, size int64, id [sha256.Size]byte) (*ChunkedFile, e
 	}
 
 	f := &ChunkedFile{path: path, size: size, partial: partial, received: make([]bool, (size+ChunkSize-1)/ChunkSize)}
-	f.remaining = len(f.received)
 	if f.index, err = os.OpenFile(path+IndexSuffix, os.O_RDWR|os.O_CREATE, perm.File); err != nil {
 		partial.Close()
 		return nil, fmt.Errorf("write %s: %w", path, err)
@@ -83,7 +81,6 @@ func (f *ChunkedFile) loadIndex(id [sha256.Size]byte) error {
 		n, _ := f.partial.File.ReadAt(b, from)
 		if n == len(b) && crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) == binary.LittleEndian.Uint32(entry) {
 			f.received[i] = true
-			f.remaining--
 		}
 	}
 	return f.preallocate()
@@ -149,10 +146,7 @@ func (f *ChunkedFile) Put(chunk int, b []byte) error {
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !f.received[chunk] {
-		f.received[chunk] = true
-		f.remaining--
-	}
+	f.received[chunk] = true
 	return nil
 }
 
@@ -162,9 +156,8 @@ func (f *ChunkedFile) Forget(from, to int64) {
 	defer f.mu.Unlock()
 	for chunk := from / ChunkSize; chunk*ChunkSize < min(to, f.size); chunk++ {
 		_, err := f.index.WriteAt(make([]byte, indexEntrySize), indexHeaderSize+indexEntrySize*chunk)
-		if err == nil && f.received[chunk] {
+		if err == nil {
 			f.received[chunk] = false
-			f.remaining++
 		}
 	}
 }
