@@ -41,10 +41,10 @@ func New(version string, s Source) *Registry {
 	}
 
 	if s.Cluster != nil {
-		r.MustRegister(clusterCollector{s.Cluster})
+		r.MustRegister(collector[metrics.ClusterStats]{read: s.Cluster, report: reportCluster})
 	}
 	if s.Worker != nil {
-		r.MustRegister(workerCollector{s.Worker})
+		r.MustRegister(collector[metrics.WorkerStats]{read: s.Worker, report: reportWorker})
 	}
 	return r
 }
