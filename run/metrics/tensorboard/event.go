@@ -63,34 +63,23 @@ type tfEvent struct {
 
 // encode returns m in the protobuf wire format.
 func (m tfEvent) encode() []byte {
-	b := protowire.AppendTag(nil, eventWallTime, protowire.Fixed64Type)
-	b = protowire.AppendFixed64(b, math.Float64bits(float64(m.time.UnixMicro())/1e6))
-	b = protowire.AppendTag(b, eventStep, protowire.VarintType)
-	b = protowire.AppendVarint(b, uint64(m.step))
+	b := appendVarint(appendTimestamp(nil, eventWallTime, m.time), eventStep, uint64(m.step))
 
 	switch {
 	case m.restart:
-		b = protowire.AppendTag(b, eventSessionLog, protowire.BytesType)
-		b = protowire.AppendBytes(b, protowire.AppendVarint(protowire.AppendTag(nil, logStatus, protowire.VarintType), sessionStart))
+		b = appendMessage(b, eventSessionLog, appendVarint(nil, logStatus, sessionStart))
 	case len(m.values) == 0:
-		b = protowire.AppendTag(b, eventFileVersion, protowire.BytesType)
-		b = protowire.AppendString(b, fileVersion)
+		b = appendMessage(b, eventFileVersion, []byte(fileVersion))
 	default:
 		var summary []byte
 		for _, v := range m.values {
-			inner := protowire.AppendTag(nil, valueTag, protowire.BytesType)
-			inner = append(protowire.AppendString(inner, v.tag), v.body...)
-			summary = protowire.AppendTag(summary, summaryValue, protowire.BytesType)
-			summary = protowire.AppendBytes(summary, inner)
+			summary = appendMessage(summary, summaryValue, append(stringField(valueTag, v.tag), v.body...))
 		}
-		b = protowire.AppendTag(b, eventSummary, protowire.BytesType)
-		b = protowire.AppendBytes(b, summary)
+		b = appendMessage(b, eventSummary, summary)
 	}
 
 	if m.writer != "" {
-		source := protowire.AppendString(protowire.AppendTag(nil, sourceWriter, protowire.BytesType), m.writer)
-		b = protowire.AppendTag(b, eventSource, protowire.BytesType)
-		b = protowire.AppendBytes(b, source)
+		b = appendMessage(b, eventSource, stringField(sourceWriter, m.writer))
 	}
 	return b
 }
@@ -151,15 +140,10 @@ func imageValue(tag string, file []byte) (tagValue, error) {
 		return tagValue{}, fmt.Errorf("decode image %s: %w", tag, err)
 	}
 
-	var b []byte
-	for _, f := range []struct {
-		number protowire.Number
-		v      int
-	}{{imageHeight, size.Height}, {imageWidth, size.Width}, {imageColorspace, rgb}} {
-		b = protowire.AppendVarint(protowire.AppendTag(b, f.number, protowire.VarintType), uint64(f.v))
-	}
-	b = protowire.AppendBytes(protowire.AppendTag(b, imageEncoded, protowire.BytesType), file)
-	return tagValue{tag, protowire.AppendBytes(protowire.AppendTag(nil, valueImage, protowire.BytesType), b)}, nil
+	b := appendVarint(nil, imageHeight, uint64(size.Height))
+	b = appendVarint(b, imageWidth, uint64(size.Width))
+	b = appendVarint(b, imageColorspace, rgb)
+	return tagValue{tag, appendMessage(nil, valueImage, appendMessage(b, imageEncoded, file))}, nil
 }
 
 // histogramValue encodes the distribution of a tensor's elements.

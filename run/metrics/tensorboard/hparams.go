@@ -70,11 +70,11 @@ func hparamsValues(at time.Time, s metrics.Start) []tagValue {
 			v = stringField(3, x)
 		case bool:
 			kind = typeBool
-			v = protowire.AppendVarint(protowire.AppendTag(nil, 4, protowire.VarintType), protowire.EncodeBool(x))
+			v = appendVarint(nil, 4, protowire.EncodeBool(x))
 		default:
 			continue
 		}
-		info := protowire.AppendVarint(protowire.AppendTag(stringField(1, name), 4, protowire.VarintType), kind)
+		info := appendVarint(stringField(1, name), 4, kind)
 		experiment = appendMessage(experiment, 4, info)
 		session = appendMessage(session, 1, appendMessage(stringField(1, name), 2, v)) // a map entry
 	}
@@ -114,14 +114,18 @@ func addOmittedOptions(options map[string]any) {
 // because TensorBoard skips values without data.
 func pluginValue(tag string, field protowire.Number, message []byte) tagValue {
 	plugin := appendMessage(stringField(1, "hparams"), 2, appendMessage(nil, field, message))
-	one := appendMessage(nil, 2, protowire.AppendVarint(protowire.AppendTag(nil, 1, protowire.VarintType), 1)) // a dimension of size 1
-	tensor := appendMessage(protowire.AppendVarint(protowire.AppendTag(nil, 1, protowire.VarintType), 1), 2, one)
+	one := appendMessage(nil, 2, appendVarint(nil, 1, 1)) // a dimension of size 1
+	tensor := appendMessage(appendVarint(nil, 1, 1), 2, one)
 	tensor = protowire.AppendFixed32(protowire.AppendTag(tensor, 5, protowire.Fixed32Type), 0)
 	return tagValue{tag, appendMessage(appendMessage(nil, valueTensor, tensor), valueMetadata, appendMessage(nil, 1, plugin))}
 }
 
 func appendMessage(b []byte, field protowire.Number, message []byte) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(b, field, protowire.BytesType), message)
+}
+
+func appendVarint(b []byte, field protowire.Number, value uint64) []byte {
+	return protowire.AppendVarint(protowire.AppendTag(b, field, protowire.VarintType), value)
 }
 
 func stringField(field protowire.Number, s string) []byte {
