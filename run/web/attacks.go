@@ -36,8 +36,8 @@ type attackView struct {
 	Examples []result.Example `json:"examples,omitempty"`
 }
 
-func (s *Server) serveAttacks(w http.ResponseWriter, r *http.Request) {
-	s.withSource(w, r, func(source stored.Source) { writeJSON(w, newAttacksView(stored.Read(source))) })
+func (s *Server) serveAttacks(w http.ResponseWriter, r runRequest) {
+	writeJSON(w, newAttacksView(stored.Read(s.sourceOf(r))))
 }
 
 func newAttacksView(run *stored.Run) attacksView {

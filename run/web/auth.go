@@ -49,7 +49,7 @@ func (s *Server) withSecurity(next http.Handler) http.Handler {
 }
 
 // authorize returns a handler that serves route to visitors with the required access.
-func (s *Server) authorize(route Route, pages http.Handler) http.Handler {
+func (s *Server) authorize(route Route) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if route.Access > Open {
 			v, err := s.authenticate(r)
@@ -63,10 +63,6 @@ func (s *Server) authorize(route Route, pages http.Handler) http.Handler {
 			r = r.WithContext(context.WithValue(r.Context(), visitorKey{}, v))
 		}
 
-		if route.serve == nil { // a route of the static files
-			pages.ServeHTTP(w, r)
-			return
-		}
 		route.serve(s, w, r)
 	})
 }

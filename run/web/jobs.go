@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"sync"
@@ -118,21 +119,38 @@ type jobCache struct {
 	ttl  time.Duration
 
 	mu      sync.Mutex // held during a request, so that concurrent callers share the response
-	listed  time.Time  // when list was last requested
-	list    []Job
-	listErr error
-	details map[string]cachedDetail
+	list    cached[[]Job]
+	details map[string]cached[Detail]
 	frozen  bool // the cluster has stopped; serve only cached responses
 }
 
-type cachedDetail struct {
-	at     time.Time
-	detail Detail
-	err    error
+// cached is the last successful response to a request, and the error of the last attempt.
+type cached[T any] struct {
+	at    time.Time // of that attempt
+	value T
+	err   error
+}
+
+// renew repeats the request if the response is outdated. c.mu must be held.
+func (last cached[T]) renew(ctx context.Context, c *jobCache, request func(context.Context) (T, error)) cached[T] {
+	if c.frozen {
+		return cached[T]{value: last.value}
+	}
+	if time.Since(last.at) < c.ttl {
+		return last
+	}
+
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), clusterTimeout) // other callers share the response
+	defer cancel()
+	value, err := request(ctx)
+	if err != nil {
+		value = last.value
+	}
+	return cached[T]{at: time.Now(), value: value, err: err}
 }
 
 func newJobCache(jobs Jobs, every time.Duration) *jobCache {
-	return &jobCache{jobs: jobs, ttl: every, details: map[string]cachedDetail{}}
+	return &jobCache{jobs: jobs, ttl: every, details: map[string]cached[Detail]{}}
 }
 
 // listJobs returns the cluster's jobs. On error, it also returns the last successful response.
@@ -143,22 +161,8 @@ func (c *jobCache) listJobs(ctx context.Context) ([]Job, error) {
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.frozen {
-		return c.list, nil
-	}
-	if time.Since(c.listed) < c.ttl {
-		return c.list, c.listErr
-	}
-
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), clusterTimeout) // other callers share the response
-	defer cancel()
-	list, err := c.jobs.List(ctx)
-	c.listed = time.Now()
-	c.listErr = err
-	if err == nil {
-		c.list = list
-	}
-	return c.list, err
+	c.list = c.list.renew(ctx, c, c.jobs.List)
+	return c.list.value, c.list.err
 }
 
 // jobForRun returns the latest job of a run directory, and whether there is one. On error, it searches the last
@@ -177,35 +181,18 @@ func (c *jobCache) jobForRun(ctx context.Context, run string) (Job, bool, error)
 func (c *jobCache) jobDetail(ctx context.Context, id string) (Detail, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	last := c.details[id]
-	if c.frozen {
-		return last.detail, nil
-	}
-	if time.Since(last.at) < c.ttl {
-		return last.detail, last.err
-	}
-
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), clusterTimeout) // other callers share the response
-	defer cancel()
-	d, err := c.jobs.Show(ctx, id)
-	if err != nil {
-		d = last.detail
-	}
-
-	if len(c.details) > maxLoadedRuns {
+	d := c.details[id].renew(ctx, c, func(ctx context.Context) (Detail, error) { return c.jobs.Show(ctx, id) })
+	if _, isKnown := c.details[id]; !isKnown && len(c.details) > maxLoadedRuns && !c.frozen {
 		clear(c.details)
 	}
-	c.details[id] = cachedDetail{at: time.Now(), detail: d, err: err}
-	return d, err
+	c.details[id] = d
+	return d.value, d.err
 }
 
 // refresh fetches all cached jobs again.
 func (c *jobCache) refresh(ctx context.Context) {
 	c.mu.Lock()
-	var ids []string
-	for id := range c.details {
-		ids = append(ids, id)
-	}
+	ids := slices.Collect(maps.Keys(c.details))
 	c.mu.Unlock()
 
 	if len(ids) == 0 {
@@ -234,7 +221,7 @@ func (c *jobCache) freeze() {
 func (c *jobCache) invalidate() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.listed = time.Time{}
+	c.list.at = time.Time{}
 	for id, s := range c.details {
 		s.at = time.Time{}
 		c.details[id] = s

@@ -89,10 +89,7 @@ func (l *sessionStore) lookup(r *http.Request) (Visitor, bool) {
 	defer l.mu.Unlock()
 	key := sha256.Sum256([]byte(c.Value))
 	v, ok := l.sessions[key]
-	if !ok {
-		return Visitor{}, false
-	}
-	if !v.isValid() {
+	if !ok || !v.isValid() {
 		delete(l.sessions, key)
 		return Visitor{}, false
 	}

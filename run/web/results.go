@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"mp/internal/lists"
 	"mp/run/metrics/classification"
 )
 
@@ -193,10 +194,7 @@ func (s *evaluations) evaluate(key evaluationKey, e *evaluation, previous *Resul
 }
 
 func (r *Results) rank() ranking {
-	all := make([]classification.Prediction, len(r.Images))
-	for i, m := range r.Images {
-		all[i] = m.Prediction
-	}
+	all := lists.Map(r.Images, func(m ResultImage) classification.Prediction { return m.Prediction })
 	return ranking{classification.RankContradicted(all), classification.RankUncertain(all)}
 }
 

@@ -151,9 +151,7 @@ func (r *Run) resolveState(j Job, known bool, dir string) {
 		}
 		r.Update = max(r.Update, int(j.Update))
 		r.Updates = max(r.Updates, int(j.Updates))
-		if j.SHA256 != "" {
-			r.SHA256 = j.SHA256
-		}
+		r.SHA256 = cmp.Or(j.SHA256, r.SHA256)
 	case r.StartTime == nil && r.logged.State == "":
 		r.State = stateUnknown
 	default:
@@ -204,15 +202,9 @@ func parseSettings(job json.RawMessage, yaml []byte) []Setting {
 
 // settingText formats a decoded JSON value for display.
 func settingText(value any) string {
-	switch v := value.(type) {
-	case string:
-		return v
-	case json.Number:
-		return v.String()
+	if text, ok := value.(string); ok {
+		return text
 	}
-	text, err := json.Marshal(value)
-	if err != nil {
-		return ""
-	}
+	text, _ := json.Marshal(value) // it was decoded from JSON
 	return string(text)
 }

@@ -272,26 +272,18 @@ func writeRunError(w http.ResponseWriter, err error) {
 }
 
 // serveRun responds with a run's Snapshot.
-func (s *Server) serveRun(w http.ResponseWriter, r *http.Request) {
-	name := r.PathValue("name")
-	dir, err := s.runs.open(name)
+func (s *Server) serveRun(w http.ResponseWriter, r runRequest) {
+	b, err := s.runs.loadRun(r.name, r.dir)
 	if err != nil {
 		writeRunError(w, err)
 		return
 	}
 
-	defer dir.Close()
-	b, err := s.runs.loadRun(name, dir)
-	if err != nil {
-		writeRunError(w, err)
-		return
-	}
-
-	snapshot := b.snapshot(s.queryCluster(r.Context(), name), readJob(dir), s.runs.path(name))
-	snapshot.Tables = availableTables(dir)
-	snapshot.Command = shell.Command("mp ui {}", s.runs.path(name))
-	snapshot.IsLocal = run.IsLocal(s.runs.path(name))
-
+	path := s.runs.path(r.name)
+	snapshot := b.snapshot(s.queryCluster(r.Context(), r.name), readJob(r.dir), path)
+	snapshot.Tables = availableTables(r.dir)
+	snapshot.Command = shell.Command("mp ui {}", path)
+	snapshot.IsLocal = run.IsLocal(path)
 	described := s.tableRuns.read(s.runs.runDirs, snapshot.Run)
 	snapshot.Chosen = lists.Map(described.ListChosen(), func(o stored.Option) string { return o.Name })
 	snapshot.Parents = described.Parents()
@@ -302,33 +294,32 @@ func (s *Server) serveRun(w http.ResponseWriter, r *http.Request) {
 }
 
 // serveSampleImage responds with a PNG file from a run's folder of sample images.
-func (s *Server) serveSampleImage(w http.ResponseWriter, r *http.Request) {
-	dir, err := s.runs.open(r.PathValue("name"))
-	if err != nil {
-		writeRunError(w, err)
-		return
-	}
-	defer dir.Close()
-
+func (s *Server) serveSampleImage(w http.ResponseWriter, r runRequest) {
 	file := r.PathValue("file")
 	if filepath.Ext(file) != ".png" || !isPlainName(file) {
 		writeError(w, http.StatusNotFound, "invalid image name %q", file)
 		return
 	}
 
-	f, err := dir.Open(filepath.Join(rundir.SampleImagesFolder, file))
+	w.Header().Set("Content-Type", "image/png")
+	if !r.serveFile(w, filepath.Join(rundir.SampleImagesFolder, file)) {
+		writeError(w, http.StatusNotFound, "run %s has no image %s", r.name, file)
+	}
+}
+
+// serveFile responds with a regular file of the run, and reports whether there is one.
+func (r runRequest) serveFile(w http.ResponseWriter, name string) bool {
+	f, err := r.dir.Open(name)
 	if err != nil {
-		writeError(w, http.StatusNotFound, "run %s has no image %s", r.PathValue("name"), file)
-		return
+		return false
 	}
 	defer f.Close()
 	info, err := f.Stat()
 	if err != nil || !info.Mode().IsRegular() {
-		writeError(w, http.StatusNotFound, "run %s has no image %s", r.PathValue("name"), file)
-		return
+		return false
 	}
 
-	w.Header().Set("Content-Type", "image/png")
 	w.Header().Set("Cache-Control", "no-cache") // a resumed run may overwrite the file
-	http.ServeContent(w, r, "", info.ModTime(), f)
+	http.ServeContent(w, r.Request, "", info.ModTime(), f)
+	return true
 }

@@ -220,10 +220,7 @@ func (b *loadedRun) workerRows(d Detail) []Worker {
 			w.Skews = slices.Clone(k.Skews)
 		}
 		w.Name = m.Name
-		w.Shards = slices.Clone(m.Shards)
-		if w.Shards == nil {
-			w.Shards = []int{}
-		}
+		w.Shards = cloneNonNil(m.Shards)
 		all = append(all, w)
 	}
 

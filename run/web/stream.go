@@ -2,6 +2,7 @@ package web
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -100,35 +101,23 @@ func (c *changeSender) sendIfChanged(o *eventStream, name string, value any) err
 
 // serveRunStream streams a run's log lines from the requested cursor, an offset in each log file,
 // and its state and progress. See the package comment for the protocol.
-func (s *Server) serveRunStream(w http.ResponseWriter, r *http.Request) {
-	name := r.PathValue("name")
-	from := r.Header.Get("Last-Event-ID")
-	if from == "" {
-		from = r.URL.Query().Get("from")
-	}
-	at, err := parseCursor(from)
+func (s *Server) serveRunStream(w http.ResponseWriter, r runRequest) {
+	at, err := parseCursor(cmp.Or(r.Header.Get("Last-Event-ID"), r.URL.Query().Get("from")))
 	if err != nil {
 		writeError(w, http.StatusBadRequest, "%v", err)
 		return
 	}
 
-	dir, err := s.runs.open(name)
-	if err != nil {
-		writeRunError(w, err)
-		return
-	}
-	defer dir.Close()
-
-	o, done, err := s.openEventStream(w, r)
+	o, done, err := s.openEventStream(w, r.Request)
 	if err != nil {
 		writeError(w, http.StatusServiceUnavailable, "%v", err)
 		return
 	}
 	defer done()
 
-	watcher, unwatch := s.notifier.watch(name)
+	watcher, unwatch := s.notifier.watch(r.name)
 	defer unwatch()
-	f := follower{server: s, name: name, dir: dir, pos: at, out: o}
+	f := follower{server: s, name: r.name, dir: r.dir, pos: at, out: o}
 	f.run(r.Context(), watcher)
 }
 
@@ -233,10 +222,7 @@ func (f *follower) sendBatch(ctx context.Context, last bool) (more bool, err err
 
 // sendError sends err to the browser as a "trouble" event and returns it.
 func (f *follower) sendError(err error) error {
-	text, marshal := json.Marshal(map[string]string{"error": err.Error()})
-	if marshal != nil {
-		return errors.Join(err, marshal)
-	}
+	text, _ := json.Marshal(map[string]string{"error": err.Error()}) // strings always encode
 	f.out.addEvent("", "trouble", text)
 	return errors.Join(err, f.out.flush())
 }

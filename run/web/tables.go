@@ -23,15 +23,8 @@ func availableTables(dir *os.Root) []string {
 }
 
 // serveTable responds with one of a run's CSV files as a download.
-func (s *Server) serveTable(w http.ResponseWriter, r *http.Request) {
-	name := r.PathValue("name")
+func (s *Server) serveTable(w http.ResponseWriter, r runRequest) {
 	file := r.PathValue("file")
-	dir, err := s.runs.open(name)
-	if err != nil {
-		writeRunError(w, err)
-		return
-	}
-	defer dir.Close()
 
 	w.Header().Set("Content-Type", "text/csv; charset=utf-8")
 	w.Header().Set("Content-Disposition", `attachment; filename="`+file+`"`)
@@ -39,7 +32,7 @@ func (s *Server) serveTable(w http.ResponseWriter, r *http.Request) {
 
 	switch file {
 	case rundir.EpochsFile:
-		b, err := s.runs.loadRun(name, dir) // the cached content of the run's logs
+		b, err := s.runs.loadRun(r.name, r.dir) // the cached content of the run's logs
 		if err != nil {
 			writeRunError(w, err)
 			return
@@ -47,17 +40,13 @@ func (s *Server) serveTable(w http.ResponseWriter, r *http.Request) {
 		_, _ = w.Write(b.epochTable()) // fails only if the client has disconnected
 		return
 	case rundir.ConfusionFile, rundir.PredictionsFile:
-		if f, err := dir.Open(path.Join(rundir.ReportFolder, file)); err == nil {
-			defer f.Close()
-			if info, err := f.Stat(); err == nil && info.Mode().IsRegular() {
-				http.ServeContent(w, r, "", info.ModTime(), f)
-				return
-			}
+		if r.serveFile(w, path.Join(rundir.ReportFolder, file)) {
+			return
 		}
 	}
 
 	w.Header().Del("Content-Disposition")
-	writeError(w, http.StatusNotFound, "run %s has no table %s", name, file)
+	writeError(w, http.StatusNotFound, "run %s has no table %s", r.name, file)
 }
 
 // epochTable returns the training and validation metrics of each epoch as CSV.

@@ -36,6 +36,7 @@
 package web
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -111,9 +112,7 @@ func New(c Config) (*Server, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
-	if c.PollInterval == 0 {
-		c.PollInterval = time.Second
-	}
+	c.PollInterval = cmp.Or(c.PollInterval, time.Second)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -125,14 +124,9 @@ func New(c Config) (*Server, error) {
 	}
 	s.evaluations = newEvaluations(c.Evaluator, s.closing)
 
-	pages, err := newStaticHandler()
-	if err != nil {
-		return nil, err
-	}
-
 	mux := http.NewServeMux()
 	for _, r := range Routes() {
-		mux.Handle(r.Pattern, s.authorize(r, pages))
+		mux.Handle(r.Pattern, s.authorize(r))
 	}
 	s.handler = s.withSecurity(mux)
 	return s, nil
@@ -174,10 +168,7 @@ func writeJSON(w http.ResponseWriter, value any) {
 
 // writeError responds with a JSON error message.
 func writeError(w http.ResponseWriter, status int, format string, args ...any) {
-	text, err := json.Marshal(map[string]string{"error": fmt.Sprintf(format, args...)})
-	if err != nil {
-		panic(err) // encoding a string cannot fail
-	}
+	text, _ := json.Marshal(map[string]string{"error": fmt.Sprintf(format, args...)}) // strings always encode
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(status)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -368,29 +369,37 @@ func TestPagesAndTheirPolicy(t *testing.T) {
 		}
 	}
 	// No embedded file loads a resource from another host.
-	for name, f := range pagesOf(t).files {
-		for line := range strings.SplitSeq(string(f.content), "\n") {
+	for name, content := range pagesOf(t) {
+		for line := range strings.SplitSeq(content, "\n") {
 			hasPrefix := func(prefix string) bool { return strings.Contains(line, prefix+"http") }
 			isExternal := hasPrefix(`src="`) || hasPrefix(`href="`) || hasPrefix("url(") || hasPrefix("from '")
 			if strings.Contains(line, "//") && isExternal {
 				t.Errorf("%s loads from another host: %s", name, line)
 			}
 		}
-		html := string(f.content)
-		hasInline := strings.Contains(html, "<script>") || strings.Contains(html, "style=") || strings.Contains(html, "onclick=")
+		hasInline := strings.Contains(content, "<script>") || strings.Contains(content, "style=") || strings.Contains(content, "onclick=")
 		if strings.HasSuffix(name, ".html") && hasInline {
 			t.Errorf("%s has an inline script or style", name)
 		}
 	}
 }
 
-func pagesOf(t *testing.T) *staticHandler {
+// pagesOf returns the content of the embedded files, by name.
+func pagesOf(t *testing.T) map[string]string {
 	t.Helper()
-	p, err := newStaticHandler()
+	pages := map[string]string{}
+	err := fs.WalkDir(static, "static", func(name string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			return err
+		}
+		content, err := static.ReadFile(name)
+		pages[name] = string(content)
+		return err
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return p
+	return pages
 }
 
 func TestAccessControl(t *testing.T) {
