@@ -117,11 +117,6 @@ func (g *Grid) planChild(ctx context.Context, host launch.Host, c *cell, parentD
 	if err != nil {
 		return launch.Plan{}, err
 	}
-	if !c.resumesParent() {
-		if explicit, err := c.request.ReadExplicit(); err != nil || explicit != c.explicit {
-			return launch.Plan{}, errors.New("the job file has changed since the grid was started")
-		}
-	}
 
 	plan, err := g.prepareJob(ctx, host, c.linkRequest(parentDir, resumed))
 	if err != nil {

@@ -41,6 +41,7 @@ func (h Host) withOutput(out io.Writer) launch.Host {
 // prepare plans and names every cell and its attacks. Call closeDatasets afterwards.
 func (g *Grid) prepare(ctx context.Context, host Host) (err error) {
 	host.Out = newDistinctWriter(host.Out)
+	host.Host = host.WithSharedDatasets()
 	first := listCellsOf(g.cells[0].stage, g.cells)
 	if err := g.checkOptions(ctx, host.Host, first); err != nil {
 		return err

@@ -66,7 +66,7 @@ func (b *builder) openDataset(ctx context.Context) error {
 	if b.listed != nil {
 		return b.checkExtraDataExists()
 	}
-	if err := b.chooseFlip(ctx); err != nil {
+	if err := b.chooseFlip(ctx, root); err != nil {
 		return err
 	}
 	if err := b.openExtraData(ctx); err != nil {
@@ -225,12 +225,14 @@ func (b *builder) fitToDataset() {
 	}
 }
 
-// chooseFlip turns the default mirroring of a new job off if the classes depend on direction.
-func (b *builder) chooseFlip(ctx context.Context) error {
+// chooseFlip turns the default mirroring of a new job off if the classes depend on direction. root may be nil.
+func (b *builder) chooseFlip(ctx context.Context, root *layout.Root) error {
 	if _, isRepeated := b.findEarlierJob(); isRepeated || !b.Spec.LeavesFlipOpen() {
 		return nil
 	}
-	isDirected, err := symmetry.DependsOnDirection(ctx, b.Data.Train)
+	isDirected, err := layout.Remember(root, fmt.Sprintf("direction %x", b.Data.Train.HeaderHash()), func() (bool, error) {
+		return symmetry.DependsOnDirection(ctx, b.Data.Train)
+	})
 	if isDirected {
 		b.Spec.Flip = false
 		b.addNote(job.NoFlipNote)

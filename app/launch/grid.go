@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 
+	"mp/data/pack"
 	"mp/internal/perm"
 	"mp/run/checkpoint"
 	"mp/run/job"
@@ -18,7 +19,13 @@ import (
 // This file has what package grid needs to plan many jobs at once.
 
 // ReadExplicit returns the values that the request's job files and flags set, and zero elsewhere.
-func (r Request) ReadExplicit() (job.Spec, error) { return newResolver(Host{}, r).readExplicit() }
+func (r Request) ReadExplicit() (job.Spec, error) {
+	sources, err := newResolver(Host{}, r)
+	if err != nil {
+		return job.Spec{}, err
+	}
+	return sources.readExplicit()
+}
 
 // Clone returns flags that can be changed without affecting f.
 func (f Flags) Clone() Flags {
@@ -57,6 +64,26 @@ func (h Host) WithSharedTraces() Host {
 			traces[key], err = os.ReadFile(output)
 		}
 		return err
+	}
+	return h
+}
+
+// WithSharedDatasets returns a host that lists and examines a dataset once for the same options, so it does not notice
+// images that are added later. It is not safe for concurrent use.
+func (h Host) WithSharedDatasets() Host {
+	findPacks := h.FindPacks
+	found := map[string]pack.Packs{}
+	h.FindPacks = func(ctx context.Context, dir string, o PackOptions) (pack.Packs, error) {
+		key := fmt.Sprintf("%q %#v", dir, o)
+		if packs, isFound := found[key]; isFound {
+			return packs, nil
+		}
+		packs, err := findPacks(ctx, dir, o)
+		if err == nil && packs.Root != nil {
+			packs.Root.RememberInMemory()
+			found[key] = packs
+		}
+		return packs, err
 	}
 	return h
 }

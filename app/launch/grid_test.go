@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"mp/data/layout"
+	"mp/data/pack"
 	"mp/run/job"
 )
 
@@ -46,6 +48,33 @@ func TestListEqualGPUsTakesTheMostCommonType(t *testing.T) {
 	for gpus, want := range map[string]string{"": "1,2", "all": "1,2", "0,2": "0"} {
 		if got, err := ListEqualGPUs(host, gpus); strings.Join(got, ",") != want {
 			t.Errorf("--gpus %q: got %v (%v), want %s", gpus, got, err, want)
+		}
+	}
+}
+
+func TestDatasetsAreExaminedOncePerOptions(t *testing.T) {
+	host := Host{FindPacks: func(context.Context, string, PackOptions) (pack.Packs, error) {
+		return pack.Packs{Root: &layout.Root{}}, nil
+	}}.WithSharedDatasets()
+
+	examinations := 0
+	for i, c := range []struct {
+		dir, split string
+		want       int
+	}{{"a", "0.1", 1}, {"a", "0.2", 2}, {"b", "0.1", 3}, {"a", "0.1", 1}} {
+		packs, err := host.FindPacks(t.Context(), c.dir, PackOptions{ValSplit: c.split})
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, _ := layout.Remember(packs.Root, "fact", func() (int, error) {
+			examinations++
+			return examinations, nil
+		})
+		if got != c.want {
+			t.Errorf("run %d: got the result of examination %d, want %d", i, got, c.want)
+		}
+		if packs.Root.HasIndex() {
+			t.Errorf("run %d: the dataset claims an index, so its files would not be compared with its packs", i)
 		}
 	}
 }

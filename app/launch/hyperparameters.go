@@ -28,15 +28,14 @@ func (f Flags) inheritHyperparameters(earlier string) string {
 
 // listInheritedHyperparameters names the job's hyperparameters that the request's last source of them does not set.
 func (b *builder) listInheritedHyperparameters() ([]string, error) {
-	r := newResolver(b.host, b.Request)
-	r.flags.EnvHyperparameters = ""
-	layers, err := r.layers()
+	r, err := newResolver(b.host, b.Request)
 	if err != nil {
 		return nil, err
 	}
+	r.flags.EnvHyperparameters = ""
 
 	var last map[string]string
-	for _, apply := range layers {
+	for _, apply := range r.layers() {
 		var alone job.Spec
 		if err := apply(&alone); err != nil {
 			return nil, err

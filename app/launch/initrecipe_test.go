@@ -55,8 +55,7 @@ func TestInitKeepsFineTuning(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			flags := parseFlags(t, append(strings.Fields(c.flags), "init="+writeCheckpointOf(t, c.parent))...)
-			r := newResolver(Host{}, Request{Data: "photos", JobFiles: c.files, Flags: flags})
-			s, err := r.resolve(t.Context())
+			s, err := Resolve(t.Context(), Host{}, Request{Data: "photos", JobFiles: c.files, Flags: flags})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -27,7 +27,7 @@ type Request struct {
 
 	// FindRun returns the path of the run that an option's value in a job file names, or else the value. It may be nil.
 	FindRun func(option, value string) (string, error)
-	// ParsedFiles has the job.Layer of each of JobFiles, so that a grid parses them once. It may be nil.
+	// ParsedFiles lets the requests of a grid parse their JobFiles once. It may be nil.
 	ParsedFiles *sync.Map
 	// ListGridJobs returns the existing jobs of the request's grid. It is nil without a grid.
 	ListGridJobs func() ([]job.Spec, error)
@@ -169,6 +169,7 @@ type builder struct {
 	hasOtherDataset bool              // the job resumes a run on other images than its own
 	groups          map[string]uint64 // see layout.Root.Groups
 
+	jobFiles     []jobFile
 	named        map[string]bool // the options of flags, variables and job files, except those that a run wrote
 	repeatedFile string          // the last of the job files that a run wrote; may be empty
 }

@@ -119,10 +119,10 @@ func (b *builder) findEarlierJob() (job.Spec, bool) {
 	if b.previous != nil {
 		return b.previous.spec, true
 	}
-	for _, path := range slices.Backward(b.Request.JobFiles) {
-		if content, err := run.ReadJobFile(path); err == nil && job.IsRunFile(content) {
-			s, err := job.Resolve(job.RunFile(path, content))
-			s.ValData = run.LocateValData(filepath.Dir(path), s)
+	for _, f := range slices.Backward(b.jobFiles) {
+		if f.isRunFile {
+			s, err := job.Resolve(job.RunFile(f.path, f.content))
+			s.ValData = run.LocateValData(filepath.Dir(f.path), s)
 			return s, err == nil && isSamePath(s.Data, b.Spec.Data) && hasSameSplitFlags(s, b.Spec)
 		}
 	}

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"sync"
 
 	"mp/data/layout/reading"
 	"mp/internal/bounded"
@@ -23,7 +22,11 @@ import (
 // file and the flags into a valid job, b.Spec. It also sets the explicit options and,
 // if a job is resumed, b.previous.
 func (b *builder) resolveOptions(ctx context.Context) (err error) {
-	r := newResolver(b.host, b.Request)
+	r, err := newResolver(b.host, b.Request)
+	if err != nil {
+		return err
+	}
+	b.jobFiles = r.jobFiles
 	if r.flags.Values.Resume, err = b.locateResumed(ctx, r); err != nil {
 		return err
 	}
@@ -40,10 +43,7 @@ func (b *builder) resolveOptions(ctx context.Context) (err error) {
 		}
 	}
 
-	layers, err := r.layers()
-	if err != nil {
-		return err
-	}
+	layers := r.layers()
 	if b.Explicit, err = applyLayers(job.Spec{}, layers); err != nil {
 		return err
 	}
@@ -87,15 +87,18 @@ func (b *builder) resolveOptions(ctx context.Context) (err error) {
 
 // Resolve returns the options of a new job, without reading its dataset or choosing devices.
 func Resolve(ctx context.Context, host Host, r Request) (job.Spec, error) {
-	return newResolver(host, r).resolve(ctx)
+	sources, err := newResolver(host, r)
+	if err != nil {
+		return job.Spec{}, err
+	}
+	return sources.resolve(ctx)
 }
 
 // resolver has the sources of a job's options.
 type resolver struct {
 	host             Host
 	base             job.Layer // the options of a resumed run; may be nil
-	jobFiles         []string
-	parsedFiles      *sync.Map // see Request
+	jobFiles         []jobFile
 	flags            Flags
 	findRun          func(option, value string) (string, error)
 	data             string // the argument DATA
@@ -104,24 +107,22 @@ type resolver struct {
 	forbidFastRecipe bool // the default recipe must be `best`, not `fast`
 }
 
-func newResolver(host Host, r Request) resolver {
+func newResolver(host Host, r Request) (resolver, error) {
+	jobFiles, err := r.readJobFiles()
 	valData := r.Flags.Values.ValData
 	r.Flags.Values.DatasetOverrides = job.DatasetOverrides(reading.Choices(r.Flags.Values.DatasetOverrides).WithAbsolutePaths())
 	// The recipe `fast` uses the Muon optimizer, which cannot run on GPUs of different types.
 	forbidsMuon := r.Cluster != nil && r.Cluster.MixedDevices
 	return resolver{
-		host: host, jobFiles: r.JobFiles, parsedFiles: r.ParsedFiles, flags: r.Flags, findRun: r.FindRun, data: r.Data, valData: valData,
+		host: host, jobFiles: jobFiles, flags: r.Flags, findRun: r.FindRun, data: r.Data, valData: valData,
 		isGrid: r.ListGridJobs != nil, forbidFastRecipe: forbidsMuon,
-	}
+	}, err
 }
 
 // resolve returns the valid job that the sources describe. It downloads a pretrained model, if one
 // is named.
 func (r resolver) resolve(ctx context.Context) (job.Spec, error) {
-	layers, err := r.layers()
-	if err != nil {
-		return job.Spec{}, err
-	}
+	layers := r.layers()
 	explicit, err := applyLayers(job.Spec{}, layers)
 	if err != nil {
 		return job.Spec{}, err
@@ -215,34 +216,19 @@ func (r resolver) checkNewJob(s job.Spec) error {
 }
 
 // layers returns the sources in order of increasing precedence.
-func (r resolver) layers() ([]job.Layer, error) {
+func (r resolver) layers() []job.Layer {
 	var layers []job.Layer
 	if r.base != nil {
 		layers = append(layers, r.base)
 	}
-	parsed := cmp.Or(r.parsedFiles, &sync.Map{})
-	for _, path := range r.jobFiles {
-		layer, isParsed := parsed.Load(path)
-		if !isParsed {
-			content, err := run.ReadJobFile(path)
-			if err != nil {
-				return nil, err
-			}
-			layer, _ = parsed.LoadOrStore(path, job.CommonOptions(path, content))
-		}
-		layers = append(layers, layer.(job.Layer), locateInputs(path))
+	for _, f := range r.jobFiles {
+		layers = append(layers, f.layer, locateInputs(f.path))
 	}
-	return append(layers, r.locateNamedRuns, r.applyFlags), nil
+	return append(layers, r.locateNamedRuns, r.applyFlags)
 }
 
 // readExplicit returns the values that the sources set, and zero elsewhere.
-func (r resolver) readExplicit() (job.Spec, error) {
-	layers, err := r.layers()
-	if err != nil {
-		return job.Spec{}, err
-	}
-	return applyLayers(job.Spec{}, layers)
-}
+func (r resolver) readExplicit() (job.Spec, error) { return applyLayers(job.Spec{}, r.layers()) }
 
 func applyLayers(s job.Spec, layers []job.Layer) (job.Spec, error) {
 	for _, apply := range layers {

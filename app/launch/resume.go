@@ -77,7 +77,7 @@ func (r resolver) readResumed() (*previousRun, error) {
 	}
 	explicit, err := r.readExplicit()
 	// A run's job file has all options, and repeats that run as it was.
-	isRepetition := r.flags.Values.Resume == "" && slices.ContainsFunc(r.jobFiles, isRunFile)
+	isRepetition := r.flags.Values.Resume == "" && r.hasRunFile()
 	if err != nil || explicit.Resume == "" || isRepetition {
 		return nil, err
 	}
@@ -89,11 +89,6 @@ func checkNotSlimmed(path string) error {
 		return fmt.Errorf("cannot resume %s: %w; --init starts a new run from its weights", path, err)
 	}
 	return nil
-}
-
-func isRunFile(path string) bool {
-	content, err := run.ReadJobFile(path)
-	return err == nil && job.IsRunFile(content)
 }
 
 // readPreviousRun reads the job of the run in dir. It falls back to the newest checkpoint if
@@ -171,17 +166,15 @@ func replaceWith(s job.Spec) job.Layer {
 func (r resolver) withPreviousRun(p *previousRun) (resolver, error) {
 	overrides := r
 	overrides.data = "" // not an option from which others are derived
-	layers, err := overrides.layers()
-	if err != nil {
-		return r, err
-	}
+	layers := overrides.layers()
 
 	next := p.spec
 	next.Init = ""
 	next.InitPartial = false
 	next.Resume = ""
 	next.Teacher = p.localSpec.Teacher
-	if next, err = applyLayers(next, layers); err != nil {
+	next, err := applyLayers(next, layers)
+	if err != nil {
 		return r, err
 	}
 

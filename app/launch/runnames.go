@@ -2,7 +2,6 @@ package launch
 
 import (
 	"fmt"
-	"slices"
 
 	"mp/internal/rundir"
 	"mp/run/checkpoint"
@@ -26,7 +25,7 @@ func (r resolver) locateNamedRuns(s *job.Spec) (err error) {
 		}
 	}
 
-	if !r.flags.Set["init"] && !r.isGrid && !slices.ContainsFunc(r.jobFiles, isRunFile) {
+	if !r.flags.Set["init"] && !r.isGrid && !r.hasRunFile() {
 		s.Init, err = SelectInit(s.Init)
 	}
 	return err

@@ -24,7 +24,7 @@ func (b *builder) checkBatchScaleIsKept() error {
 		return nil
 	}
 
-	file, err := resolver{jobFiles: []string{b.repeatedFile}}.readExplicit()
+	file, err := Request{JobFiles: []string{b.repeatedFile}}.ReadExplicit()
 	if err != nil || k == file.BatchScale() {
 		return err
 	}

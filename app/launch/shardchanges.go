@@ -39,7 +39,7 @@ func (b *builder) resolveShardChanges() {
 
 // overridesSplit reports whether flags change the shards or the batch size of the job files.
 func (b *builder) overridesSplit() bool {
-	file, _ := resolver{jobFiles: b.Request.JobFiles, parsedFiles: b.Request.ParsedFiles}.readExplicit() // resolving the job has reported any error
+	file, _ := Request{JobFiles: b.Request.JobFiles, ParsedFiles: b.Request.ParsedFiles}.ReadExplicit() // resolving the job has reported any error
 	flags := b.Request.Flags.Set
 	changesShards := flags["shards"] && b.Spec.Shards != file.Shards
 	changesBatch := flags["batch-size"] && b.Spec.BatchSize != file.BatchSize

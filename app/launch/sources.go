@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"mp/run"
 	"mp/run/job"
 )
 
@@ -36,19 +35,14 @@ func (b *builder) recordSources() error {
 		return err
 	}
 
-	for _, path := range b.Request.JobFiles {
-		content, err := run.ReadJobFile(path)
-		if err != nil {
-			return err
-		}
-		listsDefaults := job.IsRunFile(content)
-		if listsDefaults {
-			b.repeatedFile = path
+	for _, f := range b.jobFiles {
+		if f.isRunFile {
+			b.repeatedFile = f.path
 			clear(b.named) // it also resets the options that it omits
 		}
-		for _, name := range job.ListFileKeys(content) {
-			b.Sources[name] = sourceJobFile + " " + path
-			b.named[name] = !listsDefaults
+		for _, name := range f.keys {
+			b.Sources[name] = sourceJobFile + " " + f.path
+			b.named[name] = !f.isRunFile
 		}
 	}
 

@@ -65,7 +65,7 @@ func (b *builder) overridesRepeatedRecipe() bool {
 	if b.repeatedFile == "" || b.previous != nil {
 		return false
 	}
-	file, err := resolver{jobFiles: []string{b.repeatedFile}}.readExplicit()
+	file, err := Request{JobFiles: []string{b.repeatedFile}}.ReadExplicit()
 	return err == nil && file.Recipe != b.Spec.Recipe
 }
 

@@ -34,17 +34,24 @@ func newFactCache(id string, paths []string, mayWrite func() bool) *factCache {
 	return c
 }
 
-// HasIndex reports whether the dataset has a current index, so that Remember takes effect.
-func (r *Root) HasIndex() bool { return r.facts != nil }
+// HasIndex reports whether the dataset has a current index, in which Remember stores its results.
+func (r *Root) HasIndex() bool { return r.facts != nil && r.facts.id != "" }
+
+// RememberInMemory makes Remember take effect without an index too. Call it before r is shared.
+func (r *Root) RememberInMemory() {
+	if r.facts == nil {
+		r.facts = newFactCache("", nil, nil)
+	}
+}
 
 // Remember returns the result of compute, which must depend only on the dataset and key. If the
 // dataset has an index, the result is stored there until one of its files changes.
 func Remember[T any](r *Root, key string, compute func() (T, error)) (value T, err error) {
-	c := r.facts
-	if c == nil {
+	if r == nil || r.facts == nil {
 		return compute()
 	}
 
+	c := r.facts
 	c.mu.Lock()
 	text := c.values[key]
 	c.mu.Unlock()
