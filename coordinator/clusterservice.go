@@ -6,13 +6,13 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 	"encoding/json"
-	"math"
 	"os"
 	"path/filepath"
 	"slices"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
@@ -141,19 +141,35 @@ func (c *Coordinator) requireLeader() error {
 	return c.notLeader()
 }
 
-// Jobs lists the jobs that are not archived or, if req.Page is set, one page of the archive of old
-// jobs.
+// queuePages is added to the number of the first job on a later page of those that are not archived.
+const queuePages = 1 << 62
+
+// Jobs lists one page of the jobs that are not archived, oldest first, and after those one of the archive.
 func (c *clusterService) Jobs(_ context.Context, req *mppb.JobsRequest) (*mppb.JobsReply, error) {
 	if err := c.requireLeader(); err != nil {
 		return nil, err
 	}
-	if req.Page != 0 {
+	if req.Page != 0 && req.Page/queuePages != 1 {
 		return c.archivePage(req.Page), nil
 	}
-	reply := &mppb.JobsReply{Jobs: c.Coordinator.Jobs()}
+
+	reply := &mppb.JobsReply{}
 	c.fsm.read(func(s *membership.State) {
 		if len(s.Archive) > 0 {
-			reply.NextPage = math.MaxUint64
+			reply.NextPage = client.FirstArchivePage
+		}
+		size := 0
+		for _, j := range s.Jobs {
+			if j.Number() < req.Page%queuePages {
+				continue
+			}
+			if size > mppb.MaxMessageBytes/2 {
+				reply.NextPage = queuePages + j.Number()
+				return
+			}
+			job := c.describeJob(s, j)
+			reply.Jobs = append(reply.Jobs, job)
+			size += proto.Size(job)
 		}
 	})
 	return reply, nil
@@ -179,7 +195,7 @@ func (c *clusterService) Show(ctx context.Context, name *mppb.JobName) (*mppb.Jo
 	}
 	detail := &mppb.JobDetail{}
 	describe := func(s *membership.State, j *membership.Job) {
-		detail.Job = fromJob(s, j)
+		detail.Job = c.describeJob(s, j)
 		detail.Ledger = fromLedger(j)
 		detail.Checkpoints = fromCheckpoints(j)
 		for _, e := range s.LastEvents(j.ID) {

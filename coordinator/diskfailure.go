@@ -1,11 +1,11 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"syscall"
 	"time"
 
@@ -16,6 +16,7 @@ import (
 	"mp/coordinator/runfiles"
 	"mp/internal/ctxtime"
 	"mp/internal/diskfull"
+	"mp/protocol/mppb"
 )
 
 // yieldAfterDiskError transfers the leadership after the disk failed to store a run file, because only the
@@ -57,25 +58,59 @@ func (loop *leaderLoop) reportLogOutage(ctx context.Context) {
 	}
 }
 
-// reportFullDisks adds a warning to the cluster's events whenever one of this node's disks becomes full, until ctx is done.
+// reportFullDisks warns in the events of the cluster and of each running job while one of this node's disks is full, until
+// ctx is done. A failed upload frees its space, so a disk also counts as full while it has no room for that file.
 func (loop *leaderLoop) reportFullDisks(ctx context.Context) {
 	const minFree = 256 << 10
 	cfg := loop.c.cfg
-	wasFull := false
+	warned := map[string]bool{} // by job
 	for ctxtime.Sleep(ctx, time.Second) == nil {
-		full := slices.DeleteFunc([]string{cfg.RunsDir, cfg.DataDir}, func(dir string) bool {
-			var disk unix.Statfs_t
-			return unix.Statfs(dir, &disk) != nil || disk.Blocks == 0 || disk.Bavail*uint64(disk.Bsize) >= minFree
-		})
-		if len(full) > 0 && !wasFull {
-			loop.propose(ctx, membership.Command{Note: &membership.Note{
-				Topic: membership.TopicLeader, Warning: true,
-				Text:   fmt.Sprintf("the disk of coordinator %s that contains %s is full", cfg.ID, full[0]),
-				Advice: "free up space on its host, for example with `mp jobs remove`",
-			}})
+		dir := cfg.RunsDir
+		if hasRoom(dir, minFree+loop.neededBytes.Load()) {
+			loop.neededBytes.Store(0)
+			dir = cfg.DataDir
+			if hasRoom(dir, minFree) {
+				loop.fullDisk.Store(nil)
+				clear(warned)
+				continue
+			}
 		}
-		wasFull = len(full) > 0
+
+		text := fmt.Sprintf("the disk of coordinator %s that contains %s is full", cfg.ID, dir)
+		loop.fullDisk.Store(&text)
+		jobs := []string{""}
+		loop.c.fsm.read(func(s *membership.State) {
+			for _, j := range s.Jobs {
+				if j.State == membership.JobRunning {
+					jobs = append(jobs, j.ID)
+				}
+			}
+		})
+		for _, job := range jobs {
+			if !warned[job] {
+				warned[job] = true
+				loop.propose(ctx, membership.Command{Note: &membership.Note{
+					Topic: membership.TopicLeader, Job: job, Warning: true, Text: text,
+					Advice: "free up space on its host, for example with `mp jobs remove`",
+				}})
+			}
+		}
 	}
+}
+
+// hasRoom reports whether the disk of dir has that many free bytes, or an unknown number.
+func hasRoom(dir string, bytes uint64) bool {
+	var disk unix.Statfs_t
+	return unix.Statfs(dir, &disk) != nil || disk.Blocks == 0 || disk.Bavail*uint64(disk.Bsize) >= bytes
+}
+
+// describeJob is fromJob, with a full disk as the reason of a running job.
+func (c *Coordinator) describeJob(s *membership.State, j *membership.Job) *mppb.Job {
+	job := fromJob(s, j)
+	if loop := c.leading.Load(); loop != nil && j.State == membership.JobRunning {
+		job.Reason = *cmp.Or(loop.fullDisk.Load(), &job.Reason)
+	}
+	return job
 }
 
 // logReserve allocates disk blocks beyond the end of the raft log. No other file can take them, so jobs can be listed

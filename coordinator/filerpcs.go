@@ -54,7 +54,11 @@ func (c *controlService) storeUpload(stream mppb.Control_PutFileServer, loop *le
 	}
 	f, isAttackFile := mppb.ParseAttackFile(first.File.Path)
 	if !isAttackFile {
-		return c.Files.PutFile(stream, first, loop.ended)
+		err := c.Files.PutFile(stream, first, loop.ended)
+		if runfiles.IsDiskFailure(err) && status.Code(err) == codes.ResourceExhausted {
+			loop.neededBytes.Store(first.File.Size)
+		}
+		return err
 	}
 
 	if err := c.Files.PutAttackFile(stream, f, first); err != nil {

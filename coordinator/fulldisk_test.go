@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -42,6 +43,7 @@ func TestRealFullDisk(t *testing.T) {
 			testRecoveryFromFullDisk(t, dir, syscall.ENOSPC, func() func() error { return fillDisk(t, dir) })
 		},
 		"reserve": func(t *testing.T) { testRemovalFromFullDisk(t, mountDisk(t, "20m")) },
+		"upload":  func(t *testing.T) { testUploadThatDoesNotFit(t, mountDisk(t, "2m")) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -90,6 +92,32 @@ func testRemovalFromFullDisk(t *testing.T, dir string) {
 		left, err := os.ReadDir(filepath.Join(n.cfg.RunsDir, "run"))
 		return errors.Is(err, os.ErrNotExist) || err == nil && len(left) == 0
 	})
+}
+
+// The disk has free space again as soon as the upload has failed.
+func testUploadThatDoesNotFit(t *testing.T, dir string) {
+	c := newCluster(t, 1, func(cfg *Config) {
+		longHeartbeatTimeout(cfg)
+		cfg.RunsDir = dir
+	})
+	job := c.submit(testSpec).Id
+	c.startUploader()
+	if err := c.uploadCheckpoint(job, "update-00000001", "latest", 1, strings.Repeat("w", 3<<20)); err == nil {
+		t.Fatal("the checkpoint was stored")
+	}
+
+	want := dir + " is full"
+	testutil.WaitUntil(t, "an event of the job names the disk", func() bool {
+		return slices.ContainsFunc(c.show(job).Events, func(e *mppb.Event) bool { return strings.Contains(e.Text, want) })
+	})
+	if got := c.show(job).Job.Reason; !strings.Contains(got, want) {
+		t.Errorf("got the reason %q, want %q", got, want)
+	}
+
+	if err := syscall.Mount("", dir, "", syscall.MS_REMOUNT, "size=10m"); err != nil {
+		t.Fatal(err)
+	}
+	testutil.WaitUntil(t, "the reason is withdrawn", func() bool { return !strings.Contains(c.show(job).Job.Reason, want) })
 }
 
 // runInChild repeats the test in a new process and adopts its result. It returns an error if the process cannot start.

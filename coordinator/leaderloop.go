@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -32,12 +33,17 @@ type leaderLoop struct {
 	inbox   chan any           // see handleMessage
 	ended   chan struct{}      // closed when the loop has ended
 
+	// See reportFullDisks.
+	neededBytes atomic.Uint64 // the size of an upload that did not fit
+	fullDisk    atomic.Pointer[string]
+
 	// Owned by the loop's goroutine.
 	sessions    map[uint64]*session      // by worker
 	hellos      []*session               // sessions that wait for a reply to their first message, the Hello
 	requests    []proposal               // client commands that are not proposed yet
 	proposing   bool                     // proposals are in flight
 	decisionDue bool                     // a decision is due once no proposal is in flight
+	pausedUntil time.Duration            // no decision is made earlier; see membership.ScanPause
 	clock       time.Duration            // latest time passed to the decider
 	probes      uint64                   // number of speed or link measurements requested so far; see Probe
 	latestViews map[string]*preparedView // newest view sent to any worker, ready to send again, by job
@@ -227,6 +233,9 @@ func (loop *leaderLoop) run(ctx context.Context) {
 			loop.decideAndPropose(ctx, results)
 		}
 		wait := loop.decider.NextDeadline() - loop.c.elapsed()
+		if loop.decisionDue {
+			wait = loop.pausedUntil - loop.c.elapsed()
+		}
 		if loop.proposing {
 			timer.Reset(time.Hour) // the batch's result wakes the loop
 		} else {
@@ -309,7 +318,8 @@ func (loop *leaderLoop) handleDisconnect(m disconnected) {
 // and proposes their joins and the clients' requests or, if there are none, the decider's commands.
 // The outcomes arrive on results.
 func (loop *leaderLoop) decideAndPropose(ctx context.Context, results chan<- batchResult) {
-	if !loop.decisionDue {
+	isPaused := loop.c.elapsed() < loop.pausedUntil && len(loop.requests) == 0
+	if !loop.decisionDue || isPaused {
 		return
 	}
 	loop.decisionDue = false
@@ -346,6 +356,7 @@ func (loop *leaderLoop) decideAndPropose(ctx context.Context, results chan<- bat
 				batch = append(batch, proposal{command: c})
 			}
 			loop.sendInstructions(s) // the datasets to prefetch and the arithmetic to use
+			loop.pausedUntil = now + min(membership.ScanPause(loop.decider.CountJobs()), loop.c.timeouts.Heartbeat)
 		}
 	})
 	if len(batch) == 0 {

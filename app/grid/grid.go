@@ -21,9 +21,9 @@ import (
 	"mp/run/job"
 )
 
-// Limits of a grid. A coordinator queues 1,000 jobs.
+// Limits of a grid. A coordinator queues 5,000 jobs.
 const (
-	maxRuns    = 500
+	maxRuns    = 4000
 	maxAttacks = 100 // entries, with their axes expanded
 )
 

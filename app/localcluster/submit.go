@@ -25,11 +25,11 @@ func (t *Trainer) submit(ctx context.Context) error {
 	name := filepath.Base(t.Directory)
 	var submitted *mppb.Job
 	err = client.CallLeader(ctx, t.client, func(ctx context.Context, c mppb.ClusterClient) error {
-		known, err := c.Jobs(ctx, &mppb.JobsRequest{})
+		known, err := client.ListCurrentJobs(ctx, c)
 		if err != nil {
 			return err
 		}
-		for _, j := range slices.Backward(known.Jobs) {
+		for _, j := range slices.Backward(known) {
 			// A different name means that the directory was renamed or copied after a crash. That
 			// job would save to the old path.
 			sameData := j.Data.GetTrainSha256() == t.Data.GetTrainSha256() && j.Data.GetValSha256() == t.Data.GetValSha256()

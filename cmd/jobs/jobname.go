@@ -81,7 +81,7 @@ func (f jobFinder) selectByName(all []*mppb.Job, name string, isWanted func(*mpp
 	case isGrid && len(named) > 0:
 		return nil, badinput.New(fmt.Sprintf("%q names both a grid and %s: pass IDs", name, strings.Join(named, ", ")))
 	case isGrid && len(ofGrid) == 0:
-		return nil, badinput.New(fmt.Sprintf("no job of the grid %s is in a state to which this command applies; `mp jobs` lists them", name))
+		return nil, cli.RemedyError{Err: badinput.New(fmt.Sprintf("no job of the grid %s is in a state to which this command applies; `mp jobs` lists them", name))}
 	case isGrid:
 		return ofGrid, nil
 	case len(named) == 0:

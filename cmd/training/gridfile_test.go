@@ -149,7 +149,7 @@ func TestInvalidGridStartsNoRun(t *testing.T) {
 		{"grid: {seed: [0, 1], exclude: [{seed: 2}]}", "", "matches no run"},
 		{"grid: {seed: [0], include: [{lr: 1}]}", "", "list of grids"},
 		{"grid: {hyperparameters: {beta: [1, 2]}}", "", "requires --training-method"},
-		{fmt.Sprintf("grid: {seed: %s, lr: %[1]s, epochs: %[1]s}", ten), "", "more than 500 runs"},
+		{fmt.Sprintf("grid: {seed: %s, lr: %[1]s, epochs: %[1]s, batch-size: %[1]s}", ten), "", "more than 4000 runs"},
 		{"grid: {seed: [0, 1]}", "--seed=2", "both the grid and --seed"},
 		{"grid: {seed: [0, 1]}", "--resume=earlier", "cannot be used with --resume"},
 		{"grid: {seed: [0, 1]}", "--name=a--b", "single dashes"},

@@ -12,7 +12,7 @@ import (
 const (
 	maxEvents         = 10_000
 	maxWorkers        = 10_000
-	maxUnfinishedJobs = 1_000
+	maxUnfinishedJobs = 5_000
 	maxEndedJobs      = 100
 	maxFiles          = 2_000 // per job
 	maxInputs         = 16    // per job

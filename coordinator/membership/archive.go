@@ -57,6 +57,9 @@ func jobNumber(id string) uint64 {
 	return n
 }
 
+// Number returns the number in the job's ID.
+func (j *Job) Number() uint64 { return jobNumber(j.ID) }
+
 // ArchiveIndex returns the index of a job number in Archive, or its insertion point, and whether it
 // is present.
 func (s *State) ArchiveIndex(number uint64) (int, bool) {

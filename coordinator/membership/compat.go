@@ -102,3 +102,11 @@ func (s *State) raiseLevel(level uint32) {
 	}
 	s.Level = max(s.Level, level)
 }
+
+// queueLimit returns the number of unfinished jobs at which a submission is rejected.
+func (s *State) queueLimit() int {
+	if s.Level < oneVersionLevel {
+		return 1_000
+	}
+	return maxUnfinishedJobs
+}

@@ -51,6 +51,9 @@ func (l *Leader) Decide(now time.Duration, s *State) []Command {
 	return append(out, scheduled...)
 }
 
+// CountJobs returns the number of jobs that the last Decide considered.
+func (l *Leader) CountJobs() int { return len(l.jobs) }
+
 // activeJobs yields the active jobs with their controllers, in priority order.
 func (l *Leader) activeJobs() iter.Seq2[*Job, *controller] {
 	return func(yield func(*Job, *controller) bool) {

@@ -81,13 +81,13 @@ func (a *applier) applySubmit(c *Submit) Result {
 			unfinished++
 		}
 	}
-	if unfinished >= maxUnfinishedJobs {
+	if unfinished >= a.queueLimit() {
 		return failf("submit: the queue is full (%d jobs); cancel some: %w", unfinished, ErrState)
 	}
 
 	dir := c.Directory
 	if dir == "" {
-		dir = a.FreeDirectory(c.Spec, a.time, func(string) bool { return false })
+		dir = FreeDirectory(c.Spec, a.time, a.HasDirectory)
 	}
 	if err := checkDirectory(dir); err != nil && !c.IsLocal {
 		return Result{Err: fmt.Errorf("submit: %w", err)}
@@ -154,30 +154,21 @@ func checkDirectory(dir string) error {
 	return nil
 }
 
-// hasDirectory reports whether any job, even an archived one, has the run directory.
-func (s *State) hasDirectory(dir string) bool {
+// HasDirectory reports whether any job, even an archived one, has the run directory.
+func (s *State) HasDirectory(dir string) bool {
 	return slices.ContainsFunc(s.Jobs, func(j *Job) bool { return j.Directory == dir }) ||
 		slices.ContainsFunc(s.Archive, func(a Archived) bool { return a.Directory == dir })
 }
 
-// Directories returns a State that has only the run directories of s, for FreeDirectory.
-func (s *State) Directories() *State {
-	names := &State{Archive: slices.Clone(s.Archive)}
-	for _, j := range s.Jobs {
-		names.Jobs = append(names.Jobs, &Job{Directory: j.Directory})
-	}
-	return names
-}
-
 // FreeDirectory returns an unused run directory name for a job submitted at now, in Unix
-// nanoseconds. It appends a number if another job has the name, or if taken reports it.
-func (s *State) FreeDirectory(spec json.RawMessage, now int64, taken func(name string) bool) string {
+// nanoseconds. It appends a number if the name is taken.
+func FreeDirectory(spec json.RawMessage, now int64, taken func(name string) bool) string {
 	var f specFields
 	_ = json.Unmarshal(spec, &f) // Apply rejects such a job
 	dir := runDirectoryName(f, now)
 	name := dir
 	for n := 2; ; n++ {
-		if !s.hasDirectory(name) && !taken(name) {
+		if !taken(name) {
 			return name
 		}
 		name = dir + "-" + strconv.Itoa(n)

@@ -16,5 +16,5 @@ const (
 	libtorchLevel   = 10 // Binding.Libtorch
 	deliveryLevel   = 11 // the same State.Deliveries on all coordinators, and the late results of archived jobs
 	resultsLevel    = 12 // a new result enqueues its run for MLflow, and its event may name an archived job
-	oneVersionLevel = 13 // only the leader checks a worker's version
+	oneVersionLevel = 13 // only the leader checks a worker's version; the queue has maxUnfinishedJobs
 )

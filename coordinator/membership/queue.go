@@ -10,6 +10,10 @@ import (
 	"mp/internal/shell"
 )
 
+// ScanPause returns the least time between two passes over a number of jobs. A pass after each change of the state would
+// make the cost of a grid quadratic. A short queue needs no pause.
+func ScanPause(jobs int) time.Duration { return time.Duration(jobs/50) * 4 * time.Millisecond }
+
 // shortageText returns the wait reason of a job that has too few workers.
 func shortageText(workers, required int) string {
 	return fmt.Sprintf("%s of %d required: waiting for %d more", quantity.Count(workers, "worker"), required, required-workers)

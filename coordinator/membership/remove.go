@@ -22,7 +22,7 @@ func (a *applier) removeJob(j *Job, by string) Result {
 	a.Archive = slices.DeleteFunc(a.Archive, func(other Archived) bool { return other.Number == jobNumber(j.ID) })
 	a.dropDeliveries(j.ID)
 	text := j.ID + " was removed"
-	if !a.hasDirectory(j.Directory) {
+	if !a.HasDirectory(j.Directory) {
 		a.Removals = append(a.Removals[max(0, len(a.Removals)+1-maxRemovals):], Removal{Index: a.Index, Directory: j.Directory})
 		text += " with its run " + j.Directory
 	}
@@ -38,7 +38,7 @@ func (a *applier) removeJob(j *Job, by string) Result {
 func (s *State) RemovedAfter(index uint64) []Removal {
 	var removals []Removal
 	for _, r := range s.Removals {
-		if r.Index > index && !s.hasDirectory(r.Directory) {
+		if r.Index > index && !s.HasDirectory(r.Directory) {
 			removals = append(removals, r)
 		}
 	}

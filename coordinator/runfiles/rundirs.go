@@ -77,12 +77,11 @@ func (svc *Service) ClaimRun(directory string) error { return svc.guardRun(direc
 // ReserveRun creates the directory of a job that is being submitted, under a name that no other run
 // has. It returns that name.
 func (svc *Service) ReserveRun(spec []byte) (directory string) {
-	taken := func(name string) bool { // other errors are reported when a file is stored
-		return errors.Is(os.Mkdir(filepath.Join(svc.cfg.RunsDir, name), perm.Dir), os.ErrExist)
-	}
-	var names *membership.State // a copy, so that the state is not locked while the disk is used
-	svc.node.ReadState(func(s *membership.State) { names = s.Directories() })
-	return names.FreeDirectory(spec, time.Now().UnixNano(), taken)
+	return membership.FreeDirectory(spec, time.Now().UnixNano(), func(name string) (isTaken bool) {
+		svc.node.ReadState(func(s *membership.State) { isTaken = s.HasDirectory(name) })
+		// Other errors are reported when a file is stored.
+		return isTaken || errors.Is(os.Mkdir(filepath.Join(svc.cfg.RunsDir, name), perm.Dir), os.ErrExist)
+	})
 }
 
 // lockActiveRuns holds shared file locks on the directories of unfinished jobs, so that no other
@@ -120,6 +119,7 @@ func (svc *Service) lockActiveRuns(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+		time.Sleep(membership.ScanPause(len(unfinished)))
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/run/metrics"
+	"mp/run/metrics/nats"
 )
 
 // eventPublisher queues the coordinator's events without blocking it, and delivers them to their
@@ -190,4 +191,4 @@ func ToMetricsEvent(e *mppb.Event) metrics.Event {
 }
 
 // EventSource is the source name of the cluster's own events in NATS subjects.
-const EventSource = "coordinator"
+const EventSource = nats.CoordinatorSource

@@ -246,9 +246,9 @@ type webJobs struct {
 func (w webJobs) List(ctx context.Context) ([]web.Job, error) {
 	var all []web.Job
 	err := client.CallLeader(ctx, w.client, func(ctx context.Context, c mppb.ClusterClient) error {
-		reply, err := c.Jobs(ctx, &mppb.JobsRequest{})
+		current, err := client.ListCurrentJobs(ctx, c)
 		all = nil
-		for _, j := range append(w.archive(), reply.GetJobs()...) {
+		for _, j := range append(w.archive(), current...) {
 			all = append(all, webJob(j))
 		}
 		return err

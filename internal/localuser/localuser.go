@@ -47,8 +47,10 @@ func (e *OtherUserError) Error() string { return fmt.Sprintf("it belongs to user
 
 // Check returns nil if the peer of an accepted connection is a local process of the current user or
 // root. The peer must still have the connection open, because a closed socket has no owner.
-func Check(conn net.Conn) error {
-	u, err := PeerOwner(conn.LocalAddr(), conn.RemoteAddr())
+func Check(conn net.Conn) error { return CheckOwner(PeerOwner(conn.LocalAddr(), conn.RemoteAddr())) }
+
+// CheckOwner is Check for the results of PeerOwner.
+func CheckOwner(u User, err error) error {
 	if err == nil && !u.IsTrusted() {
 		err = &OtherUserError{u}
 	}

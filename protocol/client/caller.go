@@ -36,8 +36,8 @@ type serverCredentials struct{ revoked *trust.RevocationList }
 type authInfo struct {
 	credentials.CommonAuthInfo
 	trust.Principal
-	conn           *trackedConn // nil without TLS
-	checkLocalUser func() error // see CheckLocalUser; nil with TLS
+	conn      *trackedConn                   // nil without TLS
+	findOwner func() (localuser.User, error) // of the peer's socket, which is slow and so done once; nil with TLS
 }
 
 // TLSAlert returns the first TLS alert on the connection, for example for a corrupted TLS record. It
@@ -131,23 +131,23 @@ func DescribeCaller(ctx context.Context) string {
 	if identity := CallerFromContext(ctx); identity.Role != "" {
 		return identity.String() + " at " + host
 	}
-	if tcp, ok := p.Addr.(*net.TCPAddr); ok && p.LocalAddr != nil {
-		if u, err := localuser.PeerOwner(p.LocalAddr, tcp); err == nil {
-			return "user " + u.String() + " on this machine"
-		}
+	if u, err := findLocalCaller(ctx); err == nil {
+		return "user " + u.String() + " on this machine"
 	}
 	return "an unauthenticated client at " + host
 }
 
 // CheckLocalUser returns nil if the RPC came over a plaintext loopback connection from a process of the
 // current user or root.
-func CheckLocalUser(ctx context.Context) error {
+func CheckLocalUser(ctx context.Context) error { return localuser.CheckOwner(findLocalCaller(ctx)) }
+
+func findLocalCaller(ctx context.Context) (localuser.User, error) {
 	if p, ok := peer.FromContext(ctx); ok {
-		if c, ok := p.AuthInfo.(authInfo); ok && c.checkLocalUser != nil {
-			return c.checkLocalUser()
+		if c, ok := p.AuthInfo.(authInfo); ok && c.findOwner != nil {
+			return c.findOwner()
 		}
 	}
-	return localuser.ErrUnknown
+	return 0, localuser.ErrUnknown
 }
 
 // ServerHandshake blocks until the TLS handshake, if any, completes. The gRPC server has already
@@ -170,7 +170,7 @@ func (s serverCredentials) ServerHandshake(conn net.Conn) (net.Conn, credentials
 		}
 		wrapped, ok := inner.(interface{ NetConn() net.Conn })
 		if !ok {
-			c.checkLocalUser = sync.OnceValue(func() error { return localuser.Check(conn) })
+			c.findOwner = sync.OnceValues(func() (localuser.User, error) { return localuser.PeerOwner(conn.LocalAddr(), conn.RemoteAddr()) })
 			return conn, c, nil
 		}
 		inner = wrapped.NetConn()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"google.golang.org/grpc"
@@ -70,4 +71,22 @@ func FormatState(j *mppb.Job) string {
 		return jobstate.Copying
 	}
 	return j.State.Name()
+}
+
+// FirstArchivePage follows the last page of the jobs that are not archived.
+const FirstArchivePage = math.MaxUint64
+
+// ListCurrentJobs returns the jobs that are not archived, oldest first.
+func ListCurrentJobs(ctx context.Context, c mppb.ClusterClient) (jobs []*mppb.Job, err error) {
+	for page := uint64(0); ; {
+		reply, err := c.Jobs(ctx, &mppb.JobsRequest{Page: page})
+		if err != nil {
+			return nil, err
+		}
+		jobs = append(jobs, reply.Jobs...)
+		page = reply.NextPage
+		if page == 0 || page == FirstArchivePage {
+			return jobs, nil
+		}
+	}
 }

@@ -2587,7 +2587,7 @@ func (x *SubmitRequest) GetExplicit() []string {
 
 type JobsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Page          uint64                 `protobuf:"varint,60,opt,name=page,proto3" json:"page,omitempty"` // 0: active and recent jobs; otherwise older ones, as named by JobsReply.next_page
+	Page          uint64                 `protobuf:"varint,60,opt,name=page,proto3" json:"page,omitempty"` // 0: active and recent jobs; otherwise further ones, as named by JobsReply.next_page
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2632,7 +2632,7 @@ func (x *JobsRequest) GetPage() uint64 {
 type JobsReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Jobs          []*Job                 `protobuf:"bytes,1,rep,name=jobs,proto3" json:"jobs,omitempty"`
-	NextPage      uint64                 `protobuf:"varint,60,opt,name=next_page,json=nextPage,proto3" json:"next_page,omitempty"` // 0: there are no older jobs
+	NextPage      uint64                 `protobuf:"varint,60,opt,name=next_page,json=nextPage,proto3" json:"next_page,omitempty"` // 0: there are no further jobs
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -40,8 +40,7 @@ func (w *Watcher) awaitKey(ctx context.Context) (*mppb.Job, error) {
 // listJobs returns the jobs that are not archived.
 func (w *Watcher) listJobs(ctx context.Context) (jobs []*mppb.Job, err error) {
 	err = client.CallLeader(ctx, w.client, func(ctx context.Context, c mppb.ClusterClient) error {
-		reply, err := c.Jobs(ctx, &mppb.JobsRequest{})
-		jobs = reply.GetJobs()
+		jobs, err = client.ListCurrentJobs(ctx, c)
 		return err
 	})
 	if err != nil {

@@ -37,6 +37,7 @@ type jobSink struct {
 	dirty     bool           // the sink has received events since the last checkSinks
 	last      metrics.Origin // of the last event passed to sink
 	lastEvent time.Time
+	hasWorker bool // an event came from another source than CoordinatorSource
 
 	failingSince time.Time // zero if the sink is healthy
 	dropUntil    time.Time // events are dropped until this time
@@ -59,6 +60,7 @@ func (s *jobSinks) emit(job string, e metrics.Event, now time.Time) error {
 		s.open[job] = j
 	}
 	j.lastEvent = now
+	j.hasWorker = j.hasWorker || e.Origin.Worker != CoordinatorSource
 	if now.Before(j.dropUntil) {
 		j.dropped++
 		return nil
@@ -149,10 +151,13 @@ func (s *jobSinks) emitProgress(msg *client.Msg) {
 	}
 }
 
-// closeIdle closes the sinks of jobs that have had no events for at least idle.
+// closeIdle closes the sinks of jobs that have had no events for at least idle. Each holds files, so if many are
+// open, as for a long queue, it also closes those of jobs without a worker's event.
 func (s *jobSinks) closeIdle(now time.Time, idle time.Duration) {
+	const maxOpen = 100
 	for job, j := range s.open {
-		if now.Sub(j.lastEvent) >= idle {
+		isSurplus := len(s.open) > maxOpen && j.created && !j.hasWorker
+		if now.Sub(j.lastEvent) >= idle || isSurplus {
 			s.close(job, j)
 			delete(s.open, job)
 		}

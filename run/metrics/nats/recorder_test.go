@@ -157,6 +157,31 @@ func TestRecorderRedeliversAfterSinkError(t *testing.T) {
 	}
 }
 
+func TestQueuedJobsKeepFewSinksOpen(t *testing.T) {
+	d := &jobSinks{newSink: func(string) (metrics.Sink, error) { return &memorySink{}, nil }, open: map[string]*jobSink{}}
+	now := time.Unix(100, 0)
+	for i := range 400 {
+		e := stepEvent(i)
+		e.Origin = &metrics.Origin{Worker: CoordinatorSource, Sequence: uint64(1 + i)}
+		if i < 20 {
+			e.Origin.Worker = "7"
+		}
+		if err := d.emit(fmt.Sprint(i), e, now); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	d.closeIdle(now, time.Minute)
+	if len(d.open) != 100 {
+		t.Errorf("got %d open sinks, want 100", len(d.open))
+	}
+	for i := range 20 {
+		if d.open[fmt.Sprint(i)] == nil {
+			t.Errorf("the sink of the running job %d was closed", i)
+		}
+	}
+}
+
 // A job whose sink keeps failing blocks the others for a minute, after which its events are
 // dropped.
 func TestFailingJobIsDroppedAfterAMinute(t *testing.T) {

@@ -16,6 +16,9 @@ import (
 	"mp/run/metrics"
 )
 
+// CoordinatorSource is the SinkConfig.Worker of the cluster's own events.
+const CoordinatorSource = "coordinator"
+
 // SinkConfig configures the Sink for one worker of one job.
 type SinkConfig struct {
 	URL          string        // one server, or a comma-separated list of the servers of a NATS cluster
@@ -23,7 +26,7 @@ type SinkConfig struct {
 	TLS          *tls.Config   // for mp's embedded server; nil means as the URL specifies, with the system's CAs
 	Dial         Dialer        // nil means TCP
 	Job          string        // job ID
-	Worker       string        // a worker's number or "coordinator"; only one running Sink may use it
+	Worker       string        // a worker's number or CoordinatorSource; only one running Sink may use it
 	MaxEvents    int           // events buffered during an outage
 	MaxBytes     int           // memory for the buffered events
 	FlushTimeout time.Duration // how long Flush and Close wait without an acknowledgement
