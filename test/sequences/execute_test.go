@@ -80,6 +80,8 @@ func (x *execution) apply(op operation) error {
 	switch op.action {
 	case submitFlags, submitJobFile, submitResume:
 		return x.submit(op)
+	case submitStages:
+		return x.submitStages(op)
 	case trainLocally:
 		return x.trainLocally(op)
 	case resumeLocally:
@@ -144,6 +146,8 @@ func (x *execution) apply(op operation) error {
 		return x.resumeCopy(j)
 	case resumeEpoch:
 		return x.resumeEpoch(j, op.choice)
+	case finishStages:
+		return x.finishStages(j)
 	case addPictures:
 		return x.addPictures(j)
 	case attackJob:

@@ -51,6 +51,8 @@ const (
 	fetchToNewDir action = "fetch into a new directory"
 	resumeCopy    action = "resume from the bucket"
 	resumeEpoch   action = "resume an epoch from the bucket"
+	submitStages  action = "queue the first stage of a grid"
+	finishStages  action = "train the grid's stage with from-epoch"
 	tryBackup     action = "back up and restore elsewhere"
 	addPictures   action = "add the pictures of a long run"
 

@@ -8,7 +8,7 @@ import (
 )
 
 // fixedRestoreSeeds are the seeds of TestRestores that CI runs. Together they cover restoreSituations.
-var fixedRestoreSeeds = []uint64{1157, 2027010600007}
+var fixedRestoreSeeds = []uint64{473, 2027010600007}
 
 // restoreSituations have each lost a model or a result.
 var restoreSituations = situationTable{
@@ -16,6 +16,9 @@ var restoreSituations = situationTable{
 		since := sinceBackup(before, rest[0])
 		wasQueued := countActions(before[:len(before)-len(since)], addWorker) == 0 // a pause may come too late
 		return rest[0].loseRuns && wasQueued && len(sinceOutage(before, onCopy)) > 0
+	},
+	"a grid's later stage after the loss of the runs": func(_ sequence, before, rest []operation) bool {
+		return rest[0].loseRuns && countActions(before, submitStages) > 0
 	},
 	"a result after the backup": func(_ sequence, before, rest []operation) bool {
 		return rest[0].loseRuns && countActions(sinceBackup(before, rest[0]), attackJob) > 0
@@ -72,7 +75,35 @@ func drawRestoreSequence(seed uint64) sequence {
 			{5, true, g.restoreOldBackup},
 		})
 	}
+	if g.oneIn(2) {
+		g.restoreBetweenStages()
+	}
 	return g.sequence
+}
+
+// restoreBetweenStages trains a grid's first stage on a slow store, and its second after a restore.
+func (g *restoreGenerator) restoreBetweenStages() {
+	g.add(operation{action: slowDisks, target: onCopy, delay: pick(g, 20*time.Millisecond, 80*time.Millisecond)})
+	g.submissions++
+	j := plannedJob{number: g.submissions}
+	g.add(operation{action: submitStages, job: j.number, options: options{dataset: datasets[0]}, choice: 1 + g.IntN(baseEpochs-1)})
+	g.jobs = append(g.jobs, j)
+
+	isBackupEarly := g.oneIn(2)
+	if isBackupEarly {
+		g.backUp(0)
+	}
+	if g.oneIn(2) {
+		g.add(operation{action: awaitSave, job: j.number})
+		g.add(pick(g, operation{action: killWorker}, operation{action: restartLeader, kill: true}))
+	}
+	g.add(operation{action: awaitEnd, job: j.number})
+	g.add(operation{action: awaitDeliveries})
+	if !isBackupEarly {
+		g.backUp(0)
+	}
+	g.restore(len(g.snapshots) - 1)
+	g.add(operation{action: finishStages, job: j.number})
 }
 
 func (g *restoreGenerator) backUp(paused int) {
