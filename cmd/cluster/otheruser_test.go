@@ -52,14 +52,51 @@ func newOtherUser(t *testing.T) otherUser {
 	return s
 }
 
-// run runs mp as the other user.
-func (s otherUser) run(args ...string) (code int, output string) {
-	s.t.Helper()
-	c := exec.Command(s.program, args...)
+// command prepares mp to run as the other user.
+func (s otherUser) command(args ...string) *exec.Cmd {
+	c := exec.CommandContext(s.t.Context(), s.program, args...)
 	c.Dir, c.Env = s.home, append(process.ChildEnv(os.Environ()), "HOME="+s.home)
 	c.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: otherUserID, Gid: otherUserID}}
+	return c
+}
+
+func (s otherUser) run(args ...string) (code int, output string) {
+	c := s.command(args...)
 	out, _ := c.CombinedOutput()
 	return c.ProcessState.ExitCode(), string(out)
+}
+
+// This is the procedure of SECURITY.md.
+func TestRootBacksUpAServiceAccountAsThatUser(t *testing.T) {
+	t.Parallel()
+	s := newOtherUser(t)
+	dir := t.TempDir()
+	address := testutil.FreeAddress(t)
+	service := s.command("coordinator", "--listen", address, "--http", "none")
+	if err := service.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { service.Wait() }) // its context has killed it
+
+	file, err := os.OpenFile(filepath.Join(dir, "mp.backup"), os.O_CREATE|os.O_WRONLY, 0o600)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	backup := s.command("coordinator", "backup", "/dev/stdout", "--coordinator", address, "--wait", "1m")
+	backup.Stdout = file
+	if err := backup.Run(); err != nil {
+		t.Fatal(err)
+	}
+	code, _, stderr := cmdtest.Run("coordinator", "restore", file.Name(), "--data-dir", filepath.Join(dir, "data"), "--runs", filepath.Join(dir, "runs"))
+	if code != exitcode.Done {
+		t.Errorf("restore: exit code %d: %s", code, stderr)
+	}
+
+	_, _, stderr = cmdtest.Run("coordinator", "backup", filepath.Join(dir, "direct.backup"), "--coordinator", address)
+	if want := "sudo -u '#4711'"; !strings.Contains(stderr, want) {
+		t.Errorf("as root: got %q, want a refusal with %q", stderr, want)
+	}
 }
 
 // Other users of the machine cannot access a coordinator, and their error names its owner. The
