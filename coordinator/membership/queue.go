@@ -14,6 +14,10 @@ import (
 // make the cost of a grid quadratic. A short queue needs no pause.
 func ScanPause(jobs int) time.Duration { return time.Duration(jobs/50) * 4 * time.Millisecond }
 
+// maxExplainedJobs is the number of jobs at the head of the queue that record why they wait. A worker's arrival changes
+// every reason, and no decision is made until all are in the log.
+const maxExplainedJobs = 32
+
 // shortageText returns the wait reason of a job that has too few workers.
 func shortageText(workers, required int) string {
 	return fmt.Sprintf("%s of %d required: waiting for %d more", quantity.Count(workers, "worker"), required, required-workers)
@@ -35,6 +39,7 @@ func (l *Leader) scanQueue(now time.Duration, s *State, requests []request, dema
 	skipped := false     // an earlier job is unschedulable
 	gathering := false   // an earlier job waits for more workers to join
 	blocked := false     // no further job may start
+	waiting := 0
 	for i, r := range requests {
 		j := r.job
 		d := &demands[i]
@@ -85,7 +90,8 @@ func (l *Leader) scanQueue(now time.Duration, s *State, requests []request, dema
 			l.unschedulable[j.ID] = true
 			skipped = true
 		}
-		if reason != "" && j.Reason != truncate(reason, maxText) {
+		waiting++
+		if waiting <= maxExplainedJobs && reason != "" && j.Reason != truncate(reason, maxText) {
 			out = append(out, Command{Note: &Note{Topic: TopicJob, Job: j.ID, Text: reason, Waits: true, Wait: wait}})
 		}
 	}

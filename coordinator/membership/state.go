@@ -231,12 +231,13 @@ func (w *Worker) displayName() string {
 
 // Job returns the job with the ID, or nil.
 func (s *State) Job(id string) *Job {
-	for _, j := range s.Jobs {
-		if j.ID == id {
-			return j
-		}
+	i, found := slices.BinarySearchFunc(s.Jobs, id, func(j *Job, id string) int { // their numbers ascend
+		return cmp.Or(len(j.ID)-len(id), cmp.Compare(j.ID, id))
+	})
+	if !found {
+		return nil
 	}
-	return nil
+	return s.Jobs[i]
 }
 
 // Running returns the first job that is running, paused or draining, or nil. Below concurrentLevel it is the only one.

@@ -34,22 +34,24 @@ func (c *packCache) makeRoom(inputs ...membership.FileState) error {
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	inputs = slices.Clip(inputs) // the caller keeps its slice
+	sizes := map[string]int64{}
+	neededBytes := int64(0)
+	addPacks := func(inputs []membership.FileState) {
+		for _, f := range inputs {
+			if files.IsDataset(f.Path) && sizes[f.Path] == 0 {
+				sizes[f.Path] = int64(f.Size)
+				neededBytes += int64(f.Size)
+			}
+		}
+	}
+	addPacks(inputs)
 	svc.node.ReadState(func(s *membership.State) {
 		for _, j := range s.Jobs {
 			if !j.State.Ended() {
-				inputs = append(inputs, j.Inputs...)
+				addPacks(j.Inputs)
 			}
 		}
 	})
-	sizes := map[string]int64{}
-	neededBytes := int64(0)
-	for _, f := range inputs {
-		if files.IsDataset(f.Path) && sizes[f.Path] == 0 {
-			sizes[f.Path] = int64(f.Size)
-			neededBytes += int64(f.Size)
-		}
-	}
 	all := svc.files.Datasets()
 	for i, e := range all {
 		if sizes[e.Name] > 0 {
@@ -93,8 +95,7 @@ func (svc *Service) isPackPossiblyCorrupt(p string) (found bool) {
 	}
 	svc.node.ReadState(func(s *membership.State) {
 		found = slices.ContainsFunc(s.Jobs, func(j *membership.Job) bool {
-			hasPack := slices.ContainsFunc(j.Inputs, func(f membership.FileState) bool { return f.Path == p })
-			return hasPack && s.DatasetFailed(j)
+			return s.DatasetFailed(j) && slices.ContainsFunc(j.Inputs, func(f membership.FileState) bool { return f.Path == p })
 		})
 	})
 	return found

@@ -96,8 +96,8 @@ func (m *mirror) reconcile(ctx context.Context, sem chan struct{}, wake <-chan s
 	for ; ctx.Err() == nil; ctxtime.Sleep(ctx, reconcileInterval) {
 		changed := m.svc.node.NextChange()
 		clean()
-		for _, w := range m.missingFiles() {
-			if ctx.Err() == nil && m.semaphoreFor(w.file.Path) == sem {
+		for _, w := range m.missingFiles(sem) {
+			if ctx.Err() == nil {
 				m.replicate(ctx, w)
 			}
 		}
@@ -158,7 +158,9 @@ func hashPause(size uint64) time.Duration {
 // jobs whose directory a later job or mp train has continued.
 func (m *mirror) listRecorded() (all []missingFile) {
 	m.svc.node.ReadState(func(s *membership.State) {
-		continued := map[string]bool{}
+		const usualFiles = 4 // of a queued job
+		all = make([]missingFile, 0, usualFiles*len(s.Jobs))
+		continued := make(map[string]bool, len(s.Jobs))
 		for _, j := range slices.Backward(s.Jobs) {
 			mayBeContinued := continued[j.Directory] || m.svc.cfg.Embedded
 			if j.State.Ended() && mayBeContinued {
@@ -175,12 +177,12 @@ func (m *mirror) listRecorded() (all []missingFile) {
 	return all
 }
 
-// missingFiles lists the files to fetch, except for those whose retry is not due yet. Checkpoint
+// missingFiles lists the files to fetch under sem, except for those whose retry is not due yet. Checkpoint
 // manifests follow the other files, and pointers come last, after the checkpoints that they refer
 // to.
-func (m *mirror) missingFiles() []missingFile {
+func (m *mirror) missingFiles(sem chan struct{}) []missingFile {
 	missing := slices.DeleteFunc(m.listRecorded(), func(w missingFile) bool {
-		return m.replicaOf(w.directory, w.file).intact || time.Now().Before(m.failureOf(w).retryAt)
+		return m.semaphoreFor(w.file.Path) != sem || m.replicaOf(w.directory, w.file).intact || time.Now().Before(m.failureOf(w).retryAt)
 	})
 	slices.SortStableFunc(missing, func(a, b missingFile) int { return CompareUploadOrder(a.file.Path, b.file.Path) })
 	return missing
