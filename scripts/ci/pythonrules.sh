@@ -13,7 +13,7 @@ if ! cmp -s $tools "$dir/tools.txt"; then
 	"$dir/bin/python" python/fetch.py pip install --quiet -r $tools 2>/dev/null || exit 75
 	cp $tools "$dir/tools.txt"
 fi
-sources=(app/bench/{attack,peak,photos,predict,step,trades}.py examples/{search,robust_search}.py examples/methods/*.py scripts/bench/*.py scripts/{benchnetworks,equivalent,gpuscaling,hubgraphs}.py test/sweep/*.py)
+sources=(app/bench/{attack,peak,photos,predict,step,trades}.py examples/{search,robust_search}.py examples/methods/*.py scripts/bench/*.py scripts/{benchnetworks,gpuscaling,hubgraphs}.py test/sweep/*.py)
 tests=(cmd/checkpoints/testdata test/reference/testdata attack/testdata/torchattacks_golden.py model/hub/testdata {model,test/pretendgpu}/testdata/networks.py model/optim/testdata/{muon,scaler}.py app/eval/testdata/differential data/container/testdata/generate.py
 	{cmd/evaluation,cmd/training,run/metrics/classification}/testdata/*.py data/augment/testdata/*.py ops/pixel/testdata/variants.py model/testdata/{droppath,operations,residual}.py worker/train/testdata/*.py)
 "$dir/bin/ruff" check --quiet python "${sources[@]}" "${tests[@]}"
