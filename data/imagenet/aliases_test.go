@@ -30,6 +30,12 @@ func TestRespell(t *testing.T) {
 	}
 	synonyms[134], synonyms[517] = "crane", "crane (517)"
 	swapped[0], swapped[1] = swapped[1], swapped[0]
+	reworded := Names()
+	for i := 1; i < Classes; i += 4 {
+		reworded[i] += " animal"
+	}
+	reworded[836] = "sunglasses"
+	reworded[837] = "sunglasses (837)"
 	subset := []string{"n01443537", "n02123045"}
 	for name, c := range map[string]struct {
 		model, dataset, want []string
@@ -37,6 +43,7 @@ func TestRespell(t *testing.T) {
 	}{
 		"timm":                        {Names(), IDs(), IDs(), false},
 		"transformers on a subset":    {synonyms, subset, IDs(), false},
+		"reworded for prompts":        {reworded, IDs(), IDs(), false},
 		"English dataset":             {IDs(), synonyms, synonyms, false},
 		"two English spellings":       {Names(), synonyms, synonyms, false},
 		"numbers sorted as text":      {Names(), slices.Sorted(slices.Values(numbers)), numbers, true},

@@ -94,9 +94,9 @@ func IsStandardList(classes []string) bool {
 }
 
 // isEnglishList reports whether classes are the English names by index, each with or without its
-// synonyms. Published lists differ in a few names, such as those of the two cranes.
+// synonyms. Published lists differ: that of CLIP rewords 296 names, and repeats two.
 func isEnglishList(classes []string) bool {
-	const maxVariants = 20
+	const maxVariants = Classes / 3
 	if len(classes) != Classes {
 		return false
 	}
@@ -107,9 +107,10 @@ func isEnglishList(classes []string) bool {
 		if strings.EqualFold(first, own) {
 			continue
 		}
-		namesOtherClass := Find(first) >= 0 && !strings.HasPrefix(own, first+" ")
+		other := Find(first)
+		isMisplaced := other >= 0 && !strings.HasPrefix(classes[other], first) && !strings.HasPrefix(own, first+" ")
 		variants++
-		if namesOtherClass || variants > maxVariants {
+		if isMisplaced || variants > maxVariants {
 			return false
 		}
 	}
