@@ -227,7 +227,8 @@ func TestExtraDataMayBeSplitByClass(t *testing.T) {
 	if err := os.Rename(path("more/cat"), path("real/emu")); err != nil {
 		t.Fatal(err)
 	}
-	writeGenerated(t, path("first.npz"), 3, 102, 105, 103, 106) // the labels 0 and 1
+	writeGenerated(t, path("first.npz"), 3, 102, 105) // only the label 0
+	writeGenerated(t, path("second.npz"), 3, 103, 106)
 	writeGenerated(t, path("last.npz"), 3, 104, 107)
 	writeGenerated(t, path("again.npz"), 3, 108, 109)
 	writeGenerated(t, path("all.npz"), 3, 102, 105, 103, 106, 104, 107)
@@ -235,12 +236,12 @@ func TestExtraDataMayBeSplitByClass(t *testing.T) {
 		"--epochs", "1", "--pictures=false", "--http", "none", "--json", "--runs", path("runs"), "--extra-fraction", "0.5", "--extra-data"}
 
 	want := cmdtest.Train(t, append(args, path("all.npz"))...)
-	got := cmdtest.Train(t, append(args, path("first.npz"), "--extra-data", path("last.npz"))...)
+	got := cmdtest.Train(t, append(args, path("first.npz"), "--extra-data", path("second.npz"), "--extra-data", path("last.npz"))...)
 	if got.SHA256 != want.SHA256 {
-		t.Errorf("two files give the weights %s, and one file %s", got.SHA256, want.SHA256)
+		t.Errorf("three files give the weights %s, and one file %s", got.SHA256, want.SHA256)
 	}
 
-	code, _, stderr := cmdtest.Run(append(args, path("first.npz"), "--extra-data", path("again.npz"))...)
+	code, _, stderr := cmdtest.Run(append(args, path("second.npz"), "--extra-data", path("again.npz"))...)
 	if code != exitcode.BadInput {
 		t.Errorf("got the exit code %d for files that all lack label 2, want %d", code, exitcode.BadInput)
 	}

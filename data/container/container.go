@@ -44,6 +44,7 @@ type Options struct {
 	LabelTitles []string // further titles of label columns, for files that have none titled label or class
 	Unlabeled   bool     // images of any split may lack a label, because the caller may reassign them
 	NoLabels    bool     // the caller has the labels, so no column is chosen for them
+	IsExtra     bool     // it supplements a dataset, so one class is enough
 	Unpacked    bool     // also search the folders of unpacked archives
 	PrefersRows bool     // see Dataset.Rows
 	Part        *Part    // if set, only its files are read
@@ -267,8 +268,8 @@ func (d *Dataset) mergePartitions(format string, partitions []*partition) error 
 	if strings.Join(d.Classes, "") == "" && len(d.Labels) > 0 {
 		return d.emptyLabelsError(d.Labels[0])
 	}
-	isOneClassArchive := len(d.Classes) == 1 && slices.Contains(d.Labels, classArchiveLabels)
-	if n := len(d.Classes); !isOneClassArchive && (n < 2 || n > maxClasses) {
+	isOneClassPart := len(d.Classes) == 1 && (d.IsExtra || slices.Contains(d.Labels, classArchiveLabels))
+	if n := len(d.Classes); !isOneClassPart && (n < 2 || n > maxClasses) {
 		return fmt.Errorf("its labels have %d classes; a dataset needs 2 to %d", n, maxClasses)
 	}
 	return nil

@@ -125,8 +125,8 @@ func (r *opener) containerOptions(given reading.Description, settings reading.So
 	return container.Options{
 		LabelColumn: strings.Join(settings.LabelColumn, ","), ImageColumn: settings.ImageColumn, Ignore: r.Ignored,
 		LabelTitles: tables.LabelTitles(), NoLabels: settings.Labels != reading.Embedded, Unlabeled: true,
-		PrefersRows: r.Options.ForPackingOnly && settings.Labels == reading.Embedded,
-		Unpacked:    r.Options.Unpacked, Part: r.part, Assign: r.newSplitAssigner(given), SpoolBytes: r.Options.SpoolBytes,
+		PrefersRows: r.Options.ForPackingOnly && settings.Labels == reading.Embedded, IsExtra: r.Options.ForPackingOnly,
+		Unpacked: r.Options.Unpacked, Part: r.part, Assign: r.newSplitAssigner(given), SpoolBytes: r.Options.SpoolBytes,
 	}
 }
 
