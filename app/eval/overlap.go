@@ -242,8 +242,11 @@ func (s *Session) CheckHeldOut(ctx context.Context) error {
 
 // warnOfTrainedImages warns for each network that was trained on some of images, which kind describes.
 func (s *Session) warnOfTrainedImages(ctx context.Context, images []Image, kind string) error {
-	for i := 0; i < len(s.Networks) && len(images) > 0; i++ {
-		count, origin, err := s.countTrainedImages(ctx, s.Networks[i], images)
+	if len(images) == 0 {
+		return nil
+	}
+	for _, n := range s.listTrained() {
+		count, origin, err := s.countTrainedImages(ctx, n, images)
 		if err != nil {
 			return err
 		}
@@ -307,7 +310,7 @@ func isCostlyToCompare(training pack.TrainingSet, root *layout.Root) bool {
 
 // listSplitRecords returns the records of all networks.
 func (s *Session) listSplitRecords() (records []*pack.SplitRecord) {
-	for _, n := range s.Networks {
+	for _, n := range s.listTrained() {
 		records = append(records, s.readSplitRecords(n)...)
 	}
 	return records

@@ -30,7 +30,7 @@ func (s *Session) chooseSplit(ctx context.Context, split data.Split, explicit re
 		return cmp.Or(split, data.Val), err
 	}
 
-	for _, n := range s.Networks {
+	for _, n := range s.listTrained() {
 		spec, hasJob := n.Job()
 		converted := !hasJob && n.Meta.Images.Precision != "" // a run's weights in a format that drops the job
 		fromRun := hasJob || converted
@@ -99,6 +99,17 @@ func (s *Session) chooseSplit(ctx context.Context, split data.Split, explicit re
 			c.dir))
 	}
 	return data.All, nil
+}
+
+// listTrained returns the networks, each followed by its --classifier if a job has trained that too.
+func (s *Session) listTrained() (all []Network) {
+	for _, n := range s.Networks {
+		all = append(all, n)
+		if n.Classifier != nil && n.Classifier.Meta.Job != nil {
+			all = append(all, Network{Network: *n.Classifier})
+		}
+	}
+	return all
 }
 
 // HasTestSplit reports whether the dataset has labelled test images besides its validation images.

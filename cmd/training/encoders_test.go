@@ -112,6 +112,15 @@ func TestEncodersTrainWithoutLabels(t *testing.T) {
 		runScript(t, "measure", "projected", "labelled.pth")
 	})
 
+	t.Run("a linear probe is not evaluated on its training images", func(t *testing.T) {
+		encoder := cmdtest.Train(t, encoderArgs("flat --model projected.safetensors"+grow)...).Directory
+		probe := cmdtest.Train(t, encoderArgs("labelled --model projected.safetensors --freeze backbone --epochs 1 --workers 1")...).Directory
+		want := readValidations(t, probe)[0].Images
+		if got := cmdtest.Evaluate(t, "labelled", "--checkpoint", encoder, "--classifier", probe).Images; got != want {
+			t.Errorf("got %d images, want the %d that the probe has held out", got, want)
+		}
+	})
+
 	for line, want := range map[string]string{
 		"flat --model tower.safetensors --training-method labels.json":               "neither class folders nor a label file",
 		"flat --model tower.safetensors --training-method labels.json --labels none": "reads labels, but the images have none",

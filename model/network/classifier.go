@@ -57,6 +57,8 @@ func (n Network) InClassifier(classifier Network) (Network, error) {
 	n.Input = n.Input.WithDefaults(classifier.Input)
 	n.Warnings = slices.Concat(n.Warnings, classifier.Warnings)
 	n.ClassifierSHA256 = Network{Arrays: kept}.Digest()
+	classifier.Arrays = nil
+	n.Classifier = &classifier
 	return n, nil
 }
 

@@ -35,7 +35,8 @@ type Network struct {
 	Entry    string     // the key of the weights, if the file has several sets
 	Warnings []string
 
-	ClassifierSHA256 string // of the tensors that InClassifier has added; empty if there are none
+	Classifier       *Network // the source of the head, without its tensors; set by InClassifier
+	ClassifierSHA256 string   // of the tensors that InClassifier has added; empty if there are none
 }
 
 // Outputs returns the number of classes, or 0 if the head is missing.
@@ -119,10 +120,15 @@ func (n Network) Reorder(required, preferred []string) (Network, error) {
 	}
 
 	if len(unknown) > 0 {
-		return n, fmt.Errorf("%w: %s does not know %d of the %d classes of these images: %s; it knows %s: "+
-			"leave those images out, or train with --init %[2]s on all",
-			job.ErrConfig, n.Path, len(unknown), len(required),
-			plain.JoinTruncated(unknown, maxListedClasses), plain.JoinTruncated(n.Classes, maxListedClasses))
+		source := n.Path
+		advice := "leave those images out, or train with --init " + n.Path + " on all"
+		if n.Classifier != nil {
+			source = "--classifier " + n.Classifier.Path
+			advice = "build it with the dataset's class names"
+		}
+		return n, fmt.Errorf("%w: %s does not know %d of the %d classes of these images: %s; it knows %s: %s",
+			job.ErrConfig, source, len(unknown), len(required),
+			plain.JoinTruncated(unknown, maxListedClasses), plain.JoinTruncated(n.Classes, maxListedClasses), advice)
 	}
 	if slices.Equal(names, n.Classes) {
 		return n, nil
