@@ -105,8 +105,8 @@ class ZeroShot(unittest.TestCase):
         run = mp_trainer.train("pets", original["pets"], name="tuned", **TRAINING)
         tuned = copy.deepcopy(original)  # the copies still share their tower
         state = mp_trainer.load(run).state_dict()
-        state["head.weight"] = state["head.weight"][[2, 0, 1]]  # the run has the folders' order
-        self.assertTrue(torch.equal(state["head.weight"], original["pets"].head.weight))
+        rows = state["head.weight"][[2, 0, 1]]  # the run has the folders' order
+        self.assertTrue(torch.equal(rows, original["pets"].head.weight))
         self.assertFalse(torch.equal(state["encoder.proj"], model.visual.proj))
         tuned["pets"].load_state_dict(state)
 

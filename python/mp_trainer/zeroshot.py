@@ -25,11 +25,23 @@ class ZeroShot(nn.Module):
         self.head.weight = nn.Parameter(rows, requires_grad=False)
         self.classes = classes
         self.pretrained_cfg = cfg
+        self.head.register_load_state_dict_pre_hook(_keep_class_order)
 
     def forward(self, images: Tensor) -> Tensor:
         output = self.encoder(images)
         embeddings = output[0] if isinstance(output, tuple) else output  # open_clip may add the tokens
         return self.head(F.normalize(embeddings, dim=1))
+
+
+def _keep_class_order(head: nn.Linear, state: dict[str, Tensor], prefix: str, *_: Any) -> None:
+    """Ignores loaded rows that are the head's own in another order: a run has the dataset's, which classes may not."""
+    own = head.weight.detach()
+    loaded = state.get(prefix + "weight")
+    if loaded is None or loaded.shape != own.shape:
+        return
+    distances = torch.cdist(own.float(), loaded.to(own.device, torch.float32)).amin(1)
+    if (distances < 0.01 * own.norm(dim=1)).all():  # another device rounds the text embeddings differently
+        state[prefix + "weight"] = own
 
 
 class _ProjectedTower(nn.Module):
