@@ -127,6 +127,12 @@ class ZeroShot(unittest.TestCase):
             for title, accuracy in (want | {"mean": sum(want.values()) / 2}).items():
                 self.assertAlmostEqual(row["columns"][title]["mean"], accuracy)
 
+    def test_a_head_with_other_class_names_is_not_trained(self) -> None:
+        model, _, tokenizer = build_open_clip()
+        write_dataset("animaux", ["chat", "chien", "grenouille"])
+        with self.assertRaisesRegex(mp_trainer.Error, "cannot learn the classes chat"):
+            mp_trainer.train("animaux", mp_trainer.zero_shot(model, tokenizer, CLASSES), **TRAINING)
+
     def test_benchmark_applies_the_preprocessing_of_the_model(self) -> None:
         model, transform, tokenizer = build_open_clip()
         classifier = mp_trainer.zero_shot(model, tokenizer, CLASSES).eval()

@@ -63,7 +63,7 @@ func withFrozenTensors(o model.Options, s job.Spec) (_ model.Options, err error)
 	for _, head := range o.Graph.Structure.Heads {
 		if isAsExported && o.Classes != o.Graph.Classes && o.FrozenTensors[head.Weight] {
 			return o, fmt.Errorf("%w: %s has %d classes and the dataset %d, but its head is frozen, so a new one would stay random: "+
-				"export it with requires_grad=True for %s", job.ErrConfig, s.Model, o.Graph.Classes, o.Classes, head.Weight)
+				"export it with the dataset's classes, or with requires_grad=True for %s", job.ErrConfig, s.Model, o.Graph.Classes, o.Classes, head.Weight)
 		}
 	}
 	return o, nil

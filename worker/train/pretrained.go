@@ -133,7 +133,11 @@ func (st *State) remapHead(n network.Network, current []string) (string, error) 
 			flat = st.Model.Fixed
 		}
 		p := findParam(flat, name)
-		if p == nil {
+		if p == nil && slices.Contains(st.Job.Spec.FreezePatterns(), job.FreezeAsExported) {
+			return "", fmt.Errorf("%w: %s is frozen, so it cannot learn the classes %s; it has %s: "+
+				"export it with the dataset's class names, or with requires_grad=True", job.ErrConfig, name,
+				plain.JoinTruncated(difference(current, saved), maxListedClasses), plain.JoinTruncated(saved, maxListedClasses))
+		} else if p == nil {
 			st.env.Log("init", name+" is frozen, so its classes are matched to the dataset's by position, not by name", true)
 		}
 		sameRowShape := p != nil && slices.Equal(p.Shape[1:], a.Shape[1:])
