@@ -127,6 +127,12 @@ class ZeroShot(unittest.TestCase):
             for title, accuracy in (want | {"mean": sum(want.values()) / 2}).items():
                 self.assertAlmostEqual(row["columns"][title]["mean"], accuracy)
 
+    def test_the_history_of_fare_has_no_accuracy(self) -> None:
+        model, _, _ = build_open_clip()
+        write_dataset("photos", CLASSES)
+        run = mp_trainer.train("photos", model.visual, recipe="fare", hyperparameters={"steps": 1}, **TRAINING)
+        self.assertIsNone(mp_trainer.history(run)[0]["val_top1"])
+
     def test_a_head_with_other_class_names_is_not_trained(self) -> None:
         model, _, tokenizer = build_open_clip()
         write_dataset("animaux", ["chat", "chien", "grenouille"])

@@ -19,5 +19,5 @@ func printHistory(e *cli.Env, dir string) error {
 	}
 
 	steps, _ := r.History.Steps()
-	return e.PrintJSON(map[string]any{"steps": steps, "epochs": r.Epochs, "validations": r.Validations})
+	return e.PrintJSON(map[string]any{"steps": steps, "epochs": r.Epochs, "validations": r.Validations, "unsupervised": r.Spec.IsUnsupervised()})
 }

@@ -32,6 +32,9 @@ func WriteJobs(out io.Writer, jobs []server.JobInfo) error {
 		if j.Outcome != nil {
 			best = fmt.Sprintf("%.2f %%", j.Outcome.BestTop1)
 		}
+		if j.Parsed.IsUnsupervised() {
+			best = ""
+		}
 		rows = append(rows, []string{
 			j.ID, j.State, cmp.Or(j.Directory, j.Kind), formatProgress(j.Update, j.Updates), formatPercent(j.Update, j.Updates),
 			fmt.Sprintf("%d/%d", j.EpochsDone, j.Epochs), fmt.Sprint(j.Workers), formatMeasurement(j.ImagesPerSecond), best,
@@ -116,18 +119,26 @@ func writeJobFacts(out io.Writer, j server.JobInfo) {
 	}
 	line("faults", "%d", p.Faults)
 	if s := p.Step; s != nil {
-		line("training", "%.2f %% top-1, loss %.3f, learning rate %.3g in epoch %d", s.Top1, s.Loss, s.LearningRate, s.Epoch)
+		line("training", "%s, learning rate %.3g in epoch %d", describeScore(j.Parsed, s.Top1, s.Loss), s.LearningRate, s.Epoch)
 	}
 	if p.Validation != nil {
-		line("validated", "%s", describeValidation(p.Validation))
+		line("validated", "%s", describeValidation(j.Parsed, p.Validation))
 	}
 	if p.Best != nil && j.Outcome == nil {
-		line("best", "%s", describeValidation(p.Best))
+		line("best", "%s", describeValidation(j.Parsed, p.Best))
 	}
 }
 
-func describeValidation(v *metrics.Validation) string {
-	text := fmt.Sprintf("%.2f %% top-1, loss %.3f", v.Top1, v.Loss)
+// describeScore omits the accuracy of an unsupervised job, which has none.
+func describeScore(s job.Spec, top1 float64, loss metrics.Value) string {
+	if s.IsUnsupervised() {
+		return fmt.Sprintf("loss %.3f", loss)
+	}
+	return fmt.Sprintf("%.2f %% top-1, loss %.3f", top1, loss)
+}
+
+func describeValidation(s job.Spec, v *metrics.Validation) string {
+	text := describeScore(s, v.Top1, v.Loss)
 	for _, m := range v.ClassMetric.List() {
 		text += fmt.Sprintf(", %s %.2f %%", m.Title, m.Value)
 	}
@@ -206,11 +217,13 @@ func WriteJobDetail(out io.Writer, d server.JobDetail, withLedger bool) error {
 		fmt.Fprintf(out, "\n%s\n", d.GPUUse)
 	}
 	if o := d.Job.Outcome; o != nil {
-		top5 := fmt.Sprintf(", %.2f %% top-5", o.BestTop5)
-		if p := d.Job.Progress; p != nil && p.HasFewClasses {
-			top5 = ""
+		best := fmt.Sprintf("%.2f %% top-1", o.BestTop1)
+		if d.Job.Parsed.IsUnsupervised() {
+			best = "loss"
+		} else if p := d.Job.Progress; p == nil || !p.HasFewClasses {
+			best += fmt.Sprintf(", %.2f %% top-5", o.BestTop5)
 		}
-		fmt.Fprintf(out, "\nbest      %.2f %% top-1%s in epoch %d: %s\nsha256    %s (of the last weights, as in `mp checkpoint show`)\n", o.BestTop1, top5, o.BestEpoch, cmp.Or(o.Checkpoint, "lost"), o.SHA256)
+		fmt.Fprintf(out, "\nbest      %s in epoch %d: %s\nsha256    %s (of the last weights, as in `mp checkpoint show`)\n", best, o.BestEpoch, cmp.Or(o.Checkpoint, "lost"), o.SHA256)
 		if o.OptimizerSHA256 != "" {
 			fmt.Fprintf(out, "optimizer %s\n", o.OptimizerSHA256)
 		}

@@ -112,6 +112,14 @@ func TestEncodersTrainWithoutLabels(t *testing.T) {
 		runScript(t, "measure", "projected", "labelled.pth")
 	})
 
+	t.Run("no accuracy is reported", func(t *testing.T) {
+		run := cmdtest.Train(t, encoderArgs("flat --model tower.safetensors"+grow)...).Directory
+		events, _ := os.ReadFile(filepath.Join(run, rundir.EventsFile))
+		cmdtest.WantAll(t, string(events), "is done: best epoch 1")
+		if _, table, _ := cmdtest.Run("runs", "table", run); !strings.Contains(table, "clean") || strings.Contains(table, " 0.00 ") {
+			t.Errorf("want a table without figures, got:\n%s", table)
+		}
+	})
 	t.Run("a linear probe is not evaluated on its training images", func(t *testing.T) {
 		encoder := cmdtest.Train(t, encoderArgs("flat --model projected.safetensors"+grow)...).Directory
 		probe := cmdtest.Train(t, encoderArgs("labelled --model projected.safetensors --freeze backbone --epochs 1 --workers 1")...).Directory

@@ -283,8 +283,7 @@ func (jc *controller) proposeEnd(now time.Duration, s *State, j *Job) []Command 
 	reason := "all epochs completed"
 	outcome := sanitizeOutcome(final.Outcome)
 	if outcome != nil {
-		reason = fmt.Sprintf("best top-1 %.2f %%, top-5 %.2f %% in epoch %d",
-			outcome.BestTop1, outcome.BestTop5, outcome.BestEpoch) + earlyStop
+		reason = j.describeBest(outcome) + earlyStop
 		if jc.results.findings.IsBestLost {
 			outcome.Checkpoint = ""
 		}

@@ -26,6 +26,15 @@ type specFields struct {
 	DropLast bool `json:"drop-last"`
 }
 
+// describeBest names the best epoch of a finished job, with its accuracy unless the job is unsupervised.
+func (j *Job) describeBest(o *Outcome) string {
+	var spec struct{ Outputs string } // see job.Spec.IsUnsupervised
+	if json.Unmarshal(j.Spec, &spec) == nil && spec.Outputs != "" {
+		return fmt.Sprintf("best epoch %d", o.BestEpoch)
+	}
+	return fmt.Sprintf("best top-1 %.2f %%, top-5 %.2f %% in epoch %d", o.BestTop1, o.BestTop5, o.BestEpoch)
+}
+
 // applySubmit validates a job and appends it to the queue. A repeated request, one with the same
 // idempotency key, returns the existing job.
 func (a *applier) applySubmit(c *Submit) Result {

@@ -57,6 +57,9 @@ def history(run: Model, *, steps: bool = False, **options: Option) -> list[dict[
     Accuracies are percentages, and what was not measured is None. Epochs that a resume has repeated appear once.
     """
     logged = run_command("runs results", [find_path(run)], {**options, "print_history": True})
+    if logged["unsupervised"]:
+        for record in [*(logged["steps"] or ()), *(logged["epochs"] or ()), *(logged["validations"] or ())]:
+            record.update(top1=None, top5=None)
     if steps:
         return _align([_flatten_scalars(step) for step in logged["steps"] or ()])
 

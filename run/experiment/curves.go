@@ -57,7 +57,9 @@ func listMetrics(r *stored.Run) map[metricAt]*float64 {
 		all[metricAt{"train_loss", e.Epoch}] = new(float64(e.Loss))
 	}
 	for _, v := range r.Validations {
-		all[metricAt{"val_top1", v.Epoch}] = new(v.Top1)
+		if !r.Spec.IsUnsupervised() {
+			all[metricAt{"val_top1", v.Epoch}] = new(v.Top1)
+		}
 		all[metricAt{"val_loss", v.Epoch}] = new(float64(v.Loss))
 		if v.Robust != nil {
 			all[metricAt{"robust_top1", v.Epoch}] = new(v.Robust.Top1)

@@ -55,8 +55,10 @@ func newMeasurement(r *stored.Run, w stored.WorstCase) measurement {
 	m := measurement{WorstCase: w, run: r, result: RunResult{Run: r.Name, Seed: r.Spec.Seed, Parents: r.Parents()}}
 	weights := w.Conditions[stored.WeightsKey]
 	if v, ok := r.FindValidation(weights); ok {
-		m.result.Validation = &v.Top1
 		m.result.Epoch = v.Epoch
+		if !r.Spec.IsUnsupervised() {
+			m.result.Validation = &v.Top1
+		}
 	}
 	if saved, ok := r.Results.Checkpoint(weights); ok {
 		m.result.Epoch = saved.Meta.Epoch

@@ -3,9 +3,12 @@
 package web
 
 import (
+	"encoding/json"
 	"fmt"
+	"strings"
 	"testing"
 
+	"mp/run/metrics"
 	"mp/run/result"
 	"mp/test/browser"
 )
@@ -50,5 +53,17 @@ func TestTimelineShowsTheLossOfTheLastWorker(t *testing.T) {
 	})()`
 	if got := callModule(visitRun(t), "timeline.js", draw); got != "2,1" {
 		t.Errorf("got %s bars and faults, want 2,1", got)
+	}
+}
+
+func TestPageShowsNoAccuracyOfAnUnsupervisedRun(t *testing.T) {
+	var r Run
+	r.applySpec([]byte(`{"outputs": "{}"}`))
+	r.Best = &metrics.Validation{Epoch: 1, Images: 8, Loss: 0.25}
+	summary, _ := json.Marshal(r)
+
+	card := fmt.Sprintf("m.learningAnswers({...%s, steps: {loss: []}})[0].textContent", summary)
+	if got := callModule(visitRun(t), "answers.js", card); !strings.HasPrefix(got, "Validation loss0.25") {
+		t.Errorf("got the card %q, want the validation loss", got)
 	}
 }

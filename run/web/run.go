@@ -29,8 +29,9 @@ type Run struct {
 	ValSHA256     string     `json:"val_sha256,omitempty"`
 	Model         string     `json:"model,omitempty"`
 	Recipe        string     `json:"recipe,omitempty"`
-	HasFewClasses bool       `json:"few_classes,omitempty"` // too few for top-5 accuracy
-	Device        string     `json:"device,omitempty"`      // description of the device of the worker that emits the run's events
+	HasFewClasses bool       `json:"few_classes,omitempty"`  // too few for top-5 accuracy
+	Unsupervised  bool       `json:"unsupervised,omitempty"` // its accuracies are not measured, and 0
+	Device        string     `json:"device,omitempty"`       // description of the device of the worker that emits the run's events
 	Version       string     `json:"version,omitempty"`
 	StartTime     *time.Time `json:"began,omitempty"`  // time of the first event
 	LastEventTime *time.Time `json:"newest,omitempty"` // time of the last event
@@ -123,13 +124,14 @@ func (r *Run) applyView(v metrics.View) {
 // applySpec copies the options shown in the run list from a job's JSON.
 func (r *Run) applySpec(job json.RawMessage) {
 	var s struct {
-		Data, Name, Model, Recipe string
-		Epochs                    int
+		Data, Name, Model, Recipe, Outputs string
+		Epochs                             int
 	}
 	if json.Unmarshal(job, &s) == nil {
 		r.Dataset = cmp.Or(s.Data, r.Dataset)
 		r.Model = s.Model
 		r.Recipe = s.Recipe
+		r.Unsupervised = s.Outputs != ""
 		r.Epochs = max(r.Epochs, s.Epochs)
 		r.jobName = cmp.Or(s.Name, s.Model)
 	}

@@ -24,12 +24,14 @@ export function trend(loss) {
 }
 
 // accuracies describes the best checkpoint, with one card for each set of images.
-function accuracies({ best }) {
+function accuracies({ best, unsupervised }) {
   if (!best) return [];
+  const detail = `${times(best.images, 'image')}, best epoch ${best.epoch}`;
+  if (unsupervised) return [{ question: 'Validation loss', answer: figure(best.loss), detail }];
   const { robust } = best;
   const threat = robust && [robust.attack ?? 'PGD-10', robust.norm, robust.eps && `eps ${robust.eps}`].filter(Boolean).join(', ');
   return [
-    { question: 'Validation top-1', answer: percent(best.top1), detail: `${times(best.images, 'image')}, best epoch ${best.epoch}` },
+    { question: 'Validation top-1', answer: percent(best.top1), detail },
     best.balanced_accuracy != null && { question: 'Validation balanced accuracy', answer: percent(best.balanced_accuracy), detail: 'selects the best epoch' },
     best.macro_f1 != null && { question: 'Validation macro F1', answer: percent(best.macro_f1), detail: 'selects the best epoch' },
     robust && { question: 'Top-1 under attack', answer: percent(robust.top1), kind: best.warnings?.length > 0 ? 'warn' : '',

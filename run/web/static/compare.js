@@ -41,7 +41,7 @@ function result(run, hasCluster) {
   const mean = s.epoch_list.reduce((a, e) => ({ images: a.images + e.images_per_second * e.seconds, seconds: a.seconds + e.seconds }), { images: 0, seconds: 0 });
   return el('tr', {},
     el('th', { scope: 'row' }, swatch(run), `${run.number}. `, el('a', { href: `${root}runs/${encodeURIComponent(s.name)}`, title: s.name }, run.label)),
-    el('td', { class: 'num' }, s.best ? percent(s.best.top1) : dash),
+    el('td', { class: 'num' }, s.best && !s.unsupervised ? percent(s.best.top1) : dash),
     robustCell(run.summary),
     el('td', { class: 'num' }, s.best && hasTop5(s) ? percent(s.best.top5) : dash),
     el('td', { class: 'num' }, s.best ? count(s.best.epoch) : dash),

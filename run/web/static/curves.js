@@ -60,9 +60,10 @@ export class Curves {
     put($('epoch-rows'), updates.length === 0 ? el('tr', {}, el('td', { colspan: 11 }, 'No completed epoch yet.')) : updates.map(u => {
       const e = epochs.get(u), v = validations.get(u);
       const cell = words => el('td', { class: 'num' }, words);
+      const accuracy = value => cell(run.unsupervised ? dash : percent(value));
       return el('tr', {}, el('th', { scope: 'row', class: 'num' }, count((e ?? v).epoch)),
-        cell(e ? figure(e.loss) : dash), cell(e ? percent(e.top1) : dash), cell(e ? percent(e.top5) : dash), cell(e ? figure(e.images_per_second) : dash), cell(e ? span(e.seconds) : dash),
-        cell(v ? figure(v.loss) : dash), cell(v ? percent(v.top1) : dash), cell(v ? percent(v.top5) : dash), robust && cell(v?.robust ? percent(v.robust.top1) : dash), cell(v?.best ? 'best so far' : ''));
+        cell(e ? figure(e.loss) : dash), accuracy(e?.top1), accuracy(e?.top5), cell(e ? figure(e.images_per_second) : dash), cell(e ? span(e.seconds) : dash),
+        cell(v ? figure(v.loss) : dash), accuracy(v?.top1), accuracy(v?.top5), robust && cell(v?.robust ? percent(v.robust.top1) : dash), cell(v?.best ? 'best so far' : ''));
     }));
   }
 }

@@ -7,7 +7,7 @@ const training = { label: 'training', colour: 'train' };
 const validation = { label: 'validation', colour: 'val', dash: [8, 4] };
 
 // hasTop5 reports whether top-5 accuracy says anything. Earlier versions do not log the number of classes, but with five or fewer it is always 100 %.
-export const hasTop5 = run => !run.few_classes && [...run.epoch_list, ...run.validations].some(p => p.top5 < 100);
+export const hasTop5 = run => !run.few_classes && !run.unsupervised && [...run.epoch_list, ...run.validations].some(p => p.top5 < 100);
 
 export class EpochCharts {
   constructor(box) {
@@ -21,7 +21,7 @@ export class EpochCharts {
   }
 
   show(run) {
-    const { epoch_list: epochs, validations } = run;
+    const [epochs, validations] = run.unsupervised ? [[], []] : [run.epoch_list, run.validations];
     plot(this.top1, [[training, epochs, p => p.top1], [validation, validations, p => p.top1]]);
     plot(this.top5, hasTop5(run) ? [[training, epochs, p => p.top5], [validation, validations, p => p.top5]] : []);
     plot(this.means, [

@@ -46,7 +46,7 @@ function card(r) {
     el('p', { class: 'facts' },
       el('span', {}, r.epochs ? `epoch ${r.epoch} of ${r.epochs}` : 'waiting for its first step'),
       rest != null && el('span', {}, el('strong', {}, `${span(rest)} left`)),
-      r.best && el('span', {}, `best validation top-1 ${percent(r.best.top1)}`),
+      r.best && !r.unsupervised && el('span', {}, `best validation top-1 ${percent(r.best.top1)}`),
       r.state === 'running' && el('span', {}, times(r.workers, 'worker'))),
     r.reason && r.state !== 'running' && el('p', { class: 'soft small' }, r.reason));
 }
@@ -82,7 +82,7 @@ function row(r) {
   return el('tr', { 'data-key': r.name },
     el('td', {}, box),
     el('th', { scope: 'row' }, el('a', { href: address(r), title: r.name }, r.summary?.label ?? r.name), problem),
-    el('td', { class: 'num' }, r.best ? percent(r.best.top1) : dash),
+    el('td', { class: 'num' }, r.best && !r.unsupervised ? percent(r.best.top1) : dash),
     robustCell(r.summary),
     el('td', { class: 'options' }, options.map(o => o.text).join(', ') || dash),
     el('td', { class: 'name', title: r.dataset }, r.dataset ? lastElement(r.dataset) : dash),
