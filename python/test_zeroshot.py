@@ -105,8 +105,8 @@ class ZeroShot(unittest.TestCase):
         run = mp_trainer.train("pets", original["pets"], name="tuned", **TRAINING)
         tuned = copy.deepcopy(original)  # the copies still share their tower
         state = mp_trainer.load(run).state_dict()
-        state["head.weight"] = state["head.weight"][[2, 0, 1]]  # the run has the folders' order
-        self.assertTrue(torch.equal(state["head.weight"], original["pets"].head.weight))
+        rows = state["head.weight"][[2, 0, 1]]  # the run has the folders' order
+        self.assertTrue(torch.equal(rows, original["pets"].head.weight))
         self.assertFalse(torch.equal(state["encoder.proj"], model.visual.proj))
         tuned["pets"].load_state_dict(state)
 
@@ -126,6 +126,18 @@ class ZeroShot(unittest.TestCase):
         for row, want in zip(sorted(table["rows"], key=lambda row: row["attacks"]), (clean, robust), strict=True):
             for title, accuracy in (want | {"mean": sum(want.values()) / 2}).items():
                 self.assertAlmostEqual(row["columns"][title]["mean"], accuracy)
+
+    def test_the_history_of_fare_has_no_accuracy(self) -> None:
+        model, _, _ = build_open_clip()
+        write_dataset("photos", CLASSES)
+        run = mp_trainer.train("photos", model.visual, recipe="fare", hyperparameters={"steps": 1}, **TRAINING)
+        self.assertIsNone(mp_trainer.history(run)[0]["val_top1"])
+
+    def test_a_head_with_other_class_names_is_not_trained(self) -> None:
+        model, _, tokenizer = build_open_clip()
+        write_dataset("animaux", ["chat", "chien", "grenouille"])
+        with self.assertRaisesRegex(mp_trainer.Error, "cannot learn the classes chat"):
+            mp_trainer.train("animaux", mp_trainer.zero_shot(model, tokenizer, CLASSES), **TRAINING)
 
     def test_benchmark_applies_the_preprocessing_of_the_model(self) -> None:
         model, transform, tokenizer = build_open_clip()
