@@ -40,9 +40,8 @@ func knownListeners() map[string]string {
 		"health.Serve":         monitorPort,
 		"worker.newPeerServer": workerPort,
 		"client.Listen":        "", // a helper; its callers are listed
-		"bench.listenForRing":  "", // local only, during a benchmark
+		"bench.listenForRing":  "", // local only, or in a benchmark's own network namespace
 		"bench.measureTLS":     "", // likewise
-		"bench.joinReplayRing": "", // in a benchmark's own network namespace
 	}
 }
 
