@@ -189,6 +189,11 @@ def _run_attack(call: Call, model: Any, attack: Any) -> Mapping[str, Any]:
     call.add_models(model)
     if attack is None and not options.keys() & {"targeted", "targets_file", "shared"}:
         attack = "fast"
+    options["strict_threat_model"] = True
+    options.setdefault("images", 0)
+    options.setdefault("every_step", False)
+    if call.stored and call.stored.size:  # eps refers to the caller's pixels, even if the model resizes them
+        options.setdefault("original_pixels", True)
 
     given = {"loss": None, "hyperparameters": None, **options, "attack": attack}
     flags = attack_flags(given, call.scratch, lambda flags: call.run("attack", flags))
