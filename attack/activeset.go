@@ -2,12 +2,12 @@ package attack
 
 import "mp/ops"
 
-// activeSet tracks the samples of a batch that FAB or Square has not fooled yet.
+// activeSet tracks the samples of a batch that an attack has not fooled yet.
 type activeSet struct {
 	full       *batchState   // the whole batch
-	active     *batchState   // the samples that are still being attacked
+	active     *batchState   // the samples that are still being attacked; may be full
 	activeRows []int         // row of each active sample in full
-	x          ownedTensor   // images of the active samples: FAB's current ones, or Square's best
+	x          ownedTensor   // images of the active samples
 	result     *resultBuffer // images of finished samples
 }
 
@@ -17,7 +17,13 @@ func newActiveSet(s *ops.Scope, full *batchState, rows []int, result *resultBuff
 
 func (st *activeSet) free() {
 	st.x.free()
-	st.active.free()
+	st.freeSubset(st.active)
+}
+
+func (st *activeSet) freeSubset(b *batchState) {
+	if b != st.full {
+		b.free()
+	}
 }
 
 // removeFooled stores the images of the finished samples and reduces the active set to the remaining ones.
@@ -32,6 +38,6 @@ func (st *activeSet) removeFooled(s *ops.Scope, finished, remaining []int) {
 	}
 	before := st.active
 	st.active = before.subset(s, remaining)
-	before.free()
+	st.freeSubset(before)
 	st.x.keepRows(s, remaining)
 }

@@ -161,7 +161,8 @@ func (a ascent) runRestart(s *ops.Scope, bs *batchState, restart int) torch.Tens
 	}
 	c := s.Child()
 	defer c.Close()
-	st := &ascentState{ascent: a, full: bs, active: bs, activeRows: indexRange(len(bs.labels)), restart: restart}
+	all := activeSet{full: bs, active: bs, activeRows: indexRange(len(bs.labels)), result: &resultBuffer{}}
+	st := &ascentState{ascent: a, activeSet: all, restart: restart}
 	defer st.free()
 	if a.start == nil {
 		st.x.set(c, bs.x)
@@ -179,23 +180,16 @@ func (a ascent) runRestart(s *ops.Scope, bs *batchState, restart int) torch.Tens
 // ascentState is the state of one restart.
 type ascentState struct {
 	ascent
-	full       *batchState // all samples of the restart
-	active     *batchState // the samples that are still being attacked
-	activeRows []int       // row of each active sample in full
-	restart    int
-	objective  imageObjective
-	x          ownedTensor  // current iterate of the active samples
-	gradSum    ownedTensor  // their accumulated gradient, with momentum
-	result     resultBuffer // images of finished samples
+	activeSet
+	restart   int
+	objective imageObjective
+	gradSum   ownedTensor // the accumulated gradient of the active samples, with momentum
 }
 
 func (st *ascentState) free() {
-	st.x.free()
+	st.activeSet.free()
 	st.gradSum.free()
 	st.result.free()
-	if st.active != st.full {
-		st.active.free()
-	}
 }
 
 // takeStep performs one step. c is the scope of the restart.
@@ -261,21 +255,11 @@ func (st *ascentState) keepOnly(c, d *ops.Scope, rows []int) {
 			finished = append(finished, i)
 		}
 	}
-	if d.Err() != nil {
+	st.removeFooled(d, finished, rows)
+	if len(rows) == 0 || d.Err() != nil {
 		return
-	}
-	st.result.store(d, st.full, gather(st.activeRows, finished), selectRows(d, st.x.tensor, finished))
-	st.activeRows = gather(st.activeRows, rows)
-	if len(rows) == 0 {
-		return
-	}
-	before := st.active
-	st.active = before.subset(d, rows)
-	if before != st.full {
-		before.free()
 	}
 	st.objective = st.selectObjective(c, st.active)
-	st.x.keepRows(d, rows)
 	st.gradSum.keepRows(d, rows)
 }
 
