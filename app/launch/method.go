@@ -230,6 +230,7 @@ func (b *builder) identifyTeacher(n network.Network, m *method.Method, classes [
 	wasUsedBefore := b.previous != nil && b.previous.spec.TeacherSHA256 == digest
 	isNewTeacher := s.TeacherSHA256 == "" && !wasUsedBefore
 	if isNewTeacher {
+		s.IsOwnTeacher = s.IsOwnTeacher && !b.Request.Flags.Set["teacher"]
 		s.TeacherSize = 0
 		if n.UsualSize() != 0 && !b.hasSmallImages() {
 			s.TeacherSize = n.UsualSize()

@@ -263,7 +263,6 @@ func (r resolver) applyFlags(s *job.Spec) error {
 			s.MethodSource = ""
 		case "teacher":
 			s.TeacherSHA256 = ""
-			s.IsOwnTeacher = false
 		case "hyperparameters":
 			s.Hyperparameters = r.flags.inheritHyperparameters(s.Hyperparameters)
 		}

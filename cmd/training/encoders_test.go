@@ -112,6 +112,16 @@ func TestEncodersTrainWithoutLabels(t *testing.T) {
 		runScript(t, "measure", "projected", "labelled.pth")
 	})
 
+	t.Run("a moved initial network remains the run's own teacher", func(t *testing.T) {
+		run := cmdtest.Train(t, encoderArgs("flat --recipe fare --model tower.safetensors --hyperparameters steps=1 --workers 1 --epochs 1")...).Directory
+		if err := os.Link("tower.safetensors", "moved.safetensors"); err != nil {
+			t.Fatal(err)
+		}
+		cmdtest.Train(t, "train", "--resume", run, "--teacher", "moved.safetensors", "--epochs", "2", "--http", "none", "--json")
+		text, _ := os.ReadFile(filepath.Join(run, rundir.JobFile))
+		cmdtest.WantAll(t, string(text), "moved.safetensors", "own-teacher: true")
+	})
+
 	t.Run("no accuracy is reported", func(t *testing.T) {
 		run := cmdtest.Train(t, encoderArgs("flat --model tower.safetensors"+grow)...).Directory
 		events, _ := os.ReadFile(filepath.Join(run, rundir.EventsFile))

@@ -22,7 +22,7 @@ func TestFingerprintCoversEveryOptionButPaths(t *testing.T) {
 			*field = 2
 		}
 		isPath := slices.Contains([]string{"data", "val-data", "labels", "extra-data", "init", "resume"}, o.Name)
-		hasOwnHash := slices.Contains([]string{"training-method", "teacher", "own-teacher", "method-graph", "method-source", "method-code"}, o.Name)
+		hasOwnHash := slices.Contains([]string{"training-method", "teacher", "method-graph", "method-source", "method-code"}, o.Name)
 		isBookkeeping := slices.Contains([]string{"given", "stop-on-plateau", "ties-by-loss", "method-start", "val-role", "objective", "held-out-ids", "revised-reading", "hold-out-versions", "reading-revisions", "class-aliases", "class-indices", "init-by-seed"}, o.Name)
 		changesNoResult := slices.Contains([]string{"skip-gpu-check", "class-numbers", "dataset-description", "relative-val-data"}, o.Name)
 		want := !isPath && !hasOwnHash && !isBookkeeping && !changesNoResult

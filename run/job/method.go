@@ -81,7 +81,7 @@ func methodOptions() []Option {
 		{
 			Name: "own-teacher", Field: func(s *Spec) any { return &s.IsOwnTeacher }, Hidden: true, Optional: true,
 			Help:    "the teacher is the initial network, and has the job's input size and normalization",
-			applies: appliesIf(func(s Spec) bool { return s.hasMethod() && s.Teacher != "" }), traits: NotInFingerprint,
+			applies: appliesIf(func(s Spec) bool { return s.hasMethod() && s.Teacher != "" }),
 		},
 		{
 			Name: "outputs", Field: func(s *Spec) any { return &s.Outputs }, Hidden: true, Optional: true,
