@@ -96,6 +96,13 @@ class ZeroShot(unittest.TestCase):
             with self.subTest(want), self.assertRaisesRegex(mp_trainer.Error, want):
                 mp_trainer.zero_shot(clip, tokenizer, classes, template)
 
+    def test_a_slightly_changed_head_is_loaded_in_the_order_of_the_classes(self) -> None:
+        model, _, tokenizer = build_open_clip()
+        classifier = mp_trainer.zero_shot(model, tokenizer, CLASSES)
+        changed = 1.001 * classifier.head.weight.detach()
+        classifier.load_state_dict(classifier.state_dict() | {"head.weight": changed[[2, 0, 1]]})
+        self.assertTrue(torch.equal(classifier.head.weight, changed))
+
     def test_a_fine_tuned_encoder_is_measured_on_each_dataset(self) -> None:
         model, transform, tokenizer = build_open_clip()
         classes = {"pets": CLASSES, "places": ["coast", "alley"]}

@@ -34,14 +34,15 @@ class ZeroShot(nn.Module):
 
 
 def _keep_class_order(head: nn.Linear, state: dict[str, Tensor], prefix: str, *_: Any) -> None:
-    """Ignores loaded rows that are the head's own in another order: a run has the dataset's, which classes may not."""
+    """Reorders loaded rows to match the module's classes, because a run stores them in the dataset's order."""
     own = head.weight.detach()
     loaded = state.get(prefix + "weight")
     if loaded is None or loaded.shape != own.shape:
         return
-    distances = torch.cdist(own.float(), loaded.to(own.device, torch.float32)).amin(1)
+    rows = loaded.to(own.device, torch.float32)
+    distances, order = torch.cdist(own.float(), rows, compute_mode="donot_use_mm_for_euclid_dist").min(1)
     if (distances < 0.01 * own.norm(dim=1)).all():  # another device rounds the text embeddings differently
-        state[prefix + "weight"] = own
+        state[prefix + "weight"] = loaded[order.to(loaded.device)]
 
 
 class _ProjectedTower(nn.Module):
