@@ -126,6 +126,11 @@ func TestEncodersTrainWithoutLabels(t *testing.T) {
 		run := cmdtest.Train(t, encoderArgs("flat --model tower.safetensors"+grow)...).Directory
 		events, _ := os.ReadFile(filepath.Join(run, rundir.EventsFile))
 		cmdtest.WantAll(t, string(events), "is done: best epoch 1")
+		curves, _ := os.ReadFile(cmdtest.OnlyMatch(t, filepath.Join(run, "tb/val/events*")))
+		cmdtest.WantAll(t, string(curves), "data/loss")
+		if bytes.Contains(curves, []byte("accuracy")) {
+			t.Error("TensorBoard's validation curves include an accuracy")
+		}
 		if _, table, _ := cmdtest.Run("runs", "table", run); !strings.Contains(table, "clean") || strings.Contains(table, " 0.00 ") {
 			t.Errorf("want a table without figures, got:\n%s", table)
 		}

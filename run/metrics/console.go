@@ -70,7 +70,7 @@ func (c *Console) Emit(e Event) {
 	if e.Start != nil {
 		var spec job.Spec
 		c.hidesBest = json.Unmarshal(e.Start.Job, &spec) == nil && spec.ExplainLastIsBest() != ""
-		c.hidesTop1 = spec.IsUnsupervised()
+		c.hidesTop1 = e.Start.IsUnsupervised()
 		c.hidesTop5 = c.hidesTop1 || e.Start.HasFewClasses()
 		c.runBar.hidesTop1 = c.hidesTop1
 	}

@@ -12,6 +12,7 @@ import (
 
 	"mp/internal/cudalibs"
 	"mp/internal/legacytext"
+	"mp/run/job"
 	"mp/run/metrics/classification"
 )
 
@@ -101,6 +102,12 @@ type Start struct {
 // HasFewClasses reports whether top-5 accuracy is known to say little about the run.
 func (s *Start) HasFewClasses() bool {
 	return s != nil && s.Classes > 0 && s.Classes < classification.MinTop5Classes
+}
+
+// IsUnsupervised reports whether the run has no accuracy. Its events then have 0 in those fields.
+func (s *Start) IsUnsupervised() bool {
+	var options job.MethodOptions
+	return s != nil && json.Unmarshal(s.Job, &options) == nil && options.IsUnsupervised()
 }
 
 // State identifies the training state after an update by the hexadecimal SHA-256 of its tensors

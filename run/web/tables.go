@@ -53,5 +53,5 @@ func (s *Server) serveTable(w http.ResponseWriter, r runRequest) {
 func (b *loadedRun) epochTable() []byte {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return table.CSV(metrics.EpochTable(b.history.Epochs(), b.history.Validations()))
+	return table.CSV(metrics.EpochTable(b.history.Epochs(), b.history.Validations(), b.run.Unsupervised))
 }

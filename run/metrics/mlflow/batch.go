@@ -45,11 +45,15 @@ type batch struct {
 
 // add appends the parameters or metrics of e. It ignores other kinds of events. updates maps an update to MLflow's
 // step, which must not go back when a new batch size renumbers the updates.
-func (b *batch) add(e metrics.Event, updates *metrics.UpdateOffset) {
+func (b *batch) add(e metrics.Event, updates *metrics.UpdateOffset, isUnsupervised bool) {
 	point := func(update int, name string, v float64) {
 		if !math.IsNaN(v) && !math.IsInf(v, 0) { // JSON cannot encode non-finite values
 			b.metrics = append(b.metrics, metric{Key: name, Value: number(v), Timestamp: e.Time.UnixMilli(), Step: updates.Step(update)})
 		}
+	}
+	accuracy := point
+	if isUnsupervised {
+		accuracy = func(int, string, float64) {}
 	}
 
 	switch {
@@ -64,7 +68,7 @@ func (b *batch) add(e metrics.Event, updates *metrics.UpdateOffset) {
 	case e.Step != nil:
 		s := e.Step
 		point(s.Update, "train/loss", float64(s.Loss))
-		point(s.Update, "train/top1", s.Top1)
+		accuracy(s.Update, "train/top1", s.Top1)
 		point(s.Update, "train/learning_rate", s.LearningRate)
 		point(s.Update, "train/images_per_second", s.ImagesPerSecond)
 		for name, value := range s.Scalars.All() {
@@ -73,8 +77,8 @@ func (b *batch) add(e metrics.Event, updates *metrics.UpdateOffset) {
 	case e.Validation != nil:
 		v := e.Validation
 		point(v.Update, "val/loss", float64(v.Loss))
-		point(v.Update, "val/top1", v.Top1)
-		point(v.Update, "val/top5", v.Top5)
+		accuracy(v.Update, "val/top1", v.Top1)
+		accuracy(v.Update, "val/top5", v.Top5)
 		for _, m := range v.ClassMetric.List() {
 			point(v.Update, "val/"+m.Key, m.Value)
 		}

@@ -49,12 +49,13 @@ type export struct {
 	results     map[string]*remoteResult // by resultNamer's key
 	resultTime  int64                    // timestamp of the newest result on the server
 
-	options    map[string]string // of the last start or resume in the logs
-	lastLogged int64             // timestamp of the newest metric in the logs
-	trained    map[string]int64  // when the logs last show new weights, by checkpoint.WeightsBest and WeightsLast
-	tail       metrics.Tail
-	seen       map[uint64]bool // by Event.Identity, because a log that was replaced is read again
-	updates    metrics.UpdateOffset
+	isUnsupervised bool
+	options        map[string]string // of the last start or resume in the logs
+	lastLogged     int64             // timestamp of the newest metric in the logs
+	trained        map[string]int64  // when the logs last show new weights, by checkpoint.WeightsBest and WeightsLast
+	tail           metrics.Tail
+	seen           map[uint64]bool // by Event.Identity, because a log that was replaced is read again
+	updates        metrics.UpdateOffset
 }
 
 // isBehind reports whether the server has training that the logs lack.
@@ -138,7 +139,7 @@ func (x *export) readLogs(ctx context.Context) (*batch, error) {
 			x.seen[id] = true
 			x.updates.Add(event)
 			x.noteEvent(event)
-			b.add(event, &x.updates)
+			b.add(event, &x.updates, x.isUnsupervised)
 		}
 		return ctx.Err()
 	})
@@ -158,6 +159,7 @@ func (x *export) noteEvent(event metrics.Event) {
 	switch {
 	case event.Start != nil:
 		x.options = indexByKey(jobParams(event.Start.Job))
+		x.isUnsupervised = event.Start.IsUnsupervised()
 	case event.Step != nil:
 		x.trained[checkpoint.WeightsLast] = event.Time.UnixMilli()
 	case event.Validation != nil && event.Validation.Best:

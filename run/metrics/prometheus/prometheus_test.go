@@ -84,6 +84,22 @@ func scrape(t *testing.T, url string) string {
 	return string(text)
 }
 
+func TestUnsupervisedRunHasNoAccuracy(t *testing.T) {
+	r := New("v1", Source{Cluster: sampleClusterFacts})
+	sink := r.Sink("job-2")
+	sink.Emit(metrics.Event{Start: &metrics.Start{Job: json.RawMessage(`{"outputs": "{}"}`)}})
+	sink.Emit(metrics.Event{Validation: &metrics.Validation{Loss: 4, Best: true}})
+	server := httptest.NewServer(r.Handler())
+	defer server.Close()
+
+	text := scrape(t, server.URL)
+	for name, want := range map[string]bool{"mp_loss{": true, "mp_accuracy_ratio{": false, "mp_best_top1_ratio{": false} {
+		if got := strings.Contains(text, name); got != want {
+			t.Errorf("has %s: %t, want %t", name, got, want)
+		}
+	}
+}
+
 func TestCoordinatorMetrics(t *testing.T) {
 	r := New("v1", Source{Cluster: sampleClusterFacts})
 	sink := r.Sink("job-2")

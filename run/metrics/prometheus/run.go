@@ -106,13 +106,14 @@ func (n runMetrics) all() []metricVec {
 
 // runSink is the metrics.Sink of one run.
 type runSink struct {
-	gauges   runMetrics
-	job      string
-	goodput  metrics.GoodputTracker
-	last     metrics.Step // the last reported step, or the position at which the run started or resumed
-	hasLast  bool         // last is valid
-	lastTime time.Time    // when last was reported
-	faults   int
+	gauges         runMetrics
+	job            string
+	goodput        metrics.GoodputTracker
+	last           metrics.Step // the last reported step, or the position at which the run started or resumed
+	hasLast        bool         // last is valid
+	lastTime       time.Time    // when last was reported
+	faults         int
+	isUnsupervised bool
 }
 
 // Sink returns a sink that exports the events of a run. Closing it removes the run's metrics.
@@ -134,6 +135,9 @@ func (r *runSink) Close() error {
 func (r *runSink) Emit(e metrics.Event) {
 	r.goodput.Add(e)
 	set := func(v *client.GaugeVec, value float64, labels ...string) {
+		if r.isUnsupervised && (v == r.gauges.accuracy || v == r.gauges.best) {
+			return
+		}
 		v.WithLabelValues(append([]string{r.job}, labels...)...).Set(value)
 	}
 
@@ -142,6 +146,7 @@ func (r *runSink) Emit(e metrics.Event) {
 	}
 	switch {
 	case e.Start != nil:
+		r.isUnsupervised = e.Start.IsUnsupervised()
 		r.last = metrics.Step{Update: e.Start.Update}
 		r.hasLast = true
 	case e.Step != nil:

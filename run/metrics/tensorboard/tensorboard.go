@@ -10,6 +10,7 @@
 package tensorboard
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"iter"
@@ -39,6 +40,7 @@ type Sink struct {
 	logs    map[string]*eventLog // by TensorBoard run
 	goodput metrics.GoodputTracker
 	updates metrics.UpdateOffset // keeps TensorBoard's steps increasing when a new batch size renumbers the updates
+	start   *metrics.Start       // the latest; may be nil
 	err     error                // the first error; nothing is written after it
 }
 
@@ -65,8 +67,7 @@ func New(c Config, history iter.Seq[metrics.Event]) (*Sink, error) {
 	hasCurves := len(s.logs[trainRun].lastUpdate)+len(s.logs[valRun].lastUpdate) > 0
 	for e := range history {
 		if hasCurves || e.SampleImage != nil { // the logs lack its pixels
-			s.goodput.Add(e)
-			s.updates.Add(e)
+			s.track(e)
 		} else {
 			s.Emit(e)
 		}
@@ -74,13 +75,19 @@ func New(c Config, history iter.Seq[metrics.Event]) (*Sink, error) {
 	return s, nil
 }
 
+// track updates the state that the summaries of later events depend on.
+func (s *Sink) track(e metrics.Event) {
+	s.goodput.Add(e)
+	s.updates.Add(e)
+	s.start = cmp.Or(e.Start, s.start)
+}
+
 // Emit writes the summaries of e, if it has any.
 func (s *Sink) Emit(e metrics.Event) {
 	if s.err != nil {
 		return
 	}
-	s.goodput.Add(e)
-	s.updates.Add(e)
+	s.track(e)
 
 	entries, err := s.entries(e) // the summary values of e, by TensorBoard run
 	for i := 0; err == nil && i < len(entries); i++ {

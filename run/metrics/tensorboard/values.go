@@ -25,6 +25,13 @@ type entry struct {
 // rolled back.
 func (e entry) signalsRollback() bool { return e.timeSeries == "step" || e.timeSeries == "validation" }
 
+func (s *Sink) listAccuracies(top1, top5 float64) []tagValue {
+	if s.start.IsUnsupervised() {
+		return nil
+	}
+	return []tagValue{scalarValue("data/top1_accuracy", top1), scalarValue("data/top5_accuracy", top5)}
+}
+
 // entries converts an event to summary values. The tags under data/ match those of the PyTorch
 // reference implementation.
 func (s *Sink) entries(e metrics.Event) ([]entry, error) {
@@ -43,11 +50,10 @@ func (s *Sink) entries(e metrics.Event) ([]entry, error) {
 		}
 		return []entry{{trainRun, e.Step.Update, "step", out}}, nil
 	case e.Epoch != nil:
-		out := []tagValue{
-			scalarValue("data/top1_accuracy", e.Epoch.Top1), scalarValue("data/top5_accuracy", e.Epoch.Top5),
+		out := append(s.listAccuracies(e.Epoch.Top1, e.Epoch.Top5),
 			scalarValue("data/loss", float64(e.Epoch.Loss)),
 			scalarValue("speed/epoch_seconds", e.Epoch.Seconds), scalarValue("speed/epoch_images_per_second", e.Epoch.ImagesPerSecond),
-		}
+		)
 		if g := s.goodput.Report(); g.StepSeconds > 0 { // zero until the step time has been measured
 			out = append(out, scalarValue("cluster/goodput", g.Fraction), scalarValue("cluster/faults", float64(g.Faults)))
 		}
@@ -57,10 +63,10 @@ func (s *Sink) entries(e metrics.Event) ([]entry, error) {
 		return []entry{{trainRun, e.Epoch.Update, "epoch", out}}, nil
 	case e.Validation != nil:
 		v := e.Validation
-		out := []tagValue{
-			scalarValue("data/top1_accuracy", v.Top1), scalarValue("data/top5_accuracy", v.Top5), scalarValue("data/loss", float64(v.Loss)),
+		out := append(s.listAccuracies(v.Top1, v.Top5),
+			scalarValue("data/loss", float64(v.Loss)),
 			scalarValue("speed/epoch_seconds", v.Seconds), scalarValue("speed/epoch_images_per_second", v.ImagesPerSecond),
-		}
+		)
 		for _, m := range v.ClassMetric.List() {
 			out = append(out, scalarValue("data/"+m.Key, m.Value))
 		}
