@@ -60,7 +60,7 @@ func newTableCommand(e *cli.Env) *cobra.Command {
 	f.SortFlags = false
 	f.StringVar(&format, "format", "text", "text, csv, markdown, latex or json; with --json, the table in this format is the field formatted")
 	f.Lookup("format").Annotations = map[string][]string{cli.FlagChoices: experiment.Formats()}
-	f.StringSliceVar(&config.Columns, "columns", nil, "give each attack, each eps or both (attack,eps) a column of robust accuracy; dataset gives one to each dataset and their mean; epoch adds that of the weights; default: one worst case per row")
+	f.StringSliceVar(&config.Columns, "columns", nil, "give each attack, each eps or both (attack,eps) a column of robust accuracy; dataset adds a column per dataset and their mean; epoch adds the epoch of the weights; default: one worst case per row")
 	f.Lookup("columns").Annotations = map[string][]string{cli.FlagChoices: experiment.ColumnChoices()}
 	f.StringSliceVar(&config.Attacks, "attack", nil, "comma-separated attacks whose results count; default: all")
 	f.StringVar(&config.Weights, "weights", "", "weights whose results count: best or last; default: all that were attacked, else best")
