@@ -34,12 +34,6 @@ func TestOperationsMatchKnownValues(t *testing.T) {
 		{"cross-entropy, soft targets, sum", func(s *Scope) torch.Tensor {
 			return s.CrossEntropy(From(s, []float64{0, 1, 0, 1}, 2, 2), From(s, []float64{.25, .75, 1, 0}, 2, 2), 0, ReduceSum)
 		}, []float64{2*math.Log(1+e) - .75}},
-		{"unfold", func(s *Scope) torch.Tensor {
-			return s.Unfold(From(s, []float64{1, 2, 3, 4, 5, 6}, 1, 1, 2, 3), [2]int64{2, 1}, [2]int64{1, 2}, [2]int64{0, 0})
-		}, []float64{1, 3, 4, 6}},
-		{"fold sums overlapping patches", func(s *Scope) torch.Tensor {
-			return s.Fold(From(s, []float64{1, 2, 3, 4}, 1, 2, 2), [2]int64{1, 3}, [2]int64{1, 2}, [2]int64{1, 1}, [2]int64{0, 0})
-		}, []float64{1, 2 + 3, 4}},
 		{"attention", func(s *Scope) torch.Tensor {
 			one := From(s, []float64{1}, 1, 1, 1)
 			return s.Attention(one, From(s, []float64{0, 1}, 1, 2, 1), From(s, []float64{1, 2}, 1, 2, 1))

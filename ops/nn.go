@@ -233,17 +233,6 @@ func (s *Scope) CrossEntropy(logits, target torch.Tensor, smoothing float64, r R
 	return s.call("cross_entropy_loss", s.atLeastFloat32(logits), target, nil, int(r), defaultIgnoreIndex, smoothing)
 }
 
-// Unfold returns the patches of x [N C H W] as columns [N C*Kh*Kw L] for L output positions
-// (im2col).
-func (s *Scope) Unfold(x torch.Tensor, kernel, stride, padding [2]int64) torch.Tensor {
-	return s.call("im2col", x, kernel[:], []int64{1, 1}, padding[:], stride[:])
-}
-
-// Fold sums columns [N C*Kh*Kw L] into an image [N C H W] (col2im). It is the transpose of Unfold.
-func (s *Scope) Fold(columns torch.Tensor, size, kernel, stride, padding [2]int64) torch.Tensor {
-	return s.call("col2im", columns, size[:], kernel[:], []int64{1, 1}, padding[:], stride[:])
-}
-
 // Attention returns softmax(q kT / sqrt(D)) v for q, k, v [... T D] (Vaswani et al., 2017). On a
 // CPU, 16-bit inputs are computed in float32: libtorch's bfloat16 backward pass is four times
 // slower, even on a Zen 4 with native bfloat16.

@@ -63,7 +63,7 @@ func TestEveryScopeMethodHasACase(t *testing.T) {
 		"Div": "div.Tensor", "Scale": "mul.Scalar", "Offset": "add.Scalar", "Log": "log", "Sqrt": "sqrt", "Tanh": "tanh", "Atanh": "atanh",
 		"Abs": "abs", "Sign": "sign", "Round": "round", "GELU": "gelu", "Clamp": "clamp", "Minimum": "minimum", "Reshape": "reshape",
 		"Permute": "permute", "Narrow": "narrow", "Flip": "flip", "Pad": "constant_pad_nd", "SumKeep": "sum.dim_IntList", "Largest": "amax",
-		"Rows": "index_select", "Pick": "gather", "GlobalAvgPool": "mean.dim", "Softmax": "softmax.int", "Unfold": "im2col",
+		"Rows": "index_select", "Pick": "gather", "GlobalAvgPool": "mean.dim", "Softmax": "softmax.int",
 		"Interpolate": "upsample_bilinear2d", "Call": "softplus", "CallAll": "max.dim",
 	}
 	// Methods that manage memory and scopes, or that the other groups and the gradient checks cover.

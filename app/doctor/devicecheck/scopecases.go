@@ -137,9 +137,6 @@ func (l *methodList) addLayers() {
 	l.add("LogSoftmax", func(s *ops.Scope, x tensors) torch.Tensor { return s.LogSoftmax(x[0], 2) }, tokens)
 	l.add("Attention", func(s *ops.Scope, x tensors) torch.Tensor { return s.Attention(x[0], x[1], x[2]) }, heads, heads, heads)
 	l.add("AttentionWeights", func(s *ops.Scope, x tensors) torch.Tensor { return s.AttentionWeights(x[0], x[1]) }, heads, heads)
-	l.add("Fold", func(s *ops.Scope, x tensors) torch.Tensor {
-		return s.Fold(x[0], [2]int64{6, 5}, [2]int64{2, 2}, [2]int64{1, 1}, [2]int64{0, 0})
-	}, signed("N 12 20"))
 
 	logits := signed("N S")
 	l.add("CrossEntropy", func(s *ops.Scope, x tensors) torch.Tensor { return s.CrossEntropy(x[0], x[1], .1, ops.ReduceMean) }, logits, indices("N", "S"))
